@@ -1,4 +1,5 @@
-//! Repairs the checksums in a mutated archive, which would otherwise stop each reader at the first changed header.
+//! Repairs the checksums in a mutated archive, which would otherwise stop each reader at the first
+//! changed header.
 
 use tar::Header;
 

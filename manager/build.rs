@@ -1,4 +1,5 @@
-//! Compresses the files in `web/dist`, and lists them for `main.rs`. Without that directory it lists `web-stub.html`.
+//! Compresses the files in `web/dist`, and lists them for `main.rs`. Without that directory it
+//! lists `web-stub.html`.
 
 use flate2::{Compression, write::GzEncoder};
 use std::{
@@ -17,7 +18,8 @@ const INDEX: &str = "index.html";
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let dist = Path::new(DIST);
-    // Cargo runs a script again if a watched path is missing, or newer than the start of the last run. A read-only tree only builds slower.
+    // Cargo runs a script again if a watched path is missing, or newer than the start of the last
+    // run. A read-only tree only builds slower.
     if fs::create_dir(dist).is_ok() {
         File::open(dist)?.set_modified(UNIX_EPOCH)?;
     }
@@ -26,14 +28,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut rows = String::new();
     for (index, file) in files.iter().enumerate() {
         let path = file.strip_prefix(dist).unwrap_or(Path::new(INDEX));
-        let content_type = content_type(path).ok_or_else(|| format!("manager/build.rs has no content type for {}", path.display()))?;
+        let content_type = content_type(path).ok_or_else(|| {
+            format!("manager/build.rs has no content type for {}", path.display())
+        })?;
         let bytes = fs::read(file)?;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&bytes)?;
         fs::write(out.join(format!("{index}.gz")), encoder.finish()?)?;
         fs::write(out.join(index.to_string()), bytes)?;
-        let contents = format!(r#"plain: include_bytes!("{index}"), gzip: include_bytes!("{index}.gz")"#);
-        rows += &format!("WebFile {{ path: {path:?}, content_type: {content_type:?}, {contents} }},\n");
+        let contents =
+            format!(r#"plain: include_bytes!("{index}"), gzip: include_bytes!("{index}.gz")"#);
+        rows +=
+            &format!("WebFile {{ path: {path:?}, content_type: {content_type:?}, {contents} }},\n");
     }
     Ok(fs::write(out.join("web_files.rs"), format!("[{rows}]"))?)
 }

@@ -5,7 +5,8 @@ mod patience;
 
 pub(crate) use long_query::LongQuery;
 pub(crate) use patience::{
-    ENGINE_REQUEST_TIMEOUT, PING_TIMEOUT, fetch_from_engine, ping_engine, unless_engine_hangs, waits_for_cpu_or_disk,
+    ENGINE_REQUEST_TIMEOUT, PING_TIMEOUT, fetch_from_engine, ping_engine, unless_engine_hangs,
+    waits_for_cpu_or_disk,
 };
 pub(crate) use swarm_rpc::node_stream::ByteStream;
 
@@ -55,9 +56,14 @@ impl Endpoint {
     pub fn parse(text: &str, default_port: u16) -> Result<Self, InvalidEndpoint> {
         if let Some(path) = text.strip_prefix("unix://") {
             let path = Path::new(path);
-            return if path.is_absolute() { Ok(Self::Unix(path.to_owned())) } else { Err(InvalidEndpoint::Path) };
+            return if path.is_absolute() {
+                Ok(Self::Unix(path.to_owned()))
+            } else {
+                Err(InvalidEndpoint::Path)
+            };
         }
-        let authority = text.strip_prefix("tcp://").ok_or(InvalidEndpoint::Scheme)?.trim_end_matches('/');
+        let authority =
+            text.strip_prefix("tcp://").ok_or(InvalidEndpoint::Scheme)?.trim_end_matches('/');
         let (host, port) = split_authority(authority).ok_or(InvalidEndpoint::Authority)?;
         let host = if host.is_empty() { "0.0.0.0" } else { host };
         Ok(Self::Tcp(format!("{host}:{}", port.unwrap_or(default_port))))
@@ -69,7 +75,11 @@ fn split_authority(authority: &str) -> Option<(&str, Option<u16>)> {
     if authority.contains(['/', '@', '?', '#', ' ']) {
         return None;
     }
-    let host_end = if authority.starts_with('[') { authority.find(']')? + 1 } else { authority.find(':').unwrap_or(authority.len()) };
+    let host_end = if authority.starts_with('[') {
+        authority.find(']')? + 1
+    } else {
+        authority.find(':').unwrap_or(authority.len())
+    };
     let (host, port) = authority.split_at(host_end);
     match port.strip_prefix(':') {
         Some(port) => Some((host, Some(port.parse().ok()?))),
@@ -120,15 +130,25 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, 
         Endpoint::Unix(path) => Box::new(UnixStream::connect(path).await.map_err(failed)?),
         Endpoint::Tcp(authority) => {
             let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(authority)).await;
-            Box::new(connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(failed)?)
+            Box::new(
+                connected
+                    .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+                    .map_err(failed)?,
+            )
         }
     })
 }
 
 /// A body that hyper can send on a spawned connection.
-pub(crate) trait RequestBody: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static {}
+pub(crate) trait RequestBody:
+    Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static
+{
+}
 
-impl<B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static> RequestBody for B {}
+impl<B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static> RequestBody
+    for B
+{
+}
 
 /// Opens a connection and spawns its driver. Calls `on_close` when the connection closes.
 pub(crate) async fn open<B: RequestBody>(
@@ -143,7 +163,9 @@ async fn handshake<B: RequestBody>(
     stream: Box<dyn ByteStream>,
     on_close: impl FnOnce() + Send + 'static,
 ) -> Result<http1::SendRequest<B>, BackendError> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|source| BackendError::broken(endpoint, source))?;
+    let (sender, connection) = http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(|source| BackendError::broken(endpoint, source))?;
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
             // The caller receives the same error through the response or its body.
@@ -155,7 +177,10 @@ async fn handshake<B: RequestBody>(
 }
 
 /// Sends one request on a new connection.
-pub(crate) async fn send<B: RequestBody>(endpoint: &Endpoint, request: Request<B>) -> Result<Response<Incoming>, BackendError> {
+pub(crate) async fn send<B: RequestBody>(
+    endpoint: &Endpoint,
+    request: Request<B>,
+) -> Result<Response<Incoming>, BackendError> {
     send_on(endpoint, connect(endpoint).await?, request).await
 }
 
@@ -167,7 +192,12 @@ pub(crate) async fn send_on<B: RequestBody>(
 ) -> Result<Response<Incoming>, BackendError> {
     if let Some(query) = request.extensions().get::<LongQuery>().cloned() {
         let line_start = format!("{} {}", request.method(), request.uri());
-        stream = Box::new(query.write_after(line_start, stream).await.map_err(|source| BackendError::broken(endpoint, source))?);
+        stream = Box::new(
+            query
+                .write_after(line_start, stream)
+                .await
+                .map_err(|source| BackendError::broken(endpoint, source))?,
+        );
     }
     let mut sender = handshake(endpoint, stream, || ()).await?;
     sender.send_request(request).await.map_err(|source| BackendError::broken(endpoint, source))
@@ -183,7 +213,8 @@ pub(crate) struct BufferedResponse {
 impl BufferedResponse {
     /// Falls back on the status if the body is not Docker's error.
     pub(crate) fn error_message(&self) -> String {
-        serde_json::from_slice::<ErrorBody>(&self.body).map_or_else(|_| self.status.to_string(), |body| body.message)
+        serde_json::from_slice::<ErrorBody>(&self.body)
+            .map_or_else(|_| self.status.to_string(), |body| body.message)
     }
 }
 
@@ -240,11 +271,18 @@ pub(crate) async fn collect(
 ) -> Result<BufferedResponse, BackendError> {
     let (head, body) = response.into_parts();
     match Limited::new(body, bytes_max).collect().await {
-        Ok(body) => Ok(BufferedResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),
+        Ok(body) => Ok(BufferedResponse {
+            status: head.status,
+            headers: head.headers,
+            body: body.to_bytes(),
+        }),
         Err(error) => match error.downcast::<hyper::Error>() {
             Ok(source) => Err(BackendError::broken(endpoint, *source)),
             Err(other) => {
-                debug_assert!(other.is::<LengthLimitError>(), "a limited body breaks or is too long");
+                debug_assert!(
+                    other.is::<LengthLimitError>(),
+                    "a limited body breaks or is too long"
+                );
                 Err(BackendError::TooLong { endpoint: endpoint.clone(), bytes_max })
             }
         },
@@ -267,7 +305,14 @@ mod tests {
         assert_eq!(read("tcp://[::1]").as_deref(), Ok("tcp://[::1]:2375"));
         assert_eq!(read("unix://run/x"), Err(InvalidEndpoint::Path));
         assert_eq!(read("/run/x"), Err(InvalidEndpoint::Scheme));
-        for bad in ["tcp://a:b", "tcp://a:99999", "tcp://::1:99", "tcp://[::1", "tcp://a/b", "tcp://[::1]99"] {
+        for bad in [
+            "tcp://a:b",
+            "tcp://a:99999",
+            "tcp://::1:99",
+            "tcp://[::1",
+            "tcp://a/b",
+            "tcp://[::1]99",
+        ] {
             assert_eq!(read(bad), Err(InvalidEndpoint::Authority), "{bad}");
         }
     }

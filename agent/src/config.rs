@@ -1,4 +1,5 @@
-//! Builds the agent's configuration from flags, a TOML file with the same keys, and the environment.
+//! Builds the agent's configuration from flags, a TOML file with the same keys, and the
+//! environment.
 
 use crate::backend::{Endpoint, InvalidEndpoint};
 use serde::Deserialize;
@@ -34,7 +35,8 @@ pub struct Flags {
     /// Configuration file (TOML) with the same keys as these flags; flags win
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Remove the manager process, the tasks and the networks that a stopped agent has left on this host, and exit; the state stays
+    /// Remove the manager process, the tasks and the networks that a stopped agent has left on this
+    /// host, and exit; the state stays
     #[arg(long)]
     pub clean_up: bool,
     #[command(flatten)]
@@ -48,10 +50,12 @@ struct Settings {
     /// Directory of this host's state [default: /var/lib/swarm]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// Where to serve the API: unix://PATH or tcp://IP:PORT; may be repeated [default: unix:///run/swarm/swarm.sock]
+    /// Where to serve the API: unix://PATH or tcp://IP:PORT; may be repeated [default:
+    /// unix:///run/swarm/swarm.sock]
     #[arg(short = 'H', long, value_name = "HOST")]
     host: Vec<String>,
-    /// Where to serve the API for all nodes; may be repeated [default: unix:///run/swarm/cluster.sock with the default host]
+    /// Where to serve the API for all nodes; may be repeated [default:
+    /// unix:///run/swarm/cluster.sock with the default host]
     #[arg(long, value_name = "HOST")]
     cluster_host: Vec<String>,
     /// Serve tcp hosts over TLS
@@ -96,13 +100,15 @@ struct Settings {
     /// UDP port that other nodes send packets of encrypted networks to [default: 51820]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     encrypted_port: Option<u16>,
-    /// Where to serve metrics for Prometheus, without authentication: unix://PATH or tcp://IP:PORT [default: off]
+    /// Where to serve metrics for Prometheus, without authentication: unix://PATH or tcp://IP:PORT
+    /// [default: off]
     #[arg(long, value_name = "HOST")]
     metrics_addr: Option<String>,
     /// Let the clients of other managers reach this host's containers [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     remote_access: Option<bool>,
-    /// Remove unused images while the engine's disk is at least this full; 0 removes none [default: only fetched images, from 85]
+    /// Remove unused images while the engine's disk is at least this full; 0 removes none [default:
+    /// only fetched images, from 85]
     #[arg(long, value_name = "PERCENT")]
     image_gc_threshold: Option<u8>,
     /// Minimum log level [default: info]
@@ -243,8 +249,8 @@ pub struct Config {
     pub metrics_addr: Option<Endpoint>,
     /// Whether the agent serves the streams that managers open to it.
     pub remote_access: bool,
-    /// The percentage of the engine's disk from which the agent removes old images. Zero removes none. `None` removes only
-    /// the images that the agent has fetched.
+    /// The percentage of the engine's disk from which the agent removes old images. Zero removes
+    /// none. `None` removes only the images that the agent has fetched.
     pub image_gc_threshold: Option<u8>,
     /// The log level and format also apply to the manager.
     pub log_level: LogLevel,
@@ -289,14 +295,18 @@ impl Flags {
 
 #[expect(clippy::disallowed_methods, reason = "only root writes these directories")]
 fn read_file(path: &Path) -> Result<Settings, ConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-    toml::from_str(&text).map_err(|source| ConfigError::Parse { path: path.to_owned(), source: Box::new(source) })
+    let text = std::fs::read_to_string(path)
+        .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+    toml::from_str(&text)
+        .map_err(|source| ConfigError::Parse { path: path.to_owned(), source: Box::new(source) })
 }
 
 impl Settings {
     /// Fills unset values from `fallback`. Lists are never concatenated.
     fn merge_over(self, fallback: Self) -> Self {
-        let list = |preferred: Vec<String>, fallback: Vec<String>| if preferred.is_empty() { fallback } else { preferred };
+        let list = |preferred: Vec<String>, fallback: Vec<String>| {
+            if preferred.is_empty() { fallback } else { preferred }
+        };
         Self {
             state_dir: self.state_dir.or(fallback.state_dir),
             host: list(self.host, fallback.host),
@@ -335,17 +345,28 @@ impl Settings {
             hosts.push(host);
         }
         // Agents that share a machine have other sockets, and must not compete for this one.
-        let has_default_cluster_host = self.cluster_host.is_empty() && hosts.iter().any(|host| host.to_string() == DEFAULT_HOST);
-        let cluster_hosts = if has_default_cluster_host { vec![DEFAULT_CLUSTER_HOST.to_owned()] } else { self.cluster_host };
-        let cluster_hosts = cluster_hosts.iter().map(|value| endpoint("cluster-host", value, port)).collect::<Result<_, _>>()?;
+        let has_default_cluster_host = self.cluster_host.is_empty()
+            && hosts.iter().any(|host| host.to_string() == DEFAULT_HOST);
+        let cluster_hosts = if has_default_cluster_host {
+            vec![DEFAULT_CLUSTER_HOST.to_owned()]
+        } else {
+            self.cluster_host
+        };
+        let cluster_hosts = cluster_hosts
+            .iter()
+            .map(|value| endpoint("cluster-host", value, port))
+            .collect::<Result<_, _>>()?;
         let docker_host = self.docker_host.as_deref().unwrap_or(DEFAULT_DOCKER_HOST);
         let hostname = match self.hostname {
             Some(name) if name.trim().is_empty() => return Err(ConfigError::EmptyHostname),
             Some(name) => name,
             None => system_hostname()?,
         };
-        let described =
-            [("hostname", std::slice::from_ref(&hostname)), ("label", &self.label), ("node-generic-resource", &self.node_generic_resource)];
+        let described = [
+            ("hostname", std::slice::from_ref(&hostname)),
+            ("label", &self.label),
+            ("node-generic-resource", &self.node_generic_resource),
+        ];
         for (key, values) in described {
             if let Some(value) = values.iter().find(|value| value.contains(char::is_control)) {
                 return Err(ConfigError::ControlCharacters { key, value: value.clone() });
@@ -360,14 +381,26 @@ impl Settings {
             plugin_dir: self.plugin_dir.unwrap_or_else(|| DEFAULT_PLUGIN_DIR.into()),
             hostname,
             labels: self.label.iter().map(|label| parse_label(label)).collect::<Result<_, _>>()?,
-            generic_resources: self.node_generic_resource.iter().map(|text| parse_resource(text)).collect::<Result<_, _>>()?,
-            manager_bin: self.manager_bin.unwrap_or_else(|| find_manager(environment.exe.as_deref())),
+            generic_resources: self
+                .node_generic_resource
+                .iter()
+                .map(|text| parse_resource(text))
+                .collect::<Result<_, _>>()?,
+            manager_bin: self
+                .manager_bin
+                .unwrap_or_else(|| find_manager(environment.exe.as_deref())),
             proxy_bin: environment.exe.clone().unwrap_or_default().with_file_name(PROXY_BINARY),
             manager_unit: self.manager_unit,
-            runtime_dir: environment.runtime_dir.clone().unwrap_or_else(|| DEFAULT_RUNTIME_DIR.into()),
+            runtime_dir: environment
+                .runtime_dir
+                .clone()
+                .unwrap_or_else(|| DEFAULT_RUNTIME_DIR.into()),
             default_advertise_addr: self.default_advertise_addr.unwrap_or_default(),
             encrypted_port: self.encrypted_port.unwrap_or(TUNNEL_PORT),
-            metrics_addr: self.metrics_addr.map(|value| endpoint("metrics-addr", &value, PORT_METRICS)).transpose()?,
+            metrics_addr: self
+                .metrics_addr
+                .map(|value| endpoint("metrics-addr", &value, PORT_METRICS))
+                .transpose()?,
             remote_access: self.remote_access.unwrap_or(true),
             image_gc_threshold: match self.image_gc_threshold {
                 Some(percent @ 101..) => return Err(ConfigError::GcThreshold(percent)),
@@ -379,10 +412,12 @@ impl Settings {
         })
     }
 
-    /// As in dockerd, `--tlsverify` enables TLS with client certificates, and `--tls` enables it without them.
+    /// As in dockerd, `--tlsverify` enables TLS with client certificates, and `--tls` enables it
+    /// without them.
     fn tls_files(&self, cert_dir: &Path) -> Option<TlsFiles> {
         let verify = self.tlsverify.unwrap_or(false);
-        let file = |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| cert_dir.join(name));
+        let file =
+            |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| cert_dir.join(name));
         (verify || self.tls.unwrap_or(false)).then(|| TlsFiles {
             cert: file(&self.tlscert, "cert.pem"),
             key: file(&self.tlskey, "key.pem"),
@@ -392,19 +427,26 @@ impl Settings {
 }
 
 fn endpoint(key: &'static str, value: &str, default_port: u16) -> Result<Endpoint, ConfigError> {
-    Endpoint::parse(value, default_port).map_err(|source| ConfigError::Host { key, value: value.to_owned(), source })
+    Endpoint::parse(value, default_port).map_err(|source| ConfigError::Host {
+        key,
+        value: value.to_owned(),
+        source,
+    })
 }
 
 fn parse_label(label: &str) -> Result<(String, String), ConfigError> {
     match label.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),
+        Some((key, value)) if !key.trim().is_empty() => {
+            Ok((key.trim().to_owned(), value.to_owned()))
+        }
         _ => Err(ConfigError::Label(label.to_owned())),
     }
 }
 
 fn parse_resource(text: &str) -> Result<GenericResource, ConfigError> {
     let refuse = || ConfigError::GenericResource(text.to_owned());
-    let (kind, value) = text.split_once('=').map(|(kind, value)| (kind.trim(), value.trim())).ok_or_else(refuse)?;
+    let (kind, value) =
+        text.split_once('=').map(|(kind, value)| (kind.trim(), value.trim())).ok_or_else(refuse)?;
     if kind.is_empty() || value.is_empty() {
         return Err(refuse());
     }
@@ -427,14 +469,16 @@ fn system_hostname() -> Result<String, ConfigError> {
 }
 
 impl Config {
-    /// Returns the non-loopback TCP listeners without client authentication. Any client that reaches one has root on this host.
+    /// Returns the non-loopback TCP listeners without client authentication. Any client that
+    /// reaches one has root on this host.
     #[must_use]
     pub fn exposed_hosts(&self) -> Vec<&Endpoint> {
         let is_exposed = |host: &&Endpoint| match host {
             Endpoint::Unix(_) => false,
             Endpoint::Tcp(authority) => {
                 let mut addresses = authority.to_socket_addrs().into_iter().flatten().peekable();
-                addresses.peek().is_none() || addresses.any(|address| !address.ip().to_canonical().is_loopback())
+                addresses.peek().is_none()
+                    || addresses.any(|address| !address.ip().to_canonical().is_loopback())
             }
         };
         if self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some()) {
@@ -454,7 +498,11 @@ mod tests {
     }
 
     fn complete(settings: Settings) -> Result<Config, ConfigError> {
-        let environment = Environment { prefer_offline: None, cert_dir: "/certs".into(), ..Environment::default() };
+        let environment = Environment {
+            prefer_offline: None,
+            cert_dir: "/certs".into(),
+            ..Environment::default()
+        };
         settings.complete(&environment)
     }
 
@@ -464,7 +512,10 @@ mod tests {
         assert_eq!(config.state_dir, Path::new("/var/lib/swarm"));
         assert_eq!(config.hosts, [Endpoint::Unix("/run/swarm/swarm.sock".into())]);
         assert_eq!(config.docker_host, Endpoint::Unix("/var/run/docker.sock".into()));
-        assert_eq!((config.tls.is_none(), config.log_level, config.prefer_offline_images), (true, LogLevel::Info, false));
+        assert_eq!(
+            (config.tls.is_none(), config.log_level, config.prefer_offline_images),
+            (true, LogLevel::Info, false)
+        );
         assert_eq!(config.manager_bin, Path::new("swarm-manager"));
         assert_eq!(config.metrics_addr, None);
         assert!(!config.hostname.is_empty());
@@ -476,7 +527,10 @@ mod tests {
             "state-dir = \"/a\"\nhost = [\"unix:///f.sock\"]\nlabel = [\"a=1\", \"b=2\"]\nlog-level = \"debug\"\ntlsverify = true\n",
         )
         .expect("file parses");
-        let config = complete(settings(&["--label", "c=x=y", "--state-dir=/b", "--tlsverify=false"]).merge_over(file)).expect("completes");
+        let config = complete(
+            settings(&["--label", "c=x=y", "--state-dir=/b", "--tlsverify=false"]).merge_over(file),
+        )
+        .expect("completes");
         assert_eq!(config.state_dir, Path::new("/b"));
         assert_eq!(config.hosts, [Endpoint::Unix("/f.sock".into())]);
         assert_eq!(config.labels, Labels::from([("c".into(), "x=y".into())]));
@@ -512,8 +566,14 @@ mod tests {
             let config = complete(settings(args)).expect("completes");
             config.exposed_hosts().iter().map(|host| host.to_string()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(exposed(&["-H", "tcp://127.0.0.1:1", "-H", "unix:///s", "-H", "tcp://[::1]:1"]), "");
-        assert_eq!(exposed(&["-H", "tcp://0.0.0.0:1", "-H", "tcp://10.0.0.1"]), "tcp://0.0.0.0:1 tcp://10.0.0.1:2375");
+        assert_eq!(
+            exposed(&["-H", "tcp://127.0.0.1:1", "-H", "unix:///s", "-H", "tcp://[::1]:1"]),
+            ""
+        );
+        assert_eq!(
+            exposed(&["-H", "tcp://0.0.0.0:1", "-H", "tcp://10.0.0.1"]),
+            "tcp://0.0.0.0:1 tcp://10.0.0.1:2375"
+        );
         assert_eq!(exposed(&["--tls", "-H", "tcp://10.0.0.1"]), "tcp://10.0.0.1:2376");
         assert_eq!(exposed(&["--tlsverify", "-H", "tcp://10.0.0.1"]), "");
     }
@@ -522,12 +582,21 @@ mod tests {
     fn bad_values_are_named() {
         let refused = |args: &[&str]| complete(settings(args)).expect_err("is refused").to_string();
         assert_eq!(refused(&["-H", "http://x"]), "invalid host \"http://x\"");
-        assert_eq!(refused(&["-H", "unix:///a", "-H", "unix:///a"]), "host \"unix:///a\" is given twice");
+        assert_eq!(
+            refused(&["-H", "unix:///a", "-H", "unix:///a"]),
+            "host \"unix:///a\" is given twice"
+        );
         assert_eq!(refused(&["--docker-host", "unix://"]), "invalid docker-host \"unix://\"");
-        assert_eq!(refused(&["--node-generic-resource", "GPU"]), "invalid generic resource \"GPU\": expected KIND=COUNT or KIND=NAME");
+        assert_eq!(
+            refused(&["--node-generic-resource", "GPU"]),
+            "invalid generic resource \"GPU\": expected KIND=COUNT or KIND=NAME"
+        );
         assert_eq!(refused(&["--label", "x"]), "invalid label \"x\": expected KEY=VALUE");
         assert_eq!(refused(&["--hostname", " "]), "hostname must not be empty");
-        assert_eq!(refused(&["--hostname", "h1\u{1b}[2J"]), "hostname \"h1\\u{1b}[2J\" has control characters");
+        assert_eq!(
+            refused(&["--hostname", "h1\u{1b}[2J"]),
+            "hostname \"h1\\u{1b}[2J\" has control characters"
+        );
         assert_eq!(refused(&["--label", "a=b\n"]), "label \"a=b\\n\" has control characters");
     }
 }

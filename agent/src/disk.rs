@@ -2,7 +2,8 @@
 
 use std::{io, path::Path};
 
-/// A task needs space for its image, its log and its own files. A node without tasks is an outage, so the margin is small.
+/// A task needs space for its image, its log and its own files. A node without tasks is an outage,
+/// so the margin is small.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 const FREE_INODES_MIN: u64 = 5000;
 /// A small disk needs only this fraction of its size.
@@ -30,7 +31,10 @@ impl DiskUsage {
                 used: to_bytes(disk.blocks().saturating_sub(disk.blocks_free())),
                 available: to_bytes(disk.blocks_available()),
             },
-            inodes: Capacity { used: disk.files().saturating_sub(disk.files_free()), available: disk.files_available() },
+            inodes: Capacity {
+                used: disk.files().saturating_sub(disk.files_free()),
+                available: disk.files_available(),
+            },
         })
     }
 
@@ -39,10 +43,12 @@ impl DiskUsage {
         self.bytes.percent().max(self.inodes.percent())
     }
 
-    /// A disk that was full needs twice the margin, so that one small file does not switch the node back and forth.
+    /// A disk that was full needs twice the margin, so that one small file does not switch the node
+    /// back and forth.
     pub(crate) fn is_full(self, was_full: bool) -> bool {
         let lacks = |capacity: Capacity, free_min: u64| {
-            capacity.available < free_min.min(capacity.total() / SMALL_DISK_DIVISOR) * if was_full { 2 } else { 1 }
+            capacity.available
+                < free_min.min(capacity.total() / SMALL_DISK_DIVISOR) * if was_full { 2 } else { 1 }
         };
         lacks(self.bytes, FREE_BYTES_MIN) || lacks(self.inodes, FREE_INODES_MIN)
     }
@@ -71,12 +77,20 @@ mod tests {
             (400, 41, [false, false]),
             (0, 0, [false, false]),
         ] {
-            let disk =
-                DiskUsage { bytes: Capacity { used: (size_mib - free_mib) << 20, available: free_mib << 20 }, inodes: Capacity::default() };
-            assert_eq!([false, true].map(|was_full| disk.is_full(was_full)), expected, "{free_mib} of {size_mib} MiB");
+            let disk = DiskUsage {
+                bytes: Capacity { used: (size_mib - free_mib) << 20, available: free_mib << 20 },
+                inodes: Capacity::default(),
+            };
+            assert_eq!(
+                [false, true].map(|was_full| disk.is_full(was_full)),
+                expected,
+                "{free_mib} of {size_mib} MiB"
+            );
         }
-        let without_inodes =
-            DiskUsage { bytes: Capacity { used: 0, available: 1 << 40 }, inodes: Capacity { used: 1 << 20, available: 9 } };
+        let without_inodes = DiskUsage {
+            bytes: Capacity { used: 0, available: 1 << 40 },
+            inodes: Capacity { used: 1 << 20, available: 9 },
+        };
         assert_eq!((without_inodes.is_full(false), without_inodes.percent()), (true, 100));
     }
 }

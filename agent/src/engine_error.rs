@@ -13,14 +13,17 @@ pub enum ExecutorError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The engine is reachable, but the operation cannot succeed yet, for example because the container is being removed.
+    /// The engine is reachable, but the operation cannot succeed yet, for example because the
+    /// container is being removed.
     #[error("{what}")]
     Transient {
         what: String,
         #[source]
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
-    #[error("dockerd cannot reach the agent's network driver; set the agent's plugin-dir to dockerd's /run/docker/plugins")]
+    #[error(
+        "dockerd cannot reach the agent's network driver; set the agent's plugin-dir to dockerd's /run/docker/plugins"
+    )]
     DriverUnreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A retry gives the same result. The text is Docker's.
     #[error("{0}")]
@@ -41,8 +44,11 @@ impl ExecutorError {
     }
 }
 
-/// Takes the engine's refusal of a network with the scope `local`. A plugin of global scope needs the allocator of Docker's managers.
+/// Takes the engine's refusal of a network with the scope `local`. A plugin of global scope needs
+/// the allocator of Docker's managers.
 pub(crate) fn explain_global_plugin(driver: &str, refusal: &str) -> Option<String> {
-    let text = format!("the network plugin {driver} has the scope global, which is not supported; use the driver overlay");
+    let text = format!(
+        "the network plugin {driver} has the scope global, which is not supported; use the driver overlay"
+    );
     refusal.contains("cannot downgrade network scope").then_some(text)
 }

@@ -2,8 +2,8 @@
 
 use super::paths::Paths;
 use crate::{
-    config::Config, doctor::Doctor, executor::Executor, images::Images, log_files::LogArchive, metrics::Metrics, network::Networks,
-    streams::calls::StreamSender, task_sockets::TaskSockets,
+    config::Config, doctor::Doctor, executor::Executor, images::Images, log_files::LogArchive,
+    metrics::Metrics, network::Networks, streams::calls::StreamSender, task_sockets::TaskSockets,
 };
 use std::sync::Arc;
 use swarm_types::NodeDescription;

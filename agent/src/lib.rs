@@ -1,12 +1,16 @@
-//! The agent of one host. It owns the API socket, the node's identity, its tasks and the local manager process.
+//! The agent of one host. It owns the API socket, the node's identity, its tasks and the local
+//! manager process.
 //!
-//! Invariant: a control plane failure never stops a container. Without managers the worker follows its last assignment. A restarted agent
-//! adopts the running containers, even after a crash.
+//! Invariant: a control plane failure never stops a container. Without managers the worker follows
+//! its last assignment. A restarted agent adopts the running containers, even after a crash.
 //!
-//! Modules communicate through the types of [`membership`] and through `watch` channels. Only [`daemon`] reads the configuration, wires the
-//! modules and spawns their loops.
+//! Modules communicate through the types of [`membership`] and through `watch` channels. Only
+//! [`daemon`] reads the configuration, wires the modules and spawns their loops.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests work in their own directories"))]
+#![cfg_attr(
+    test,
+    allow(clippy::disallowed_methods, reason = "tests work in their own directories")
+)]
 
 pub mod config;
 pub mod membership;

@@ -1,7 +1,9 @@
-//! Streams the logs of this host's tasks to the managers that subscribe to them. [`swarm_protocol::logs`] describes the protocol.
+//! Streams the logs of this host's tasks to the managers that subscribe to them.
+//! [`swarm_protocol::logs`] describes the protocol.
 //!
 //! Invariants:
-//! - Each subscription has its own connections to the manager and to the engine. A slow client blocks only its own subscription.
+//! - Each subscription has its own connections to the manager and to the engine. A slow client
+//!   blocks only its own subscription.
 //! - Reading stops when the connection to the manager closes.
 //! - Only the logs of the worker's tasks and the kept logs can be read.
 
@@ -69,7 +71,14 @@ enum SubscriptionError {
 
 impl LogReader {
     pub(crate) fn new(host: &HostContext, dialer: ManagerDialer, worker: WorkerHandle) -> Self {
-        Self { dialer, sources: LogSources { executor: Arc::clone(&host.executor), archive: host.log_archive.clone() }, worker }
+        Self {
+            dialer,
+            sources: LogSources {
+                executor: Arc::clone(&host.executor),
+                archive: host.log_archive.clone(),
+            },
+            worker,
+        }
     }
 
     /// Serves subscriptions and removes old kept logs, until the channel closes.
@@ -108,13 +117,20 @@ impl LogReader {
 
     /// Serves one subscription until the manager ends it.
     async fn serve(&self, subscription: &LogSubscription) -> Result<(), SubscriptionError> {
-        let mut connection = self.dialer.connect(&subscription.manager, ConnectOptions::AGENT).await?;
+        let mut connection =
+            self.dialer.connect(&subscription.manager, ConnectOptions::AGENT).await?;
         let (frames_tx, frames_rx) = mpsc::channel::<Bytes>(SEND_QUEUE);
         let path = format!("{}?id={}&can_search=true", paths::LOGS, subscription.id);
-        let mut commands = connection.send(Method::POST, &path, headers::MSGPACK, chunk_body(frames_rx)).await?.into_body();
+        let mut commands = connection
+            .send(Method::POST, &path, headers::MSGPACK, chunk_body(frames_rx))
+            .await?
+            .into_body();
         let mut decoder = FrameDecoder::default();
-        let sender =
-            LogSender { frames_tx, credit: Arc::new(Semaphore::new(0)), concurrency: Arc::new(Semaphore::new(CONCURRENT_LOGS_MAX)) };
+        let sender = LogSender {
+            frames_tx,
+            credit: Arc::new(Semaphore::new(0)),
+            concurrency: Arc::new(Semaphore::new(CONCURRENT_LOGS_MAX)),
+        };
         let mut logs: JoinSet<Result<(), ExecutorError>> = JoinSet::new();
         loop {
             // Both are cancel-safe: a partial frame stays in the decoder.
@@ -129,12 +145,25 @@ impl LogReader {
                 None => return Ok(()),
                 Some(LogCommand::Credit(bytes)) => sender.credit.add_permits(bytes as usize),
                 Some(LogCommand::Read(requested)) => {
-                    let mut containers = self.worker.containers(requested.iter().map(|log| log.task).collect()).await;
+                    let mut containers = self
+                        .worker
+                        .containers(requested.iter().map(|log| log.task).collect())
+                        .await;
                     let mut removed = Vec::new();
                     for log in requested {
                         match containers.remove(&log.task) {
-                            Some(container) => drop(logs.spawn(send_log(self.sources.clone(), log, Some(container), sender.clone()))),
-                            None => removed.push(send_log(self.sources.clone(), log, None, sender.clone())),
+                            Some(container) => drop(logs.spawn(send_log(
+                                self.sources.clone(),
+                                log,
+                                Some(container),
+                                sender.clone(),
+                            ))),
+                            None => removed.push(send_log(
+                                self.sources.clone(),
+                                log,
+                                None,
+                                sender.clone(),
+                            )),
                         }
                     }
                     // One after the other, so that the first task of a crash loop comes first.
@@ -152,12 +181,17 @@ impl LogReader {
         }
     }
 
-    /// Includes the containers, because a task leaves the state before its log is kept. They are listed first, so that none is missed.
-    async fn list_kept(&self, selector: KeptLogSelector) -> Result<Vec<KeptLog>, SubscriptionError> {
+    /// Includes the containers, because a task leaves the state before its log is kept. They are
+    /// listed first, so that none is missed.
+    async fn list_kept(
+        &self,
+        selector: KeptLogSelector,
+    ) -> Result<Vec<KeptLog>, SubscriptionError> {
         let node = self.dialer.node_id;
         let mut of_containers = self.sources.executor.list_logs(node).await?;
         of_containers.retain(|log| selector.matches(log));
-        let mut logs = self.sources.archive.list(node, selector).await.map_err(SubscriptionError::List)?;
+        let mut logs =
+            self.sources.archive.list(node, selector).await.map_err(SubscriptionError::List)?;
         logs.append(&mut of_containers);
         Ok(logs)
     }
@@ -187,8 +221,14 @@ impl LogSender {
     }
 }
 
-/// Sends the log of one task. Returns temporary engine errors, which the client must not see. Other errors go to the manager.
-async fn send_log(sources: LogSources, log: TaskLog, container: Option<ContainerId>, sender: LogSender) -> Result<(), ExecutorError> {
+/// Sends the log of one task. Returns temporary engine errors, which the client must not see. Other
+/// errors go to the manager.
+async fn send_log(
+    sources: LogSources,
+    log: TaskLog,
+    container: Option<ContainerId>,
+    sender: LogSender,
+) -> Result<(), ExecutorError> {
     let _permit = if log.options.follow { None } else { sender.concurrency.acquire().await.ok() };
     let error = match send_chunks(&sources, &log, container, &sender).await {
         Ok(()) => String::new(),
@@ -199,10 +239,17 @@ async fn send_log(sources: LogSources, log: TaskLog, container: Option<Container
     Ok(())
 }
 
-async fn send_chunks(sources: &LogSources, log: &TaskLog, container: Option<ContainerId>, sender: &LogSender) -> Result<(), ExecutorError> {
+async fn send_chunks(
+    sources: &LogSources,
+    log: &TaskLog,
+    container: Option<ContainerId>,
+    sender: &LogSender,
+) -> Result<(), ExecutorError> {
     // A container with a kept log is being removed.
     let mut chunks = match container {
-        Some(container) if !sources.archive.contains(log.task).await => sources.executor.logs(&container, &log.options).await?,
+        Some(container) if !sources.archive.contains(log.task).await => {
+            sources.executor.logs(&container, &log.options).await?
+        }
         _ => sources.archive.read(log.task, &log.options).await?,
     };
     while let Some(chunk) = chunks.next().await {
@@ -214,7 +261,10 @@ async fn send_chunks(sources: &LogSources, log: &TaskLog, container: Option<Cont
 }
 
 /// Returns `None` when the manager has ended the subscription.
-async fn next_command(decoder: &mut FrameDecoder, commands: &mut Incoming) -> Result<Option<LogCommand>, SubscriptionError> {
+async fn next_command(
+    decoder: &mut FrameDecoder,
+    commands: &mut Incoming,
+) -> Result<Option<LogCommand>, SubscriptionError> {
     loop {
         if let Some(command) = decoder.next_value()? {
             return Ok(Some(command));

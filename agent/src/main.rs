@@ -1,6 +1,10 @@
 //! The `swarm-agent` binary: parses the flags and runs the daemon.
 
-#![deny(clippy::print_stderr, clippy::print_stdout, reason = "the macros panic while the disk is full")]
+#![deny(
+    clippy::print_stderr,
+    clippy::print_stdout,
+    reason = "the macros panic while the disk is full"
+)]
 
 use clap::Parser as _;
 use std::{io::Write as _, process::ExitCode};
@@ -10,8 +14,8 @@ use swarm_agent::{
     daemon,
     executor::job_standby::{JOB_STANDBY_SUBCOMMAND, run_job_standby},
     network::{
-        DNS_STANDBY_SUBCOMMAND, STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_dns_standby, run_standby,
-        start_standby,
+        DNS_STANDBY_SUBCOMMAND, STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND,
+        run_dns_standby, run_standby, start_standby,
     },
     run_freezer,
 };

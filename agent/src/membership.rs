@@ -1,4 +1,5 @@
-//! The interface between the gateway and the node loop. The node loop implements it, and the gateway maps its errors to HTTP statuses.
+//! The interface between the gateway and the node loop. The node loop implements it, and the
+//! gateway maps its errors to HTTP statuses.
 
 use std::{future::Future, net::IpAddr, pin::Pin};
 use swarm_pki::ClockFault;
@@ -12,14 +13,22 @@ pub trait Membership: Send + Sync + 'static {
     fn view(&self) -> NodeView;
     /// Returns `None` if the local manager does not respond.
     fn manager_status(&self) -> MembershipFuture<'_, Option<ManagerStatus>>;
-    /// Creates a swarm with this host as its first manager, empty or from a `backup` stream. Returns when the manager is ready.
-    fn init(&self, request: InitRequest, backup: Option<Vec<u8>>) -> MembershipFuture<'_, Result<NodeId, InitError>>;
-    /// Returns when the node is active. After [`JoinError::Timeout`] the join continues in the background.
+    /// Creates a swarm with this host as its first manager, empty or from a `backup` stream.
+    /// Returns when the manager is ready.
+    fn init(
+        &self,
+        request: InitRequest,
+        backup: Option<Vec<u8>>,
+    ) -> MembershipFuture<'_, Result<NodeId, InitError>>;
+    /// Returns when the node is active. After [`JoinError::Timeout`] the join continues in the
+    /// background.
     fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>>;
-    /// Changes the addresses that `request` sets, and dials its remote address until a session is open. Ignores its other fields.
+    /// Changes the addresses that `request` sets, and dials its remote address until a session is
+    /// open. Ignores its other fields.
     fn reconnect(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>>;
 
-    /// Sends the unlock key to the local manager. Returns when the node is active, or after a timeout.
+    /// Sends the unlock key to the local manager. Returns when the node is active, or after a
+    /// timeout.
     fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>>;
     /// Removes this node's task containers, identity and state.
     fn leave(&self, force: bool) -> MembershipFuture<'_, Result<(), LeaveError>>;
@@ -65,13 +74,21 @@ pub enum AddressError {
     Empty { field: &'static str },
     #[error("could not parse listen address {0}")]
     ListenForm(String),
-    #[error("listen address must be an IP address or network interface (with optional port number)")]
+    #[error(
+        "listen address must be an IP address or network interface (with optional port number)"
+    )]
     Listen,
-    #[error("advertise address must be a non-zero IP address or network interface (with optional port number)")]
+    #[error(
+        "advertise address must be a non-zero IP address or network interface (with optional port number)"
+    )]
     Advertise,
-    #[error("default advertise address must be a non-zero IP address or network interface (without a port number)")]
+    #[error(
+        "default advertise address must be a non-zero IP address or network interface (without a port number)"
+    )]
     DefaultAdvertise,
-    #[error("data path address must be a non-zero IP address or network interface (without a port number)")]
+    #[error(
+        "data path address must be a non-zero IP address or network interface (without a port number)"
+    )]
     DataPath,
     #[error("interface {name} has more than one {family} address ({first} and {second})")]
     InterfaceAmbiguous { name: String, family: &'static str, first: String, second: String },
@@ -79,7 +96,9 @@ pub enum AddressError {
     InterfaceEmpty(String),
     #[error("could not find the system's IP address")]
     NotFound,
-    #[error("could not choose an IP address to advertise since this system has multiple addresses on {0}")]
+    #[error(
+        "could not choose an IP address to advertise since this system has multiple addresses on {0}"
+    )]
     Ambiguous(String),
     #[error(
         "must specify a listening address because the address to advertise is not recognized as a system address, and a \
@@ -101,7 +120,9 @@ pub enum InitError {
     /// This and the next two variants occur only with `--force-new-cluster` and `swarm reconnect`.
     #[error("This node is not part of a swarm")]
     NoSwarm,
-    #[error("This node is not a swarm manager. A new cluster can only be made of the state of a manager.")]
+    #[error(
+        "This node is not a swarm manager. A new cluster can only be made of the state of a manager."
+    )]
     NotManager,
     #[error("{LOCKED}")]
     Locked,
@@ -140,7 +161,9 @@ pub enum JoinError {
     /// Carries the manager's HTTP status and message.
     #[error("{message}")]
     Refused { status: u16, message: String },
-    #[error("rpc error: code = Unavailable desc = connection error: desc = \"transport: Error while dialing {0}\"")]
+    #[error(
+        "rpc error: code = Unavailable desc = connection error: desc = \"transport: Error while dialing {0}\""
+    )]
     Unavailable(String),
     /// The remote server is not a swarm manager.
     #[error("{0}")]
@@ -172,7 +195,9 @@ pub enum LeaveError {
     /// The host is a manager. The text explains the effect on the quorum.
     #[error("{0}")]
     Manager(String),
-    #[error("Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.")]
+    #[error(
+        "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message."
+    )]
     Locked,
     /// The node stays a member.
     #[error("could not remove the containers of this node's tasks: {0}")]

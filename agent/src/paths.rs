@@ -65,17 +65,25 @@ impl Paths {
 
     /// Makes the manager force a new cluster at its next start. The manager must be stopped.
     pub(crate) fn mark_new_cluster(&self) -> io::Result<()> {
-        replace_file(&self.manager.path().join(FORCE_NEW_CLUSTER_MARKER), &[], FileMode::Umask, Durability::Synced)
+        replace_file(
+            &self.manager.path().join(FORCE_NEW_CLUSTER_MARKER),
+            &[],
+            FileMode::Umask,
+            Durability::Synced,
+        )
     }
 
     /// See [`ManagerDir::discard`].
     pub(crate) fn wipe_manager(&self) -> io::Result<()> {
-        self.manager.discard().map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.manager.path().display())))?;
+        self.manager.discard().map_err(|error| {
+            io::Error::new(error.kind(), format!("{}: {error}", self.manager.path().display()))
+        })?;
         remove_file(&self.manager_socket)?;
         remove_file(&self.manager_lock)
     }
 
-    /// Removes the files of a membership, except the certificates and the node record. All loops must be stopped.
+    /// Removes the files of a membership, except the certificates and the node record. All loops
+    /// must be stopped.
     pub(crate) fn wipe(&self) -> io::Result<()> {
         self.wipe_manager()?;
         remove_dir(&self.worker)?;
@@ -99,12 +107,15 @@ fn remove_file(path: &Path) -> io::Result<()> {
 
 fn ignore_not_found(path: &Path, removed: io::Result<()>) -> io::Result<()> {
     match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+        }
         _ => Ok(()),
     }
 }
 
-/// Removes the certificates, the state and the node record. The record is last, because a restart resumes from it.
+/// Removes the certificates, the state and the node record. The record is last, because a restart
+/// resumes from it.
 pub(crate) fn wipe(paths: &Paths) -> Result<(), String> {
     CertStore::new(&paths.state_dir).wipe().map_err(|error| chain(&error))?;
     paths.wipe().map_err(|error| error.to_string())?;

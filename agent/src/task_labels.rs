@@ -5,7 +5,8 @@ use swarm_types::{PortConfig, PublishMode, TaskId};
 pub(crate) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
 pub(crate) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
 
-/// Names the agent that created the container. It outlives the node id, and Docker Swarm does not set it.
+/// Names the agent that created the container. It outlives the node id, and Docker Swarm does not
+/// set it.
 pub(crate) const LABEL_CREATOR: &str = "com.docker.swarm.creator";
 
 /// The number of networks that a container needs before it starts. Set only if it exceeds one.
@@ -14,21 +15,25 @@ pub(crate) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
 /// The host ports that the agent publishes for a container. The engine does not know them.
 pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
 
-/// The reference that the client gave, on a container that was created from the agent's tag of that image.
+/// The reference that the client gave, on a container that was created from the agent's tag of that
+/// image.
 pub(crate) const LABEL_IMAGE: &str = "com.docker.swarm.image";
 
-/// The stack of the task's service, for the log that outlives the container. The operator's `com.docker.stack.namespace` proves nothing.
+/// The stack of the task's service, for the log that outlives the container. The operator's
+/// `com.docker.stack.namespace` proves nothing.
 pub(crate) const LABEL_STACK: &str = "com.docker.swarm.stack";
 
 pub(crate) use swarm_protocol::restriction::LABEL_VOLUME_OWNER;
 
-/// Formats the value of [`LABEL_CREATOR`]. The driver name depends only on the path of the state directory, so it survives its deletion.
-/// The container's name excludes the containers that inherit the label from a committed image.
+/// Formats the value of [`LABEL_CREATOR`]. The driver name depends only on the path of the state
+/// directory, so it survives its deletion. The container's name excludes the containers that
+/// inherit the label from a committed image.
 pub(crate) fn creator_text(driver: &str, container_name: &str) -> String {
     format!("{driver}/{container_name}")
 }
 
-/// Formats the value of [`LABEL_STACK`]. The task's id excludes a value that an image or a spec has brought.
+/// Formats the value of [`LABEL_STACK`]. The task's id excludes a value that an image or a spec has
+/// brought.
 pub(crate) fn stack_text(task: TaskId, stack: &str) -> String {
     format!("{task}/{stack}")
 }
@@ -40,7 +45,9 @@ pub(crate) fn parse_stack(task: TaskId, text: &str) -> Option<&str> {
 
 /// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
 pub(crate) fn ports_text(ports: &[PortConfig]) -> String {
-    let text = |port: &PortConfig| format!("{}:{}/{}", port.published_port, port.target_port, port.protocol);
+    let text = |port: &PortConfig| {
+        format!("{}:{}/{}", port.published_port, port.target_port, port.protocol)
+    };
     ports.iter().map(text).collect::<Vec<_>>().join(",")
 }
 

@@ -1,6 +1,7 @@
 //! Reads the resource usage of a container from its cgroups and its network namespace.
 //!
-//! The cgroup's path comes from `/proc/PID/cgroup`, so it is independent of dockerd's cgroup driver and of `--cgroup-parent`.
+//! The cgroup's path comes from `/proc/PID/cgroup`, so it is independent of dockerd's cgroup driver
+//! and of `--cgroup-parent`.
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
 
@@ -52,37 +53,67 @@ pub(crate) struct UsageReader {
 impl UsageReader {
     pub(crate) fn new(root: &str) -> Self {
         let is_v2 = PathBuf::from(format!("{root}/sys/fs/cgroup/cgroup.controllers")).exists();
-        Self { root: root.to_owned(), is_v2, host_namespace: network_namespace(&format!("{root}/proc/self")) }
+        Self {
+            root: root.to_owned(),
+            is_v2,
+            host_namespace: network_namespace(&format!("{root}/proc/self")),
+        }
     }
 
-    /// Returns no values if `pid` is not in that container, which is the case after its exit and with a remote engine.
-    pub(crate) fn read_usage(&self, pid: i64, container_id: &str) -> Result<ContainerUsage, ReadError> {
+    /// Returns no values if `pid` is not in that container, which is the case after its exit and
+    /// with a remote engine.
+    pub(crate) fn read_usage(
+        &self,
+        pid: i64,
+        container_id: &str,
+    ) -> Result<ContainerUsage, ReadError> {
         let process = format!("{}/proc/{pid}", self.root);
         let membership = read_if_present(format!("{process}/cgroup"))?;
-        let Some(cgroup) = find_cgroup(&membership, container_id) else { return Ok(ContainerUsage::default()) };
+        let Some(cgroup) = find_cgroup(&membership, container_id) else {
+            return Ok(ContainerUsage::default());
+        };
         let mut usage = if self.is_v2 { self.read_v2(cgroup) } else { self.read_v1(cgroup) }?;
         if network_namespace(&process) != self.host_namespace {
             let devices = read_if_present(format!("{process}/net/dev"))?;
-            let counters = devices.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| name.trim_start() != "lo");
-            let sum_column = |index| sum(&devices, counters.clone().filter_map(|(_, row)| row.split_ascii_whitespace().nth(index)));
+            let counters = devices
+                .lines()
+                .filter_map(|line| line.split_once(':'))
+                .filter(|(name, _)| name.trim_start() != "lo");
+            let sum_column = |index| {
+                sum(
+                    &devices,
+                    counters.clone().filter_map(|(_, row)| row.split_ascii_whitespace().nth(index)),
+                )
+            };
             (usage.received_bytes, usage.sent_bytes) = (sum_column(0), sum_column(8));
         }
         Ok(usage)
     }
 
-    /// Returns the directory that freezes all processes of the container, or `None` if `pid` is not in it.
-    pub(crate) fn find_freezer(&self, pid: i64, container_id: &str) -> Result<Option<PathBuf>, ReadError> {
+    /// Returns the directory that freezes all processes of the container, or `None` if `pid` is not
+    /// in it.
+    pub(crate) fn find_freezer(
+        &self,
+        pid: i64,
+        container_id: &str,
+    ) -> Result<Option<PathBuf>, ReadError> {
         let membership = read_if_present(format!("{}/proc/{pid}/cgroup", self.root))?;
         let hierarchy = if self.is_v2 { "" } else { "/freezer" };
-        Ok(find_cgroup(&membership, container_id).map(|cgroup| format!("{}/sys/fs/cgroup{hierarchy}{cgroup}", self.root).into()))
+        Ok(find_cgroup(&membership, container_id)
+            .map(|cgroup| format!("{}/sys/fs/cgroup{hierarchy}{cgroup}", self.root).into()))
     }
 
     /// Returns the processor time and the memory of the whole host.
     pub(crate) fn read_host_usage(&self) -> Result<ContainerUsage, ReadError> {
         let stat = read_if_present(format!("{}/proc/stat", self.root))?;
-        let memory = read_if_present(format!("{}/proc/meminfo", self.root))?.replace(" kB", "").replace(' ', "");
+        let memory = read_if_present(format!("{}/proc/meminfo", self.root))?
+            .replace(" kB", "")
+            .replace(' ', "");
         let columns = stat.split_ascii_whitespace().enumerate().take(8);
-        let busy_ticks = sum(&stat, columns.filter(|(index, _)| BUSY_COLUMNS.contains(index)).map(|(_, ticks)| ticks));
+        let busy_ticks = sum(
+            &stat,
+            columns.filter(|(index, _)| BUSY_COLUMNS.contains(index)).map(|(_, ticks)| ticks),
+        );
         let kibibytes = find_value(&memory, "MemTotal:").zip(find_value(&memory, "MemAvailable:"));
         Ok(ContainerUsage {
             cpu_seconds: busy_ticks.map(|ticks| ticks / TICKS_PER_SECOND),
@@ -92,14 +123,20 @@ impl UsageReader {
     }
 
     fn read_v2(&self, cgroup: &str) -> Result<ContainerUsage, ReadError> {
-        let read = |file: &str| read_if_present(format!("{}/sys/fs/cgroup{cgroup}/{file}", self.root));
+        let read =
+            |file: &str| read_if_present(format!("{}/sys/fs/cgroup{cgroup}/{file}", self.root));
         let cpu = read("cpu.stat")?;
         let io = read("io.stat")?;
-        let sum_io = |key: &str| sum(&io, io.split_ascii_whitespace().filter_map(|field| field.strip_prefix(key)));
+        let sum_io = |key: &str| {
+            sum(&io, io.split_ascii_whitespace().filter_map(|field| field.strip_prefix(key)))
+        };
         Ok(ContainerUsage {
             cpu_seconds: find_value(&cpu, "usage_usec ").map(|micros| micros / 1e6),
             throttled_seconds: find_value(&cpu, "throttled_usec ").map(|micros| micros / 1e6),
-            memory_bytes: working_set(&read("memory.current")?, find_value(&read("memory.stat")?, "inactive_file ")),
+            memory_bytes: working_set(
+                &read("memory.current")?,
+                find_value(&read("memory.stat")?, "inactive_file "),
+            ),
             memory_limit_bytes: parse_value(&read("memory.max")?),
             threads: parse_value(&read("pids.current")?),
             read_bytes: sum_io("rbytes="),
@@ -110,16 +147,27 @@ impl UsageReader {
 
     fn read_v1(&self, cgroup: &str) -> Result<ContainerUsage, ReadError> {
         // Controllers that share a hierarchy have a symbolic link each.
-        let read =
-            |controller: &str, file: &str| read_if_present(format!("{}/sys/fs/cgroup/{controller}{cgroup}/{controller}.{file}", self.root));
+        let read = |controller: &str, file: &str| {
+            read_if_present(format!(
+                "{}/sys/fs/cgroup/{controller}{cgroup}/{controller}.{file}",
+                self.root
+            ))
+        };
         let memory = read("memory", "stat")?;
         let io = read("blkio", "throttle.io_service_bytes_recursive")?;
-        let sum_io = |key: &str| sum(&io, io.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix(key)));
+        let sum_io = |key: &str| {
+            sum(&io, io.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix(key)))
+        };
         Ok(ContainerUsage {
             cpu_seconds: parse_value(&read("cpuacct", "usage")?).map(|nanos| nanos / 1e9),
-            throttled_seconds: find_value(&read("cpu", "stat")?, "throttled_time ").map(|nanos| nanos / 1e9),
-            memory_bytes: working_set(&read("memory", "usage_in_bytes")?, find_value(&memory, "total_inactive_file ")),
-            memory_limit_bytes: parse_value(&read("memory", "limit_in_bytes")?).filter(|bytes| *bytes < UNLIMITED_BYTES_MIN),
+            throttled_seconds: find_value(&read("cpu", "stat")?, "throttled_time ")
+                .map(|nanos| nanos / 1e9),
+            memory_bytes: working_set(
+                &read("memory", "usage_in_bytes")?,
+                find_value(&memory, "total_inactive_file "),
+            ),
+            memory_limit_bytes: parse_value(&read("memory", "limit_in_bytes")?)
+                .filter(|bytes| *bytes < UNLIMITED_BYTES_MIN),
             threads: parse_value(&read("pids", "current")?),
             read_bytes: sum_io("Read "),
             written_bytes: sum_io("Write "),
@@ -128,7 +176,8 @@ impl UsageReader {
     }
 }
 
-/// Returns the path up to the directory that has the container's id in its name. The process may be in a cgroup below that directory.
+/// Returns the path up to the directory that has the container's id in its name. The process may be
+/// in a cgroup below that directory.
 fn find_cgroup<'a>(membership: &'a str, container_id: &str) -> Option<&'a str> {
     membership.lines().find_map(|line| {
         let path = line.splitn(3, ':').nth(2)?;
@@ -148,7 +197,14 @@ fn read_if_present(path: String) -> Result<String, ReadError> {
     // `take` avoids two system calls that ask for the size, which these files do not report.
     match File::open(&path).and_then(|file| file.take(u64::MAX).read_to_string(&mut text)) {
         Ok(_) => Ok(text),
-        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH | libc::ENODEV | libc::ENXIO)) => Ok(String::new()),
+        Err(error)
+            if matches!(
+                error.raw_os_error(),
+                Some(libc::ENOENT | libc::ESRCH | libc::ENODEV | libc::ENXIO)
+            ) =>
+        {
+            Ok(String::new())
+        }
         Err(source) => Err(ReadError { path, source }),
     }
 }
@@ -182,17 +238,29 @@ mod tests {
   eth1:12345678      1    0    0    0     0          0         0       20      1    0    0    0     0       0          0
 ";
     /// The cgroupfs driver, the systemd driver, and a container that runs systemd itself.
-    const LAYOUTS: [(&str, &str); 3] =
-        [("/docker/c0ffee", ""), ("/system.slice/docker-c0ffee.scope", ""), ("/system.slice/docker-c0ffee.scope", "/init.scope")];
+    const LAYOUTS: [(&str, &str); 3] = [
+        ("/docker/c0ffee", ""),
+        ("/system.slice/docker-c0ffee.scope", ""),
+        ("/system.slice/docker-c0ffee.scope", "/init.scope"),
+    ];
 
     fn read_usage(membership: &str, cgroup_files: &[(String, &str)]) -> ContainerUsage {
         let root = tempfile::tempdir().expect("a directory");
-        let process = [("cgroup", membership), ("net/dev", DEVICES), ("ns/net", "")].map(|(name, text)| (format!("proc/7/{name}"), text));
-        for (name, text) in cgroup_files.iter().map(|(name, text)| (format!("sys/fs/cgroup/{name}"), *text)).chain(process) {
+        let process = [("cgroup", membership), ("net/dev", DEVICES), ("ns/net", "")]
+            .map(|(name, text)| (format!("proc/7/{name}"), text));
+        for (name, text) in cgroup_files
+            .iter()
+            .map(|(name, text)| (format!("sys/fs/cgroup/{name}"), *text))
+            .chain(process)
+        {
             let path = root.path().join(name);
-            fs::create_dir_all(path.parent().expect("a parent")).and_then(|()| fs::write(&path, text)).expect("writes");
+            fs::create_dir_all(path.parent().expect("a parent"))
+                .and_then(|()| fs::write(&path, text))
+                .expect("writes");
         }
-        UsageReader::new(root.path().to_str().expect("UTF-8")).read_usage(7, "c0ffee").expect("reads")
+        UsageReader::new(root.path().to_str().expect("UTF-8"))
+            .read_usage(7, "c0ffee")
+            .expect("reads")
     }
 
     fn expected() -> ContainerUsage {
@@ -212,17 +280,26 @@ mod tests {
     #[test]
     fn cgroup_v2_is_read_with_both_drivers() {
         let files = [
-            ("cpu.stat", "usage_usec 2500000\nuser_usec 1\nnr_throttled 9\nthrottled_usec 500000\n"),
+            (
+                "cpu.stat",
+                "usage_usec 2500000\nuser_usec 1\nnr_throttled 9\nthrottled_usec 500000\n",
+            ),
             ("memory.current", "8000\n"),
             ("memory.stat", "anon 1\ninactive_anon 2\ninactive_file 1000\nactive_file 3\n"),
             ("memory.max", "max\n"),
             ("pids.current", "3\n"),
-            ("io.stat", "8:0 rbytes=10 wbytes=1 rios=9 wios=9 dbytes=9 dios=9\n8:16 rbytes=20 wbytes=2 rios=9 wios=9 dbytes=9 dios=9\n"),
+            (
+                "io.stat",
+                "8:0 rbytes=10 wbytes=1 rios=9 wios=9 dbytes=9 dios=9\n8:16 rbytes=20 wbytes=2 rios=9 wios=9 dbytes=9 dios=9\n",
+            ),
         ];
         for (cgroup, child) in LAYOUTS {
             let mut files = files.map(|(name, text)| (format!("{cgroup}/{name}"), text)).to_vec();
             files.push(("cgroup.controllers".into(), ""));
-            assert_eq!(read_usage(&format!("1:name=systemd:/\n0::{cgroup}{child}\n"), &files), expected());
+            assert_eq!(
+                read_usage(&format!("1:name=systemd:/\n0::{cgroup}{child}\n"), &files),
+                expected()
+            );
         }
     }
 
@@ -235,11 +312,20 @@ mod tests {
             ("memory", "stat", "inactive_file 1\ntotal_inactive_file 1000\n"),
             ("memory", "limit_in_bytes", "9223372036854771712\n"),
             ("pids", "current", "3\n"),
-            ("blkio", "throttle.io_service_bytes_recursive", "8:0 Read 10\n8:0 Write 3\n8:0 Total 13\n8:16 Read 20\nTotal 33\n"),
+            (
+                "blkio",
+                "throttle.io_service_bytes_recursive",
+                "8:0 Read 10\n8:0 Write 3\n8:0 Total 13\n8:16 Read 20\nTotal 33\n",
+            ),
         ];
         for (cgroup, child) in LAYOUTS {
-            let files = files.map(|(controller, name, text)| (format!("{controller}{cgroup}/{controller}.{name}"), text));
-            assert_eq!(read_usage(&format!("5:rdma:/\n4:cpu,cpuacct:{cgroup}{child}\n0::/\n"), &files), expected());
+            let files = files.map(|(controller, name, text)| {
+                (format!("{controller}{cgroup}/{controller}.{name}"), text)
+            });
+            assert_eq!(
+                read_usage(&format!("5:rdma:/\n4:cpu,cpuacct:{cgroup}{child}\n0::/\n"), &files),
+                expected()
+            );
         }
     }
 
@@ -247,8 +333,16 @@ mod tests {
     fn the_usage_of_the_host_excludes_idle_time_and_caches() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("proc")).unwrap();
-        fs::write(root.path().join("proc/stat"), "cpu  100 20 100 9999 999 10 20 99 9 9\ncpu0 1 1 1 1\n").unwrap();
-        fs::write(root.path().join("proc/meminfo"), "MemTotal:    10 kB\nMemFree:      1 kB\nMemAvailable: 6 kB\n").unwrap();
+        fs::write(
+            root.path().join("proc/stat"),
+            "cpu  100 20 100 9999 999 10 20 99 9 9\ncpu0 1 1 1 1\n",
+        )
+        .unwrap();
+        fs::write(
+            root.path().join("proc/meminfo"),
+            "MemTotal:    10 kB\nMemFree:      1 kB\nMemAvailable: 6 kB\n",
+        )
+        .unwrap();
         let usage = UsageReader::new(root.path().to_str().unwrap()).read_host_usage().unwrap();
         assert_eq!((usage.cpu_seconds, usage.memory_bytes), (Some(2.5), Some(4096.0)));
     }
@@ -256,7 +350,11 @@ mod tests {
     #[test]
     fn a_reused_pid_and_a_disabled_controller_give_no_values() {
         assert_eq!(read_usage("0::/user.slice\n", &[]), ContainerUsage::default());
-        let network = ContainerUsage { received_bytes: expected().received_bytes, sent_bytes: Some(30.0), ..ContainerUsage::default() };
+        let network = ContainerUsage {
+            received_bytes: expected().received_bytes,
+            sent_bytes: Some(30.0),
+            ..ContainerUsage::default()
+        };
         assert_eq!(read_usage("0::/docker/c0ffee\n", &[]), network);
     }
 }

@@ -19,7 +19,9 @@ pub struct Api {
 impl Api {
     /// Connects and spawns the connection's driver, which stops when this value is dropped.
     pub async fn connect(socket: &Path) -> Result<Self> {
-        let stream = UnixStream::connect(socket).await.with_context(|| format!("could not connect to {}", socket.display()))?;
+        let stream = UnixStream::connect(socket)
+            .await
+            .with_context(|| format!("could not connect to {}", socket.display()))?;
         Self::over(stream).await
     }
 
@@ -32,7 +34,12 @@ impl Api {
     }
 
     /// Sends a request and reads the whole response.
-    pub async fn send(&mut self, method: Method, path: &str, body: Vec<u8>) -> Result<(StatusCode, Bytes)> {
+    pub async fn send(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<(StatusCode, Bytes)> {
         self.sender.ready().await?;
         let request = Request::builder()
             .method(method)
@@ -55,7 +62,11 @@ impl Api {
     /// Posts JSON and returns the response body. Fails on an error status.
     pub async fn post(&mut self, path: &str, body: &Value) -> Result<Bytes> {
         let (status, response) = self.send(Method::POST, path, serde_json::to_vec(body)?).await?;
-        ensure!(status.is_success(), "POST {path}: {status} {}", String::from_utf8_lossy(&response));
+        ensure!(
+            status.is_success(),
+            "POST {path}: {status} {}",
+            String::from_utf8_lossy(&response)
+        );
         Ok(response)
     }
 }

@@ -1,4 +1,5 @@
-//! Runs an earlier build of this project for comparison. `scripts/bench.sh` names its commit and builds it.
+//! Runs an earlier build of this project for comparison. `scripts/bench.sh` names its commit and
+//! builds it.
 
 use anyhow::Result;
 use std::path::PathBuf;
@@ -13,10 +14,13 @@ pub(crate) const RELEASE: &str = "SWARM_RELEASE_BASELINE_DIR";
 pub(crate) fn form(variable: &str, managers: u8, workers: u8) -> Result<Option<Cluster>> {
     let Some(bin_dir) = find_programs(variable) else { return Ok(None) };
     let options = AgentOptions { bin_dir: Some(bin_dir), ..AgentOptions::default() };
-    Cluster::with_options(Testbed::up(managers + workers)?, |_| options.clone())?.form(managers, workers).map(Some)
+    Cluster::with_options(Testbed::up(managers + workers)?, |_| options.clone())?
+        .form(managers, workers)
+        .map(Some)
 }
 
-/// Returns the directory that an environment variable names. Prints a notice if the variable is unset or empty.
+/// Returns the directory that an environment variable names. Prints a notice if the variable is
+/// unset or empty.
 pub(crate) fn find_programs(variable: &str) -> Option<PathBuf> {
     let directory = std::env::var_os(variable).filter(|value| !value.is_empty());
     if directory.is_none() {

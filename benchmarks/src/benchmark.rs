@@ -12,7 +12,8 @@ pub struct Options {
     /// The duration of `soak`.
     #[arg(long, default_value_t = 30)]
     pub soak_minutes: u64,
-    /// The number of busy loops beside `soak`; the default is one per core. Use 0 if another program provides the load.
+    /// The number of busy loops beside `soak`; the default is one per core. Use 0 if another
+    /// program provides the load.
     #[arg(long)]
     pub busy_loops: Option<usize>,
 }
@@ -25,7 +26,8 @@ pub struct Benchmark {
     pub run: fn(Options) -> Result<Vec<Measurement>>,
 }
 
-/// Creates the runtime for a benchmark's clients. It has one thread, to leave the CPUs to the servers.
+/// Creates the runtime for a benchmark's clients. It has one thread, to leave the CPUs to the
+/// servers.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
@@ -50,13 +52,19 @@ pub(crate) fn seconds(time: Duration) -> String {
 
 /// Formats our time as a multiple of Docker's.
 pub(crate) fn ratio_to_docker(ours: Duration, theirs: Option<Duration>) -> String {
-    theirs.map_or_else(String::new, |theirs| format!("{:.3} × Docker", ours.as_secs_f64() / theirs.as_secs_f64()))
+    theirs.map_or_else(String::new, |theirs| {
+        format!("{:.3} × Docker", ours.as_secs_f64() / theirs.as_secs_f64())
+    })
 }
 
 /// Formats our time as a multiple of the median of each named system that has samples.
 pub(crate) fn ratios(ours: Duration, others: &[(&str, &[Duration])]) -> String {
     let measured = others.iter().filter(|(_, times)| !times.is_empty());
-    Vec::from_iter(measured.map(|(name, times)| format!("{:.3} × {name}", ours.div_duration_f64(median(times))))).join(", ")
+    Vec::from_iter(
+        measured
+            .map(|(name, times)| format!("{:.3} × {name}", ours.div_duration_f64(median(times)))),
+    )
+    .join(", ")
 }
 
 pub(crate) fn summarize(times: &[Duration]) -> String {

@@ -12,7 +12,8 @@ const PORT: u16 = 2477;
 const DATA_PATH_PORT: &str = "4889";
 const REGISTRY_PORT: u16 = 5000;
 
-/// Forms a Docker swarm of the hosts' engines. The first `managers` hosts are managers, and the first host is the leader.
+/// Forms a Docker swarm of the hosts' engines. The first `managers` hosts are managers, and the
+/// first host is the leader.
 pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
     let first = cluster.host(1);
     let address = |host: &Host| format!("{}:{PORT}", host.ip());
@@ -33,12 +34,24 @@ pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
         let role = if host.number() <= managers { "manager" } else { "worker" };
         let token = first.docker(&["swarm", "join-token", "-q", role])?.ok()?;
         let own = address(host);
-        let join = ["swarm", "join", "--token", token.trim(), "--advertise-addr", &own, "--listen-addr", &own, &address(first)];
+        let join = [
+            "swarm",
+            "join",
+            "--token",
+            token.trim(),
+            "--advertise-addr",
+            &own,
+            "--listen-addr",
+            &own,
+            &address(first),
+        ];
         host.docker(&join)?.ok()?;
     }
     until("Docker Swarm's nodes", TIMEOUT, || {
         let nodes = first.docker_api(&Request::get("/nodes"))?.json()?;
-        let ready = nodes.as_array().map_or(0, |n| n.iter().filter(|n| n["Status"]["State"] == "ready").count());
+        let ready = nodes
+            .as_array()
+            .map_or(0, |n| n.iter().filter(|n| n["Status"]["State"] == "ready").count());
         ensure!(ready == count, "{ready} are ready");
         Ok(())
     })
@@ -53,7 +66,11 @@ pub(crate) fn start_registry(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(1);
     let storage = json!({"filesystem": {"rootdirectory": host.dir().join("registry")}});
     let config = host.dir().join("registry.yml");
-    std::fs::write(&config, json!({"version": "0.1", "storage": storage, "http": {"addr": registry_address(cluster)}}).to_string())?;
+    std::fs::write(
+        &config,
+        json!({"version": "0.1", "storage": storage, "http": {"addr": registry_address(cluster)}})
+            .to_string(),
+    )?;
     host.command("docker-registry")
         .arg("serve")
         .arg(config)
@@ -61,5 +78,7 @@ pub(crate) fn start_registry(cluster: &Cluster) -> Result<()> {
         .stderr(Stdio::null())
         .spawn()
         .context("docker-registry")?;
-    cluster.until("the registry", TIMEOUT, || host.connect((host.ip(), REGISTRY_PORT), TIMEOUT).map(drop))
+    cluster.until("the registry", TIMEOUT, || {
+        host.connect((host.ip(), REGISTRY_PORT), TIMEOUT).map(drop)
+    })
 }

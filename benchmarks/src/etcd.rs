@@ -1,6 +1,7 @@
 //! Runs three members of Debian's etcd on the loopback address, or on the hosts of a testbed.
 //!
-//! The gRPC `Put` call is written by hand, so that etcd and our managers get their load from the same HTTP library.
+//! The gRPC `Put` call is written by hand, so that etcd and our managers get their load from the
+//! same HTTP library.
 
 use crate::{benchmark::runtime, managers::free_address};
 use anyhow::{Context, Result, bail, ensure};
@@ -37,14 +38,20 @@ impl Etcd {
     /// Whether the machine has etcd; Debian's package is `etcd-server`.
     #[must_use]
     pub fn is_installed() -> bool {
-        Command::new("etcd").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|s| s.success())
+        Command::new("etcd")
+            .arg("--version")
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .status()
+            .is_ok_and(|s| s.success())
     }
 
     /// Starts the members with etcd's defaults and waits until the cluster accepts a write.
     pub async fn start() -> Result<Self> {
         let mut etcd = Self::new()?;
         let peers = (0..MEMBERS).map(|_| free_address()).collect::<Result<Vec<_>>>()?;
-        let cluster: Vec<String> = peers.iter().enumerate().map(|(n, addr)| format!("m{n}=http://{addr}")).collect();
+        let cluster: Vec<String> =
+            peers.iter().enumerate().map(|(n, addr)| format!("m{n}=http://{addr}")).collect();
         for (number, peer) in peers.iter().enumerate() {
             let client = free_address()?;
             let member = etcd.spawn(number, *peer, client, &cluster.join(","))?;
@@ -59,10 +66,17 @@ impl Etcd {
     pub fn start_on(testbed: &Testbed) -> Result<Self> {
         let mut etcd = Self::new()?;
         let hosts = testbed.hosts().iter().enumerate();
-        let cluster = Vec::from_iter(hosts.clone().map(|(number, host)| format!("m{number}=http://{}:{PEER_PORT}", host.ip()))).join(",");
+        let cluster = Vec::from_iter(
+            hosts
+                .clone()
+                .map(|(number, host)| format!("m{number}=http://{}:{PEER_PORT}", host.ip())),
+        )
+        .join(",");
         for (number, host) in hosts {
             let client = (host.ip(), CLIENT_PORT).into();
-            let member = host.run_in_netns(|| etcd.spawn(number, (host.ip(), PEER_PORT).into(), client, &cluster))?;
+            let member = host.run_in_netns(|| {
+                etcd.spawn(number, (host.ip(), PEER_PORT).into(), client, &cluster)
+            })?;
             etcd.members.push(member);
             etcd.clients.push(client);
         }
@@ -71,10 +85,20 @@ impl Etcd {
     }
 
     fn new() -> Result<Self> {
-        Ok(Self { members: Vec::new(), clients: Vec::new(), dir: tempfile::Builder::new().prefix("swarm-bench-etcd-").tempdir()? })
+        Ok(Self {
+            members: Vec::new(),
+            clients: Vec::new(),
+            dir: tempfile::Builder::new().prefix("swarm-bench-etcd-").tempdir()?,
+        })
     }
 
-    fn spawn(&self, number: usize, peer: SocketAddr, client: SocketAddr, cluster: &str) -> Result<Child> {
+    fn spawn(
+        &self,
+        number: usize,
+        peer: SocketAddr,
+        client: SocketAddr,
+        cluster: &str,
+    ) -> Result<Child> {
         let log = File::create(self.dir.path().join(format!("m{number}.log")))?;
         // etcd gets the same CPU priority as our managers, and its own session as they do.
         Command::new("setsid")
@@ -98,7 +122,9 @@ impl Etcd {
             let tried = async { Connection::open(self.clients[0]).await?.put(b"ready", b"").await };
             match tried.await {
                 Ok(()) => return Ok(()),
-                Err(error) if started_at.elapsed() > READY_TIMEOUT => return Err(error.context("etcd accepts no write")),
+                Err(error) if started_at.elapsed() > READY_TIMEOUT => {
+                    return Err(error.context("etcd accepts no write"));
+                }
                 Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
@@ -146,7 +172,8 @@ impl Connection {
     pub async fn open(addr: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new()).handshake(TokioIo::new(stream)).await?;
+        let (sender, connection) =
+            http2::Builder::new(TokioExecutor::new()).handshake(TokioIo::new(stream)).await?;
         // A connection error also fails the calls in flight.
         tokio::spawn(connection);
         Ok(Self { sender, addr })
@@ -182,7 +209,8 @@ impl Connection {
         // A call that fails at once has its status in the headers.
         let early = response.headers().get("grpc-status").cloned();
         let collected = response.into_body().collect().await?;
-        let status = early.or_else(|| collected.trailers().and_then(|t| t.get("grpc-status")).cloned());
+        let status =
+            early.or_else(|| collected.trailers().and_then(|t| t.get("grpc-status")).cloned());
         ensure!(status.as_ref().is_some_and(|s| s == "0"), "etcd responded with {status:?}");
         let bytes = collected.to_bytes();
         Ok(if bytes.len() >= 5 { bytes.slice(5..) } else { Bytes::new() })
@@ -223,7 +251,8 @@ fn fields(message: &[u8]) -> Result<Vec<(u64, Field)>> {
             0 => Field { number: take_varint(&mut rest)?, ..Field::default() },
             2 => {
                 let length = usize::try_from(take_varint(&mut rest)?)?;
-                let (bytes, after) = rest.split_at_checked(length).context("a field is truncated")?;
+                let (bytes, after) =
+                    rest.split_at_checked(length).context("a field is truncated")?;
                 rest = after;
                 Field { bytes: Bytes::copy_from_slice(bytes), ..Field::default() }
             }

@@ -1,7 +1,8 @@
-//! Compares this project with Docker Swarm, Nomad and etcd on one machine, and loads the control plane with simulated nodes.
+//! Compares this project with Docker Swarm, Nomad and etcd on one machine, and loads the control
+//! plane with simulated nodes.
 //!
-//! `make bench` measures all systems in turn within one run, so that other load on the machine affects them equally. Nothing here is part
-//! of the product.
+//! `make bench` measures all systems in turn within one run, so that other load on the machine
+//! affects them equally. Nothing here is part of the product.
 
 pub mod api;
 mod baseline;

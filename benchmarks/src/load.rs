@@ -50,7 +50,8 @@ impl LoadReport {
     /// Returns a latency quantile (0 to 1) in milliseconds.
     #[must_use]
     pub fn quantile_ms(&self, quantile: f64) -> f64 {
-        let index = ((self.latencies.len() as f64 * quantile) as usize).min(self.latencies.len().saturating_sub(1));
+        let index = ((self.latencies.len() as f64 * quantile) as usize)
+            .min(self.latencies.len().saturating_sub(1));
         self.latencies.get(index).map_or(0.0, |t| t.as_secs_f64() * 1000.0)
     }
 }
@@ -66,7 +67,11 @@ impl Client {
             Self::Configs(api) => {
                 let body = json!({"Name": name, "Data": value_base64}).to_string().into_bytes();
                 let (status, response) = api.send(Method::POST, "/configs/create", body).await?;
-                ensure!(status == StatusCode::CREATED, "{status} {}", String::from_utf8_lossy(&response));
+                ensure!(
+                    status == StatusCode::CREATED,
+                    "{status} {}",
+                    String::from_utf8_lossy(&response)
+                );
                 Ok(())
             }
             Self::Etcd(connection) => connection.put(name.as_bytes(), value).await,

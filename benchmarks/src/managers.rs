@@ -1,4 +1,5 @@
-//! Runs manager processes on the loopback address without agents, to measure the control plane alone.
+//! Runs manager processes on the loopback address without agents, to measure the control plane
+//! alone.
 
 use crate::api::Api;
 use anyhow::{Context, Result, bail, ensure};
@@ -18,7 +19,8 @@ use tempfile::TempDir;
 
 /// How long a manager may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Listening ports, below the ephemeral range and the range of published ports, which the API port refuses.
+/// Listening ports, below the ephemeral range and the range of published ports, which the API port
+/// refuses.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
 const TRIES_MAX: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -58,7 +60,8 @@ impl Managers {
     /// Like [`start`](Self::start), with the `swarm-manager` in `bin_dir`.
     pub async fn start_build(bin_dir: &Path, count: usize) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("swarm-bench-").tempdir()?;
-        let mut managers = Self { members: Vec::new(), program: bin_dir.join("swarm-manager"), _dir: dir };
+        let mut managers =
+            Self { members: Vec::new(), program: bin_dir.join("swarm-manager"), _dir: dir };
         for number in 1..=count {
             let manager = managers.start_one(number).await?;
             managers.members.push(manager);
@@ -70,7 +73,12 @@ impl Managers {
         let dir = self._dir.path().join(number.to_string());
         fs::create_dir(&dir)?;
         let addr = free_address()?;
-        let mut arguments = vec!["--listen-addr".to_owned(), addr.to_string(), "--advertise-addr".to_owned(), addr.to_string()];
+        let mut arguments = vec![
+            "--listen-addr".to_owned(),
+            addr.to_string(),
+            "--advertise-addr".to_owned(),
+            addr.to_string(),
+        ];
         match self.members.first() {
             None => {
                 let init = json!({
@@ -90,7 +98,13 @@ impl Managers {
                 arguments.extend(["--join".to_owned(), first.addr.to_string()]);
             }
         }
-        let mut manager = Manager { child: spawn(&self.program, &dir, &arguments)?, program: self.program.clone(), dir, addr, arguments };
+        let mut manager = Manager {
+            child: spawn(&self.program, &dir, &arguments)?,
+            program: self.program.clone(),
+            dir,
+            addr,
+            arguments,
+        };
         manager.wait_ready().await?;
         Ok(manager)
     }
@@ -118,7 +132,10 @@ impl Managers {
     /// Returns a manager that does not lead.
     pub async fn follower(&mut self) -> Result<&mut Manager> {
         let leader = self.leader().await?.addr;
-        self.members.iter_mut().find(|member| member.addr != leader).context("the leader is the only manager")
+        self.members
+            .iter_mut()
+            .find(|member| member.addr != leader)
+            .context("the leader is the only manager")
     }
 }
 
@@ -159,7 +176,11 @@ impl Manager {
         let pid = self.pid().to_string();
         let script = r#"renice --priority 0 --pgrp $0 && { [ ! -e /proc/$0/autogroup ] || echo 0 >/proc/$0/autogroup; }"#;
         let output = Command::new("sh").args(["-c", script, &pid]).output()?;
-        ensure!(output.status.success(), "could not reset the priority: {}", String::from_utf8_lossy(&output.stderr));
+        ensure!(
+            output.status.success(),
+            "could not reset the priority: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         Ok(())
     }
 
@@ -189,7 +210,11 @@ impl Manager {
             if self.status().await.is_ok_and(|s| s["state"] == "ready" && s["has_leader"] == true) {
                 return Ok(());
             }
-            ensure!(started_at.elapsed() < READY_TIMEOUT, "the manager is not ready:\n{}", self.log());
+            ensure!(
+                started_at.elapsed() < READY_TIMEOUT,
+                "the manager is not ready:\n{}",
+                self.log()
+            );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -208,7 +233,8 @@ impl Drop for Manager {
 }
 
 fn spawn(program: &Path, dir: &Path, arguments: &[String]) -> Result<Child> {
-    // The manager gets its own session, as when an agent starts it. A baseline build uses glibc's allocator, with the setting of its agent.
+    // The manager gets its own session, as when an agent starts it. A baseline build uses glibc's
+    // allocator, with the setting of its agent.
     let mut command = Command::new("setsid");
     command
         .arg(program)
@@ -237,13 +263,23 @@ pub async fn admit(addr: SocketAddr, token: &str) -> Result<NodeIdentity> {
 /// Like [`admit`], but does not fetch the root certificates.
 pub async fn admit_with(addr: SocketAddr, token: &str, roots: &RootBundle) -> Result<NodeIdentity> {
     let key = NodeKey::generate()?;
-    let request = IssueRequest { csr: key.csr_pem()?, token: token.to_owned(), availability: Availability::Active };
+    let request = IssueRequest {
+        csr: key.csr_pem()?,
+        token: token.to_owned(),
+        availability: Availability::Active,
+    };
     let (issued, _) = manager_requests::issue(&addr.to_string(), roots, &request).await?;
     let credentials = Credentials::new(&issued.certificate, key)?;
-    Ok(NodeIdentity { node_id: issued.node_id, managers: issued.managers, credentials, roots: roots.clone() })
+    Ok(NodeIdentity {
+        node_id: issued.node_id,
+        managers: issued.managers,
+        credentials,
+        roots: roots.clone(),
+    })
 }
 
-/// Returns an unused loopback address. Its port is not ephemeral, so no outgoing connection can take it before the caller listens.
+/// Returns an unused loopback address. Its port is not ephemeral, so no outgoing connection can
+/// take it before the caller listens.
 pub fn free_address() -> Result<SocketAddr> {
     for _ in 0..TRIES_MAX {
         let port = rand::random_range(PORTS);

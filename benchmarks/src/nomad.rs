@@ -1,7 +1,8 @@
 //! Runs Nomad with its docker driver on the same engines as our agents.
 //!
-//! Nomad keeps its default timers, and runs without TLS and ACLs. It spreads its tasks and leaves their logs to dockerd, as both swarms do.
-//! With its own log collection it would start two more processes for each task.
+//! Nomad keeps its default timers, and runs without TLS and ACLs. It spreads its tasks and leaves
+//! their logs to dockerd, as both swarms do. With its own log collection it would start two more
+//! processes for each task.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -27,11 +28,17 @@ pub(crate) struct Nomad<'a> {
 }
 
 impl<'a> Nomad<'a> {
-    /// Makes all hosts clients, and the first `servers` hosts also servers. Prints a notice and returns `None` if Nomad is not installed.
+    /// Makes all hosts clients, and the first `servers` hosts also servers. Prints a notice and
+    /// returns `None` if Nomad is not installed.
     pub(crate) fn form(testbed: &'a Testbed, servers: u8) -> Result<Option<Self>> {
         let path = env::var_os("PATH").unwrap_or_default();
-        let Some(program) = env::split_paths(&path).map(|directory| directory.join("nomad")).find(|program| program.is_file()) else {
-            println!("Nomad is left out, because it is not in PATH. `make bench` needs micromamba to install it.\n");
+        let Some(program) = env::split_paths(&path)
+            .map(|directory| directory.join("nomad"))
+            .find(|program| program.is_file())
+        else {
+            println!(
+                "Nomad is left out, because it is not in PATH. `make bench` needs micromamba to install it.\n"
+            );
             return Ok(None);
         };
         let nomad = Self { testbed, program, servers };
@@ -50,13 +57,19 @@ impl<'a> Nomad<'a> {
         fs::write(&config, self.format_config(host))?;
         let log = File::options().create(true).append(true).open(host.dir().join("nomad.log"))?;
         let mut command = host.command(&self.program);
-        command.args(["agent", "-config"]).arg(config).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command
+            .args(["agent", "-config"])
+            .arg(config)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
         command.spawn().context("could not start Nomad")?;
         Ok(())
     }
 
     fn format_config(&self, host: &Host) -> String {
-        let addresses = json!(Vec::from_iter((1..=self.servers).map(|number| self.testbed.host(number).ip())));
+        let addresses =
+            json!(Vec::from_iter((1..=self.servers).map(|number| self.testbed.host(number).ip())));
         format!(
             r#"
             data_dir = "{directory}/nomad"
@@ -97,12 +110,17 @@ impl<'a> Nomad<'a> {
     pub(crate) fn wait_ready(&self) -> Result<()> {
         until("Nomad's servers and clients", TIMEOUT, || {
             for number in 1..=self.servers {
-                let health = self.api(number, &Request::get("/v1/operator/autopilot/health"))?.json()?;
-                let voters = count_matches(&health["Servers"], |server| server["Healthy"] == true && server["Voter"] == true);
+                let health =
+                    self.api(number, &Request::get("/v1/operator/autopilot/health"))?.json()?;
+                let voters = count_matches(&health["Servers"], |server| {
+                    server["Healthy"] == true && server["Voter"] == true
+                });
                 ensure!(voters == usize::from(self.servers), "{health}");
             }
             let nodes = self.api(1, &Request::get("/v1/nodes"))?.json()?;
-            let ready = count_matches(&nodes, |node| node["Status"] == "ready" && node["Drivers"]["docker"]["Healthy"] == true);
+            let ready = count_matches(&nodes, |node| {
+                node["Status"] == "ready" && node["Drivers"]["docker"]["Healthy"] == true
+            });
             ensure!(ready == self.testbed.hosts().len(), "{nodes}");
             Ok(())
         })
@@ -118,16 +136,26 @@ impl<'a> Nomad<'a> {
     /// Returns the number of the leader's host.
     pub(crate) fn find_leader(&self) -> Result<u8> {
         let address = self.api(1, &Request::get("/v1/status/leader"))?.ok()?;
-        (1..=self.servers).find(|number| address.contains(&format!("{}:", self.testbed.host(*number).ip()))).context("no server leads")
+        (1..=self.servers)
+            .find(|number| address.contains(&format!("{}:", self.testbed.host(*number).ip())))
+            .context("no server leads")
     }
 
     pub(crate) fn find_process(&self, number: u8) -> Result<Process> {
-        self.testbed.host(number).processes().into_iter().find(|process| process.program() == "nomad").context("Nomad does not run")
+        self.testbed
+            .host(number)
+            .processes()
+            .into_iter()
+            .find(|process| process.program() == "nomad")
+            .context("Nomad does not run")
     }
 
     pub(crate) fn count_running(&self, job: &str) -> Result<usize> {
-        let allocations = self.api(1, &Request::get(&format!("/v1/job/{job}/allocations")))?.json()?;
-        Ok(count_matches(&allocations, |allocation| allocation["DesiredStatus"] == "run" && allocation["ClientStatus"] == "running"))
+        let allocations =
+            self.api(1, &Request::get(&format!("/v1/job/{job}/allocations")))?.json()?;
+        Ok(count_matches(&allocations, |allocation| {
+            allocation["DesiredStatus"] == "run" && allocation["ClientStatus"] == "running"
+        }))
     }
 }
 
@@ -140,7 +168,10 @@ pub(crate) fn job_request(name: &str, count: usize) -> Request {
         "Resources": {"CPU": 100, "MemoryMB": 64},
         "LogConfig": {"Disabled": true},
     });
-    Request::post("/v1/jobs", &json!({"Job": {"ID": name, "TaskGroups": [{"Name": name, "Count": count, "Tasks": [task]}]}}))
+    Request::post(
+        "/v1/jobs",
+        &json!({"Job": {"ID": name, "TaskGroups": [{"Name": name, "Count": count, "Tasks": [task]}]}}),
+    )
 }
 
 fn count_matches(list: &Value, predicate: impl Fn(&Value) -> bool) -> usize {

@@ -19,12 +19,21 @@ pub struct ResourceUsage {
 
 impl ResourceUsage {
     pub fn of(pid: u32) -> Result<Self> {
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("no process {pid}"))?;
-        let kib =
-            |name: &str| -> Option<u64> { status.lines().find_map(|l| l.strip_prefix(name))?.split_whitespace().next()?.parse().ok() };
+        let status = fs::read_to_string(format!("/proc/{pid}/status"))
+            .with_context(|| format!("no process {pid}"))?;
+        let kib = |name: &str| -> Option<u64> {
+            status
+                .lines()
+                .find_map(|l| l.strip_prefix(name))?
+                .split_whitespace()
+                .next()?
+                .parse()
+                .ok()
+        };
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // The process name is in parentheses and may contain spaces.
-        let mut fields = stat.rsplit_once(')').context("no name in stat")?.1.split_ascii_whitespace().skip(11);
+        let mut fields =
+            stat.rsplit_once(')').context("no name in stat")?.1.split_ascii_whitespace().skip(11);
         let mut ticks = || -> Result<u64> { Ok(fields.next().context("stat is short")?.parse()?) };
         let own_ticks = ticks()? + ticks()?;
         let children_ticks = ticks()? + ticks()?;

@@ -11,7 +11,8 @@ use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::{Timestamp, access::AuditRecord};
 
-pub(crate) const EXAMPLES: &str = "swarm audit --stack shop --since 24h\nswarm audit --follow --format json";
+pub(crate) const EXAMPLES: &str =
+    "swarm audit --stack shop --since 24h\nswarm audit --follow --format json";
 
 const FORMATS: Formats = Formats {
     table: "table {{.Time}}\t{{.User}}\t{{.Address}}\t{{.Action}}\t{{.Object}}\t{{.Verdict}}\t{{.Detail}}",
@@ -20,8 +21,7 @@ const FORMATS: Formats = Formats {
     quiet: "{{.Sequence}}",
 };
 /// A stream has fixed widths, because its later rows are unknown.
-const STREAM_FORMAT: &str =
-    r#"{{printf "%s   %-10s   %-15s   %-14s   %-16s   %-7s   %s" .Time .User .Address .Action .Object .Verdict .Detail}}"#;
+const STREAM_FORMAT: &str = r#"{{printf "%s   %-10s   %-15s   %-14s   %-16s   %-7s   %s" .Time .User .Address .Action .Object .Verdict .Detail}}"#;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct AuditArgs {
@@ -48,14 +48,22 @@ pub(crate) async fn run(args: &AuditArgs, invocation: &Invocation, cli: &Cli) ->
     let follows = args.follow.unwrap_or_default();
     let format = match choose_format(args.format.as_deref(), "", false) {
         "table" if follows => STREAM_FORMAT,
-        format if follows && format.starts_with("table") => return Err(invocation.flag_error("--follow cannot align a custom table")),
+        format if follows && format.starts_with("table") => {
+            return Err(invocation.flag_error("--follow cannot align a custom table"));
+        }
         format => format,
     };
     let now = Timestamp::from_system(std::time::SystemTime::now());
-    let since = args.since.as_deref().map(|text| times::unix_seconds("since", text, now)).transpose()?;
-    let query =
-        [("user", args.user.as_deref()), ("stack", args.stack.as_deref()), ("since", since.as_deref()), ("follow", follows.then_some("1"))];
-    let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let since =
+        args.since.as_deref().map(|text| times::unix_seconds("since", text, now)).transpose()?;
+    let query = [
+        ("user", args.user.as_deref()),
+        ("stack", args.stack.as_deref()),
+        ("since", since.as_deref()),
+        ("follow", follows.then_some("1")),
+    ];
+    let query: Vec<_> =
+        query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let path = Filters::default().url(paths::LIST_AUDIT_RECORDS, &query);
     warn_if_off(cli).await;
     if !follows {
@@ -89,7 +97,8 @@ fn print_records(json_lines: &str, format: &str) -> CliResult {
         ("Verdict", "VERDICT"),
         ("Detail", "DETAIL"),
     ]);
-    let records: Vec<AuditRecord> = json_lines.lines().map(|line| decode(line.as_bytes())).collect::<CliResult<_>>()?;
+    let records: Vec<AuditRecord> =
+        json_lines.lines().map(|line| decode(line.as_bytes())).collect::<CliResult<_>>()?;
     print_rows(&FORMATS, format, false, &header, records.into_iter().map(to_row))
 }
 

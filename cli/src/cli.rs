@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use swarm_client::{
-    ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectFlags, Environment, RequestBuilder, Transport, config_dir,
-    context_name, resolve,
+    ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectFlags, Environment,
+    RequestBuilder, Transport, config_dir, context_name, resolve,
 };
 use swarm_engine_api::decode_response;
 use swarm_types::{Node, RegistryAuth, SwarmInfo};
@@ -25,7 +25,8 @@ pub(crate) struct GlobalFlags {
     /// Daemon socket to connect to
     #[arg(short = 'H', long, value_name = "list")]
     host: Vec<String>,
-    /// Name of the context to use to connect to the daemon (overrides DOCKER_HOST env var and default context set with "docker context use")
+    /// Name of the context to use to connect to the daemon (overrides DOCKER_HOST env var and
+    /// default context set with "docker context use")
     #[arg(short = 'c', long, value_name = "string")]
     context: Option<String>,
     /// Set the logging level ("debug", "info", "warn", "error", "fatal") (default "info")
@@ -64,7 +65,11 @@ impl Cli {
     /// Loads the configuration and resolves the endpoint. The first request opens the connection.
     pub(crate) fn open(globals: &GlobalFlags) -> CliResult<Self> {
         let levels = ["trace", "debug", "info", "warn", "warning", "error", "fatal", "panic"];
-        if let Some(level) = globals.log_level.as_deref().filter(|level| !levels.contains(&level.to_lowercase().as_str())) {
+        if let Some(level) = globals
+            .log_level
+            .as_deref()
+            .filter(|level| !levels.contains(&level.to_lowercase().as_str()))
+        {
             return Err(CliError::new(format!("unable to parse logging level: {level}")));
         }
         let environment = Environment::from_process();
@@ -83,23 +88,41 @@ impl Cli {
             tls_cert: globals.tls_cert.clone(),
             tls_key: globals.tls_key.clone(),
         };
-        let endpoint = resolve(&flags, &environment, &config, &dir).map_err(|e| CliError::new(e.to_string()))?;
+        let endpoint = resolve(&flags, &environment, &config, &dir)
+            .map_err(|e| CliError::new(e.to_string()))?;
         let tls_address = match &endpoint.transport {
-            Transport::Tcp { host, port, tls: Some(_) } if host.contains(':') => Some(format!("[{host}]:{port}")),
+            Transport::Tcp { host, port, tls: Some(_) } if host.contains(':') => {
+                Some(format!("[{host}]:{port}"))
+            }
             Transport::Tcp { host, port, tls: Some(_) } => Some(format!("{host}:{port}")),
             _ => None,
         };
-        let version =
-            environment.get("DOCKER_API_VERSION").map(str::parse::<ApiVersion>).transpose().map_err(|e| CliError::new(e.to_string()))?;
+        let version = environment
+            .get("DOCKER_API_VERSION")
+            .map(str::parse::<ApiVersion>)
+            .transpose()
+            .map_err(|e| CliError::new(e.to_string()))?;
         let mut headers = config.http_headers.clone();
         if let Some(text) = environment.get("DOCKER_CUSTOM_HEADERS") {
-            let custom = parse_custom_headers(text, &endpoint.transport).map_err(|error| error.context("DOCKER_CUSTOM_HEADERS"))?;
-            headers.retain(|name, _| !custom.iter().any(|(other, _)| name.eq_ignore_ascii_case(other)));
+            let custom = parse_custom_headers(text, &endpoint.transport)
+                .map_err(|error| error.context("DOCKER_CUSTOM_HEADERS"))?;
+            headers.retain(|name, _| {
+                !custom.iter().any(|(other, _)| name.eq_ignore_ascii_case(other))
+            });
             headers.extend(custom);
         }
-        let client = Client::with_options(endpoint, ClientOptions { version, headers: headers.into_iter().collect() });
+        let client = Client::with_options(
+            endpoint,
+            ClientOptions { version, headers: headers.into_iter().collect() },
+        );
         let context = context_name(&flags, &environment, &config).to_owned();
-        Ok(Self { tls_address, api: Api { client, version_pinned: version.is_some() }, context, config, config_dir: dir })
+        Ok(Self {
+            tls_address,
+            api: Api { client, version_pinned: version.is_some() },
+            context,
+            config,
+            config_dir: dir,
+        })
     }
 
     /// Returns the same configuration with another daemon.
@@ -118,12 +141,19 @@ impl Cli {
 fn parse_custom_headers(text: &str, transport: &Transport) -> CliResult<Vec<(String, String)>> {
     let mut headers = Vec::new();
     for field in csv::fields(text)? {
-        let (name, value) = field.split_once('=').ok_or("expected NAME=VALUE, as in \"Authorization=Bearer TOKEN\"")?;
+        let (name, value) = field
+            .split_once('=')
+            .ok_or("expected NAME=VALUE, as in \"Authorization=Bearer TOKEN\"")?;
         let name = name.trim();
         if name.eq_ignore_ascii_case("authorization") {
             match transport {
                 Transport::Tcp { tls: Some(tls), .. } if !tls.skip_verify => {}
-                Transport::Tcp { .. } => return Err("a token needs verified TLS; use a context with the CA, or --tlsverify".into()),
+                Transport::Tcp { .. } => {
+                    return Err(
+                        "a token needs verified TLS; use a context with the CA, or --tlsverify"
+                            .into(),
+                    );
+                }
                 Transport::Unix { .. } | Transport::Ssh(_) => continue,
             }
         }
@@ -149,7 +179,11 @@ impl Api {
     }
 
     /// Like [`Api::get`], with registry credentials.
-    pub(crate) async fn get_with_auth<T: DeserializeOwned>(&self, path: &str, auth: Option<&RegistryAuth>) -> CliResult<T> {
+    pub(crate) async fn get_with_auth<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        auth: Option<&RegistryAuth>,
+    ) -> CliResult<T> {
         decode(&authorized(self.client.get(path), auth).send().await?.bytes().await?)
     }
 
@@ -162,14 +196,23 @@ impl Api {
         Ok(self.client.get(path).send().await?.stream())
     }
 
-    /// Passes each line of a stream to `print`, until the stream ends or the reader closes standard output.
-    pub(crate) async fn for_each_line(&self, path: &str, print: impl Fn(&str) -> CliResult) -> CliResult {
+    /// Passes each line of a stream to `print`, until the stream ends or the reader closes standard
+    /// output.
+    pub(crate) async fn for_each_line(
+        &self,
+        path: &str,
+        print: impl Fn(&str) -> CliResult,
+    ) -> CliResult {
         let mut stream = self.get_stream(path).await?;
         let mut buffer = Vec::new();
         while let Some(chunk) = unless_stdout_closed(stream.next()).await? {
             buffer.extend_from_slice(&chunk?);
             let end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-            String::from_utf8_lossy(&buffer[..end]).lines().map(str::trim).filter(|line| !line.is_empty()).try_for_each(&print)?;
+            String::from_utf8_lossy(&buffer[..end])
+                .lines()
+                .map(str::trim)
+                .filter(|line| !line.is_empty())
+                .try_for_each(&print)?;
             buffer.drain(..end);
         }
         Ok(())
@@ -188,7 +231,11 @@ impl Api {
     pub(crate) async fn find_permitted_text(&self, path: &str) -> CliResult<Option<String>> {
         match self.client.get(path).send().await {
             Ok(response) => Ok(Some(response.text().await?)),
-            Err(error) if error.status().is_some_and(|status| matches!(status.as_u16(), 403 | 404)) => Ok(None),
+            Err(error)
+                if error.status().is_some_and(|status| matches!(status.as_u16(), 403 | 404)) =>
+            {
+                Ok(None)
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -200,14 +247,24 @@ impl Api {
 
     /// Posts JSON and decodes the response.
     ///
-    /// The path has no API version unless the user pinned one. The agent advertises the version of its engine, but the cluster supports
-    /// newer fields, which a request with that version would lose.
-    pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> CliResult<T> {
+    /// The path has no API version unless the user pinned one. The agent advertises the version of
+    /// its engine, but the cluster supports newer fields, which a request with that version would
+    /// lose.
+    pub(crate) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> CliResult<T> {
         self.post_with_auth(path, body, None).await
     }
 
     /// Like [`Api::post`], with registry credentials.
-    pub(crate) async fn post_with_auth<T>(&self, path: &str, body: &impl Serialize, auth: Option<&RegistryAuth>) -> CliResult<T>
+    pub(crate) async fn post_with_auth<T>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        auth: Option<&RegistryAuth>,
+    ) -> CliResult<T>
     where
         T: DeserializeOwned,
     {
@@ -219,7 +276,11 @@ impl Api {
     /// Posts JSON and prints the warnings of the response.
     pub(crate) async fn post_and_warn(&self, path: &str, body: &impl Serialize) -> CliResult {
         let response: serde_json::Value = self.post(path, body).await?;
-        let warnings = response["Warnings"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+        let warnings = response["Warnings"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(serde_json::Value::as_str);
         warnings.for_each(|warning| warn(&format!("WARNING: {warning}")));
         Ok(())
     }
@@ -244,8 +305,19 @@ impl Api {
     }
 
     /// Posts binary data and decodes the response.
-    pub(crate) async fn post_bytes<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)], body: Vec<u8>) -> CliResult<T> {
-        Ok(self.client.post(path).queries(query.iter().copied()).body("application/octet-stream", body).fetch().await?)
+    pub(crate) async fn post_bytes<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Vec<u8>,
+    ) -> CliResult<T> {
+        Ok(self
+            .client
+            .post(path)
+            .queries(query.iter().copied())
+            .body("application/octet-stream", body)
+            .fetch()
+            .await?)
     }
 
     pub(crate) async fn delete(&self, path: &str) -> CliResult {
@@ -253,7 +325,11 @@ impl Api {
     }
 
     /// Deletes each object and prints its name. Continues after errors.
-    pub(crate) async fn delete_each(&self, names: &[String], path_of: impl Fn(&str) -> String) -> CliResult {
+    pub(crate) async fn delete_each(
+        &self,
+        names: &[String],
+        path_of: impl Fn(&str) -> String,
+    ) -> CliResult {
         let mut failures = Vec::new();
         for name in names {
             match self.delete(&path_of(name)).await {
@@ -264,32 +340,47 @@ impl Api {
         CliError::join(failures)
     }
 
-    /// Sends a request. If `path` names a service or a node that does not exist, the error suggests similar names.
+    /// Sends a request. If `path` names a service or a node that does not exist, the error suggests
+    /// similar names.
     async fn send(&self, request: RequestBuilder, path: &str) -> CliResult<swarm_client::Response> {
         let object = path.split('?').next().and_then(|path| path.rsplit_once('/'));
         match (request.send().await, object) {
-            (Err(error), Some((collection @ ("/services" | "/nodes"), name))) if error.is_not_found() => {
+            (Err(error), Some((collection @ ("/services" | "/nodes"), name)))
+                if error.is_not_found() =>
+            {
                 let suggestion = self.suggest_name(&[collection], name).await;
                 Err(CliError::new(format!("{}{suggestion}", CliError::from(error))))
             }
-            (Err(error), _) if path.starts_with("/swarm/stacks/") || path.starts_with("/swarm/services/") => {
+            (Err(error), _)
+                if path.starts_with("/swarm/stacks/") || path.starts_with("/swarm/services/") =>
+            {
                 Err(explain_missing_endpoint(error))
             }
             (response, _) => Ok(response?),
         }
     }
 
-    /// Suggests names from `collections`, such as `/services`. A failed request only omits suggestions, because the caller has its own error.
+    /// Suggests names from `collections`, such as `/services`. A failed request only omits
+    /// suggestions, because the caller has its own error.
     pub(crate) async fn suggest_name(&self, collections: &[&str], typed: &str) -> String {
         let mut objects = Vec::new();
         for collection in collections {
-            objects.extend(self.client.get(collection).fetch::<Vec<serde_json::Value>>().await.unwrap_or_default());
+            objects.extend(
+                self.client
+                    .get(collection)
+                    .fetch::<Vec<serde_json::Value>>()
+                    .await
+                    .unwrap_or_default(),
+            );
         }
-        let names = objects.iter().flat_map(|object| [&object["Spec"]["Name"], &object["Description"]["Hostname"]]);
+        let names = objects
+            .iter()
+            .flat_map(|object| [&object["Spec"]["Name"], &object["Description"]["Hostname"]]);
         did_you_mean("", typed, names.filter_map(serde_json::Value::as_str))
     }
 
-    /// Whether the daemon may serve cluster objects. Unlike [`Api::swarm_info`], this works while dockerd is down.
+    /// Whether the daemon may serve cluster objects. Unlike [`Api::swarm_info`], this works while
+    /// dockerd is down.
     pub(crate) async fn is_manager(&self) -> CliResult<bool> {
         Ok(self.client.ping().await?.swarm == "active/manager")
     }
@@ -305,7 +396,8 @@ impl Api {
         }
         let info = self.swarm_info().await?;
         if info.node_id.is_empty() {
-            // A manager-only request fails with the daemon's explanation of why this host has no node id.
+            // A manager-only request fails with the daemon's explanation of why this host has no
+            // node id.
             let _: Vec<Node> = self.get("/nodes").await?;
             return Err("node ID not found in /info".into());
         }

@@ -133,10 +133,13 @@ enum RootCommand {
 
 pub(crate) fn tree() -> clap::Command {
     let tree = command_line::with_docker_conventions(CommandLine::command());
-    tree.mut_subcommand("service", |service| service.mut_subcommand("update", |update| update.mut_args(without_default)))
+    tree.mut_subcommand("service", |service| {
+        service.mut_subcommand("update", |update| update.mut_args(without_default))
+    })
 }
 
-/// Removes the default from a flag's help, because `service update` leaves a value unchanged if its flag is absent.
+/// Removes the default from a flag's help, because `service update` leaves a value unchanged if its
+/// flag is absent.
 fn without_default(arg: clap::Arg) -> clap::Arg {
     let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     match help.rsplit_once(" (default ") {
@@ -163,12 +166,14 @@ pub(crate) fn run(mut words: Vec<String>) -> CliResult {
         return print_line(&format!("Swarm version {}", system::VERSION));
     }
     if command_line::is_group(found.command) {
-        // A group without a subcommand prints its help to standard error, so that scripts do not read it as output.
+        // A group without a subcommand prints its help to standard error, so that scripts do not
+        // read it as output.
         print_to_stderr(anstyle::Style::new(), help.trim_end());
         return Ok(());
     }
     let invocation = Invocation::new(&found.path, found.command, leaf, help);
-    let parsed = CommandLine::from_arg_matches(&matches).map_err(|error| command_line::translate_error(&tree, &words, &error))?;
+    let parsed = CommandLine::from_arg_matches(&matches)
+        .map_err(|error| command_line::translate_error(&tree, &words, &error))?;
     dispatch(parsed, &invocation)
 }
 
@@ -189,12 +194,15 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
         RootCommand::Reference => return print(&system::render_reference(&tree())),
         command => command,
     };
-    // Commands are I/O-bound, and a thread pool takes longer to start than most commands take to run.
+    // Commands are I/O-bound, and a thread pool takes longer to start than most commands take to
+    // run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
         let cli = Cli::open(&line.globals)?;
         match command {
-            RootCommand::Swarm(command) | RootCommand::Shortcut(command) => swarm_cmd::run(command, invocation, &cli).await,
+            RootCommand::Swarm(command) | RootCommand::Shortcut(command) => {
+                swarm_cmd::run(command, invocation, &cli).await
+            }
             RootCommand::Backup(args) => backup::run(&args, invocation, &cli).await,
             RootCommand::Adopt(args) => adopt::run(&args, invocation, &cli).await,
             RootCommand::Restore(args) => swarm_cmd::restore(&args, invocation, &cli).await,
@@ -219,7 +227,10 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Version(args) => system::version(&args, invocation, &cli).await,
             RootCommand::Info(args) => system::info(&args, invocation, &cli).await,
             RootCommand::Events(args) => system::events(&args, invocation, &cli).await,
-            RootCommand::Help(_) | RootCommand::Completion(_) | RootCommand::Man(_) | RootCommand::Reference => Ok(()),
+            RootCommand::Help(_)
+            | RootCommand::Completion(_)
+            | RootCommand::Man(_)
+            | RootCommand::Reference => Ok(()),
         }
     });
     // A pending read of standard input cannot be cancelled, so the shutdown must not wait for it.

@@ -14,7 +14,8 @@ use swarm_types::{Finding, Severity};
 
 /// The exit code if there are warnings and no errors.
 const EXIT_WARNINGS: u8 = 2;
-/// A new node needs a moment for its session and its networks, and new managers may hold an election.
+/// A new node needs a moment for its session and its networks, and new managers may hold an
+/// election.
 const RECHECKS_MAX: usize = 5;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,9 +39,13 @@ pub(crate) async fn run(args: &DoctorArgs, invocation: &Invocation, cli: &Cli) -
     let is_json = match args.format.as_deref() {
         None | Some("text") => false,
         Some("json") => true,
-        Some(other) => return Err(CliError::flags(format!("invalid format {other:?}: use text or json"))),
+        Some(other) => {
+            return Err(CliError::flags(format!("invalid format {other:?}: use text or json")));
+        }
     };
-    let findings = fetch_findings(&cli.api, if args.local == Some(true) { "local" } else { "cluster" }).await?;
+    let findings =
+        fetch_findings(&cli.api, if args.local == Some(true) { "local" } else { "cluster" })
+            .await?;
     report(findings, args.all == Some(true), is_json)
 }
 
@@ -57,21 +62,31 @@ pub(crate) async fn check_cluster(api: &Api) -> CliResult {
     let mut findings = findings?;
     findings.iter_mut().for_each(|findings| findings.retain(|finding| !finding.is_note()));
     // A service that was broken before says nothing about the hosts, and neither does a backup.
-    for finding in findings.iter_mut().flatten().filter(|finding| finding.check == Finding::TASKS || finding.check.starts_with("backup")) {
+    for finding in findings
+        .iter_mut()
+        .flatten()
+        .filter(|finding| finding.check == Finding::TASKS || finding.check.starts_with("backup"))
+    {
         finding.severity = finding.severity.min(Severity::Warning);
     }
-    report(findings, false, false).or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
+    report(findings, false, false)
+        .or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
 }
 
 /// A node is ready a moment before it serves the published ports.
 fn is_settled(finding: &Finding) -> bool {
-    finding.severity == Severity::Ok || (finding.severity == Severity::Warning && finding.check != "published-port")
+    finding.severity == Severity::Ok
+        || (finding.severity == Severity::Warning && finding.check != "published-port")
 }
 
 fn report(findings: Option<Vec<Finding>>, shows_all: bool, is_json: bool) -> CliResult {
-    let mut findings = findings.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;
+    let mut findings = findings.ok_or(
+        "This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.",
+    )?;
     findings.sort_by(|a, b| natural::compare(&a.hostname, &b.hostname));
-    for finding in findings.iter().filter(|finding| shows_all || finding.severity != Severity::Ok || (finding.is_note() && !is_json)) {
+    for finding in findings.iter().filter(|finding| {
+        shows_all || finding.severity != Severity::Ok || (finding.is_note() && !is_json)
+    }) {
         if is_json {
             print_line(&serde_json::to_string(finding).expect("a finding is plain JSON"))?;
         } else {
@@ -81,8 +96,15 @@ fn report(findings: Option<Vec<Finding>>, shows_all: bool, is_json: bool) -> Cli
     let [passed, warnings, errors] = [Severity::Ok, Severity::Warning, Severity::Error]
         .map(|severity| findings.iter().filter(|finding| finding.severity == severity).count());
     if !is_json {
-        let hosts = findings.iter().filter_map(|finding| finding.node_id).collect::<BTreeSet<_>>().len().max(1);
-        print_line(&format!("Hosts: {hosts}, passed: {passed}, warnings: {warnings}, errors: {errors}"))?;
+        let hosts = findings
+            .iter()
+            .filter_map(|finding| finding.node_id)
+            .collect::<BTreeSet<_>>()
+            .len()
+            .max(1);
+        print_line(&format!(
+            "Hosts: {hosts}, passed: {passed}, warnings: {warnings}, errors: {errors}"
+        ))?;
     }
     match (errors, warnings) {
         (0, 0) => Ok(()),
@@ -91,7 +113,8 @@ fn report(findings: Option<Vec<Finding>>, shows_all: bool, is_json: bool) -> Cli
     }
 }
 
-/// Prints the problems of a new node. They do not fail the command, because the node is in the swarm already.
+/// Prints the problems of a new node. They do not fail the command, because the node is in the
+/// swarm already.
 pub(crate) async fn warn_of_setup_problems(cli: &Cli) {
     match fetch_findings(&cli.api, "setup").await {
         Ok(findings) => findings.iter().flatten().for_each(|finding| warn(&format_line(finding))),
@@ -102,7 +125,9 @@ pub(crate) async fn warn_of_setup_problems(cli: &Cli) {
 /// Returns `None` if the daemon has no checks, as dockerd does.
 async fn fetch_findings(api: &Api, scope: &str) -> CliResult<Option<Vec<Finding>>> {
     let text = api.find_text(&format!("{}?scope={scope}", paths::DOCTOR)).await?;
-    text.map(|text| serde_json::from_str(&text)).transpose().map_err(|error| CliError::new(format!("Error reading JSON: {error}")))
+    text.map(|text| serde_json::from_str(&text))
+        .transpose()
+        .map_err(|error| CliError::new(format!("Error reading JSON: {error}")))
 }
 
 fn print_finding(finding: &Finding) -> CliResult {
@@ -121,8 +146,13 @@ pub(crate) fn format_line(finding: &Finding) -> String {
         Some(id) => id.as_str(),
         None => "cluster",
     };
-    let advice = if finding.advice.is_empty() { String::new() } else { format!(" {}.", finding.advice) };
-    let severity = if finding.is_note() { "NOTE".to_owned() } else { finding.severity.as_str().to_uppercase() };
+    let advice =
+        if finding.advice.is_empty() { String::new() } else { format!(" {}.", finding.advice) };
+    let severity = if finding.is_note() {
+        "NOTE".to_owned()
+    } else {
+        finding.severity.as_str().to_uppercase()
+    };
     let message = reword_error(finding.message.trim_end_matches('.'));
     // Errors of other programs may span several lines.
     format!("{severity}: {subject}: {}: {message}.{advice}", finding.check).replace('\n', " ")

@@ -56,7 +56,8 @@ impl CliError {
         Self { text: format!("{subject}: {}", self.text), code: self.code }
     }
 
-    /// Combines errors, one per line, under the exit code of the first. Returns `Ok` for an empty list.
+    /// Combines errors, one per line, under the exit code of the first. Returns `Ok` for an empty
+    /// list.
     pub(crate) fn join(failures: Vec<Self>) -> CliResult {
         let mut failures = failures.into_iter();
         let Some(mut all) = failures.next() else {

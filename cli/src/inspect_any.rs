@@ -9,7 +9,8 @@ use crate::render::list::INSPECT_FORMAT_HELP;
 use crate::suggestion::did_you_mean;
 use swarm_template::ObjectKind;
 
-/// The types in the order of the search. Unlike in Docker, a service comes before the image of the same name.
+/// The types in the order of the search. Unlike in Docker, a service comes before the image of the
+/// same name.
 const TYPES: [(&str, Option<ObjectKind>); 10] = [
     ("service", Some(ObjectKind::Service)),
     ("node", Some(ObjectKind::Node)),
@@ -39,13 +40,16 @@ pub(crate) struct InspectArgs {
 
 pub(crate) async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.names)?;
-    let mut output = InspectOutput::new(InspectFormat::parse(args.format.as_deref().unwrap_or_default())?);
+    let mut output =
+        InspectOutput::new(InspectFormat::parse(args.format.as_deref().unwrap_or_default())?);
     let mut types = TYPES.to_vec();
     if let Some(given) = &args.object_type {
         types.retain(|(name, _)| name == given);
         if types.is_empty() {
             let suggestion = did_you_mean("", given, TYPES.map(|(name, _)| name));
-            return Err(CliError::new(format!("{given:?} is not a valid value for --type{suggestion}")));
+            return Err(CliError::new(format!(
+                "{given:?} is not a valid value for --type{suggestion}"
+            )));
         }
     } else if !cli.api.is_manager().await? {
         types.retain(|(_, kind)| matches!(kind, None | Some(ObjectKind::Network)));
@@ -75,7 +79,11 @@ async fn find_object(
         };
         let path = format!("/{object_type}s/{}{suffix}", escape(name));
         // The API port refuses some types.
-        let json = if args.object_type.is_some() { cli.api.find_text(&path).await? } else { cli.api.find_permitted_text(&path).await? };
+        let json = if args.object_type.is_some() {
+            cli.api.find_text(&path).await?
+        } else {
+            cli.api.find_permitted_text(&path).await?
+        };
         if let Some(json) = json {
             return Ok((*kind, json));
         }
@@ -86,5 +94,8 @@ async fn find_object(
         Some(noun @ "node") => (noun, &["/nodes"]),
         Some(noun) => (noun, &[]),
     };
-    Err(CliError::new(format!("no such {noun}: {name}{}", cli.api.suggest_name(collections, name).await)))
+    Err(CliError::new(format!(
+        "no such {noun}: {name}{}",
+        cli.api.suggest_name(collections, name).await
+    )))
 }

@@ -1,13 +1,19 @@
 //! Updates an object without dropping fields that this CLI does not know.
 //!
-//! A manager may be newer than the CLI. An update therefore sends back the daemon's own JSON, with only the user's changes applied.
+//! A manager may be newer than the CLI. An update therefore sends back the daemon's own JSON, with
+//! only the user's changes applied.
 
 use crate::error::{CliError, CliResult};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// Applies the difference between `before` and `after` to `raw`, the JSON from which `before` was decoded.
-pub(crate) fn apply_changes<T: Serialize>(mut raw: Value, before: &T, after: &T) -> CliResult<Value> {
+/// Applies the difference between `before` and `after` to `raw`, the JSON from which `before` was
+/// decoded.
+pub(crate) fn apply_changes<T: Serialize>(
+    mut raw: Value,
+    before: &T,
+    after: &T,
+) -> CliResult<Value> {
     let json = |object: &T| serde_json::to_value(object).map_err(|e| CliError::new(e.to_string()));
     patch(&mut raw, &json(before)?, &json(after)?);
     Ok(raw)
@@ -47,10 +53,14 @@ mod tests {
 
     #[test]
     fn only_changed_fields_are_replaced() {
-        let raw = json!({"A": 1, "New": {"x": 1}, "B": {"C": [1], "D": "x", "Newer": true}, "E": null});
+        let raw =
+            json!({"A": 1, "New": {"x": 1}, "B": {"C": [1], "D": "x", "Newer": true}, "E": null});
         let before = json!({"A": 1, "B": {"C": [1], "D": "x", "F": false}, "G": 0});
         let after = json!({"A": 2, "B": {"C": [1, 2], "F": false}, "E": {"x": 1}, "G": 0, "H": 3});
         let result = apply_changes(raw, &before, &after).expect("the value serializes");
-        assert_eq!(result, json!({"A": 2, "New": {"x": 1}, "B": {"C": [1, 2], "Newer": true}, "E": {"x": 1}, "H": 3}));
+        assert_eq!(
+            result,
+            json!({"A": 2, "New": {"x": 1}, "B": {"C": [1, 2], "Newer": true}, "E": {"x": 1}, "H": 3})
+        );
     }
 }

@@ -1,9 +1,13 @@
 //! The `swarm` binary: a client of the Docker Engine API.
 //!
-//! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic, so its version may differ
-//! from the daemon's. Only `host` and `adopt` log in to the hosts, and only `adopt` keeps state between runs.
+//! It turns flags into API requests and responses into the output of the docker CLI. It has no
+//! cluster logic, so its version may differ from the daemon's. Only `host` and `adopt` log in to
+//! the hosts, and only `adopt` keeps state between runs.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests work in their own directories"))]
+#![cfg_attr(
+    test,
+    allow(clippy::disallowed_methods, reason = "tests work in their own directories")
+)]
 
 mod adopt;
 mod alert;
@@ -46,7 +50,11 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let words: Result<Vec<String>, CliError> = std::env::args_os()
         .skip(1)
-        .map(|word| word.into_string().map_err(|word| CliError::flags(format!("{} is not valid UTF-8", word.to_string_lossy()))))
+        .map(|word| {
+            word.into_string().map_err(|word| {
+                CliError::flags(format!("{} is not valid UTF-8", word.to_string_lossy()))
+            })
+        })
         .collect();
     match words.and_then(command::run) {
         Ok(()) => ExitCode::SUCCESS,

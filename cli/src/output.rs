@@ -12,7 +12,8 @@ use tokio::io::{Interest, unix::AsyncFd};
 const WIDTH: usize = 80;
 const HEIGHT: usize = 24;
 
-/// Prints `text`. Escapes control characters on a terminal, because some names and errors come from other hosts.
+/// Prints `text`. Escapes control characters on a terminal, because some names and errors come from
+/// other hosts.
 pub(crate) fn print(text: &str) -> CliResult {
     print_raw(&if std::io::stdout().is_terminal() { escape_control(text) } else { text.into() })
 }
@@ -25,7 +26,11 @@ pub(crate) fn print_raw(text: &str) -> CliResult {
 /// Writes to standard error or to standard output, and flushes.
 pub(crate) fn write_bytes(is_stderr: bool, bytes: &[u8]) -> CliResult {
     let mut out = std::io::stdout();
-    Ok(if is_stderr { std::io::stderr().write_all(bytes) } else { out.write_all(bytes).and_then(|()| out.flush()) }?)
+    Ok(if is_stderr {
+        std::io::stderr().write_all(bytes)
+    } else {
+        out.write_all(bytes).and_then(|()| out.flush())
+    }?)
 }
 
 pub(crate) fn print_line(text: &str) -> CliResult {
@@ -37,7 +42,12 @@ pub(crate) fn print_table(table: &str) -> CliResult {
     if !stdout_has_colors() {
         return print(table);
     }
-    print_raw(&color::style_table(table).into_iter().map(|(style, cell)| color::paint(style, &escape_control(cell))).collect::<String>())
+    print_raw(
+        &color::style_table(table)
+            .into_iter()
+            .map(|(style, cell)| color::paint(style, &escape_control(cell)))
+            .collect::<String>(),
+    )
 }
 
 /// True on a terminal with colors. `NO_COLOR` and `CLICOLOR_FORCE` override the detection.
@@ -50,7 +60,8 @@ pub(crate) fn warn(text: &str) {
     print_to_stderr(color::WARNING, text);
 }
 
-/// Prints an error to standard error. Only its first line has a color, because usage, advice or a log follows.
+/// Prints an error to standard error. Only its first line has a color, because usage, advice or a
+/// log follows.
 pub(crate) fn print_error(text: &str) {
     for (part, style) in text.splitn(2, '\n').zip([color::ERROR, Style::new()]) {
         print_to_stderr(style, part);
@@ -61,7 +72,8 @@ pub(crate) fn print_error(text: &str) {
 pub(crate) fn print_to_stderr(style: Style, text: &str) {
     let stderr = std::io::stderr();
     let text = if stderr.is_terminal() { escape_control(text) } else { text.into() };
-    let style = if AutoStream::choice(&stderr) == ColorChoice::Never { Style::new() } else { style };
+    let style =
+        if AutoStream::choice(&stderr) == ColorChoice::Never { Style::new() } else { style };
     // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(stderr.lock(), "{}", color::paint(style, &text));
 }
@@ -72,11 +84,13 @@ pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
     if !text.contains(is_escaped) {
         return text.into();
     }
-    text.chars().map(|c| if is_escaped(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
+    text.chars()
+        .map(|c| if is_escaped(c) { c.escape_default().to_string() } else { c.to_string() })
+        .collect()
 }
 
-/// Awaits `next`, but fails with a broken pipe as soon as the reader closes standard output. On an idle stream, the next write would detect
-/// this much later.
+/// Awaits `next`, but fails with a broken pipe as soon as the reader closes standard output. On an
+/// idle stream, the next write would detect this much later.
 pub(crate) async fn unless_stdout_closed<T>(next: impl Future<Output = T>) -> CliResult<T> {
     tokio::select! {
         biased;
@@ -112,7 +126,10 @@ pub(crate) struct TerminalSize {
 pub(crate) fn terminal_size() -> Option<TerminalSize> {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stdout()).ok()?;
     let known_or = |cells: u16, default| if cells == 0 { default } else { usize::from(cells) };
-    Some(TerminalSize { rows: known_or(size.ws_row, HEIGHT), columns: known_or(size.ws_col, WIDTH) })
+    Some(TerminalSize {
+        rows: known_or(size.ws_row, HEIGHT),
+        columns: known_or(size.ws_col, WIDTH),
+    })
 }
 
 pub(crate) fn help_width() -> usize {

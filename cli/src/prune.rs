@@ -26,10 +26,17 @@ impl PruneFlags {
     /// Fails unless the operator confirms the removal of `objects`.
     pub(crate) fn confirm(&self, objects: &str, invocation: &Invocation) -> CliResult {
         invocation.no_args(&self.args)?;
-        if self.force.unwrap_or_default() || confirm(&format!("WARNING! This will remove {objects}\nAre you sure you want to continue?"))? {
+        if self.force.unwrap_or_default()
+            || confirm(&format!(
+                "WARNING! This will remove {objects}\nAre you sure you want to continue?"
+            ))?
+        {
             return Ok(());
         }
-        Err(CliError::new(format!("{} has been cancelled", invocation.path.trim_start_matches("swarm "))))
+        Err(CliError::new(format!(
+            "{} has been cancelled",
+            invocation.path.trim_start_matches("swarm ")
+        )))
     }
 }
 
@@ -43,12 +50,15 @@ pub(crate) enum PruneTarget {
 }
 
 impl PruneTarget {
-    /// Selects all unused volumes, or only the anonymous ones. Before API 1.42 the second choice is an error, because the engine would
-    /// remove the named volumes too.
+    /// Selects all unused volumes, or only the anonymous ones. Before API 1.42 the second choice is
+    /// an error, because the engine would remove the named volumes too.
     pub(crate) async fn select_volumes(all: bool, cli: &Cli) -> CliResult<Self> {
         // `DOCKER_API_VERSION` may be above the engine's version.
         let engine: Value = cli.api.get("/version").await?;
-        let engine = engine["ApiVersion"].as_str().and_then(ApiVersion::parse_lenient).unwrap_or(ApiVersion::OLDEST);
+        let engine = engine["ApiVersion"]
+            .as_str()
+            .and_then(ApiVersion::parse_lenient)
+            .unwrap_or(ApiVersion::OLDEST);
         let version = engine.min(cli.api.version().await);
         let keeps_named = !version.is_before(42);
         if !keeps_named && !all {
@@ -62,10 +72,23 @@ impl PruneTarget {
 }
 
 /// Removes the unused objects of one type and prints them. Returns the reclaimed bytes.
-pub(crate) async fn prune_objects(target: PruneTarget, flags: &PruneFlags, cli: &Cli) -> CliResult<f64> {
+pub(crate) async fn prune_objects(
+    target: PruneTarget,
+    flags: &PruneFlags,
+    cli: &Cli,
+) -> CliResult<f64> {
     // Operators protect objects from every prune command with `pruneFilters` in `config.json`.
-    let configured = cli.config.other.get("pruneFilters").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-    let mut filters = Filters::from_flags(&configured.map(str::to_owned).chain(flags.filter.iter().cloned()).collect::<Vec<_>>());
+    let configured = cli
+        .config
+        .other
+        .get("pruneFilters")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    let mut filters = Filters::from_flags(
+        &configured.map(str::to_owned).chain(flags.filter.iter().cloned()).collect::<Vec<_>>(),
+    );
     let mut parameters = Vec::new();
     let (path, field, title) = match target {
         PruneTarget::Containers => ("/containers/prune", "ContainersDeleted", "Containers"),
@@ -86,7 +109,8 @@ pub(crate) async fn prune_objects(target: PruneTarget, flags: &PruneFlags, cli: 
         }
     };
     let report: Value = cli.api.post(&filters.url(path, &parameters), &json!({})).await?;
-    let deleted: Vec<String> = report[field].as_array().into_iter().flatten().filter_map(format_deleted).collect();
+    let deleted: Vec<String> =
+        report[field].as_array().into_iter().flatten().filter_map(format_deleted).collect();
     if !deleted.is_empty() {
         print_line(&format!("Deleted {title}:\n{}\n", deleted.join("\n")))?;
     }
@@ -95,7 +119,8 @@ pub(crate) async fn prune_objects(target: PruneTarget, flags: &PruneFlags, cli: 
 
 /// An entry is a name, or an object for an image.
 fn format_deleted(entry: &Value) -> Option<String> {
-    let image = |field: &str| entry[field].as_str().map(|name| format!("{}: {name}", field.to_lowercase()));
+    let image =
+        |field: &str| entry[field].as_str().map(|name| format!("{}: {name}", field.to_lowercase()));
     entry.as_str().map(str::to_owned).or_else(|| image("Untagged")).or_else(|| image("Deleted"))
 }
 

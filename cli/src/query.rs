@@ -4,7 +4,11 @@ pub(crate) use swarm_engine_api::{Filters, percent_encode as escape};
 
 /// Checks one value of `--filter`.
 pub(crate) fn check_filter(text: &str) -> Result<String, String> {
-    if text.is_empty() || text.contains('=') { Ok(text.to_owned()) } else { Err("bad format of filter (expected name=value)".into()) }
+    if text.is_empty() || text.contains('=') {
+        Ok(text.to_owned())
+    } else {
+        Err("bad format of filter (expected name=value)".into())
+    }
 }
 
 /// Adds a filter for the stack's namespace label.

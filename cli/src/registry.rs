@@ -63,11 +63,15 @@ impl ScopeArgs {
     /// Returns the registry and the query.
     fn read(&self, invocation: &Invocation) -> CliResult<(String, String)> {
         let registry = parse_registry(invocation.one_arg(&self.args)?);
-        let registry = registry.ok_or("a registry needs a host name with a dot or a port, such as docker.io")?;
+        let registry = registry
+            .ok_or("a registry needs a host name with a dot or a port, such as docker.io")?;
         match self.stack.as_deref() {
             // An unset variable in a script must not widen the login to the cluster.
             Some("") => Err("--stack needs the name of a stack".into()),
-            stack => Ok((registry, stack.map(|stack| format!("?stack={}", percent_encode(stack))).unwrap_or_default())),
+            stack => Ok((
+                registry,
+                stack.map(|stack| format!("?stack={}", percent_encode(stack))).unwrap_or_default(),
+            )),
         }
     }
 }
@@ -76,7 +80,12 @@ pub(crate) async fn run(command: RegistryCommand, invocation: &Invocation, cli: 
     match command {
         RegistryCommand::Login(args) => {
             let (registry, query) = args.scope.read(invocation)?;
-            cli.api.post_and_warn(&(paths::store_registry_login(&registry) + &query), &read_login(args)?).await?;
+            cli.api
+                .post_and_warn(
+                    &(paths::store_registry_login(&registry) + &query),
+                    &read_login(args)?,
+                )
+                .await?;
             print_line(&registry)
         }
         RegistryCommand::Logout(scope) => {
@@ -91,15 +100,27 @@ pub(crate) async fn run(command: RegistryCommand, invocation: &Invocation, cli: 
     }
 }
 
-fn read_login(LoginArgs { helper, password_stdin, username, .. }: LoginArgs) -> CliResult<RegistryLoginRequest> {
+fn read_login(
+    LoginArgs { helper, password_stdin, username, .. }: LoginArgs,
+) -> CliResult<RegistryLoginRequest> {
     let (username, password) = match (username, helper, password_stdin.unwrap_or_default()) {
-        (None, Some(helper), false) => return Ok(RegistryLoginRequest { helper, ..RegistryLoginRequest::default() }),
+        (None, Some(helper), false) => {
+            return Ok(RegistryLoginRequest { helper, ..RegistryLoginRequest::default() });
+        }
         (Some(username), None, true) => (username, io::read_to_string(io::stdin())?),
-        (Some(username), None, false) if io::stdin().is_terminal() => (username, read_hidden_line("Password: ", io::stderr())?),
-        (Some(_), None, false) => return Err("without a terminal, give the password with --password-stdin".into()),
+        (Some(username), None, false) if io::stdin().is_terminal() => {
+            (username, read_hidden_line("Password: ", io::stderr())?)
+        }
+        (Some(_), None, false) => {
+            return Err("without a terminal, give the password with --password-stdin".into());
+        }
         _ => return Err("a login needs either --username and a password, or --helper".into()),
     };
-    Ok(RegistryLoginRequest { username, password: password.trim_end_matches(['\r', '\n']).to_owned(), helper: String::new() })
+    Ok(RegistryLoginRequest {
+        username,
+        password: password.trim_end_matches(['\r', '\n']).to_owned(),
+        helper: String::new(),
+    })
 }
 
 fn print_logins(logins: Vec<RegistryLoginStatus>, format: Option<&str>) -> CliResult {
@@ -121,5 +142,11 @@ fn print_logins(logins: Vec<RegistryLoginStatus>, format: Option<&str>) -> CliRe
             .column("UpdatedAt", ago(login.updated_at, now))
             .column("Error", login.error)
     };
-    print_rows(&FORMATS, choose_format(format, "", false), false, &header, logins.into_iter().map(to_row))
+    print_rows(
+        &FORMATS,
+        choose_format(format, "", false),
+        false,
+        &header,
+        logins.into_iter().map(to_row),
+    )
 }

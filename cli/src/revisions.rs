@@ -21,9 +21,18 @@ const FORMATS: Formats = Formats {
 };
 
 /// `kind` is `stack` or `service`.
-pub(crate) async fn history(kind: &str, args: &ListFormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(crate) async fn history(
+    kind: &str,
+    args: &ListFormatArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     let name = invocation.one_arg(&args.args)?;
-    let path = if kind == "stack" { paths::list_stack_revisions(name) } else { paths::list_service_revisions(name) };
+    let path = if kind == "stack" {
+        paths::list_stack_revisions(name)
+    } else {
+        paths::list_service_revisions(name)
+    };
     let revisions: Vec<Revision> = cli.api.get(&path).await?;
     let now = Timestamp::from_system(SystemTime::now());
     let header = Header::new([
@@ -39,26 +48,48 @@ pub(crate) async fn history(kind: &str, args: &ListFormatArgs, invocation: &Invo
             .column("Revision", revision.number.to_string())
             .column("CreatedAt", revision.created_at.to_string())
             .column("CreatedSince", ago(revision.created_at, now))
-            .column("CreatedBy", if revision.created_by.is_empty() { "(automatic)" } else { &revision.created_by })
+            .column(
+                "CreatedBy",
+                if revision.created_by.is_empty() { "(automatic)" } else { &revision.created_by },
+            )
             .column("Outcome", capitalized(revision.outcome.as_str()))
             .column("Description", revision.description.as_str())
     });
     print_rows(&FORMATS, choose_format(args.format.as_deref(), "", false), false, &header, rows)
 }
 
-/// Compares the revisions `FROM` and `TO`. The manager chooses the missing ones: the newest, and the one before it.
-pub(crate) async fn diff(kind: &str, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let Some((name, numbers)) = args.args.split_first().filter(|(_, numbers)| numbers.len() <= 2) else {
+/// Compares the revisions `FROM` and `TO`. The manager chooses the missing ones: the newest, and
+/// the one before it.
+pub(crate) async fn diff(
+    kind: &str,
+    args: &PositionalArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
+    let Some((name, numbers)) = args.args.split_first().filter(|(_, numbers)| numbers.len() <= 2)
+    else {
         return Err(invocation.wrong_args("requires at least 1 and at most 3 arguments"));
     };
     let mut query = Vec::new();
     for (parameter, text) in ["from", "to"].into_iter().zip(numbers) {
-        let invalid = |_| CliError::new(format!("invalid revision {text:?}: expected a number of `swarm {kind} history {name}`"));
+        let invalid = |_| {
+            CliError::new(format!(
+                "invalid revision {text:?}: expected a number of `swarm {kind} history {name}`"
+            ))
+        };
         query.push(format!("{parameter}={}", text.parse::<u64>().map_err(invalid)?));
     }
-    let path = if kind == "stack" { paths::diff_stack_revisions(name) } else { paths::diff_service_revisions(name) };
+    let path = if kind == "stack" {
+        paths::diff_stack_revisions(name)
+    } else {
+        paths::diff_service_revisions(name)
+    };
     let changes: Vec<ObjectChange> = cli.api.get(&format!("{path}?{}", query.join("&"))).await?;
-    if changes.is_empty() { print_line("The revisions are equal.") } else { print_changes(&changes) }
+    if changes.is_empty() {
+        print_line("The revisions are equal.")
+    } else {
+        print_changes(&changes)
+    }
 }
 
 pub(crate) fn print_changes(changes: &[ObjectChange]) -> CliResult {
@@ -66,24 +97,33 @@ pub(crate) fn print_changes(changes: &[ObjectChange]) -> CliResult {
     changes.iter().flat_map(format_change).try_for_each(|(style, line)| {
         // A value with a line end must not pass for further changes.
         let line = escape_control(&line).replace('\n', "\\n");
-        print_raw(&format!("{}\n", color::paint(if has_colors { style } else { Style::new() }, &line)))
+        print_raw(&format!(
+            "{}\n",
+            color::paint(if has_colors { style } else { Style::new() }, &line)
+        ))
     })
 }
 
-fn format_change(ObjectChange { kind, name, action, fields, effect, .. }: &ObjectChange) -> impl Iterator<Item = (Style, String)> {
+fn format_change(
+    ObjectChange { kind, name, action, fields, effect, .. }: &ObjectChange,
+) -> impl Iterator<Item = (Style, String)> {
     let (style, mark) = match action {
         ObjectAction::Create => (color::GOOD, '+'),
         ObjectAction::Update => (color::WARNING, '~'),
         ObjectAction::Remove => (color::ERROR, '-'),
     };
     let separator = if effect.is_empty() { "" } else { ": " };
-    std::iter::once((style.bold(), format!("{mark} {kind} {name}{separator}{effect}"))).chain(fields.iter().map(format_field))
+    std::iter::once((style.bold(), format!("{mark} {kind} {name}{separator}{effect}")))
+        .chain(fields.iter().map(format_field))
 }
 
 fn format_field(FieldChange { path, old, new }: &FieldChange) -> (Style, String) {
     let path = path.trim_start_matches("TaskTemplate.");
     // Only its prefix tells a label of the containers from one of the service.
-    let path = path.strip_prefix("ContainerSpec.").filter(|rest| !rest.starts_with("Labels")).unwrap_or(path);
+    let path = path
+        .strip_prefix("ContainerSpec.")
+        .filter(|rest| !rest.starts_with("Labels"))
+        .unwrap_or(path);
     match (old, new) {
         (Some(old), Some(new)) => (Style::new(), format!("    ~ {path}: {old} -> {new}")),
         (None, Some(new)) => (color::GOOD, format!("    + {path}: {new}")),

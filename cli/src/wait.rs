@@ -14,7 +14,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Covers an election and a restart of the agent.
 pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(180);
-/// Parts of Docker's texts for an election, and for a local manager that restarts or is too slow to report its status.
+/// Parts of Docker's texts for an election, and for a local manager that restarts or is too slow to
+/// report its status.
 const OUTAGES: [&str; 2] = ["The swarm does not have a leader", "Manager is being prepared"];
 
 struct Pace {
@@ -25,19 +26,46 @@ struct Pace {
 }
 
 /// For a wait that adds to the interruption of a service.
-pub(crate) async fn poll<T>(limit: Duration, attempt: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
-    repeat(limit, Pace { attempt_timeout: REQUEST_TIMEOUT, interval_max: Duration::from_millis(200) }, attempt).await
+pub(crate) async fn poll<T>(
+    limit: Duration,
+    attempt: impl AsyncFnMut() -> CliResult<T>,
+) -> CliResult<T> {
+    repeat(
+        limit,
+        Pace { attempt_timeout: REQUEST_TIMEOUT, interval_max: Duration::from_millis(200) },
+        attempt,
+    )
+    .await
 }
 
 /// For a step that may fail during an election. `action` follows "could not".
-pub(crate) async fn retry<T>(action: &str, attempt: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
-    let result = repeat(STEP_TIMEOUT, Pace { attempt_timeout: STEP_TIMEOUT, interval_max: Duration::from_millis(500) }, attempt).await;
-    result.map_err(|error| error.context(&format!("could not {action} within {} s", STEP_TIMEOUT.as_secs())))
+pub(crate) async fn retry<T>(
+    action: &str,
+    attempt: impl AsyncFnMut() -> CliResult<T>,
+) -> CliResult<T> {
+    let result = repeat(
+        STEP_TIMEOUT,
+        Pace { attempt_timeout: STEP_TIMEOUT, interval_max: Duration::from_millis(500) },
+        attempt,
+    )
+    .await;
+    result.map_err(|error| {
+        error.context(&format!("could not {action} within {} s", STEP_TIMEOUT.as_secs()))
+    })
 }
 
 /// For a wait of minutes, in which each attempt may add a line to the host's log of sudo.
-pub(crate) async fn wait_for<T>(subject: &str, limit: Duration, attempt: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
-    let result = repeat(limit, Pace { attempt_timeout: REQUEST_TIMEOUT * 2, interval_max: Duration::from_secs(3) }, attempt).await;
+pub(crate) async fn wait_for<T>(
+    subject: &str,
+    limit: Duration,
+    attempt: impl AsyncFnMut() -> CliResult<T>,
+) -> CliResult<T> {
+    let result = repeat(
+        limit,
+        Pace { attempt_timeout: REQUEST_TIMEOUT * 2, interval_max: Duration::from_secs(3) },
+        attempt,
+    )
+    .await;
     result.map_err(|error| error.context(&format!("timed out waiting for {subject}")))
 }
 
@@ -47,11 +75,20 @@ pub(crate) async fn outlast_outage<T>(mut read: impl AsyncFnMut() -> CliResult<T
         Err(error) if OUTAGES.iter().any(|text| error.to_string().contains(text)) => Err(error),
         result => Ok(result),
     };
-    repeat(OUTAGE_MAX, Pace { attempt_timeout: Duration::MAX, interval_max: Duration::from_secs(1) }, attempt).await?
+    repeat(
+        OUTAGE_MAX,
+        Pace { attempt_timeout: Duration::MAX, interval_max: Duration::from_secs(1) },
+        attempt,
+    )
+    .await?
 }
 
 /// Returns the first success, or the first error after `limit`.
-async fn repeat<T>(limit: Duration, pace: Pace, mut attempt: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
+async fn repeat<T>(
+    limit: Duration,
+    pace: Pace,
+    mut attempt: impl AsyncFnMut() -> CliResult<T>,
+) -> CliResult<T> {
     let started_at = Instant::now();
     let mut reported_at = started_at;
     loop {
@@ -67,12 +104,21 @@ async fn repeat<T>(limit: Duration, pace: Pace, mut attempt: impl AsyncFnMut() -
     }
 }
 
-pub(crate) async fn within<T, E: Into<CliError>>(limit: Duration, work: impl Future<Output = Result<T, E>>) -> CliResult<T> {
-    timeout(limit, work).await.map_err(|_| format!("no result within {} s", limit.as_secs()))?.map_err(Into::into)
+pub(crate) async fn within<T, E: Into<CliError>>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, E>>,
+) -> CliResult<T> {
+    timeout(limit, work)
+        .await
+        .map_err(|_| format!("no result within {} s", limit.as_secs()))?
+        .map_err(Into::into)
 }
 
-/// A failure cancels no other request, which could otherwise take effect after the caller has moved on.
-pub(crate) async fn complete_all(work: impl Iterator<Item = impl Future<Output = CliResult>>) -> CliResult {
+/// A failure cancels no other request, which could otherwise take effect after the caller has moved
+/// on.
+pub(crate) async fn complete_all(
+    work: impl Iterator<Item = impl Future<Output = CliResult>>,
+) -> CliResult {
     let mut errors = Vec::from_iter(join_all(work).await.into_iter().filter_map(Result::err));
     errors.dedup_by_key(|error| error.to_string());
     CliError::join(errors)

@@ -1,4 +1,5 @@
-//! Decodes a request body by Go's JSON rules. The encoding of an accepted value must be accepted too.
+//! Decodes a request body by Go's JSON rules. The encoding of an accepted value must be accepted
+//! too.
 #![cfg_attr(not(test), no_main)]
 
 use serde::{Serialize, de::DeserializeOwned};

@@ -1,4 +1,5 @@
-//! Reads the archive of an image, whose configs and compressed layers a deployer chooses. An accepted image must be valid for its receiver.
+//! Reads the archive of an image, whose configs and compressed layers a deployer chooses. An
+//! accepted image must be valid for its receiver.
 #![cfg_attr(not(test), no_main)]
 
 #[path = "../tar_checksums.rs"]

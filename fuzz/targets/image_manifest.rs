@@ -1,4 +1,5 @@
-//! Reads the description of an image that a worker sends to another node or to a backup. Its digests must be usable as file names.
+//! Reads the description of an image that a worker sends to another node or to a backup. Its
+//! digests must be usable as file names.
 #![cfg_attr(not(test), no_main)]
 
 use swarm_protocol::images::ImageManifest;

@@ -1,11 +1,15 @@
-//! Decodes the frames of sessions and log streams, in both directions. A decoded message must survive encoding and decoding.
+//! Decodes the frames of sessions and log streams, in both directions. A decoded message must
+//! survive encoding and decoding.
 #![cfg_attr(not(test), no_main)]
 
 use serde::{Serialize, de::DeserializeOwned};
-use swarm_protocol::{FrameDecoder, FromAgent, FromManager, LogCommand, LogMessage, encode, frame::FORMAT};
+use swarm_protocol::{
+    FrameDecoder, FromAgent, FromManager, LogCommand, LogMessage, encode, frame::FORMAT,
+};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    // Most mutations would break a length prefix, so the input also serves as the body of a correct frame.
+    // Most mutations would break a length prefix, so the input also serves as the body of a correct
+    // frame.
     let length = u32::try_from(input.len() + 1).expect("an input is small");
     let frame = [&length.to_be_bytes()[..], &[FORMAT], input].concat();
     for stream in [input, &frame] {
@@ -22,6 +26,9 @@ fn decode_stream<T: Serialize + DeserializeOwned>(stream: &[u8]) {
     while let Ok(Some(message)) = decoder.next_value::<T>() {
         let mut receiver = FrameDecoder::default();
         receiver.extend(&encode(&message).expect("a decoded message can be encoded"));
-        receiver.next_value::<T>().expect("an encoded message can be decoded").expect("the frame is complete");
+        receiver
+            .next_value::<T>()
+            .expect("an encoded message can be decoded")
+            .expect("the frame is complete");
     }
 }

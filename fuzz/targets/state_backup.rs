@@ -1,4 +1,5 @@
-//! Reads the plain stream of a backup of the state, as `swarm restore` does. An accepted state must survive writing and reading.
+//! Reads the plain stream of a backup of the state, as `swarm restore` does. An accepted state must
+//! survive writing and reading.
 #![cfg_attr(not(test), no_main)]
 
 use swarm_state::State;

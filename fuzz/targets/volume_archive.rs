@@ -1,4 +1,5 @@
-//! Reads the archive of an import or of a dump command, with its extended headers and ACLs. No part of a valid archive may be valid.
+//! Reads the archive of an import or of a dump command, with its extended headers and ACLs. No part
+//! of a valid archive may be valid.
 #![cfg_attr(not(test), no_main)]
 
 #[path = "../tar_checksums.rs"]
@@ -14,6 +15,9 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     }
 
     if let Some(last_data) = archive.iter().rposition(|byte| *byte != 0) {
-        assert!(read_archive(&mut &archive[..=last_data], None).is_err(), "a truncated archive is valid");
+        assert!(
+            read_archive(&mut &archive[..=last_data], None).is_err(),
+            "a truncated archive is valid"
+        );
     }
 });

@@ -1,4 +1,5 @@
-//! Decodes the messages of moves, imports and backups, which a worker sends. A decoded message must survive encoding and decoding.
+//! Decodes the messages of moves, imports and backups, which a worker sends. A decoded message must
+//! survive encoding and decoding.
 #![cfg_attr(not(test), no_main)]
 
 use swarm_volumes::Message;
@@ -8,7 +9,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         Message::decode(&message.encode()).expect("an encoded message can be decoded");
     }
 
-    // Most mutations would break a length prefix, so the input also serves as the body of a correct frame.
+    // Most mutations would break a length prefix, so the input also serves as the body of a correct
+    // frame.
     let length = u32::try_from(input.len()).expect("an input is small");
     swarm_backup::fuzzing::read_messages(input);
     swarm_backup::fuzzing::read_messages(&[&length.to_be_bytes(), input].concat());

@@ -1,8 +1,9 @@
 //! Looks up the current role of a caller of port 2377.
 //!
-//! A certificate proves which node (CN) of which cluster (O) calls, but its role (OU) may be months old. The replicated state therefore
-//! decides per request whether the node is a manager. Each certificate names the state that its role was read from. Only a manager that has
-//! applied less than that trusts the certificate, and only for Raft.
+//! A certificate proves which node (CN) of which cluster (O) calls, but its role (OU) may be months
+//! old. The replicated state therefore decides per request whether the node is a manager. Each
+//! certificate names the state that its role was read from. Only a manager that has applied less
+//! than that trusts the certificate, and only for Raft.
 
 use crate::store::{ReadError, Store};
 use swarm_pki::{NodeIdentity, RoleInState, StateIndex};
@@ -14,21 +15,26 @@ pub(crate) fn role_in_state(store: &Store, identity: &NodeIdentity) -> RoleInSta
     let state = store.state();
     let Ok(node_id) = NodeId::parse(&identity.node_id) else { return RoleInState::Worker };
     match recorded_role(&state, node_id, identity.issued_from) {
-        // A leaving manager is recorded as a worker first, and takes part in Raft until the membership change completes.
-        RoleInState::Worker if store.peers().iter().any(|peer| peer.node_id == node_id) => RoleInState::Manager,
+        // A leaving manager is recorded as a worker first, and takes part in Raft until the
+        // membership change completes.
+        RoleInState::Worker if store.peers().iter().any(|peer| peer.node_id == node_id) => {
+            RoleInState::Manager
+        }
         role => role,
     }
 }
 
-/// Returns whether the state or the Raft membership lists the node as a manager, regardless of its certificate. A negative result is
-/// confirmed with a linearizable read.
+/// Returns whether the state or the Raft membership lists the node as a manager, regardless of its
+/// certificate. A negative result is confirmed with a linearizable read.
 pub(crate) async fn is_recorded_manager(store: &Store, node_id: NodeId) -> Result<bool, ReadError> {
-    let is_manager = |state: &State| state.node(node_id).is_some_and(|node| node.role == Role::Manager);
+    let is_manager =
+        |state: &State| state.node(node_id).is_some_and(|node| node.role == Role::Manager);
     let is_member = || store.peers().iter().any(|peer| peer.node_id == node_id);
     Ok(is_manager(&store.state()) || is_member() || is_manager(&store.linearizable().await?))
 }
 
-/// An upper bound for the log entries between signing a node's first certificate and storing the node.
+/// An upper bound for the log entries between signing a node's first certificate and storing the
+/// node.
 const ENTRIES_UNTIL_RECORDED_MAX: u64 = 100_000;
 
 fn recorded_role(state: &State, node_id: NodeId, issued_from: Option<StateIndex>) -> RoleInState {
@@ -36,12 +42,15 @@ fn recorded_role(state: &State, node_id: NodeId, issued_from: Option<StateIndex>
         return RoleInState::Removed;
     }
     let now = state_index(state);
-    let is_long_past = |from: StateIndex| StateIndex { index: from.index.saturating_add(ENTRIES_UNTIL_RECORDED_MAX), ..from } < now;
+    let is_long_past = |from: StateIndex| {
+        StateIndex { index: from.index.saturating_add(ENTRIES_UNTIL_RECORDED_MAX), ..from } < now
+    };
     match state.node(node_id) {
         Some(node) if node.role == Role::Worker && issued_from <= Some(now) => RoleInState::Worker,
         // The node was removed, and its entry in `removed_nodes` has expired.
         None if issued_from.is_some_and(is_long_past) => RoleInState::Removed,
-        // The node is a manager, or was admitted or promoted after the local state. The certificate decides.
+        // The node is a manager, or was admitted or promoted after the local state. The certificate
+        // decides.
         Some(_) | None => RoleInState::Manager,
     }
 }
@@ -79,7 +88,8 @@ mod tests {
 
     /// Returns a cluster with two workers.
     async fn store() -> (Store, Arc<LocalLog>) {
-        let (store, log, _leadership) = LocalLog::store(fixtures::state(&fixtures::cluster(&fixtures::root()), &["", ""]));
+        let (store, log, _leadership) =
+            LocalLog::store(fixtures::state(&fixtures::cluster(&fixtures::root()), &["", ""]));
         for n in 0..2 {
             record(&store, n, |node| node.role = Role::Worker).await;
         }
@@ -90,7 +100,10 @@ mod tests {
         let mut node = (**store.state().node(id(n)).expect("exists")).clone();
         change(&mut node);
         let changes = vec![Change::update(Object::Node(Arc::new(node)))];
-        store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("is stored");
+        store
+            .propose(Batch { by: Actor::Operator, guards: vec![], changes })
+            .await
+            .expect("is stored");
     }
 
     #[tokio::test]
@@ -101,8 +114,16 @@ mod tests {
         assert_eq!(role(None), RoleInState::Worker, "the first manager of the cluster was demoted");
         assert_eq!(role(Some(now)), RoleInState::Worker);
         let promoted_since = StateIndex { index: now.index + 1, ..now };
-        assert_eq!(role(Some(promoted_since)), RoleInState::Manager, "this manager does not know of the promotion yet");
-        assert_eq!(role_in_state(&store, &identity(7, Some(now))), RoleInState::Manager, "this manager does not know the node yet");
+        assert_eq!(
+            role(Some(promoted_since)),
+            RoleInState::Manager,
+            "this manager does not know of the promotion yet"
+        );
+        assert_eq!(
+            role_in_state(&store, &identity(7, Some(now))),
+            RoleInState::Manager,
+            "this manager does not know the node yet"
+        );
         for n in [0, 7] {
             assert!(
                 !is_recorded_manager(&store, id(n)).await.expect("this manager is the leader"),
@@ -119,9 +140,16 @@ mod tests {
         let lost = StateIndex { index: store.state().applied() + 1000, epoch: 0 };
         let cluster = Cluster { epoch: 5, ..(**store.state().cluster().expect("exists")).clone() };
         let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
-        store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("is stored");
+        store
+            .propose(Batch { by: Actor::Operator, guards: vec![], changes })
+            .await
+            .expect("is stored");
         assert_eq!(role_in_state(&store, &identity(0, Some(lost))), RoleInState::Worker);
-        assert_eq!(role_in_state(&store, &identity(7, Some(lost))), RoleInState::Removed, "a node that only the lost managers knew");
+        assert_eq!(
+            role_in_state(&store, &identity(7, Some(lost))),
+            RoleInState::Removed,
+            "a node that only the lost managers knew"
+        );
     }
 
     #[tokio::test]
@@ -129,7 +157,10 @@ mod tests {
         let (store, _log) = store().await;
         let now = crate::now();
         let changes = swarm_planner::remove_node(&store.state(), id(0), now);
-        store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("is stored");
+        store
+            .propose(Batch { by: Actor::Planner, guards: vec![], changes })
+            .await
+            .expect("is stored");
         let newer = StateIndex { index: u64::MAX, epoch: 0 };
         assert_eq!(role_in_state(&store, &identity(0, Some(newer))), RoleInState::Removed);
     }

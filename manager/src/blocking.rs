@@ -5,7 +5,8 @@ use tokio::task::JoinError;
 
 static INLINE: AtomicBool = AtomicBool::new(false);
 
-/// Makes this process run blocking work inline. The simulation needs that, because thread scheduling is not deterministic.
+/// Makes this process run blocking work inline. The simulation needs that, because thread
+/// scheduling is not deterministic.
 pub fn enable_inline() {
     INLINE.store(true, Ordering::Relaxed);
 }
@@ -16,6 +17,8 @@ pub fn is_inline() -> bool {
 }
 
 /// Runs `work`. Fails if it panics or the runtime is shutting down.
-pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+pub async fn run<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
     if is_inline() { Ok(work()) } else { tokio::task::spawn_blocking(work).await }
 }

@@ -11,7 +11,9 @@ pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 pub(crate) const CHUNKS_QUEUED_MAX: usize = 4;
 
 /// Runs `encode` on a blocking thread. Its writes fail once the body is dropped.
-pub(crate) fn write_body(encode: impl FnOnce(&mut BufWriter<ChunkWriter>) -> io::Result<()> + Send + 'static) -> Body {
+pub(crate) fn write_body(
+    encode: impl FnOnce(&mut BufWriter<ChunkWriter>) -> io::Result<()> + Send + 'static,
+) -> Body {
     let (chunks_tx, chunks_rx) = mpsc::channel(CHUNKS_QUEUED_MAX);
     tokio::task::spawn_blocking(move || {
         let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(chunks_tx));
@@ -28,7 +30,9 @@ pub(crate) struct ChunkWriter(mpsc::Sender<io::Result<Bytes>>);
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes))).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        self.0
+            .blocking_send(Ok(Bytes::copy_from_slice(bytes)))
+            .map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(bytes.len())
     }
 

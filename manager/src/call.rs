@@ -42,7 +42,8 @@ impl CallError {
 
 impl From<PermissionDenied> for CallError {
     fn from(denied: PermissionDenied) -> Self {
-        let code = matches!(denied, PermissionDenied::Removed { .. }).then_some(ErrorCode::NodeRemoved);
+        let code =
+            matches!(denied, PermissionDenied::Removed { .. }).then_some(ErrorCode::NodeRemoved);
         Self { code, ..Self::new(StatusCode::FORBIDDEN, denied.to_string()) }
     }
 }
@@ -51,12 +52,15 @@ impl IntoResponse for CallError {
     fn into_response(mut self) -> Response {
         // The message may quote a large request.
         truncate_status_text(&mut self.message);
-        let mut response = (self.status, axum::Json(ErrorBody { message: self.message })).into_response();
+        let mut response =
+            (self.status, axum::Json(ErrorBody { message: self.message })).into_response();
         if let Some(leader) = self.leader.and_then(|l| HeaderValue::from_str(&l).ok()) {
             response.headers_mut().insert(headers::LEADER, leader);
         }
         if let Some(code) = self.code {
-            response.headers_mut().insert(headers::ERROR_CODE, HeaderValue::from_static(code.as_str()));
+            response
+                .headers_mut()
+                .insert(headers::ERROR_CODE, HeaderValue::from_static(code.as_str()));
         }
         response
     }
@@ -69,7 +73,9 @@ impl<T: Serialize> IntoResponse for Msgpack<T> {
     fn into_response(self) -> Response {
         match rmp_serde::to_vec_named(&self.0) {
             Ok(bytes) => ([(header::CONTENT_TYPE, headers::MSGPACK)], bytes).into_response(),
-            Err(error) => CallError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+            Err(error) => {
+                CallError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()
+            }
         }
     }
 }
@@ -78,8 +84,11 @@ impl<S: Send + Sync, T: DeserializeOwned + Send + 'static> FromRequest<S> for Ms
     type Rejection = CallError;
 
     async fn from_request(request: Request, _state: &S) -> Result<Self, CallError> {
-        let bad = |e: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, e.to_string());
-        let bytes: Bytes = axum::body::to_bytes(request.into_body(), RAFT_MESSAGE_BYTES_MAX).await.map_err(|e| bad(&e))?;
+        let bad =
+            |e: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, e.to_string());
+        let bytes: Bytes = axum::body::to_bytes(request.into_body(), RAFT_MESSAGE_BYTES_MAX)
+            .await
+            .map_err(|e| bad(&e))?;
         let read = if bytes.len() > INLINE_DECODE_BYTES_MAX {
             blocking::run(move || rmp_serde::from_slice(&bytes)).await.map_err(|e| bad(&e))?
         } else {
@@ -95,5 +104,6 @@ pub(crate) fn caller(peer: &Peer) -> Result<&NodeIdentity, CallError> {
 }
 
 pub(crate) fn node_of(identity: &NodeIdentity) -> Result<NodeId, CallError> {
-    NodeId::parse(&identity.node_id).map_err(|e| CallError::new(StatusCode::FORBIDDEN, e.to_string()))
+    NodeId::parse(&identity.node_id)
+        .map_err(|e| CallError::new(StatusCode::FORBIDDEN, e.to_string()))
 }

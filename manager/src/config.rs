@@ -9,7 +9,8 @@ use std::{
     path::PathBuf,
 };
 
-/// Stores the state of a swarm, and schedules and dispatches its tasks. Started by `swarm-agent` on manager nodes.
+/// Stores the state of a swarm, and schedules and dispatches its tasks. Started by `swarm-agent` on
+/// manager nodes.
 #[derive(Debug, Parser)]
 #[command(name = "swarm-manager", version)]
 pub struct Config {
@@ -43,13 +44,15 @@ pub struct Config {
     /// Milliseconds between two Raft heartbeats.
     #[arg(long, default_value_t = 100)]
     pub raft_heartbeat_ms: u64,
-    /// Milliseconds without a heartbeat after which a follower stands for election: lower bound, upper bound.
+    /// Milliseconds without a heartbeat after which a follower stands for election: lower bound,
+    /// upper bound.
     #[arg(long, value_delimiter = ',', default_values_t = [300, 500])]
     pub raft_election_ms: Vec<u64>,
     /// Log entries between two snapshots. Zero follows the setting of the swarm.
     #[arg(long, default_value_t = 0)]
     pub raft_snapshot_interval: u64,
-    /// Log entries kept behind a snapshot for slow followers. Zero follows the setting of the swarm.
+    /// Log entries kept behind a snapshot for slow followers. Zero follows the setting of the
+    /// swarm.
     #[arg(long, default_value_t = 0)]
     pub raft_entries_kept: u64,
     /// Only the program embeds them, so the library and its tests do not depend on them.
@@ -60,8 +63,8 @@ pub struct Config {
 impl Config {
     /// Parses the command line, and exits on invalid arguments.
     ///
-    /// A single argument `@FILE` stands for the arguments in that file, one per line. The agent writes this file, because a systemd unit
-    /// has a fixed command line.
+    /// A single argument `@FILE` stands for the arguments in that file, one per line. The agent
+    /// writes this file, because a systemd unit has a fixed command line.
     pub fn from_args() -> io::Result<Self> {
         expand_args_file(std::env::args_os().collect()).map(Self::parse_from)
     }
@@ -93,7 +96,10 @@ mod tests {
         let file = dir.path().join("args");
         fs::write(&file, "--socket\n/run/a b.sock").expect("writes");
         let args = |only: &str| expand_args_file(vec!["swarm-manager".into(), only.into()]);
-        assert_eq!(args(&format!("@{}", file.display())).expect("reads"), ["swarm-manager", "--socket", "/run/a b.sock"]);
+        assert_eq!(
+            args(&format!("@{}", file.display())).expect("reads"),
+            ["swarm-manager", "--socket", "/run/a b.sock"]
+        );
         assert_eq!(args("--help").expect("no file"), ["swarm-manager", "--help"]);
         assert!(args("@/nonexistent").is_err());
     }

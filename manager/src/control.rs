@@ -1,4 +1,5 @@
-//! The manager's private Unix socket, and the routes on it with which the local agent controls the manager process.
+//! The manager's private Unix socket, and the routes on it with which the local agent controls the
+//! manager process.
 
 use crate::{
     api,
@@ -15,7 +16,9 @@ use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use swarm_pki::{CertStore, LiveIdentity};
-use swarm_protocol::{ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths};
+use swarm_protocol::{
+    ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths,
+};
 use swarm_types::{ClusterId, Finding, NodeId, RemoteManager, limits};
 use tokio::{
     net::UnixListener,
@@ -72,7 +75,10 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
         Phase::Error(error) => (ManagerPhase::Error, error),
     };
     let certificate_seal = control.certs.active_wrapping_key().unwrap_or_else(|error| {
-        tracing::warn!(error = crate::chain(&error), "could not read which key must wrap this node's private key");
+        tracing::warn!(
+            error = crate::chain(&error),
+            "could not read which key must wrap this node's private key"
+        );
         None
     });
     let raft = &control.raft;
@@ -90,10 +96,19 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
         has_leader: leadership != Leadership::None,
         nodes,
         managers,
-        reachable_managers: peers.iter().filter(|p| p.voter && p.reachable != Some(false)).count() as u64,
+        reachable_managers: peers.iter().filter(|p| p.voter && p.reachable != Some(false)).count()
+            as u64,
         cluster,
-        remote_managers: peers.into_iter().map(|p| RemoteManager { node_id: p.node_id, addr: p.addr }).collect(),
-        warnings: raft.slow_disk_warning().into_iter().chain(raft.restart_warning()).chain(api::swarm_warnings(&state)).collect(),
+        remote_managers: peers
+            .into_iter()
+            .map(|p| RemoteManager { node_id: p.node_id, addr: p.addr })
+            .collect(),
+        warnings: raft
+            .slow_disk_warning()
+            .into_iter()
+            .chain(raft.restart_warning())
+            .chain(api::swarm_warnings(&state))
+            .collect(),
         findings: epochs::superseded(&state)
             .or_else(|| epochs::check_newer_nodes(&state, epochs::unix_time()))
             .into_iter()
@@ -130,13 +145,18 @@ async fn certs_changed(State(control): State<Control>) {
     control.certs_changed.notify_one();
 }
 
-/// Renews this node's certificate even if it has expired, as all have after a long shutdown of the cluster. The route needs no
-/// authentication: a process with access to this socket can also read the cluster's keys.
-async fn renew(State(control): State<Control>, Json(request): Json<RenewRequest>) -> Result<Json<RenewResponse>, CallError> {
+/// Renews this node's certificate even if it has expired, as all have after a long shutdown of the
+/// cluster. The route needs no authentication: a process with access to this socket can also read
+/// the cluster's keys.
+async fn renew(
+    State(control): State<Control>,
+    Json(request): Json<RenewRequest>,
+) -> Result<Json<RenewResponse>, CallError> {
     control.authority.renew_own(control.identity.current().identity(), &request.csr).await.map(Json)
 }
 
-/// Removes this manager from Raft, so that it no longer counts towards the quorum. Fails for the last manager.
+/// Removes this manager from Raft, so that it no longer counts towards the quorum. Fails for the
+/// last manager.
 async fn leave(State(control): State<Control>) -> Result<(), (StatusCode, String)> {
     let removal = control.leader_client.leave_raft(control.node_id).await;
     removal.map_err(|error| {
@@ -156,7 +176,8 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves `router` until the future is dropped. `axum::serve` has a lower limit for request heads than the agent's socket.
+/// Serves `router` until the future is dropped. `axum::serve` has a lower limit for request heads
+/// than the agent's socket.
 pub async fn serve(mut listener: UnixListener, router: Router) {
     let mut server = http1::Builder::new();
     server.max_buf_size(limits::REQUEST_HEAD_BYTES_MAX);

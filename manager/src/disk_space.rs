@@ -1,15 +1,18 @@
 //! Decides which writes the disk of the state directory still accepts.
 //!
-//! A log that hits a full disk during a write must stop, because the state on disk is unknown. So writes are rejected while a reserve is
-//! still free for writes in flight, votes and sled's overhead. The reserve is 64 MiB, or an eighth of a small disk.
+//! A log that hits a full disk during a write must stop, because the state on disk is unknown. So
+//! writes are rejected while a reserve is still free for writes in flight, votes and sled's
+//! overhead. The reserve is 64 MiB, or an eighth of a small disk.
 //!
-//! The operator must be able to recover by removing objects. So additions are rejected first, while the next snapshot still fits, and
-//! removals last. A snapshot of the smaller state then frees the space (`raft/snapshot/compaction.rs`).
+//! The operator must be able to recover by removing objects. So additions are rejected first, while
+//! the next snapshot still fits, and removals last. A snapshot of the smaller state then frees the
+//! space (`raft/snapshot/compaction.rs`).
 //!
-//! Another program may take the whole reserve. Removals then use the blocks that the log has allocated in advance ([`LogReserve`]).
+//! Another program may take the whole reserve. Removals then use the blocks that the log has
+//! allocated in advance ([`LogReserve`]).
 //!
-//! With a full disk a leader transfers leadership. When those blocks are gone too, a follower accepts heartbeats but no entries, and a
-//! starting manager waits.
+//! With a full disk a leader transfers leadership. When those blocks are gone too, a follower
+//! accepts heartbeats but no entries, and a starting manager waits.
 
 use nix::sys::statvfs::statvfs;
 use std::{
@@ -38,9 +41,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub enum WriteClass {
     /// Objects that an operator creates or updates.
     Addition,
-    /// Consequences of earlier decisions: tasks, new nodes, Raft members, and snapshots from the leader.
+    /// Consequences of earlier decisions: tasks, new nodes, Raft members, and snapshots from the
+    /// leader.
     Maintenance,
-    /// Removals, and what they may wait for: the statuses of tasks and nodes, and entries from the leader.
+    /// Removals, and what they may wait for: the statuses of tasks and nodes, and entries from the
+    /// leader.
     Removal,
     /// Opening the log, and writing the snapshot that frees the space of removed objects.
     Recovery,
@@ -52,23 +57,38 @@ impl WriteClass {
         let is_removal = |change: &Change| match change {
             Change::Delete { .. } => true,
             Change::Put { object: Object::Network(network), .. } => network.is_removed(),
-            Change::Put { object: Object::Task(task), .. } => task.desired_state == TaskState::Remove,
+            Change::Put { object: Object::Task(task), .. } => {
+                task.desired_state == TaskState::Remove
+            }
             Change::Put { .. } => false,
         };
         let is_addition = |change: &Change| match change {
             Change::Put { object: Object::Network(network), .. } => !network.is_removed(),
-            Change::Put { object, .. } => !matches!(object, Object::Cluster(_) | Object::Node(_) | Object::Task(_)),
+            Change::Put { object, .. } => {
+                !matches!(object, Object::Cluster(_) | Object::Node(_) | Object::Task(_))
+            }
             Change::Delete { .. } => false,
         };
         let creates = |change: &Change| matches!(change, Change::Put { replaces, .. } if *replaces == Version::default());
-        // A write keeps its class with its audit record, and with the policy that it renews for a quota.
-        let is_incidental = |change: &Change| matches!(change.key(), Key::AuditRecord | Key::StackPolicy(_));
-        let changes =
-            || batch.changes.iter().enumerate().filter(|(at, change)| *at == 0 || !is_incidental(change)).map(|(_, change)| change);
-        let is_report = batch.by == Actor::Agent || changes().all(|change| matches!(change.key(), Key::Node(_)));
+        // A write keeps its class with its audit record, and with the policy that it renews for a
+        // quota.
+        let is_incidental =
+            |change: &Change| matches!(change.key(), Key::AuditRecord | Key::StackPolicy(_));
+        let changes = || {
+            batch
+                .changes
+                .iter()
+                .enumerate()
+                .filter(|(at, change)| *at == 0 || !is_incidental(change))
+                .map(|(_, change)| change)
+        };
+        let is_report = batch.by == Actor::Agent
+            || changes().all(|change| matches!(change.key(), Key::Node(_)));
         if batch.by == Actor::Operator && changes().any(is_addition) {
             Self::Addition
-        } else if batch.changes.is_empty() || ((is_report || changes().any(is_removal)) && !changes().any(creates)) {
+        } else if batch.changes.is_empty()
+            || ((is_report || changes().any(is_removal)) && !changes().any(creates))
+        {
             // The planner may have to store an empty batch before it plans removals.
             Self::Removal
         } else {
@@ -88,7 +108,9 @@ impl WriteClass {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no space left on the disk of the manager's state directory {dir}: {free} bytes are free, {reserve} are reserved")]
+#[error(
+    "no space left on the disk of the manager's state directory {dir}: {free} bytes are free, {reserve} are reserved"
+)]
 pub struct DiskFull {
     pub dir: String,
     pub free: u64,
@@ -110,7 +132,8 @@ impl DiskSpace {
         Self { dir: dir.into(), snapshot_bytes: Arc::default() }
     }
 
-    /// Sets the space that the next snapshot and the purge after it need. Additions leave that much space free.
+    /// Sets the space that the next snapshot and the purge after it need. Additions leave that much
+    /// space free.
     pub fn expect_snapshot(&self, bytes: u64) {
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -132,9 +155,19 @@ impl DiskSpace {
         let unit = disk.fragment_size();
         let free = disk.blocks_available() * unit;
         let total = disk.blocks() * unit;
-        let snapshot = if write_class == WriteClass::Addition { self.snapshot_bytes.load(Ordering::Relaxed) } else { 0 };
-        let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4 * write_class.reserved_quarters() + snapshot;
-        if free >= reserve.saturating_add(bytes) { Ok(()) } else { Err(DiskFull { dir: self.dir.display().to_string(), free, reserve }) }
+        let snapshot = if write_class == WriteClass::Addition {
+            self.snapshot_bytes.load(Ordering::Relaxed)
+        } else {
+            0
+        };
+        let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4
+            * write_class.reserved_quarters()
+            + snapshot;
+        if free >= reserve.saturating_add(bytes) {
+            Ok(())
+        } else {
+            Err(DiskFull { dir: self.dir.display().to_string(), free, reserve })
+        }
     }
 
     /// Like [`Self::check`], for entries of the log, which has a reserve of its own.
@@ -153,7 +186,8 @@ impl DiskSpace {
     pub async fn refill_log_reserve(self) {
         loop {
             // Between these two limits the free space is needed for the snapshot that frees more.
-            let is_due = self.check(WriteClass::Addition, 0).is_ok() || self.check(WriteClass::Recovery, 0).is_err();
+            let is_due = self.check(WriteClass::Addition, 0).is_ok()
+                || self.check(WriteClass::Recovery, 0).is_err();
             let reserve = LogReserve::new(&self.dir);
             if is_due
                 && let Ok(Err(error)) = crate::blocking::run(move || reserve.refill()).await
@@ -170,7 +204,8 @@ impl DiskSpace {
         let mut is_logged = false;
         let mut had_space = false;
         while let Err(error) = self.check(WriteClass::Recovery, 0) {
-            // The space must stay free for one interval, because a program that takes it during the start can damage the log.
+            // The space must stay free for one interval, because a program that takes it during the
+            // start can damage the log.
             let has_space = LogReserve::new(&self.dir).release_ballast().is_ok();
             if std::mem::replace(&mut had_space, has_space) && has_space {
                 return;
@@ -190,7 +225,10 @@ pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if let Some(io) = error.downcast_ref::<std::io::Error>() {
-            if matches!(io.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded) {
+            if matches!(
+                io.kind(),
+                std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded
+            ) {
                 return true;
             }
             // `io::Error::source` skips the wrapped error.
@@ -251,11 +289,13 @@ mod tests {
         let full = || Error::new(ErrorKind::StorageFull, "x");
         assert!(is_full(&full()));
         assert!(is_full(&Error::other(Error::other(full()))));
-        assert!(is_full(&crate::raft::OpenError::Log(swarm_raftlog::LogError::File(swarm_raftlog::FileError {
-            action: "sync",
-            path: "/x".into(),
-            source: Error::from_raw_os_error(28),
-        }))));
+        assert!(is_full(&crate::raft::OpenError::Log(swarm_raftlog::LogError::File(
+            swarm_raftlog::FileError {
+                action: "sync",
+                path: "/x".into(),
+                source: Error::from_raw_os_error(28),
+            }
+        ))));
         assert!(!is_full(&Error::other("no space left")));
     }
 
@@ -263,11 +303,23 @@ mod tests {
     fn only_writes_that_fit_are_accepted() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk_space = DiskSpace::new(dir.path());
-        assert_eq!(disk_space.check(WriteClass::Addition, 0), Ok(()), "the test needs some disk space");
-        let error = disk_space.check(WriteClass::Addition, u64::MAX / 2).expect_err("no disk is that large");
-        assert!(error.to_string().starts_with("no space left on the disk of the manager's state directory"));
+        assert_eq!(
+            disk_space.check(WriteClass::Addition, 0),
+            Ok(()),
+            "the test needs some disk space"
+        );
+        let error = disk_space
+            .check(WriteClass::Addition, u64::MAX / 2)
+            .expect_err("no disk is that large");
+        assert!(
+            error
+                .to_string()
+                .starts_with("no space left on the disk of the manager's state directory")
+        );
         let mut out = Vec::new();
-        SpaceLimitedWriter::new(&mut out, &disk_space).write_all(&[7; 3 << 20]).expect("the data fits");
+        SpaceLimitedWriter::new(&mut out, &disk_space)
+            .write_all(&[7; 3 << 20])
+            .expect("the data fits");
         assert_eq!(out.len(), 3 << 20);
     }
 
@@ -275,15 +327,33 @@ mod tests {
     fn batches_are_classified_as_addition_maintenance_or_removal() {
         let id = ConfigId::from_random([1; 16]);
         let now = Timestamp::from_nanos(1);
-        let config = Config { id, version: Version::default(), created_at: now, updated_at: now, spec: PayloadSpec::default() };
+        let config = Config {
+            id,
+            version: Version::default(),
+            created_at: now,
+            updated_at: now,
+            spec: PayloadSpec::default(),
+        };
         let node = ca::first_node(NodeId::from_random([1; 16]), 1, "", Availability::Active, now);
         let config = Object::Config(Arc::new(config));
         let node = Object::Node(Arc::new(node));
         let write_class = |by, changes| WriteClass::of(&Batch { by, guards: vec![], changes });
-        assert_eq!(write_class(Actor::Operator, vec![Change::create(config.clone())]), WriteClass::Addition);
-        assert_eq!(write_class(Actor::Operator, vec![Change::delete(&config)]), WriteClass::Removal);
-        assert_eq!(write_class(Actor::Operator, vec![Change::create(node.clone())]), WriteClass::Maintenance);
-        assert_eq!(write_class(Actor::Planner, vec![Change::delete(&config), Change::create(node)]), WriteClass::Maintenance);
+        assert_eq!(
+            write_class(Actor::Operator, vec![Change::create(config.clone())]),
+            WriteClass::Addition
+        );
+        assert_eq!(
+            write_class(Actor::Operator, vec![Change::delete(&config)]),
+            WriteClass::Removal
+        );
+        assert_eq!(
+            write_class(Actor::Operator, vec![Change::create(node.clone())]),
+            WriteClass::Maintenance
+        );
+        assert_eq!(
+            write_class(Actor::Planner, vec![Change::delete(&config), Change::create(node)]),
+            WriteClass::Maintenance
+        );
         assert_eq!(write_class(Actor::Planner, vec![]), WriteClass::Removal);
     }
 }

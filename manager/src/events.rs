@@ -1,9 +1,11 @@
 //! Turns state changes into Docker events, and buffers the recent ones.
 //!
-//! Every manager derives events from its own replicated state, so all report the same events in the same order. Readers share one bounded
-//! ring, and a slow reader blocks nothing. There are no events for tasks (Docker has none) or for leader-only state.
+//! Every manager derives events from its own replicated state, so all report the same events in the
+//! same order. Readers share one bounded ring, and a slow reader blocks nothing. There are no
+//! events for tasks (Docker has none) or for leader-only state.
 //!
-//! Only the events of remote access do not come from the state. `node_streams` adds them, and a restart of the manager loses them.
+//! Only the events of remote access do not come from the state. `node_streams` adds them, and a
+//! restart of the manager loses them.
 
 use crate::store::Store;
 use serde::{Serialize, Serializer, ser::SerializeStruct as _};
@@ -41,12 +43,14 @@ pub struct ClusterEvent {
     pub stack: Option<String>,
 }
 
-/// The object of an event. Events are recorded often and read rarely, so the attribute map is built on demand.
+/// The object of an event. Events are recorded often and read rarely, so the attribute map is built
+/// on demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Actor {
     pub id: String,
     pub name: String,
-    /// The attributes that an update changed, as `NAME.old` and `NAME.new`, or those of a remote access.
+    /// The attributes that an update changed, as `NAME.old` and `NAME.new`, or those of a remote
+    /// access.
     pub changed: Vec<(String, String)>,
 }
 
@@ -88,12 +92,16 @@ impl Default for EventLog {
 }
 
 impl EventLog {
-    /// Records events from this call on, even before the future is first polled, until the store closes. An installed snapshot produces no
-    /// events.
+    /// Records events from this call on, even before the future is first polled, until the store
+    /// closes. An installed snapshot produces no events.
     ///
-    /// A removal has no timestamp. It gets the current time if `up_to_date` returns true. During log replay, it gets the latest timestamp
-    /// seen so far.
-    pub fn record(self, store: &Store, up_to_date: impl Fn() -> bool + Send + 'static) -> impl Future<Output = ()> + Send + 'static {
+    /// A removal has no timestamp. It gets the current time if `up_to_date` returns true. During
+    /// log replay, it gets the latest timestamp seen so far.
+    pub fn record(
+        self,
+        store: &Store,
+        up_to_date: impl Fn() -> bool + Send + 'static,
+    ) -> impl Future<Output = ()> + Send + 'static {
         let mut committed = store.subscribe();
         async move {
             let mut latest = Timestamp::default();
@@ -105,7 +113,9 @@ impl EventLog {
                         let now = if up_to_date() { crate::now() } else { latest };
                         self.add(entry.events.iter().flat_map(|change| events_for(change, now)));
                     }
-                    Err(RecvError::Lagged(entries)) => tracing::warn!(entries, "the event log fell behind and skipped changes"),
+                    Err(RecvError::Lagged(entries)) => {
+                        tracing::warn!(entries, "the event log fell behind and skipped changes")
+                    }
                     Err(RecvError::Closed) => return,
                 }
             }
@@ -134,7 +144,8 @@ impl EventLog {
     }
 }
 
-/// Reads events in order. A reader that falls behind the ring continues with the oldest buffered event.
+/// Reads events in order. A reader that falls behind the ring continues with the oldest buffered
+/// event.
 #[derive(Debug)]
 pub struct EventReader {
     ring: Arc<Mutex<EventRing>>,
@@ -164,13 +175,22 @@ impl EventReader {
     }
 }
 
-/// Adds the events of a schedule. A run is no update of its service, because tools reload their configuration on an update.
+/// Adds the events of a schedule. A run is no update of its service, because tools reload their
+/// configuration on an update.
 fn events_for(change: &Change, now: Timestamp) -> Vec<ClusterEvent> {
     let Some(event) = event_for(change, now) else { return Vec::new() };
-    let (Some(Object::Service(old)), Some(Object::Service(new))) = (&change.old, &change.new) else { return vec![event] };
-    let is_update = (old.schedule == new.schedule && old.image_configs == new.image_configs) || old.spec_version != new.spec_version;
+    let (Some(Object::Service(old)), Some(Object::Service(new))) = (&change.old, &change.new)
+    else {
+        return vec![event];
+    };
+    let is_update = (old.schedule == new.schedule && old.image_configs == new.image_configs)
+        || old.spec_version != new.spec_version;
     let of_schedule = crate::schedule_monitoring::schedule_events(old, new).into_iter();
-    let complete = |(action, changed)| ClusterEvent { action, actor: Actor { changed, ..event.actor.clone() }, ..event.clone() };
+    let complete = |(action, changed)| ClusterEvent {
+        action,
+        actor: Actor { changed, ..event.actor.clone() },
+        ..event.clone()
+    };
     is_update.then(|| event.clone()).into_iter().chain(of_schedule.map(complete)).collect()
 }
 
@@ -184,10 +204,16 @@ pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
     let mut changed = Vec::new();
     let (action, time) = match (&change.old, &change.new) {
         // A network is stored for some time after its removal.
-        (Some(Object::Network(old)), Some(Object::Network(new))) if old.removed_at.is_none() && new.removed_at.is_some() => ("remove", now),
+        (Some(Object::Network(old)), Some(Object::Network(new)))
+            if old.removed_at.is_none() && new.removed_at.is_some() =>
+        {
+            ("remove", now)
+        }
         (Some(Object::Network(old)), None) if old.removed_at.is_some() => return None,
         // Only the allocator's bookkeeping changed.
-        (Some(Object::Network(old)), Some(Object::Network(new))) if old.has_same_config(new) => return None,
+        (Some(Object::Network(old)), Some(Object::Network(new))) if old.has_same_config(new) => {
+            return None;
+        }
         (None, Some(new)) => ("create", timestamps(new).0),
         (Some(old), Some(new)) => {
             describe_update(old, new, &mut changed);
@@ -197,7 +223,15 @@ pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
     };
     let time_nano = time.as_nanos();
     let actor = Actor { id, name, changed };
-    Some(ClusterEvent { kind, action, actor, scope: "swarm", time: time_nano.div_euclid(1_000_000_000), time_nano, stack })
+    Some(ClusterEvent {
+        kind,
+        action,
+        actor,
+        scope: "swarm",
+        time: time_nano.div_euclid(1_000_000_000),
+        time_nano,
+        stack,
+    })
 }
 
 fn kind(key: Key) -> Option<&'static str> {
@@ -233,10 +267,14 @@ fn kind(key: Key) -> Option<&'static str> {
 fn id_and_name(object: &Object) -> Option<(String, String)> {
     match object {
         Object::Node(node) => {
-            let name = Some(&node.api.spec.name).filter(|name| !name.is_empty()).unwrap_or(&node.api.description.hostname);
+            let name = Some(&node.api.spec.name)
+                .filter(|name| !name.is_empty())
+                .unwrap_or(&node.api.description.hostname);
             Some((node.id().to_string(), name.clone()))
         }
-        Object::Service(service) => Some((service.id.to_string(), service.current.spec.name.clone())),
+        Object::Service(service) => {
+            Some((service.id.to_string(), service.current.spec.name.clone()))
+        }
         Object::Network(network) => Some((network.id.to_string(), network.spec.name.clone())),
         Object::Secret(secret) => Some((secret.id.to_string(), secret.spec.name.clone())),
         Object::Config(config) => Some((config.id.to_string(), config.spec.name.clone())),
@@ -257,9 +295,14 @@ fn timestamps(object: &Object) -> (Timestamp, Timestamp) {
 }
 
 /// Adds the figures and returns the time, if the change is a decision of the autoscaler.
-fn describe_scaling(old: &Object, new: &Object, attributes: &mut Vec<(String, String)>) -> Option<Timestamp> {
+fn describe_scaling(
+    old: &Object,
+    new: &Object,
+    attributes: &mut Vec<(String, String)>,
+) -> Option<Timestamp> {
     let earlier = old.as_service()?.scaling_decisions.last();
-    let decision = new.as_service()?.scaling_decisions.last().filter(|decision| Some(*decision) != earlier)?;
+    let decision =
+        new.as_service()?.scaling_decisions.last().filter(|decision| Some(*decision) != earlier)?;
     let mut add = |name: &str, value| attributes.push((format!("autoscale.{name}"), value));
     add("reason", decision.reason.clone());
     if let Some(figures) = decision.figures {
@@ -274,7 +317,11 @@ fn describe_update(old: &Object, new: &Object, attributes: &mut Vec<(String, Str
     let mut changed = |name: &str, old: Option<String>, new: Option<String>| {
         if old != new {
             let values = [("old", old), ("new", new)];
-            attributes.extend(values.into_iter().filter_map(|(side, value)| Some((format!("{name}.{side}"), value?))));
+            attributes.extend(
+                values
+                    .into_iter()
+                    .filter_map(|(side, value)| Some((format!("{name}.{side}"), value?))),
+            );
         }
     };
     match (old, new) {
@@ -292,8 +339,18 @@ fn describe_update(old: &Object, new: &Object, attributes: &mut Vec<(String, Str
             }
         }
         (Object::Service(old), Object::Service(new)) => {
-            let image = |s: &Service| s.current.spec.task_template.container_spec.as_ref().map(|c| c.image.clone());
-            let replicas = |s: &Service| s.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).map(|r| r.to_string());
+            let image = |s: &Service| {
+                s.current.spec.task_template.container_spec.as_ref().map(|c| c.image.clone())
+            };
+            let replicas = |s: &Service| {
+                s.current
+                    .spec
+                    .mode
+                    .replicated
+                    .as_ref()
+                    .and_then(|r| r.replicas)
+                    .map(|r| r.to_string())
+            };
             let update = |s: &Service| s.update.as_ref().map(|u| u.state.to_string());
             changed("image", image(old), image(new));
             changed("replicas", replicas(old), replicas(new));
@@ -312,7 +369,15 @@ mod tests {
 
     fn event(n: i64) -> ClusterEvent {
         let actor = Actor { id: n.to_string(), name: String::new(), changed: Vec::new() };
-        ClusterEvent { kind: "node", action: "update", actor, scope: "swarm", time: n, time_nano: n * 1_000_000_000, stack: None }
+        ClusterEvent {
+            kind: "node",
+            action: "update",
+            actor,
+            scope: "swarm",
+            time: n,
+            time_nano: n * 1_000_000_000,
+            stack: None,
+        }
     }
 
     #[tokio::test]
@@ -324,11 +389,20 @@ mod tests {
         let at = Timestamp::from_nanos(5_000_000_000);
         let spec = swarm_types::PayloadSpec::default();
         let id = swarm_types::ConfigId::from_random([1; 16]);
-        let config = swarm_types::Config { id, version: Version::default(), created_at: at, updated_at: at, spec };
-        let stored = |change| store.propose(Batch { by: BatchActor::Operator, guards: vec![], changes: vec![change] });
+        let config = swarm_types::Config {
+            id,
+            version: Version::default(),
+            created_at: at,
+            updated_at: at,
+            spec,
+        };
+        let stored = |change| {
+            store.propose(Batch { by: BatchActor::Operator, guards: vec![], changes: vec![change] })
+        };
         let replaces = stored(Put::create(Object::Config(Arc::new(config)))).await.expect("stored");
         stored(Put::Delete { replaces, key: Key::Config(id) }).await.expect("removed");
-        let events = [reader.next().await, reader.next().await].map(|event| event.map(|event| (event.action, event.time)));
+        let events = [reader.next().await, reader.next().await]
+            .map(|event| event.map(|event| (event.action, event.time)));
         assert_eq!(events, [Some(("create", 5)), Some(("remove", 5))]);
     }
 

@@ -1,5 +1,5 @@
-//! Routes the requests of the API, the dispatcher and the log broker to the leader or to all managers. A request to this manager is a
-//! direct call. All others use port 2377.
+//! Routes the requests of the API, the dispatcher and the log broker to the leader or to all
+//! managers. A request to this manager is a direct call. All others use port 2377.
 
 use crate::{
     api,
@@ -20,7 +20,8 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay,
+    DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription,
+    LogSubscriptionRelay,
     images::{ImageRequest, ImageSearch, ImageSearchRequest},
     node_stream::{AccessRecord, CallDelivery, StreamCall, StreamCallRelay},
     paths,
@@ -69,10 +70,15 @@ impl LeaderClient {
                 self.membership.leave(node_id, now).await
             }
             Leadership::Other(leader) => {
-                let response = self.peers.call::<_, ()>(&leader.addr, paths::RAFT_LEAVE, &node_id).await;
+                let response =
+                    self.peers.call::<_, ()>(&leader.addr, paths::RAFT_LEAVE, &node_id).await;
                 response.map_err(|error| match error {
-                    RpcError::Status { code: Some(ErrorCode::LastManager), .. } => MembershipError::LastManager,
-                    RpcError::Status { code: Some(ErrorCode::QuorumLoss), .. } => MembershipError::LosesQuorum,
+                    RpcError::Status { code: Some(ErrorCode::LastManager), .. } => {
+                        MembershipError::LastManager
+                    }
+                    RpcError::Status { code: Some(ErrorCode::QuorumLoss), .. } => {
+                        MembershipError::LosesQuorum
+                    }
                     error => MembershipError::Raft(crate::chain(&error)),
                 })
             }
@@ -80,10 +86,12 @@ impl LeaderClient {
         }
     }
 
-    /// Completes [`DEPOSED_GRACE`] after `leader` has lost the leadership or moved. Raft replaces a hung leader long before its connection fails.
+    /// Completes [`DEPOSED_GRACE`] after `leader` has lost the leadership or moved. Raft replaces a
+    /// hung leader long before its connection fails.
     async fn wait_until_deposed(&self, leader: &RemoteManager) {
         let mut leadership = self.store.leadership();
-        let is_still_leader = |l: &Leadership| matches!(l, Leadership::Other(other) if other == leader);
+        let is_still_leader =
+            |l: &Leadership| matches!(l, Leadership::Other(other) if other == leader);
         // An error means that Raft has stopped, so there is no leader either.
         let _ = leadership.wait_for(|l| !is_still_leader(l)).await;
         tokio::time::sleep(DEPOSED_GRACE).await;
@@ -98,28 +106,39 @@ impl LeaderClient {
                 Ok(dispatcher.handle_leader_message(self.node_id, message).await)
             }
             Leadership::Other(leader) => {
-                let call = self.peers.call::<_, LeaderResponse>(&leader.addr, paths::DISPATCH_LEADER_MESSAGE, &message);
+                let call = self.peers.call::<_, LeaderResponse>(
+                    &leader.addr,
+                    paths::DISPATCH_LEADER_MESSAGE,
+                    &message,
+                );
                 match tokio::time::timeout(SEND_TIMEOUT, call).await {
                     Ok(Ok(response)) => Ok(response),
                     Ok(Err(error)) => Err(LinkError::Failed(crate::chain(&error))),
-                    Err(_) => Err(LinkError::Failed(format!("{} did not respond in time", leader.addr))),
+                    Err(_) => {
+                        Err(LinkError::Failed(format!("{} did not respond in time", leader.addr)))
+                    }
                 }
             }
         }
     }
 
-    /// Returns whether a quorum of voters knows no leader. Any two quorums overlap, so one of these voters would know an existing leader.
+    /// Returns whether a quorum of voters knows no leader. Any two quorums overlap, so one of these
+    /// voters would know an existing leader.
     async fn has_no_leader(&self) -> bool {
         let voters: Vec<_> = self.store.peers().into_iter().filter(|p| p.voter).collect();
         let quorum = voters.len() / 2 + 1;
         let has_leader = *self.store.leadership().borrow() != Leadership::None;
-        let (local, others): (Vec<_>, Vec<_>) = voters.into_iter().partition(|p| p.node_id == self.node_id);
-        let mut responses: FuturesUnordered<_> = others.into_iter().map(|p| self.query_has_leader(p.addr)).collect();
+        let (local, others): (Vec<_>, Vec<_>) =
+            voters.into_iter().partition(|p| p.node_id == self.node_id);
+        let mut responses: FuturesUnordered<_> =
+            others.into_iter().map(|p| self.query_has_leader(p.addr)).collect();
         let mut response_count = local.len();
         let mut is_leader_known = has_leader;
         while response_count < quorum && !is_leader_known {
             match responses.next().await {
-                Some(Some(has_leader)) => (response_count, is_leader_known) = (response_count + 1, has_leader),
+                Some(Some(has_leader)) => {
+                    (response_count, is_leader_known) = (response_count + 1, has_leader)
+                }
                 Some(None) => {}
                 None => return false,
             }
@@ -152,10 +171,15 @@ impl LeaderClient {
     /// Returns `None` if the manager does not respond.
     async fn query_has_leader(&self, addr: String) -> Option<bool> {
         let request = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
-        match tokio::time::timeout(HAS_LEADER_TIMEOUT + self.peers.latency().margin(), request).await {
+        match tokio::time::timeout(HAS_LEADER_TIMEOUT + self.peers.latency().margin(), request)
+            .await
+        {
             Ok(Ok(has_leader)) => Some(has_leader),
             Ok(Err(error)) => {
-                tracing::debug!(error = crate::chain(&error), "could not query whether a manager knows a leader");
+                tracing::debug!(
+                    error = crate::chain(&error),
+                    "could not query whether a manager knows a leader"
+                );
                 None
             }
             Err(_) => None,
@@ -184,7 +208,8 @@ impl LeaderLink for LeaderClient {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
         let requests = others.map(|other| async move {
             if let Err(error) = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, removal).await {
-                // The agents of that manager are reconnecting, and cannot receive the change anyway.
+                // The agents of that manager are reconnecting, and cannot receive the change
+                // anyway.
                 tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not confirm the removal of endpoints");
             }
         });
@@ -194,13 +219,24 @@ impl LeaderLink for LeaderClient {
 }
 
 impl NodeNotifier for LeaderClient {
-    fn notify<'a>(&'a self, nodes: &'a [NodeId], subscription_id: SubscriptionId) -> BoxFuture<'a, ()> {
+    fn notify<'a>(
+        &'a self,
+        nodes: &'a [NodeId],
+        subscription_id: SubscriptionId,
+    ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get()) else { return };
+            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get())
+            else {
+                return;
+            };
             let subscription = LogSubscription { id: subscription_id, manager };
             let nodes = dispatcher.request_logs(nodes, &subscription);
             if !nodes.is_empty() {
-                self.relay::<()>(paths::DISPATCH_LOGS, &LogSubscriptionRelay { nodes, subscription }).await;
+                self.relay::<()>(
+                    paths::DISPATCH_LOGS,
+                    &LogSubscriptionRelay { nodes, subscription },
+                )
+                .await;
             }
         })
     }
@@ -214,7 +250,11 @@ impl UsageLink for LeaderClient {
     fn collect_reports<'a>(&'a self, request: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>> {
         Box::pin(async move {
             let local = self.dispatcher.get().map(|dispatcher| dispatcher.usage_reports(request));
-            local.into_iter().chain(self.relay(paths::DISPATCH_USAGE, request).await).flatten().collect()
+            local
+                .into_iter()
+                .chain(self.relay(paths::DISPATCH_USAGE, request).await)
+                .flatten()
+                .collect()
         })
     }
 
@@ -224,13 +264,22 @@ impl UsageLink for LeaderClient {
 }
 
 impl StreamLink for LeaderClient {
-    fn call_node(&self, node: NodeId, id: StreamId, image: Option<ImageRequest>) -> BoxFuture<'_, CallDelivery> {
+    fn call_node(
+        &self,
+        node: NodeId,
+        id: StreamId,
+        image: Option<ImageRequest>,
+    ) -> BoxFuture<'_, CallDelivery> {
         Box::pin(async move {
-            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get()) else { return CallDelivery::NoSession };
+            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get())
+            else {
+                return CallDelivery::NoSession;
+            };
             let call = StreamCall { id, manager, image };
             match dispatcher.request_stream(node, call.clone()) {
                 CallDelivery::NoSession => {
-                    let deliveries = self.relay(paths::DISPATCH_STREAM, &StreamCallRelay { node, call }).await;
+                    let deliveries =
+                        self.relay(paths::DISPATCH_STREAM, &StreamCallRelay { node, call }).await;
                     deliveries.into_iter().fold(CallDelivery::NoSession, CallDelivery::max)
                 }
                 delivery => delivery,
@@ -282,15 +331,26 @@ impl api::Forwarder for LeaderClient {
         })
     }
 
-    fn forward<'a>(&'a self, to: &'a RemoteManager, mut request: Request<Body>) -> api::ForwardFuture<'a> {
+    fn forward<'a>(
+        &'a self,
+        to: &'a RemoteManager,
+        mut request: Request<Body>,
+    ) -> api::ForwardFuture<'a> {
         Box::pin(async move {
             let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
-            let failed = |reason: String, sent: bool| api::ForwardError { to: to.clone(), reason, sent };
-            let uri =
-                format!("{}{path}", paths::FORWARD_PREFIX).parse().map_err(|e: http::uri::InvalidUri| failed(e.to_string(), false))?;
+            let failed =
+                |reason: String, sent: bool| api::ForwardError { to: to.clone(), reason, sent };
+            let uri = format!("{}{path}", paths::FORWARD_PREFIX)
+                .parse()
+                .map_err(|e: http::uri::InvalidUri| failed(e.to_string(), false))?;
             *request.uri_mut() = uri;
             *request.version_mut() = http::Version::HTTP_2;
-            for hop in [http::header::HOST, http::header::CONNECTION, http::header::TRANSFER_ENCODING, http::header::UPGRADE] {
+            for hop in [
+                http::header::HOST,
+                http::header::CONNECTION,
+                http::header::TRANSFER_ENCODING,
+                http::header::UPGRADE,
+            ] {
                 request.headers_mut().remove(hop);
             }
             let response = tokio::select! {
@@ -321,7 +381,11 @@ mod tests {
     struct FakeManagers(Mutex<BTreeMap<String, bool>>);
 
     impl Transport for FakeManagers {
-        fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+        fn send<'a>(
+            &'a self,
+            addr: &'a str,
+            _request: Request<Body>,
+        ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
             let configured = self.0.lock().expect("the lock is not poisoned").get(addr).copied();
             Box::pin(async move {
                 match configured {
@@ -342,18 +406,29 @@ mod tests {
         let keys = Keys::open(dir.path(), None).expect("keys");
         let others = Arc::new(FakeManagers::default());
         let peers = Arc::new(Peers::with_transport(Arc::clone(&others) as Arc<_>));
-        let node = RaftNode::open(dir.path(), &keys, 1, Arc::clone(&peers), &Tuning::default()).await.expect("opens");
+        let node = RaftNode::open(dir.path(), &keys, 1, Arc::clone(&peers), &Tuning::default())
+            .await
+            .expect("opens");
         let (store, log, leadership) = LocalLog::store(swarm_state::State::default());
         let manager = |n: u8| {
             let node_id = NodeId::from_random([n; 16]);
             let addr = format!("{n}:2377");
-            Peer { node_id, raft_id: u64::from(n), addr, voter: n < 6, leader: false, reachable: None }
+            Peer {
+                node_id,
+                raft_id: u64::from(n),
+                addr,
+                voter: n < 6,
+                leader: false,
+                reachable: None,
+            }
         };
         // The sixth manager is a learner.
         log.set_peers((1..=6).map(manager).collect());
-        let leader_client = LeaderClient::new(store, peers, manager(1).node_id, Membership::new(node.clone()));
+        let leader_client =
+            LeaderClient::new(store, peers, manager(1).node_id, Membership::new(node.clone()));
         let is_leaderless = async |responses: &[(u8, bool)]| {
-            let configured = responses.iter().map(|(n, has_leader)| (manager(*n).addr, *has_leader)).collect();
+            let configured =
+                responses.iter().map(|(n, has_leader)| (manager(*n).addr, *has_leader)).collect();
             *others.0.lock().expect("the lock is not poisoned") = configured;
             leader_client.is_leaderless().await
         };

@@ -1,7 +1,8 @@
-//! The manager daemon: replicates the cluster state with Raft, acts as the certificate authority, schedules tasks, and dispatches them to
-//! agents.
+//! The manager daemon: replicates the cluster state with Raft, acts as the certificate authority,
+//! schedules tasks, and dispatches them to agents.
 //!
-//! Modules communicate through the [`store`]. Only [`daemon`] reads the configuration and wires the modules together.
+//! Modules communicate through the [`store`]. Only [`daemon`] reads the configuration and wires the
+//! modules together.
 
 mod alerts;
 pub mod api;

@@ -1,7 +1,8 @@
 //! Supervises the loops that the manager cannot work without.
 //!
-//! A panic ends only its own loop, so a leader with a dead planner would keep leading and plan nothing. The process therefore exits when
-//! one of these loops ends. The agent restarts it, and another manager leads meanwhile.
+//! A panic ends only its own loop, so a leader with a dead planner would keep leading and plan
+//! nothing. The process therefore exits when one of these loops ends. The agent restarts it, and
+//! another manager leads meanwhile.
 
 use std::sync::Arc;
 use tokio::{sync::watch, task::JoinHandle};
@@ -12,7 +13,11 @@ pub struct Loops(Arc<watch::Sender<Option<&'static str>>>);
 
 impl Loops {
     /// Starts a loop. Its name appears in the log when it ends.
-    pub fn spawn(&self, name: &'static str, run: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    pub fn spawn(
+        &self,
+        name: &'static str,
+        run: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<()> {
         let guard = ExitGuard { name, loops: self.clone() };
         tokio::spawn(async move {
             let _guard = guard;

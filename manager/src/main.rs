@@ -1,6 +1,11 @@
-//! The `swarm-manager` binary: sets up logging, CPU priority and the file limit, then runs the daemon.
+//! The `swarm-manager` binary: sets up logging, CPU priority and the file limit, then runs the
+//! daemon.
 
-#![deny(clippy::print_stderr, clippy::print_stdout, reason = "the macros panic while the disk is full")]
+#![deny(
+    clippy::print_stderr,
+    clippy::print_stdout,
+    reason = "the macros panic while the disk is full"
+)]
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
@@ -16,13 +21,15 @@ use swarm_manager::{
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
-/// Each log entry allocates hundreds of objects that another thread frees. glibc's allocator takes a fifth of the CPU time for that.
+/// Each log entry allocates hundreds of objects that another thread frees. glibc's allocator takes
+/// a fifth of the CPU time for that.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 static WEB_FILES: &[WebFile] = &include!(concat!(env!("OUT_DIR"), "/web_files.rs"));
 
-/// Free pages return to the kernel after this time. With the default of a second, a burst of changes needs a tenth more memory.
+/// Free pages return to the kernel after this time. With the default of a second, a burst of
+/// changes needs a tenth more memory.
 const PURGE_DELAY_MS: std::ffi::c_long = 10;
 /// The manager uses little CPU, but a leader that waits half a second for it loses leadership.
 const NICE: i32 = -10;
@@ -32,12 +39,19 @@ fn main() -> ExitCode {
     let config = match Config::from_args() {
         Ok(config) => Config { web_files: WEB_FILES, ..config },
         Err(error) => {
-            writeln!(io::stderr(), "swarm-manager: could not read the file of arguments: {error}").ok();
+            writeln!(io::stderr(), "swarm-manager: could not read the file of arguments: {error}")
+                .ok();
             return ExitCode::from(125);
         }
     };
-    // openraft warns of each heartbeat that takes longer than its interval, which is normal between distant managers.
-    let filter = match format!("{},openraft=warn,openraft::core::heartbeat=error,sled=warn,h2=warn", config.log_level).parse::<Targets>() {
+    // openraft warns of each heartbeat that takes longer than its interval, which is normal between
+    // distant managers.
+    let filter = match format!(
+        "{},openraft=warn,openraft::core::heartbeat=error,sled=warn,h2=warn",
+        config.log_level
+    )
+    .parse::<Targets>()
+    {
         Ok(filter) => filter,
         Err(error) => {
             writeln!(io::stderr(), "invalid --log-level {:?}: {error}", config.log_level).ok();
@@ -77,14 +91,16 @@ fn main() -> ExitCode {
     match ended {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            // The last line is plain text in every log format, because the agent shows it to the operator.
+            // The last line is plain text in every log format, because the agent shows it to the
+            // operator.
             writeln!(io::stderr(), "swarm-manager: {error:#}").ok();
             ExitCode::FAILURE
         }
     }
 }
 
-/// Raises the soft limit on open files to the hard limit. The usual 1,024 would allow too few connections.
+/// Raises the soft limit on open files to the hard limit. The usual 1,024 would allow too few
+/// connections.
 fn raise_file_limit() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
@@ -92,8 +108,9 @@ fn raise_file_limit() -> io::Result<()> {
 
 fn raise_priority() -> io::Result<()> {
     rustix::process::setpriority_process(None, NICE)?;
-    // With autogrouping the kernel divides CPU time among sessions first, see sched(7). The agent starts the manager in a new session. A
-    // session that is shared with a shell stays unchanged. `getsid` returns 0 if the session leader is outside the PID namespace.
+    // With autogrouping the kernel divides CPU time among sessions first, see sched(7). The agent
+    // starts the manager in a new session. A session that is shared with a shell stays unchanged.
+    // `getsid` returns 0 if the session leader is outside the PID namespace.
     if nix::unistd::getsid(None)? != nix::unistd::getpid() {
         return Ok(());
     }

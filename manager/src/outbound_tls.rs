@@ -1,4 +1,5 @@
-//! Builds the clients for servers outside the cluster: registries, receivers of alerts and ACME directories.
+//! Builds the clients for servers outside the cluster: registries, receivers of alerts and ACME
+//! directories.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -21,12 +22,20 @@ pub(crate) fn load_host_roots() -> RootCertStore {
 }
 
 pub(crate) fn build_tls_config(roots: RootCertStore) -> ClientConfig {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().expect("the default provider supports the default versions");
+    let builder = ClientConfig::builder_with_provider(Arc::new(
+        rustls::crypto::aws_lc_rs::default_provider(),
+    ));
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .expect("the default provider supports the default versions");
     builder.with_root_certificates(roots).with_no_client_auth()
 }
 
 pub(crate) fn build_http_client(roots: RootCertStore) -> HttpClient {
-    let connector = HttpsConnectorBuilder::new().with_tls_config(build_tls_config(roots)).https_or_http().enable_http1().build();
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(build_tls_config(roots))
+        .https_or_http()
+        .enable_http1()
+        .build();
     Client::builder(TokioExecutor::new()).build(connector)
 }

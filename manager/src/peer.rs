@@ -34,9 +34,14 @@ const CLOSED_GRACE: Duration = Duration::from_millis(500);
 /// Delivers requests to managers: over TLS in the daemon, over a virtual network in the simulation.
 pub trait Transport: Send + Sync {
     /// Sends a request whose URI is a path. The response streams, and may have an error status.
-    fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>>;
+    fn send<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Request<Body>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RpcError>>;
 
-    /// Returns whether the address accepts a TCP connection. The kernel also accepts one for a manager that hangs.
+    /// Returns whether the address accepts a TCP connection. The kernel also accepts one for a
+    /// manager that hangs.
     fn accepts_connections<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, bool>;
 }
 
@@ -108,7 +113,9 @@ impl Peers {
     /// Returns `None` with a custom transport.
     #[must_use]
     pub fn tls(&self) -> Option<Arc<ClientConfig>> {
-        self.pool.as_ref().map(|pool| Arc::clone(&pool.tls.read().expect("the lock is not poisoned")))
+        self.pool
+            .as_ref()
+            .map(|pool| Arc::clone(&pool.tls.read().expect("the lock is not poisoned")))
     }
 
     /// Returns whether the last dial or request reached the address; `None` before the first one.
@@ -122,17 +129,29 @@ impl Peers {
     }
 
     pub(crate) fn record_announcement(&self, raft_id: u64, addr: &str) {
-        self.announced.lock().expect("the lock is not poisoned").insert(raft_id, (addr.to_owned(), Instant::now()));
+        self.announced
+            .lock()
+            .expect("the lock is not poisoned")
+            .insert(raft_id, (addr.to_owned(), Instant::now()));
     }
 
-    /// Returns the address that a member announced recently, or else the `recorded` one from the membership.
+    /// Returns the address that a member announced recently, or else the `recorded` one from the
+    /// membership.
     pub(crate) fn current_addr(&self, raft_id: u64, recorded: &str) -> String {
         let announced = self.announced.lock().expect("the lock is not poisoned");
-        announced.get(&raft_id).filter(|(_, at)| at.elapsed() < ANNOUNCEMENT_TTL).map_or(recorded, |(addr, _)| addr).to_owned()
+        announced
+            .get(&raft_id)
+            .filter(|(_, at)| at.elapsed() < ANNOUNCEMENT_TTL)
+            .map_or(recorded, |(addr, _)| addr)
+            .to_owned()
     }
 
     /// See [`Transport::send`].
-    pub async fn send(&self, addr: &str, request: Request<Body>) -> Result<Response<Body>, RpcError> {
+    pub async fn send(
+        &self,
+        addr: &str,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
         let result = self.transport.send(addr, request).await;
         self.reachability.record(addr, result.is_ok());
         result
@@ -144,11 +163,18 @@ impl Peers {
     }
 
     /// Posts a MessagePack request and decodes the response. The caller sets the timeout.
-    pub async fn call<T: Serialize, R: DeserializeOwned>(&self, addr: &str, path: &str, message: &T) -> Result<R, RpcError> {
+    pub async fn call<T: Serialize, R: DeserializeOwned>(
+        &self,
+        addr: &str,
+        path: &str,
+        message: &T,
+    ) -> Result<R, RpcError> {
         let encoded = rmp_serde::to_vec_named(message).map_err(|e| RpcError::codec(addr, e))?;
-        let request = Request::post(path).header(CONTENT_TYPE, headers::MSGPACK).body(Body::from(encoded));
+        let request =
+            Request::post(path).header(CONTENT_TYPE, headers::MSGPACK).body(Body::from(encoded));
         let response = self.send(addr, request.map_err(|e| RpcError::codec(addr, e))?).await?;
-        rmp_serde::from_slice(&read_response(addr, response, RESPONSE_BYTES_MAX).await?).map_err(|e| RpcError::codec(addr, e))
+        rmp_serde::from_slice(&read_response(addr, response, RESPONSE_BYTES_MAX).await?)
+            .map_err(|e| RpcError::codec(addr, e))
     }
 }
 
@@ -173,7 +199,11 @@ struct ConnectionPool {
 }
 
 impl Transport for ConnectionPool {
-    fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+    fn send<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Request<Body>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(self.send_at_most_once(addr, request))
     }
 
@@ -192,15 +222,21 @@ impl ConnectionPool {
         self.alternates.lock().expect("the lock is not poisoned").get(addr).cloned()
     }
 
-    async fn send_at_most_once(&self, addr: &str, mut request: Request<Body>) -> Result<Response<Body>, RpcError> {
+    async fn send_at_most_once(
+        &self,
+        addr: &str,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
         let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
-        *request.uri_mut() = format!("https://{addr}{path}").parse::<Uri>().map_err(|e| RpcError::codec(addr, e))?;
+        *request.uri_mut() =
+            format!("https://{addr}{path}").parse::<Uri>().map_err(|e| RpcError::codec(addr, e))?;
         let mut is_retry = false;
         loop {
             let connection = self.connection(addr).await?;
             let mut sender = connection.sender();
-            // A request that is queued while the connection closes stays in hyper's queue as long as a sender exists, and the pool
-            // keeps one. This happens when the peer rejects our certificate, which a TLS client learns only after its handshake.
+            // A request that is queued while the connection closes stays in hyper's queue as long
+            // as a sender exists, and the pool keeps one. This happens when the peer rejects our
+            // certificate, which a TLS client learns only after its handshake.
             let result = tokio::select! {
                 biased;
                 result = sender.try_send_request(request) => result,
@@ -212,26 +248,35 @@ impl ConnectionPool {
                 Ok(response) => return Ok(response.map(Body::new)),
                 Err(error) => error,
             };
-            // hyper returns the request only if it was never sent, for example after a restart of the peer.
+            // hyper returns the request only if it was never sent, for example after a restart of
+            // the peer.
             match error.take_message() {
                 Some(unsent) if !is_retry => request = unsent,
-                Some(_) => return Err(RpcError::connect(addr, io::Error::other(error.into_error()))),
+                Some(_) => {
+                    return Err(RpcError::connect(addr, io::Error::other(error.into_error())));
+                }
                 None => return Err(RpcError::broken(addr, &error.into_error())),
             }
             is_retry = true;
         }
     }
 
-    /// Returns the shared connection, and replaces it if it has closed. At most one dial per address runs at a time.
+    /// Returns the shared connection, and replaces it if it has closed. At most one dial per
+    /// address runs at a time.
     fn connection(&self, addr: &str) -> SharedConnection {
         let mut connections = self.connections.lock().expect("the lock is not poisoned");
         if let Some(connection) = connections.get(addr)
-            && connection.peek().is_none_or(|result| result.as_ref().is_ok_and(|open| !open.is_closed()))
+            && connection
+                .peek()
+                .is_none_or(|result| result.as_ref().is_ok_and(|open| !open.is_closed()))
         {
             return connection.clone();
         }
         let tls = Arc::clone(&self.tls.read().expect("the lock is not poisoned"));
-        let connection = dial(addr.to_owned(), self.alternate(addr), tls, self.reachability.clone()).boxed().shared();
+        let connection =
+            dial(addr.to_owned(), self.alternate(addr), tls, self.reachability.clone())
+                .boxed()
+                .shared();
         // The dial outlives its callers, whose timeouts may be shorter than a handshake.
         tokio::spawn(connection.clone());
         connections.insert(addr.to_owned(), connection.clone());
@@ -245,7 +290,8 @@ async fn dial(
     tls: Arc<ClientConfig>,
     reachability: Reachability,
 ) -> Result<Arc<Connection<Body>>, RpcError> {
-    // The advertised address comes first, because the alternate one may be a load balancer that leads to any manager.
+    // The advertised address comes first, because the alternate one may be a load balancer that
+    // leads to any manager.
     let result = match (open_connection(&addr, Arc::clone(&tls)).await, alternate) {
         (Err(_), Some(alternate)) => open_connection(&alternate, tls).await.map(Arc::new),
         (result, _) => result.map(Arc::new),
@@ -255,7 +301,9 @@ async fn dial(
 }
 
 async fn open_connection(addr: &str, tls: Arc<ClientConfig>) -> Result<Connection<Body>, RpcError> {
-    match Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::MANAGER).await {
+    match Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::MANAGER)
+        .await
+    {
         // The HTTP/2 handshake failed, so no request was sent.
         Err(RpcError::Broken { addr, reason }) => Err(RpcError::Connect { addr, reason }),
         result => result,

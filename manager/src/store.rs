@@ -1,4 +1,5 @@
-//! The interface to the replicated state for all modules of the manager: read the state, watch changes, propose batches.
+//! The interface to the replicated state for all modules of the manager: read the state, watch
+//! changes, propose batches.
 
 use crate::version_gate::{self, FeatureUnavailable, MemberVersion};
 use futures_util::future::join_all;
@@ -10,7 +11,8 @@ use swarm_types::{
 };
 use tokio::sync::{Mutex, MutexGuard, broadcast, watch};
 
-/// A read fails if this manager does not apply the read index within this time, for example because it is partitioned.
+/// A read fails if this manager does not apply the read index within this time, for example because
+/// it is partitioned.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How often the dispatcher attempts a write that conflicts with other writes.
@@ -28,14 +30,18 @@ pub struct Committed {
     pub events: Vec<Event>,
     /// The state after the entry.
     pub state: State,
-    /// The whole state was replaced by a leader's snapshot: `events` is empty, and everything may have changed.
+    /// The whole state was replaced by a leader's snapshot: `events` is empty, and everything may
+    /// have changed.
     pub replaced: bool,
 }
 
 impl Committed {
     /// Secrets, configs and audit records affect neither scheduling nor membership.
     fn changes_only_payloads(&self) -> bool {
-        !self.replaced && self.events.iter().all(|event| matches!(event.key, Key::Secret(_) | Key::Config(_) | Key::AuditRecord))
+        !self.replaced
+            && self.events.iter().all(|event| {
+                matches!(event.key, Key::Secret(_) | Key::Config(_) | Key::AuditRecord)
+            })
     }
 }
 
@@ -81,7 +87,8 @@ pub enum ProposeError {
     Conflict(#[from] Conflict),
     #[error("this manager is not the leader")]
     NotLeader(Option<RemoteManager>),
-    /// No quorum confirmed the batch before a timeout or a leader change. The batch may still commit.
+    /// No quorum confirmed the batch before a timeout or a leader change. The batch may still
+    /// commit.
     #[error("no majority of the managers confirmed it, and it may still be stored")]
     Unconfirmed,
     /// Nothing was stored.
@@ -98,7 +105,8 @@ pub enum ProposeError {
     Closed(String),
 }
 
-/// A batch exceeds the size limit of its actor. The error returns the batch, so that the caller can split it.
+/// A batch exceeds the size limit of its actor. The error returns the batch, so that the caller can
+/// split it.
 #[derive(Clone, thiserror::Error)]
 #[error("the change takes {bytes} bytes, and at most {bytes_max} can be stored at once")]
 pub struct BatchTooLarge {
@@ -110,7 +118,10 @@ pub struct BatchTooLarge {
 
 impl std::fmt::Debug for BatchTooLarge {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("BatchTooLarge").field("bytes", &self.bytes).field("bytes_max", &self.bytes_max).finish_non_exhaustive()
+        f.debug_struct("BatchTooLarge")
+            .field("bytes", &self.bytes)
+            .field("bytes_max", &self.bytes_max)
+            .finish_non_exhaustive()
     }
 }
 
@@ -125,7 +136,9 @@ impl EncodedBatch {
     pub(crate) fn new(batch: Batch) -> Result<Self, ProposeError> {
         let mut bytes = Vec::with_capacity(SMALL_BATCH_BYTES);
         let written = rmp_serde::encode::write_named(&mut bytes, &batch);
-        written.map_err(|error| ProposeError::Closed(format!("the batch cannot be written: {error}")))?;
+        written.map_err(|error| {
+            ProposeError::Closed(format!("the batch cannot be written: {error}"))
+        })?;
         let bytes_max = match batch.by {
             Actor::Operator => OPERATOR_BATCH_BYTES_MAX,
             Actor::Planner | Actor::Agent => BATCH_BYTES_MAX,
@@ -168,7 +181,8 @@ pub struct Publisher {
     state: watch::Sender<State>,
     cluster: watch::Sender<Option<Arc<Cluster>>>,
     events: broadcast::Sender<Arc<Committed>>,
-    /// Omits entries that change only secrets and configs, so that a burst of those wakes few subscribers.
+    /// Omits entries that change only secrets and configs, so that a burst of those wakes few
+    /// subscribers.
     non_payload_events: broadcast::Sender<Arc<Committed>>,
 }
 
@@ -198,7 +212,12 @@ impl Publisher {
     /// Publishes the state from a leader's snapshot.
     pub fn publish_snapshot(&self, state: State) {
         self.state.send_replace(state.clone());
-        self.notify(Committed { index: state.applied(), events: Vec::new(), state, replaced: true });
+        self.notify(Committed {
+            index: state.applied(),
+            events: Vec::new(),
+            state,
+            replaced: true,
+        });
     }
 
     fn notify(&self, committed: Committed) {
@@ -233,7 +252,11 @@ pub struct Store {
 
 impl Store {
     #[must_use]
-    pub fn new(publisher: &Publisher, leadership: watch::Receiver<Leadership>, log: Arc<dyn Log>) -> Self {
+    pub fn new(
+        publisher: &Publisher,
+        leadership: watch::Receiver<Leadership>,
+        log: Arc<dyn Log>,
+    ) -> Self {
         let state = publisher.state.subscribe();
         let cluster = publisher.cluster.subscribe();
         Self {
@@ -271,14 +294,15 @@ impl Store {
         self.cluster.clone()
     }
 
-    /// Like [`subscribe`](Self::subscribe), but omits entries that change only secrets and configs. The last received state may lag by such
-    /// entries.
+    /// Like [`subscribe`](Self::subscribe), but omits entries that change only secrets and configs.
+    /// The last received state may lag by such entries.
     #[must_use]
     pub fn subscribe_without_payloads(&self) -> broadcast::Receiver<Arc<Committed>> {
         self.non_payload_events.subscribe()
     }
 
-    /// Every committed entry with changes from now on. A watcher that lags gets `Lagged` and reads the state again.
+    /// Every committed entry with changes from now on. A watcher that lags gets `Lagged` and reads
+    /// the state again.
     #[must_use]
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<Committed>> {
         self.events.subscribe()
@@ -289,7 +313,8 @@ impl Store {
         self.leadership.clone()
     }
 
-    /// Replicates the batch and returns once it is applied here. If the future is dropped, the batch may still commit.
+    /// Replicates the batch and returns once it is applied here. If the future is dropped, the
+    /// batch may still commit.
     ///
     /// The first batch with a feature of a newer release must pass the [`version_gate`].
     pub async fn propose(&self, batch: Batch) -> Result<Version, ProposeError> {
@@ -300,20 +325,29 @@ impl Store {
         self.log.propose(batch).await
     }
 
-    /// The new minimum has a log entry of its own, which an older manager can decode and report before it meets an unknown kind.
+    /// The new minimum has a log entry of its own, which an older manager can decode and report
+    /// before it meets an unknown kind.
     async fn raise_min_release(&self, requirement: &Requirement) -> Result<(), ProposeError> {
         let _guard = self.lock_membership().await;
         let query = async |peer: Peer| (peer.raft_id, self.log.member_version(&peer).await);
-        let mut versions: BTreeMap<_, _> = join_all(self.peers().into_iter().map(query)).await.into_iter().collect();
+        let mut versions: BTreeMap<_, _> =
+            join_all(self.peers().into_iter().map(query)).await.into_iter().collect();
         let state = self.state();
         if state.min_release() >= requirement.release {
             return Ok(());
         }
         let member = |peer: Peer| {
-            let hostname = state.node(peer.node_id).map(|node| node.api.description.hostname.clone()).filter(|name| !name.is_empty());
-            MemberVersion { node: hostname.unwrap_or_else(|| peer.node_id.to_string()), version: versions.remove(&peer.raft_id).flatten() }
+            let hostname = state
+                .node(peer.node_id)
+                .map(|node| node.api.description.hostname.clone())
+                .filter(|name| !name.is_empty());
+            MemberVersion {
+                node: hostname.unwrap_or_else(|| peer.node_id.to_string()),
+                version: versions.remove(&peer.raft_id).flatten(),
+            }
         };
-        // The members are listed again, because another leader may have added one during the queries.
+        // The members are listed again, because another leader may have added one during the
+        // queries.
         let members: Vec<_> = self.peers().into_iter().map(member).collect();
         version_gate::check_members(requirement, &members).map_err(Box::new)?;
         let stored = state.cluster().ok_or(ProposeError::NotLeader(None))?;
@@ -324,16 +358,23 @@ impl Store {
         Ok(())
     }
 
-    /// Serializes the changes of the Raft membership and of the minimum release, so that no older manager joins between query and commit.
+    /// Serializes the changes of the Raft membership and of the minimum release, so that no older
+    /// manager joins between query and commit.
     pub(crate) async fn lock_membership(&self) -> MutexGuard<'_, ()> {
         self.membership_lock.lock().await
     }
 
-    /// Stores changes that need not be stored together: as one batch, or in order as several if they are too large for one.
+    /// Stores changes that need not be stored together: as one batch, or in order as several if
+    /// they are too large for one.
     ///
     /// # Errors
-    /// [`ProposeError`] of the first part that was not stored. The parts before it are stored, those after it are not.
-    pub async fn propose_in_parts(&self, by: Actor, changes: Vec<Change>) -> Result<(), ProposeError> {
+    /// [`ProposeError`] of the first part that was not stored. The parts before it are stored,
+    /// those after it are not.
+    pub async fn propose_in_parts(
+        &self,
+        by: Actor,
+        changes: Vec<Change>,
+    ) -> Result<(), ProposeError> {
         let mut parts = vec![changes];
         while let Some(changes) = parts.pop() {
             match self.propose(Batch { by, guards: vec![], changes }).await {
@@ -355,7 +396,9 @@ impl Store {
     /// [`ReadError::NoLeader`] also if this manager does not catch up within [`READ_TIMEOUT`].
     pub async fn linearizable(&self) -> Result<State, ReadError> {
         let index = self.log.read_index().await?;
-        tokio::time::timeout(READ_TIMEOUT, self.applied(index)).await.unwrap_or(Err(ReadError::NoLeader))
+        tokio::time::timeout(READ_TIMEOUT, self.applied(index))
+            .await
+            .unwrap_or(Err(ReadError::NoLeader))
     }
 
     /// Returns the state once `index` is applied. Fails if the manager stops first.
@@ -375,7 +418,8 @@ impl Store {
 /// A log without Raft, for tests of the other modules.
 pub mod testing {
     use super::{
-        BTreeMap, Batch, EncodedBatch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, State, Store, Version,
+        BTreeMap, Batch, EncodedBatch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher,
+        ReadError, State, Store, Version,
     };
     use std::sync::{
         Arc, Mutex,
@@ -407,7 +451,11 @@ pub mod testing {
                 lag: AtomicU64::new(0),
             });
             let leadership = watch::Sender::new(Leadership::Local { term: 1 });
-            let store = Store::new(&log.publisher, leadership.subscribe(), Arc::clone(&log) as Arc<dyn Log>);
+            let store = Store::new(
+                &log.publisher,
+                leadership.subscribe(),
+                Arc::clone(&log) as Arc<dyn Log>,
+            );
             (store, log, leadership)
         }
 
@@ -423,7 +471,8 @@ pub mod testing {
 
         /// Sets the versions of the members by Raft id. The other members do not respond.
         pub fn set_versions(&self, versions: impl IntoIterator<Item = (u64, &'static str)>) {
-            *self.versions.lock().expect("the lock is not poisoned") = versions.into_iter().map(|(id, text)| (id, text.into())).collect();
+            *self.versions.lock().expect("the lock is not poisoned") =
+                versions.into_iter().map(|(id, text)| (id, text.into())).collect();
         }
 
         pub fn set_peers(&self, peers: Vec<Peer>) {
@@ -449,7 +498,8 @@ pub mod testing {
                 if self.reads_blocked.load(Ordering::Relaxed) {
                     std::future::pending::<()>().await;
                 }
-                Ok(self.state.lock().expect("the lock is not poisoned").applied() + self.lag.load(Ordering::Relaxed))
+                Ok(self.state.lock().expect("the lock is not poisoned").applied()
+                    + self.lag.load(Ordering::Relaxed))
             })
         }
 
@@ -458,7 +508,9 @@ pub mod testing {
         }
 
         fn member_version<'a>(&'a self, peer: &'a Peer) -> LogFuture<'a, Option<String>> {
-            Box::pin(async { self.versions.lock().expect("the lock is not poisoned").get(&peer.raft_id).cloned() })
+            Box::pin(async {
+                self.versions.lock().expect("the lock is not poisoned").get(&peer.raft_id).cloned()
+            })
         }
     }
 }
@@ -469,17 +521,29 @@ mod tests {
     use swarm_types::{Config, ConfigId, PayloadSpec, Timestamp, limits::BATCH_BYTES_MAX};
 
     fn config(n: u8, bytes: usize) -> Change {
-        let spec = PayloadSpec { name: n.to_string(), data: vec![n; bytes].into(), ..PayloadSpec::default() };
+        let spec = PayloadSpec {
+            name: n.to_string(),
+            data: vec![n; bytes].into(),
+            ..PayloadSpec::default()
+        };
         let id = ConfigId::from_random([n; 16]);
         let at = Timestamp::default();
-        Change::create(Object::Config(Arc::new(Config { id, version: Version::default(), created_at: at, updated_at: at, spec })))
+        Change::create(Object::Config(Arc::new(Config {
+            id,
+            version: Version::default(),
+            created_at: at,
+            updated_at: at,
+            spec,
+        })))
     }
 
     #[tokio::test]
     async fn changes_that_are_too_large_for_one_batch_are_stored_in_parts() {
         let (store, _log, _leads) = testing::LocalLog::store(State::default());
         let changes: Vec<Change> = (0..5).map(|n| config(n, BATCH_BYTES_MAX / 3)).collect();
-        let together = store.propose(Batch { by: Actor::Planner, guards: vec![], changes: changes.clone() }).await;
+        let together = store
+            .propose(Batch { by: Actor::Planner, guards: vec![], changes: changes.clone() })
+            .await;
         assert!(matches!(together, Err(ProposeError::TooLarge(_))), "{together:?}");
         assert_eq!(store.state().applied(), 0, "nothing is stored of it");
         store.propose_in_parts(Actor::Planner, changes).await.expect("stored");

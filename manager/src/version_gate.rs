@@ -1,13 +1,18 @@
-//! Decides whether the managers' releases allow a new kind of object or label, and whether a manager's release allows it to join.
+//! Decides whether the managers' releases allow a new kind of object or label, and whether a
+//! manager's release allows it to join.
 //!
-//! An older manager cannot decode a newer kind of object, and ignores a newer label. So all members must report a sufficient release
-//! before the first use, and `Cluster::min_release` then keeps older managers out. These functions are pure.
+//! An older manager cannot decode a newer kind of object, and ignores a newer label. So all members
+//! must report a sufficient release before the first use, and `Cluster::min_release` then keeps
+//! older managers out. These functions are pure.
 //!
 //! Invariants:
-//! - The minimum is in the state and never decreases, so a new leader or a manager that is down blocks no feature in use.
+//! - The minimum is in the state and never decreases, so a new leader or a manager that is down
+//!   blocks no feature in use.
 //! - The leader adds no member below the minimum. One lock serializes joins and the gate.
-//! - A manager stops when its snapshot or its log has a minimum above its release, because it would ignore or drop data.
-//! - A label that its service already has passes admission and the gate, so every stored service can be scaled and rolled back.
+//! - A manager stops when its snapshot or its log has a minimum above its release, because it would
+//!   ignore or drop data.
+//! - A label that its service already has passes admission and the gate, so every stored service
+//!   can be scaled and rolled back.
 
 use swarm_state::Requirement;
 use swarm_types::Release;
@@ -31,21 +36,41 @@ pub struct FeatureUnavailable {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the managers of this swarm need release {min_release} or later, but this node {obstacle}; upgrade it first")]
+#[error(
+    "the managers of this swarm need release {min_release} or later, but this node {obstacle}; upgrade it first"
+)]
 pub struct ManagerTooOld {
     min_release: Release,
     obstacle: String,
 }
 
-/// A member that does not respond counts as too old, because the operator may have downgraded it since its last response.
-pub(crate) fn check_members(requirement: &Requirement, members: &[MemberVersion]) -> Result<(), FeatureUnavailable> {
-    let describe = |member: &MemberVersion| Some(format!("{} {}", member.node, obstacle(requirement.release, member.version.as_deref())?));
+/// A member that does not respond counts as too old, because the operator may have downgraded it
+/// since its last response.
+pub(crate) fn check_members(
+    requirement: &Requirement,
+    members: &[MemberVersion],
+) -> Result<(), FeatureUnavailable> {
+    let describe = |member: &MemberVersion| {
+        Some(format!(
+            "{} {}",
+            member.node,
+            obstacle(requirement.release, member.version.as_deref())?
+        ))
+    };
     let obstacles: Vec<String> = members.iter().filter_map(describe).collect();
-    if obstacles.is_empty() { Ok(()) } else { Err(FeatureUnavailable { requirement: requirement.clone(), obstacles }) }
+    if obstacles.is_empty() {
+        Ok(())
+    } else {
+        Err(FeatureUnavailable { requirement: requirement.clone(), obstacles })
+    }
 }
 
-pub(crate) fn check_joining_manager(min_release: Release, version: &str) -> Result<(), ManagerTooOld> {
-    obstacle(min_release, Some(version)).map_or(Ok(()), |obstacle| Err(ManagerTooOld { min_release, obstacle }))
+pub(crate) fn check_joining_manager(
+    min_release: Release,
+    version: &str,
+) -> Result<(), ManagerTooOld> {
+    obstacle(min_release, Some(version))
+        .map_or(Ok(()), |obstacle| Err(ManagerTooOld { min_release, obstacle }))
 }
 
 /// Returns why a manager with this version may lack the release.
@@ -67,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_feature_needs_a_sufficient_version_from_every_member() {
-        let requirement = Requirement { release: REQUIRED, feature: Feature::Table(Table::Configs) };
+        let requirement =
+            Requirement { release: REQUIRED, feature: Feature::Table(Table::Configs) };
         let cases: [(&[Option<&str>], &[&str]); 9] = [
             (&[Some("0.9.0")], &[]),
             (&[Some("0.9.7"), Some("0.10.0"), Some("1.0.0")], &[]),
@@ -75,15 +101,24 @@ mod tests {
             (&[Some("0.9.0"), Some("0.8.99"), Some("0.9.0")], &["m1 runs 0.8"]),
             (&[Some("0.9.0"), Some("0.9.0"), None], &["m2 does not respond"]),
             (&[Some("")], &["m0 reports no valid version"]),
-            (&[Some("0.9"), Some("v0.9.0")], &["m0 reports no valid version", "m1 reports no valid version"]),
-            (&[Some("0.9.x"), Some("0.99999999999.0")], &["m0 reports no valid version", "m1 reports no valid version"]),
+            (
+                &[Some("0.9"), Some("v0.9.0")],
+                &["m0 reports no valid version", "m1 reports no valid version"],
+            ),
+            (
+                &[Some("0.9.x"), Some("0.99999999999.0")],
+                &["m0 reports no valid version", "m1 reports no valid version"],
+            ),
             (&[None, Some("0.1.0")], &["m0 does not respond", "m1 runs 0.1"]),
         ];
         for (versions, expected) in cases {
-            let member =
-                |(n, version): (usize, &Option<&str>)| MemberVersion { node: format!("m{n}"), version: version.map(str::to_owned) };
+            let member = |(n, version): (usize, &Option<&str>)| MemberVersion {
+                node: format!("m{n}"),
+                version: version.map(str::to_owned),
+            };
             let members: Vec<_> = versions.iter().enumerate().map(member).collect();
-            let obstacles = check_members(&requirement, &members).err().map(|error| error.obstacles);
+            let obstacles =
+                check_members(&requirement, &members).err().map(|error| error.obstacles);
             assert_eq!(obstacles.unwrap_or_default(), expected, "{versions:?}");
         }
     }
@@ -99,7 +134,11 @@ mod tests {
             (REQUIRED, "", false),
             (REQUIRED, "next", false),
         ] {
-            assert_eq!(check_joining_manager(min_release, version).is_ok(), is_admitted, "{min_release} {version}");
+            assert_eq!(
+                check_joining_manager(min_release, version).is_ok(),
+                is_admitted,
+                "{min_release} {version}"
+            );
         }
     }
 }

@@ -103,13 +103,23 @@ mod tests {
     /// `cargo test` hides the output of `eprintln!`, but not a direct write.
     #[test]
     fn cargo_test_says_what_it_leaves_out() {
-        let checks: usize = super::list_scenarios().iter().map(|scenario| scenario.select("").len()).sum();
+        let checks: usize =
+            super::list_scenarios().iter().map(|scenario| scenario.select("").len()).sum();
         let mut search = Command::new("git");
         search
-            .args(["grep", "--no-index", "--exclude-standard", r#"^ *#\[ignore = "needs "#, "--", "*.rs"])
+            .args([
+                "grep",
+                "--no-index",
+                "--exclude-standard",
+                r#"^ *#\[ignore = "needs "#,
+                "--",
+                "*.rs",
+            ])
             .current_dir(swarm_testkit::repository_root());
         let ignored = swarm_testkit::run(search).unwrap().lines().unwrap().len();
-        let note = format!("{checks} checks need hosts, and {ignored} ignored tests need root or other programs. `make test` runs them.");
+        let note = format!(
+            "{checks} checks need hosts, and {ignored} ignored tests need root or other programs. `make test` runs them."
+        );
         writeln!(std::io::stderr(), "\nnote: {note}\n").unwrap();
     }
 }

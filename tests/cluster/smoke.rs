@@ -25,14 +25,29 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 }
 
 fn a_service_responds(cluster: &Cluster) -> Result<()> {
-    let flags = format!("--replicas 3 --publish {PUBLISHED_PORT}:8080 --route web.example.com:8080 --update-monitor 1s");
+    let flags = format!(
+        "--replicas 3 --publish {PUBLISHED_PORT}:8080 --route web.example.com:8080 --update-monitor 1s"
+    );
     swarm_stdout(cluster, &format!("service create --name web {flags} {WEB_1}"))?;
     wait_for_version(cluster, &HOSTS, "1")
 }
 
 fn an_update_replaces_all_tasks(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, &format!("service update --image {WEB_2} web"))?;
-    let images = cluster.docker(2, &["service", "ps", "--filter", "desired-state=running", "--format", "{{.Image}}", "web"])?.lines()?;
+    let images = cluster
+        .docker(
+            2,
+            &[
+                "service",
+                "ps",
+                "--filter",
+                "desired-state=running",
+                "--format",
+                "{{.Image}}",
+                "web",
+            ],
+        )?
+        .lines()?;
     ensure!(images == [WEB_2; 3], "{images:?}");
     wait_for_version(cluster, &HOSTS, "2")
 }
@@ -41,9 +56,15 @@ fn a_stack_is_deployed(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "shop")?;
     let file = |version| {
         let deploy = "{labels: {swarm.route: 'shop.example.com:8080'}, update_config: {monitor: 1s}, rollback_config: {monitor: 1s}}";
-        format!("services: {{app: {{build: ., environment: {{VERSION: {version}}}, deploy: {deploy}}}}}")
+        format!(
+            "services: {{app: {{build: ., environment: {{VERSION: {version}}}, deploy: {deploy}}}}}"
+        )
     };
-    let wait_for = |version| cluster.until("the shop", TIMEOUT, || expect_version(&get(cluster, 2, "shop.example.com")?, version));
+    let wait_for = |version| {
+        cluster.until("the shop", TIMEOUT, || {
+            expect_version(&get(cluster, 2, "shop.example.com")?, version)
+        })
+    };
     stack.write("Dockerfile", &format!("FROM {WEB_1}\nCOPY Dockerfile /\n"))?;
     stack.deploy(&file("old"), "--build")?.ok()?;
     wait_for("old")?;
@@ -78,7 +99,13 @@ fn the_cluster_heals(cluster: &Cluster) -> Result<()> {
 fn wait_for_version(cluster: &Cluster, hosts: &[u8], version: &str) -> Result<()> {
     hosts.iter().try_for_each(|&host| {
         cluster.until(&format!("version {version} on h{host}"), TIMEOUT, || {
-            expect_version(&cluster.testbed().http_get_from_outside((cluster.host(host).ip(), PUBLISHED_PORT), "/")?.ok()?, version)?;
+            expect_version(
+                &cluster
+                    .testbed()
+                    .http_get_from_outside((cluster.host(host).ip(), PUBLISHED_PORT), "/")?
+                    .ok()?,
+                version,
+            )?;
             expect_version(&get(cluster, host, "web.example.com")?, version)
         })
     })

@@ -1,11 +1,16 @@
-//! Gives the engine and the agent of a host one small file system, which a test can fill. It is `disk` in the directory of the host.
+//! Gives the engine and the agent of a host one small file system, which a test can fill. It is
+//! `disk` in the directory of the host.
 
 use anyhow::Result;
 use swarm_testkit::{AgentOptions, AgentProcess, Cluster, Testbed};
 
-/// Starts hosts for [`move_to_own_disk`]. Their agents remove images from a full disk, as they do in production.
+/// Starts hosts for [`move_to_own_disk`]. Their agents remove images from a full disk, as they do
+/// in production.
 pub fn cluster_with_image_gc(hosts: u8) -> Result<Cluster> {
-    Cluster::with_options(Testbed::up(hosts)?, |_| AgentOptions { image_gc: true, ..AgentOptions::default() })
+    Cluster::with_options(Testbed::up(hosts)?, |_| AgentOptions {
+        image_gc: true,
+        ..AgentOptions::default()
+    })
 }
 
 /// Leaves the agent and dockerd stopped. `size` is an argument of `mkfs.ext4`.
@@ -13,7 +18,10 @@ pub fn move_to_own_disk(agent: &AgentProcess, size: &str) -> Result<()> {
     agent.stop()?;
     agent.host().stop_dockerd()?;
     let dir = agent.host().dir().display();
-    agent.host().sh(&format!("cd {dir} && mkfs.ext4 -q -b 4096 disk.img {size} && mkdir disk"))?.ok()?;
+    agent
+        .host()
+        .sh(&format!("cd {dir} && mkfs.ext4 -q -b 4096 disk.img {size} && mkdir disk"))?
+        .ok()?;
     mount_own_disk(agent)
 }
 

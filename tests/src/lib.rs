@@ -1,7 +1,7 @@
 //! Shared assertions and helpers of the cluster tests.
 //!
-//! The tests are [scenarios](scenario::Scenario) in `cluster/`, one file per topic. They are black-box tests: they see only what a user, a
-//! Docker client, openssl or dockerd sees.
+//! The tests are [scenarios](scenario::Scenario) in `cluster/`, one file per topic. They are
+//! black-box tests: they see only what a user, a Docker client, openssl or dockerd sees.
 
 pub mod chaos;
 pub mod disks;
@@ -24,7 +24,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{AgentProcess, Cluster, Host, Output, Request, Response, bin_dir};
 
-/// The timeout for conditions that depend on no timer of the product. It is generous, because the machine may be busy.
+/// The timeout for conditions that depend on no timer of the product. It is generous, because the
+/// machine may be busy.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
 /// The timeout for conditions that depend on heartbeat timeouts, elections or restart delays.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(240);
@@ -56,7 +57,8 @@ pub mod text {
     /// Returns a message of the API as `swarm` prints it.
     #[must_use]
     pub fn in_swarm_cli(message: &str) -> String {
-        let message = message.replace("\"docker swarm ", "\"swarm ").replace("\"docker info", "\"swarm info");
+        let message =
+            message.replace("\"docker swarm ", "\"swarm ").replace("\"docker info", "\"swarm info");
         match (message.split_once("rpc error: "), message.split_once(" desc = ")) {
             (Some((before, _)), Some((_, after))) => format!("{before}{after}"),
             _ => message,
@@ -64,13 +66,16 @@ pub mod text {
     }
 }
 
-/// Checks the output of `swarm join`. Ignores findings about paths, because an overloaded peer may reply too late.
+/// Checks the output of `swarm join`. Ignores findings about paths, because an overloaded peer may
+/// reply too late.
 pub fn expect_joined_as(mut output: Output, role: &str) -> Result<()> {
-    output.stderr = output.stderr.split_inclusive('\n').filter(|line| !line.contains("-path: ")).collect();
+    output.stderr =
+        output.stderr.split_inclusive('\n').filter(|line| !line.contains("-path: ")).collect();
     expect_stdout(output, &format!("This node joined a swarm as a {role}."))
 }
 
-/// Checks that a command succeeded with exactly this standard output, ignoring trailing white space, and no standard error.
+/// Checks that a command succeeded with exactly this standard output, ignoring trailing white
+/// space, and no standard error.
 pub fn expect_stdout(output: Output, expected: &str) -> Result<()> {
     ensure!(output.stderr.is_empty(), "should be quiet on stderr: {output}");
     let shown = output.to_string();
@@ -81,12 +86,15 @@ pub fn expect_stdout(output: Output, expected: &str) -> Result<()> {
 
 /// Checks that a command exited with this code, exactly this standard error and no standard output.
 pub fn expect_stderr(output: &Output, code: i32, expected: &str) -> Result<()> {
-    let matches = output.code() == Some(code) && output.stderr.trim_end() == expected && output.stdout.is_empty();
+    let matches = output.code() == Some(code)
+        && output.stderr.trim_end() == expected
+        && output.stdout.is_empty();
     ensure!(matches, "should have exited with {code} and printed:\n{expected}\nnot: {output}");
     Ok(())
 }
 
-/// Checks that a command failed with exactly this error from the daemon. `expected` is the API's text, which `swarm` must reword.
+/// Checks that a command failed with exactly this error from the daemon. `expected` is the API's
+/// text, which `swarm` must reword.
 pub fn expect_daemon_error(output: &Output, expected: &str) -> Result<()> {
     let is_swarm = output.command.starts_with(&format!("{} ", bin_dir()?.join("swarm").display()));
     let expected = if is_swarm { text::in_swarm_cli(expected) } else { expected.to_owned() };
@@ -96,15 +104,23 @@ pub fn expect_daemon_error(output: &Output, expected: &str) -> Result<()> {
 /// Checks that a response has this status and exactly this error message.
 pub fn expect_api_error(response: &Response, status: u16, message: &str) -> Result<()> {
     let found = error_message(response)?;
-    ensure!(response.status == status && found == message, "should have responded {status} {message:?}, not {} {found:?}", response.status);
+    ensure!(
+        response.status == status && found == message,
+        "should have responded {status} {message:?}, not {} {found:?}",
+        response.status
+    );
     Ok(())
 }
 
-/// Returns the message of an error response. The body must be JSON with only a `message` field, as Docker's clients expect.
+/// Returns the message of an error response. The body must be JSON with only a `message` field, as
+/// Docker's clients expect.
 pub fn error_message(response: &Response) -> Result<String> {
-    let body: BTreeMap<String, String> =
-        serde_json::from_slice(&response.body).with_context(|| format!("not an error body: {response}"))?;
-    ensure!(response.header("content-type") == Some("application/json"), "content type of {response}");
+    let body: BTreeMap<String, String> = serde_json::from_slice(&response.body)
+        .with_context(|| format!("not an error body: {response}"))?;
+    ensure!(
+        response.header("content-type") == Some("application/json"),
+        "content type of {response}"
+    );
     match body.into_iter().collect::<Vec<_>>().as_slice() {
         [(name, message)] if name == "message" && !message.is_empty() => Ok(message.clone()),
         other => bail!("not an error body: {other:?}"),
@@ -119,7 +135,9 @@ pub fn swarm_info(agent: &AgentProcess) -> Result<Value> {
 /// Returns the agent's node id. Fails outside a swarm.
 pub fn node_id(agent: &AgentProcess) -> Result<String> {
     let info = swarm_info(agent)?;
-    text_at(&info, "/NodeID").filter(|id| !id.is_empty()).with_context(|| format!("not in a swarm: {info}"))
+    text_at(&info, "/NodeID")
+        .filter(|id| !id.is_empty())
+        .with_context(|| format!("not in a swarm: {info}"))
 }
 
 /// Returns the string at a JSON [pointer](Value::pointer).
@@ -143,7 +161,9 @@ pub fn state_files(agent: &AgentProcess) -> Result<BTreeSet<String>> {
 }
 
 fn collect_files(base: &Path, directory: &Path, files: &mut BTreeSet<String>) -> Result<()> {
-    for entry in fs::read_dir(directory).with_context(|| format!("could not read {}", directory.display()))? {
+    for entry in fs::read_dir(directory)
+        .with_context(|| format!("could not read {}", directory.display()))?
+    {
         let entry = entry?;
         let kind = entry.file_type()?;
         if kind.is_dir() {
@@ -161,7 +181,9 @@ fn collect_files(base: &Path, directory: &Path, files: &mut BTreeSet<String>) ->
 pub fn expect_not_in_swarm(agent: &AgentProcess, fresh: &BTreeSet<String>) -> Result<()> {
     let info = swarm_info(agent)?;
     ensure!(
-        info["LocalNodeState"] == "inactive" && info["NodeID"] == "" && info["ControlAvailable"] == false,
+        info["LocalNodeState"] == "inactive"
+            && info["NodeID"] == ""
+            && info["ControlAvailable"] == false,
         "not outside a swarm: {info}"
     );
     ensure!(info["Error"] == "", "an error is left: {info}");
@@ -208,19 +230,28 @@ pub struct ContainerRun {
 /// Returns the running task containers of a host by id, as its dockerd reports them.
 pub fn task_containers(host: &Host) -> Result<BTreeMap<String, ContainerRun>> {
     let filters = json!({"label": ["com.docker.swarm.task"]}).to_string();
-    let list = host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?;
+    let list =
+        host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?;
     let mut found = BTreeMap::new();
     for container in list.as_array().context("not a list of containers")? {
         let id = text_at(container, "/Id").context("a container without id")?;
-        let state = host.docker_api(&Request::get(&format!("/containers/{id}/json")))?.json()?["State"].clone();
+        let state =
+            host.docker_api(&Request::get(&format!("/containers/{id}/json")))?.json()?["State"]
+                .clone();
         let started_at = text_at(&state, "/StartedAt").context("a container without start")?;
-        found.insert(id, ContainerRun { started_at, pid: state["Pid"].as_i64().unwrap_or_default() });
+        found.insert(
+            id,
+            ContainerRun { started_at, pid: state["Pid"].as_i64().unwrap_or_default() },
+        );
     }
     Ok(found)
 }
 
 /// Like [`task_containers`], for several hosts.
-pub fn task_containers_on(cluster: &Cluster, hosts: impl IntoIterator<Item = u8>) -> Result<BTreeMap<String, ContainerRun>> {
+pub fn task_containers_on(
+    cluster: &Cluster,
+    hosts: impl IntoIterator<Item = u8>,
+) -> Result<BTreeMap<String, ContainerRun>> {
     let mut containers = BTreeMap::new();
     for number in hosts {
         containers.extend(task_containers(cluster.host(number))?);
@@ -230,7 +261,8 @@ pub fn task_containers_on(cluster: &Cluster, hosts: impl IntoIterator<Item = u8>
 
 /// Returns the host number and the `docker inspect` result of a task's container.
 pub fn inspect_container(cluster: &Cluster, task: &Value) -> Result<(u8, Value)> {
-    let id = text_at(task, "/Status/ContainerStatus/ContainerID").with_context(|| format!("no container: {task}"))?;
+    let id = text_at(task, "/Status/ContainerStatus/ContainerID")
+        .with_context(|| format!("no container: {task}"))?;
     for host in cluster.testbed().hosts().iter().filter(|host| host.is_on()) {
         let response = host.docker_api(&Request::get(&format!("/containers/{id}/json")))?;
         if response.status == 200 {

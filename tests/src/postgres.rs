@@ -11,6 +11,14 @@ pub const POSTGRES: &str = "swarm-example/postgres:1";
 pub fn query(cluster: &Cluster, database: &str, statement: &str) -> Result<(u8, BTreeSet<String>)> {
     cluster.until("the database", LONG_TIMEOUT, || {
         let (host, id) = cluster.containers(database)?.pop().context("no container")?;
-        Ok((host, cluster.host(host).docker(&["exec", &id, "psql", "-qAtc", statement])?.lines()?.into_iter().collect()))
+        Ok((
+            host,
+            cluster
+                .host(host)
+                .docker(&["exec", &id, "psql", "-qAtc", statement])?
+                .lines()?
+                .into_iter()
+                .collect(),
+        ))
     })
 }

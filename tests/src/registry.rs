@@ -11,7 +11,8 @@ use swarm_testkit::{Cluster, SLEEP};
 
 /// The bcrypt hash of the password below, at a low cost.
 pub const HTPASSWD: &str = "me:$2b$05$abcdefghijklmnopqrstuudOv0F1kaz3Xh7fxP.RlrrTv0Q7I9qxG\n";
-/// `me:` and the password in base64. The password encodes differently in standard and URL-safe base64.
+/// `me:` and the password in base64. The password encodes differently in standard and URL-safe
+/// base64.
 pub const LOGIN: &str = "bWU6c2VjcmV0P34=";
 pub const PASSWORD: &str = "secret?~";
 
@@ -34,7 +35,11 @@ impl Registry {
 
     /// Starts it outside the hosts, so that it survives them.
     pub fn start_outside(cluster: &Cluster) -> Result<Self> {
-        Self::spawn(cluster, cluster.testbed().outside_command("docker-registry"), cluster.testbed().outside_address())
+        Self::spawn(
+            cluster,
+            cluster.testbed().outside_command("docker-registry"),
+            cluster.testbed().outside_address(),
+        )
     }
 
     fn spawn(cluster: &Cluster, mut command: Command, address: Ipv4Addr) -> Result<Self> {
@@ -53,7 +58,9 @@ impl Registry {
         command.arg("serve").arg(dir.join("config.yml")).stdin(Stdio::null());
         command.stdout(fs::File::create(dir.join("log"))?).stderr(Stdio::null());
         let registry = Self(command.spawn().context("docker-registry")?);
-        cluster.until("a response from the registry", TIMEOUT, || host.connect((address, 5000), TIMEOUT).map(drop))?;
+        cluster.until("a response from the registry", TIMEOUT, || {
+            host.connect((address, 5000), TIMEOUT).map(drop)
+        })?;
         Ok(registry)
     }
 

@@ -1,7 +1,7 @@
 //! Scenarios: hosts that are set up once, and the checks that run on them.
 //!
-//! Setting up hosts takes longer than most checks, so the checks of one subject share them. Each check has a name and a result of
-//! its own. The runner starts every scenario in its own process.
+//! Setting up hosts takes longer than most checks, so the checks of one subject share them. Each
+//! check has a name and a result of its own. The runner starts every scenario in its own process.
 
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -80,11 +80,17 @@ pub struct Scenario {
 
 impl Scenario {
     /// Describes a scenario. Nothing is set up before it [runs](Self::run).
-    pub fn new<T: Fixture + 'static>(name: &'static str, order: CheckOrder, set_up: fn() -> Result<T>, checks: &[Check<T>]) -> Self {
+    pub fn new<T: Fixture + 'static>(
+        name: &'static str,
+        order: CheckOrder,
+        set_up: fn() -> Result<T>,
+        checks: &[Check<T>],
+    ) -> Self {
         let checks = checks.to_vec();
         let names = checks.iter().map(|(name, _)| *name).collect();
         let run = move |selected: &[&'static str], report: Report<'_>| {
-            let selected: Vec<_> = checks.iter().filter(|(name, _)| selected.contains(name)).copied().collect();
+            let selected: Vec<_> =
+                checks.iter().filter(|(name, _)| selected.contains(name)).copied().collect();
             run_checks(set_up, order, &selected, report);
         };
         Self { name, checks: names, order, run: Box::new(run) }
@@ -120,7 +126,12 @@ pub fn full_name(scenario: &str, check: &str) -> String {
     format!("{scenario}: {check}")
 }
 
-fn run_checks<T: Fixture>(set_up: fn() -> Result<T>, order: CheckOrder, checks: &[Check<T>], report: Report<'_>) {
+fn run_checks<T: Fixture>(
+    set_up: fn() -> Result<T>,
+    order: CheckOrder,
+    checks: &[Check<T>],
+    report: Report<'_>,
+) {
     let start = Instant::now();
     let fixture = match catch_panic(set_up) {
         Ok(fixture) => fixture,
@@ -129,17 +140,28 @@ fn run_checks<T: Fixture>(set_up: fn() -> Result<T>, order: CheckOrder, checks: 
                 Some(reason) => Outcome::Skipped(reason.to_string()),
                 None => Outcome::Failed(format!("could not set up its hosts: {error:#}")),
             };
-            return checks.iter().for_each(|(name, _)| report(name, outcome.clone(), start.elapsed()));
+            return checks
+                .iter()
+                .for_each(|(name, _)| report(name, outcome.clone(), start.elapsed()));
         }
     };
     let mut failed: Option<&'static str> = None;
     for (number, (name, check)) in (1..).zip(checks) {
         if let Some(failed) = failed.filter(|_| order == CheckOrder::Sequence) {
-            report(name, Outcome::Skipped(format!("it builds on \"{failed}\", which did not pass")), Duration::ZERO);
+            report(
+                name,
+                Outcome::Skipped(format!("it builds on \"{failed}\", which did not pass")),
+                Duration::ZERO,
+            );
             continue;
         }
         let start = Instant::now();
-        let check_teardown = |()| fixture.testbed().filter(|_| number == checks.len()).map_or(Ok(()), Testbed::check_routes);
+        let check_teardown = |()| {
+            fixture
+                .testbed()
+                .filter(|_| number == checks.len())
+                .map_or(Ok(()), Testbed::check_routes)
+        };
         let outcome = match run_check(&fixture, *check).and_then(check_teardown) {
             Ok(()) => Outcome::Passed,
             Err(error) if error.is::<MissingPrerequisite>() => {
@@ -160,7 +182,8 @@ fn run_checks<T: Fixture>(set_up: fn() -> Result<T>, order: CheckOrder, checks: 
     }
 }
 
-/// Runs a check on its own thread. A thread cannot be killed, so a check that hangs exits the scenario's process.
+/// Runs a check on its own thread. A thread cannot be killed, so a check that hangs exits the
+/// scenario's process.
 fn run_check<T: Fixture>(fixture: &T, check: fn(&T) -> Result<()>) -> Result<()> {
     thread::scope(|scope| {
         let (done_tx, done_rx) = mpsc::channel();
@@ -175,7 +198,10 @@ fn run_check<T: Fixture>(fixture: &T, check: fn(&T) -> Result<()>) -> Result<()>
 /// Turns a panic into an error.
 fn catch_panic<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref::<&str>().copied());
         Err(anyhow!("panicked: {}", text.unwrap_or("no message")))
     })
 }
@@ -194,17 +220,27 @@ mod tests {
 
     fn outcomes(scenario: &Scenario, filter: &str) -> Vec<String> {
         let mut all = Vec::new();
-        scenario.run(&scenario.select(filter), &mut |name, outcome, _| all.push(format!("{name}: {outcome:?}")));
+        scenario.run(&scenario.select(filter), &mut |name, outcome, _| {
+            all.push(format!("{name}: {outcome:?}"))
+        });
         all
     }
 
-    const CHECKS: &[Check<()>] = &[("one", passing_check), ("two", failing_check), ("three", passing_check), ("four", passing_check)];
+    const CHECKS: &[Check<()>] = &[
+        ("one", passing_check),
+        ("two", failing_check),
+        ("three", passing_check),
+        ("four", passing_check),
+    ];
 
     #[test]
     fn independent_checks_run_alone_and_after_failures() {
         let scenario = Scenario::new("numbers", CheckOrder::Independent, || Ok(()), CHECKS);
         assert_eq!(outcomes(&scenario, "four"), ["four: Passed"]);
-        assert_eq!(outcomes(&scenario, "numbers: t"), [r#"two: Failed("panicked: seen 2, expected 1\n")"#, "three: Passed"]);
+        assert_eq!(
+            outcomes(&scenario, "numbers: t"),
+            [r#"two: Failed("panicked: seen 2, expected 1\n")"#, "three: Passed"]
+        );
     }
 
     #[test]
@@ -212,7 +248,10 @@ mod tests {
         let scenario = Scenario::new("numbers", CheckOrder::Sequence, || Ok(()), CHECKS);
         assert_eq!(scenario.select("three"), ["one", "two", "three"]);
         assert!(scenario.select("five").is_empty());
-        assert_eq!(outcomes(&scenario, "three")[2], r#"three: Skipped("it builds on \"two\", which did not pass")"#);
+        assert_eq!(
+            outcomes(&scenario, "three")[2],
+            r#"three: Skipped("it builds on \"two\", which did not pass")"#
+        );
     }
 
     #[test]

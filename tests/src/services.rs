@@ -9,7 +9,8 @@ use swarm_testkit::{Cluster, Output, Request};
 
 use crate::{TIMEOUT, inspect_container, text_at};
 
-/// Splits a command line at white space. Single and double quotes group words. No other shell syntax applies.
+/// Splits a command line at white space. Single and double quotes group words. No other shell
+/// syntax applies.
 #[must_use]
 pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
@@ -37,7 +38,8 @@ pub fn swarm(cluster: &Cluster, line: &str) -> Result<Output> {
     cluster.swarm(1, &words)
 }
 
-/// Runs `swarm service create --detach --no-resolve-image` on the first host and returns the service id.
+/// Runs `swarm service create --detach --no-resolve-image` on the first host and returns the
+/// service id.
 pub fn create(cluster: &Cluster, line: &str) -> Result<String> {
     let line = format!("service create --detach --no-resolve-image {line}");
     let id = swarm(cluster, &line)?.ok()?;
@@ -70,10 +72,14 @@ pub fn expect_lines(cluster: &Cluster, line: &str, expected: &[&str]) -> Result<
     Ok(())
 }
 
-/// Runs `swarm` on the first host and checks that it exits with `code` and has `text` in its standard error.
+/// Runs `swarm` on the first host and checks that it exits with `code` and has `text` in its
+/// standard error.
 pub fn expect_failure(cluster: &Cluster, line: &str, code: i32, text: &str) -> Result<()> {
     let output = swarm(cluster, line)?;
-    ensure!(output.code() == Some(code) && output.stderr.contains(text), "should have exited with {code} and printed {text:?}: {output}");
+    ensure!(
+        output.code() == Some(code) && output.stderr.contains(text),
+        "should have exited with {code} and printed {text:?}: {output}"
+    );
     Ok(())
 }
 
@@ -121,7 +127,11 @@ pub fn inspect(cluster: &Cluster, task: &Value) -> Result<TaskContainer> {
 }
 
 /// Waits until the only running task of a service differs from `before`, and returns its container.
-pub fn wait_for_replacement(cluster: &Cluster, name: &str, before: &TaskContainer) -> Result<TaskContainer> {
+pub fn wait_for_replacement(
+    cluster: &Cluster,
+    name: &str,
+    before: &TaskContainer,
+) -> Result<TaskContainer> {
     let id = text_at(&before.task, "/ID").context("a task without id")?;
     let task = cluster.until(&format!("another task of {name}"), TIMEOUT, || {
         let tasks = cluster.running_tasks(name)?;
@@ -134,15 +144,20 @@ pub fn wait_for_replacement(cluster: &Cluster, name: &str, before: &TaskContaine
     inspect(cluster, &task)
 }
 
-/// Compares a JSON value with `expected`, an object whose keys are JSON pointers. The error lists all differences.
+/// Compares a JSON value with `expected`, an object whose keys are JSON pointers. The error lists
+/// all differences.
 pub fn expect_fields(value: &Value, expected: &Value) -> Result<()> {
     let null = Value::Null;
     let expected = expected.as_object().context("not an object")?;
     let wrong: Vec<_> = expected
         .iter()
-        .map(|(pointer, expected_value)| (pointer, expected_value, value.pointer(pointer).unwrap_or(&null)))
+        .map(|(pointer, expected_value)| {
+            (pointer, expected_value, value.pointer(pointer).unwrap_or(&null))
+        })
         .filter(|(_, expected_value, found)| expected_value != found)
-        .map(|(pointer, expected_value, found)| format!("{pointer} should be {expected_value}, is {found}"))
+        .map(|(pointer, expected_value, found)| {
+            format!("{pointer} should be {expected_value}, is {found}")
+        })
         .collect();
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
     Ok(())
@@ -170,10 +185,14 @@ pub fn expect_empty(value: &Value, pointers: &[&str]) -> Result<()> {
 
 /// Checks that a JSON list contains all strings of `expected` and none of `absent`.
 pub fn expect_strings(list: &Value, expected: &[&str], absent: &[&str]) -> Result<()> {
-    let found: BTreeSet<&str> = list.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let found: BTreeSet<&str> =
+        list.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let missing: Vec<_> = expected.iter().filter(|text| !found.contains(*text)).collect();
     let left: Vec<_> = absent.iter().filter(|text| found.contains(*text)).collect();
-    ensure!(missing.is_empty() && left.is_empty(), "missing: {missing:?}, should not be there: {left:?}, in {found:?}");
+    ensure!(
+        missing.is_empty() && left.is_empty(),
+        "missing: {missing:?}, should not be there: {left:?}, in {found:?}"
+    );
     Ok(())
 }
 
@@ -198,7 +217,8 @@ pub fn tasks_per_host(cluster: &Cluster, name: &str) -> Result<BTreeMap<String, 
 
 /// Maps node ids to hostnames.
 pub fn hostnames(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
-    let pair = |node: &Value| Some((text_at(node, "/ID")?, text_at(node, "/Description/Hostname")?));
+    let pair =
+        |node: &Value| Some((text_at(node, "/ID")?, text_at(node, "/Description/Hostname")?));
     Ok(cluster.nodes()?.iter().filter_map(pair).collect())
 }
 
@@ -210,7 +230,8 @@ pub fn node_id_of(cluster: &Cluster, number: u8) -> Result<String> {
 pub fn wait_for_pending(cluster: &Cluster, name: &str, count: usize, reason: &str) -> Result<()> {
     cluster.until(&format!("{count} pending tasks of {name}"), TIMEOUT, || {
         let tasks = cluster.tasks(name)?;
-        let waiting: Vec<_> = tasks.iter().filter(|task| task["Status"]["State"] == "pending").collect();
+        let waiting: Vec<_> =
+            tasks.iter().filter(|task| task["Status"]["State"] == "pending").collect();
         ensure!(waiting.len() == count, "{} wait: {}", waiting.len(), format_tasks(cluster, name)?);
         for task in waiting {
             ensure!(task["Status"]["Err"] == reason, "it says {}", task["Status"]["Err"]);
@@ -243,7 +264,13 @@ pub fn format_tasks(cluster: &Cluster, name: &str) -> Result<String> {
         let status = &task["Status"];
         format!(
             "\n{} slot {} on {}: {} desired {} {} {}",
-            task["ID"], task["Slot"], task["NodeID"], status["State"], task["DesiredState"], status["Message"], status["Err"]
+            task["ID"],
+            task["Slot"],
+            task["NodeID"],
+            status["State"],
+            task["DesiredState"],
+            status["Message"],
+            status["Err"]
         )
     };
     Ok(cluster.tasks(name)?.iter().map(line).collect())
@@ -253,12 +280,18 @@ pub fn format_tasks(cluster: &Cluster, name: &str) -> Result<String> {
 pub fn all_containers(cluster: &Cluster, number: u8, name: &str) -> Result<Vec<(String, String)>> {
     let filters = json!({"label": [format!("com.docker.swarm.service.name={name}")]}).to_string();
     let request = Request::get("/containers/json?all=1").query("filters", &filters);
-    let Value::Array(list) = cluster.host(number).docker_api(&request)?.json()? else { bail!("not a list") };
+    let Value::Array(list) = cluster.host(number).docker_api(&request)?.json()? else {
+        bail!("not a list")
+    };
     let pair = |container: &Value| {
         let task = container["Labels"]["com.docker.swarm.task.id"].as_str()?;
         Some((task.to_owned(), container["Id"].as_str()?.to_owned()))
     };
-    list.iter().map(|container| pair(container).with_context(|| format!("not a task container: {container}"))).collect()
+    list.iter()
+        .map(|container| {
+            pair(container).with_context(|| format!("not a task container: {container}"))
+        })
+        .collect()
 }
 
 #[cfg(test)]

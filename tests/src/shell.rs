@@ -1,4 +1,5 @@
-//! Runs scripts as root on a manager, and as a user outside of the cluster. All start in the same directory, and stop at an error.
+//! Runs scripts as root on a manager, and as a user outside of the cluster. All start in the same
+//! directory, and stop at an error.
 
 use std::process::Command;
 
@@ -31,7 +32,8 @@ pub fn outside_command(cluster: &Cluster, script: &str) -> Command {
 
 pub fn wait_for_port(cluster: &Cluster, manager: u8) -> Result<()> {
     let host = cluster.host(manager);
-    cluster.until("the API port", TIMEOUT, || host.connect((host.ip(), API_PORT), TIMEOUT).map(drop))
+    cluster
+        .until("the API port", TIMEOUT, || host.connect((host.ip(), API_PORT), TIMEOUT).map(drop))
 }
 
 pub fn leader_and_follower(cluster: &Cluster) -> Result<[u8; 2]> {
@@ -40,21 +42,31 @@ pub fn leader_and_follower(cluster: &Cluster) -> Result<[u8; 2]> {
 
 /// Ignores standard error, because the warnings differ between docker clients.
 pub fn expect_output(output: Output, expected: &str) -> Result<()> {
-    ensure!(output.status.success() && output.stdout.trim_end() == expected, "should have printed:\n{expected}\nnot: {output}");
+    ensure!(
+        output.status.success() && output.stdout.trim_end() == expected,
+        "should have printed:\n{expected}\nnot: {output}"
+    );
     Ok(())
 }
 
 /// Runs the command that a refusal suggests, as an admin.
 pub fn run_printed_command(cluster: &Cluster, refusal: &Output) -> Result<()> {
     let command = refusal.stderr.rsplit('`').nth(1).filter(|_| !refusal.status.success());
-    admin(cluster, command.with_context(|| format!("not a refusal with a command: {refusal}"))?).map(drop)
+    admin(cluster, command.with_context(|| format!("not a refusal with a command: {refusal}"))?)
+        .map(drop)
 }
 
 /// Waits until `swarm audit` with these flags has each `USER ACTION VERDICT`.
 pub fn expect_audit(cluster: &Cluster, flags: &str, expected: &[&str]) -> Result<()> {
     cluster.until("the audit records", TIMEOUT, || {
-        let log = admin(cluster, &format!("swarm audit {flags} --format '{}'", "{{.User}} {{.Action}} {{.Verdict}}"))?;
-        ensure!(expected.iter().all(|record| log.lines().any(|line| line == *record)), "should have {expected:?}:\n{log}");
+        let log = admin(
+            cluster,
+            &format!("swarm audit {flags} --format '{}'", "{{.User}} {{.Action}} {{.Verdict}}"),
+        )?;
+        ensure!(
+            expected.iter().all(|record| log.lines().any(|line| line == *record)),
+            "should have {expected:?}:\n{log}"
+        );
         Ok(())
     })
 }
@@ -68,13 +80,24 @@ pub struct User<'a> {
 impl<'a> User<'a> {
     /// `flags` are those of `swarm user create`.
     pub fn create(cluster: &'a Cluster, name: &'a str, flags: &str) -> Result<Self> {
-        admin(cluster, &format!("swarm user create {name} {flags} --output {name}.tar; docker context import {name} {name}.tar"))?;
+        admin(
+            cluster,
+            &format!(
+                "swarm user create {name} {flags} --output {name}.tar; docker context import {name} {name}.tar"
+            ),
+        )?;
         Ok(Self { cluster, name })
     }
 
-    /// Creates a deployer with the name of its stack, and grants the stack the images of the testbed.
+    /// Creates a deployer with the name of its stack, and grants the stack the images of the
+    /// testbed.
     pub fn deployer(cluster: &'a Cluster, stack: &'a str) -> Result<Self> {
-        admin(cluster, &format!("swarm stack grant {stack} --image swarm-test/busybox --image swarm-test/sleep --image swarm-test/web"))?;
+        admin(
+            cluster,
+            &format!(
+                "swarm stack grant {stack} --image swarm-test/busybox --image swarm-test/sleep --image swarm-test/web"
+            ),
+        )?;
         Self::create(cluster, stack, &format!("--role deployer --stack {stack}"))
     }
 
@@ -98,8 +121,13 @@ impl<'a> User<'a> {
     pub fn command_at(&self, manager: u8, script: &str) -> Command {
         let host = format!("tcp://{}:{API_PORT}", self.cluster.host(manager).ip());
         let name = self.name;
-        let variables = format!("DOCKER_HOST={host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=\"$PWD/{name}/tls/docker\"");
-        outside_command(self.cluster, &format!("tar -xf {name}.tar --one-top-level\nexport {variables}\n{script}"))
+        let variables = format!(
+            "DOCKER_HOST={host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=\"$PWD/{name}/tls/docker\""
+        );
+        outside_command(
+            self.cluster,
+            &format!("tar -xf {name}.tar --one-top-level\nexport {variables}\n{script}"),
+        )
     }
 
     /// Writes `STACK.yml` and deploys it with the docker CLI. `yaml` has no `version`.
@@ -110,5 +138,8 @@ impl<'a> User<'a> {
 }
 
 pub fn write_stack_file(cluster: &Cluster, stack: &str, yaml: &str) -> Result<()> {
-    Ok(std::fs::write(cluster.testbed().dir().join(format!("home/{stack}.yml")), format!("version: '3.8'\n{yaml}"))?)
+    Ok(std::fs::write(
+        cluster.testbed().dir().join(format!("home/{stack}.yml")),
+        format!("version: '3.8'\n{yaml}"),
+    )?)
 }

@@ -1,10 +1,12 @@
 //! Runs the commands in a guide or an example's README, and compares their output with the text.
 //!
-//! Commands are in fenced `console` blocks. The prompt names a host (`h1$ `) or an external client (`outside$ `). A trailing backslash
-//! continues a command. The lines up to the next prompt are the expected output, ignoring trailing spaces. `…` within a line matches any
-//! text, and a line of only `…` matches any lines.
+//! Commands are in fenced `console` blocks. The prompt names a host (`h1$ `) or an external client
+//! (`outside$ `). A trailing backslash continues a command. The lines up to the next prompt are the
+//! expected output, ignoring trailing spaces. `…` within a line matches any text, and a line of
+//! only `…` matches any lines.
 //!
-//! A command in a `console wait` block is retried until its output matches. Every other command runs once and must succeed.
+//! A command in a `console wait` block is retried until its output matches. Every other command
+//! runs once and must succeed.
 
 use std::fs;
 use std::ops::Range;
@@ -12,10 +14,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_testkit::{Cluster, MissingPrerequisite, Output, repository_root, run_with_timeout, target_dir, until};
+use swarm_testkit::{
+    Cluster, MissingPrerequisite, Output, repository_root, run_with_timeout, target_dir, until,
+};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(400);
-/// How long a command of a `console wait` block is retried. Beside the other tests the examples run up to five times slower.
+/// How long a command of a `console wait` block is retried. Beside the other tests the examples run
+/// up to five times slower.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The shorter limit after an earlier command has failed.
 const RETRY_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
@@ -40,9 +45,15 @@ struct Step {
 /// Builds the examples' images unless the target directory has current ones.
 pub fn build_images(names: &[&str]) -> Result<()> {
     let mut command = Command::new("sh");
-    command.arg(repository_root().join("examples/images.sh")).arg("--make").args(names).env("CARGO_TARGET_DIR", target_dir());
+    command
+        .arg(repository_root().join("examples/images.sh"))
+        .arg("--make")
+        .args(names)
+        .env("CARGO_TARGET_DIR", target_dir());
     // The packages of the largest images are two hundred megabytes.
-    run_with_timeout(command, Duration::from_secs(240), None)?.ok().map_err(|error| MissingPrerequisite(format!("{error:#}")))?;
+    run_with_timeout(command, Duration::from_secs(240), None)?
+        .ok()
+        .map_err(|error| MissingPrerequisite(format!("{error:#}")))?;
     Ok(())
 }
 
@@ -50,27 +61,46 @@ pub fn build_images(names: &[&str]) -> Result<()> {
 pub fn load_image(cluster: &Cluster, name: &str) -> Result<()> {
     build_images(&[name])?;
     let archive = target_dir().join(format!("examples/{name}.tar")).display().to_string();
-    cluster.testbed().hosts().iter().try_for_each(|host| host.docker(&["load", "--input", &archive])?.ok().map(drop))
+    cluster
+        .testbed()
+        .hosts()
+        .iter()
+        .try_for_each(|host| host.docker(&["load", "--input", &archive])?.ok().map(drop))
 }
 
-/// Runs all commands of a document of the repository on a cluster. The error lists every failed command.
+/// Runs all commands of a document of the repository on a cluster. The error lists every failed
+/// command.
 ///
-/// A failed `console wait` command does not stop the run, because it only observes. Any other failure does.
+/// A failed `console wait` command does not stop the run, because it only observes. Any other
+/// failure does.
 pub fn run_walkthrough(cluster: &Cluster, document: &str) -> Result<()> {
     run_lines(cluster, document, &read_document(document)?, 0..usize::MAX)
 }
 
 /// Like [`run_walkthrough`], from the heading `first` to just before the heading `end`.
-pub fn run_sections(cluster: &Cluster, document: &str, first: &str, end: Option<&str>) -> Result<()> {
+pub fn run_sections(
+    cluster: &Cluster,
+    document: &str,
+    first: &str,
+    end: Option<&str>,
+) -> Result<()> {
     let text = read_document(document)?;
     let find_heading = |title: &str| {
-        text.lines().position(|line| line.strip_prefix("## ") == Some(title)).with_context(|| format!("{document} has no section {title}"))
+        text.lines()
+            .position(|line| line.strip_prefix("## ") == Some(title))
+            .with_context(|| format!("{document} has no section {title}"))
     };
-    run_lines(cluster, document, &text, find_heading(first)?..end.map_or(Ok(usize::MAX), find_heading)?)
+    run_lines(
+        cluster,
+        document,
+        &text,
+        find_heading(first)?..end.map_or(Ok(usize::MAX), find_heading)?,
+    )
 }
 
 fn read_document(document: &str) -> Result<String> {
-    fs::read_to_string(repository_root().join(document)).with_context(|| format!("could not read {document}"))
+    fs::read_to_string(repository_root().join(document))
+        .with_context(|| format!("could not read {document}"))
 }
 
 fn run_lines(cluster: &Cluster, document: &str, text: &str, lines: Range<usize>) -> Result<()> {
@@ -80,8 +110,17 @@ fn run_lines(cluster: &Cluster, document: &str, text: &str, lines: Range<usize>)
     let mut failures = Vec::new();
     for step in &steps {
         let start = Instant::now();
-        let done = check_step(cluster, step, if failures.is_empty() { RETRY_TIMEOUT } else { RETRY_TIMEOUT_AFTER_FAILURE });
-        println!("{document}:{}: {:?}: {}", step.line, start.elapsed(), step.command.lines().next().unwrap_or_default());
+        let done = check_step(
+            cluster,
+            step,
+            if failures.is_empty() { RETRY_TIMEOUT } else { RETRY_TIMEOUT_AFTER_FAILURE },
+        );
+        println!(
+            "{document}:{}: {:?}: {}",
+            step.line,
+            start.elapsed(),
+            step.command.lines().next().unwrap_or_default()
+        );
         if let Err(error) = done {
             failures.push(format!("{document}:{}: {error:#}", step.line));
             if !step.wait {
@@ -108,7 +147,8 @@ fn check_step(cluster: &Cluster, step: &Step, wait: Duration) -> Result<()> {
     if step.wait { until("the expected output", wait, once) } else { once() }
 }
 
-/// Runs a command in the repository root. Test hosts cannot power themselves off, so `poweroff` is done from outside.
+/// Runs a command in the repository root. Test hosts cannot power themselves off, so `poweroff` is
+/// done from outside.
 fn run_step(cluster: &Cluster, step: &Step) -> Result<Output> {
     if let (Location::Host(number), "poweroff") = (step.location, step.command.as_str()) {
         cluster.host(number).power_off()?;
@@ -145,15 +185,24 @@ fn parse_steps(text: &str) -> Result<Vec<Step>> {
         }
         let Some((true, wait)) = block else { continue };
         if is_continued {
-            let step = steps.last_mut().context("a continuation line precedes the first command")?;
+            let step =
+                steps.last_mut().context("a continuation line precedes the first command")?;
             step.command.push('\n');
             step.command.push_str(text);
             is_continued = text.ends_with('\\');
         } else if let Some((location, command)) = parse_prompt(text) {
-            steps.push(Step { line, location, command: command.to_owned(), expected_output: Vec::new(), wait });
+            steps.push(Step {
+                line,
+                location,
+                command: command.to_owned(),
+                expected_output: Vec::new(),
+                wait,
+            });
             is_continued = command.ends_with('\\');
         } else {
-            let Some(step) = steps.last_mut() else { bail!("line {line} is printed by no command") };
+            let Some(step) = steps.last_mut() else {
+                bail!("line {line} is printed by no command")
+            };
             step.expected_output.push(text.trim_end().to_owned());
         }
     }
@@ -173,8 +222,12 @@ fn parse_prompt(line: &str) -> Option<(Location, &str)> {
 fn output_matches(expected: &[&str], printed: &[&str]) -> bool {
     match (expected, printed) {
         ([], []) => true,
-        (["…", rest @ ..], _) => (0..=printed.len()).any(|skipped| output_matches(rest, &printed[skipped..])),
-        ([first, expected @ ..], [line, printed @ ..]) => line_matches(first, line) && output_matches(expected, printed),
+        (["…", rest @ ..], _) => {
+            (0..=printed.len()).any(|skipped| output_matches(rest, &printed[skipped..]))
+        }
+        ([first, expected @ ..], [line, printed @ ..]) => {
+            line_matches(first, line) && output_matches(expected, printed)
+        }
         _ => false,
     }
 }

@@ -20,15 +20,20 @@ pub struct Webhook {
 impl Webhook {
     /// Serves until the process of the scenario ends.
     pub fn start(testbed: &Testbed) -> Result<Self> {
-        let listener = testbed.run_outside(|| Ok(TcpListener::bind((testbed.outside_address(), 0))?))?;
-        let webhook = Self { url: format!("http://{}/alerts", listener.local_addr()?), alerts: Arc::default() };
+        let listener =
+            testbed.run_outside(|| Ok(TcpListener::bind((testbed.outside_address(), 0))?))?;
+        let webhook = Self {
+            url: format!("http://{}/alerts", listener.local_addr()?),
+            alerts: Arc::default(),
+        };
         let alerts = Arc::clone(&webhook.alerts);
         thread::spawn(move || {
             for stream in listener.incoming() {
                 match stream.map_err(Into::into).and_then(receive) {
-                    Ok(received) => {
-                        alerts.lock().expect("no thread panics").extend(received.into_iter().map(|alert| (Instant::now(), alert)))
-                    }
+                    Ok(received) => alerts
+                        .lock()
+                        .expect("no thread panics")
+                        .extend(received.into_iter().map(|alert| (Instant::now(), alert))),
                     Err(error) => println!("the webhook has lost a request: {error:#}"),
                 }
             }
@@ -44,7 +49,11 @@ impl Webhook {
     /// Returns null if no alert had the key.
     pub fn last_state(&self, key: &Value) -> Value {
         let alerts = self.alerts.lock().expect("no thread panics");
-        alerts.iter().rfind(|(_, alert)| alert["Key"] == *key).map(|(_, alert)| alert["State"].clone()).unwrap_or_default()
+        alerts
+            .iter()
+            .rfind(|(_, alert)| alert["Key"] == *key)
+            .map(|(_, alert)| alert["State"].clone())
+            .unwrap_or_default()
     }
 }
 
@@ -56,10 +65,15 @@ fn receive(stream: TcpStream) -> Result<Vec<Value>> {
     for line in reader.by_ref().lines() {
         match line?.to_lowercase().as_str() {
             "" => break,
-            line => length = length.or(line.strip_prefix("content-length: ").and_then(|text| text.parse().ok())),
+            line => {
+                length = length
+                    .or(line.strip_prefix("content-length: ").and_then(|text| text.parse().ok()))
+            }
         }
     }
-    let mut message: Value = serde_json::from_reader(reader.by_ref().take(length.context("the request has no length")?))?;
+    let mut message: Value = serde_json::from_reader(
+        reader.by_ref().take(length.context("the request has no length")?),
+    )?;
     reader.get_mut().write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")?;
     Ok(serde_json::from_value(message["Alerts"].take())?)
 }

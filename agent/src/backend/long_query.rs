@@ -1,4 +1,5 @@
-//! Sends a query that is too long for a `Uri`. `docker build` puts all build arguments into the query.
+//! Sends a query that is too long for a `Uri`. `docker build` puts all build arguments into the
+//! query.
 
 use std::{
     io,
@@ -7,12 +8,14 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
-/// A request extension with the encoded query and its question mark. The request's URI must have no query.
+/// A request extension with the encoded query and its question mark. The request's URI must have no
+/// query.
 #[derive(Clone)]
 pub(crate) struct LongQuery(pub(crate) String);
 
 impl LongQuery {
-    /// Writes the method and path in `line_start`, then the query. The returned stream drops hyper's copy of `line_start`.
+    /// Writes the method and path in `line_start`, then the query. The returned stream drops
+    /// hyper's copy of `line_start`.
     pub(super) async fn write_after(
         self,
         line_start: String,
@@ -30,10 +33,18 @@ struct SkippingWriter<W> {
 }
 
 impl<W: AsyncWrite + Unpin> AsyncWrite for SkippingWriter<W> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let skipped = self.skip_bytes.min(bytes.len());
         self.skip_bytes -= skipped;
-        if skipped > 0 { Poll::Ready(Ok(skipped)) } else { Pin::new(&mut self.output).poll_write(context, bytes) }
+        if skipped > 0 {
+            Poll::Ready(Ok(skipped))
+        } else {
+            Pin::new(&mut self.output).poll_write(context, bytes)
+        }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,7 +1,8 @@
-//! Decides how long the agent waits for the engine: as long as the engine answers pings, or its process visibly works.
+//! Decides how long the agent waits for the engine: as long as the engine answers pings, or its
+//! process visibly works.
 //!
-//! A slow host needs minutes for one container. The engine continues a request that its client has given up, so a repetition only adds
-//! load. A ping takes no lock and starts no process.
+//! A slow host needs minutes for one container. The engine continues a request that its client has
+//! given up, so a repetition only adds load. A ping takes no lock and starts no process.
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
 
@@ -20,8 +21,17 @@ pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(15);
 const PING_BYTES_MAX: usize = 4096;
 
 /// Times out only after a period of `time_limit` in which the engine has made no progress.
-pub(crate) async fn ping_engine(engine: &Endpoint, time_limit: Duration) -> Result<(), BackendError> {
-    let mut ping = std::pin::pin!(fetch(engine, Method::GET, "/_ping", ENGINE_REQUEST_TIMEOUT, PING_BYTES_MAX));
+pub(crate) async fn ping_engine(
+    engine: &Endpoint,
+    time_limit: Duration,
+) -> Result<(), BackendError> {
+    let mut ping = std::pin::pin!(fetch(
+        engine,
+        Method::GET,
+        "/_ping",
+        ENGINE_REQUEST_TIMEOUT,
+        PING_BYTES_MAX
+    ));
     let process = find_process(engine);
     let observe_work = || read_work(process.as_ref()?);
     loop {
@@ -35,16 +45,26 @@ pub(crate) async fn ping_engine(engine: &Endpoint, time_limit: Duration) -> Resu
     }
 }
 
-/// Returns the engine's directory in `/proc`. The peer of the socket may be systemd, so this reads dockerd's default PID file.
+/// Returns the engine's directory in `/proc`. The peer of the socket may be systemd, so this reads
+/// dockerd's default PID file.
 fn find_process(engine: &Endpoint) -> Option<PathBuf> {
     let Endpoint::Unix(socket) = engine else { return None };
-    let pid: u32 = fs::read_to_string(socket.with_file_name("docker.pid")).ok()?.trim().parse().ok()?;
+    let pid: u32 =
+        fs::read_to_string(socket.with_file_name("docker.pid")).ok()?.trim().parse().ok()?;
     Some(format!("/proc/{pid}").into())
 }
 
 /// Returns the fields that follow the name of the command. The first one is the state.
 fn read_stat(process: &Path) -> Option<Vec<String>> {
-    Some(fs::read_to_string(process.join("stat")).ok()?.rsplit_once(") ")?.1.split(' ').map(str::to_owned).collect())
+    Some(
+        fs::read_to_string(process.join("stat"))
+            .ok()?
+            .rsplit_once(") ")?
+            .1
+            .split(' ')
+            .map(str::to_owned)
+            .collect(),
+    )
 }
 
 /// Returns the counters of page faults and of CPU time.
@@ -55,15 +75,22 @@ fn read_work(process: &Path) -> Option<Vec<String>> {
 /// The timers of an engine that hangs also use some CPU time, but its threads sleep.
 pub(crate) fn waits_for_cpu_or_disk(process: &Path) -> bool {
     let threads = fs::read_dir(process.join("task")).into_iter().flatten().flatten();
-    threads.filter_map(|thread| read_stat(&thread.path())).any(|stat| matches!(stat[0].as_str(), "R" | "D"))
+    threads
+        .filter_map(|thread| read_stat(&thread.path()))
+        .any(|stat| matches!(stat[0].as_str(), "R" | "D"))
 }
 
 /// Runs `request` to its end, unless the engine leaves a ping unanswered.
-pub(crate) async fn unless_engine_hangs<T>(engine: &Endpoint, request: impl Future<Output = T>) -> Result<T, BackendError> {
+pub(crate) async fn unless_engine_hangs<T>(
+    engine: &Endpoint,
+    request: impl Future<Output = T>,
+) -> Result<T, BackendError> {
     let hangs = async {
         loop {
             tokio::time::sleep(PING_INTERVAL).await;
-            if let Err(error @ BackendError::Timeout { .. }) = ping_engine(engine, PING_TIMEOUT).await {
+            if let Err(error @ BackendError::Timeout { .. }) =
+                ping_engine(engine, PING_TIMEOUT).await
+            {
                 return error;
             }
         }
@@ -82,7 +109,8 @@ pub(crate) async fn fetch_from_engine(
     path: &str,
     bytes_max: usize,
 ) -> Result<BufferedResponse, BackendError> {
-    unless_engine_hangs(engine, fetch(engine, method, path, ENGINE_REQUEST_TIMEOUT, bytes_max)).await?
+    unless_engine_hangs(engine, fetch(engine, method, path, ENGINE_REQUEST_TIMEOUT, bytes_max))
+        .await?
 }
 
 #[cfg(test)]
@@ -97,10 +125,14 @@ mod tests {
         let socket = dir.path().join("docker.sock");
         let _listener = tokio::net::UnixListener::bind(&socket).unwrap();
         let engine = Endpoint::Unix(socket);
-        assert!(matches!(ping_engine(&engine, PING_TIMEOUT).await, Err(BackendError::Timeout { .. })));
+        assert!(matches!(
+            ping_engine(&engine, PING_TIMEOUT).await,
+            Err(BackendError::Timeout { .. })
+        ));
 
         let own = Path::new("/proc/self");
-        fs::write(dir.path().join("docker.pid"), fs::read_link(own).unwrap().to_str().unwrap()).unwrap();
+        fs::write(dir.path().join("docker.pid"), fs::read_link(own).unwrap().to_str().unwrap())
+            .unwrap();
         let mut ping = std::pin::pin!(ping_engine(&engine, PING_TIMEOUT));
         for _ in 0..4 {
             assert!(ping.as_mut().now_or_never().is_none());

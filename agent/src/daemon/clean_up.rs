@@ -1,6 +1,9 @@
 //! Removes what a stopped agent has left running on the host, before its programs are removed.
 
-use super::{DaemonError, Paths, StateLock, logging, prepare_containers, systemd::InheritedSockets, with_runtime};
+use super::{
+    DaemonError, Paths, StateLock, logging, prepare_containers, systemd::InheritedSockets,
+    with_runtime,
+};
 use crate::member::stop_orphaned_manager;
 use crate::{
     chain,
@@ -12,8 +15,9 @@ use crate::{
 use swarm_pki::CertStore;
 use swarm_types::NodeId;
 
-/// Stops the manager and the proxy, and removes the task containers, their secrets, the cluster networks and the driver's socket. Standalone containers
-/// lose their cluster networks and keep running. The state directory keeps the membership, so a later agent resumes it.
+/// Stops the manager and the proxy, and removes the task containers, their secrets, the cluster
+/// networks and the driver's socket. Standalone containers lose their cluster networks and keep
+/// running. The state directory keeps the membership, so a later agent resumes it.
 ///
 /// Continues after a failure. Fails at once if an agent runs.
 #[expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
@@ -29,10 +33,14 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
         stop_orphaned_manager(config, &paths).await;
         let inherited = InheritedSockets::from_environment().await;
         let log_archive = LogArchive::new(paths.kept_logs.clone());
-        let (executor, networks, network_loops) = prepare_containers(config, &paths, &lock, inherited, None, log_archive)?;
+        let (executor, networks, network_loops) =
+            prepare_containers(config, &paths, &lock, inherited, None, log_archive)?;
         let removal = async {
             let mut errors = Vec::new();
-            match RecordFile::new(&paths.state_dir).load().map(|record| record.and_then(|record| record.node_id)) {
+            match RecordFile::new(&paths.state_dir)
+                .load()
+                .map(|record| record.and_then(|record| record.node_id))
+            {
                 Ok(node) => match remove_tasks(&*executor, node).await {
                     // A host outside a swarm can do without an engine.
                     Err(ExecutorError::Unreachable { .. }) if node.is_none() => {}
@@ -41,9 +49,14 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
                 Err(error) => errors.push(chain(&error)),
             }
             errors.extend(executor.remove_all_files().await.err().map(|error| chain(&error)));
-            errors.extend(CertStore::new(&paths.state_dir).remove_key_ring().err().map(|error| chain(&error)));
+            errors.extend(
+                CertStore::new(&paths.state_dir).remove_key_ring().err().map(|error| chain(&error)),
+            );
             networks.leave_cluster();
-            errors.extend((!networks.wait_until_cleared().await).then(|| "some cluster networks remain".to_owned()));
+            errors.extend(
+                (!networks.wait_until_cleared().await)
+                    .then(|| "some cluster networks remain".to_owned()),
+            );
             if errors.is_empty() { Ok(()) } else { Err(DaemonError::CleanUp(errors)) }
         };
         // dockerd calls the network driver while it removes containers and networks.

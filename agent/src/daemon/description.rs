@@ -1,7 +1,8 @@
 //! Polls the engine for the node description, and decides when the engine counts as down.
 //!
-//! A node whose engine is down closes its session, so its tasks start on other nodes. With `live-restore` the node keeps its tasks and only
-//! receives no new ones. The same holds for an engine that is slow but answers pings.
+//! A node whose engine is down closes its session, so its tasks start on other nodes. With
+//! `live-restore` the node keeps its tasks and only receives no new ones. The same holds for an
+//! engine that is slow but answers pings.
 //!
 //! A node also has no session while its engine cannot reach the agent's network driver.
 
@@ -21,12 +22,14 @@ use tokio::{
 
 /// A busy engine has the rest of [`ENGINE_TIMEOUT`] to respond.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// The engine starts processes for a description. So the pause after a slow one is this many times as long, up to the maximum.
+/// The engine starts processes for a description. So the pause after a slow one is this many times
+/// as long, up to the maximum.
 const PAUSE_FACTOR: u32 = 10;
 const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An engine that restarts or upgrades responds sooner. After this time it has usually lost its containers, or it hangs and starts none.
+/// An engine that restarts or upgrades responds sooner. After this time it has usually lost its
+/// containers, or it hangs and starts none.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct DescriptionLoop {
@@ -67,7 +70,8 @@ impl DescriptionLoop {
                         tracing::info!("the engine reaches the network driver again");
                     }
                     self.publish(description).await;
-                    (PAUSE_FACTOR * started_at.elapsed()).clamp(REFRESH_INTERVAL, REFRESH_INTERVAL_MAX)
+                    (PAUSE_FACTOR * started_at.elapsed())
+                        .clamp(REFRESH_INTERVAL, REFRESH_INTERVAL_MAX)
                 }
                 Err(error @ ExecutorError::DriverUnreachable(_)) => {
                     if send_if_changed(&self.driver_fault, error.to_string()) {
@@ -88,13 +92,18 @@ impl DescriptionLoop {
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = disconnects_rx.changed() => has_reconnected = true,
-                // The engine counts as down. It responds to the pending request as soon as it recovers.
+                // The engine counts as down. It responds to the pending request as soon as it
+                // recovers.
                 _ = description_rx.changed() => {}
             }
         }
     }
 
-    async fn describe(&self, force: bool, due_since: Instant) -> Result<NodeDescription, ExecutorError> {
+    async fn describe(
+        &self,
+        force: bool,
+        due_since: Instant,
+    ) -> Result<NodeDescription, ExecutorError> {
         let mut described = std::pin::pin!(async {
             let description = self.executor.describe().await?;
             self.executor.check_network_driver(force).await.map(|()| description)
@@ -117,7 +126,12 @@ impl DescriptionLoop {
                 continue;
             }
             // The agent itself may have been stalled, so each ping gets its full time.
-            if self.executor.ping_engine(ENGINE_TIMEOUT - REFRESH_INTERVAL - RETRY_INTERVAL).await.is_ok() {
+            if self
+                .executor
+                .ping_engine(ENGINE_TIMEOUT - REFRESH_INTERVAL - RETRY_INTERVAL)
+                .await
+                .is_ok()
+            {
                 last_response.send_replace(Instant::now());
             } else if is_silent() && responded_at.elapsed() >= ENGINE_TIMEOUT {
                 self.mark_engine_down();
@@ -126,9 +140,13 @@ impl DescriptionLoop {
     }
 
     fn mark_unresponsive(&self) {
-        let mark = |current: &mut NodeDescription| !std::mem::replace(&mut current.engine.unresponsive, true);
+        let mark = |current: &mut NodeDescription| {
+            !std::mem::replace(&mut current.engine.unresponsive, true)
+        };
         if self.description.send_if_modified(|current| current.as_mut().is_some_and(mark)) {
-            tracing::error!("the engine does not respond; this host gets no new tasks until it does");
+            tracing::error!(
+                "the engine does not respond; this host gets no new tasks until it does"
+            );
         }
     }
 
@@ -136,7 +154,9 @@ impl DescriptionLoop {
         if self.executor.has_live_restore() {
             self.mark_unresponsive();
         } else if self.description.send_if_modified(|current| current.take().is_some()) {
-            tracing::error!("the engine is down; this node closes its session until the engine responds");
+            tracing::error!(
+                "the engine is down; this node closes its session until the engine responds"
+            );
         }
     }
 
@@ -150,7 +170,11 @@ impl DescriptionLoop {
         });
         description.subnets = observe_host_subnets().await.unwrap_or_else(|error| {
             tracing::warn!(error, "could not list the host's routes; reporting the previous ones");
-            self.description.borrow().as_ref().map(|previous| previous.subnets.clone()).unwrap_or_default()
+            self.description
+                .borrow()
+                .as_ref()
+                .map(|previous| previous.subnets.clone())
+                .unwrap_or_default()
         });
         description.subnets.truncate(NodeDescription::SUBNETS_MAX);
         send_if_changed(&self.description, Some(description));
@@ -159,8 +183,14 @@ impl DescriptionLoop {
 
 /// Returns the addresses at which other machines may reach this host, IPv4 first.
 fn host_addresses(interfaces: &[Interface]) -> Vec<IpAddr> {
-    let addresses = interfaces.iter().filter(|interface| !is_for_containers(&interface.name)).flat_map(|interface| &interface.addresses);
-    BTreeSet::from_iter(addresses.copied().filter(is_routable)).into_iter().take(NodeDescription::ADDRESSES_MAX).collect()
+    let addresses = interfaces
+        .iter()
+        .filter(|interface| !is_for_containers(&interface.name))
+        .flat_map(|interface| &interface.addresses);
+    BTreeSet::from_iter(addresses.copied().filter(is_routable))
+        .into_iter()
+        .take(NodeDescription::ADDRESSES_MAX)
+        .collect()
 }
 
 #[cfg(test)]
@@ -179,15 +209,31 @@ mod tests {
             ("sw01abcdup", "fdfe::1", false),
         ] {
             let addresses = vec![address.parse().expect("an address")];
-            let interface = Interface { name: name.into(), addresses, is_up: true, is_loopback: false, kind: None };
-            assert_eq!(host_addresses(&[interface]).len(), usize::from(is_reported), "{name} {address}");
+            let interface = Interface {
+                name: name.into(),
+                addresses,
+                is_up: true,
+                is_loopback: false,
+                kind: None,
+            };
+            assert_eq!(
+                host_addresses(&[interface]).len(),
+                usize::from(is_reported),
+                "{name} {address}"
+            );
         }
     }
 
-    async fn seconds_until(current: &mut watch::Receiver<Option<NodeDescription>>, is_present: bool) -> u64 {
+    async fn seconds_until(
+        current: &mut watch::Receiver<Option<NodeDescription>>,
+        is_present: bool,
+    ) -> u64 {
         let start = Instant::now();
         let changed = current.wait_for(|current| current.is_some() == is_present);
-        tokio::time::timeout(10 * ENGINE_TIMEOUT, changed).await.expect("in time").expect("the loop runs");
+        tokio::time::timeout(10 * ENGINE_TIMEOUT, changed)
+            .await
+            .expect("in time")
+            .expect("the loop runs");
         start.elapsed().as_secs()
     }
 
@@ -220,7 +266,10 @@ mod tests {
         engine.state().describe_latency = Some(4 * ENGINE_TIMEOUT);
         for is_unresponsive in [true, false] {
             current.changed().await.expect("the loop runs");
-            assert_eq!(current.borrow().as_ref().expect("a slow engine is not down").engine.unresponsive, is_unresponsive);
+            assert_eq!(
+                current.borrow().as_ref().expect("a slow engine is not down").engine.unresponsive,
+                is_unresponsive
+            );
         }
     }
 }

@@ -43,7 +43,14 @@ impl StateLock {
     pub(super) fn acquire(path: &Path) -> Result<Self, LockError> {
         let failed = |source| LockError::Io { path: path.to_owned(), source };
         let has_predecessor = path.exists();
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path).map_err(failed)?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(path)
+            .map_err(failed)?;
         let mut file = match lock(file) {
             Ok(file) => file,
             Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
@@ -52,13 +59,20 @@ impl StateLock {
                     Ok(_) if !pid.trim().is_empty() => format!(" (process {})", pid.trim()),
                     _ => String::new(),
                 };
-                return Err(LockError::Held { dir: path.parent().unwrap_or(path).to_owned(), holder });
+                return Err(LockError::Held {
+                    dir: path.parent().unwrap_or(path).to_owned(),
+                    holder,
+                });
             }
             Err((_, errno)) => return Err(failed(errno.into())),
         };
         // The process id is only a diagnostic.
         let text = std::process::id().to_string();
-        if let Err(error) = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| file.write_all(text.as_bytes())) {
+        if let Err(error) = file
+            .set_len(0)
+            .and_then(|()| file.rewind())
+            .and_then(|()| file.write_all(text.as_bytes()))
+        {
             tracing::warn!(path = %path.display(), %error, "could not write the process id to the lock file");
         }
         Ok(Self { _file: file, has_predecessor })
@@ -89,7 +103,10 @@ mod tests {
         let path = dir.path().join("agent.lock");
         let first = StateLock::acquire(&path).expect("is free");
         let refused = StateLock::acquire(&path).expect_err("is held").to_string();
-        assert!(refused.starts_with(&format!("another agent (process {}) uses", std::process::id())), "{refused}");
+        assert!(
+            refused.starts_with(&format!("another agent (process {}) uses", std::process::id())),
+            "{refused}"
+        );
         drop(first);
         StateLock::acquire(&path).expect("is free again");
     }

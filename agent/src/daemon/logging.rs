@@ -5,7 +5,8 @@ use swarm_logging::RepeatFilter;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
-const NOISY_CRATES: &str = "hyper=info,h2=info,rustls=info,sled=info,tower=info,bollard=info,boringtun=off";
+const NOISY_CRATES: &str =
+    "hyper=info,h2=info,rustls=info,sled=info,tower=info,bollard=info,boringtun=off";
 
 /// A second call has no effect.
 pub(super) fn init(level: LogLevel, format: LogFormat) {
@@ -16,10 +17,24 @@ pub(super) fn init(level: LogLevel, format: LogFormat) {
     };
     let filter: Targets = filter.parse().expect("levels and crate names are constants");
     // A report of a failed write would panic while the disk is full.
-    let subscriber = tracing_subscriber::fmt().log_internal_errors(false).with_max_level(LevelFilter::TRACE).with_writer(std::io::stderr);
+    let subscriber = tracing_subscriber::fmt()
+        .log_internal_errors(false)
+        .with_max_level(LevelFilter::TRACE)
+        .with_writer(std::io::stderr);
     let set = match format {
-        LogFormat::Text => subscriber.with_ansi(false).finish().with(RepeatFilter::default()).with(filter).try_init(),
-        LogFormat::Json => subscriber.json().flatten_event(true).finish().with(RepeatFilter::default()).with(filter).try_init(),
+        LogFormat::Text => subscriber
+            .with_ansi(false)
+            .finish()
+            .with(RepeatFilter::default())
+            .with(filter)
+            .try_init(),
+        LogFormat::Json => subscriber
+            .json()
+            .flatten_event(true)
+            .finish()
+            .with(RepeatFilter::default())
+            .with(filter)
+            .try_init(),
     };
     if set.is_err() {
         tracing::debug!("logging is already initialized");

@@ -27,7 +27,9 @@ use crate::{
     volumes::Volumes,
 };
 use description::DescriptionLoop;
-use futures_util::{FutureExt as _, StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
+use futures_util::{
+    FutureExt as _, StreamExt as _, future::OptionFuture, stream::FuturesUnordered,
+};
 use lock::StateLock;
 use std::{
     io,
@@ -83,21 +85,26 @@ pub enum DaemonError {
     CleanUp(Vec<String>),
 }
 
-/// Runs the agent until SIGTERM or SIGINT, or until a loop exits unexpectedly. Containers and the manager keep running.
+/// Runs the agent until SIGTERM or SIGINT, or until a loop exits unexpectedly. Containers and the
+/// manager keep running.
 pub fn run(config: Config) -> Result<(), DaemonError> {
     logging::init(config.log_level, config.log_format);
     with_runtime(serve(config))
 }
 
 fn with_runtime(work: impl Future<Output = Result<(), DaemonError>>) -> Result<(), DaemonError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(DaemonError::Start)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(DaemonError::Start)?;
     let result = runtime.block_on(work);
     // Aborts open requests and does not wait for blocking jobs.
     runtime.shutdown_background();
     result
 }
 
-/// Runs the userspace WireGuard process for kernels without WireGuard. The process outlives the agent. Fails unless an agent started it.
+/// Runs the userspace WireGuard process for kernels without WireGuard. The process outlives the
+/// agent. Fails unless an agent started it.
 pub fn run_tunnel() -> io::Result<()> {
     logging::init(LogLevel::Info, LogFormat::Text);
     swarm_dataplane::run_userspace_tunnel()
@@ -111,12 +118,21 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let lock = StateLock::acquire(&paths.lock)?;
     let mut inherited = InheritedSockets::from_environment().await;
     let listeners = bind(&config, &mut inherited).await?;
-    let metrics_listener = OptionFuture::from(config.metrics_addr.as_ref().map(|addr| Listener::bind(addr, None))).await.transpose()?;
+    let metrics_listener =
+        OptionFuture::from(config.metrics_addr.as_ref().map(|addr| Listener::bind(addr, None)))
+            .await
+            .transpose()?;
 
     let images = Images::new(config.docker_host.clone(), paths.state_dir.clone());
     let log_archive = LogArchive::new(paths.kept_logs.clone());
-    let (executor, networks, network_loops) =
-        prepare_containers(&config, &paths, &lock, inherited, Some(images.clone()), log_archive.clone())?;
+    let (executor, networks, network_loops) = prepare_containers(
+        &config,
+        &paths,
+        &lock,
+        inherited,
+        Some(images.clone()),
+        log_archive.clone(),
+    )?;
     let engine = Engine::new(config.docker_host.clone());
 
     let loops = TaskTracker::new();
@@ -125,7 +141,9 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
     // These loops end only when `stop` is cancelled.
     let mut critical_loops = FuturesUnordered::new();
-    critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&engine).watch_version()).map(drop)));
+    critical_loops.push(loops.spawn(
+        stop.clone().run_until_cancelled_owned(Arc::clone(&engine).watch_version()).map(drop),
+    ));
     let mut network_loops = loops.spawn(stop.clone().run_until_cancelled_owned(network_loops));
     let (description, described) = watch::channel(None);
     let description = DescriptionLoop {
@@ -138,7 +156,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         driver_fault: watch::Sender::default(),
     };
     let driver_fault = description.driver_fault.subscribe();
-    critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
+    critical_loops
+        .push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
     let doctor = Arc::new(Doctor::new(
         config.hostname.clone(),
         config.docker_host.clone(),
@@ -149,11 +168,19 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     ));
     let metrics = Arc::new(Metrics::new(executor.pull_metrics(), networks.clone()));
     if let Some(listener) = metrics_listener {
-        critical_loops.push(loops.spawn(metrics::serve(listener, Arc::clone(&metrics), paths.manager_socket.clone(), stop.clone())));
+        critical_loops.push(loops.spawn(metrics::serve(
+            listener,
+            Arc::clone(&metrics),
+            paths.manager_socket.clone(),
+            stop.clone(),
+        )));
     }
     let (streams_tx, streams_rx) = mpsc::channel(1);
     let task_files = executor.task_files();
-    let volume_guard = VolumeGuard::new(executor.local_data().protected_volumes().subscribe(), config.hostname.clone());
+    let volume_guard = VolumeGuard::new(
+        executor.local_data().protected_volumes().subscribe(),
+        config.hostname.clone(),
+    );
     let host = HostContext {
         metrics,
         streams_tx,
@@ -172,9 +199,16 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let mut node_loop = tokio::spawn(node_loop);
 
     let volumes = Some(volumes);
-    let services =
-        NodeServices { networks: Some(networks.clone()), doctor: Some(doctor), images: Some(images), task_files, volumes, volume_guard };
-    let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
+    let services = NodeServices {
+        networks: Some(networks.clone()),
+        doctor: Some(doctor),
+        images: Some(images),
+        task_files,
+        volumes,
+        volume_guard,
+    };
+    let gateway =
+        Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
     critical_loops.push(loops.spawn(gateway.clone().serve_node_streams(streams_rx, stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {
         let socket = if index < config.hosts.len() { Socket::Host } else { Socket::Cluster };
@@ -207,7 +241,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     result
 }
 
-/// Connects the executor with the networks. The returned future runs the network loops, and supervises the standby for jobs.
+/// Connects the executor with the networks. The returned future runs the network loops, and
+/// supervises the standby for jobs.
 fn prepare_containers(
     config: &Config,
     paths: &Paths,
@@ -218,9 +253,11 @@ fn prepare_containers(
 ) -> Result<(Arc<DockerExecutor>, Networks, impl Future<Output = ()> + use<>), DaemonError> {
     let docker_host = config.docker_host.to_string();
     let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
-    let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
-        .map_err(|error| engine_error(chain(&error)))?;
-    let executor = executor.with_task_sockets(paths.task_sockets.clone()).with_log_archive(log_archive);
+    let executor =
+        DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
+            .map_err(|error| engine_error(chain(&error)))?;
+    let executor =
+        executor.with_task_sockets(paths.task_sockets.clone()).with_log_archive(log_archive);
     let journal = job_standby::JobJournal::new(&config.state_dir);
     let executor = Arc::new(
         executor
@@ -243,10 +280,15 @@ fn prepare_containers(
     inherited.remove_unused();
     let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));
     let standby = job_standby::supervise(journal, docker_host);
-    Ok((executor, networks, futures_util::future::select(Box::pin(network_loops), Box::pin(standby)).map(drop)))
+    Ok((
+        executor,
+        networks,
+        futures_util::future::select(Box::pin(network_loops), Box::pin(standby)).map(drop),
+    ))
 }
 
-/// Creates the directory and restricts it to its owner. Rejects a shared directory, because restricting `/tmp` would break the host.
+/// Creates the directory and restricts it to its owner. Rejects a shared directory, because
+/// restricting `/tmp` would break the host.
 fn create_state_dir(dir: &Path) -> io::Result<()> {
     let directory = Directory::ensure(dir, LinkPolicy::Protected, STATE_DIR_MODE)?;
     if directory.metadata()?.mode() & STICKY != 0 {
@@ -256,7 +298,10 @@ fn create_state_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Returns the listeners of `hosts`, followed by those of `cluster_hosts`.
-async fn bind(config: &Config, inherited: &mut InheritedSockets) -> Result<Vec<Listener>, DaemonError> {
+async fn bind(
+    config: &Config,
+    inherited: &mut InheritedSockets,
+) -> Result<Vec<Listener>, DaemonError> {
     for host in config.exposed_hosts() {
         tracing::warn!(%host, "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach it has root on this machine");
     }
@@ -281,7 +326,10 @@ struct Signals {
 
 impl Signals {
     fn new() -> io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
     }
 
     async fn next(&mut self) -> &'static str {
@@ -302,11 +350,14 @@ mod tests {
     fn the_state_directory_is_private_and_a_shared_one_is_rejected() {
         let dir = tempfile::tempdir().expect("a directory");
         let mode = |path: &Path| fs::metadata(path).expect("is there").mode() & 0o7777;
-        for (name, before, after) in [("new", None, 0o700), ("open", Some(0o755), 0o700), ("shared", Some(0o1777), 0o1777)] {
+        for (name, before, after) in
+            [("new", None, 0o700), ("open", Some(0o755), 0o700), ("shared", Some(0o1777), 0o1777)]
+        {
             let path = dir.path().join(name);
             if let Some(before) = before {
                 fs::create_dir(&path).expect("a directory");
-                fs::set_permissions(&path, fs::Permissions::from_mode(before)).expect("sets the mode");
+                fs::set_permissions(&path, fs::Permissions::from_mode(before))
+                    .expect("sets the mode");
             }
             assert_eq!(create_state_dir(&path).is_ok(), name != "shared", "{name}");
             assert_eq!(mode(&path), after, "{name}");

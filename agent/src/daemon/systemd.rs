@@ -7,18 +7,25 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The listeners of the socket unit. Their files outlive the agent, so a container's mount of one stays valid.
+/// The listeners of the socket unit. Their files outlive the agent, so a container's mount of one
+/// stays valid.
 pub(super) struct InheritedSockets(Vec<(PathBuf, UnixListener)>);
 
 impl InheritedSockets {
     /// Omits the sockets whose file was removed. Must be called only once.
     pub(super) async fn from_environment() -> Self {
-        let inherited = sd_notify::listen_fds().inspect_err(|error| tracing::warn!(%error, "could not inherit the sockets from systemd"));
+        let inherited = sd_notify::listen_fds().inspect_err(
+            |error| tracing::warn!(%error, "could not inherit the sockets from systemd"),
+        );
         let mut sockets = Vec::new();
         for fd in inherited.into_iter().flatten() {
-            // SAFETY: systemd opened the descriptors for this process, and only this function, called once, takes them.
+            // SAFETY: systemd opened the descriptors for this process, and only this function,
+            // called once, takes them.
             let socket = unsafe { UnixListener::from_raw_fd(fd) };
-            if let Some(path) = socket.local_addr().ok().and_then(|address| address.as_pathname().map(Path::to_owned))
+            if let Some(path) = socket
+                .local_addr()
+                .ok()
+                .and_then(|address| address.as_pathname().map(Path::to_owned))
                 && !is_dead(&path).await
             {
                 sockets.push((path, socket));

@@ -1,4 +1,5 @@
-//! Finds the container that takes the most space on a disk. `docker system df` omits logs and binds, and has no time limit.
+//! Finds the container that takes the most space on a disk. `docker system df` omits logs and
+//! binds, and has no time limit.
 
 use crate::{
     backend::{self, Endpoint},
@@ -45,28 +46,55 @@ impl DiskUser {
             Storage::Volume(name) => format!("the volume {name}"),
             Storage::Bind(path) => path.clone(),
         };
-        format!("the largest {kind} is {}, with {} in {storage}", self.container, human::bytes(self.bytes as f64))
+        format!(
+            "the largest {kind} is {}, with {} in {storage}",
+            self.container,
+            human::bytes(self.bytes as f64)
+        )
     }
 
     pub(super) fn advise(&self) -> String {
-        let removal = self
-            .service
-            .as_ref()
-            .map_or_else(|| format!("docker rm --force {}", self.container), |name| format!("swarm service rm {name}"));
+        let removal = self.service.as_ref().map_or_else(
+            || format!("docker rm --force {}", self.container),
+            |name| format!("swarm service rm {name}"),
+        );
         match self.storage {
-            Storage::Log => format!("`{removal}` frees that space; `--log-opt max-size=10m` limits a log"),
-            Storage::WritableLayer => format!("`{removal}` frees that space, and deletes those files"),
-            Storage::Volume(_) | Storage::Bind(_) => "Enlarge the disk, delete files there, or run `docker image prune`".to_owned(),
+            Storage::Log => {
+                format!("`{removal}` frees that space; `--log-opt max-size=10m` limits a log")
+            }
+            Storage::WritableLayer => {
+                format!("`{removal}` frees that space, and deletes those files")
+            }
+            Storage::Volume(_) | Storage::Bind(_) => {
+                "Enlarge the disk, delete files there, or run `docker image prune`".to_owned()
+            }
         }
     }
 }
 
 /// Counts only the files on the file system of `dir`, and only what it finds before the deadline.
-pub(super) async fn find_largest_user(engine: &Endpoint, dir: &Path, deadline: Instant) -> Option<DiskUser> {
-    let scan = DiskScan { engine, dir, device: Inode::resolve(dir, LinkPolicy::All).ok()?.metadata.dev(), deadline };
+pub(super) async fn find_largest_user(
+    engine: &Endpoint,
+    dir: &Path,
+    deadline: Instant,
+) -> Option<DiskUser> {
+    let scan = DiskScan {
+        engine,
+        dir,
+        device: Inode::resolve(dir, LinkPolicy::All).ok()?.metadata.dev(),
+        deadline,
+    };
     let Value::Array(containers) = scan.fetch("/containers/json?all=1").await? else { return None };
-    let users = stream::iter(containers).map(|container| scan.measure_container(container)).buffer_unordered(CONCURRENT_CONTAINERS_MAX);
-    users.collect::<Vec<_>>().await.into_iter().flatten().filter(|user| user.bytes >= BYTES_MIN).max_by_key(|user| user.bytes)
+    let users = stream::iter(containers)
+        .map(|container| scan.measure_container(container))
+        .buffer_unordered(CONCURRENT_CONTAINERS_MAX);
+    users
+        .collect::<Vec<_>>()
+        .await
+        .into_iter()
+        .flatten()
+        .filter(|user| user.bytes >= BYTES_MIN)
+        .max_by_key(|user| user.bytes)
 }
 
 struct DiskScan<'a> {
@@ -81,7 +109,9 @@ impl DiskScan<'_> {
         let path = format!("/containers/{}/json", listed["Id"].as_str()?);
         let inspected = self.fetch(&path).await?;
         // The directory of the container has the logs of all drivers that write files.
-        let own_dir = ["LogPath", "HostnamePath"].into_iter().find_map(|key| Path::new(inspected[key].as_str()?).parent())?;
+        let own_dir = ["LogPath", "HostnamePath"]
+            .into_iter()
+            .find_map(|key| Path::new(inspected[key].as_str()?).parent())?;
         let mut sizes = vec![(Storage::Log, self.measure(own_dir).await)];
         if let Some(layer) = inspected["GraphDriver"]["Data"]["UpperDir"].as_str() {
             sizes.push((Storage::WritableLayer, self.measure(layer.as_ref()).await));
@@ -89,32 +119,55 @@ impl DiskScan<'_> {
             // The containerd store names no directory.
             sizes.push((Storage::WritableLayer, sized["SizeRw"].as_u64().unwrap_or(0)));
         }
-        for mount in inspected["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["RW"] == true) {
+        for mount in
+            inspected["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["RW"] == true)
+        {
             // A container that mounts the whole host has not written its files.
-            let Some(source) = mount["Source"].as_str().filter(|source| !self.dir.starts_with(source) && !own_dir.starts_with(source))
+            let Some(source) = mount["Source"]
+                .as_str()
+                .filter(|source| !self.dir.starts_with(source) && !own_dir.starts_with(source))
             else {
                 continue;
             };
-            let storage = mount["Name"].as_str().map_or_else(|| Storage::Bind(source.into()), |name| Storage::Volume(name.into()));
+            let storage = mount["Name"]
+                .as_str()
+                .map_or_else(|| Storage::Bind(source.into()), |name| Storage::Volume(name.into()));
             sizes.push((storage, self.measure(source.as_ref()).await));
         }
         let (storage, bytes) = sizes.into_iter().max_by_key(|(_, bytes)| *bytes)?;
         let service = listed["Labels"]["com.docker.swarm.service.name"].as_str().map(str::to_owned);
-        Some(DiskUser { container: inspected["Name"].as_str()?.trim_start_matches('/').to_owned(), service, storage, bytes })
+        Some(DiskUser {
+            container: inspected["Name"].as_str()?.trim_start_matches('/').to_owned(),
+            service,
+            storage,
+            bytes,
+        })
     }
 
     /// The check `engine` reports an engine that does not respond.
     async fn fetch(&self, path: &str) -> Option<Value> {
         let time_limit = self.deadline.checked_duration_since(Instant::now())?;
-        serde_json::from_slice(&backend::fetch(self.engine, Method::GET, path, time_limit, RESPONSE_BYTES_MAX).await.ok()?.body).ok()
+        serde_json::from_slice(
+            &backend::fetch(self.engine, Method::GET, path, time_limit, RESPONSE_BYTES_MAX)
+                .await
+                .ok()?
+                .body,
+        )
+        .ok()
     }
 
     async fn measure(&self, path: &Path) -> u64 {
         let path = path.to_owned();
         let device = self.device;
-        let count_until = Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 2;
+        let count_until =
+            Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 2;
         // The path may be on a network file system that hangs.
-        tokio::time::timeout_at(self.deadline.into(), run_blocking(move || count_bytes(&path, device, count_until))).await.unwrap_or(0)
+        tokio::time::timeout_at(
+            self.deadline.into(),
+            run_blocking(move || count_bytes(&path, device, count_until)),
+        )
+        .await
+        .unwrap_or(0)
     }
 }
 

@@ -7,24 +7,44 @@ use swarm_types::Finding;
 
 /// `info` is the engine's response to `/info`.
 pub(super) fn check_swarm_mode(info: &Value) -> Option<Finding> {
-    let is_active = !matches!(info["Swarm"]["LocalNodeState"].as_str(), None | Some("" | "inactive"));
+    let is_active =
+        !matches!(info["Swarm"]["LocalNodeState"].as_str(), None | Some("" | "inactive"));
     is_active.then(|| Finding::unfinished_adoption("dockerd is in its own swarm mode"))
 }
 
-/// The probes of the paths have another VNI, so they pass such a rule. An encrypted network does too, inside its tunnel.
+/// The probes of the paths have another VNI, so they pass such a rule. An encrypted network does
+/// too, inside its tunnel.
 pub(super) async fn check_vni_rules(view: NetworkView) -> Vec<Finding> {
     let port = vxlan_port(&view);
     let rules = match run_blocking(move || swarm_dataplane::observe_vni_rules(port)).await {
         Ok(rules) => rules,
-        Err(error) => return vec![Finding::warning("firewall", chain(&error), "Check that `iptables -t mangle -S` works")],
+        Err(error) => {
+            return vec![Finding::warning(
+                "firewall",
+                chain(&error),
+                "Check that `iptables -t mangle -S` works",
+            )];
+        }
     };
     let mut findings = Vec::new();
-    for network in view.tables.values().map(|table| &table.network).filter(|network| !network.encrypted && !view.encrypts_all()) {
-        let removals: Vec<_> = rules.iter().filter(|rule| rule.vni == network.vni).map(|rule| rule.removal.as_str()).collect();
+    for network in view
+        .tables
+        .values()
+        .map(|table| &table.network)
+        .filter(|network| !network.encrypted && !view.encrypts_all())
+    {
+        let removals: Vec<_> = rules
+            .iter()
+            .filter(|rule| rule.vni == network.vni)
+            .map(|rule| rule.removal.as_str())
+            .collect();
         if !removals.is_empty() {
-            let message =
-                format!("rules of an encrypted overlay of Docker cut network {}, which also has VNI {}", network.name, network.vni);
-            let advice = format!("When dockerd has left its own swarm, run `{}`", removals.join("; "));
+            let message = format!(
+                "rules of an encrypted overlay of Docker cut network {}, which also has VNI {}",
+                network.name, network.vni
+            );
+            let advice =
+                format!("When dockerd has left its own swarm, run `{}`", removals.join("; "));
             findings.push(Finding::error("firewall", message, advice));
         }
     }
@@ -38,7 +58,13 @@ mod tests {
 
     #[test]
     fn the_swarm_mode_of_dockerd_is_a_warning() {
-        let check = |state| check_swarm_mode(&serde_json::json!({"Swarm": {"LocalNodeState": state}})).map(|finding| finding.severity);
-        assert_eq!(["", "inactive", "active", "locked"].map(check), [None, None, Some(Warning), Some(Warning)]);
+        let check = |state| {
+            check_swarm_mode(&serde_json::json!({"Swarm": {"LocalNodeState": state}}))
+                .map(|finding| finding.severity)
+        };
+        assert_eq!(
+            ["", "inactive", "active", "locked"].map(check),
+            [None, None, Some(Warning), Some(Warning)]
+        );
     }
 }

@@ -51,9 +51,15 @@ pub(super) struct HostChecks {
 impl HostChecks {
     pub(super) async fn check(&self) -> Vec<Finding> {
         let deadline = Instant::now() + ENGINE_TIMEOUT;
-        let (info, kernel, manager) = tokio::join!(self.fetch_engine_info(), run_blocking(check_kernel), self.fetch_manager_warnings());
+        let (info, kernel, manager) = tokio::join!(
+            self.fetch_engine_info(),
+            run_blocking(check_kernel),
+            self.fetch_manager_warnings()
+        );
         let mut dirs = vec![self.state_dir.clone()];
-        dirs.extend(info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from));
+        dirs.extend(
+            info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from),
+        );
         // The engine's directory is absent if the engine runs in another mount namespace.
         dirs.retain(|dir| dir.exists());
         let disks = join_all(dirs.into_iter().map(|dir| self.check_disk(dir, deadline))).await;
@@ -61,7 +67,8 @@ impl HostChecks {
         let set_aside = run_blocking(move || manager_dir.check_set_aside()).await;
         let swarm_mode = Vec::from_iter(info.as_ref().ok().and_then(check_swarm_mode));
         let engine = vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))];
-        [engine, swarm_mode, kernel, self.check_forwarding().await, disks, manager, set_aside].concat()
+        [engine, swarm_mode, kernel, self.check_forwarding().await, disks, manager, set_aside]
+            .concat()
     }
 
     async fn check_forwarding(&self) -> Vec<Finding> {
@@ -83,39 +90,74 @@ impl HostChecks {
     }
 
     pub(super) async fn errors(&self) -> Vec<Finding> {
-        self.check().await.into_iter().filter(|finding| finding.severity == Severity::Error).collect()
+        self.check()
+            .await
+            .into_iter()
+            .filter(|finding| finding.severity == Severity::Error)
+            .collect()
     }
 
     /// Returns nothing if the engine does not respond, which the check `engine` reports.
     pub(super) async fn check_former_tasks(&self, node: Option<NodeId>) -> Option<Finding> {
-        let listed = tokio::time::timeout(ENGINE_TIMEOUT, self.executor.list_former_containers(node)).await.ok()?.ok()?;
-        let running: Vec<_> =
-            listed.iter().filter(|container| container.running).map(|container| format!("{:.12}", container.id)).collect();
+        let listed =
+            tokio::time::timeout(ENGINE_TIMEOUT, self.executor.list_former_containers(node))
+                .await
+                .ok()?
+                .ok()?;
+        let running: Vec<_> = listed
+            .iter()
+            .filter(|container| container.running)
+            .map(|container| format!("{:.12}", container.id))
+            .collect();
         let advice = match node {
-            Some(_) => "New tasks wait until the agent has stopped them; `docker kill` ends their grace period",
-            None => "Put the state directory back to keep them; otherwise `swarm join`, `init` or `restore` stops them",
+            Some(_) => {
+                "New tasks wait until the agent has stopped them; `docker kill` ends their grace period"
+            }
+            None => {
+                "Put the state directory back to keep them; otherwise `swarm join`, `init` or `restore` stops them"
+            }
         };
-        let message = format!("tasks of a former node of this host still run in the containers {}", running.join(", "));
+        let message = format!(
+            "tasks of a former node of this host still run in the containers {}",
+            running.join(", ")
+        );
         (!running.is_empty()).then(|| Finding::warning("former-tasks", message, advice))
     }
 
     /// Returns nothing if no manager responds. Other checks report a manager that should run.
     async fn fetch_manager_warnings(&self) -> Vec<Finding> {
         let status = supervisor::status(&self.manager_socket).await.unwrap_or_default();
-        let to_finding = |text: &String| Finding::warning("manager", text.trim_start_matches("WARNING: "), "Read the log of swarm-agent");
+        let to_finding = |text: &String| {
+            Finding::warning(
+                "manager",
+                text.trim_start_matches("WARNING: "),
+                "Read the log of swarm-agent",
+            )
+        };
         status.warnings.iter().map(to_finding).chain(status.findings).collect()
     }
 
     async fn fetch_engine_info(&self) -> Result<Value, Box<Finding>> {
-        let failed = |reason: String| Box::new(Finding::error("engine", reason, "Start dockerd, or correct --docker-host of swarm-agent"));
-        match backend::fetch(&self.engine, Method::GET, "/info", ENGINE_TIMEOUT, INFO_BYTES_MAX).await {
-            Ok(response) if !response.status.is_success() => Err(failed(format!("{} responds with {}", self.engine, response.status))),
-            Ok(response) => {
-                serde_json::from_slice(&response.body).map_err(|error| failed(format!("the engine's info is invalid: {error}")))
+        let failed = |reason: String| {
+            Box::new(Finding::error(
+                "engine",
+                reason,
+                "Start dockerd, or correct --docker-host of swarm-agent",
+            ))
+        };
+        match backend::fetch(&self.engine, Method::GET, "/info", ENGINE_TIMEOUT, INFO_BYTES_MAX)
+            .await
+        {
+            Ok(response) if !response.status.is_success() => {
+                Err(failed(format!("{} responds with {}", self.engine, response.status)))
             }
-            Err(error @ BackendError::Timeout { .. }) => {
-                Err(Box::new(Finding::warning("engine", error.to_string(), "Restart dockerd if the host is not overloaded")))
-            }
+            Ok(response) => serde_json::from_slice(&response.body)
+                .map_err(|error| failed(format!("the engine's info is invalid: {error}"))),
+            Err(error @ BackendError::Timeout { .. }) => Err(Box::new(Finding::warning(
+                "engine",
+                error.to_string(),
+                "Restart dockerd if the host is not overloaded",
+            ))),
             Err(error) => Err(failed(chain(&error))),
         }
     }
@@ -125,7 +167,11 @@ fn check_engine(info: &Value) -> Finding {
     let version = info["ServerVersion"].as_str().unwrap_or_default();
     let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
     if major.is_some_and(|major| major < ENGINE_MAJOR_MIN) {
-        return Finding::error("engine", format!("Docker Engine {version} is too old"), "Install 20.10 or later");
+        return Finding::error(
+            "engine",
+            format!("Docker Engine {version} is too old"),
+            "Install 20.10 or later",
+        );
     }
     Finding::ok("engine", format!("Docker Engine {version} responds"))
 }
@@ -133,30 +179,54 @@ fn check_engine(info: &Value) -> Finding {
 fn check_kernel() -> Vec<Finding> {
     let features = match KernelFeatures::observe() {
         Ok(features) => features,
-        Err(error) => return vec![Finding::error("networks", chain(&error), "Run swarm-agent as root")],
+        Err(error) => {
+            return vec![Finding::error("networks", chain(&error), "Run swarm-agent as root")];
+        }
     };
-    let read = |name| fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse::<u64>().ok();
+    let read = |name| {
+        fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"))
+            .ok()?
+            .trim()
+            .parse::<u64>()
+            .ok()
+    };
     let conntrack = match read("count").zip(read("max")) {
         Some((count, max)) => check_conntrack_usage(count, max),
         None => Finding::ok("conntrack", "the kernel tracks connections"),
     };
     let checks = [
-        (features.nftables, Finding::ok("nft", "nft loads NAT rules"), "Install the package nftables, and a kernel with its NAT modules"),
-        (features.vxlan, Finding::ok("vxlan", "the kernel creates VXLAN devices"), "Install the kernel module vxlan"),
+        (
+            features.nftables,
+            Finding::ok("nft", "nft loads NAT rules"),
+            "Install the package nftables, and a kernel with its NAT modules",
+        ),
+        (
+            features.vxlan,
+            Finding::ok("vxlan", "the kernel creates VXLAN devices"),
+            "Install the kernel module vxlan",
+        ),
         (features.conntrack, conntrack, "Install the kernel module nf_conntrack_netlink"),
     ];
     let findings = checks.map(|(result, finding, advice)| match result {
         Ok(()) => finding,
         Err(error) => Finding::error(&finding.check, chain(&error), advice),
     });
-    findings.into_iter().chain(check_bridges().or_else(check_engine_rules)).chain(check_egress()).collect()
+    findings
+        .into_iter()
+        .chain(check_bridges().or_else(check_engine_rules))
+        .chain(check_egress())
+        .collect()
 }
 
 fn ask_about_forwarding(question: &UnexplainedForwarding) -> Finding {
     let UnexplainedForwarding { protocol, router_command, router_note, drop_command } = question;
-    let message = format!("the host may route {protocol} for its neighbours, and nothing tells whether it should");
+    let message = format!(
+        "the host may route {protocol} for its neighbours, and nothing tells whether it should"
+    );
 
-    let answers = format!("If it is no router, run `{drop_command}` on it; if it is one, run `{router_command}` before its next reboot");
+    let answers = format!(
+        "If it is no router, run `{drop_command}` on it; if it is one, run `{router_command}` before its next reboot"
+    );
     let advice = match router_note {
         Some(note) => format!("{answers}. {note}"),
         None => answers,
@@ -165,22 +235,32 @@ fn ask_about_forwarding(question: &UnexplainedForwarding) -> Finding {
 }
 
 fn check_egress() -> Option<Finding> {
-    const CUT_OFF: &str =
-        "the host has only IPv6 and docker_gwbridge only IPv4, so tasks without a published port cannot reach the outside";
-    const ADVICE: &str = "Drain the node, run `docker network rm docker_gwbridge`, and activate the node";
+    const CUT_OFF: &str = "the host has only IPv6 and docker_gwbridge only IPv4, so tasks without a published port cannot reach the outside";
+    const ADVICE: &str =
+        "Drain the node, run `docker network rm docker_gwbridge`, and activate the node";
     match swarm_dataplane::HostEgress::observe() {
-        Ok(egress) => egress.has_ipv4_gateway_bridge.then(|| Finding::warning("egress", CUT_OFF, ADVICE)),
-        Err(error) => Some(Finding::warning("egress", chain(&error), "Check that `ip route` works")),
+        Ok(egress) => {
+            egress.has_ipv4_gateway_bridge.then(|| Finding::warning("egress", CUT_OFF, ADVICE))
+        }
+        Err(error) => {
+            Some(Finding::warning("egress", chain(&error), "Check that `ip route` works"))
+        }
     }
 }
 
 fn check_bridges() -> Option<Finding> {
     const BLOCKED: &str = "FORWARD drops packets and lacks the rules of dockerd, so only tasks with a published port can reach the outside";
     match swarm_dataplane::observe_blocked_bridges() {
-        Ok(is_blocked) => {
-            is_blocked.then(|| Finding::warning("firewall", BLOCKED, "Restart dockerd, or accept docker_gwbridge in FORWARD"))
+        Ok(is_blocked) => is_blocked.then(|| {
+            Finding::warning(
+                "firewall",
+                BLOCKED,
+                "Restart dockerd, or accept docker_gwbridge in FORWARD",
+            )
+        }),
+        Err(error) => {
+            Some(Finding::warning("firewall", chain(&error), "Check that `iptables -S` works"))
         }
-        Err(error) => Some(Finding::warning("firewall", chain(&error), "Check that `iptables -S` works")),
     }
 }
 
@@ -188,8 +268,11 @@ fn check_bridges() -> Option<Finding> {
 fn check_engine_rules() -> Option<Finding> {
     const LOST: &str = "the firewall lacks the rules of dockerd; containers still reach the outside, but dockerd cannot publish ports or \
         create bridges, and no longer separates its bridges";
-    const ADVICE: &str = "Drain the node and restart dockerd; remove `flush ruleset` from /etc/nftables.conf";
-    swarm_dataplane::observe_lost_engine_rules().ok()?.then(|| Finding::warning("firewall", LOST, ADVICE))
+    const ADVICE: &str =
+        "Drain the node and restart dockerd; remove `flush ruleset` from /etc/nftables.conf";
+    swarm_dataplane::observe_lost_engine_rules()
+        .ok()?
+        .then(|| Finding::warning("firewall", LOST, ADVICE))
 }
 
 fn check_conntrack_usage(count: u64, max: u64) -> Finding {
@@ -204,14 +287,20 @@ fn check_conntrack_usage(count: u64, max: u64) -> Finding {
 
 fn observe_disk(dir: &Path) -> Finding {
     match statvfs(dir) {
-        Ok(disk) if disk.blocks() == 0 => Finding::ok("disk", format!("{} has no size limit", dir.display())),
+        Ok(disk) if disk.blocks() == 0 => {
+            Finding::ok("disk", format!("{} has no size limit", dir.display()))
+        }
         Ok(disk) if disk.files() > 0 && disk.files_available() == 0 => {
             Finding::error("disk", format!("{} has no free inodes", dir.display()), "Remove files")
         }
-        Ok(disk) => check_free_space(dir, disk.blocks_available().saturating_mul(disk.fragment_size())),
-        Err(error) => {
-            Finding::error("disk", format!("could not read the free space of {}: {error}", dir.display()), "Check the file system")
+        Ok(disk) => {
+            check_free_space(dir, disk.blocks_available().saturating_mul(disk.fragment_size()))
         }
+        Err(error) => Finding::error(
+            "disk",
+            format!("could not read the free space of {}: {error}", dir.display()),
+            "Check the file system",
+        ),
     }
 }
 
@@ -236,20 +325,31 @@ pub(super) fn check_clock(fault: Option<ClockFault>) -> Finding {
 pub(super) fn check_default_address() -> Finding {
     match interfaces().and_then(|interfaces| system_address(&interfaces)) {
         Ok(address) => Finding::ok("address", format!("the default address is {address}")),
-        Err(error) => Finding::warning("address", error.to_string(), "Pass --advertise-addr to `swarm init`"),
+        Err(error) => {
+            Finding::warning("address", error.to_string(), "Pass --advertise-addr to `swarm init`")
+        }
     }
 }
 
 pub(super) fn check_data_path_address(address: IpAddr, underlay: Option<Underlay>) -> Vec<Finding> {
     const ADVICE: &str = "Run `swarm reconnect --data-path-addr` with an address of this host that the other nodes reach";
     let Some(Underlay { address: local, mtu }) = underlay else {
-        return vec![Finding::error("address", format!("no interface has the data path address {address}"), ADVICE)];
+        return vec![Finding::error(
+            "address",
+            format!("no interface has the data path address {address}"),
+            ADVICE,
+        )];
     };
-    let nat = if local == address { String::new() } else { format!(", which a NAT must map to {local}") };
+    let nat =
+        if local == address { String::new() } else { format!(", which a NAT must map to {local}") };
     let of_address = format!("the data path address is {address}{nat}");
     let of_mtu = format!("the interface of {local} has an MTU of {mtu}");
     vec![
-        if address.is_loopback() { Finding::warning("address", of_address, ADVICE) } else { Finding::ok("address", of_address) },
+        if address.is_loopback() {
+            Finding::warning("address", of_address, ADVICE)
+        } else {
+            Finding::ok("address", of_address)
+        },
         if mtu < MTU_LOW {
             Finding::warning("mtu", of_mtu, format!("Raise it to {MTU_LOW} if networks use IPv6"))
         } else {
@@ -271,16 +371,27 @@ mod tests {
 
     #[test]
     fn a_resource_is_a_warning_before_it_runs_out() {
-        assert_eq!([79, 80, 100].map(|count| check_conntrack_usage(count, 100).severity), [Ok, Warning, Error]);
+        assert_eq!(
+            [79, 80, 100].map(|count| check_conntrack_usage(count, 100).severity),
+            [Ok, Warning, Error]
+        );
         assert_eq!(check_conntrack_usage(5, 0).severity, Ok);
-        assert_eq!([2 << 30, 500 << 20, 1 << 20].map(|free| check_free_space(Path::new("/"), free).severity), [Ok, Warning, Error]);
+        assert_eq!(
+            [2 << 30, 500 << 20, 1 << 20]
+                .map(|free| check_free_space(Path::new("/"), free).severity),
+            [Ok, Warning, Error]
+        );
     }
 
     #[test]
     fn the_data_path_needs_a_local_address_with_a_sufficient_mtu() {
         let check = |address: [u8; 4], mtu: Option<u32>| {
             let underlay = mtu.map(|mtu| Underlay { address: address.into(), mtu });
-            Vec::from_iter(check_data_path_address(address.into(), underlay).iter().map(|finding| finding.severity))
+            Vec::from_iter(
+                check_data_path_address(address.into(), underlay)
+                    .iter()
+                    .map(|finding| finding.severity),
+            )
         };
         assert_eq!(check([192, 0, 2, 1], None), [Error]);
         assert_eq!(check([192, 0, 2, 1], Some(1280)), [Ok, Warning]);

@@ -26,9 +26,13 @@ pub(crate) struct ManagerChecks {
 
 impl ManagerChecks {
     /// Returns the host names of those `nodes` that have a session.
-    pub(super) async fn connected_nodes(&self, nodes: BTreeSet<NodeId>) -> Result<BTreeMap<NodeId, String>, String> {
+    pub(super) async fn connected_nodes(
+        &self,
+        nodes: BTreeSet<NodeId>,
+    ) -> Result<BTreeMap<NodeId, String>, String> {
         let addr = self.session.borrow().manager.clone().ok_or("this node has no session")?;
-        let call = async { self.connect(&addr).await?.call_msgpack(paths::CONNECTED_NODES, &nodes).await };
+        let call =
+            async { self.connect(&addr).await?.call_msgpack(paths::CONNECTED_NODES, &nodes).await };
         let response = timeout(REQUEST_TIMEOUT, call).await;
         response.unwrap_or(Err(RpcError::Timeout { addr })).map_err(|error| error.to_string())
     }
@@ -43,18 +47,33 @@ impl ManagerChecks {
                 "Fix the other findings first. If the managers moved, run `swarm reconnect MANAGER`",
             ),
         };
-        vec![session, check_clock(state.clock_fault), check_certificate(self.identity.current().identity(), SystemTime::now())]
+        vec![
+            session,
+            check_clock(state.clock_fault),
+            check_certificate(self.identity.current().identity(), SystemTime::now()),
+        ]
     }
 
     /// Opens new connections, because an established session survives a new firewall rule.
     pub(super) async fn check_ports(&self, own: NodeId) -> Vec<Finding> {
         let is_worker = self.identity.current().identity().role == Role::Worker;
         // A manager behind a NAT has two entries, and the first is the address that this node uses.
-        let addrs: BTreeMap<_, _> = self.managers.borrow().iter().rev().map(|manager| (manager.node_id, manager.addr.clone())).collect();
-        let mut findings = join_all(addrs.iter().filter(|(id, _)| **id != own).map(|(_, addr)| self.check_port(addr))).await;
+        let addrs: BTreeMap<_, _> = self
+            .managers
+            .borrow()
+            .iter()
+            .rev()
+            .map(|manager| (manager.node_id, manager.addr.clone()))
+            .collect();
+        let mut findings = join_all(
+            addrs.iter().filter(|(id, _)| **id != own).map(|(_, addr)| self.check_port(addr)),
+        )
+        .await;
         // One reachable manager is enough for a worker.
         if is_worker && findings.iter().any(|finding| finding.severity == Severity::Ok) {
-            findings.iter_mut().for_each(|finding| finding.severity = finding.severity.min(Severity::Warning));
+            findings
+                .iter_mut()
+                .for_each(|finding| finding.severity = finding.severity.min(Severity::Warning));
         }
         findings
     }
@@ -71,14 +90,25 @@ impl ManagerChecks {
             ),
             Err(error) => {
                 let port = addr.rsplit(':').next().unwrap_or(addr);
-                Finding::error(CHECK, error.to_string(), format!("Start that manager, or open TCP {port} to it"))
+                Finding::error(
+                    CHECK,
+                    error.to_string(),
+                    format!("Start that manager, or open TCP {port} to it"),
+                )
             }
         }
     }
 
     async fn connect(&self, addr: &str) -> Result<Connection, RpcError> {
-        let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-        Connection::open(addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await
+        let config =
+            swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
+        Connection::open(
+            addr,
+            config.into(),
+            swarm_pki::manager_server_name(),
+            ConnectOptions::AGENT,
+        )
+        .await
     }
 }
 
@@ -92,11 +122,19 @@ fn check_certificate(identity: &NodeIdentity, now: SystemTime) -> Finding {
     };
     if now < identity.not_before {
         let advice = "Set the clock. If it is right, run `swarm ca --renew-expired` on each manager, and then `swarm ca --rotate`";
-        return Finding::warning("certificate", "the node's certificate begins in the future", advice);
+        return Finding::warning(
+            "certificate",
+            "the node's certificate begins in the future",
+            advice,
+        );
     }
     let message = format!("the node's certificate has {} days left", left.as_secs() / 86_400);
     if now > identity.renew_at(1.0) {
-        return Finding::warning("certificate", message, "Read in the log of swarm-agent why the renewal fails");
+        return Finding::warning(
+            "certificate",
+            message,
+            "Read in the log of swarm-agent why the renewal fails",
+        );
     }
     Finding::ok("certificate", message)
 }
@@ -121,6 +159,9 @@ mod tests {
             [70, 75, 91].map(|now| check_certificate(&identity, day(now)).severity),
             [Severity::Ok, Severity::Warning, Severity::Error]
         );
-        assert_eq!(check_certificate(&identity, day(75)).message, "the node's certificate has 15 days left");
+        assert_eq!(
+            check_certificate(&identity, day(75)).message,
+            "the node's certificate has 15 days left"
+        );
     }
 }

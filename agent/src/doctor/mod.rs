@@ -1,7 +1,8 @@
-//! Runs this host's checks of `swarm doctor`, and monitors the paths to the other nodes and their MTU.
+//! Runs this host's checks of `swarm doctor`, and monitors the paths to the other nodes and their
+//! MTU.
 //!
-//! A *path* is the VXLAN or the WireGuard port of another node. It works if a probe and its reply both arrive. While the swarm
-//! encrypts everything, the probes pass through the tunnel.
+//! A *path* is the VXLAN or the WireGuard port of another node. It works if a probe and its reply
+//! both arrive. While the swarm encrypts everything, the probes pass through the tunnel.
 //!
 //! Invariants:
 //! - The checks change nothing on the host or in the cluster.
@@ -50,7 +51,11 @@ impl Doctor {
         manager_socket: PathBuf,
         forwarding: HostForwarding,
     ) -> Self {
-        Self { hostname, host: HostChecks { engine, executor, state_dir, manager_socket, forwarding }, member: watch::Sender::default() }
+        Self {
+            hostname,
+            host: HostChecks { engine, executor, state_dir, manager_socket, forwarding },
+            member: watch::Sender::default(),
+        }
     }
 
     pub(crate) fn hostname(&self) -> &str {
@@ -58,7 +63,12 @@ impl Doctor {
     }
 
     /// Includes the checks of a swarm member until the result is dropped.
-    pub(crate) fn add_member_checks(&self, node_id: NodeId, managers: ManagerChecks, networks: Networks) -> Arc<MemberChecks> {
+    pub(crate) fn add_member_checks(
+        &self,
+        node_id: NodeId,
+        managers: ManagerChecks,
+        networks: Networks,
+    ) -> Arc<MemberChecks> {
         let member = Arc::new(MemberChecks::new(node_id, self.host.clone(), managers, networks));
         self.member.send_replace(Arc::downgrade(&member));
         member
@@ -68,9 +78,13 @@ impl Doctor {
         if let Some(member) = self.member() {
             return member.check_node().await;
         }
-        let (mut findings, former) = tokio::join!(self.host.check(), self.host.check_former_tasks(None));
+        let (mut findings, former) =
+            tokio::join!(self.host.check(), self.host.check_former_tasks(None));
         findings.extend(former);
-        findings.extend([host::check_clock(ClockFault::before_first_swarm(SystemTime::now())), host::check_default_address()]);
+        findings.extend([
+            host::check_clock(ClockFault::before_first_swarm(SystemTime::now())),
+            host::check_default_address(),
+        ]);
         findings
     }
 

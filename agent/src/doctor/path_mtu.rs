@@ -1,6 +1,8 @@
-//! Decides when the MTU of a path is measured, and which MTU the networks of this node get. Does no I/O.
+//! Decides when the MTU of a path is measured, and which MTU the networks of this node get. Does no
+//! I/O.
 //!
-//! A router may drop large packets without an ICMP error, so only probes reveal the MTU. The narrowest path sets it for all.
+//! A router may drop large packets without an ICMP error, so only probes reveal the MTU. The
+//! narrowest path sets it for all.
 
 use super::paths::{PATH_MTU_MIN, PeerPath};
 use std::collections::BTreeMap;
@@ -21,23 +23,32 @@ struct Measurement {
 }
 
 impl PathMtus {
-    /// Returns those of the `replying` paths that need a measurement. `paths` has all paths in use, in ascending order.
-    pub(super) fn plan_round(&mut self, paths: &[PeerPath], replying: impl Iterator<Item = PeerPath>) -> Vec<PeerPath> {
+    /// Returns those of the `replying` paths that need a measurement. `paths` has all paths in use,
+    /// in ascending order.
+    pub(super) fn plan_round(
+        &mut self,
+        paths: &[PeerPath],
+        replying: impl Iterator<Item = PeerPath>,
+    ) -> Vec<PeerPath> {
         self.round += 1;
         let is_valid = |measurement: &Measurement| measurement.valid_until_round > self.round;
-        // A former path counts a little longer, because one with another transport may have taken its place.
-        self.measurements.retain(|path, measurement| is_valid(measurement) || paths.binary_search(path).is_ok());
+        // A former path counts a little longer, because one with another transport may have taken
+        // its place.
+        self.measurements
+            .retain(|path, measurement| is_valid(measurement) || paths.binary_search(path).is_ok());
         replying.filter(|path| !self.measurements.get(path).is_some_and(is_valid)).collect()
     }
 
-    /// `passed` is the largest probe that got a reply, and `sent` the largest of all. A failing path keeps its MTU.
+    /// `passed` is the largest probe that got a reply, and `sent` the largest of all. A failing
+    /// path keeps its MTU.
     pub(super) fn record(&mut self, path: PeerPath, passed: u16, sent: u16) {
         let mtu = match passed {
             _ if passed >= sent => None,
             PATH_MTU_MIN.. => Some(passed),
             _ => self.measurements.get(&path).and_then(|measurement| measurement.mtu),
         };
-        self.measurements.insert(path, Measurement { mtu, valid_until_round: self.round + VALID_ROUNDS });
+        self.measurements
+            .insert(path, Measurement { mtu, valid_until_round: self.round + VALID_ROUNDS });
     }
 
     pub(super) fn lowest(&self) -> Option<u16> {

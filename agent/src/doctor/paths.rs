@@ -11,7 +11,8 @@ use swarm_types::{Finding, NodeId, OPTION_MTU, Severity};
 
 /// A message counts further nodes without naming them.
 const NAMED_NODES_MAX: usize = 5;
-/// The networks adapt to no narrower path, because one node could otherwise slow down all. Every path that carries IPv6 has this MTU.
+/// The networks adapt to no narrower path, because one node could otherwise slow down all. Every
+/// path that carries IPv6 has this MTU.
 pub(super) const PATH_MTU_MIN: u16 = 1280;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,7 +26,9 @@ impl Transport {
 
     /// The transports that the networks of the swarm may use.
     pub(super) fn available(view: &NetworkView) -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().filter(|transport| *transport == Self::Wireguard || !view.encrypts_all())
+        Self::ALL
+            .into_iter()
+            .filter(|transport| *transport == Self::Wireguard || !view.encrypts_all())
     }
 
     pub(super) fn of(view: &NetworkView, table: &NetworkTable) -> Self {
@@ -43,12 +46,19 @@ impl Transport {
     /// Returns the size of the largest packet that the networks of this node send to other hosts.
     pub(super) fn packet_bytes_max(self, view: &NetworkView, interface_mtu: u32) -> u16 {
         let mtu = |table: &NetworkTable| table.network.mtu.unwrap_or(interface_mtu);
-        let largest = self.tables(view).map(mtu).max().or_else(|| view.tables.values().map(|table| mtu(table)).max());
+        let largest = self
+            .tables(view)
+            .map(mtu)
+            .max()
+            .or_else(|| view.tables.values().map(|table| mtu(table)).max());
         u16::try_from(largest.unwrap_or(interface_mtu).min(interface_mtu)).unwrap_or(u16::MAX)
     }
 
     fn tables(self, view: &NetworkView) -> impl Iterator<Item = &NetworkTable> {
-        view.tables.values().map(|table| &**table).filter(move |table| Self::of(view, table) == self)
+        view.tables
+            .values()
+            .map(|table| &**table)
+            .filter(move |table| Self::of(view, table) == self)
     }
 
     fn check(self) -> &'static str {
@@ -85,7 +95,15 @@ impl PeerPath {
     pub(super) fn sample(remote_port: u16) -> Self {
         let [local, remote] = [0, remote_port].map(|port| ([192, 0, 2, 1], port).into());
         let node = NodeId::from_random([1; 16]);
-        Self { transport: Transport::Vxlan, node, local, remote, is_used: true, ends_behind_nat: 0, tunnel_peer: None }
+        Self {
+            transport: Transport::Vxlan,
+            node,
+            local,
+            remote,
+            is_used: true,
+            ends_behind_nat: 0,
+            tunnel_peer: None,
+        }
     }
 }
 
@@ -94,16 +112,25 @@ pub(super) type NamedPaths = BTreeMap<PeerPath, String>;
 /// The size of the largest probe that got a reply. Paths without any reply are absent.
 pub(super) type ReplySizes = BTreeMap<PeerPath, u16>;
 
-/// Returns the paths in ascending order. Omits nodes on this host or of another address family, which the data plane reports.
+/// Returns the paths in ascending order. Omits nodes on this host or of another address family,
+/// which the data plane reports.
 pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
     let Some(own) = view.nodes.get(&node) else { return Vec::new() };
     let mut paths = Vec::new();
     for transport in Transport::available(view) {
         let has_ingress = transport.tables(view).any(|table| table.network.ingress);
-        let endpoints = transport.tables(view).filter(|_| !has_ingress).flat_map(|table| table.endpoints.values());
-        let sharing: BTreeSet<_> =
-            endpoints.map(|endpoint| endpoint.node).chain(transit_peers(node, view, transport == Transport::Wireguard)).collect();
-        let peers = view.nodes.values().filter(|peer| peer.vtep != own.vtep && peer.vtep.is_ipv4() == own.vtep.is_ipv4());
+        let endpoints = transport
+            .tables(view)
+            .filter(|_| !has_ingress)
+            .flat_map(|table| table.endpoints.values());
+        let sharing: BTreeSet<_> = endpoints
+            .map(|endpoint| endpoint.node)
+            .chain(transit_peers(node, view, transport == Transport::Wireguard))
+            .collect();
+        let peers = view
+            .nodes
+            .values()
+            .filter(|peer| peer.vtep != own.vtep && peer.vtep.is_ipv4() == own.vtep.is_ipv4());
         paths.extend(peers.filter_map(|peer| {
             let local = transport.endpoint(view, own)?;
             let remote = transport.endpoint(view, peer)?;
@@ -124,64 +151,107 @@ pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
 /// Returns one finding for the `failed` paths of a transport with the same likely cause.
 pub(super) fn describe_failed(transport: Transport, failed: &NamedPaths) -> Vec<Finding> {
     let describe = |ends_behind_nat| {
-        let paths =
-            Vec::from_iter(failed.iter().filter(|(path, _)| (path.transport, path.ends_behind_nat) == (transport, ends_behind_nat)));
-        let ports: BTreeSet<_> =
-            paths.iter().flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()]).collect();
+        let paths = Vec::from_iter(failed.iter().filter(|(path, _)| {
+            (path.transport, path.ends_behind_nat) == (transport, ends_behind_nat)
+        }));
+        let ports: BTreeSet<_> = paths
+            .iter()
+            .flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()])
+            .collect();
         let ports = Vec::from_iter(ports).join(" and ");
-        let cause = ["", ", and one side is behind a NAT", ", because both sides are behind a NAT"][ends_behind_nat];
-        let message = format!("{} cannot reach {} on UDP {ports}{cause}", transport.networks(), name_nodes(&paths));
-        let forward = format!("forward UDP {ports} to a host and run `swarm reconnect --data-path-addr PUBLIC_IP` there");
+        let cause = ["", ", and one side is behind a NAT", ", because both sides are behind a NAT"]
+            [ends_behind_nat];
+        let message = format!(
+            "{} cannot reach {} on UDP {ports}{cause}",
+            transport.networks(),
+            name_nodes(&paths)
+        );
+        let forward = format!(
+            "forward UDP {ports} to a host and run `swarm reconnect --data-path-addr PUBLIC_IP` there"
+        );
         let advice = match (ends_behind_nat, transport) {
-            (1.., Transport::Vxlan) => format!("Run `swarm update --encrypt=on`, which crosses the NAT of one side, or {forward}"),
+            (1.., Transport::Vxlan) => format!(
+                "Run `swarm update --encrypt=on`, which crosses the NAT of one side, or {forward}"
+            ),
             (2, Transport::Wireguard) if paths.first()?.0.tunnel_peer.is_some() => {
-                let advice = format!("Nodes do not relay. Place tasks that need each other elsewhere, or {forward}");
+                let advice = format!(
+                    "Nodes do not relay. Place tasks that need each other elsewhere, or {forward}"
+                );
                 return Some(Finding::warning(transport.check(), message, advice));
             }
-            _ => format!("Open UDP {ports} between these hosts, in both directions. Behind a NAT, {forward}"),
+            _ => format!(
+                "Open UDP {ports} between these hosts, in both directions. Behind a NAT, {forward}"
+            ),
         };
         finding_of(&paths, message, advice)
     };
     (0..=2).filter_map(describe).collect()
 }
 
-/// Drops the WireGuard paths whose failure says nothing: only a running tunnel crosses a NAT that also stops VXLAN.
+/// Drops the WireGuard paths whose failure says nothing: only a running tunnel crosses a NAT that
+/// also stops VXLAN.
 pub(super) fn drop_untestable(incomplete: &mut NamedPaths, sizes: &ReplySizes) {
-    let is_cut = |path: &&PeerPath| path.transport == Transport::Vxlan && path.ends_behind_nat > 0 && !sizes.contains_key(path);
+    let is_cut = |path: &&PeerPath| {
+        path.transport == Transport::Vxlan && path.ends_behind_nat > 0 && !sizes.contains_key(path)
+    };
     let beyond_nat = BTreeSet::from_iter(incomplete.keys().filter(is_cut).map(|path| path.node));
-    incomplete.retain(|path, _| path.transport == Transport::Vxlan || !beyond_nat.contains(&path.node));
+    incomplete
+        .retain(|path, _| path.transport == Transport::Vxlan || !beyond_nat.contains(&path.node));
 }
 
 /// `incomplete` has the paths to connected nodes that did not carry a packet of `packet_bytes`.
-pub(super) fn check_transport(transport: Transport, packet_bytes: u16, incomplete: &NamedPaths, sizes: &ReplySizes) -> Vec<Finding> {
-    let of_transport = incomplete.clone().into_iter().filter(|(path, _)| path.transport == transport);
-    let (narrow, failed): (NamedPaths, NamedPaths) = of_transport.partition(|(path, _)| sizes.contains_key(path));
+pub(super) fn check_transport(
+    transport: Transport,
+    packet_bytes: u16,
+    incomplete: &NamedPaths,
+    sizes: &ReplySizes,
+) -> Vec<Finding> {
+    let of_transport =
+        incomplete.clone().into_iter().filter(|(path, _)| path.transport == transport);
+    let (narrow, failed): (NamedPaths, NamedPaths) =
+        of_transport.partition(|(path, _)| sizes.contains_key(path));
     let mut findings = describe_failed(transport, &failed);
     if let Some(passed) = narrow.keys().filter_map(|path| sizes.get(path)).min() {
         let paths = Vec::from_iter(&narrow);
-        let message = format!("packets of {passed} bytes reach {}, but packets of {packet_bytes} bytes do not", name_nodes(&paths));
+        let message = format!(
+            "packets of {passed} bytes reach {}, but packets of {packet_bytes} bytes do not",
+            name_nodes(&paths)
+        );
         if *passed >= PATH_MTU_MIN {
-            findings.push(Finding::ok(transport.check(), format!("{message}; the networks adapt to that")));
+            findings.push(Finding::ok(
+                transport.check(),
+                format!("{message}; the networks adapt to that"),
+            ));
         } else {
-            let advice = format!("Lower the MTU of the interface, or create the networks with --opt {OPTION_MTU}={passed}");
+            let advice = format!(
+                "Lower the MTU of the interface, or create the networks with --opt {OPTION_MTU}={passed}"
+            );
             findings.extend(finding_of(&paths, message, advice));
         }
     }
     if findings.is_empty() {
         let count = sizes.keys().filter(|path| path.transport == transport).count();
-        findings.push(Finding::ok(transport.check(), format!("packets of {packet_bytes} bytes reach all connected peers ({count})")));
+        findings.push(Finding::ok(
+            transport.check(),
+            format!("packets of {packet_bytes} bytes reach all connected peers ({count})"),
+        ));
     }
     findings
 }
 
 /// `names` has the host names that are known. `probe_error` is that of the data plane's monitor.
-pub(super) fn check_avoidance(avoided: &AvoidedPeers, names: &BTreeMap<NodeId, String>, probe_error: Option<&str>) -> Vec<Finding> {
+pub(super) fn check_avoidance(
+    avoided: &AvoidedPeers,
+    names: &BTreeMap<NodeId, String>,
+    probe_error: Option<&str>,
+) -> Vec<Finding> {
     const CHECK: &str = "avoided-nodes";
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for avoided in avoided.iter() {
         let DataPathNode { node, vtep, .. } = avoided.peer;
         let transport = if avoided.is_encrypted { Transport::Wireguard } else { Transport::Vxlan };
-        let name = names.get(&node).map_or_else(|| vtep.to_string(), |name| format!("{name} ({vtep})"));
+        let name =
+            names.get(&node).map_or_else(|| vtep.to_string(), |name| format!("{name} ({vtep})"));
         groups.entry((transport, avoided.reachability)).or_default().push(name);
     }
     let mut findings = Vec::from_iter(groups.into_iter().map(|((transport, reachability), names)| {
@@ -193,14 +263,31 @@ pub(super) fn check_avoidance(avoided: &AvoidedPeers, names: &BTreeMap<NodeId, S
         let message = format!("new connections on {} avoid the tasks on {}: {reason}", transport.networks(), join_names(names));
         Finding::warning(CHECK, message, advice)
     }));
-    findings.extend(probe_error.map(|error| Finding::warning("networks", error, "Until the cause is gone, traffic avoids no failed node")));
-    if findings.is_empty() { vec![Finding::ok(CHECK, "this node avoids no other")] } else { findings }
+    findings.extend(probe_error.map(|error| {
+        Finding::warning(
+            "networks",
+            error,
+            "Until the cause is gone, traffic avoids no failed node",
+        )
+    }));
+    if findings.is_empty() {
+        vec![Finding::ok(CHECK, "this node avoids no other")]
+    } else {
+        findings
+    }
 }
 
 /// A path that no network uses is only a warning.
 fn finding_of(paths: &[(&PeerPath, &String)], message: String, advice: String) -> Option<Finding> {
-    let severity = if paths.iter().any(|(path, _)| path.is_used) { Severity::Error } else { Severity::Warning };
-    Some(Finding { severity, ..Finding::error(paths.first()?.0.transport.check(), message, advice) })
+    let severity = if paths.iter().any(|(path, _)| path.is_used) {
+        Severity::Error
+    } else {
+        Severity::Warning
+    };
+    Some(Finding {
+        severity,
+        ..Finding::error(paths.first()?.0.transport.check(), message, advice)
+    })
 }
 
 fn name_nodes(paths: &[(&PeerPath, &String)]) -> String {
@@ -210,7 +297,9 @@ fn name_nodes(paths: &[(&PeerPath, &String)]) -> String {
 fn join_names(mut names: Vec<String>) -> String {
     names.sort();
     match names.split_at_checked(NAMED_NODES_MAX) {
-        Some((named, others)) if !others.is_empty() => format!("{} and {} more", named.join(", "), others.len()),
+        Some((named, others)) if !others.is_empty() => {
+            format!("{} and {} more", named.join(", "), others.len())
+        }
         _ => names.join(", "),
     }
 }

@@ -39,7 +39,11 @@ pub(super) struct Prober {
 
 impl Prober {
     pub(super) fn new(prefix: Prefix) -> Self {
-        Self { prefix, ids: RandomState::new(), replies_tx: broadcast::Sender::new(REPLIES_QUEUED_MAX) }
+        Self {
+            prefix,
+            ids: RandomState::new(),
+            replies_tx: broadcast::Sender::new(REPLIES_QUEUED_MAX),
+        }
     }
 
     /// Receives the probes of one address family until it is dropped.
@@ -54,7 +58,11 @@ impl Prober {
         }
     }
 
-    async fn receive(&self, is_ipv4: bool, config: &watch::Receiver<NetworkConfig>) -> io::Result<Infallible> {
+    async fn receive(
+        &self,
+        is_ipv4: bool,
+        config: &watch::Receiver<NetworkConfig>,
+    ) -> io::Result<Infallible> {
         let receiver = ProbeReceiver::open(is_ipv4)?;
         loop {
             let (probe, from, port) = receiver.receive().await?;
@@ -63,37 +71,55 @@ impl Prober {
                 let _ = self.replies_tx.send(probe);
                 continue;
             }
-            let route = config.borrow().member().and_then(|member| route_reply(member.node, &member.view, &probe, from, port));
+            let route = config
+                .borrow()
+                .member()
+                .and_then(|member| route_reply(member.node, &member.view, &probe, from, port));
             if let Some((local, to)) = route {
                 send(Probe { reply_port: None, ..probe }, local, to);
             }
         }
     }
 
-    /// Probes each path until a packet of its size gets a reply, or the attempts are used up. It counts attempts instead of time, so a
-    /// pause of this process causes no loss.
+    /// Probes each path until a packet of its size gets a reply, or the attempts are used up. It
+    /// counts attempts instead of time, so a pause of this process causes no loss.
     pub(super) async fn probe(&self, paths: &[(PeerPath, u16)], attempts: u32) -> ReplySizes {
         self.exchange(paths, attempts, RETRY_INTERVAL).await
     }
 
-    pub(super) async fn exchange(&self, paths: &[(PeerPath, u16)], attempts: u32, interval: Duration) -> ReplySizes {
+    pub(super) async fn exchange(
+        &self,
+        paths: &[(PeerPath, u16)],
+        attempts: u32,
+        interval: Duration,
+    ) -> ReplySizes {
         let mut replies_rx = self.replies_tx.subscribe();
-        // The order of a hash map differs between nodes, so they do not all probe the same node at once.
-        let mut pending: HashMap<_, _> = paths.iter().map(|entry| (self.ids.hash_one(entry.0), *entry)).collect();
+        // The order of a hash map differs between nodes, so they do not all probe the same node at
+        // once.
+        let mut pending: HashMap<_, _> =
+            paths.iter().map(|entry| (self.ids.hash_one(entry.0), *entry)).collect();
         let mut sizes = ReplySizes::new();
         let mut pinger = None;
         for attempt in 0..attempts {
             // The tunnel of a new node may start between two attempts.
             if pinger.is_none() && paths.iter().any(|(path, _)| path.tunnel_peer.is_some()) {
-                pinger = TunnelPinger::open(self.prefix).inspect_err(|error| tracing::debug!(%error, "could not probe in the tunnel")).ok();
+                pinger = TunnelPinger::open(self.prefix)
+                    .inspect_err(|error| tracing::debug!(%error, "could not probe in the tunnel"))
+                    .ok();
             }
-            let requests: Vec<_> =
-                pending.iter().map(|(id, (path, bytes))| (*id, *path, probe_sizes(attempt, sizes.get(path).copied(), *bytes))).collect();
+            let requests: Vec<_> = pending
+                .iter()
+                .map(|(id, (path, bytes))| {
+                    (*id, *path, probe_sizes(attempt, sizes.get(path).copied(), *bytes))
+                })
+                .collect();
             let collect = async {
                 while !pending.is_empty() {
                     let reply = match &pinger {
                         Some(pinger) => pinger.receive().await.ok(),
-                        None => replies_rx.recv().await.ok().map(|reply| (reply.id, reply.packet_bytes)),
+                        None => {
+                            replies_rx.recv().await.ok().map(|reply| (reply.id, reply.packet_bytes))
+                        }
                     };
                     if let Some((id, passed)) = reply
                         && let Some(&(path, bytes)) = pending.get(&id)
@@ -106,7 +132,10 @@ impl Prober {
                     }
                 }
             };
-            if tokio::join!(send_requests(&requests, pinger.as_ref()), timeout(interval, collect)).1.is_ok() {
+            if tokio::join!(send_requests(&requests, pinger.as_ref()), timeout(interval, collect))
+                .1
+                .is_ok()
+            {
                 break;
             }
         }
@@ -121,14 +150,28 @@ fn probe_sizes(attempt: u32, passed: Option<u16>, full: u16) -> Vec<u16> {
         None if attempt > 0 => &[SMALL_BYTES],
         None => &[],
     };
-    smaller.iter().copied().filter(|bytes| Some(*bytes) > passed && *bytes < full).chain([full]).collect()
+    smaller
+        .iter()
+        .copied()
+        .filter(|bytes| Some(*bytes) > passed && *bytes < full)
+        .chain([full])
+        .collect()
 }
 
 async fn send_requests(requests: &[(u64, PeerPath, Vec<u16>)], pinger: Option<&TunnelPinger>) {
     for (index, (id, path, sizes)) in requests.iter().enumerate() {
         for &packet_bytes in sizes {
             let Some(peer) = path.tunnel_peer else {
-                send(Probe { node: path.node, id: *id, packet_bytes, reply_port: Some(path.local.port()) }, path.local.ip(), path.remote);
+                send(
+                    Probe {
+                        node: path.node,
+                        id: *id,
+                        packet_bytes,
+                        reply_port: Some(path.local.port()),
+                    },
+                    path.local.ip(),
+                    path.remote,
+                );
                 continue;
             };
             if let Some(pinger) = pinger
@@ -152,13 +195,22 @@ fn send(probe: Probe, from: IpAddr, to: SocketAddr) {
 
 /// Returns the source and the destination of the reply to a request that arrived on `port`.
 ///
-/// The sender may be unknown, because a new node probes before this node has its address. Only the registered WireGuard port of a known
-/// node may differ from `port`, so a forged request cannot direct a packet at another service.
-fn route_reply(node: NodeId, view: &NetworkView, request: &Probe, from: IpAddr, port: u16) -> Option<(IpAddr, SocketAddr)> {
+/// The sender may be unknown, because a new node probes before this node has its address. Only the
+/// registered WireGuard port of a known node may differ from `port`, so a forged request cannot
+/// direct a packet at another service.
+fn route_reply(
+    node: NodeId,
+    view: &NetworkView,
+    request: &Probe,
+    from: IpAddr,
+    port: u16,
+) -> Option<(IpAddr, SocketAddr)> {
     let own = view.nodes.get(&node).filter(|_| request.node == node)?;
     let to = SocketAddr::new(from, request.reply_port?);
-    let is_own_port = port == vxlan_port(view) || own.tunnel.is_some_and(|tunnel| tunnel.port == port);
-    let is_registered = || view.nodes.values().any(|peer| Transport::Wireguard.endpoint(view, peer) == Some(to));
+    let is_own_port =
+        port == vxlan_port(view) || own.tunnel.is_some_and(|tunnel| tunnel.port == port);
+    let is_registered =
+        || view.nodes.values().any(|peer| Transport::Wireguard.endpoint(view, peer) == Some(to));
     (is_own_port && (to.port() == port || is_registered())).then_some((own.vtep, to))
 }
 
@@ -173,14 +225,31 @@ mod tests {
         let id = |n: u8| NodeId::from_random([n; 16]);
         let node = |n: u8| {
             let tunnel = Some(TunnelEndpoint { public_key: [n; 32], port: 51_820 + u16::from(n) });
-            (id(n), DataPathNode { tunnel, ..DataPathNode::new(id(n), n.into(), [192, 0, 2, n].into()) })
+            (
+                id(n),
+                DataPathNode {
+                    tunnel,
+                    ..DataPathNode::new(id(n), n.into(), [192, 0, 2, n].into())
+                },
+            )
         };
-        let view = NetworkView { nodes: std::sync::Arc::new([node(1), node(2)].into()), ..NetworkView::default() };
+        let view = NetworkView {
+            nodes: std::sync::Arc::new([node(1), node(2)].into()),
+            ..NetworkView::default()
+        };
         let replies = |(from, to, port, reply_port): (u8, u8, u16, u16)| {
-            let request = Probe { node: id(to), id: 0, packet_bytes: 0, reply_port: Some(reply_port) };
+            let request =
+                Probe { node: id(to), id: 0, packet_bytes: 0, reply_port: Some(reply_port) };
             route_reply(id(1), &view, &request, [192, 0, 2, from].into(), port).is_some()
         };
-        assert_eq!([(2, 1, 4789, 4789), (9, 1, 4789, 4789), (2, 1, 51_821, 51_822)].map(replies), [true; 3]);
-        assert_eq!([(2, 3, 4789, 4789), (2, 1, 53, 53), (2, 1, 4789, 53), (9, 1, 51_821, 51_822)].map(replies), [false; 4]);
+        assert_eq!(
+            [(2, 1, 4789, 4789), (9, 1, 4789, 4789), (2, 1, 51_821, 51_822)].map(replies),
+            [true; 3]
+        );
+        assert_eq!(
+            [(2, 3, 4789, 4789), (2, 1, 53, 53), (2, 1, 4789, 53), (9, 1, 51_821, 51_822)]
+                .map(replies),
+            [false; 4]
+        );
     }
 }

@@ -12,23 +12,30 @@ use swarm_types::{Finding, PortProtocol};
 use tokio::{net::TcpStream, time::timeout};
 
 const CHECK: &str = "published-port";
-/// All ports share the same devices and routes, and each connection may appear in the log of an application.
+/// All ports share the same devices and routes, and each connection may appear in the log of an
+/// application.
 const PORTS_MAX: usize = 3;
 /// Connections go to the tasks in turn, so a single one may reach only a local task.
 const CONNECTIONS_MAX: usize = 4;
 /// Allows for two retransmissions.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 
-/// Connects to this host and to one `peer`. Only a connection from another host passes the firewall rules that clients meet.
-pub(super) async fn check_published_ports(view: &NetworkView, own: IpAddr, peer: Option<IpAddr>) -> Vec<Finding> {
+/// Connects to this host and to one `peer`. Only a connection from another host passes the firewall
+/// rules that clients meet.
+pub(super) async fn check_published_ports(
+    view: &NetworkView,
+    own: IpAddr,
+    peer: Option<IpAddr>,
+) -> Vec<Finding> {
     let mut ports = BTreeMap::new();
     for table in view.tables.values().filter(|table| table.network.ingress) {
-        let backends = table
-            .endpoints
-            .values()
-            .filter(|endpoint| endpoint.in_service && endpoint.addresses.iter().any(|address| address.is_ipv4() == own.is_ipv4()));
+        let backends = table.endpoints.values().filter(|endpoint| {
+            endpoint.in_service
+                && endpoint.addresses.iter().any(|address| address.is_ipv4() == own.is_ipv4())
+        });
         for service in backends.filter_map(|endpoint| table.services.get(&endpoint.service?)) {
-            let tcp = service.active_ports().iter().filter(|port| port.protocol == PortProtocol::Tcp);
+            let tcp =
+                service.active_ports().iter().filter(|port| port.protocol == PortProtocol::Tcp);
             for port in tcp.filter_map(|port| u16::try_from(port.published_port).ok()) {
                 ports.entry(port).or_insert((service.name.as_str(), 0)).1 += 1;
             }
@@ -42,17 +49,42 @@ pub(super) async fn check_published_ports(view: &NetworkView, own: IpAddr, peer:
     join_all(checks).await
 }
 
-async fn check_port(service: &str, addr: SocketAddr, connections: usize, is_local: bool) -> Finding {
-    let results = join_all((0..connections).map(|_| timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)))).await;
-    let errors: Vec<io::Error> =
-        results.into_iter().filter_map(|result| result.map_or_else(|elapsed| Some(elapsed.into()), Result::err)).collect();
-    let Some(error) = errors.first() else { return Finding::ok(CHECK, format!("service {service} accepts connections at {addr}")) };
-    let message = format!("{} of {connections} connections to service {service} at {addr} failed: {}", errors.len(), error.kind());
+async fn check_port(
+    service: &str,
+    addr: SocketAddr,
+    connections: usize,
+    is_local: bool,
+) -> Finding {
+    let results =
+        join_all((0..connections).map(|_| timeout(CONNECT_TIMEOUT, TcpStream::connect(addr))))
+            .await;
+    let errors: Vec<io::Error> = results
+        .into_iter()
+        .filter_map(|result| result.map_or_else(|elapsed| Some(elapsed.into()), Result::err))
+        .collect();
+    let Some(error) = errors.first() else {
+        return Finding::ok(CHECK, format!("service {service} accepts connections at {addr}"));
+    };
+    let message = format!(
+        "{} of {connections} connections to service {service} at {addr} failed: {}",
+        errors.len(),
+        error.kind()
+    );
     match error.kind() {
-        io::ErrorKind::ConnectionRefused => {
-            Finding::warning(CHECK, message, "Check that the tasks listen on the target port, on all addresses")
-        }
-        _ if is_local => Finding::error(CHECK, message, "Fix the paths between the nodes, and check the firewall of this host"),
-        _ => Finding::warning(CHECK, message, "Check the firewall of that host, unless it closes the port on purpose"),
+        io::ErrorKind::ConnectionRefused => Finding::warning(
+            CHECK,
+            message,
+            "Check that the tasks listen on the target port, on all addresses",
+        ),
+        _ if is_local => Finding::error(
+            CHECK,
+            message,
+            "Fix the paths between the nodes, and check the firewall of this host",
+        ),
+        _ => Finding::warning(
+            CHECK,
+            message,
+            "Check the firewall of that host, unless it closes the port on purpose",
+        ),
     }
 }

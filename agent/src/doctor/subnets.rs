@@ -11,7 +11,9 @@ pub(super) const CHECK: &str = "subnets";
 
 pub(super) async fn check_subnets(view: &NetworkView) -> Vec<Finding> {
     match find_overlaps(view).await {
-        Ok(findings) if findings.is_empty() => vec![Finding::ok(CHECK, "no cluster network overlaps a route of this host")],
+        Ok(findings) if findings.is_empty() => {
+            vec![Finding::ok(CHECK, "no cluster network overlaps a route of this host")]
+        }
         Ok(findings) => findings,
         Err(reason) => vec![Finding::warning(CHECK, reason, "Run the check again")],
     }

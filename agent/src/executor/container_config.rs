@@ -1,4 +1,5 @@
-//! Derives a container's configuration from its task: resolves networks, expands templates and validates mounts. Performs no I/O.
+//! Derives a container's configuration from its task: resolves networks, expands templates and
+//! validates mounts. Performs no I/O.
 
 use super::TaskFile;
 use crate::network::{OPTION_TASK, assign_host_ports};
@@ -18,8 +19,9 @@ use swarm_protocol::{
 };
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{
-    ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, HealthConfig, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform,
-    PortConfig, PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
+    ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, HealthConfig, Mount, MountType,
+    NetworkId, NodeDevice, NodeId, Platform, PortConfig, PublishMode, RegistryAuth,
+    ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
     bound_ports::BoundPort,
     host_access::{HostSettings, held_devices, split_cdi_name},
@@ -29,8 +31,10 @@ use swarm_types::{
 /// Docker's default.
 pub(super) const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
 
-/// The agent expands templates outside the limits of the container. All templates of a spec, or all files, share the bytes.
-const RESTRICTED_TEMPLATE_LIMITS: Limits = Limits { steps_max: 50_000, bytes_max: EXPANDED_BYTES_MAX, depth_max: 100 };
+/// The agent expands templates outside the limits of the container. All templates of a spec, or all
+/// files, share the bytes.
+const RESTRICTED_TEMPLATE_LIMITS: Limits =
+    Limits { steps_max: 50_000, bytes_max: EXPANDED_BYTES_MAX, depth_max: 100 };
 
 /// The node and cluster settings that a container's configuration depends on.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -83,7 +87,8 @@ pub struct ContainerConfig {
     pub host_settings: HostSettings,
     /// `None` selects the engine's default.
     pub log_driver: Option<Driver>,
-    /// A predefined engine network such as `host`. Without it and without attachments, the engine uses its default network.
+    /// A predefined engine network such as `host`. Without it and without attachments, the engine
+    /// uses its default network.
     pub network: Option<String>,
     pub primary: Option<PrimaryContainer>,
     /// The ingress network comes first.
@@ -110,7 +115,8 @@ pub struct PrimaryContainer {
     pub task_id: TaskId,
     pub name: String,
     pub sharing: SidecarSharing,
-    /// Its mounts, if the sidecar shares its processes and so reaches them in `/proc/PID/root`. All templates are expanded.
+    /// Its mounts, if the sidecar shares its processes and so reaches them in `/proc/PID/root`. All
+    /// templates are expanded.
     pub mounts_in_proc: Vec<Mount>,
 }
 
@@ -137,15 +143,21 @@ impl ContainerConfig {
         networks: &NetworkView,
         prefer_offline_image: bool,
     ) -> Result<Self, ContainerConfigError> {
-        let mut spec = shared.template.container_spec.clone().ok_or(ContainerConfigError::NoContainer)?;
+        let mut spec =
+            shared.template.container_spec.clone().ok_or(ContainerConfigError::NoContainer)?;
         if spec.image.is_empty() {
             return Err(ContainerConfigError::NoImage);
         }
         let attachments = attachments(task, networks)?;
-        // The engine publishes ports through its gateway bridge, which a task on the ingress network does not use.
-        let table_of = |a: &Attachment| Some((a.address.addr(), networks.tables.get(&a.network).filter(|t| t.network.ingress)?));
+        // The engine publishes ports through its gateway bridge, which a task on the ingress
+        // network does not use.
+        let table_of = |a: &Attachment| {
+            Some((a.address.addr(), networks.tables.get(&a.network).filter(|t| t.network.ingress)?))
+        };
         let (host_ports, mesh_ports) = match attachments.iter().find_map(table_of) {
-            Some((address, mesh)) => (Vec::new(), assign_host_ports(task.id, address, node_id, mesh, host_ports(shared))),
+            Some((address, mesh)) => {
+                (Vec::new(), assign_host_ports(task.id, address, node_id, mesh, host_ports(shared)))
+            }
             None => (host_ports(shared), Vec::new()),
         };
         TemplateContext::new(task, shared, node_id, node).expand(&mut spec)?;
@@ -153,7 +165,8 @@ impl ContainerConfig {
         spec.env.extend(resource_variables(&task.generic_resources));
         // The check of an image probes its server, which a job does not start.
         if task.is_job && spec.healthcheck.iter().all(swarm_types::is_default) {
-            spec.healthcheck = Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
+            spec.healthcheck =
+                Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
         }
         Ok(Self {
             task_id: task.id,
@@ -167,7 +180,11 @@ impl ContainerConfig {
             spec,
             resources: shared.template.resources.clone(),
             host_settings: host_settings(task, shared),
-            log_driver: shared.template.log_driver.clone().or_else(|| node.task_defaults.log_driver.clone()),
+            log_driver: shared
+                .template
+                .log_driver
+                .clone()
+                .or_else(|| node.task_defaults.log_driver.clone()),
             network: engine_network(shared, task.attachments.is_empty())?,
             primary: None,
             node_local: node_local_attachments(task, shared, networks),
@@ -182,9 +199,11 @@ impl ContainerConfig {
         })
     }
 
-    /// Makes the container a sidecar with the template `own`. Its own mounts hide those of the primary.
+    /// Makes the container a sidecar with the template `own`. Its own mounts hide those of the
+    /// primary.
     ///
-    /// The engine's `VolumesFrom` would also share the primary's secrets and the socket of its service account.
+    /// The engine's `VolumesFrom` would also share the primary's secrets and the socket of its
+    /// service account.
     pub fn join_primary(
         &mut self,
         own: &SharedSpec,
@@ -196,13 +215,16 @@ impl ContainerConfig {
         let context = TemplateContext::new(primary, template, self.node_id, node);
         let mut mounts = Vec::<Mount>::new();
         if sharing.pid || sharing.volumes.is_some() {
-            mounts.extend(template.template.container_spec.iter().flat_map(|spec| &spec.mounts).cloned());
+            mounts.extend(
+                template.template.container_spec.iter().flat_map(|spec| &spec.mounts).cloned(),
+            );
             mounts.iter_mut().try_for_each(|mount| context.mount(mount))?;
         }
 
         let name = container_name(primary, template, self.node_id);
         let mounts_in_proc = if sharing.pid { mounts.clone() } else { Vec::new() };
-        self.primary = Some(PrimaryContainer { task_id: primary.id, name, sharing, mounts_in_proc });
+        self.primary =
+            Some(PrimaryContainer { task_id: primary.id, name, sharing, mounts_in_proc });
 
         let Some(access) = sharing.volumes else { return Ok(()) };
         for mut mount in mounts {
@@ -224,13 +246,17 @@ impl ContainerConfig {
     /// Returns the engine network that the container joins in addition to its cluster networks.
     #[must_use]
     pub fn extra_engine_network(&self) -> Option<&str> {
-        self.network.as_deref().filter(|_| !self.attachments.is_empty() || !self.node_local.is_empty())
+        self.network
+            .as_deref()
+            .filter(|_| !self.attachments.is_empty() || !self.node_local.is_empty())
     }
 
     /// Does not count the engine's default network.
     #[must_use]
     pub fn network_count(&self) -> usize {
-        self.attachments.len() + self.node_local.len() + usize::from(self.extra_engine_network().is_some())
+        self.attachments.len()
+            + self.node_local.len()
+            + usize::from(self.extra_engine_network().is_some())
     }
 }
 
@@ -256,7 +282,10 @@ fn host_settings(task: &AssignedTask, shared: &SharedSpec) -> HostSettings {
     if !task.has_host_access {
         return HostSettings::default();
     }
-    let cdi_devices = held_devices(&task.generic_resources).filter(|name| split_cdi_name(name).is_some()).cloned().collect();
+    let cdi_devices = held_devices(&task.generic_resources)
+        .filter(|name| split_cdi_name(name).is_some())
+        .cloned()
+        .collect();
     HostSettings { cdi_devices, gpus: None, ..HostSettings::of(&shared.service_labels) }
 }
 
@@ -271,13 +300,22 @@ fn resource_variables(resources: &[GenericResource]) -> Vec<String> {
         };
         by_kind.entry(kind.to_uppercase()).or_default().push(value);
     }
-    by_kind.into_iter().map(|(kind, values)| format!("DOCKER_RESOURCE_{kind}={}", values.join(","))).collect()
+    by_kind
+        .into_iter()
+        .map(|(kind, values)| format!("DOCKER_RESOURCE_{kind}={}", values.join(",")))
+        .collect()
 }
 
-fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attachment>, ContainerConfigError> {
+fn attachments(
+    task: &AssignedTask,
+    networks: &NetworkView,
+) -> Result<Vec<Attachment>, ContainerConfigError> {
     let mut attachments = Vec::new();
     for assigned in task.attachments.iter().filter(|assigned| assigned.node_local.is_none()) {
-        let table = networks.tables.get(&assigned.network).ok_or_else(|| ContainerConfigError::Network(assigned.network.to_string()))?;
+        let table = networks
+            .tables
+            .get(&assigned.network)
+            .ok_or_else(|| ContainerConfigError::Network(assigned.network.to_string()))?;
         let network = &table.network;
         let no_address = || ContainerConfigError::NoAddress(network.name.clone());
         let address = assigned.addresses.iter().find_map(|address| match address {
@@ -289,7 +327,10 @@ fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attach
             IpNet::V4(_) => None,
             IpNet::V6(address) => Some(*address),
         });
-        let own = network.subnets.iter().filter(|subnet| subnet.subnet.contains(&IpAddr::V4(address.addr())));
+        let own = network
+            .subnets
+            .iter()
+            .filter(|subnet| subnet.subnet.contains(&IpAddr::V4(address.addr())));
         let gateway = own.map(|subnet| subnet.gateway).find_map(|gateway| match gateway {
             IpAddr::V4(gateway) => Some(gateway),
             IpAddr::V6(_) => None,
@@ -302,7 +343,12 @@ fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attach
             encrypted: network.encrypted,
             address,
             ipv6,
-            driver_opts: assigned.driver_opts.clone().into_iter().chain([(OPTION_TASK.to_owned(), task.id.to_string())]).collect(),
+            driver_opts: assigned
+                .driver_opts
+                .clone()
+                .into_iter()
+                .chain([(OPTION_TASK.to_owned(), task.id.to_string())])
+                .collect(),
         };
         // The engine takes the default route from the first network that offers one.
         attachments.insert(if network.ingress { 0 } else { attachments.len() }, attachment);
@@ -310,16 +356,33 @@ fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attach
     Ok(attachments)
 }
 
-/// The engine's DNS server responds first and knows only this host's tasks. It therefore gets no name that an overlay network serves.
-fn node_local_attachments(task: &AssignedTask, shared: &SharedSpec, networks: &NetworkView) -> Vec<TaskAttachment> {
-    let names = |attachment: &TaskAttachment| [std::slice::from_ref(&shared.service_name), &attachment.aliases].concat();
-    let overlays = task.attachments.iter().filter(|a| networks.tables.get(&a.network).is_some_and(|table| !table.network.ingress));
+/// The engine's DNS server responds first and knows only this host's tasks. It therefore gets no
+/// name that an overlay network serves.
+fn node_local_attachments(
+    task: &AssignedTask,
+    shared: &SharedSpec,
+    networks: &NetworkView,
+) -> Vec<TaskAttachment> {
+    let names = |attachment: &TaskAttachment| {
+        [std::slice::from_ref(&shared.service_name), &attachment.aliases].concat()
+    };
+    let overlays = task
+        .attachments
+        .iter()
+        .filter(|a| networks.tables.get(&a.network).is_some_and(|table| !table.network.ingress));
     let overlay_names: Vec<String> = overlays.flat_map(names).collect();
     let with_names = |attachment: &TaskAttachment| TaskAttachment {
-        aliases: names(attachment).into_iter().filter(|name| !overlay_names.contains(name)).collect(),
+        aliases: names(attachment)
+            .into_iter()
+            .filter(|name| !overlay_names.contains(name))
+            .collect(),
         ..attachment.clone()
     };
-    task.attachments.iter().filter(|attachment| attachment.node_local.is_some()).map(with_names).collect()
+    task.attachments
+        .iter()
+        .filter(|attachment| attachment.node_local.is_some())
+        .map(with_names)
+        .collect()
 }
 
 fn slot_text(task: &AssignedTask, node_id: NodeId) -> String {
@@ -327,7 +390,10 @@ fn slot_text(task: &AssignedTask, node_id: NodeId) -> String {
 }
 
 /// Returns the predefined engine network in the template. The managers allow at most one.
-fn engine_network(shared: &SharedSpec, has_no_attachments: bool) -> Result<Option<String>, ContainerConfigError> {
+fn engine_network(
+    shared: &SharedSpec,
+    has_no_attachments: bool,
+) -> Result<Option<String>, ContainerConfigError> {
     let is_engines = |name: &str| ENGINE_NETWORKS.contains(&name);
     let mut names = shared.template.networks.iter().map(|network| &network.target);
     match names.clone().find(|name| !is_engines(name)) {
@@ -343,13 +409,21 @@ fn check_mount(mount: &Mount) -> Result<(), ContainerConfigError> {
         return refuse(format!("invalid mount target, must be an absolute path: {target}"));
     }
     match mount.kind {
-        MountType::Bind if !source.starts_with('/') => refuse(format!("invalid bind mount source, must be an absolute path: {source}")),
+        MountType::Bind if !source.starts_with('/') => {
+            refuse(format!("invalid bind mount source, must be an absolute path: {source}"))
+        }
         MountType::Volume if source.starts_with('/') => {
             refuse(format!("invalid volume mount source, must not be an absolute path: {source}"))
         }
-        MountType::Tmpfs if !source.is_empty() => refuse("invalid tmpfs source, source must be empty".into()),
-        MountType::Npipe if source.is_empty() => refuse("invalid npipe source, source must not be empty".into()),
-        MountType::Cluster | MountType::Image => refuse(format!("invalid mount type: {}", mount.kind)),
+        MountType::Tmpfs if !source.is_empty() => {
+            refuse("invalid tmpfs source, source must be empty".into())
+        }
+        MountType::Npipe if source.is_empty() => {
+            refuse("invalid npipe source, source must not be empty".into())
+        }
+        MountType::Cluster | MountType::Image => {
+            refuse(format!("invalid mount type: {}", mount.kind))
+        }
         MountType::Bind | MountType::Volume | MountType::Tmpfs | MountType::Npipe => Ok(()),
     }
 }
@@ -362,7 +436,12 @@ pub(super) struct TemplateContext {
 }
 
 impl TemplateContext {
-    pub(super) fn new(task: &AssignedTask, shared: &SharedSpec, node_id: NodeId, node: &NodeContext) -> Self {
+    pub(super) fn new(
+        task: &AssignedTask,
+        shared: &SharedSpec,
+        node_id: NodeId,
+        node: &NodeContext,
+    ) -> Self {
         let service = Struct::new("struct { ID string; Name string; Labels map[string]string }")
             .field("ID", shared.service_id.map(|id| id.to_string()).unwrap_or_default().as_str())
             .field("Name", shared.service_name.as_str())
@@ -378,8 +457,14 @@ impl TemplateContext {
             .field("ID", task.id.as_str())
             .field("Name", container_name(task, shared, node_id).as_str())
             .field("Slot", slot_text(task, node_id).as_str());
-        let data = Struct::new("template.Context").field("Service", service).field("Node", host).field("Task", own);
-        Self { data: data.into(), limits: Cell::new(task.restriction.as_ref().map(|_| RESTRICTED_TEMPLATE_LIMITS)) }
+        let data = Struct::new("template.Context")
+            .field("Service", service)
+            .field("Node", host)
+            .field("Task", own);
+        Self {
+            data: data.into(),
+            limits: Cell::new(task.restriction.as_ref().map(|_| RESTRICTED_TEMPLATE_LIMITS)),
+        }
     }
 
     fn expand(&self, spec: &mut ContainerSpec) -> Result<(), ContainerConfigError> {
@@ -409,7 +494,8 @@ impl TemplateContext {
             let field = || format!("expanding volume label {text:?}");
             *text = self.text(text).map_err(at("mounts", field))?;
         }
-        for text in options.driver_config.iter_mut().flat_map(|driver| driver.options.values_mut()) {
+        for text in options.driver_config.iter_mut().flat_map(|driver| driver.options.values_mut())
+        {
             let field = || format!("expanding volume driver option {text:?}");
             *text = self.text(text).map_err(at("mounts", field))?;
         }
@@ -425,15 +511,25 @@ impl TemplateContext {
 
     /// Expands `text` with additional template functions.
     pub(super) fn with(&self, text: &str, functions: &Functions) -> Result<String, String> {
-        let template = swarm_template::service_template(text, functions).map_err(|error| error.to_string())?;
+        let template =
+            swarm_template::service_template(text, functions).map_err(|error| error.to_string())?;
         let limits = self.limits.get();
-        let output = template.limits(limits.unwrap_or_default()).render(&self.data).map_err(|error| error.to_string())?;
-        self.limits.set(limits.map(|limits| Limits { bytes_max: limits.bytes_max.saturating_sub(output.len()), ..limits }));
+        let output = template
+            .limits(limits.unwrap_or_default())
+            .render(&self.data)
+            .map_err(|error| error.to_string())?;
+        self.limits.set(limits.map(|limits| Limits {
+            bytes_max: limits.bytes_max.saturating_sub(output.len()),
+            ..limits
+        }));
         Ok(output)
     }
 }
 
-fn at(section: &'static str, field: impl Fn() -> String) -> impl Fn(String) -> ContainerConfigError {
+fn at(
+    section: &'static str,
+    field: impl Fn() -> String,
+) -> impl Fn(String) -> ContainerConfigError {
     move |reason| ContainerConfigError::Template { section, field: field(), reason }
 }
 

@@ -1,13 +1,14 @@
 //! An in-memory [`Executor`] for unit tests, the simulation and the benchmarks.
 //!
-//! A container is an entry in a map and has the id of its task. Every operation succeeds at once, unless [`Hooks`] add latency or a
-//! test injects a fault through [`FakeState`].
+//! A container is an entry in a map and has the id of its task. Every operation succeeds at once,
+//! unless [`Hooks`] add latency or a test injects a fault through [`FakeState`].
 
 mod volumes;
 
 use super::{
-    Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ExitStatus,
-    Health, ListedContainer, LocalData, Phase, ProtectedVolumes, RunningStatus, TaskFile, container_config::DEFAULT_STOP_GRACE,
+    Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor,
+    ExecutorError, ExecutorFuture, ExitStatus, Health, ListedContainer, LocalData, Phase,
+    ProtectedVolumes, RunningStatus, TaskFile, container_config::DEFAULT_STOP_GRACE,
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
@@ -37,7 +38,12 @@ pub trait Hooks: Default + Send + 'static {
     const EVENTS_MAX: usize = 256;
 
     /// Runs when an operation is requested. Returns its latency.
-    fn before(&mut self, _operation: Operation<'_>, _task: TaskId, _phase: Option<&Phase>) -> Option<Duration> {
+    fn before(
+        &mut self,
+        _operation: Operation<'_>,
+        _task: TaskId,
+        _phase: Option<&Phase>,
+    ) -> Option<Duration> {
         None
     }
 
@@ -133,7 +139,10 @@ impl<H: Hooks> FakeEngine<H> {
     }
 
     fn connect(&self) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
-        let unreachable = || ExecutorError::Unreachable { host: "fake".into(), source: "connection refused".into() };
+        let unreachable = || ExecutorError::Unreachable {
+            host: "fake".into(),
+            source: "connection refused".into(),
+        };
         Some(self.state()).filter(|state| !state.is_down).ok_or_else(unreachable)
     }
 
@@ -150,10 +159,19 @@ impl<H: Hooks> FakeEngine<H> {
             unhealthy: matches!(phase, Phase::Running(running) if running.health == Health::Unhealthy),
         };
         let state = self.connect()?;
-        Ok(state.containers.iter().filter(|(task, _)| state.former_tasks.contains(*task) == is_former).map(summary).collect())
+        Ok(state
+            .containers
+            .iter()
+            .filter(|(task, _)| state.former_tasks.contains(*task) == is_former)
+            .map(summary)
+            .collect())
     }
 
-    async fn begin(&self, operation: Operation<'_>, task: TaskId) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
+    async fn begin(
+        &self,
+        operation: Operation<'_>,
+        task: TaskId,
+    ) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
         let latency = {
             let state = &mut *self.connect()?;
             state.hooks.before(operation, task, state.containers.get(&task))
@@ -177,16 +195,22 @@ impl<H: Hooks> Executor for FakeEngine<H> {
 
     fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()> {
         Box::pin(async move {
-            let silent = |_| ExecutorError::Transient { what: "the engine hangs".into(), source: None };
+            let silent =
+                |_| ExecutorError::Transient { what: "the engine hangs".into(), source: None };
             tokio::time::timeout(time_limit, self.wait_until_responsive()).await.map_err(silent)?
         })
     }
 
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<super::PullFailure>> {
+    fn ensure_image<'a>(
+        &'a self,
+        config: &'a ContainerConfig,
+    ) -> ExecutorFuture<'a, Option<super::PullFailure>> {
         Box::pin(async move {
             let mut state = self.connect()?;
             state.images_need_credentials &= config.registry_auth.is_none();
-            Ok(state.images_need_credentials.then(|| super::PullFailure::new("unauthorized".to_owned())))
+            Ok(state
+                .images_need_credentials
+                .then(|| super::PullFailure::new("unauthorized".to_owned())))
         })
     }
 
@@ -195,7 +219,12 @@ impl<H: Hooks> Executor for FakeEngine<H> {
     }
 
     fn check_host<'a>(&'a self, _config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
-        Box::pin(async move { self.connect()?.create_error.clone().map_or(Ok(()), |text| Err(ExecutorError::Rejected(text))) })
+        Box::pin(async move {
+            self.connect()?
+                .create_error
+                .clone()
+                .map_or(Ok(()), |text| Err(ExecutorError::Rejected(text)))
+        })
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
@@ -206,7 +235,10 @@ impl<H: Hooks> Executor for FakeEngine<H> {
                 return Err(ExecutorError::Rejected(text.clone()));
             }
             if state.images_need_credentials {
-                return Err(ExecutorError::NoImage(format!("No such image: {}", config.spec.image)));
+                return Err(ExecutorError::NoImage(format!(
+                    "No such image: {}",
+                    config.spec.image
+                )));
             }
             if let Some(phase) = state.containers.get(&task) {
                 return Ok(container(task, phase));
@@ -218,7 +250,12 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
-    fn start<'a>(&'a self, _task: TaskId, id: &'a ContainerId, _priority: swarm_protocol::StartPriority) -> ExecutorFuture<'a, ()> {
+    fn start<'a>(
+        &'a self,
+        _task: TaskId,
+        id: &'a ContainerId,
+        _priority: swarm_protocol::StartPriority,
+    ) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Start, task).await?;
@@ -229,8 +266,11 @@ impl<H: Hooks> Executor for FakeEngine<H> {
                 return Err(ExecutorError::Rejected("bind source path does not exist".into()));
             }
             let health = state.initial_health;
-            if let phase @ Phase::Created = state.containers.get_mut(&task).ok_or_else(|| no_such_container(id))? {
-                *phase = Phase::Running(RunningStatus { health, pid: 1, ..RunningStatus::default() });
+            if let phase @ Phase::Created =
+                state.containers.get_mut(&task).ok_or_else(|| no_such_container(id))?
+            {
+                *phase =
+                    Phase::Running(RunningStatus { health, pid: 1, ..RunningStatus::default() });
                 state.finish(Operation::Start, task, ContainerEventKind::Started);
             }
             Ok(())
@@ -246,8 +286,15 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Stop, task).await?;
             if let Some(phase @ Phase::Running(_)) = state.containers.get_mut(&task) {
-                *phase = Phase::Exited(ExitStatus { exit_code: SIGTERM_EXIT_CODE, ..ExitStatus::default() });
-                state.finish(Operation::Stop, task, ContainerEventKind::Died { exit_code: SIGTERM_EXIT_CODE });
+                *phase = Phase::Exited(ExitStatus {
+                    exit_code: SIGTERM_EXIT_CODE,
+                    ..ExitStatus::default()
+                });
+                state.finish(
+                    Operation::Stop,
+                    task,
+                    ContainerEventKind::Died { exit_code: SIGTERM_EXIT_CODE },
+                );
             }
             Ok(())
         })
@@ -275,7 +322,9 @@ impl<H: Hooks> Executor for FakeEngine<H> {
     }
 
     fn write_files<'a>(&'a self, task: TaskId, _files: &'a [TaskFile]) -> ExecutorFuture<'a, ()> {
-        Box::pin(async move { self.connect().map(|mut state| state.lost_files.retain(|lost| *lost != task)) })
+        Box::pin(async move {
+            self.connect().map(|mut state| state.lost_files.retain(|lost| *lost != task))
+        })
     }
 
     fn reload_files<'a>(
@@ -285,7 +334,9 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         signal: Option<(&'a ContainerId, &'a str)>,
     ) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
-            self.connect()?.reloads.insert(task, (files.to_vec(), signal.map(|(_, signal)| signal.to_owned())));
+            self.connect()?
+                .reloads
+                .insert(task, (files.to_vec(), signal.map(|(_, signal)| signal.to_owned())));
             Ok(())
         })
     }
@@ -313,20 +364,31 @@ impl<H: Hooks> Executor for FakeEngine<H> {
     }
 
     fn find(&self, task: TaskId) -> ExecutorFuture<'_, Option<Container>> {
-        Box::pin(async move { Ok(self.connect()?.containers.get(&task).map(|phase| container(task, phase))) })
+        Box::pin(async move {
+            Ok(self.connect()?.containers.get(&task).map(|phase| container(task, phase)))
+        })
     }
 
     fn list_containers(&self, _node: NodeId) -> ExecutorFuture<'_, Vec<ListedContainer>> {
         Box::pin(async { self.list(false) })
     }
 
-    fn list_former_containers(&self, _current: Option<NodeId>) -> ExecutorFuture<'_, Vec<ListedContainer>> {
+    fn list_former_containers(
+        &self,
+        _current: Option<NodeId>,
+    ) -> ExecutorFuture<'_, Vec<ListedContainer>> {
         Box::pin(async { self.list(true) })
     }
 
     fn events(&self, _node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>> {
-        let events_rx = self.state().events_tx.get_or_insert_with(|| broadcast::Sender::new(H::EVENTS_MAX)).subscribe();
-        BroadcastStream::new(events_rx).filter_map(|event| std::future::ready(event.ok().map(Ok))).boxed()
+        let events_rx = self
+            .state()
+            .events_tx
+            .get_or_insert_with(|| broadcast::Sender::new(H::EVENTS_MAX))
+            .subscribe();
+        BroadcastStream::new(events_rx)
+            .filter_map(|event| std::future::ready(event.ok().map(Ok)))
+            .boxed()
     }
 }
 

@@ -55,13 +55,27 @@ pub fn task_files(
     mounted.map(|(reference, file)| task_file(reference, file, &context, &functions)).collect()
 }
 
-fn references<'a>(spec: &'a ContainerSpec, shared: &SharedSpec, received: &'a PayloadCache) -> Result<Vec<Reference<'a>>, FilesError> {
+fn references<'a>(
+    spec: &'a ContainerSpec,
+    shared: &SharedSpec,
+    received: &'a PayloadCache,
+) -> Result<Vec<Reference<'a>>, FilesError> {
     let find = |kind, id: &str, name: &'a str, file| {
-        let spec = id.parse().ok().and_then(|id| received.get(PayloadVersionId::selected(id, &shared.payload_versions)));
-        spec.map(|spec| Reference { kind, name, file, spec }).ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })
+        let spec = id
+            .parse()
+            .ok()
+            .and_then(|id| received.get(PayloadVersionId::selected(id, &shared.payload_versions)));
+        spec.map(|spec| Reference { kind, name, file, spec })
+            .ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })
     };
-    let secrets = spec.secrets.iter().map(|secret| find("secret", &secret.secret_id, &secret.secret_name, secret.file.as_ref()));
-    let configs = spec.configs.iter().map(|config| find("config", &config.config_id, &config.config_name, config.file.as_ref()));
+    let secrets = spec
+        .secrets
+        .iter()
+        .map(|secret| find("secret", &secret.secret_id, &secret.secret_name, secret.file.as_ref()));
+    let configs = spec
+        .configs
+        .iter()
+        .map(|config| find("config", &config.config_id, &config.config_name, config.file.as_ref()));
     secrets.chain(configs).collect()
 }
 
@@ -71,7 +85,11 @@ fn task_file(
     context: &TemplateContext,
     functions: &Functions,
 ) -> Result<TaskFile, FilesError> {
-    let refuse = |reason: String| FilesError::Reference { kind: reference.kind, name: reference.name.to_owned(), reason };
+    let refuse = |reason: String| FilesError::Reference {
+        kind: reference.kind,
+        name: reference.name.to_owned(),
+        reason,
+    };
     let id = |what: &str, text: &str| match text {
         "" => Ok(0),
         text => text.parse().map_err(|_| refuse(format!("{what} {text:?} is not a number"))),
@@ -93,36 +111,62 @@ fn target(kind: &str, name: &str) -> String {
     }
 }
 
-fn contents(reference: &Reference<'_>, context: &TemplateContext, functions: &Functions) -> Result<Payload, FilesError> {
-    let fail = |reason: String| FilesError::Template { kind: reference.kind, name: reference.name.to_owned(), reason };
+fn contents(
+    reference: &Reference<'_>,
+    context: &TemplateContext,
+    functions: &Functions,
+) -> Result<Payload, FilesError> {
+    let fail = |reason: String| FilesError::Template {
+        kind: reference.kind,
+        name: reference.name.to_owned(),
+        reason,
+    };
     let data = &reference.spec.data;
     match reference.spec.templating.as_ref().map(|driver| driver.name.as_str()) {
         None => Ok(data.clone()),
         Some("golang") => {
-            let text = std::str::from_utf8(data.bytes()).map_err(|_| fail("the template is not UTF-8".into()))?;
+            let text = std::str::from_utf8(data.bytes())
+                .map_err(|_| fail("the template is not UTF-8".into()))?;
             Ok(context.with(text, functions).map_err(fail)?.into_bytes().into())
         }
         Some(_) => Err(fail("unrecognized template type".into())),
     }
 }
 
-/// Returns the template functions `secret`, `config` and `env`. The first two yield unexpanded payloads.
+/// Returns the template functions `secret`, `config` and `env`. The first two yield unexpanded
+/// payloads.
 fn functions(spec: &ContainerSpec, references: &[Reference<'_>]) -> Functions {
     let of_kind = |kind: &'static str| {
-        let found = references.iter().filter(|r| r.kind == kind).filter_map(|r| Some((r.file?.name.clone(), r.spec.data.clone())));
+        let found = references
+            .iter()
+            .filter(|r| r.kind == kind)
+            .filter_map(|r| Some((r.file?.name.clone(), r.spec.data.clone())));
         let payloads: Arc<Vec<(String, Payload)>> = Arc::new(found.collect());
         Function::new(&[swarm_template::Param::String], move |args| {
-            let Value::String(target) = &args[0] else { return Err(FunctionError::new("a target is text")) };
+            let Value::String(target) = &args[0] else {
+                return Err(FunctionError::new("a target is text"));
+            };
             let entry = payloads.iter().find(|(name, _)| name.as_str() == &**target);
-            let (_, payload) = entry.ok_or_else(|| FunctionError::new(format!("{kind} target {target} not found")))?;
-            let text = std::str::from_utf8(payload.bytes()).map_err(|_| FunctionError::new(format!("{kind} {target} is not UTF-8")))?;
+            let (_, payload) = entry
+                .ok_or_else(|| FunctionError::new(format!("{kind} target {target} not found")))?;
+            let text = std::str::from_utf8(payload.bytes())
+                .map_err(|_| FunctionError::new(format!("{kind} {target} is not UTF-8")))?;
             Ok(Value::from(text))
         })
     };
-    let env: Vec<(String, String)> =
-        spec.env.iter().filter_map(|entry| entry.split_once('=')).map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    let env = Function::of_string(move |key| env.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone()).unwrap_or_default());
-    Functions::new().with("secret", of_kind("secret")).with("config", of_kind("config")).with("env", env)
+    let env: Vec<(String, String)> = spec
+        .env
+        .iter()
+        .filter_map(|entry| entry.split_once('='))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
+    let env = Function::of_string(move |key| {
+        env.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone()).unwrap_or_default()
+    });
+    Functions::new()
+        .with("secret", of_kind("secret"))
+        .with("config", of_kind("config"))
+        .with("env", env)
 }
 
 #[cfg(test)]

@@ -1,12 +1,16 @@
 //! A process that records which jobs complete while the agent is stopped or has crashed.
 //!
-//! After its own restart, the engine cannot tell such a job from one that it has stopped, and the job would run again. The standby runs
-//! while the node has a job, and sleeps until the agent's end closes its standard input. It then appends the ids of the completed
-//! containers to a journal. It exits after the last job, without the engine, or when the next agent replaces the journal.
+//! After its own restart, the engine cannot tell such a job from one that it has stopped, and the
+//! job would run again. The standby runs while the node has a job, and sleeps until the agent's end
+//! closes its standard input. It then appends the ids of the completed containers to a journal. It
+//! exits after the last job, without the engine, or when the next agent replaces the journal.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
-use super::{Container, ContainerId, DockerExecutor, Executor as _, ExecutorError, ExitStatus, Phase, process_exit::watch_process};
+use super::{
+    Container, ContainerId, DockerExecutor, Executor as _, ExecutorError, ExitStatus, Phase,
+    process_exit::watch_process,
+};
 use crate::blocking::run_blocking;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{
@@ -51,9 +55,11 @@ impl JobJournal {
     }
 
     pub(crate) async fn has_completed(&self, id: &ContainerId) -> Result<bool, ExecutorError> {
-        let bytes = ignore_not_found(tokio::fs::read(&self.path).await).map_err(|error| ExecutorError::Transient {
-            what: format!("could not read {}", self.path.display()),
-            source: Some(error.into()),
+        let bytes = ignore_not_found(tokio::fs::read(&self.path).await).map_err(|error| {
+            ExecutorError::Transient {
+                what: format!("could not read {}", self.path.display()),
+                source: Some(error.into()),
+            }
         })?;
         Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).contains(id.as_str()))
     }
@@ -62,7 +68,12 @@ impl JobJournal {
     fn take_over(&self) -> io::Result<File> {
         let bytes = ignore_not_found(fs::read(&self.path))?.unwrap_or_default();
         let entries = Vec::from_iter(bytes.split_inclusive(|byte| *byte == b'\n'));
-        replace_file(&self.path, &entries[entries.len().saturating_sub(ENTRIES_MAX)..].concat(), FileMode::Private, Durability::Synced)?;
+        replace_file(
+            &self.path,
+            &entries[entries.len().saturating_sub(ENTRIES_MAX)..].concat(),
+            FileMode::Private,
+            Durability::Synced,
+        )?;
         File::options().append(true).open(&self.path)
     }
 }
@@ -79,7 +90,11 @@ pub(crate) async fn supervise(journal: JobJournal, docker_host: String) {
 }
 
 /// Starts a standby, and sends it each list of tasks as one line. Ends it when the list is empty.
-async fn feed_standby(journal: JobJournal, docker_host: &str, jobs_rx: &mut watch::Receiver<Vec<TaskId>>) -> io::Result<()> {
+async fn feed_standby(
+    journal: JobJournal,
+    docker_host: &str,
+    jobs_rx: &mut watch::Receiver<Vec<TaskId>>,
+) -> io::Result<()> {
     let file = run_blocking(move || journal.take_over()).await?;
     // An upgrade may have replaced the program's file.
     let mut command = Command::new("/proc/self/exe");
@@ -99,7 +114,8 @@ async fn feed_standby(journal: JobJournal, docker_host: &str, jobs_rx: &mut watc
     }
 }
 
-/// Runs the standby for the tasks in the last line of standard input. Standard output is the journal.
+/// Runs the standby for the tasks in the last line of standard input. Standard output is the
+/// journal.
 pub fn run_job_standby(docker_host: &str) -> io::Result<()> {
     let line = io::stdin().lines().try_fold(String::new(), |_, line| line)?;
     // A crash may have cut off the last id.
@@ -107,8 +123,10 @@ pub fn run_job_standby(docker_host: &str) -> io::Result<()> {
     let mut journal = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         // The standby creates no container, so it needs no driver and no directory.
-        let executor = DockerExecutor::connect(docker_host, "", Path::new("")).map_err(io::Error::other)?;
-        let mut ends = FuturesUnordered::from_iter(tasks.map(|task| observe_completion(&executor, task)));
+        let executor =
+            DockerExecutor::connect(docker_host, "", Path::new("")).map_err(io::Error::other)?;
+        let mut ends =
+            FuturesUnordered::from_iter(tasks.map(|task| observe_completion(&executor, task)));
         while !ends.is_empty() && journal.metadata()?.nlink() > 0 {
             if let Ok(Some(Some(id))) = tokio::time::timeout(CHECK_INTERVAL, ends.next()).await {
                 writeln!(journal, "{}", id.as_str())?;
@@ -125,7 +143,8 @@ async fn observe_completion(executor: &DockerExecutor, task: TaskId) -> Option<C
     while Instant::now() < deadline {
         match executor.find(task).await.transpose()? {
             Ok(Container { id, phase: Phase::Exited(exit) }) => {
-                return matches!(exit, ExitStatus { exit_code: 0, stopped_by: None, .. }).then_some(id);
+                return matches!(exit, ExitStatus { exit_code: 0, stopped_by: None, .. })
+                    .then_some(id);
             }
             Ok(Container { id, phase: Phase::Running(running) }) => {
                 if let Ok(exit) = watch_process(id.as_str(), running.pid) {

@@ -1,4 +1,5 @@
-//! The operations on the volumes and the bind sources of this host. `worker/copies` decides what their results mean.
+//! The operations on the volumes and the bind sources of this host. `worker/copies` decides what
+//! their results mean.
 
 use super::ExecutorFuture;
 use futures_util::stream::BoxStream;
@@ -17,15 +18,17 @@ pub trait LocalData: Send + Sync {
     /// The marker is on the disk when the call succeeds.
     fn mark_volume<'a>(&'a self, name: &'a str, marker: CopyMarker) -> ExecutorFuture<'a, ()>;
 
-    /// Streams the names of the volumes that may have changed since the call. An empty name stands for all. Ends when the engine
-    /// disconnects.
+    /// Streams the names of the volumes that may have changed since the call. An empty name stands
+    /// for all. Ends when the engine disconnects.
     fn volume_changes(&self) -> BoxStream<'_, String>;
 
     fn protected_volumes(&self) -> &watch::Sender<ProtectedVolumes>;
 
     fn protect_volumes(&self, claims: &[ClaimedCopy]) {
-        let protected = claims.iter().filter(|claim| claim.is_protected && !is_bind_path(&claim.name));
-        self.protected_volumes().send_replace(Some(protected.map(|claim| claim.name.clone()).collect()));
+        let protected =
+            claims.iter().filter(|claim| claim.is_protected && !is_bind_path(&claim.name));
+        self.protected_volumes()
+            .send_replace(Some(protected.map(|claim| claim.name.clone()).collect()));
     }
 }
 

@@ -1,17 +1,25 @@
-//! The container operations that the worker needs. Each can be retried, and none decides a task's state.
+//! The container operations that the worker needs. Each can be retried, and none decides a task's
+//! state.
 //!
 //! Invariants:
 //! - A task never gets a second container. `create` adopts an existing one.
-//! - An unreachable engine is a temporary error ([`ExecutorError::is_temporary`]) and never fails a task.
-//! - Only containers with this node's or this agent's label are listed, so several agents can share one engine.
-//! - The engine hangs only if it neither answers a ping nor works (`backend/patience.rs`), because a repetition adds load. The limit on
-//!   starts (`executor/throttle.rs`) holds while the engine is busy. The managers choose which tasks start first (`start_priority.rs`).
-//! - The assignment says whether a task is restricted (`executor/docker/restricted/`), because an image can bring any label.
-//! - A restricted container starts only after the packet filter covers it, so it has no moment without rules.
-//! - The source of a secret's mount has the contents only while the agent starts the task (`docker/mounts/files.rs`), because dockerd
-//!   mounts it again for `--volumes-from` and `docker cp`.
+//! - An unreachable engine is a temporary error ([`ExecutorError::is_temporary`]) and never fails a
+//!   task.
+//! - Only containers with this node's or this agent's label are listed, so several agents can share
+//!   one engine.
+//! - The engine hangs only if it neither answers a ping nor works (`backend/patience.rs`), because
+//!   a repetition adds load. The limit on starts (`executor/throttle.rs`) holds while the engine is
+//!   busy. The managers choose which tasks start first (`start_priority.rs`).
+//! - The assignment says whether a task is restricted (`executor/docker/restricted/`), because an
+//!   image can bring any label.
+//! - A restricted container starts only after the packet filter covers it, so it has no moment
+//!   without rules.
+//! - The source of a secret's mount has the contents only while the agent starts the task
+//!   (`docker/mounts/files.rs`), because dockerd mounts it again for `--volumes-from` and
+//!   `docker cp`.
 //!
-//! An event ([`Executor::events`]) is only a hint to call [`Executor::inspect`]. A lost event costs time, never correctness.
+//! An event ([`Executor::events`]) is only a hint to call [`Executor::inspect`]. A lost event costs
+//! time, never correctness.
 
 pub mod container_config;
 mod devices;
@@ -47,10 +55,12 @@ pub trait Executor: Send + Sync + 'static {
     /// Leaves `tls_info` empty.
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription>;
 
-    /// Sends the request that even an overloaded engine answers. Fails after `time_limit` without progress.
+    /// Sends the request that even an overloaded engine answers. Fails after `time_limit` without
+    /// progress.
     fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()>;
 
-    /// Returns a future that ends when the process of the container exits, also while the engine is down. `None` if the host cannot tell.
+    /// Returns a future that ends when the process of the container exits, also while the engine is
+    /// down. `None` if the host cannot tell.
     fn watch_process(&self, _container: &str, _pid: i64) -> Option<BoxFuture<'static, ()>> {
         None
     }
@@ -58,8 +68,9 @@ pub trait Executor: Send + Sync + 'static {
     /// Replaces the list of the jobs whose completion must be recorded if the agent ends.
     fn watch_jobs(&self, _tasks: Vec<TaskId>) {}
 
-    /// Fails with [`ExecutorError::DriverUnreachable`] if the engine cannot call the agent's network driver, which takes it 15 s to find
-    /// out. Unless `force` is set, a success stays valid until an operation contradicts it.
+    /// Fails with [`ExecutorError::DriverUnreachable`] if the engine cannot call the agent's
+    /// network driver, which takes it 15 s to find out. Unless `force` is set, a success stays
+    /// valid until an operation contradicts it.
     fn check_network_driver(&self, _force: bool) -> ExecutorFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
@@ -69,9 +80,12 @@ pub trait Executor: Send + Sync + 'static {
         false
     }
 
-    /// Pulls or fetches the image if necessary. Returns the reason of a failed pull, which matters only if `create` finds no image. Dropping the
-    /// future cancels the pull.
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<PullFailure>>;
+    /// Pulls or fetches the image if necessary. Returns the reason of a failed pull, which matters
+    /// only if `create` finds no image. Dropping the future cancels the pull.
+    fn ensure_image<'a>(
+        &'a self,
+        config: &'a ContainerConfig,
+    ) -> ExecutorFuture<'a, Option<PullFailure>>;
 
     /// Describes the transfer that [`Executor::ensure_image`] waits for, if there is one.
     fn image_progress(&self, _config: &ContainerConfig) -> Option<String> {
@@ -80,44 +94,57 @@ pub trait Executor: Send + Sync + 'static {
 
     fn local_data(&self) -> &dyn LocalData;
 
-    /// Runs the checks of [`Executor::create`] that need no volume. Creates neither a container nor a volume.
+    /// Runs the checks of [`Executor::create`] that need no volume. Creates neither a container nor
+    /// a volume.
     fn check_host<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()>;
 
     /// Creates the container, or adopts the one that has the task's label.
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;
 
-    /// Succeeds if the container already runs. A task of a restricted stack starts only when it is isolated.
-    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId, priority: StartPriority) -> ExecutorFuture<'a, ()>;
+    /// Succeeds if the container already runs. A task of a restricted stack starts only when it is
+    /// isolated.
+    fn start<'a>(
+        &'a self,
+        task: TaskId,
+        id: &'a ContainerId,
+        priority: StartPriority,
+    ) -> ExecutorFuture<'a, ()>;
 
     /// Counts the open connections from the proxies of all nodes to a task of this node.
     fn count_proxy_connections<'a>(&'a self, _task: &'a RoutedTask) -> ExecutorFuture<'a, usize> {
         Box::pin(async { Ok(0) })
     }
 
-    /// Sends the stop signal, kills the container after `grace` (whole seconds), and waits for its exit. Succeeds if it does not run or
-    /// exist.
+    /// Sends the stop signal, kills the container after `grace` (whole seconds), and waits for its
+    /// exit. Succeeds if it does not run or exist.
     fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()>;
 
-    /// Like [`Executor::stop`], for a sidecar whose primary stays. New connections to its TCP ports wait for its successor.
+    /// Like [`Executor::stop`], for a sidecar whose primary stays. New connections to its TCP ports
+    /// wait for its successor.
     fn stop_sidecar<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()> {
         self.stop(id, grace)
     }
 
-    /// Reads the grace period from the container, for a task whose spec is unknown. Zero if the container does not exist.
+    /// Reads the grace period from the container, for a task whose spec is unknown. Zero if the
+    /// container does not exist.
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration>;
 
-    /// Kills and removes a container with its anonymous volumes, and keeps the end of its log. Succeeds if it does not exist.
+    /// Kills and removes a container with its anonymous volumes, and keeps the end of its log.
+    /// Succeeds if it does not exist.
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
-    /// Whether the task's secret and config files exist. They are in memory, so a reboot removes them.
+    /// Whether the task's secret and config files exist. They are in memory, so a reboot removes
+    /// them.
     fn has_files(&self, task: TaskId) -> ExecutorFuture<'_, bool>;
 
     /// Restores the files of an existing container.
     fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> ExecutorFuture<'a, ()>;
 
-    /// Overwrites the files that differ, and then sends `signal` to its container. A container that has not started needs none.
+    /// Overwrites the files that differ, and then sends `signal` to its container. A container that
+    /// has not started needs none.
     ///
-    /// Sends no signal for equal files, unless an earlier call wrote them and did not finish, even in another agent process.
+    /// Sends no signal for equal files, unless an earlier call wrote them and did not finish, even
+    /// in another agent process.
     fn reload_files<'a>(
         &'a self,
         task: TaskId,
@@ -136,9 +163,13 @@ pub trait Executor: Send + Sync + 'static {
 
     fn inspect<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Option<Container>>;
 
-    /// Streams the log in chunks of complete entries, see [`swarm_protocol::logs`]. A slow reader blocks the engine's log reader, but not
-    /// the container. A missing container has an empty log.
-    fn logs<'a>(&'a self, _id: &'a ContainerId, _options: &'a LogOptions) -> ExecutorFuture<'a, LogChunks> {
+    /// Streams the log in chunks of complete entries, see [`swarm_protocol::logs`]. A slow reader
+    /// blocks the engine's log reader, but not the container. A missing container has an empty log.
+    fn logs<'a>(
+        &'a self,
+        _id: &'a ContainerId,
+        _options: &'a LogOptions,
+    ) -> ExecutorFuture<'a, LogChunks> {
         Box::pin(async { Ok(futures_util::stream::empty().boxed()) })
     }
 
@@ -153,17 +184,23 @@ pub trait Executor: Send + Sync + 'static {
     /// Includes containers that do not run.
     fn list_containers(&self, node: NodeId) -> ExecutorFuture<'_, Vec<ListedContainer>>;
 
-    /// Lists the task containers that this agent created under another node id than `current`. Never lists those of another agent or of
-    /// Docker Swarm.
-    fn list_former_containers(&self, current: Option<NodeId>) -> ExecutorFuture<'_, Vec<ListedContainer>>;
+    /// Lists the task containers that this agent created under another node id than `current`.
+    /// Never lists those of another agent or of Docker Swarm.
+    fn list_former_containers(
+        &self,
+        current: Option<NodeId>,
+    ) -> ExecutorFuture<'_, Vec<ListedContainer>>;
 
-    /// Streams the node's container events, starting shortly before the call. The stream ends or fails when the engine disconnects, and the
-    /// events of the outage are lost.
+    /// Streams the node's container events, starting shortly before the call. The stream ends or
+    /// fails when the engine disconnects, and the events of the outage are lost.
     fn events(&self, node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>>;
 }
 
 /// Gives a running container its stop signal and its grace period, and then removes it.
-pub(crate) async fn stop_and_remove(executor: &dyn Executor, container: &ListedContainer) -> Result<(), ExecutorError> {
+pub(crate) async fn stop_and_remove(
+    executor: &dyn Executor,
+    container: &ListedContainer,
+) -> Result<(), ExecutorError> {
     if container.running {
         executor.stop(&container.id, executor.observe_stop_grace(&container.id).await?).await?;
     }
@@ -171,8 +208,14 @@ pub(crate) async fn stop_and_remove(executor: &dyn Executor, container: &ListedC
 }
 
 /// Handles all containers concurrently, and returns the first failure.
-pub(crate) async fn stop_and_remove_all(executor: &dyn Executor, containers: &[ListedContainer]) -> Result<(), ExecutorError> {
-    join_all(containers.iter().map(|container| stop_and_remove(executor, container))).await.into_iter().collect()
+pub(crate) async fn stop_and_remove_all(
+    executor: &dyn Executor,
+    containers: &[ListedContainer],
+) -> Result<(), ExecutorError> {
+    join_all(containers.iter().map(|container| stop_and_remove(executor, container)))
+        .await
+        .into_iter()
+        .collect()
 }
 
 /// The engine's id of a container: 64 hexadecimal digits with dockerd.
@@ -242,7 +285,8 @@ pub struct ExitStatus {
 pub enum StopOrigin {
     /// The container did not outlive its engine or its host.
     Engine,
-    /// A client of the engine sent a signal, as `docker stop` does. The executor checks this only for the exit code 0.
+    /// A client of the engine sent a signal, as `docker stop` does. The executor checks this only
+    /// for the exit code 0.
     Client,
 }
 

@@ -1,4 +1,5 @@
-//! Detects the exit of a container's process without the engine. A stopping dockerd closes its API before it stops its containers.
+//! Detects the exit of a container's process without the engine. A stopping dockerd closes its API
+//! before it stops its containers.
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
 
@@ -9,7 +10,8 @@ use std::{
 };
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// Returns a future that ends with the process. Fails before Linux 5.3, and if the engine runs in another PID namespace.
+/// Returns a future that ends with the process. Fails before Linux 5.3, and if the engine runs in
+/// another PID namespace.
 pub(super) fn watch_process(container: &str, pid: i64) -> io::Result<BoxFuture<'static, ()>> {
     // SAFETY: the call takes no pointer.
     let fd = nix::errno::Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;

@@ -1,4 +1,5 @@
-//! Words the error of a task whose image is missing. The table of tasks shows only the first 30 characters, so the cause comes first.
+//! Words the error of a task whose image is missing. The table of tasks shows only the first 30
+//! characters, so the cause comes first.
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PullFailure {
@@ -14,7 +15,8 @@ impl PullFailure {
         Self { cause: root_cause(&text).to_owned(), details: text, has_local_copy: false }
     }
 
-    /// Adds the reason why the other nodes did not help, which says more than the absence of a local image from a registry.
+    /// Adds the reason why the other nodes did not help, which says more than the absence of a
+    /// local image from a registry.
     #[must_use]
     pub fn with_cause(self, cause: String) -> Self {
         Self { cause, ..self }
@@ -40,7 +42,9 @@ impl PullFailure {
 /// The engine's errors start with the request and end with the cause. A link may follow.
 fn root_cause(text: &str) -> &str {
     let first_line = text.lines().next().unwrap_or_default();
-    let is_cause = |part: &&str| !part.is_empty() && !part.starts_with(['"', '<', '{']) && !part.starts_with("http");
+    let is_cause = |part: &&str| {
+        !part.is_empty() && !part.starts_with(['"', '<', '{']) && !part.starts_with("http")
+    };
     first_line.rsplit(": ").map(str::trim).find(is_cause).unwrap_or(first_line)
 }
 
@@ -51,11 +55,23 @@ mod tests {
     #[test]
     fn the_cause_comes_first() {
         for (text, cause) in [
-            (r#"Head "http://r:5000/v2/a/manifests/1": no basic auth credentials"#, "no basic auth credentials"),
-            ("unexpected status from HEAD request to https://r/v2/a/manifests/1: 401 Unauthorized", "401 Unauthorized"),
-            (r#"Get "https://r/v2/": dial tcp: lookup r on 10.0.0.1:53: no such host"#, "no such host"),
+            (
+                r#"Head "http://r:5000/v2/a/manifests/1": no basic auth credentials"#,
+                "no basic auth credentials",
+            ),
+            (
+                "unexpected status from HEAD request to https://r/v2/a/manifests/1: 401 Unauthorized",
+                "401 Unauthorized",
+            ),
+            (
+                r#"Get "https://r/v2/": dial tcp: lookup r on 10.0.0.1:53: no such host"#,
+                "no such host",
+            ),
             ("manifest for a:1 not found: manifest unknown: manifest unknown", "manifest unknown"),
-            ("toomanyrequests: Rate limit reached, see: https://r/limits", "Rate limit reached, see"),
+            (
+                "toomanyrequests: Rate limit reached, see: https://r/limits",
+                "Rate limit reached, see",
+            ),
             (r#"Head "https://r/v2/a/manifests/1": unauthorized: "#, "unauthorized"),
             ("no progress for 120 s", "no progress for 120 s"),
         ] {

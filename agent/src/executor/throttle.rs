@@ -1,7 +1,7 @@
 //! Limits the concurrent operations of one kind on the engine.
 //!
-//! An operation is slow because the host is overloaded, or because it waits for something of its own, such as a network file system. Only
-//! in the second case may another one begin.
+//! An operation is slow because the host is overloaded, or because it waits for something of its
+//! own, such as a network file system. Only in the second case may another one begin.
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
 
@@ -30,7 +30,8 @@ const VERSION_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Throttle {
     permits: Semaphore,
-    /// Admits one [`StartPriority::Later`] at a time to the queue of `permits`, so those yield and still never starve.
+    /// Admits one [`StartPriority::Later`] at a time to the queue of `permits`, so those yield and
+    /// still never starve.
     later_turn: Mutex<()>,
     load: Option<LoadProbe>,
 }
@@ -42,7 +43,9 @@ impl Throttle {
     }
 
     pub(super) async fn run<T>(&self, priority: StartPriority, work: impl Future<Output = T>) -> T {
-        let turn = OptionFuture::from((priority == StartPriority::Later).then(|| self.later_turn.lock())).await;
+        let turn =
+            OptionFuture::from((priority == StartPriority::Later).then(|| self.later_turn.lock()))
+                .await;
         let permit = self.permits.acquire().await.expect("the semaphore is never closed");
         drop(turn);
         let mut work = std::pin::pin!(work);
@@ -59,8 +62,8 @@ impl Throttle {
         loop {
             sleep(SLOW_AFTER).await;
             let Some(load) = &self.load else { return };
-            let waits_for_disk =
-                started_at.elapsed() < DISK_WAIT_MAX && read_io_pressure().is_some_and(|percent| percent > IO_PRESSURE_PERCENT_MAX);
+            let waits_for_disk = started_at.elapsed() < DISK_WAIT_MAX
+                && read_io_pressure().is_some_and(|percent| percent > IO_PRESSURE_PERCENT_MAX);
             if self.permits.available_permits() == 0 && !waits_for_disk && load.is_idle().await {
                 return;
             }
@@ -87,7 +90,14 @@ impl LoadProbe {
         let engine = self.engine.clone();
         let probe = tokio::spawn(async move {
             let started_at = Instant::now();
-            let response = backend::fetch(&engine, Method::GET, "/version", backend::ENGINE_REQUEST_TIMEOUT, VERSION_BYTES_MAX).await;
+            let response = backend::fetch(
+                &engine,
+                Method::GET,
+                "/version",
+                backend::ENGINE_REQUEST_TIMEOUT,
+                VERSION_BYTES_MAX,
+            )
+            .await;
             *next_probe_at = Instant::now() + PAUSE_FACTOR * started_at.elapsed();
             response.is_ok() && started_at.elapsed() < IDLE_RESPONSE_MAX
         });
@@ -97,7 +107,13 @@ impl LoadProbe {
 
 /// Returns `None` on a kernel without pressure stall information.
 fn read_io_pressure() -> Option<f64> {
-    std::fs::read_to_string("/proc/pressure/io").ok()?.strip_prefix("some avg10=")?.split(' ').next()?.parse().ok()
+    std::fs::read_to_string("/proc/pressure/io")
+        .ok()?
+        .strip_prefix("some avg10=")?
+        .split(' ')
+        .next()?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]
@@ -107,7 +123,11 @@ mod tests {
     use futures_util::future::join_all;
 
     /// Returns the second at which each operation begins.
-    async fn run_all(load: Option<LoadProbe>, seconds: u64, priorities: &[StartPriority]) -> Vec<u64> {
+    async fn run_all(
+        load: Option<LoadProbe>,
+        seconds: u64,
+        priorities: &[StartPriority],
+    ) -> Vec<u64> {
         let throttle = Throttle::new(1, load);
         let start = Instant::now();
         let work = async || {
@@ -120,7 +140,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn further_replicas_yield() {
-        assert_eq!(run_all(None, 1, &[Later, Later, Later, Later, First, First]).await, [0, 1, 4, 5, 2, 3]);
+        assert_eq!(
+            run_all(None, 1, &[Later, Later, Later, Later, First, First]).await,
+            [0, 1, 4, 5, 2, 3]
+        );
     }
 
     #[tokio::test(start_paused = true)]

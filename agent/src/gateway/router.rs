@@ -18,8 +18,8 @@ use super::{
     routes::{Handler, Route, Socket},
 };
 use crate::{
-    backend::ByteStream, doctor::Doctor, executor::docker::TaskFiles, images::Images, listener::Listener, membership::Membership,
-    network::Networks, volumes::Volumes,
+    backend::ByteStream, doctor::Doctor, executor::docker::TaskFiles, images::Images,
+    listener::Listener, membership::Membership, network::Networks, volumes::Volumes,
 };
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -30,7 +30,8 @@ use tokio_util::sync::CancellationToken;
 
 const IN_PROCESS_BUFFER_BYTES: usize = 64 << 10;
 
-/// The parts of the agent that some handlers use. Without one, its requests pass to the engine or fail.
+/// The parts of the agent that some handlers use. Without one, its requests pass to the engine or
+/// fail.
 #[derive(Default)]
 pub struct NodeServices {
     pub(crate) networks: Option<Networks>,
@@ -69,15 +70,34 @@ struct Call<'a> {
 
 impl Gateway {
     #[must_use]
-    pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf, services: NodeServices) -> Arc<Self> {
+    pub fn new(
+        engine: Arc<Engine>,
+        membership: Arc<dyn Membership>,
+        manager_socket: PathBuf,
+        services: NodeServices,
+    ) -> Arc<Self> {
         let NodeServices { networks, doctor, images, task_files, volumes, volume_guard } = services;
         let manager = ManagerClient::new(manager_socket, membership.clone());
-        let networks = NetworkApi { engine: engine.clone(), manager: manager.clone(), membership: membership.clone(), networks };
+        let networks = NetworkApi {
+            engine: engine.clone(),
+            manager: manager.clone(),
+            membership: membership.clone(),
+            networks,
+        };
         Arc::new(Self {
             nodes: NodeClient::new(manager.endpoint().clone(), membership.clone()),
-            containers: ContainerApi { engine: engine.clone(), networks: networks.clone(), task_files },
+            containers: ContainerApi {
+                engine: engine.clone(),
+                networks: networks.clone(),
+                task_files,
+            },
             node: NodeApi { engine: engine.clone(), images: images.clone() },
-            pinning: ImagePinning { engine: engine.clone(), manager: manager.clone(), membership: membership.clone(), images },
+            pinning: ImagePinning {
+                engine: engine.clone(),
+                manager: manager.clone(),
+                membership: membership.clone(),
+                images,
+            },
             host: HostApi {
                 engine: engine.clone(),
                 manager: manager.clone(),
@@ -97,39 +117,80 @@ impl Gateway {
     }
 
     /// Serves until `stop` is cancelled, then gives open requests a grace period.
-    pub async fn serve(self: Arc<Self>, listener: Listener, socket: Socket, stop: CancellationToken) {
+    pub async fn serve(
+        self: Arc<Self>,
+        listener: Listener,
+        socket: Socket,
+        stop: CancellationToken,
+    ) {
         let closing = stop.clone();
         listener
             .serve(
-                move |stream, caller| self.clone().serve_stream(stream, socket, caller.on_connection(rand::random()), closing.clone()),
+                move |stream, caller| {
+                    self.clone().serve_stream(
+                        stream,
+                        socket,
+                        caller.on_connection(rand::random()),
+                        closing.clone(),
+                    )
+                },
                 stop,
             )
             .await;
     }
 
     /// Serves the streams that managers open to this node, until `stop` is cancelled.
-    pub(crate) async fn serve_node_streams(self: Arc<Self>, mut streams_rx: mpsc::Receiver<Box<dyn ByteStream>>, stop: CancellationToken) {
+    pub(crate) async fn serve_node_streams(
+        self: Arc<Self>,
+        mut streams_rx: mpsc::Receiver<Box<dyn ByteStream>>,
+        stop: CancellationToken,
+    ) {
         while let Some(stream) = stop.run_until_cancelled(streams_rx.recv()).await.flatten() {
-            tokio::spawn(self.clone().serve_stream(stream, Socket::NodeStream, Caller::new("the agent of a manager"), stop.clone()));
+            tokio::spawn(self.clone().serve_stream(
+                stream,
+                Socket::NodeStream,
+                Caller::new("the agent of a manager"),
+                stop.clone(),
+            ));
         }
     }
 
-    async fn serve_stream(self: Arc<Self>, stream: Box<dyn ByteStream>, socket: Socket, caller: Caller, stop: CancellationToken) {
+    async fn serve_stream(
+        self: Arc<Self>,
+        stream: Box<dyn ByteStream>,
+        socket: Socket,
+        caller: Caller,
+        stop: CancellationToken,
+    ) {
         serve_connection(stream, |request| self.handle(request, socket, &caller), stop).await;
     }
 
-    async fn handle(self: &Arc<Self>, request: Request<Incoming>, socket: Socket, caller: &Caller) -> Response<Body> {
-        let mut response = self.dispatch(request, socket, caller).await.unwrap_or_else(|error| reply::error(error.status, &error.message));
+    async fn handle(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        socket: Socket,
+        caller: &Caller,
+    ) -> Response<Body> {
+        let mut response = self
+            .dispatch(request, socket, caller)
+            .await
+            .unwrap_or_else(|error| reply::error(error.status, &error.message));
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             self.engine.last_info().add_default_headers(response.headers_mut());
         }
         response
     }
 
-    async fn dispatch(self: &Arc<Self>, request: Request<Incoming>, socket: Socket, caller: &Caller) -> Result<Response<Body>, ApiError> {
+    async fn dispatch(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        socket: Socket,
+        caller: &Caller,
+    ) -> Result<Response<Body>, ApiError> {
         let target = &match Target::of(&request, version::OLDEST) {
             Ok(target) => target,
-            // Only these requests wait for a probe, so that cluster requests work while the engine hangs.
+            // Only these requests wait for a probe, so that cluster requests work while the engine
+            // hangs.
             Err(_) => {
                 let engine = Box::pin(self.engine.info_or_last()).await;
                 Target::of(&request, engine.oldest.min(version::OLDEST))?
@@ -143,8 +204,12 @@ impl Gateway {
         }
         // These futures are large, and hyper moves its future several times for each request.
         let result = match socket {
-            _ if route.remote_sockets.contains(&socket) => Box::pin(self.run_on_any_node(request, call)).await,
-            Socket::NodeStream => Box::pin(self.engine.unless_hanging(Box::pin(self.run(request, call)))).await,
+            _ if route.remote_sockets.contains(&socket) => {
+                Box::pin(self.run_on_any_node(request, call)).await
+            }
+            Socket::NodeStream => {
+                Box::pin(self.engine.unless_hanging(Box::pin(self.run(request, call)))).await
+            }
             Socket::Host | Socket::Cluster => Box::pin(self.run(request, call)).await,
         };
         result.inspect_err(|ApiError { status, message }| {
@@ -152,7 +217,11 @@ impl Gateway {
         })
     }
 
-    async fn run_on_any_node(self: &Arc<Self>, request: Request<Incoming>, call: Call<'_>) -> Result<Response<Body>, ApiError> {
+    async fn run_on_any_node(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        call: Call<'_>,
+    ) -> Result<Response<Body>, ApiError> {
         let Call { route, target, name, .. } = call;
         if route.handler == Handler::RenameUniquely {
             self.cluster(call).check_new_name(target).await?;
@@ -165,15 +234,33 @@ impl Gateway {
         let response = match delivery {
             Delivery::Response(response) => response,
             Delivery::ThisHost(request, target) => {
-                Box::pin(self.run(*request, Call { target: &target, name: route.match_path(&target.path).unwrap_or(name), ..call })).await?
+                Box::pin(self.run(
+                    *request,
+                    Call {
+                        target: &target,
+                        name: route.match_path(&target.path).unwrap_or(name),
+                        ..call
+                    },
+                ))
+                .await?
             }
         };
-        if route.handler == Handler::InspectWithNode { self.cluster(call).add_node(response, target).await } else { Ok(response) }
+        if route.handler == Handler::InspectWithNode {
+            self.cluster(call).add_node(response, target).await
+        } else {
+            Ok(response)
+        }
     }
 
-    async fn run(self: &Arc<Self>, request: Request<Incoming>, call: Call<'_>) -> Result<Response<Body>, ApiError> {
+    async fn run(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        call: Call<'_>,
+    ) -> Result<Response<Body>, ApiError> {
         let Call { socket, caller, route, target, name } = call;
-        let Self { engine, manager, networks, containers, host, pinning, node, creation_times, .. } = &**self;
+        let Self {
+            engine, manager, networks, containers, host, pinning, node, creation_times, ..
+        } = &**self;
         match route.handler {
             Handler::Engine | Handler::RenameUniquely => engine.forward(request, target).await,
             Handler::Manager => manager.forward(request, target, caller).await,
@@ -190,35 +277,58 @@ impl Gateway {
             Handler::Reconnect => host.reconnect(request).await,
             Handler::Leave => host.leave(&target.query).await,
             Handler::Unlock => host.unlock(request).await,
-            Handler::Distribution => pinning.distribution(request, target, name, socket == Socket::NodeStream).await,
+            Handler::Distribution => {
+                pinning.distribution(request, target, name, socket == Socket::NodeStream).await
+            }
             Handler::Build => {
                 manager.require_manager()?;
                 build_image(node.images.clone(), request, target).await
             }
             Handler::UpdateService => pinning.update_service(request, target, caller).await,
-            Handler::ListNetworks => networks.list(&target.at("/networks").with_query(&target.query), caller).await,
+            Handler::ListNetworks => {
+                networks.list(&target.at("/networks").with_query(&target.query), caller).await
+            }
             Handler::Network => networks.inspect_or_remove(request, target, caller).await,
-            Handler::CreateNetwork => networks.create(body::read(request.into_body()).await?, target, caller).await,
+            Handler::CreateNetwork => {
+                networks.create(body::read(request.into_body()).await?, target, caller).await
+            }
             Handler::PruneNetworks => networks.prune(target, caller).await,
             Handler::Connect => networks.connect(request, target, name).await,
             Handler::Disconnect => networks.disconnect(request, target, name).await,
             Handler::CreateContainer => networks.create_container(request, target).await,
             Handler::ListContainers => containers.list(target).await.map(relay),
-            Handler::InspectContainer | Handler::InspectWithNode => containers.inspect(target).await.map(relay),
+            Handler::InspectContainer | Handler::InspectWithNode => {
+                containers.inspect(target).await.map(relay)
+            }
             Handler::StartContainer => containers.start(request, target, name).await,
             Handler::Commit => containers.commit(request, target).await,
             Handler::DiskUsage => containers.disk_usage(target).await.map(relay),
-            Handler::ListContainersWithTimes => creation_times.add_to(engine, containers.list(target)).await,
-            Handler::DiskUsageWithTimes => creation_times.add_to(engine, containers.disk_usage(target)).await,
+            Handler::ListContainersWithTimes => {
+                creation_times.add_to(engine, containers.list(target)).await
+            }
+            Handler::DiskUsageWithTimes => {
+                creation_times.add_to(engine, containers.disk_usage(target)).await
+            }
             Handler::Survey => node.survey(request).await,
             Handler::FetchImage => node.fetch_image(request).await,
-            Handler::VolumeStream => Ok(accept_volume_stream(self.volumes.clone().ok_or_else(status::page_not_found)?, request)),
-            Handler::RemoveLocalVolume => self.volume_guard.remove(engine, request, target, name).await,
+            Handler::VolumeStream => Ok(accept_volume_stream(
+                self.volumes.clone().ok_or_else(status::page_not_found)?,
+                request,
+            )),
+            Handler::RemoveLocalVolume => {
+                self.volume_guard.remove(engine, request, target, name).await
+            }
             Handler::PruneVolumes => self.volume_guard.prune(engine, request, target).await,
-            Handler::Merge(merged) => self.cluster(call).serve_merged(merged, &request.into_parts().0.method, target).await,
+            Handler::Merge(merged) => {
+                self.cluster(call)
+                    .serve_merged(merged, &request.into_parts().0.method, target)
+                    .await
+            }
             Handler::EventsOfAllNodes => self.cluster(call).nodes.events(target).await,
             Handler::NetworkOfAllNodes => self.cluster(call).inspect_network(request, target).await,
-            Handler::CreateOverlayNetwork => self.cluster(call).create_network(request, target).await,
+            Handler::CreateOverlayNetwork => {
+                self.cluster(call).create_network(request, target).await
+            }
             Handler::ConnectOnAnyNode => self.cluster(call).connect(request, target).await,
             Handler::PlaceContainer => self.cluster(call).create_container(request, target).await,
             Handler::CreateVolume => self.cluster(call).create_volume(request, target).await,
@@ -228,7 +338,13 @@ impl Gateway {
 
     fn remote<'a>(&'a self, Call { socket, caller, .. }: Call<'a>) -> RemoteAccess<'a> {
         let Self { containers, nodes, host, .. } = self;
-        RemoteAccess { containers, nodes, membership: &*host.membership, caller, is_cluster_socket: socket == Socket::Cluster }
+        RemoteAccess {
+            containers,
+            nodes,
+            membership: &*host.membership,
+            caller,
+            is_cluster_socket: socket == Socket::Cluster,
+        }
     }
 
     fn cluster<'a>(self: &'a Arc<Self>, call: Call<'a>) -> ClusterSocket<'a> {
@@ -236,12 +352,24 @@ impl Gateway {
         let caller = call.caller.clone();
         let connect_in_process = Arc::new(move |socket| {
             let (client, server) = tokio::io::duplex(IN_PROCESS_BUFFER_BYTES);
-            tokio::spawn(gateway.clone().serve_stream(Box::new(server), socket, caller.clone(), CancellationToken::new()));
+            tokio::spawn(gateway.clone().serve_stream(
+                Box::new(server),
+                socket,
+                caller.clone(),
+                CancellationToken::new(),
+            ));
             Box::new(client) as Box<dyn ByteStream>
         });
         let Self { engine, networks, placement_lock, .. } = &**self;
         let nodes = Nodes { client: self.nodes.clone(), connect_in_process };
-        ClusterSocket { nodes, remote: self.remote(call), engine, networks, images: self.node.images.as_ref(), placement_lock }
+        ClusterSocket {
+            nodes,
+            remote: self.remote(call),
+            engine,
+            networks,
+            images: self.node.images.as_ref(),
+            placement_lock,
+        }
     }
 }
 
@@ -249,9 +377,15 @@ fn rejection(socket: Socket, method: &Method, target: &Target) -> ApiError {
     match socket {
         Socket::Host => status::page_not_found(),
         Socket::Cluster => {
-            let message = format!("{method} {} is not supported on the cluster socket; use the socket of a node", target.path);
+            let message = format!(
+                "{method} {} is not supported on the cluster socket; use the socket of a node",
+                target.path
+            );
             ApiError::new(StatusCode::NOT_IMPLEMENTED, message)
         }
-        Socket::NodeStream => ApiError::new(StatusCode::FORBIDDEN, "this node does not serve the request to other nodes"),
+        Socket::NodeStream => ApiError::new(
+            StatusCode::FORBIDDEN,
+            "this node does not serve the request to other nodes",
+        ),
     }
 }

@@ -1,9 +1,12 @@
-//! The one table that decides what a request is: which sockets serve it, and which handler responds.
+//! The one table that decides what a request is: which sockets serve it, and which handler
+//! responds.
 //!
-//! The first matching row counts. `cargo test -p swarm-agent --lib print_table -- --nocapture` prints the table.
+//! The first matching row counts. `cargo test -p swarm-agent --lib print_table -- --nocapture`
+//! prints the table.
 //!
 //! Invariants:
-//! - The host's socket passes a request without a row to the engine, and the other sockets reject it.
+//! - The host's socket passes a request without a row to the engine, and the other sockets reject
+//!   it.
 //! - No path of Docker's swarm mode reaches the engine.
 
 use Handler::*;
@@ -78,27 +81,36 @@ const ROUTES: &[Route] = &[
     route("POST", "/containers/{container}/resize", ALL, Engine).remote(HOST_CLUSTER, None),
     route("HEAD", "/containers/{container}/archive", ALL, Engine).remote(HOST_CLUSTER, None),
     // These add an event. The request reader turns a `POST` for a raw stream into a `CONNECT`.
-    route("GET", "/containers/{container}/archive", ALL, Engine).remote(HOST_CLUSTER, Some("copy-from")),
-    route("PUT", "/containers/{container}/archive", ALL, Engine).remote(HOST_CLUSTER, Some("copy-to")),
+    route("GET", "/containers/{container}/archive", ALL, Engine)
+        .remote(HOST_CLUSTER, Some("copy-from")),
+    route("PUT", "/containers/{container}/archive", ALL, Engine)
+        .remote(HOST_CLUSTER, Some("copy-to")),
     route("GET", "/containers/{container}/logs", ALL, Engine).remote(HOST_CLUSTER, Some("logs")),
     route("GET", "/containers/{container}/top", ALL, Engine).remote(HOST_CLUSTER, Some("top")),
     route("POST", "/containers/{container}/exec", ALL, Engine).remote(HOST_CLUSTER, Some("exec")),
-    route("POST", "/containers/{container}/attach", ALL, Engine).remote(HOST_CLUSTER, Some("attach")),
-    route("CONNECT", "/containers/{container}/attach", ALL, Engine).remote(HOST_CLUSTER, Some("attach")),
-    route("GET", "/containers/{container}/attach/ws", ALL, Engine).remote(HOST_CLUSTER, Some("attach")),
-    route("POST", "/containers/{container}/restart", ALL, StartContainer).remote(HOST_CLUSTER, Some("restart")),
+    route("POST", "/containers/{container}/attach", ALL, Engine)
+        .remote(HOST_CLUSTER, Some("attach")),
+    route("CONNECT", "/containers/{container}/attach", ALL, Engine)
+        .remote(HOST_CLUSTER, Some("attach")),
+    route("GET", "/containers/{container}/attach/ws", ALL, Engine)
+        .remote(HOST_CLUSTER, Some("attach")),
+    route("POST", "/containers/{container}/restart", ALL, StartContainer)
+        .remote(HOST_CLUSTER, Some("restart")),
     route("POST", "/containers/{container}/kill", ALL, Engine).remote(HOST_CLUSTER, Some("kill")),
     route("POST", "/containers/{container}/stop", ALL, Engine).remote(HOST_CLUSTER, Some("stop")),
     route("POST", "/exec/{name}/start", ALL, Engine).remote(HOST_CLUSTER, None),
     route("CONNECT", "/exec/{name}/start", ALL, Engine).remote(HOST_CLUSTER, None),
     route("POST", "/exec/{name}/resize", ALL, Engine).remote(HOST_CLUSTER, None),
     route("GET", "/exec/{name}/json", ALL, Engine).remote(HOST_CLUSTER, None),
-    // These reach other nodes only from the cluster socket, because scripts use them to set up or clean up one host.
-    route("POST", "/containers/{container}/start", ALL, StartContainer).remote(CLUSTER, Some("start")),
+    // These reach other nodes only from the cluster socket, because scripts use them to set up or
+    // clean up one host.
+    route("POST", "/containers/{container}/start", ALL, StartContainer)
+        .remote(CLUSTER, Some("start")),
     route("DELETE", "/containers/{container}", ALL, Engine).remote(CLUSTER, Some("remove")),
     route("DELETE", "/containers/{container}/", ALL, Engine).remote(CLUSTER, Some("remove")),
     route("POST", "/containers/{container}/rename", HOST_NODE, Engine),
-    route("POST", "/containers/{container}/rename", CLUSTER, RenameUniquely).remote(CLUSTER, Some("rename")),
+    route("POST", "/containers/{container}/rename", CLUSTER, RenameUniquely)
+        .remote(CLUSTER, Some("rename")),
     route("POST", "/containers/{container}/update", ALL, Engine).remote(CLUSTER, Some("update")),
     route("POST", "/containers/{container}/pause", ALL, Engine).remote(CLUSTER, Some("pause")),
     route("POST", "/containers/{container}/unpause", ALL, Engine).remote(CLUSTER, Some("unpause")),
@@ -166,11 +178,13 @@ const ROUTES: &[Route] = &[
 /// The way by which a request arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Socket {
-    /// The ordinary sockets and ports. They reach the containers of this host and, by name, those of other nodes.
+    /// The ordinary sockets and ports. They reach the containers of this host and, by name, those
+    /// of other nodes.
     Host,
     /// The cluster socket, which reaches the containers of all nodes.
     Cluster,
-    /// A stream from the agent of a manager. It reaches only this host, so that a request cannot loop between managers.
+    /// A stream from the agent of a manager. It reaches only this host, so that a request cannot
+    /// loop between managers.
     NodeStream,
 }
 
@@ -244,40 +258,65 @@ pub(super) enum MergedRequest {
 #[derive(Debug, PartialEq)]
 pub(super) struct Route {
     method: &'static str,
-    /// `{name}` is one segment, and `{path}` may contain slashes. `{container}` is one segment after optional slashes, because the engine
-    /// shows names with a leading slash. A final `/**` matches the path before it, and all below it.
+    /// `{name}` is one segment, and `{path}` may contain slashes. `{container}` is one segment
+    /// after optional slashes, because the engine shows names with a leading slash. A final `/**`
+    /// matches the path before it, and all below it.
     pub(super) path: &'static str,
     sockets: &'static [Socket],
     pub(super) handler: Handler,
-    /// The sockets on which the request follows its container to another node. The handler serves a container of this host.
+    /// The sockets on which the request follows its container to another node. The handler serves a
+    /// container of this host.
     pub(super) remote_sockets: &'static [Socket],
     /// Names the access to another node in the events. `None` adds no event.
     pub(super) operation: Option<&'static str>,
 }
 
-const fn route(method: &'static str, path: &'static str, sockets: &'static [Socket], handler: Handler) -> Route {
+const fn route(
+    method: &'static str,
+    path: &'static str,
+    sockets: &'static [Socket],
+    handler: Handler,
+) -> Route {
     Route { method, path, sockets, handler, remote_sockets: &[], operation: None }
 }
 
 impl Route {
-    const fn remote(self, remote_sockets: &'static [Socket], operation: Option<&'static str>) -> Self {
+    const fn remote(
+        self,
+        remote_sockets: &'static [Socket],
+        operation: Option<&'static str>,
+    ) -> Self {
         Self { remote_sockets, operation, ..self }
     }
 
-    /// Returns the row of a request, and the value of its parameter. `path` must be decoded and have no version prefix.
-    pub(super) fn find<'a>(socket: Socket, method: &Method, path: &'a str) -> (&'static Self, &'a str) {
-        let mut routes = ROUTES.iter().filter(|route| ["*", method.as_str()].contains(&route.method) && route.sockets.contains(&socket));
-        routes.find_map(|route| Some((route, route.match_path(path)?))).expect("the last row matches every request")
+    /// Returns the row of a request, and the value of its parameter. `path` must be decoded and
+    /// have no version prefix.
+    pub(super) fn find<'a>(
+        socket: Socket,
+        method: &Method,
+        path: &'a str,
+    ) -> (&'static Self, &'a str) {
+        let mut routes = ROUTES.iter().filter(|route| {
+            ["*", method.as_str()].contains(&route.method) && route.sockets.contains(&socket)
+        });
+        routes
+            .find_map(|route| Some((route, route.match_path(path)?)))
+            .expect("the last row matches every request")
     }
 
     /// Returns the value of the parameter, which is empty if the row has none.
     pub(super) fn match_path<'a>(&self, path: &'a str) -> Option<&'a str> {
         if let Some(root) = self.path.strip_suffix("/**") {
-            return (root.is_empty() || path.trim_start_matches('/').split('/').next() == root.get(1..)).then_some("");
+            return (root.is_empty()
+                || path.trim_start_matches('/').split('/').next() == root.get(1..))
+            .then_some("");
         }
-        let Some((prefix, rest)) = self.path.split_once('{') else { return (self.path == path).then_some("") };
+        let Some((prefix, rest)) = self.path.split_once('{') else {
+            return (self.path == path).then_some("");
+        };
         let value = path.strip_prefix(prefix)?.strip_suffix(self.suffix())?;
-        let value = if rest.starts_with("container}") { value.trim_start_matches('/') } else { value };
+        let value =
+            if rest.starts_with("container}") { value.trim_start_matches('/') } else { value };
         (!value.is_empty() && (rest.starts_with("path}") || !value.contains('/'))).then_some(value)
     }
 
@@ -300,30 +339,57 @@ mod tests {
 
     #[test]
     fn print_table() {
-        let names = |sockets: &[Socket]| sockets.iter().map(|socket| format!("{socket:?}")).collect::<Vec<_>>().join(", ");
-        println!("| Method | Path | Sockets | Handler | Follows its container from |\n|---|---|---|---|---|");
+        let names = |sockets: &[Socket]| {
+            sockets.iter().map(|socket| format!("{socket:?}")).collect::<Vec<_>>().join(", ")
+        };
+        println!(
+            "| Method | Path | Sockets | Handler | Follows its container from |\n|---|---|---|---|---|"
+        );
         for Route { method, path, sockets, handler, remote_sockets, .. } in ROUTES {
-            println!("| {method} | `{path}` | {} | {handler:?} | {} |", names(sockets), names(remote_sockets));
+            println!(
+                "| {method} | `{path}` | {} | {handler:?} | {} |",
+                names(sockets),
+                names(remote_sockets)
+            );
         }
     }
 
     #[test]
     fn no_row_is_hidden_by_an_earlier_one() {
         for route in ROUTES {
-            let path = route.path.replace("{path}", "a/b").replace("{name}", "a").replace("{container}", "a");
+            let path = route
+                .path
+                .replace("{path}", "a/b")
+                .replace("{name}", "a")
+                .replace("{container}", "a");
             let method = route.method.replace('*', "PATCH").parse().expect("a method");
             let is_found = |socket: &Socket| Route::find(*socket, &method, &path).0 == route;
             assert!(route.sockets.iter().any(is_found), "{route:?}");
-            assert!(route.remote_sockets.iter().all(|socket| route.sockets.contains(socket) && *socket != NodeStream), "{route:?}");
+            assert!(
+                route
+                    .remote_sockets
+                    .iter()
+                    .all(|socket| route.sockets.contains(socket) && *socket != NodeStream),
+                "{route:?}"
+            );
         }
     }
 
     #[test]
     fn a_request_without_a_row_reaches_only_the_engine_of_the_host() {
-        for request in
-            ["POST /plugins/pull", "GET /nodesx", "GET /events/x", "GET /containers/a/b/logs", "OPTIONS /volumes", "GET /", "GET "]
-        {
-            assert_eq!([Host, Cluster, NodeStream].map(|socket| describe(socket, request)), ["Engine", "Reject", "Reject"]);
+        for request in [
+            "POST /plugins/pull",
+            "GET /nodesx",
+            "GET /events/x",
+            "GET /containers/a/b/logs",
+            "OPTIONS /volumes",
+            "GET /",
+            "GET ",
+        ] {
+            assert_eq!(
+                [Host, Cluster, NodeStream].map(|socket| describe(socket, request)),
+                ["Engine", "Reject", "Reject"]
+            );
         }
     }
 
@@ -333,7 +399,15 @@ mod tests {
             assert!(
                 !matches!(
                     route.handler,
-                    Manager | UpdateService | CreateNetwork | Merge(_) | Init | Join | Restore | RestoreFromTarget | Leave
+                    Manager
+                        | UpdateService
+                        | CreateNetwork
+                        | Merge(_)
+                        | Init
+                        | Join
+                        | Restore
+                        | RestoreFromTarget
+                        | Leave
                 ),
                 "{route:?}"
             );
@@ -342,9 +416,12 @@ mod tests {
 
     #[test]
     fn the_openapi_file_lists_exactly_the_own_endpoints() {
-        let text = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/openapi.yaml"));
+        let text =
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/openapi.yaml"));
         let document: serde_json::Value = serde_norway::from_str(text).expect("valid YAML");
-        let mut documented = ["init", "join", "leave", "unlock"].map(|of_docker| format!("POST /swarm/{of_docker}")).to_vec();
+        let mut documented = ["init", "join", "leave", "unlock"]
+            .map(|of_docker| format!("POST /swarm/{of_docker}"))
+            .to_vec();
         for (path, operations) in document["paths"].as_object().expect("paths") {
             for (method, operation) in operations.as_object().expect("operations") {
                 let request = format!("{} {path}", method.to_uppercase());
@@ -356,7 +433,11 @@ mod tests {
                 }
             }
         }
-        let is_own = |route: &&Route| route.path.starts_with("/swarm/") && route.sockets.contains(&Host) && route.method != "*";
+        let is_own = |route: &&Route| {
+            route.path.starts_with("/swarm/")
+                && route.sockets.contains(&Host)
+                && route.method != "*"
+        };
         let mut served: Vec<_> = ROUTES
             .iter()
             .filter(is_own)

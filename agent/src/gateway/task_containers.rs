@@ -1,8 +1,12 @@
-//! Shows the container of a task as Docker Swarm does. Hides the agent's mounts and labels, and adds the ports that the agent publishes.
+//! Shows the container of a task as Docker Swarm does. Hides the agent's mounts and labels, and
+//! adds the ports that the agent publishes.
 
 use crate::{
     network::RESOLV_CONF,
-    task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID, parse_ports},
+    task_labels::{
+        LABEL_CREATOR, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID,
+        parse_ports,
+    },
 };
 use serde_json::{Value, json};
 use swarm_protocol::images::ImageName;
@@ -21,7 +25,10 @@ pub(super) fn edit_summary(summary: &mut Value) {
     show_requested_image(summary);
     let published = take_agent_labels(summary.get_mut("Labels"));
     let is_running = summary["State"] == "running" || summary["State"] == "paused";
-    let Some(ports) = summary.get_mut("Ports").filter(|_| is_running && !published.is_empty()) else { return };
+    let Some(ports) = summary.get_mut("Ports").filter(|_| is_running && !published.is_empty())
+    else {
+        return;
+    };
     let mut listed = ports.as_array().cloned().unwrap_or_default();
     for PortConfig { target_port, published_port, protocol, .. } in published {
         listed.retain(|port| *port != json!({"PrivatePort": target_port, "Type": protocol}));
@@ -50,7 +57,9 @@ pub(super) fn edit_inspection(container: &mut Value) {
 
 pub(super) fn edit_event(event: &mut Value) {
     if let Some(attributes) = event.pointer_mut("/Actor/Attributes").and_then(Value::as_object_mut)
-        && let Some(requested) = attributes.remove(LABEL_IMAGE).filter(|requested| is_copy_of(attributes.get("image"), requested))
+        && let Some(requested) = attributes
+            .remove(LABEL_IMAGE)
+            .filter(|requested| is_copy_of(attributes.get("image"), requested))
     {
         attributes.insert("image".to_owned(), requested.clone());
         event.get_mut("from").into_iter().for_each(|from| *from = requested.clone());
@@ -59,42 +68,65 @@ pub(super) fn edit_event(event: &mut Value) {
 }
 
 fn show_requested_image(container: &mut Value) {
-    let requested = container.get_mut("Labels").and_then(Value::as_object_mut).and_then(|labels| labels.remove(LABEL_IMAGE));
-    if let Some(requested) = requested.filter(|requested| is_copy_of(container.get("Image"), requested)) {
+    let requested = container
+        .get_mut("Labels")
+        .and_then(Value::as_object_mut)
+        .and_then(|labels| labels.remove(LABEL_IMAGE));
+    if let Some(requested) =
+        requested.filter(|requested| is_copy_of(container.get("Image"), requested))
+    {
         container["Image"] = requested;
     }
 }
 
-/// Whether the agent has chosen the reference. A container of a committed image inherits the label, but not the reference.
+/// Whether the agent has chosen the reference. A container of a committed image inherits the label,
+/// but not the reference.
 fn is_copy_of(reference: Option<&Value>, requested: &Value) -> bool {
     let reference = reference.and_then(Value::as_str).unwrap_or_default();
     let is_same_build = |requested: ImageName| {
-        let is_with_id = |used: ImageName| used.digest().is_some() && used.repository() == requested.repository();
-        requested.digest().is_some_and(|digest| digest == reference || ImageName::parse(reference).is_some_and(is_with_id))
+        let is_with_id = |used: ImageName| {
+            used.digest().is_some() && used.repository() == requested.repository()
+        };
+        requested.digest().is_some_and(|digest| {
+            digest == reference || ImageName::parse(reference).is_some_and(is_with_id)
+        })
     };
-    ImageName::from_agent_tag(reference).is_some() || requested.as_str().and_then(ImageName::parse).is_some_and(is_same_build)
+    ImageName::from_agent_tag(reference).is_some()
+        || requested.as_str().and_then(ImageName::parse).is_some_and(is_same_build)
 }
 
 /// Returns the ports that the agent publishes.
 fn take_agent_labels(labels: Option<&mut Value>) -> Vec<PortConfig> {
-    let Some(labels) = labels.and_then(Value::as_object_mut).filter(|labels| labels.contains_key(LABEL_TASK_ID)) else { return Vec::new() };
+    let Some(labels) =
+        labels.and_then(Value::as_object_mut).filter(|labels| labels.contains_key(LABEL_TASK_ID))
+    else {
+        return Vec::new();
+    };
     labels.remove(LABEL_CREATOR);
     labels.remove(LABEL_NETWORKS);
     labels.remove(LABEL_STACK);
     // A container of a committed task inherits the label of the ports, but not the ports.
-    let ports = labels.remove(LABEL_PORTS).filter(|_| labels[LABEL_TASK_ID] != "").unwrap_or_default();
+    let ports =
+        labels.remove(LABEL_PORTS).filter(|_| labels[LABEL_TASK_ID] != "").unwrap_or_default();
     parse_ports(ports.as_str().unwrap_or_default()).collect()
 }
 
-/// Backup tools would copy the secrets with the other mounts. The state directory is not compared, because agents can share an engine.
+/// Backup tools would copy the secrets with the other mounts. The state directory is not compared,
+/// because agents can share an engine.
 fn hide_agent_mounts(parent: &mut Value, task: &Value) {
     let Some(mounts) = parent.get_mut("Mounts").and_then(Value::as_array_mut) else { return };
-    mounts.retain(|mount| match mount["Source"].as_str().unwrap_or_default().split('/').collect::<Vec<_>>()[..] {
-        [.., "files", directory, _] | [.., "files", directory, _, _] if *task == directory => false,
-        [.., "resolvers", name] if name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') => {
-            mount["Destination"] != RESOLV_CONF && mount["Target"] != RESOLV_CONF
+    mounts.retain(|mount| {
+        match mount["Source"].as_str().unwrap_or_default().split('/').collect::<Vec<_>>()[..] {
+            [.., "files", directory, _] | [.., "files", directory, _, _] if *task == directory => {
+                false
+            }
+            [.., "resolvers", name]
+                if name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') =>
+            {
+                mount["Destination"] != RESOLV_CONF && mount["Target"] != RESOLV_CONF
+            }
+            _ => true,
         }
-        _ => true,
     });
 }
 

@@ -1,4 +1,5 @@
-//! Selects the listen, advertise and data path addresses of a node by Docker's rules. The caller passes in the interfaces.
+//! Selects the listen, advertise and data path addresses of a node by Docker's rules. The caller
+//! passes in the interfaces.
 
 use crate::membership::AddressError;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,7 +10,8 @@ pub struct Interface {
     pub name: String,
     pub is_up: bool,
     pub is_loopback: bool,
-    /// The kind of a virtual interface (`veth`, `bridge` …); `None` for physical interfaces and the loopback.
+    /// The kind of a virtual interface (`veth`, `bridge` …); `None` for physical interfaces and the
+    /// loopback.
     pub kind: Option<String>,
     /// In the kernel's order.
     pub addresses: Vec<IpAddr>,
@@ -27,7 +29,8 @@ impl std::fmt::Display for HostPort {
     }
 }
 
-/// Normalizes an address as Docker does: a missing host or port comes from `0.0.0.0:2377`. The error names `field`.
+/// Normalizes an address as Docker does: a missing host or port comes from `0.0.0.0:2377`. The
+/// error names `field`.
 pub fn complete(field: &'static str, addr: &str) -> Result<String, AddressError> {
     if addr.is_empty() {
         return Err(AddressError::Empty { field });
@@ -52,18 +55,30 @@ pub fn listen(addr: &str, interfaces: &[Interface]) -> Result<HostPort, AddressE
     Ok(HostPort { host, port })
 }
 
-/// Widens `0.0.0.0` to `[::]` if the advertised address is IPv6, as Docker does. Docker's clients send `0.0.0.0` by default.
+/// Widens `0.0.0.0` to `[::]` if the advertised address is IPv6, as Docker does. Docker's clients
+/// send `0.0.0.0` by default.
 #[must_use]
 pub fn listen_for(listen: &HostPort, advertised: IpAddr) -> HostPort {
     let needs_ipv6 = listen.host == Ipv4Addr::UNSPECIFIED && advertised.is_ipv6();
-    HostPort { host: if needs_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { listen.host }, port: listen.port }
+    HostPort {
+        host: if needs_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { listen.host },
+        port: listen.port,
+    }
 }
 
-/// Resolves the advertise address: `addr`, else `configured`, else the only address of this host. The port defaults to `listen_port`.
-pub fn advertise(addr: &str, configured: &str, listen_port: u16, interfaces: &[Interface]) -> Result<HostPort, AddressError> {
+/// Resolves the advertise address: `addr`, else `configured`, else the only address of this host.
+/// The port defaults to `listen_port`.
+pub fn advertise(
+    addr: &str,
+    configured: &str,
+    listen_port: u16,
+    interfaces: &[Interface],
+) -> Result<HostPort, AddressError> {
     if !addr.is_empty() {
         let (host, port) = match split(addr) {
-            Some((host, port)) if !port.is_empty() => (host, port.parse().map_err(|_| AddressError::Advertise)?),
+            Some((host, port)) if !port.is_empty() => {
+                (host, port.parse().map_err(|_| AddressError::Advertise)?)
+            }
             Some((host, _)) => (host, listen_port),
             None => (addr, listen_port),
         };
@@ -86,9 +101,13 @@ pub fn data_path(addr: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>,
     resolve_host(addr, interfaces)?.ok_or(AddressError::DataPath).map(Some)
 }
 
-/// Checks that the first manager can identify its local address: a specific listen address, a local advertise address, or the only address
-/// of the host.
-pub fn check_local(listen: &HostPort, advertise: &HostPort, interfaces: &[Interface]) -> Result<(), AddressError> {
+/// Checks that the first manager can identify its local address: a specific listen address, a local
+/// advertise address, or the only address of the host.
+pub fn check_local(
+    listen: &HostPort,
+    advertise: &HostPort,
+    interfaces: &[Interface],
+) -> Result<(), AddressError> {
     if !listen.host.is_unspecified() || is_local(advertise.host, interfaces) {
         return Ok(());
     }
@@ -100,7 +119,8 @@ pub fn is_local(ip: IpAddr, interfaces: &[Interface]) -> bool {
     interfaces.iter().flat_map(|i| &i.addresses).any(|own| own.to_canonical() == ip.to_canonical())
 }
 
-/// Splits `HOST[:PORT]` or `[IPV6][:PORT]`. A missing port is empty. Returns `None` for several colons without brackets.
+/// Splits `HOST[:PORT]` or `[IPV6][:PORT]`. A missing port is empty. Returns `None` for several
+/// colons without brackets.
 pub(super) fn split(addr: &str) -> Option<(&str, &str)> {
     if let Some(rest) = addr.strip_prefix('[') {
         let (host, port) = rest.split_once(']')?;
@@ -147,11 +167,12 @@ fn interface_address(name: &str, interfaces: &[Interface]) -> Result<Option<IpAd
     v4.or(v6).map(Some).ok_or_else(|| AddressError::InterfaceEmpty(name.to_owned()))
 }
 
-/// Returns the only global unicast address of the physical interfaces. A host without one (a container, a network namespace) uses its
-/// virtual interfaces, except Docker's bridges.
+/// Returns the only global unicast address of the physical interfaces. A host without one (a
+/// container, a network namespace) uses its virtual interfaces, except Docker's bridges.
 pub(crate) fn system_address(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
     let up = || interfaces.iter().filter(|i| i.is_up);
-    let has_physical = up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
+    let has_physical =
+        up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
     if has_physical {
         return single_address(up().filter(|i| i.kind.is_none()));
     }
@@ -160,17 +181,22 @@ pub(crate) fn system_address(interfaces: &[Interface]) -> Result<IpAddr, Address
 
 fn is_docker_bridge(name: &str) -> bool {
     let is_network = |id: &str| id.len() == 12 && id.bytes().all(|b| b.is_ascii_hexdigit());
-    name == "docker0" || name == "docker_gwbridge" || name.strip_prefix("br-").is_some_and(is_network)
+    name == "docker0"
+        || name == "docker_gwbridge"
+        || name.strip_prefix("br-").is_some_and(is_network)
 }
 
-fn single_address<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Result<IpAddr, AddressError> {
+fn single_address<'a>(
+    interfaces: impl Iterator<Item = &'a Interface>,
+) -> Result<IpAddr, AddressError> {
     let mut found: Option<(&str, IpAddr)> = None;
     for interface in interfaces {
         let Some(ip) = global_address(interface)? else {
             continue;
         };
         if let Some((name, other)) = found {
-            let conflict = format!("different interfaces ({other} on {name} and {ip} on {})", interface.name);
+            let conflict =
+                format!("different interfaces ({other} on {name} and {ip} on {})", interface.name);
             return Err(AddressError::Ambiguous(conflict));
         }
         found = Some((&interface.name, ip));
@@ -181,9 +207,13 @@ fn single_address<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Result
 /// Returns the only global unicast IPv4 address of the interface, else the only such IPv6 address.
 fn global_address(interface: &Interface) -> Result<Option<IpAddr>, AddressError> {
     let only = |is_family: fn(&IpAddr) -> bool| {
-        let mut candidates = interface.addresses.iter().filter(|ip| is_global_unicast(**ip) && is_family(ip));
+        let mut candidates =
+            interface.addresses.iter().filter(|ip| is_global_unicast(**ip) && is_family(ip));
         match (candidates.next(), candidates.next()) {
-            (Some(first), Some(second)) => Err(AddressError::Ambiguous(format!("interface {} ({first} and {second})", interface.name))),
+            (Some(first), Some(second)) => Err(AddressError::Ambiguous(format!(
+                "interface {} ({first} and {second})",
+                interface.name
+            ))),
             (first, _) => Ok(first.copied()),
         }
     };
@@ -192,11 +222,23 @@ fn global_address(interface: &Interface) -> Result<Option<IpAddr>, AddressError>
     Ok(v4.or(v6))
 }
 
-/// Go's `IsGlobalUnicast`: not unspecified, loopback, link-local, multicast or broadcast; private addresses count.
+/// Go's `IsGlobalUnicast`: not unspecified, loopback, link-local, multicast or broadcast; private
+/// addresses count.
 pub(super) fn is_global_unicast(ip: IpAddr) -> bool {
     match ip.to_canonical() {
-        IpAddr::V4(ip) => !(ip.is_unspecified() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast()),
-        IpAddr::V6(ip) => !(ip.is_unspecified() || ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast()),
+        IpAddr::V4(ip) => {
+            !(ip.is_unspecified()
+                || ip.is_loopback()
+                || ip.is_link_local()
+                || ip.is_multicast()
+                || ip.is_broadcast())
+        }
+        IpAddr::V6(ip) => {
+            !(ip.is_unspecified()
+                || ip.is_loopback()
+                || ip.is_unicast_link_local()
+                || ip.is_multicast())
+        }
     }
 }
 
@@ -253,10 +295,18 @@ mod tests {
         assert_eq!(listen("0.0.0.0:2377"), "0.0.0.0:2377");
         assert_eq!(listen("[::]:2377"), "[::]:2377");
         let anywhere = super::listen("0.0.0.0:2377", &plain_host()).expect("is fine");
-        let advertised = |ip: &str| super::listen_for(&anywhere, ip.parse().expect("an address")).to_string();
-        assert_eq!((advertised("10.0.0.5"), advertised("fd00::5")), ("0.0.0.0:2377".into(), "[::]:2377".into()));
+        let advertised =
+            |ip: &str| super::listen_for(&anywhere, ip.parse().expect("an address")).to_string();
+        assert_eq!(
+            (advertised("10.0.0.5"), advertised("fd00::5")),
+            ("0.0.0.0:2377".into(), "[::]:2377".into())
+        );
         for bad in ["eth9:99", "nonsense:2377"] {
-            assert_eq!(listen(bad), "! listen address must be an IP address or network interface (with optional port number)", "{bad}");
+            assert_eq!(
+                listen(bad),
+                "! listen address must be an IP address or network interface (with optional port number)",
+                "{bad}"
+            );
         }
         assert_eq!(listen("1.2.3.4:99999"), "! could not parse listen address 1.2.3.4:99999");
     }
@@ -286,20 +336,31 @@ mod tests {
 
     #[test]
     fn a_host_without_physical_interfaces_uses_virtual_ones() {
-        let namespace = [lo(), interface("eth0", Some("veth"), &["10.9.0.2"]), interface("docker0", Some("bridge"), &["172.17.0.1"])];
+        let namespace = [
+            lo(),
+            interface("eth0", Some("veth"), &["10.9.0.2"]),
+            interface("docker0", Some("bridge"), &["172.17.0.1"]),
+        ];
         assert_eq!(advertised("", "", &namespace), "10.9.0.2:2377");
         assert_eq!(advertised("", "", &[lo()]), "! could not find the system's IP address");
     }
 
     #[test]
     fn a_given_address_is_an_interface_or_an_ip() {
-        let host = [lo(), interface("eth0", None, &["10.0.0.5"]), interface("eth1", None, &["10.1.0.5", "10.1.0.6"])];
+        let host = [
+            lo(),
+            interface("eth0", None, &["10.0.0.5"]),
+            interface("eth1", None, &["10.1.0.5", "10.1.0.6"]),
+        ];
         assert_eq!(advertised("eth0", "", &host), "10.0.0.5:2377");
         assert_eq!(advertised("eth0:99", "", &host), "10.0.0.5:99");
         assert_eq!(advertised("192.0.2.1:99", "", &host), "192.0.2.1:99");
         assert_eq!(advertised("2001:db8::1", "", &host), "[2001:db8::1]:2377");
         assert_eq!(advertised("lo", "", &host), "127.0.0.1:2377");
-        assert_eq!(advertised("eth1", "", &host), "! interface eth1 has more than one IPv4 address (10.1.0.5 and 10.1.0.6)");
+        assert_eq!(
+            advertised("eth1", "", &host),
+            "! interface eth1 has more than one IPv4 address (10.1.0.5 and 10.1.0.6)"
+        );
         for bad in ["eth9", "0.0.0.0", "0.0.0.0:99", "10.0.0.5:x", "[::]"] {
             assert_eq!(
                 advertised(bad, "", &host),
@@ -322,10 +383,13 @@ mod tests {
 
     #[test]
     fn a_foreign_advertise_address_needs_a_local_one() {
-        let host_port = |host: &str| HostPort { host: host.parse().expect("an address"), port: 2377 };
-        let check =
-            |listen: &str, advertise: &str, interfaces: &[Interface]| check_local(&host_port(listen), &host_port(advertise), interfaces);
-        let two = [lo(), interface("eth0", None, &["10.0.0.5"]), interface("eth1", None, &["10.1.0.5"])];
+        let host_port =
+            |host: &str| HostPort { host: host.parse().expect("an address"), port: 2377 };
+        let check = |listen: &str, advertise: &str, interfaces: &[Interface]| {
+            check_local(&host_port(listen), &host_port(advertise), interfaces)
+        };
+        let two =
+            [lo(), interface("eth0", None, &["10.0.0.5"]), interface("eth1", None, &["10.1.0.5"])];
         assert_eq!(check("0.0.0.0", "10.1.0.5", &two), Ok(()));
         assert_eq!(check("0.0.0.0", "192.0.2.1", &two), Err(AddressError::MustListen));
         assert_eq!(check("10.0.0.5", "192.0.2.1", &two), Ok(()));

@@ -12,7 +12,10 @@ use std::{
     net::SocketAddr,
     time::{Duration, SystemTime},
 };
-use swarm_pki::{CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
+use swarm_pki::{
+    CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest,
+    StoreError,
+};
 use swarm_protocol::{IssueRequest, IssueResponse};
 use swarm_rpc::{Connection, RpcError};
 use swarm_types::{Backoff, NodeId, RemoteManager};
@@ -21,7 +24,8 @@ use swarm_types::{Backoff, NodeId, RemoteManager};
 const ROOT_ATTEMPTS_MAX: u32 = 5;
 const ROOT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// An advertised address that takes longer counts as unreachable. A wrong verdict only changes which address the node dials first.
+/// An advertised address that takes longer counts as unreachable. A wrong verdict only changes
+/// which address the node dials first.
 const ADVERTISED_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Applies while the cluster cannot issue a certificate, for example without a leader.
 const ISSUE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
@@ -38,20 +42,24 @@ pub struct JoinOutcome {
     pub alternate_addr: Option<RemoteManager>,
 }
 
-/// Obtains a certificate. Once the root is verified, temporary errors are retried without limit. Writes nothing, so the future may be
-/// dropped at any time.
+/// Obtains a certificate. Once the root is verified, temporary errors are retried without limit.
+/// Writes nothing, so the future may be dropped at any time.
 pub async fn bootstrap(plan: &JoinPlan) -> Result<JoinOutcome, JoinError> {
     let roots = fetch_verified_roots(&plan.remote, &plan.token).await?;
     let unusable = |error: swarm_pki::KeyError| JoinError::State(error.to_string());
     let key = NodeKey::generate().map_err(unusable)?;
     let csr = key.csr_pem().map_err(unusable)?;
-    let request = IssueRequest { csr, token: plan.token.to_string(), availability: plan.availability };
+    let request =
+        IssueRequest { csr, token: plan.token.to_string(), availability: plan.availability };
     let (issued, connection) = issue(&plan.remote, &roots, &request).await?;
     let mut joined = verify_certificate(issued, key, connection.local_addr(), SystemTime::now())?;
     if let Some(node_id) = manager_requests::manager_id(&connection)
         && !is_advertised_reachable(node_id, &plan.remote, &joined).await
     {
-        tracing::info!(addr = plan.remote, "the manager does not respond at its advertised address; keeping the join address");
+        tracing::info!(
+            addr = plan.remote,
+            "the manager does not respond at its advertised address; keeping the join address"
+        );
         joined.alternate_addr = Some(RemoteManager { node_id, addr: plan.remote.clone() });
     }
     Ok(joined)
@@ -63,8 +71,17 @@ async fn is_advertised_reachable(node_id: NodeId, remote: &str, joined: &JoinOut
     if managers.iter().any(|manager| manager.addr == remote) {
         return true;
     }
-    let Some(manager) = managers.iter().find(|manager| manager.node_id == node_id) else { return false };
-    matches!(tokio::time::timeout(ADVERTISED_PROBE_TIMEOUT, manager_requests::probe(&manager.addr, &joined.roots)).await, Ok(Ok(())))
+    let Some(manager) = managers.iter().find(|manager| manager.node_id == node_id) else {
+        return false;
+    };
+    matches!(
+        tokio::time::timeout(
+            ADVERTISED_PROBE_TIMEOUT,
+            manager_requests::probe(&manager.addr, &joined.roots)
+        )
+        .await,
+        Ok(Ok(()))
+    )
 }
 
 /// Fetches the root bundle and verifies it against the digest in the token.
@@ -83,14 +100,22 @@ async fn fetch_verified_roots(remote: &str, token: &JoinToken) -> Result<RootBun
     };
     let expected = token.root_digest();
     if RootDigest::of(&pem) != expected {
-        return Err(JoinError::Token(swarm_pki::DigestMismatch { expected: expected.hex() }.to_string()));
+        return Err(JoinError::Token(
+            swarm_pki::DigestMismatch { expected: expected.hex() }.to_string(),
+        ));
     }
-    let unreadable = |reason: String| JoinError::NotManager(format!("the root certificate of the swarm cannot be used: {reason}"));
+    let unreadable = |reason: String| {
+        JoinError::NotManager(format!("the root certificate of the swarm cannot be used: {reason}"))
+    };
     let text = std::str::from_utf8(&pem).map_err(|error| unreadable(error.to_string()))?;
     RootBundle::from_pem(text).map_err(|error| unreadable(error.to_string()))
 }
 
-async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, Connection), JoinError> {
+async fn issue(
+    remote: &str,
+    roots: &RootBundle,
+    request: &IssueRequest,
+) -> Result<(IssueResponse, Connection), JoinError> {
     let mut backoff = ISSUE_BACKOFF;
     loop {
         match manager_requests::issue(remote, roots, request).await {
@@ -114,22 +139,42 @@ fn is_retryable(error: &RpcError) -> bool {
 
 fn join_error(error: RpcError) -> JoinError {
     match error {
-        RpcError::Status { status, message, .. } => JoinError::Refused { status: status.as_u16(), message },
-        RpcError::Connect { .. } | RpcError::Timeout { .. } => JoinError::Unavailable(error.to_string()),
+        RpcError::Status { status, message, .. } => {
+            JoinError::Refused { status: status.as_u16(), message }
+        }
+        RpcError::Connect { .. } | RpcError::Timeout { .. } => {
+            JoinError::Unavailable(error.to_string())
+        }
         RpcError::Clock(fault) => JoinError::Clock(fault),
-        RpcError::Tls { .. } | RpcError::Broken { .. } | RpcError::Codec { .. } => JoinError::NotManager(error.to_string()),
+        RpcError::Tls { .. } | RpcError::Broken { .. } | RpcError::Codec { .. } => {
+            JoinError::NotManager(error.to_string())
+        }
     }
 }
 
-/// Verifies that the certificate matches our key, chains to the roots, and names the node, cluster and role of the response.
-fn verify_certificate(issued: IssueResponse, key: NodeKey, local_addr: SocketAddr, now: SystemTime) -> Result<JoinOutcome, JoinError> {
-    let refused = |reason: String| JoinError::NotManager(format!("the swarm issued a certificate that cannot be used: {reason}"));
-    let roots = RootBundle::from_pem(&issued.root_ca).map_err(|error| refused(error.to_string()))?;
-    let credentials = Credentials::new(&issued.certificate, key).map_err(|error| refused(error.to_string()))?;
+/// Verifies that the certificate matches our key, chains to the roots, and names the node, cluster
+/// and role of the response.
+fn verify_certificate(
+    issued: IssueResponse,
+    key: NodeKey,
+    local_addr: SocketAddr,
+    now: SystemTime,
+) -> Result<JoinOutcome, JoinError> {
+    let refused = |reason: String| {
+        JoinError::NotManager(format!(
+            "the swarm issued a certificate that cannot be used: {reason}"
+        ))
+    };
+    let roots =
+        RootBundle::from_pem(&issued.root_ca).map_err(|error| refused(error.to_string()))?;
+    let credentials =
+        Credentials::new(&issued.certificate, key).map_err(|error| refused(error.to_string()))?;
     let identity = credentials.identity();
     roots.check_chain(credentials.chain(), now).map_err(|error| match error {
         // The certificate is new, so a clock must be wrong.
-        ChainError::Expired => JoinError::Clock(ClockFault::differs_from_managers(now, identity.signed_at())),
+        ChainError::Expired => {
+            JoinError::Clock(ClockFault::differs_from_managers(now, identity.signed_at()))
+        }
         error => refused(error.to_string()),
     })?;
     let matches_response = identity.node_id == issued.node_id.as_str()
@@ -149,9 +194,15 @@ pub enum SaveError {
     Certificates(#[from] StoreError),
 }
 
-/// Saves the membership. The record names the node first; the certificate is the commit point. A crash therefore leaves a complete
-/// membership or none. After an error the caller must wipe the state.
-pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined: &JoinOutcome) -> Result<NodeRecord, SaveError> {
+/// Saves the membership. The record names the node first; the certificate is the commit point. A
+/// crash therefore leaves a complete membership or none. After an error the caller must wipe the
+/// state.
+pub fn save(
+    file: &RecordFile,
+    certificates: &CertStore,
+    plan: &JoinPlan,
+    joined: &JoinOutcome,
+) -> Result<NodeRecord, SaveError> {
     let default_advertise = || HostPort { host: joined.local_addr.ip(), port: plan.listen.port };
     let advertise = plan.advertise.clone().unwrap_or_else(default_advertise);
     let mut record = NodeRecord {

@@ -1,6 +1,7 @@
 //! Lists the network interfaces of this host with their link kind.
 //!
-//! The kind comes from netlink, because `/sys` may belong to another network namespace than the process.
+//! The kind comes from netlink, because `/sys` may belong to another network namespace than the
+//! process.
 
 use super::address::Interface;
 use crate::membership::AddressError;
@@ -8,7 +9,10 @@ use nix::{
     ifaddrs::getifaddrs,
     net::if_::InterfaceFlags,
     sys::{
-        socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, sendto, socket},
+        socket::{
+            AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv,
+            sendto, socket,
+        },
         time::TimeVal,
     },
 };
@@ -58,8 +62,15 @@ pub(crate) struct AddressEvents(AsyncFd<OwnedFd>);
 impl AddressEvents {
     pub(crate) fn subscribe() -> io::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
-        bind(socket.as_raw_fd(), &NetlinkAddr::new(0, (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned()))?;
+        let socket =
+            socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
+        bind(
+            socket.as_raw_fd(),
+            &NetlinkAddr::new(
+                0,
+                (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned(),
+            ),
+        )?;
         // SAFETY: an `OwnedFd` keeps its descriptor open and unchanged until it is dropped.
         Ok(Self(unsafe { AsyncFd::register(socket) }?))
     }
@@ -68,7 +79,10 @@ impl AddressEvents {
     pub(crate) async fn next(&self) -> io::Result<()> {
         let mut ready = self.0.readable().await?;
         // `ENOBUFS` reports lost notifications, whose content does not matter either.
-        while matches!(recv(self.0.as_raw_fd(), &mut [0], MsgFlags::empty()), Ok(_) | Err(nix::errno::Errno::ENOBUFS)) {}
+        while matches!(
+            recv(self.0.as_raw_fd(), &mut [0], MsgFlags::empty()),
+            Ok(_) | Err(nix::errno::Errno::ENOBUFS)
+        ) {}
         ready.clear_ready();
         Ok(())
     }
@@ -76,7 +90,12 @@ impl AddressEvents {
 
 /// Returns the kind of each virtual interface, by name.
 fn kinds() -> io::Result<BTreeMap<String, String>> {
-    let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
+    let socket = socket(
+        AddressFamily::Netlink,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::NetlinkRoute,
+    )?;
     let wait = TimeVal::new(RECEIVE_TIMEOUT_SECONDS, 0);
     nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::ReceiveTimeout, &wait)?;
     sendto(socket.as_raw_fd(), &dump_links_request(), &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
@@ -115,7 +134,8 @@ fn read_links(mut datagram: &[u8], kinds: &mut BTreeMap<String, String>) -> io::
             libc::RTM_NEWLINK => {
                 let attributes = message.get(LINK_HEADER..).unwrap_or_default();
                 let name = attribute(attributes, libc::IFLA_IFNAME);
-                let link_kind = attribute(attributes, libc::IFLA_LINKINFO).and_then(|info| attribute(info, libc::IFLA_INFO_KIND));
+                let link_kind = attribute(attributes, libc::IFLA_LINKINFO)
+                    .and_then(|info| attribute(info, libc::IFLA_INFO_KIND));
                 if let (Some(name), Some(link_kind)) = (name, link_kind) {
                     kinds.insert(text(name), text(link_kind));
                 }

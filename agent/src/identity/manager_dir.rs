@@ -1,7 +1,7 @@
 //! Decides whether the state of a former manager is deleted or set aside.
 //!
-//! Only the node's own leave, or a demotion in the epoch of that state, deletes it. In every other case it may hold acknowledged writes
-//! that exist nowhere else.
+//! Only the node's own leave, or a demotion in the epoch of that state, deletes it. In every other
+//! case it may hold acknowledged writes that exist nowhere else.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -20,7 +20,8 @@ use swarm_types::Finding;
 const NAME: &str = "manager";
 /// Followed by a number. The directory is a complete state directory of an agent.
 const SET_ASIDE_PREFIX: &str = "set-aside-";
-/// The next such directory. It has the certificates and the record of the manager's node, and waits for the manager's state.
+/// The next such directory. It has the certificates and the record of the manager's node, and waits
+/// for the manager's state.
 const STAGED: &str = "set-aside.staged";
 
 /// The state directory of the local manager.
@@ -41,7 +42,8 @@ impl ManagerDir {
 
     /// Returns the epoch of the state. A manager that was never ready has none.
     pub(crate) fn epoch(&self) -> Option<u64> {
-        let read = ignore_not_found(fs::read_to_string(self.path().join(EPOCH_FILE))).transpose()?;
+        let read =
+            ignore_not_found(fs::read_to_string(self.path().join(EPOCH_FILE))).transpose()?;
         // An unreadable file counts as the first epoch, so every later one keeps the state.
         Some(read.ok().and_then(|text| text.parse().ok()).unwrap_or(0))
     }
@@ -50,7 +52,8 @@ impl ManagerDir {
         self.epoch().is_some_and(|stored| stored < epoch)
     }
 
-    /// Copies the node's certificates and record, which the state needs to run again. Must precede their replacement. Idempotent.
+    /// Copies the node's certificates and record, which the state needs to run again. Must precede
+    /// their replacement. Idempotent.
     pub(crate) fn stage_identity(&self) -> io::Result<()> {
         let staged = self.state_dir.join(STAGED);
         if staged.try_exists()? {
@@ -64,13 +67,16 @@ impl ManagerDir {
             let entry = entry?;
             copy_durably(&entry.path(), &copies.dir().join(entry.file_name()))?;
         }
-        ignore_not_found(copy_durably(&self.state_dir.join(RECORD_FILE), &unfinished.join(RECORD_FILE)))?;
+        ignore_not_found(copy_durably(
+            &self.state_dir.join(RECORD_FILE),
+            &unfinished.join(RECORD_FILE),
+        ))?;
         [copies.dir(), &unfinished].into_iter().try_for_each(sync_dir)?;
         rename_durably(&unfinished, &staged)
     }
 
-    /// Sets the state aside if [`Self::stage_identity`] has run, and otherwise deletes it. The manager must be stopped. A repeated call
-    /// finishes an interrupted one.
+    /// Sets the state aside if [`Self::stage_identity`] has run, and otherwise deletes it. The
+    /// manager must be stopped. A repeated call finishes an interrupted one.
     pub(crate) fn discard(&self) -> io::Result<()> {
         let staged = self.state_dir.join(STAGED);
         if !staged.try_exists()? {
@@ -78,7 +84,8 @@ impl ManagerDir {
         }
         ignore_not_found(fs::rename(self.path(), staged.join(NAME)))?;
         sync_dir(&staged)?;
-        let mut names = (1_u64..).map(|number| self.state_dir.join(format!("{SET_ASIDE_PREFIX}{number}")));
+        let mut names =
+            (1_u64..).map(|number| self.state_dir.join(format!("{SET_ASIDE_PREFIX}{number}")));
         let aside = names.find(|name| !name.exists()).expect("the numbers do not end");
         fs::rename(&staged, &aside)?;
         tracing::warn!(directory = %aside.display(), "the state of this host's former manager was set aside");
@@ -90,12 +97,27 @@ impl ManagerDir {
         const CHECK: &str = "epoch";
         let entries = match fs::read_dir(&self.state_dir) {
             Ok(entries) => entries.flatten(),
-            Err(error) => return vec![Finding::warning(CHECK, format!("{}: {error}", self.state_dir.display()), "Check the disk")],
+            Err(error) => {
+                return vec![Finding::warning(
+                    CHECK,
+                    format!("{}: {error}", self.state_dir.display()),
+                    "Check the disk",
+                )];
+            }
         };
-        let is_set_aside = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX);
+        let is_set_aside = |entry: &fs::DirEntry| {
+            entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX)
+        };
         let describe = |entry: fs::DirEntry| {
-            let message = format!("{} holds the state of a former manager, with writes that the swarm may lack", entry.path().display());
-            Finding::warning(CHECK, message, "Read it as docs/guides/backup.md describes, or delete it, because it contains the secrets")
+            let message = format!(
+                "{} holds the state of a former manager, with writes that the swarm may lack",
+                entry.path().display()
+            );
+            Finding::warning(
+                CHECK,
+                message,
+                "Read it as docs/guides/backup.md describes, or delete it, because it contains the secrets",
+            )
         };
         entries.filter(is_set_aside).map(describe).collect()
     }
@@ -111,7 +133,11 @@ mod tests {
     use super::*;
 
     fn create_state(root: &Path) -> ManagerDir {
-        for (path, text) in [("manager/epoch", "5"), ("certificates/swarm-node.crt", "manager"), (RECORD_FILE, "{}")] {
+        for (path, text) in [
+            ("manager/epoch", "5"),
+            ("certificates/swarm-node.crt", "manager"),
+            (RECORD_FILE, "{}"),
+        ] {
             fs::create_dir_all(root.join(path).parent().expect("a parent")).expect("a directory");
             fs::write(root.join(path), text).expect("writes");
         }
@@ -137,8 +163,14 @@ mod tests {
             dir.stage_identity().expect("is done");
             dir.discard().expect("sets aside");
             dir.discard().expect("is done");
-            let read = |path| fs::read_to_string(root.path().join(format!("set-aside-{number}/{path}"))).expect("is kept");
-            assert_eq!(["manager/epoch", "certificates/swarm-node.crt", RECORD_FILE].map(read), ["5", "manager", "{}"]);
+            let read = |path| {
+                fs::read_to_string(root.path().join(format!("set-aside-{number}/{path}")))
+                    .expect("is kept")
+            };
+            assert_eq!(
+                ["manager/epoch", "certificates/swarm-node.crt", RECORD_FILE].map(read),
+                ["5", "manager", "{}"]
+            );
             assert_eq!(dir.check_set_aside().len(), number);
         }
     }

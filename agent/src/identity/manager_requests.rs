@@ -4,14 +4,22 @@ use bytes::Bytes;
 use http::Method;
 use std::sync::Arc;
 use swarm_pki::{LiveIdentity, NodeIdentity, RootBundle};
-use swarm_protocol::{IssueRequest, IssueResponse, RenewExpiredRequest, RenewRequest, RenewResponse, paths};
+use swarm_protocol::{
+    IssueRequest, IssueResponse, RenewExpiredRequest, RenewRequest, RenewResponse, paths,
+};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::NodeId;
 
-/// Fetches the root bundle over an unverified connection, and sends no secret. The caller must verify the digest of the result.
+/// Fetches the root bundle over an unverified connection, and sends no secret. The caller must
+/// verify the digest of the result.
 pub async fn fetch_roots(addr: &str) -> Result<Bytes, RpcError> {
-    let mut connection =
-        Connection::open(addr, swarm_pki::client_config_unverified().into(), swarm_pki::ca_server_name(), ConnectOptions::AGENT).await?;
+    let mut connection = Connection::open(
+        addr,
+        swarm_pki::client_config_unverified().into(),
+        swarm_pki::ca_server_name(),
+        ConnectOptions::AGENT,
+    )
+    .await?;
     connection.call_empty(Method::GET, paths::CA_ROOT).await
 }
 
@@ -21,9 +29,14 @@ pub async fn probe(addr: &str, roots: &RootBundle) -> Result<(), RpcError> {
 }
 
 /// Like [`probe`], and returns the identity in the manager's certificate.
-pub(crate) async fn identify(addr: &str, roots: &RootBundle) -> Result<Option<NodeIdentity>, RpcError> {
+pub(crate) async fn identify(
+    addr: &str,
+    roots: &RootBundle,
+) -> Result<Option<NodeIdentity>, RpcError> {
     let tls = swarm_pki::client_config_ca(roots).into();
-    let connection: Connection = Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::AGENT).await?;
+    let connection: Connection =
+        Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::AGENT)
+            .await?;
     Ok(connection.peer_identity())
 }
 
@@ -32,37 +45,81 @@ pub(super) fn manager_id(connection: &Connection) -> Option<NodeId> {
 }
 
 /// Requests the first certificate. Also returns the connection.
-pub async fn issue(addr: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, Connection), RpcError> {
-    let mut connection =
-        Connection::open(addr, swarm_pki::client_config_ca(roots).into(), swarm_pki::ca_server_name(), ConnectOptions::AGENT).await?;
+pub async fn issue(
+    addr: &str,
+    roots: &RootBundle,
+    request: &IssueRequest,
+) -> Result<(IssueResponse, Connection), RpcError> {
+    let mut connection = Connection::open(
+        addr,
+        swarm_pki::client_config_ca(roots).into(),
+        swarm_pki::ca_server_name(),
+        ConnectOptions::AGENT,
+    )
+    .await?;
     let issued = connection.call_json(paths::CA_ISSUE, request).await?;
     Ok((issued, connection))
 }
 
-pub async fn renew(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle, csr: String) -> Result<RenewResponse, RpcError> {
-    let mut connection =
-        Connection::open(addr, swarm_pki::client_config(identity, roots).into(), swarm_pki::ca_server_name(), ConnectOptions::AGENT)
-            .await?;
+pub async fn renew(
+    addr: &str,
+    identity: Arc<LiveIdentity>,
+    roots: &RootBundle,
+    csr: String,
+) -> Result<RenewResponse, RpcError> {
+    let mut connection = Connection::open(
+        addr,
+        swarm_pki::client_config(identity, roots).into(),
+        swarm_pki::ca_server_name(),
+        ConnectOptions::AGENT,
+    )
+    .await?;
     connection.call_json(paths::CA_RENEW, &RenewRequest { csr }).await
 }
 
 /// Presents no certificate, because TLS would reject the expired one.
-pub(super) async fn renew_expired(addr: &str, roots: &RootBundle, request: &RenewExpiredRequest) -> Result<RenewResponse, RpcError> {
+pub(super) async fn renew_expired(
+    addr: &str,
+    roots: &RootBundle,
+    request: &RenewExpiredRequest,
+) -> Result<RenewResponse, RpcError> {
     let tls = swarm_pki::client_config_ca(roots).into();
-    Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT).await?.call_json(paths::CA_RENEW_EXPIRED, request).await
+    Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT)
+        .await?
+        .call_json(paths::CA_RENEW_EXPIRED, request)
+        .await
 }
 
 /// Connects to a manager with this node's certificate.
-pub(crate) async fn connect(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle) -> Result<Connection, RpcError> {
-    Connection::open(addr, swarm_pki::client_config(identity, roots).into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await
+pub(crate) async fn connect(
+    addr: &str,
+    identity: Arc<LiveIdentity>,
+    roots: &RootBundle,
+) -> Result<Connection, RpcError> {
+    Connection::open(
+        addr,
+        swarm_pki::client_config(identity, roots).into(),
+        swarm_pki::manager_server_name(),
+        ConnectOptions::AGENT,
+    )
+    .await
 }
 
 /// Notifies a manager that this node leaves the cluster.
-pub async fn leave(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle) -> Result<(), RpcError> {
+pub async fn leave(
+    addr: &str,
+    identity: Arc<LiveIdentity>,
+    roots: &RootBundle,
+) -> Result<(), RpcError> {
     connect(addr, identity, roots).await?.call_empty(Method::POST, paths::LEAVE).await.map(|_| ())
 }
 
 /// Requests the removal of this node from the Raft membership. Only the leader accepts the request.
-pub async fn leave_raft(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle, node_id: NodeId) -> Result<(), RpcError> {
+pub async fn leave_raft(
+    addr: &str,
+    identity: Arc<LiveIdentity>,
+    roots: &RootBundle,
+    node_id: NodeId,
+) -> Result<(), RpcError> {
     connect(addr, identity, roots).await?.call_msgpack(paths::RAFT_LEAVE, &node_id).await
 }

@@ -1,8 +1,10 @@
 //! The identity of this node: its addresses, its certificate and its membership record.
 //!
 //! Invariants:
-//! - A joining node sends its token only after the manager's root certificate has matched the digest in the token.
-//! - A host is a member only if it has both a record and a complete certificate. A crash leaves a complete membership or none.
+//! - A joining node sends its token only after the manager's root certificate has matched the
+//!   digest in the token.
+//! - A host is a member only if it has both a record and a complete certificate. A crash leaves a
+//!   complete membership or none.
 
 pub mod address;
 pub mod bootstrap;

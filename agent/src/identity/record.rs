@@ -53,8 +53,9 @@ pub struct NodeRecord {
     pub data_path_addr: String,
     #[serde(default)]
     pub managers: Vec<RemoteManager>,
-    /// The addresses at which this host reaches managers that advertise other ones, as behind a NAT. They come from `swarm join` and
-    /// `swarm reconnect`. An entry outlives its manager, because the address may lead to a successor.
+    /// The addresses at which this host reaches managers that advertise other ones, as behind a
+    /// NAT. They come from `swarm join` and `swarm reconnect`. An entry outlives its manager,
+    /// because the address may lead to a successor.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alternate_addrs: Vec<RemoteManager>,
     /// See [`NodeConfig::fallback_addrs`](swarm_protocol::NodeConfig::fallback_addrs).
@@ -91,19 +92,25 @@ impl NodeRecord {
     }
 
     pub(crate) fn other_manager_addrs(&self, local_id: Option<NodeId>) -> Vec<String> {
-        self.manager_addrs().into_iter().filter(|manager| Some(manager.node_id) != local_id).map(|manager| manager.addr).collect()
+        self.manager_addrs()
+            .into_iter()
+            .filter(|manager| Some(manager.node_id) != local_id)
+            .map(|manager| manager.addr)
+            .collect()
     }
 
     /// Replaces the alternate address of a manager. The advertised address removes it.
     pub(crate) fn set_alternate_addr(&mut self, manager: RemoteManager) {
-        self.alternate_addrs.retain(|other| other.node_id != manager.node_id && other.addr != manager.addr);
+        self.alternate_addrs
+            .retain(|other| other.node_id != manager.node_id && other.addr != manager.addr);
         self.alternate_addrs.push(manager);
         self.prune_alternate_addrs();
     }
 
     /// Removes the alternate addresses that a manager advertises.
     pub(crate) fn prune_alternate_addrs(&mut self) {
-        self.alternate_addrs.retain(|alternate| self.managers.iter().all(|manager| manager.addr != alternate.addr));
+        self.alternate_addrs
+            .retain(|alternate| self.managers.iter().all(|manager| manager.addr != alternate.addr));
     }
 
     pub(crate) fn advertised_socket(&self) -> Option<SocketAddr> {
@@ -153,18 +160,25 @@ impl RecordFile {
 
     /// Returns `None` if the host is not in a swarm.
     pub fn load(&self) -> Result<Option<NodeRecord>, RecordError> {
-        let Some(text) = ignore_not_found(fs::read(&self.path)).map_err(|source| self.io_error("read", source))? else { return Ok(None) };
+        let Some(text) = ignore_not_found(fs::read(&self.path))
+            .map_err(|source| self.io_error("read", source))?
+        else {
+            return Ok(None);
+        };
         let damaged = |source| RecordError::Damaged { path: self.path.clone(), source };
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
 
     pub fn save(&self, record: &NodeRecord) -> Result<(), RecordError> {
         let text = serde_json::to_vec_pretty(record).expect("a record is plain JSON");
-        replace_file(&self.path, &text, FileMode::Private, Durability::Synced).map_err(|source| self.io_error("write", source))
+        replace_file(&self.path, &text, FileMode::Private, Durability::Synced)
+            .map_err(|source| self.io_error("write", source))
     }
 
     pub fn remove(&self) -> Result<(), RecordError> {
-        swarm_files::remove_file(&self.path).and_then(|()| sync_dir(&self.dir)).map_err(|source| self.io_error("remove", source))
+        swarm_files::remove_file(&self.path)
+            .and_then(|()| sync_dir(&self.dir))
+            .map_err(|source| self.io_error("remove", source))
     }
 
     fn io_error(&self, verb: &'static str, source: io::Error) -> RecordError {
@@ -186,9 +200,13 @@ pub enum StoredMembership {
 
 /// Derives the membership from the record and from the node id of the stored certificate.
 ///
-/// An interrupted `init` is rolled back, because no client has seen it succeed. An interrupted `join` counts if its certificate was saved.
+/// An interrupted `init` is rolled back, because no client has seen it succeed. An interrupted
+/// `join` counts if its certificate was saved.
 #[must_use]
-pub fn recover_membership(record: Option<NodeRecord>, certificate_node_id: Option<NodeId>) -> StoredMembership {
+pub fn recover_membership(
+    record: Option<NodeRecord>,
+    certificate_node_id: Option<NodeId>,
+) -> StoredMembership {
     let Some(mut record) = record else {
         return StoredMembership::NotMember;
     };
@@ -211,13 +229,20 @@ mod tests {
     use super::*;
 
     fn record(phase: Phase, node: Option<u8>) -> NodeRecord {
-        NodeRecord { node_id: node.map(|n| NodeId::from_random([n; 16])), listen_addr: "0.0.0.0:2377".into(), ..NodeRecord::new(phase) }
+        NodeRecord {
+            node_id: node.map(|n| NodeId::from_random([n; 16])),
+            listen_addr: "0.0.0.0:2377".into(),
+            ..NodeRecord::new(phase)
+        }
     }
 
     #[test]
     fn a_crash_at_any_step_leaves_a_member_or_nothing() {
         let id = |n| NodeId::from_random([n; 16]);
-        let found = |phase, node, certificate: Option<u8>| match recover_membership(Some(record(phase, node)), certificate.map(id)) {
+        let found = |phase, node, certificate: Option<u8>| match recover_membership(
+            Some(record(phase, node)),
+            certificate.map(id),
+        ) {
             StoredMembership::NotMember => "nothing",
             StoredMembership::Member(record) => {
                 assert_eq!(record.phase, Phase::Active);
@@ -245,9 +270,15 @@ mod tests {
 
     #[test]
     fn a_manager_has_at_most_one_alternate_address() {
-        let at = |addr: &str| RemoteManager { node_id: NodeId::from_random([1; 16]), addr: addr.to_owned() };
-        let mut record = NodeRecord { managers: vec![at("inner:1")], ..NodeRecord::new(Phase::Active) };
-        for (addr, expected) in [("nat:1", "nat:1 inner:1"), ("vpn:1", "vpn:1 inner:1"), ("inner:1", "inner:1")] {
+        let at = |addr: &str| RemoteManager {
+            node_id: NodeId::from_random([1; 16]),
+            addr: addr.to_owned(),
+        };
+        let mut record =
+            NodeRecord { managers: vec![at("inner:1")], ..NodeRecord::new(Phase::Active) };
+        for (addr, expected) in
+            [("nat:1", "nat:1 inner:1"), ("vpn:1", "vpn:1 inner:1"), ("inner:1", "inner:1")]
+        {
             record.set_alternate_addr(at(addr));
             assert_eq!(record.other_manager_addrs(None).join(" "), expected);
         }
@@ -274,11 +305,19 @@ mod tests {
             let dir = tempfile::tempdir().expect("a directory");
             golden.unpack("agent", dir.path()).expect("unpacks");
             // Loading does not check the expiry of the certificate.
-            let stored = swarm_pki::CertStore::new(dir.path()).load().expect("loads").expect("a certificate");
+            let stored = swarm_pki::CertStore::new(dir.path())
+                .load()
+                .expect("loads")
+                .expect("a certificate");
             let node_id = NodeId::parse(&stored.credentials.identity().node_id).ok();
             let record = RecordFile::new(dir.path()).load().expect("loads");
-            let StoredMembership::Member(record) = recover_membership(record, node_id) else { panic!("{golden:?} is not a member") };
-            assert_eq!(golden.objects("swarm").expect("reads")[0]["ID"], record.cluster_id.expect("a cluster").as_str());
+            let StoredMembership::Member(record) = recover_membership(record, node_id) else {
+                panic!("{golden:?} is not a member")
+            };
+            assert_eq!(
+                golden.objects("swarm").expect("reads")[0]["ID"],
+                record.cluster_id.expect("a cluster").as_str()
+            );
             assert_eq!(record.managers.len(), 1);
             assert!(!record.advertise_addr.is_empty() && record.config_generation.index > 0);
         }

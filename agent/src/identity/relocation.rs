@@ -1,8 +1,9 @@
-//! Decides the addresses of a node after the host or the operator has changed them. Performs no I/O.
+//! Decides the addresses of a node after the host or the operator has changed them. Performs no
+//! I/O.
 //!
-//! An address that disappears is replaced by another address of the same interface and family. The node never changes the interface by
-//! itself, because a VPN that is down must not move cluster traffic to a public network. An address that was never local belongs to a NAT
-//! and stays.
+//! An address that disappears is replaced by another address of the same interface and family. The
+//! node never changes the interface by itself, because a VPN that is down must not move cluster
+//! traffic to a public network. An address that was never local belongs to a NAT and stays.
 
 use super::{
     address::{self, Interface},
@@ -17,10 +18,22 @@ pub(crate) fn follow_interfaces(record: &mut NodeRecord, interfaces: &[Interface
     let origins = std::mem::take(&mut record.address_origins);
     let mut follow = |ip: IpAddr| {
         let configured = origins.get(&ip).map_or(ip, |origin| origin.configured);
-        let carrier = |ip: IpAddr| Some((ip, &interfaces.iter().find(|interface| interface.addresses.contains(&ip))?.name));
-        let replaced = || origins.get(&ip).map(|origin| (find_replacement(origin, interfaces).unwrap_or(ip), &origin.interface));
-        let Some((current, interface)) = carrier(configured).or_else(|| carrier(ip)).or_else(replaced) else { return ip };
-        record.address_origins.insert(current, AddressOrigin { interface: interface.clone(), configured });
+        let carrier = |ip: IpAddr| {
+            Some((ip, &interfaces.iter().find(|interface| interface.addresses.contains(&ip))?.name))
+        };
+        let replaced = || {
+            origins.get(&ip).map(|origin| {
+                (find_replacement(origin, interfaces).unwrap_or(ip), &origin.interface)
+            })
+        };
+        let Some((current, interface)) =
+            carrier(configured).or_else(|| carrier(ip)).or_else(replaced)
+        else {
+            return ip;
+        };
+        record
+            .address_origins
+            .insert(current, AddressOrigin { interface: interface.clone(), configured });
         current
     };
     for text in [&mut record.listen_addr, &mut record.advertise_addr, &mut record.data_path_addr] {
@@ -32,22 +45,35 @@ pub(crate) fn follow_interfaces(record: &mut NodeRecord, interfaces: &[Interface
     }
 }
 
-/// Of several candidates, the one with the longest common prefix is most likely in the same network.
+/// Of several candidates, the one with the longest common prefix is most likely in the same
+/// network.
 fn find_replacement(origin: &AddressOrigin, interfaces: &[Interface]) -> Option<IpAddr> {
     let distance = |ip: IpAddr| match (ip, origin.configured) {
         (IpAddr::V4(a), IpAddr::V4(b)) => Some(u128::from(a.to_bits() ^ b.to_bits())),
         (IpAddr::V6(a), IpAddr::V6(b)) => Some(a.to_bits() ^ b.to_bits()),
         _ => None,
     };
-    let addresses = &interfaces.iter().find(|interface| interface.name == origin.interface)?.addresses;
-    addresses.iter().filter(|ip| address::is_global_unicast(**ip)).filter_map(|ip| Some((distance(*ip)?, *ip))).min().map(|(_, ip)| ip)
+    let addresses =
+        &interfaces.iter().find(|interface| interface.name == origin.interface)?.addresses;
+    addresses
+        .iter()
+        .filter(|ip| address::is_global_unicast(**ip))
+        .filter_map(|ip| Some((distance(*ip)?, *ip)))
+        .min()
+        .map(|(_, ip)| ip)
 }
 
-/// Returns `record` with the addresses that the operator requests. Empty fields of `request` keep their values.
-pub(crate) fn apply_request(record: &NodeRecord, request: &JoinRequest, interfaces: &[Interface]) -> Result<NodeRecord, AddressError> {
+/// Returns `record` with the addresses that the operator requests. Empty fields of `request` keep
+/// their values.
+pub(crate) fn apply_request(
+    record: &NodeRecord,
+    request: &JoinRequest,
+    interfaces: &[Interface],
+) -> Result<NodeRecord, AddressError> {
     let mut new = record.clone();
     let old_listen = address::listen(&record.listen_addr, interfaces)?;
-    let mut advertise = address::advertise(&record.advertise_addr, "", old_listen.port, interfaces)?;
+    let mut advertise =
+        address::advertise(&record.advertise_addr, "", old_listen.port, interfaces)?;
     let mut listen = match request.listen_addr.as_str() {
         "" => old_listen.clone(),
         addr => address::listen(&address::complete("ListenAddr", addr)?, interfaces)?,
@@ -62,14 +88,18 @@ pub(crate) fn apply_request(record: &NodeRecord, request: &JoinRequest, interfac
     } else if advertise.port == old_listen.port {
         advertise.port = listen.port;
     }
-    if !listen.host.is_unspecified() && !listen.host.is_loopback() && !address::is_local(listen.host, interfaces) {
+    if !listen.host.is_unspecified()
+        && !listen.host.is_loopback()
+        && !address::is_local(listen.host, interfaces)
+    {
         return Err(AddressError::ListenNotLocal(listen.host));
     }
     if let Some(ip) = address::data_path(&request.data_path_addr, interfaces)? {
         new.address_origins.remove(&ip);
         new.data_path_addr = ip.to_string();
     }
-    (new.listen_addr, new.advertise_addr) = (address::listen_for(&listen, advertise.host).to_string(), advertise.to_string());
+    (new.listen_addr, new.advertise_addr) =
+        (address::listen_for(&listen, advertise.host).to_string(), advertise.to_string());
     follow_interfaces(&mut new, interfaces);
     Ok(new)
 }
@@ -89,12 +119,19 @@ mod tests {
     }
 
     fn record(listen: &str, advertise: &str) -> NodeRecord {
-        NodeRecord { listen_addr: listen.into(), advertise_addr: advertise.into(), ..NodeRecord::new(Phase::Active) }
+        NodeRecord {
+            listen_addr: listen.into(),
+            advertise_addr: advertise.into(),
+            ..NodeRecord::new(Phase::Active)
+        }
     }
 
     #[test]
     fn addresses_follow_their_interface() {
-        let mut record = NodeRecord { data_path_addr: "10.0.0.5".into(), ..record("10.0.0.5:99", "10.0.0.5:2377") };
+        let mut record = NodeRecord {
+            data_path_addr: "10.0.0.5".into(),
+            ..record("10.0.0.5:99", "10.0.0.5:2377")
+        };
         for (addresses, expected, case) in [
             (&["10.0.0.5"][..], "10.0.0.5", "unchanged"),
             (&["169.254.0.1", "fd00::1"], "10.0.0.5", "no usable address of the family"),
@@ -103,7 +140,10 @@ mod tests {
             (&["10.0.0.9", "10.0.0.5"], "10.0.0.5", "the configured address is back"),
         ] {
             follow_interfaces(&mut record, &host(addresses));
-            let actual = format!("{} {} {}", record.listen_addr, record.advertise_addr, record.data_path_addr);
+            let actual = format!(
+                "{} {} {}",
+                record.listen_addr, record.advertise_addr, record.data_path_addr
+            );
             assert_eq!(actual, format!("{expected}:99 {expected}:2377 {expected}"), "{case}");
         }
     }
@@ -118,14 +158,28 @@ mod tests {
     #[test]
     fn a_request_changes_the_addresses_that_belong_together() {
         let apply = |listen: &str, advertise: &str| {
-            let request = JoinRequest { listen_addr: listen.into(), advertise_addr: advertise.into(), ..JoinRequest::default() };
-            let new = apply_request(&record("10.0.0.5:99", "10.0.0.5:99"), &request, &host(&["10.0.0.5"]));
-            new.map_or_else(|error| error.to_string(), |new| format!("{} {}", new.listen_addr, new.advertise_addr))
+            let request = JoinRequest {
+                listen_addr: listen.into(),
+                advertise_addr: advertise.into(),
+                ..JoinRequest::default()
+            };
+            let new = apply_request(
+                &record("10.0.0.5:99", "10.0.0.5:99"),
+                &request,
+                &host(&["10.0.0.5"]),
+            );
+            new.map_or_else(
+                |error| error.to_string(),
+                |new| format!("{} {}", new.listen_addr, new.advertise_addr),
+            )
         };
         assert_eq!(apply("", ""), "10.0.0.5:99 10.0.0.5:99");
         assert_eq!(apply("", "eth0"), "203.0.113.1:99 203.0.113.1:99");
         assert_eq!(apply("", "192.0.2.1:7"), "10.0.0.5:99 192.0.2.1:7");
         assert_eq!(apply(":88", ""), "0.0.0.0:88 10.0.0.5:88");
-        assert_eq!(apply("10.0.0.6", ""), "listen address 10.0.0.6 does not belong to this host; set another with --listen-addr");
+        assert_eq!(
+            apply("10.0.0.6", ""),
+            "listen address 10.0.0.6 does not belong to this host; set another with --listen-addr"
+        );
     }
 }

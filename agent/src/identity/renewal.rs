@@ -1,7 +1,9 @@
-//! Renews the node's certificate before it expires, and when the cluster changes the node's role, its root or its epoch.
+//! Renews the node's certificate before it expires, and when the cluster changes the node's role,
+//! its root or its epoch.
 //!
-//! TLS rejects a certificate that expired while the host was off. The agent then requests one for the same key, which the managers grant
-//! after `swarm ca --renew-expired`. A regular renewal with a new key follows at once.
+//! TLS rejects a certificate that expired while the host was off. The agent then requests one for
+//! the same key, which the managers grant after `swarm ca --renew-expired`. A regular renewal with
+//! a new key follows at once.
 
 use super::{manager_requests, role_of};
 use crate::{
@@ -13,7 +15,9 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_pki::{CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError};
+use swarm_pki::{
+    CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError,
+};
 use swarm_protocol::{ErrorCode, RenewExpiredRequest, RenewRequest, RenewResponse, paths};
 use swarm_rpc::RpcError;
 use swarm_types::{Backoff, NodeId, RemoteManager, Role};
@@ -37,13 +41,15 @@ const CLOCK_STEP_MIN: Duration = Duration::from_secs(60);
 /// Limits the renewals that a wrong clock causes.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
-/// The desired properties of the certificate. A difference triggers a renewal; `None` accepts any value.
+/// The desired properties of the certificate. A difference triggers a renewal; `None` accepts any
+/// value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RenewalRequest {
     pub role: Option<Role>,
     /// The public key of the issuer, as `CertIssuerPublicKey`.
     pub issuer: Option<String>,
-    /// The oldest acceptable epoch. A renewal proves the epoch to former managers, and records the node's key in a restored state.
+    /// The oldest acceptable epoch. A renewal proves the epoch to former managers, and records the
+    /// node's key in a restored state.
     pub epoch: u64,
     /// Each increment forces a renewal.
     pub forced: u64,
@@ -142,21 +148,27 @@ impl ClockReading {
     /// Returns whether the wall clock was set between the two readings.
     fn was_set_before(self, later: Self) -> bool {
         let expected = self.wall + later.at.duration_since(self.at);
-        let difference = later.wall.duration_since(expected).unwrap_or_else(|error| error.duration());
+        let difference =
+            later.wall.duration_since(expected).unwrap_or_else(|error| error.duration());
         difference > CLOCK_STEP_MIN
     }
 }
 
-/// Returns when a stored certificate is due for renewal. One that is not valid yet is kept: all clocks may be behind, and its
-/// successor would be expired once they are corrected.
-fn stored_certificate_due(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
+/// Returns when a stored certificate is due for renewal. One that is not valid yet is kept: all
+/// clocks may be behind, and its successor would be expired once they are corrected.
+fn stored_certificate_due(
+    certificate: &NodeIdentity,
+    clock: ClockReading,
+    fraction: f64,
+) -> Instant {
     clock.at + certificate.renew_at(fraction).duration_since(clock.wall).unwrap_or_default()
 }
 
-/// Returns when a certificate that was just issued is due for renewal. Either the issuer's clock or ours may be wrong, so the time precedes
-/// the expiry by both clocks. It is never immediate.
+/// Returns when a certificate that was just issued is due for renewal. Either the issuer's clock or
+/// ours may be wrong, so the time precedes the expiry by both clocks. It is never immediate.
 fn new_certificate_due(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
-    let by_issuer = certificate.renew_at(fraction).duration_since(certificate.signed_at()).unwrap_or_default();
+    let by_issuer =
+        certificate.renew_at(fraction).duration_since(certificate.signed_at()).unwrap_or_default();
     let remaining = certificate.not_after.duration_since(clock.wall).unwrap_or_default();
     clock.at + by_issuer.min((remaining / 5 * 4).max(RENEWAL_INTERVAL_MIN))
 }
@@ -169,13 +181,18 @@ impl Renewal {
         let mut forced_done = 0;
         let mut failures = 0u32;
         let mut clock = ClockReading::now();
-        let mut age_due = stored_certificate_due(self.identity.current().identity(), clock, rand::random());
+        let mut age_due =
+            stored_certificate_due(self.identity.current().identity(), clock, rand::random());
         loop {
             let reading = ClockReading::now();
             if clock.was_set_before(reading) {
                 tracing::info!("the clock of this host was set");
                 self.clear_clock_fault();
-                age_due = stored_certificate_due(self.identity.current().identity(), reading, rand::random());
+                age_due = stored_certificate_due(
+                    self.identity.current().identity(),
+                    reading,
+                    rand::random(),
+                );
             }
             clock = reading;
             let request = self.request_rx.borrow_and_update().clone();
@@ -191,11 +208,15 @@ impl Renewal {
                 0 => Duration::ZERO,
                 _ if self.is_removed() => AGE_BACKOFF.max_delay(),
                 _ if self.is_expired() => retry_delay(failures, &EXPIRED_BACKOFF, rand::random()),
-                _ => retry_delay(failures, if is_requested { &ROLE_BACKOFF } else { &AGE_BACKOFF }, rand::random()),
+                _ => retry_delay(
+                    failures,
+                    if is_requested { &ROLE_BACKOFF } else { &AGE_BACKOFF },
+                    rand::random(),
+                ),
             };
             if self.sleep_unless_changed(wait, clock).await {
-                // The request or the clock changed. Restart the back-off, but keep its first delay. A forced cluster may list a
-                // node that another one has removed.
+                // The request or the clock changed. Restart the back-off, but keep its first delay.
+                // A forced cluster may list a node that another one has removed.
                 failures = if self.is_removed() { 0 } else { failures.min(1) };
                 continue;
             }
@@ -205,11 +226,19 @@ impl Renewal {
                     count += 1;
                     forced_done = request.forced;
                     let current = self.identity.current();
-                    age_due = new_certificate_due(current.identity(), ClockReading::now(), rand::random());
-                    // A manager never signs at an earlier time than that of the previous certificate. That time says nothing about clocks.
-                    let is_evidence =
-                        current.identity().signed_at() != previous.identity().signed_at() || previous.identity().not_before <= clock.wall;
-                    let clock_fault = ClockFault::from_new_certificate(current.identity(), SystemTime::now()).filter(|_| is_evidence);
+                    age_due = new_certificate_due(
+                        current.identity(),
+                        ClockReading::now(),
+                        rand::random(),
+                    );
+                    // A manager never signs at an earlier time than that of the previous
+                    // certificate. That time says nothing about clocks.
+                    let is_evidence = current.identity().signed_at()
+                        != previous.identity().signed_at()
+                        || previous.identity().not_before <= clock.wall;
+                    let clock_fault =
+                        ClockFault::from_new_certificate(current.identity(), SystemTime::now())
+                            .filter(|_| is_evidence);
                     if current.key().public_key() == previous.key().public_key() {
                         age_due = Instant::now();
                     }
@@ -230,7 +259,8 @@ impl Renewal {
         }
     }
 
-    /// Sleeps for `wait`. Returns `true` early if the request changes, or if the wall clock was set since `clock`.
+    /// Sleeps for `wait`. Returns `true` early if the request changes, or if the wall clock was set
+    /// since `clock`.
     async fn sleep_unless_changed(&mut self, wait: Duration, clock: ClockReading) -> bool {
         let until = Instant::now() + wait;
         while Instant::now() < until {
@@ -246,7 +276,8 @@ impl Renewal {
         false
     }
 
-    /// A failure is obsolete when no renewal is due any more: the clock was set or the request was withdrawn.
+    /// A failure is obsolete when no renewal is due any more: the clock was set or the request was
+    /// withdrawn.
     fn clear_failure(&self) {
         self.state.send_if_modified(|state| {
             let is_failing = matches!(state, RenewalState::Failing { .. });
@@ -259,7 +290,8 @@ impl Renewal {
 
     fn clear_clock_fault(&self) {
         self.state.send_if_modified(|state| match state {
-            RenewalState::Renewed { clock_fault, .. } | RenewalState::Failing { clock_fault, .. } => clock_fault.take().is_some(),
+            RenewalState::Renewed { clock_fault, .. }
+            | RenewalState::Failing { clock_fault, .. } => clock_fault.take().is_some(),
             RenewalState::Idle | RenewalState::Removed(_) => false,
         });
     }
@@ -287,7 +319,11 @@ impl Renewal {
             return RenewalState::Removed(error.to_string());
         }
         let clock_fault = error.clock_fault();
-        RenewalState::Failing { error: error.to_string(), is_expired: clock_fault.is_none() && self.is_expired(), clock_fault }
+        RenewalState::Failing {
+            error: error.to_string(),
+            is_expired: clock_fault.is_none() && self.is_expired(),
+            clock_fault,
+        }
     }
 
     fn is_expired(&self) -> bool {
@@ -303,9 +339,17 @@ impl Renewal {
         while !managers.is_empty() {
             let manager = managers.swap_remove(rand::random_range(0..managers.len()));
             let roots = self.roots.borrow().clone();
-            let renewed = manager_requests::renew(&manager.addr, Arc::clone(&self.identity), &roots, csr.clone()).await;
-            // A manager with a wrong clock may issue an expired certificate. The next manager may not.
-            match renewed.map_err(RenewError::from).and_then(|renewed| self.install(&renewed, &key)) {
+            let renewed = manager_requests::renew(
+                &manager.addr,
+                Arc::clone(&self.identity),
+                &roots,
+                csr.clone(),
+            )
+            .await;
+            // A manager with a wrong clock may issue an expired certificate. The next manager may
+            // not.
+            match renewed.map_err(RenewError::from).and_then(|renewed| self.install(&renewed, &key))
+            {
                 Ok(role) => return Ok(role),
                 Err(error) if error.is_removed() => return Err(error),
                 // Keep a clock error, because it also explains the later errors.
@@ -314,13 +358,19 @@ impl Renewal {
             }
         }
         if self.is_expired() {
-            return self.renew_expired().await.map_err(|error| if last_error.clock_fault().is_some() { last_error } else { error });
+            return self.renew_expired().await.map_err(|error| {
+                if last_error.clock_fault().is_some() { last_error } else { error }
+            });
         }
         // A manager behind a NAT may not reach its own advertised address.
-        if self.role() == Role::Manager && matches!(last_error, RenewError::Call(RpcError::Connect { .. })) {
+        if self.role() == Role::Manager
+            && matches!(last_error, RenewError::Call(RpcError::Connect { .. }))
+        {
             match self.renew_locally(&csr).await {
                 Ok(renewed) => return self.install(&renewed, &key),
-                Err(error) => tracing::debug!(%error, "the local manager did not renew the certificate"),
+                Err(error) => {
+                    tracing::debug!(%error, "the local manager did not renew the certificate")
+                }
             }
         }
         Err(last_error)
@@ -329,30 +379,51 @@ impl Renewal {
     /// Requests a certificate for the current key from each manager, and then from the local one.
     async fn renew_expired(&self) -> Result<Role, RenewError> {
         let current = self.identity.current();
-        let node_id = NodeId::parse(&current.identity().node_id).map_err(|error| RenewError::Unusable(error.to_string()))?;
+        let node_id = NodeId::parse(&current.identity().node_id)
+            .map_err(|error| RenewError::Unusable(error.to_string()))?;
         let request = RenewExpiredRequest { node_id, csr: current.key().csr_pem()? };
         let managers = self.managers.borrow().clone();
         let roots = self.roots.borrow().clone();
         let mut result = Err(RenewError::NoManager);
         for manager in managers {
             let renewed = manager_requests::renew_expired(&manager.addr, &roots, &request).await;
-            result = renewed.map_err(RenewError::from).and_then(|renewed| self.install(&renewed, current.key()));
+            result = renewed
+                .map_err(RenewError::from)
+                .and_then(|renewed| self.install(&renewed, current.key()));
             if result.is_ok() {
                 return result;
             }
         }
-        if self.role() == Role::Manager { self.install(&self.renew_locally(&request.csr).await?, current.key()) } else { result }
+        if self.role() == Role::Manager {
+            self.install(&self.renew_locally(&request.csr).await?, current.key())
+        } else {
+            result
+        }
     }
 
     /// Uses the private socket, which needs no valid certificate.
     async fn renew_locally(&self, csr: &str) -> Result<RenewResponse, RenewError> {
-        let failed = |error: &(dyn std::error::Error + 'static)| RenewError::LocalManager(crate::chain(error));
+        let failed = |error: &(dyn std::error::Error + 'static)| {
+            RenewError::LocalManager(crate::chain(error))
+        };
         let endpoint = Endpoint::Unix(self.local_manager_socket.clone());
         let body = serde_json::json!(RenewRequest { csr: csr.to_owned() });
-        let response = backend::post_json(&endpoint, paths::INTERNAL_RENEW, &body, LOCAL_MANAGER_TIMEOUT, RESPONSE_BYTES_MAX).await;
+        let response = backend::post_json(
+            &endpoint,
+            paths::INTERNAL_RENEW,
+            &body,
+            LOCAL_MANAGER_TIMEOUT,
+            RESPONSE_BYTES_MAX,
+        )
+        .await;
         let response = response.map_err(|error| failed(&error))?;
         if !response.status.is_success() {
-            return Err(RpcError::from_response(response.status, &response.headers, &response.body).into());
+            return Err(RpcError::from_response(
+                response.status,
+                &response.headers,
+                &response.body,
+            )
+            .into());
         }
         serde_json::from_slice(&response.body).map_err(|error| failed(&error))
     }
@@ -361,8 +432,11 @@ impl Renewal {
     fn install(&self, renewed: &RenewResponse, key: &NodeKey) -> Result<Role, RenewError> {
         let unusable = |reason: String| RenewError::Unusable(reason);
         let roots = RootBundle::from_pem(&renewed.root_ca).map_err(|e| unusable(e.to_string()))?;
-        let credentials = Credentials::new(&renewed.certificate, key.clone()).map_err(|e| unusable(e.to_string()))?;
-        roots.check_chain(credentials.chain(), SystemTime::now()).map_err(|e| unusable(e.to_string()))?;
+        let credentials = Credentials::new(&renewed.certificate, key.clone())
+            .map_err(|e| unusable(e.to_string()))?;
+        roots
+            .check_chain(credentials.chain(), SystemTime::now())
+            .map_err(|e| unusable(e.to_string()))?;
         let old = self.identity.current();
         let new = credentials.identity().clone();
         if old.identity().node_id != new.node_id || old.identity().cluster_id != new.cluster_id {
@@ -411,13 +485,25 @@ mod tests {
         let day = Duration::from_secs(24 * 3600);
         let issued = SystemTime::UNIX_EPOCH + 20_000 * day;
         let at = Instant::now();
-        let due = |wall: SystemTime| stored_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
+        let due = |wall: SystemTime| {
+            stored_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at
+        };
         assert_eq!(due(issued + 100 * day), Duration::ZERO, "ahead");
         assert_eq!(due(issued + 10 * day), 35 * day, "right again");
-        assert_eq!(due(issued - 120 * day), 165 * day, "issued by a clock that was ahead, or this one is behind");
-        let due = |wall: SystemTime| new_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
+        assert_eq!(
+            due(issued - 120 * day),
+            165 * day,
+            "issued by a clock that was ahead, or this one is behind"
+        );
+        let due = |wall: SystemTime| {
+            new_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at
+        };
         assert_eq!(due(issued), 45 * day);
-        assert_eq!(due(issued + 60 * day), 24 * day, "issued by a clock that is behind, or this one is ahead");
+        assert_eq!(
+            due(issued + 60 * day),
+            24 * day,
+            "issued by a clock that is behind, or this one is ahead"
+        );
         assert_eq!(due(issued + 90 * day), RENEWAL_INTERVAL_MIN);
     }
 
@@ -434,7 +520,8 @@ mod tests {
 
     #[test]
     fn retry_delays_double_up_to_the_maximum() {
-        let delays: Vec<u64> = (1..=12).map(|n| retry_delay(n, &AGE_BACKOFF, 0.0).as_secs()).collect();
+        let delays: Vec<u64> =
+            (1..=12).map(|n| retry_delay(n, &AGE_BACKOFF, 0.0).as_secs()).collect();
         assert_eq!(delays, [5, 10, 20, 40, 80, 160, 320, 640, 1280, 2560, 3600, 3600]);
         assert_eq!(retry_delay(1, &AGE_BACKOFF, 1.0), Duration::from_millis(2500));
         assert_eq!(retry_delay(u32::MAX, &ROLE_BACKOFF, 0.0), ROLE_BACKOFF.max_delay());

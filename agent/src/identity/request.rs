@@ -1,4 +1,5 @@
-//! Validates `swarm init` and `swarm join` requests before the host is changed. The error texts are Docker's.
+//! Validates `swarm init` and `swarm join` requests before the host is changed. The error texts are
+//! Docker's.
 
 use super::address::{self, HostPort, Interface};
 use crate::membership::{InitError, JoinError, UnsupportedFeature};
@@ -25,11 +26,16 @@ pub struct InitPlan {
     pub request: InitRequest,
 }
 
-pub fn plan_init(mut request: InitRequest, default_advertise: &str, interfaces: &[Interface]) -> Result<InitPlan, InitError> {
+pub fn plan_init(
+    mut request: InitRequest,
+    default_advertise: &str,
+    interfaces: &[Interface],
+) -> Result<InitPlan, InitError> {
     let listen = address::complete("ListenAddr", &request.listen_addr)?;
     check_spec(&mut request)?;
     let listen = address::listen(&listen, interfaces)?;
-    let advertise = address::advertise(&request.advertise_addr, default_advertise, listen.port, interfaces)?;
+    let advertise =
+        address::advertise(&request.advertise_addr, default_advertise, listen.port, interfaces)?;
     let data_path = address::data_path(&request.data_path_addr, interfaces)?;
     address::check_local(&listen, &advertise, interfaces)?;
     let listen = address::listen_for(&listen, advertise.host);
@@ -57,10 +63,16 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
         return Err(InitError::Settings("minimum certificate expiry time is: 1h0m0s".to_owned()));
     }
     if spec.dispatcher.heartbeat_period < 0 {
-        return Err(InitError::Settings("heartbeat time period cannot be a negative duration".to_owned()));
+        return Err(InitError::Settings(
+            "heartbeat time period cannot be a negative duration".to_owned(),
+        ));
     }
-    swarm_types::validate::check_api(spec).map_err(|error| InitError::Settings(error.to_string()))?;
-    spec.proxy.as_deref().map_or(Ok(()), swarm_types::validate::check_proxy).map_err(|error| InitError::Settings(error.to_string()))
+    swarm_types::validate::check_api(spec)
+        .map_err(|error| InitError::Settings(error.to_string()))?;
+    spec.proxy
+        .as_deref()
+        .map_or(Ok(()), swarm_types::validate::check_proxy)
+        .map_err(|error| InitError::Settings(error.to_string()))
 }
 
 /// Validates the address pools, the subnet size and the data path port, and applies their defaults.
@@ -72,10 +84,13 @@ fn check_pools(request: &mut InitRequest) -> Result<(), InitError> {
     }
     if !request.default_addr_pool.is_empty() {
         for pool in &request.default_addr_pool {
-            let prefix =
-                pool_prefix(pool).ok_or_else(|| InitError::Pool(format!("invalid base pool {pool}: invalid CIDR address: {pool}")))?;
+            let prefix = pool_prefix(pool).ok_or_else(|| {
+                InitError::Pool(format!("invalid base pool {pool}: invalid CIDR address: {pool}"))
+            })?;
             if size < prefix {
-                return Err(InitError::Pool(format!("invalid CIDR: {pool:?}. Subnet size is too small for pool: {size}")));
+                return Err(InitError::Pool(format!(
+                    "invalid CIDR: {pool:?}. Subnet size is too small for pool: {size}"
+                )));
             }
         }
         request.subnet_size = size;
@@ -84,7 +99,9 @@ fn check_pools(request: &mut InitRequest) -> Result<(), InitError> {
         request.data_path_port = DATA_PATH_PORT;
     } else if !DATA_PATH_PORTS.contains(&request.data_path_port) {
         let port = request.data_path_port;
-        return Err(InitError::Pool(format!("Datapath port number is not in valid range (1024-49151) : {port}")));
+        return Err(InitError::Pool(format!(
+            "Datapath port number is not in valid range (1024-49151) : {port}"
+        )));
     }
     Ok(())
 }
@@ -110,32 +127,60 @@ pub struct JoinPlan {
     pub availability: Availability,
 }
 
-const TOKEN_NEEDED: &str = "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster";
+const TOKEN_NEEDED: &str =
+    "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster";
 
-/// Rejects an advertise address that is neither an interface nor an IP address. Docker silently selects another address in that case.
-pub fn plan_join(request: &JoinRequest, default_advertise: &str, interfaces: &[Interface]) -> Result<JoinPlan, JoinError> {
+/// Rejects an advertise address that is neither an interface nor an IP address. Docker silently
+/// selects another address in that case.
+pub fn plan_join(
+    request: &JoinRequest,
+    default_advertise: &str,
+    interfaces: &[Interface],
+) -> Result<JoinPlan, JoinError> {
     let listen = address::complete("ListenAddr", &request.listen_addr)?;
-    let remotes = request.remote_addrs.iter().map(|remote| address::complete("remoteAddr", remote)).collect::<Result<Vec<_>, _>>()?;
+    let remotes = request
+        .remote_addrs
+        .iter()
+        .map(|remote| address::complete("remoteAddr", remote))
+        .collect::<Result<Vec<_>, _>>()?;
     let remote = remotes.into_iter().next().ok_or(JoinError::NoRemote)?;
     let listen = address::listen(&listen, interfaces)?;
     let advertise = if request.advertise_addr.is_empty() && default_advertise.is_empty() {
         None
     } else {
-        Some(address::advertise(&request.advertise_addr, default_advertise, listen.port, interfaces)?)
+        Some(address::advertise(
+            &request.advertise_addr,
+            default_advertise,
+            listen.port,
+            interfaces,
+        )?)
     };
     let data_path = address::data_path(&request.data_path_addr, interfaces)?;
     if request.join_token.is_empty() {
         return Err(JoinError::Token(TOKEN_NEEDED.to_owned()));
     }
-    let token = request.join_token.trim().parse().map_err(|e: swarm_pki::InvalidJoinToken| JoinError::Token(e.to_string()))?;
-    Ok(JoinPlan { listen, advertise, advertise_name: None, data_path, remote, token, availability: request.availability })
+    let token = request
+        .join_token
+        .trim()
+        .parse()
+        .map_err(|e: swarm_pki::InvalidJoinToken| JoinError::Token(e.to_string()))?;
+    Ok(JoinPlan {
+        listen,
+        advertise,
+        advertise_name: None,
+        data_path,
+        remote,
+        token,
+        availability: request.availability,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TOKEN: &str = "SWMTKN-1-3pu6hszjas19xyp7ghgosyx9k8atbfcr8p2is99znpy26u2lkl-1awxwuwd3z9j1z3puu7rcgdbx";
+    const TOKEN: &str =
+        "SWMTKN-1-3pu6hszjas19xyp7ghgosyx9k8atbfcr8p2is99znpy26u2lkl-1awxwuwd3z9j1z3puu7rcgdbx";
 
     fn host() -> Vec<Interface> {
         vec![Interface {
@@ -170,14 +215,20 @@ mod tests {
     fn an_init_request_gets_defaults() {
         let plan = plan_init(init(), "", &host()).expect("is fine");
         assert_eq!(plan.request.advertise_addr, "10.0.0.5:2377");
-        assert_eq!((plan.request.data_path_port, plan.request.spec.name.as_str()), (4789, "default"));
+        assert_eq!(
+            (plan.request.data_path_port, plan.request.spec.name.as_str()),
+            (4789, "default")
+        );
         let pools = InitRequest { default_addr_pool: vec!["10.20.0.0/16".into()], ..init() };
         assert_eq!(plan_init(pools, "", &host()).expect("is fine").request.subnet_size, 24);
     }
 
     #[test]
     fn an_invalid_init_request_gets_dockers_error() {
-        assert_eq!(refused(|r| r.listen_addr.clear()), "invalid ListenAddr \"\": invalid empty address");
+        assert_eq!(
+            refused(|r| r.listen_addr.clear()),
+            "invalid ListenAddr \"\": invalid empty address"
+        );
         assert_eq!(refused(|r| r.spec.name = "x".into()), "swarm spec must be named \"default\"");
         let pool = |size, pool: &str| {
             refused(|r| {
@@ -186,9 +237,15 @@ mod tests {
             })
         };
         assert_eq!(pool(30, "10.0.0.0/8"), "subnet size is out of range: 30");
-        assert_eq!(pool(20, "10.0.0.0/24"), "invalid CIDR: \"10.0.0.0/24\". Subnet size is too small for pool: 20");
+        assert_eq!(
+            pool(20, "10.0.0.0/24"),
+            "invalid CIDR: \"10.0.0.0/24\". Subnet size is too small for pool: 20"
+        );
         assert_eq!(pool(20, "x"), "invalid base pool x: invalid CIDR address: x");
-        assert_eq!(refused(|r| r.data_path_port = 80), "Datapath port number is not in valid range (1024-49151) : 80");
+        assert_eq!(
+            refused(|r| r.data_path_port = 80),
+            "Datapath port number is not in valid range (1024-49151) : 80"
+        );
         assert_eq!(
             refused(|r| r.spec.ca_config.node_cert_expiry = 1000),
             "error updating cluster settings: rpc error: code = InvalidArgument desc = minimum certificate expiry time is: 1h0m0s"
@@ -198,7 +255,10 @@ mod tests {
     #[test]
     fn an_unsupported_option_is_named_in_the_error() {
         let own_root = |r: &mut InitRequest| r.spec.ca_config.signing_ca_cert = "x".into();
-        assert_eq!(refused(own_root), "a root certificate of your own (SigningCACert) is not supported yet");
+        assert_eq!(
+            refused(own_root),
+            "a root certificate of your own (SigningCACert) is not supported yet"
+        );
     }
 
     #[test]
@@ -208,8 +268,14 @@ mod tests {
             change(&mut request);
             plan_join(&request, "", &host()).expect_err("is refused").to_string()
         };
-        assert_eq!(refused(|r| r.remote_addrs.clear()), "at least 1 RemoteAddr is required to join");
-        assert_eq!(refused(|r| r.remote_addrs[0].clear()), "invalid remoteAddr \"\": invalid empty address");
+        assert_eq!(
+            refused(|r| r.remote_addrs.clear()),
+            "at least 1 RemoteAddr is required to join"
+        );
+        assert_eq!(
+            refused(|r| r.remote_addrs[0].clear()),
+            "invalid remoteAddr \"\": invalid empty address"
+        );
         assert_eq!(refused(|r| r.join_token = "x".into()), "invalid join token");
         assert_eq!(refused(|r| r.join_token.clear()), TOKEN_NEEDED);
         let plan = plan_join(&join(), "", &host()).expect("is fine");

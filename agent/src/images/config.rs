@@ -25,7 +25,8 @@ pub(super) struct Layer {
 impl ImageConfig {
     /// Accepts what a source says about `name`. Every config of another node passes this check.
     ///
-    /// `recorded` holds the configs that a manager has read from the registry's manifest for `name`.
+    /// `recorded` holds the configs that a manager has read from the registry's manifest for
+    /// `name`.
     pub(super) fn verify(
         manifest: ImageManifest,
         name: &ImageName,
@@ -45,16 +46,27 @@ impl ImageConfig {
         let text = |key: &str| config[key].as_str().unwrap_or_default().to_owned();
         let platform = Platform { architecture: text("architecture"), os: text("os") };
         let created_at = Timestamp::parse(&text("created")).unwrap_or_default();
-        Ok(ImageCopy { platform, has_name: false, is_in_registry: false, created_at, tagged_at: created_at })
+        Ok(ImageCopy {
+            platform,
+            has_name: false,
+            is_in_registry: false,
+            created_at,
+            tagged_at: created_at,
+        })
     }
 
     pub(super) fn parse(manifest: ImageManifest) -> Result<Self, ImageError> {
-        let layers = manifest.list_layers()?.into_iter().map(|(diff_id, size)| Layer { diff_id, size }).collect();
+        let layers = manifest
+            .list_layers()?
+            .into_iter()
+            .map(|(diff_id, size)| Layer { diff_id, size })
+            .collect();
         Ok(Self { digest: digest_of(manifest.config.as_bytes()), text: manifest.config, layers })
     }
 
     pub(super) fn pinned_name(&self, name: &ImageName) -> ImageName {
-        ImageName::parse(&format!("{}@{}", name.repository(), self.digest)).expect("a repository and a digest are a name")
+        ImageName::parse(&format!("{}@{}", name.repository(), self.digest))
+            .expect("a repository and a digest are a name")
     }
 }
 
@@ -80,20 +92,40 @@ mod tests {
         let name = ImageName::parse(&format!("pay@{}", digest_of(b"manifest"))).unwrap();
         for (recorded, is_accepted) in [(config, true), ("other", false)] {
             let manifest = ImageManifest { config: config.to_owned(), layer_sizes: Vec::new() };
-            assert_eq!(ImageConfig::verify(manifest, &name, false, &[digest_of(recorded.as_bytes())].into()).is_ok(), is_accepted);
+            assert_eq!(
+                ImageConfig::verify(
+                    manifest,
+                    &name,
+                    false,
+                    &[digest_of(recorded.as_bytes())].into()
+                )
+                .is_ok(),
+                is_accepted
+            );
         }
     }
 
     #[test]
     fn a_config_needs_the_requested_digest_or_a_trusted_source() {
         let config = r#"{"rootfs": {}}"#;
-        let [right, wrong] = [config, "other"].map(|text| format!("pay@{}", digest_of(text.as_bytes())));
-        for (name, is_trusted, is_accepted) in
-            [(&*right, false, true), (&wrong, false, false), ("pay", false, false), ("pay", true, true), (&wrong, true, true)]
-        {
+        let [right, wrong] =
+            [config, "other"].map(|text| format!("pay@{}", digest_of(text.as_bytes())));
+        for (name, is_trusted, is_accepted) in [
+            (&*right, false, true),
+            (&wrong, false, false),
+            ("pay", false, false),
+            ("pay", true, true),
+            (&wrong, true, true),
+        ] {
             let manifest = ImageManifest { config: config.to_owned(), layer_sizes: Vec::new() };
             assert_eq!(
-                ImageConfig::verify(manifest, &ImageName::parse(name).unwrap(), is_trusted, &BTreeSet::new()).is_ok(),
+                ImageConfig::verify(
+                    manifest,
+                    &ImageName::parse(name).unwrap(),
+                    is_trusted,
+                    &BTreeSet::new()
+                )
+                .is_ok(),
                 is_accepted,
                 "{name} {is_trusted}"
             );

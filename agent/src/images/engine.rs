@@ -1,4 +1,5 @@
-//! The engine's API for images. The paths have no version, so each engine responds in its newest form.
+//! The engine's API for images. The paths have no version, so each engine responds in its newest
+//! form.
 
 use super::ImageError;
 use crate::backend::{self, BackendError, BufferedResponse, Endpoint};
@@ -15,7 +16,8 @@ use swarm_types::Timestamp;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// The classic store writes the whole archive to disk before it responds to a save. It unpacks all layers before it completes a load.
+/// The classic store writes the whole archive to disk before it responds to a save. It unpacks all
+/// layers before it completes a load.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1800);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const CONCURRENT_INSPECTIONS_MAX: usize = 4;
@@ -80,9 +82,16 @@ impl ImageEngine {
     pub(super) async fn store(&self) -> Result<ImageStore, ImageError> {
         let info: Value = self.get("/info").await?;
         Ok(ImageStore {
-            is_containerd: info["DriverStatus"].as_array().into_iter().flatten().any(|pair| pair[1] == "io.containerd.snapshotter.v1"),
+            is_containerd: info["DriverStatus"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .any(|pair| pair[1] == "io.containerd.snapshotter.v1"),
             driver: info["Driver"].as_str().unwrap_or_default().to_owned(),
-            root: info["DockerRootDir"].as_str().filter(|_| matches!(self.0, Endpoint::Unix(_))).map(PathBuf::from),
+            root: info["DockerRootDir"]
+                .as_str()
+                .filter(|_| matches!(self.0, Endpoint::Unix(_)))
+                .map(PathBuf::from),
         })
     }
 
@@ -101,22 +110,37 @@ impl ImageEngine {
     }
 
     pub(super) async fn inspect_all(&self) -> Result<Vec<EngineImage>, ImageError> {
-        let inspections = stream::iter(self.list().await?.0).map(|image| async move { self.inspect(&image.id).await });
-        inspections.buffer_unordered(CONCURRENT_INSPECTIONS_MAX).try_filter_map(|image| async { Ok(image) }).try_collect().await
+        let inspections = stream::iter(self.list().await?.0)
+            .map(|image| async move { self.inspect(&image.id).await });
+        inspections
+            .buffer_unordered(CONCURRENT_INSPECTIONS_MAX)
+            .try_filter_map(|image| async { Ok(image) })
+            .try_collect()
+            .await
     }
 
     /// Includes the containers that do not run.
     pub(super) async fn image_ids_of_containers(&self) -> Result<Vec<String>, ImageError> {
         let containers: Vec<Value> = self.get("/containers/json?all=1").await?;
-        Ok(containers.iter().filter_map(|container| container["ImageID"].as_str()).map(str::to_owned).collect())
+        Ok(containers
+            .iter()
+            .filter_map(|container| container["ImageID"].as_str())
+            .map(str::to_owned)
+            .collect())
     }
 
     pub(super) async fn tag(&self, image: &str, reference: &str) -> Result<(), ImageError> {
-        let (repository, tag) = reference.rsplit_once(':').expect("the agent's references have a tag");
-        body_of(self.call(Method::POST, &format!("/images/{image}/tag?repo={repository}&tag={tag}")).await?).map(drop)
+        let (repository, tag) =
+            reference.rsplit_once(':').expect("the agent's references have a tag");
+        body_of(
+            self.call(Method::POST, &format!("/images/{image}/tag?repo={repository}&tag={tag}"))
+                .await?,
+        )
+        .map(drop)
     }
 
-    /// Removes a reference, and the image with its last one. The engine keeps an image that a container uses.
+    /// Removes a reference, and the image with its last one. The engine keeps an image that a
+    /// container uses.
     pub(super) async fn remove(&self, reference: &str) -> Result<(), ImageError> {
         let response = self.call(Method::DELETE, &format!("/images/{reference}")).await?;
         if response.status == StatusCode::NOT_FOUND { Ok(()) } else { body_of(response).map(drop) }
@@ -133,16 +157,27 @@ impl ImageEngine {
     }
 
     async fn get_stream(&self, path: &str) -> Result<Incoming, ImageError> {
-        let request = Request::get(path).header(header::HOST, "docker").body(Full::<Bytes>::default());
-        let response = timeout(ARCHIVE_TIMEOUT, backend::send(&self.0, request.expect("the path is valid"))).await;
+        let request =
+            Request::get(path).header(header::HOST, "docker").body(Full::<Bytes>::default());
+        let response =
+            timeout(ARCHIVE_TIMEOUT, backend::send(&self.0, request.expect("the path is valid")))
+                .await;
         self.stream_of(response.map_err(|_| self.timed_out())??).await
     }
 
-    /// Has no time limit, because the engine responds only after the client has sent the whole context.
-    pub(super) async fn build(&self, query: &str, context_rx: mpsc::Receiver<std::io::Result<Bytes>>) -> Result<Incoming, ImageError> {
+    /// Has no time limit, because the engine responds only after the client has sent the whole
+    /// context.
+    pub(super) async fn build(
+        &self,
+        query: &str,
+        context_rx: mpsc::Receiver<std::io::Result<Bytes>>,
+    ) -> Result<Incoming, ImageError> {
         let body = StreamBody::new(ReceiverStream::new(context_rx).map_ok(Frame::data));
         let request = Request::post(format!("/build?{query}")).header(header::HOST, "docker");
-        let request = request.header(header::CONTENT_TYPE, "application/x-tar").body(body).map_err(std::io::Error::other)?;
+        let request = request
+            .header(header::CONTENT_TYPE, "application/x-tar")
+            .body(body)
+            .map_err(std::io::Error::other)?;
         self.stream_of(backend::send(&self.0, request).await?).await
     }
 
@@ -150,20 +185,38 @@ impl ImageEngine {
         if response.status().is_success() {
             return Ok(response.into_body());
         }
-        Err(ImageError::Engine(backend::collect(&self.0, response, RESPONSE_BYTES_MAX).await?.error_message()))
+        Err(ImageError::Engine(
+            backend::collect(&self.0, response, RESPONSE_BYTES_MAX).await?.error_message(),
+        ))
     }
 
-    /// The engine responds with 200 before it knows the result, and reports a failed unpacking as mere progress.
+    /// The engine responds with 200 before it knows the result, and reports a failed unpacking as
+    /// mere progress.
     pub(super) async fn load(&self, archive_rx: mpsc::Receiver<Bytes>) -> Result<(), ImageError> {
-        let request =
-            Request::post("/images/load?quiet=1").header(header::HOST, "docker").header(header::CONTENT_TYPE, "application/x-tar");
-        let request = request.body(crate::streams::manager_dialer::chunk_body(archive_rx)).expect("the parts are valid");
-        let load = async { backend::collect(&self.0, backend::send(&self.0, request).await?, RESPONSE_BYTES_MAX).await };
-        let progress = body_of(timeout(ARCHIVE_TIMEOUT, load).await.map_err(|_| self.timed_out())??)?;
-        let failure = serde_json::Deserializer::from_slice(&progress).into_iter::<Value>().map_while(Result::ok).find_map(|line| {
-            let unpacking = line["stream"].as_str().filter(|text| text.contains("Error unpacking"));
-            line["errorDetail"]["message"].as_str().or(line["error"].as_str()).or(unpacking).map(|text| text.trim().to_owned())
-        });
+        let request = Request::post("/images/load?quiet=1")
+            .header(header::HOST, "docker")
+            .header(header::CONTENT_TYPE, "application/x-tar");
+        let request = request
+            .body(crate::streams::manager_dialer::chunk_body(archive_rx))
+            .expect("the parts are valid");
+        let load = async {
+            backend::collect(&self.0, backend::send(&self.0, request).await?, RESPONSE_BYTES_MAX)
+                .await
+        };
+        let progress =
+            body_of(timeout(ARCHIVE_TIMEOUT, load).await.map_err(|_| self.timed_out())??)?;
+        let failure = serde_json::Deserializer::from_slice(&progress)
+            .into_iter::<Value>()
+            .map_while(Result::ok)
+            .find_map(|line| {
+                let unpacking =
+                    line["stream"].as_str().filter(|text| text.contains("Error unpacking"));
+                line["errorDetail"]["message"]
+                    .as_str()
+                    .or(line["error"].as_str())
+                    .or(unpacking)
+                    .map(|text| text.trim().to_owned())
+            });
         failure.map_or(Ok(()), |text| Err(ImageError::Engine(text)))
     }
 
@@ -181,5 +234,9 @@ impl ImageEngine {
 }
 
 fn body_of(response: BufferedResponse) -> Result<Bytes, ImageError> {
-    if response.status.is_success() { Ok(response.body) } else { Err(ImageError::Engine(response.error_message())) }
+    if response.status.is_success() {
+        Ok(response.body)
+    } else {
+        Err(ImageError::Engine(response.error_message()))
+    }
 }

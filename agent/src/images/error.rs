@@ -31,7 +31,9 @@ pub(crate) enum ImageError {
     #[error("the source offers another image as {0}")]
     WrongImage(String),
     /// The start of the text fits into the table of tasks.
-    #[error("--image-sharing is not on, and only the worker {hostname} has the image {name}; build or load it on a manager")]
+    #[error(
+        "--image-sharing is not on, and only the worker {hostname} has the image {name}; build or load it on a manager"
+    )]
     OnlyOnWorker { name: String, hostname: String },
     #[error(
         "{}the swarm has the image {name} only for {architecture}; constrain the service with node.platform.arch",
@@ -55,9 +57,16 @@ impl ImageError {
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::NoSession | Self::EngineLost(_) => true,
-            Self::Manager(RpcError::Status { status, .. }) => *status == StatusCode::TOO_MANY_REQUESTS,
+            Self::Manager(RpcError::Status { status, .. }) => {
+                *status == StatusCode::TOO_MANY_REQUESTS
+            }
             Self::Manager(error) => !matches!(error, RpcError::Codec { .. }),
-            Self::Engine(_) | Self::Missing(_) | Self::Busy | Self::Source(_) | Self::Broken | Self::Digest(_) => false,
+            Self::Engine(_)
+            | Self::Missing(_)
+            | Self::Busy
+            | Self::Source(_)
+            | Self::Broken
+            | Self::Digest(_) => false,
             Self::Manifest(_) | Self::Io(_) | Self::Fetch { .. } | Self::WrongImage(_) => false,
             Self::OnlyOnWorker { .. } | Self::OtherArchitecture { .. } => false,
         }

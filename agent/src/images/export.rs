@@ -1,7 +1,7 @@
 //! Extracts the config and the plain layers from the archive that every engine can save.
 //!
-//! The names in the archive differ by version and store, so a layer is known by its digest alone. The engine responds with 200 even if it
-//! omits blobs or stops early.
+//! The names in the archive differ by version and store, so a layer is known by its digest alone.
+//! The engine responds with 200 even if it omits blobs or stops early.
 
 use super::spool::LayerFile;
 use serde::Deserialize;
@@ -15,7 +15,8 @@ use swarm_types::read_limit::ReadLimit;
 
 /// A larger file is not a config or a manifest.
 const JSON_BYTES_MAX: u64 = 4 << 20;
-/// All configs and manifests stay in memory until `manifest.json` names the right one. The image chooses their number.
+/// All configs and manifests stay in memory until `manifest.json` names the right one. The image
+/// chooses their number.
 const ALL_JSON_BYTES_MAX: usize = 64 << 20;
 /// Each layer keeps a descriptor open. The classic store adds two small files to each.
 const FILES_MAX: usize = 4 * LAYERS_MAX;
@@ -39,11 +40,17 @@ impl ImageExport {
     /// Stores the layers as files without a name in `spool_dir`. Blocks.
     pub fn read(archive: impl Read, spool_dir: &Path) -> io::Result<Self> {
         let ArchiveFiles { mut texts, layers, .. } = ArchiveFiles::read(archive, spool_dir)?;
-        let missing = |what: &str| io::Error::other(format!("the engine's archive of the image lacks {what}"));
+        let missing = |what: &str| {
+            io::Error::other(format!("the engine's archive of the image lacks {what}"))
+        };
 
-        let manifest = texts.get(Path::new("manifest.json")).ok_or_else(|| missing("its manifest"))?;
+        let manifest =
+            texts.get(Path::new("manifest.json")).ok_or_else(|| missing("its manifest"))?;
         let entries: Vec<ManifestEntry> = serde_json::from_str(manifest)?;
-        let config = entries.first().and_then(|entry| texts.remove(&entry.config)).ok_or_else(|| missing("the config"))?;
+        let config = entries
+            .first()
+            .and_then(|entry| texts.remove(&entry.config))
+            .ok_or_else(|| missing("the config"))?;
 
         let mut layer_sizes = Vec::new();
         for diff_id in parse_diff_ids(&config)? {
@@ -76,7 +83,9 @@ impl ArchiveFiles {
             if entry.header().entry_type().is_file() {
                 count += 1;
                 if count > FILES_MAX {
-                    return Err(io::Error::other(format!("the engine's archive of the image has more than {FILES_MAX} files")));
+                    return Err(io::Error::other(format!(
+                        "the engine's archive of the image has more than {FILES_MAX} files"
+                    )));
                 }
                 files.add(entry.path()?.into_owned(), &mut entry, spool_dir)?;
             }
@@ -94,7 +103,9 @@ impl ArchiveFiles {
         if is_json {
             self.text_bytes += path.as_os_str().len() + start.len();
             if self.text_bytes > ALL_JSON_BYTES_MAX {
-                return Err(io::Error::other(format!("the manifests and configs of the image exceed {ALL_JSON_BYTES_MAX} bytes")));
+                return Err(io::Error::other(format!(
+                    "the manifests and configs of the image exceed {ALL_JSON_BYTES_MAX} bytes"
+                )));
             }
             self.texts.insert(path, String::from_utf8(start).map_err(io::Error::other)?);
         } else {
@@ -112,7 +123,9 @@ impl ArchiveFiles {
 /// The containerd store saves a layer as it received it.
 fn decompress<'a>(mut blob: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     Ok(match blob.fill_buf()? {
-        start if start.starts_with(GZIP_MAGIC) => Box::new(flate2::bufread::MultiGzDecoder::new(blob)),
+        start if start.starts_with(GZIP_MAGIC) => {
+            Box::new(flate2::bufread::MultiGzDecoder::new(blob))
+        }
         start if start.starts_with(ZSTD_MAGIC) => Box::new(zstd::Decoder::with_buffer(blob)?),
         _ => Box::new(blob),
     })
@@ -131,7 +144,8 @@ mod tests {
             header.set_size(content.len() as u64);
             archive.append_data(&mut header, path, &content[..]).unwrap();
         }
-        ImageExport::read(&archive.into_inner().unwrap()[..], &std::env::temp_dir()).map(|export| export.manifest)
+        ImageExport::read(&archive.into_inner().unwrap()[..], &std::env::temp_dir())
+            .map(|export| export.manifest)
     }
 
     #[test]
@@ -141,8 +155,14 @@ mod tests {
 
         for (files, reason) in [
             (vec![(&long_name[..], Vec::new())], "a header of the archive exceeds 1048576 bytes"),
-            (vec![("a", b"{}".to_vec()); FILES_MAX + 1], "the engine's archive of the image has more than 4000 files"),
-            (vec![("a", large_text); 16], "the manifests and configs of the image exceed 67108864 bytes"),
+            (
+                vec![("a", b"{}".to_vec()); FILES_MAX + 1],
+                "the engine's archive of the image has more than 4000 files",
+            ),
+            (
+                vec![("a", large_text); 16],
+                "the manifests and configs of the image exceed 67108864 bytes",
+            ),
         ] {
             assert_eq!(read(&files).unwrap_err().to_string(), reason);
         }

@@ -17,7 +17,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
-use swarm_protocol::images::{FindImageRequest, FindImageResponse, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
+use swarm_protocol::images::{
+    FindImageRequest, FindImageResponse, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
+};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
@@ -30,7 +32,8 @@ const CONCURRENT_LAYERS_MAX: usize = 4;
 /// The attempts for one part outlast the election of a manager and the restart of an agent.
 const FAILURES_MAX: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// A node that only claims to have an image must not delay its pull for long. An honest source has the config ready for a later attempt.
+/// A node that only claims to have an image must not delay its pull for long. An honest source has
+/// the config ready for a later attempt.
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest wait for busy sources, or for the node that pulls the image.
 const WAIT_MAX: Duration = Duration::from_secs(900);
@@ -41,7 +44,8 @@ pub(super) struct IncomingImages(Mutex<HashMap<ImageName, Weak<Transfer>>>);
 
 #[derive(Default)]
 struct Transfer {
-    /// The other callers find the image when the holder is done. If it gives up, the next one continues with its layers.
+    /// The other callers find the image when the holder is done. If it gives up, the next one
+    /// continues with its layers.
     turn: tokio::sync::Mutex<()>,
     state: Mutex<TransferState>,
 }
@@ -62,8 +66,8 @@ impl Transfer {
 }
 
 impl Images {
-    /// Records the image that `reference` names after a pull or a load. If the engine had an image of that name before, the new one belongs
-    /// to the owner of the old one.
+    /// Records the image that `reference` names after a pull or a load. If the engine had an image
+    /// of that name before, the new one belongs to the owner of the old one.
     pub(crate) async fn record_fetch(&self, reference: &str, had_copy: bool) {
         if let Err(error) = self.try_record_fetch(reference, had_copy).await {
             tracing::warn!(image = reference, error = %chain(&error), "could not record a fetched image");
@@ -79,8 +83,9 @@ impl Images {
         Ok(self.fetched.add((image.id, name)).await?)
     }
 
-    /// Puts the image into the engine, for [`Self::container_reference`]. Returns false if no node has it, or this node has to pull it. Dropping the
-    /// future cancels the transfer, unless another caller waits for it.
+    /// Puts the image into the engine, for [`Self::container_reference`]. Returns false if no node
+    /// has it, or this node has to pull it. Dropping the future cancels the transfer, unless
+    /// another caller waits for it.
     pub(crate) async fn ensure(&self, request: &FindImageRequest) -> Result<bool, ImageError> {
         let name = &request.name;
         let transfer = self.join_transfer(name);
@@ -93,25 +98,32 @@ impl Images {
             Err(_) if has_copy => return Ok(true),
             search => search?,
         };
-        let Choice::Source(..) = choose_image(name, &search, Purpose::Container { has_copy })? else { return Ok(has_copy) };
+        let Choice::Source(..) = choose_image(name, &search, Purpose::Container { has_copy })?
+        else {
+            return Ok(has_copy);
+        };
         let fetched = self.fetch(request, search, &transfer).await;
         transfer.state().progress.clear();
         fetched.map(|()| true)
     }
 
-    /// Like [`Self::ensure`], for a registry's digest whose pull has failed. The sources are the nodes that have run the service.
+    /// Like [`Self::ensure`], for a registry's digest whose pull has failed. The sources are the
+    /// nodes that have run the service.
     pub(crate) async fn ensure_from_service(
         &self,
         name: &ImageName,
         kind: SearchKind,
         service: swarm_types::ServiceId,
     ) -> Result<bool, ImageError> {
-        let request = FindImageRequest { service: Some(service), ..FindImageRequest::new(name, kind) };
+        let request =
+            FindImageRequest { service: Some(service), ..FindImageRequest::new(name, kind) };
         let transfer = self.join_transfer(name);
         let _turn = transfer.turn.lock().await;
         let search = self.managers()?.find(&request).await?;
         // A manager of 0.1 ignores the service, and would offer the copies of other stacks.
-        if search.sources.is_empty() || (kind == SearchKind::ForRestrictedTask && search.recorded_configs.is_empty()) {
+        if search.sources.is_empty()
+            || (kind == SearchKind::ForRestrictedTask && search.recorded_configs.is_empty())
+        {
             return Ok(false);
         }
         let fetched = self.fetch(&request, search, &transfer).await;
@@ -129,37 +141,60 @@ impl Images {
 
     /// Describes the transfer of the image for a task's status.
     pub(crate) fn progress(&self, name: &ImageName) -> Option<String> {
-        let transfer = self.incoming.0.lock().expect("the lock is not poisoned").get(name)?.upgrade()?;
+        let transfer =
+            self.incoming.0.lock().expect("the lock is not poisoned").get(name)?.upgrade()?;
         let state = transfer.state();
         let image = name.repository();
         if let Some(puller) = &state.puller {
             return Some(format!("waiting for {puller} to pull {image}"));
         }
         let sources = Vec::from_iter(BTreeSet::from_iter(
-            state.progress.values().map(|(_, source)| source.as_str()).filter(|source| !source.is_empty()),
+            state
+                .progress
+                .values()
+                .map(|(_, source)| source.as_str())
+                .filter(|source| !source.is_empty()),
         ));
         let received = megabytes(state.progress.values().map(|(received, _)| *received));
         let total = megabytes(state.progress.keys().map(|layer| layer.size));
-        (!sources.is_empty()).then(|| format!("fetching {image} from {}: {received} of {total} MB", sources.join(", ")))
+        (!sources.is_empty()).then(|| {
+            format!("fetching {image} from {}: {received} of {total} MB", sources.join(", "))
+        })
     }
 
-    /// Returns the engine's copy, and gives it the agent's tag if necessary. The cluster socket always uses that tag.
-    async fn keep_if_present(&self, name: &ImageName, kind: SearchKind) -> Result<Option<EngineImage>, ImageError> {
+    /// Returns the engine's copy, and gives it the agent's tag if necessary. The cluster socket
+    /// always uses that tag.
+    async fn keep_if_present(
+        &self,
+        name: &ImageName,
+        kind: SearchKind,
+    ) -> Result<Option<EngineImage>, ImageError> {
         let tag = name.agent_tag();
-        let Some(image) = self.find_image(&ImageQuery::new(name, false).for_search(kind)).await? else {
+        let Some(image) = self.find_image(&ImageQuery::new(name, false).for_search(kind)).await?
+        else {
             return Ok(None);
         };
-        if (kind == SearchKind::Pinned || needs_agent_tag(&image, name)) && !image.tags().any(|present| *present == tag) {
+        if (kind == SearchKind::Pinned || needs_agent_tag(&image, name))
+            && !image.tags().any(|present| *present == tag)
+        {
             self.engine.tag(&image.id, &tag).await?;
         }
         Ok(Some(image))
     }
 
-    async fn find_sources(&self, request: &FindImageRequest, transfer: &Transfer) -> Result<FindImageResponse, ImageError> {
+    async fn find_sources(
+        &self,
+        request: &FindImageRequest,
+        transfer: &Transfer,
+    ) -> Result<FindImageResponse, ImageError> {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let search = self.managers()?.find(request).await;
-            let puller = search.as_ref().ok().and_then(|search| search.puller.clone()).filter(|_| Instant::now() < deadline);
+            let puller = search
+                .as_ref()
+                .ok()
+                .and_then(|search| search.puller.clone())
+                .filter(|_| Instant::now() < deadline);
             transfer.state().puller.clone_from(&puller);
             if puller.is_none() {
                 return search;
@@ -174,16 +209,25 @@ impl Images {
         request: &FindImageRequest,
         recorded: &BTreeSet<String>,
     ) -> Result<ImageConfig, ImageError> {
-        timeout(CONFIG_TIMEOUT, self.fetch_config(source, request, recorded)).await.map_err(|_| ImageError::Broken)?
+        timeout(CONFIG_TIMEOUT, self.fetch_config(source, request, recorded))
+            .await
+            .map_err(|_| ImageError::Broken)?
     }
 
-    async fn fetch(&self, request: &FindImageRequest, search: FindImageResponse, transfer: &Transfer) -> Result<(), ImageError> {
+    async fn fetch(
+        &self,
+        request: &FindImageRequest,
+        search: FindImageResponse,
+        transfer: &Transfer,
+    ) -> Result<(), ImageError> {
         let FindImageResponse { mut sources, ref recorded_configs, .. } = search;
         let name = &request.name;
         if name.digest().is_none() {
             sources.truncate(1);
         }
-        let fetch_config = |source, _| async move { self.fetch_config_in_time(&source, request, recorded_configs).await };
+        let fetch_config = |source, _| async move {
+            self.fetch_config_in_time(&source, request, recorded_configs).await
+        };
         let config = self.with_retries(request, sources.clone(), 0, fetch_config).await?;
         let pinned = config.pinned_name(name);
         let present = self.keep_if_present(&pinned, request.kind).await?;
@@ -198,12 +242,24 @@ impl Images {
                 }
                 // A prune may have removed the omitted layers.
                 tracing::info!(image = %name, error = %chain(&error), "could not load an image; fetching all of its layers");
-                self.receive_layers(request, &sources, &config.layers.iter().cloned().collect(), &[], transfer).await?;
+                self.receive_layers(
+                    request,
+                    &sources,
+                    &config.layers.iter().cloned().collect(),
+                    &[],
+                    transfer,
+                )
+                .await?;
                 self.load(&config, name, transfer).await?;
             }
         }
         if *name != pinned {
-            self.engine.tag(&present.map_or_else(|| pinned.agent_tag(), |image| image.id), &name.agent_tag()).await?;
+            self.engine
+                .tag(
+                    &present.map_or_else(|| pinned.agent_tag(), |image| image.id),
+                    &name.agent_tag(),
+                )
+                .await?;
         }
         Ok(())
     }
@@ -226,28 +282,41 @@ impl Images {
                 None => remote.push(layer.clone()),
             }
         }
-        transfer.state().progress = remote.iter().map(|layer| (layer.clone(), Default::default())).collect();
+        transfer.state().progress =
+            remote.iter().map(|layer| (layer.clone(), Default::default())).collect();
         let bytes = remote.iter().map(|layer| layer.size).fold(0, u64::saturating_add);
         let layer_count = remote.len();
-        let transfers = stream::iter(remote.into_iter().enumerate()).map(|(index, layer)| async move {
-            let layer = &layer;
-            let receive = |source, forces_export| self.receive_layer(request, source, layer, forces_export, transfer);
-            self.with_retries(request, sources.to_vec(), index, receive).await
-        });
+        let transfers =
+            stream::iter(remote.into_iter().enumerate()).map(|(index, layer)| async move {
+                let layer = &layer;
+                let receive = |source, forces_export| {
+                    self.receive_layer(request, source, layer, forces_export, transfer)
+                };
+                self.with_retries(request, sources.to_vec(), index, receive).await
+            });
         transfers.buffer_unordered(CONCURRENT_LAYERS_MAX).try_collect::<()>().await?;
-        let sources = BTreeSet::from_iter(transfer.state().progress.values().map(|(_, source)| source.clone()));
+        let sources = BTreeSet::from_iter(
+            transfer.state().progress.values().map(|(_, source)| source.clone()),
+        );
         tracing::info!(image = %request.name, layers = layer_count, bytes, sources = Vec::from_iter(sources).join(","), "fetched an image from other nodes");
         Ok(())
     }
 
-    /// The containerd store may have the layer only in compressed form, which it does not reuse for a load.
+    /// The containerd store may have the layer only in compressed form, which it does not reuse for
+    /// a load.
     async fn copy_own_layer(&self, layer: &Layer, present: &[EngineImage]) -> Option<LayerFile> {
-        let image = present.iter().find(|image| !image.descriptor.is_null() && image.diff_ids().any(|diff_id| diff_id == layer.diff_id))?;
-        let export = self.export(&image.id).await.inspect_err(|error| tracing::debug!(error = %chain(error), "could not save an image"));
+        let image = present.iter().find(|image| {
+            !image.descriptor.is_null() && image.diff_ids().any(|diff_id| diff_id == layer.diff_id)
+        })?;
+        let export = self
+            .export(&image.id)
+            .await
+            .inspect_err(|error| tracing::debug!(error = %chain(error), "could not save an image"));
         export.ok()?.layers.get(&layer.diff_id).filter(|file| file.layer == *layer).cloned()
     }
 
-    /// Tries the sources in turn from `first` on, and looks for new ones after each failure. The flag tells that a digest was wrong.
+    /// Tries the sources in turn from `first` on, and looks for new ones after each failure. The
+    /// flag tells that a digest was wrong.
     async fn with_retries<T, F: Future<Output = Result<T, ImageError>>>(
         &self,
         request: &FindImageRequest,
@@ -290,9 +359,16 @@ impl Images {
                 && let Ok(search) = self.managers()?.find(request).await
                 && search.sources.iter().any(|source| !rejected.contains(&source.node))
             {
-                sources = search.sources.into_iter().filter(|source| !rejected.contains(&source.node)).collect();
+                sources = search
+                    .sources
+                    .into_iter()
+                    .filter(|source| !rejected.contains(&source.node))
+                    .collect();
             }
-            index = sources.iter().position(|source| source.node == node).map_or(index, |failed| failed + 1);
+            index = sources
+                .iter()
+                .position(|source| source.node == node)
+                .map_or(index, |failed| failed + 1);
         }
     }
 
@@ -305,10 +381,18 @@ impl Images {
         transfer: &Transfer,
     ) -> Result<(), ImageError> {
         transfer.state().progress.insert(layer.clone(), (0, source.hostname));
-        let mut reader =
-            self.managers()?.fetch(source.node, request, ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export }).await?;
+        let mut reader = self
+            .managers()?
+            .fetch(
+                source.node,
+                request,
+                ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export },
+            )
+            .await?;
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
-        let content = SyncIoBridge::new(StreamReader::new(ReceiverStream::new(chunks_rx).map(io::Result::Ok)));
+        let content = SyncIoBridge::new(StreamReader::new(
+            ReceiverStream::new(chunks_rx).map(io::Result::Ok),
+        ));
         let spool_dir = self.spool_dir.clone();
         let mut received = 0;
         let file = blocking(move || LayerFile::create(&spool_dir, content));
@@ -329,14 +413,22 @@ impl Images {
         Ok(())
     }
 
-    /// Loads under a temporary tag, because the containerd store tags an image even if it cannot unpack it.
-    async fn load(&self, config: &ImageConfig, name: &ImageName, transfer: &Transfer) -> Result<(), ImageError> {
+    /// Loads under a temporary tag, because the containerd store tags an image even if it cannot
+    /// unpack it.
+    async fn load(
+        &self,
+        config: &ImageConfig,
+        name: &ImageName,
+        transfer: &Transfer,
+    ) -> Result<(), ImageError> {
         let temporary = format!("{}:loading-{}", name.repository(), hex_of(&config.digest));
         let files = transfer.state().files.values().cloned().collect();
         let archived = config.clone();
         let reference = temporary.clone();
         let (archive_tx, archive_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
-        let written = write_chunks(archive_tx, move |output| write_archive(output, &archived, &reference, files));
+        let written = write_chunks(archive_tx, move |output| {
+            write_archive(output, &archived, &reference, files)
+        });
         let (loaded, written) = tokio::join!(self.engine.load(archive_rx), written);
         let tagged = match loaded.and(written.map_err(ImageError::from)) {
             Ok(()) => self.engine.tag(&temporary, &config.pinned_name(name).agent_tag()).await,

@@ -1,4 +1,5 @@
-//! Records the images that the agent has pulled or has fetched from other nodes. Only those are removed by default.
+//! Records the images that the agent has pulled or has fetched from other nodes. Only those are
+//! removed by default.
 //!
 //! A lost record is harmless: its images count as the operator's, and stay.
 
@@ -64,8 +65,12 @@ impl FetchedImages {
 
 /// Whether the agent has fetched the image, and the operator has given it no further name.
 pub(super) fn is_fetched(image: &EngineImage, records: &[FetchRecord]) -> bool {
-    let names = BTreeSet::from_iter(records.iter().filter(|(id, _)| *id == image.id).map(|(_, name)| name));
+    let names =
+        BTreeSet::from_iter(records.iter().filter(|(id, _)| *id == image.id).map(|(_, name)| name));
     // The containerd store lists a pull by digest among the tags.
-    let is_own = |tag: &String| ImageName::from_agent_tag(tag).is_some() || ImageName::parse(tag).is_some_and(|tag| names.contains(&tag));
+    let is_own = |tag: &String| {
+        ImageName::from_agent_tag(tag).is_some()
+            || ImageName::parse(tag).is_some_and(|tag| names.contains(&tag))
+    };
     !names.is_empty() && image.tags().all(is_own)
 }

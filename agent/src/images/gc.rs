@@ -1,4 +1,5 @@
-//! Removes old images while the engine's disk is too full: those that the agent has fetched, and with `image-gc-threshold` the others too.
+//! Removes old images while the engine's disk is too full: those that the agent has fetched, and
+//! with `image-gc-threshold` the others too.
 
 use super::{
     ImageError, Images,
@@ -27,8 +28,12 @@ impl Images {
         }
         loop {
             match self.free_disk(threshold_percent).await {
-                Err(error) if error.is_temporary() => tracing::debug!(error = %chain(&error), "could not look for old images"),
-                Err(error) => tracing::warn!(error = %chain(&error), "could not look for old images"),
+                Err(error) if error.is_temporary() => {
+                    tracing::debug!(error = %chain(&error), "could not look for old images")
+                }
+                Err(error) => {
+                    tracing::warn!(error = %chain(&error), "could not look for old images")
+                }
                 Ok(()) => {}
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -36,8 +41,12 @@ impl Images {
     }
 
     /// Drops the images of services, of their revisions and of running tasks.
-    pub(crate) async fn without_needed(&self, mut names: BTreeSet<ImageName>) -> Result<BTreeSet<ImageName>, ImageError> {
-        let needed = self.managers()?.needed(&names.iter().map(ImageName::to_string).collect()).await?;
+    pub(crate) async fn without_needed(
+        &self,
+        mut names: BTreeSet<ImageName>,
+    ) -> Result<BTreeSet<ImageName>, ImageError> {
+        let needed =
+            self.managers()?.needed(&names.iter().map(ImageName::to_string).collect()).await?;
         names.retain(|name| !needed.contains(&name.to_string()));
         Ok(names)
     }
@@ -51,21 +60,35 @@ impl Images {
         let root = match self.engine.store().await?.root.filter(|root| root.exists()) {
             Some(root) => root,
             None if threshold_percent.is_none() => return Ok(()),
-            None => return Err(std::io::Error::other("the engine's disk is on another host").into()),
+            None => {
+                return Err(std::io::Error::other("the engine's disk is on another host").into());
+            }
         };
-        let is_above = |percent: u8| DiskUsage::of(&root).map(|disk| disk.percent() >= percent.into());
-        let percent_for_fetched = threshold_percent.map_or(PRESSURE_PERCENT, |percent| percent.min(PRESSURE_PERCENT));
+        let is_above =
+            |percent: u8| DiskUsage::of(&root).map(|disk| disk.percent() >= percent.into());
+        let percent_for_fetched =
+            threshold_percent.map_or(PRESSURE_PERCENT, |percent| percent.min(PRESSURE_PERCENT));
         if !is_above(percent_for_fetched)? {
             return Ok(());
         }
-        // The list precedes the question, so a task that causes a listed image is in the manager's state.
+        // The list precedes the question, so a task that causes a listed image is in the manager's
+        // state.
         let images = self.engine.inspect_all().await?;
         let needed = self.managers()?.needed(&images.iter().flat_map(names_of).collect()).await?;
         let in_use = self.engine.image_ids_of_containers().await?;
-        let mut gone: BTreeSet<_> =
-            records.iter().map(|(id, _)| id.clone()).filter(|id| images.iter().all(|image| image.id != *id)).collect();
-        for image in removable(images, &records, &needed, &in_use, Timestamp::from_system(SystemTime::now())) {
-            let percent = if is_fetched(&image, &records) { Some(percent_for_fetched) } else { threshold_percent };
+        let mut gone: BTreeSet<_> = records
+            .iter()
+            .map(|(id, _)| id.clone())
+            .filter(|id| images.iter().all(|image| image.id != *id))
+            .collect();
+        for image in
+            removable(images, &records, &needed, &in_use, Timestamp::from_system(SystemTime::now()))
+        {
+            let percent = if is_fetched(&image, &records) {
+                Some(percent_for_fetched)
+            } else {
+                threshold_percent
+            };
             if !percent.map_or(Ok(false), is_above)? {
                 continue;
             }
@@ -76,10 +99,17 @@ impl Images {
             }
             match removed {
                 Ok(()) => {
-                    tracing::info!(id = image.id, ?references, percent, "removed an old image, because the disk is too full");
+                    tracing::info!(
+                        id = image.id,
+                        ?references,
+                        percent,
+                        "removed an old image, because the disk is too full"
+                    );
                     gone.insert(image.id.clone());
                 }
-                Err(error) => tracing::debug!(id = image.id, error = %chain(&error), "the engine keeps an old image"),
+                Err(error) => {
+                    tracing::debug!(id = image.id, error = %chain(&error), "the engine keeps an old image")
+                }
             }
         }
         // The operator may pull such an image later.
@@ -96,9 +126,14 @@ fn removable(
     now: Timestamp,
 ) -> Vec<EngineImage> {
     images.retain(|image| {
-        let is_only_for_tasks = image.tags().next().is_some() && image.tags().all(|tag| ImageName::from_agent_tag(tag).is_some());
-        let is_new = !is_only_for_tasks && !is_fetched(image, records) && now.since(image.tagged_at()) < NEW_IMAGE_GRACE;
-        !is_new && !in_use.contains(&image.id) && !names_of(image).any(|name| needed.contains(&name))
+        let is_only_for_tasks = image.tags().next().is_some()
+            && image.tags().all(|tag| ImageName::from_agent_tag(tag).is_some());
+        let is_new = !is_only_for_tasks
+            && !is_fetched(image, records)
+            && now.since(image.tagged_at()) < NEW_IMAGE_GRACE;
+        !is_new
+            && !in_use.contains(&image.id)
+            && !names_of(image).any(|name| needed.contains(&name))
     });
     images.sort_by_key(EngineImage::tagged_at);
     images
@@ -106,7 +141,9 @@ fn removable(
 
 /// Returns the names under which a service may refer to the image.
 fn names_of(image: &EngineImage) -> impl Iterator<Item = String> {
-    let names = image.references().flat_map(|reference| [ImageName::from_agent_tag(reference), ImageName::parse(reference)]);
+    let names = image
+        .references()
+        .flat_map(|reference| [ImageName::from_agent_tag(reference), ImageName::parse(reference)]);
     names.flatten().map(String::from).chain([image.id.clone()])
 }
 
@@ -120,7 +157,9 @@ mod tests {
         let image = |id: &str, tag: &str, age_s: u64| EngineImage {
             id: id.to_owned(),
             repo_tags: Some(vec![tag.to_owned()]),
-            created: Timestamp::from_nanos(now.as_nanos() - 1_000_000_000 * age_s as i64).to_string().into(),
+            created: Timestamp::from_nanos(now.as_nanos() - 1_000_000_000 * age_s as i64)
+                .to_string()
+                .into(),
             ..EngineImage::default()
         };
         let images = vec![
@@ -131,7 +170,10 @@ mod tests {
             image("needed", "a:shared-5", 9000),
         ];
         let removed = removable(images, &[], &["a:5".to_owned()].into(), &["used".to_owned()], now);
-        assert_eq!(removed.iter().map(|image| image.id.as_str()).collect::<Vec<_>>(), ["old", "fetched"]);
+        assert_eq!(
+            removed.iter().map(|image| image.id.as_str()).collect::<Vec<_>>(),
+            ["old", "fetched"]
+        );
     }
 
     #[test]

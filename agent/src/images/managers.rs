@@ -17,8 +17,8 @@ use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{
     headers,
     images::{
-        CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest, ImagePart, MANIFEST_BYTES_MAX,
-        TransferStatus,
+        CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest,
+        ImagePart, MANIFEST_BYTES_MAX, TransferStatus,
     },
     node_stream::StreamCall,
     paths,
@@ -32,7 +32,8 @@ use tokio::{
 
 /// A node whose manager has died has a new session by then.
 const SESSION_WAIT: Duration = Duration::from_secs(5);
-/// The source may have to save a large image first. The loss of the source or of the manager breaks the transfer much earlier.
+/// The source may have to save a large image first. The loss of the source or of the manager breaks
+/// the transfer much earlier.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1800);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,43 +55,77 @@ impl ImageRpc {
         self.dialer.node_id
     }
 
-    pub(super) async fn find(&self, request: &FindImageRequest) -> Result<FindImageResponse, ImageError> {
+    pub(super) async fn find(
+        &self,
+        request: &FindImageRequest,
+    ) -> Result<FindImageResponse, ImageError> {
         self.call(paths::IMAGES_FIND, request).await
     }
 
-    pub(super) async fn needed(&self, names: &BTreeSet<String>) -> Result<BTreeSet<String>, ImageError> {
+    pub(super) async fn needed(
+        &self,
+        names: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, ImageError> {
         self.call(paths::IMAGES_NEEDED, names).await
     }
 
-    pub(super) async fn credentials(&self, request: &CredentialsRequest) -> Result<Option<RegistryAuth>, ImageError> {
+    pub(super) async fn credentials(
+        &self,
+        request: &CredentialsRequest,
+    ) -> Result<Option<RegistryAuth>, ImageError> {
         self.call(paths::IMAGES_CREDENTIALS, request).await
     }
 
-    pub(super) async fn fetch(&self, source: NodeId, image: &FindImageRequest, part: ImagePart) -> Result<PartReader, ImageError> {
-        let request = FetchImageRequest { source, name: image.name.clone(), grant: image.grant.clone(), part, service: image.service };
+    pub(super) async fn fetch(
+        &self,
+        source: NodeId,
+        image: &FindImageRequest,
+        part: ImagePart,
+    ) -> Result<PartReader, ImageError> {
+        let request = FetchImageRequest {
+            source,
+            name: image.name.clone(),
+            grant: image.grant.clone(),
+            part,
+            service: image.service,
+        };
         let request = rmp_serde::to_vec_named(&request).expect("the request serializes");
         let mut connection = self.connect().await?;
         let start = async {
-            let mut body = connection.send(Method::POST, paths::IMAGES_FETCH, headers::MSGPACK, Full::from(request)).await?.into_body();
+            let mut body = connection
+                .send(Method::POST, paths::IMAGES_FETCH, headers::MSGPACK, Full::from(request))
+                .await?
+                .into_body();
             Ok::<_, ImageError>((next_chunk(&mut body).await?.ok_or(ImageError::Broken)?, body))
         };
-        let (mut first, body) = timeout(FIRST_BYTE_TIMEOUT, start).await.map_err(|_| ImageError::Broken)??;
+        let (mut first, body) =
+            timeout(FIRST_BYTE_TIMEOUT, start).await.map_err(|_| ImageError::Broken)??;
         match first.get_u8() {
-            status if status == TransferStatus::Data as u8 => Ok(PartReader { first: Some(first), body, _connection: connection }),
+            status if status == TransferStatus::Data as u8 => {
+                Ok(PartReader { first: Some(first), body, _connection: connection })
+            }
             status if status == TransferStatus::Busy as u8 => Err(ImageError::Busy),
-            _ => Err(ImageError::Source(String::from_utf8_lossy(&first[..first.len().min(STATUS_TEXT_BYTES_MAX)]).into_owned())),
+            _ => Err(ImageError::Source(
+                String::from_utf8_lossy(&first[..first.len().min(STATUS_TEXT_BYTES_MAX)])
+                    .into_owned(),
+            )),
         }
     }
 
-    /// Starts to send the chunks to the calling manager. The returned future ends when the receiver has read them or is gone.
+    /// Starts to send the chunks to the calling manager. The returned future ends when the receiver
+    /// has read them or is gone.
     pub(super) async fn accept_call(
         &self,
         call: &StreamCall,
         chunks_rx: mpsc::Receiver<Bytes>,
     ) -> Result<impl Future<Output = ()> + use<>, ImageError> {
-        let mut connection = self.dialer.connect(&call.manager, ConnectOptions::NODE_STREAM).await?;
+        let mut connection =
+            self.dialer.connect(&call.manager, ConnectOptions::NODE_STREAM).await?;
         let path = format!("{}?id={}", paths::STREAM, call.id);
-        let mut response = connection.send(Method::POST, &path, "application/octet-stream", chunk_body(chunks_rx)).await?.into_body();
+        let mut response = connection
+            .send(Method::POST, &path, "application/octet-stream", chunk_body(chunks_rx))
+            .await?
+            .into_body();
         Ok(async move {
             // The response has no data. The receiver reports a broken transfer.
             drop(next_chunk(&mut response).await);
@@ -98,14 +133,22 @@ impl ImageRpc {
         })
     }
 
-    async fn call<R: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> Result<R, ImageError> {
+    async fn call<R: DeserializeOwned>(
+        &self,
+        path: &str,
+        request: &impl Serialize,
+    ) -> Result<R, ImageError> {
         Ok(self.connect().await?.call_msgpack(path, request).await?)
     }
 
     async fn connect(&self) -> Result<Connection, ImageError> {
         let mut session = self.session.clone();
-        let open = timeout(SESSION_WAIT, session.wait_for(|session| session.manager.is_some())).await;
-        let addr = open.ok().and_then(|session| session.ok()?.manager.clone()).ok_or(ImageError::NoSession)?;
+        let open =
+            timeout(SESSION_WAIT, session.wait_for(|session| session.manager.is_some())).await;
+        let addr = open
+            .ok()
+            .and_then(|session| session.ok()?.manager.clone())
+            .ok_or(ImageError::NoSession)?;
         Ok(self.dialer.connect_to(&addr, ConnectOptions::NODE_STREAM).await?)
     }
 }
@@ -114,7 +157,9 @@ impl PartReader {
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ImageError> {
         match self.first.take() {
             Some(first) => Ok(Some(first)),
-            None => timeout(IDLE_TIMEOUT, next_chunk(&mut self.body)).await.map_err(|_| ImageError::Broken)?,
+            None => timeout(IDLE_TIMEOUT, next_chunk(&mut self.body))
+                .await
+                .map_err(|_| ImageError::Broken)?,
         }
     }
 
@@ -122,7 +167,10 @@ impl PartReader {
         let mut text = Vec::new();
         while let Some(chunk) = self.next().await? {
             if text.len() + chunk.len() > MANIFEST_BYTES_MAX {
-                return Err(serde_json::Error::custom(format!("it exceeds {MANIFEST_BYTES_MAX} bytes")).into());
+                return Err(serde_json::Error::custom(format!(
+                    "it exceeds {MANIFEST_BYTES_MAX} bytes"
+                ))
+                .into());
             }
             text.extend_from_slice(&chunk);
         }

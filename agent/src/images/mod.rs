@@ -1,15 +1,20 @@
-//! Shares the images of this host's engine with other nodes, and removes old ones. [`swarm_protocol::images`] describes the protocol.
+//! Shares the images of this host's engine with other nodes, and removes old ones.
+//! [`swarm_protocol::images`] describes the protocol.
 //!
-//! `source` sends the parts of an image, from the engine's files (`layer_store`) or from its archive (`export`). `fetch` receives them, and
-//! `archive` hands them to the engine.
+//! `source` sends the parts of an image, from the engine's files (`layer_store`) or from its
+//! archive (`export`). `fetch` receives them, and `archive` hands them to the engine.
 //!
 //! Invariants:
-//! - The engine receives a layer only if its digest is in the config, and the config only if it has the requested digest, a manager has
-//!   recorded it for that digest, or the managers trust its source (`ImageConfig::verify`).
-//! - An image gets the agent's tag only after the engine has loaded it completely. The operator's tags never move.
+//! - The engine receives a layer only if its digest is in the config, and the config only if it has
+//!   the requested digest, a manager has recorded it for that digest, or the managers trust its
+//!   source (`ImageConfig::verify`).
+//! - An image gets the agent's tag only after the engine has loaded it completely. The operator's
+//!   tags never move.
 //! - Temporary files have no names, so a crash leaves none behind.
-//! - The digest of its config names an image between nodes, because the ids differ between the engines' stores.
-//! - The state lists neither images nor standalone containers. The nodes are asked, because the operator changes both directly.
+//! - The digest of its config names an image between nodes, because the ids differ between the
+//!   engines' stores.
+//! - The state lists neither images nor standalone containers. The nodes are asked, because the
+//!   operator changes both directly.
 
 mod archive;
 mod build;
@@ -39,7 +44,9 @@ use engine::ImageEngine;
 use futures_util::future::join_all;
 use resolution::{Choice, Purpose, choose_image, required_search};
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
-use swarm_protocol::images::{CredentialsRequest, FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
+use swarm_protocol::images::{
+    CredentialsRequest, FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
+};
 use tokio::sync::watch;
 
 /// Cheap to clone.
@@ -70,7 +77,15 @@ impl Images {
         let tag_times = Arc::new(tag_times::TagTimes::load(state_dir.join("image-tags.json")));
         let fetched = Arc::new(fetched::FetchedImages::load(state_dir.join("fetched-images.json")));
         let (managers, outgoing, incoming) = Default::default();
-        Self { engine: ImageEngine(engine), spool_dir: state_dir, managers, outgoing, incoming, tag_times, fetched }
+        Self {
+            engine: ImageEngine(engine),
+            spool_dir: state_dir,
+            managers,
+            outgoing,
+            incoming,
+            tag_times,
+            fetched,
+        }
     }
 
     pub(crate) fn join(&self, managers: ImageRpc) -> MembershipGuard {
@@ -83,43 +98,69 @@ impl Images {
         self.tag_times.run(&self.engine).await;
     }
 
-    /// Finds the build that [`choose_image`] chooses for a client, and returns the name under which its node has it.
-    pub(crate) async fn locate(&self, name: &ImageName, kind: SearchKind) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
+    /// Finds the build that [`choose_image`] chooses for a client, and returns the name under which
+    /// its node has it.
+    pub(crate) async fn locate(
+        &self,
+        name: &ImageName,
+        kind: SearchKind,
+    ) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
         let own = self.locate_here(name).await?;
         let request = FindImageRequest::new(name, required_search(name, kind, own.as_ref()));
         let mut search = self.managers()?.find(&request).await?;
         search.sources = Vec::from_iter(self.first_verified(&request, search.sources).await);
         let mut deployed = None::<Vec<_>>;
         loop {
-            match choose_image(name, &search, Purpose::Client { kind, own: own.as_ref(), deployed: deployed.as_deref() })? {
+            match choose_image(
+                name,
+                &search,
+                Purpose::Client { kind, own: own.as_ref(), deployed: deployed.as_deref() },
+            )? {
                 Choice::Source(name, source) => return Ok(Some((name.clone(), source.clone()))),
                 Choice::NoSource => return Ok(None),
                 Choice::LocateDeployed => {}
             }
-            let builds = join_all(search.deployed.iter().map(|pinned| self.locate_build(pinned))).await;
-            deployed = Some(builds.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?);
+            let builds =
+                join_all(search.deployed.iter().map(|pinned| self.locate_build(pinned))).await;
+            deployed =
+                Some(builds.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?);
         }
     }
 
     /// Finds a source of the config with this digest.
-    async fn locate_build(&self, pinned: &ImageName) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
+    async fn locate_build(
+        &self,
+        pinned: &ImageName,
+    ) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
         let request = FindImageRequest::new(pinned, SearchKind::Pinned);
         // The digest may be a registry's, under which this host has pulled the image.
-        let own = self.locate_here(pinned).await?.map(|own| ImageSource { is_trusted: false, ..own });
+        let own =
+            self.locate_here(pinned).await?.map(|own| ImageSource { is_trusted: false, ..own });
         let source = match self.first_verified(&request, Vec::from_iter(own)).await {
-            None => self.first_verified(&request, self.managers()?.find(&request).await?.sources).await,
+            None => {
+                self.first_verified(&request, self.managers()?.find(&request).await?.sources).await
+            }
             own => own,
         };
         Ok(source.map(|source| (pinned.clone(), source)))
     }
 
-    /// Returns the first source that is trusted, or whose config has the digest. That config then replaces the source's description.
-    async fn first_verified(&self, request: &FindImageRequest, sources: Vec<ImageSource>) -> Option<ImageSource> {
+    /// Returns the first source that is trusted, or whose config has the digest. That config then
+    /// replaces the source's description.
+    async fn first_verified(
+        &self,
+        request: &FindImageRequest,
+        sources: Vec<ImageSource>,
+    ) -> Option<ImageSource> {
         for source in sources {
             if source.is_trusted {
                 return Some(source);
             }
-            match self.fetch_config_in_time(&source, request, &BTreeSet::new()).await.and_then(|config| config.copy()) {
+            match self
+                .fetch_config_in_time(&source, request, &BTreeSet::new())
+                .await
+                .and_then(|config| config.copy())
+            {
                 Ok(copy) => return Some(ImageSource { copy, ..source }),
                 Err(error) => {
                     tracing::warn!(image = %request.name, source = source.hostname, error = %chain(&error), "ignored a source of an image")
@@ -130,35 +171,68 @@ impl Images {
     }
 
     /// Ignores the agent's copy of a tag.
-    pub(crate) async fn locate_here(&self, name: &ImageName) -> Result<Option<ImageSource>, ImageError> {
+    pub(crate) async fn locate_here(
+        &self,
+        name: &ImageName,
+    ) -> Result<Option<ImageSource>, ImageError> {
         let node = self.managers()?.node_id();
         let query = ImageQuery::new(name, true);
-        let copy = self.find_copy(&query).await?.filter(|copy| copy.has_name || name.digest().is_some());
-        Ok(copy.map(|copy| ImageSource { node, hostname: "this node".to_owned(), copy, is_trusted: true }))
+        let copy =
+            self.find_copy(&query).await?.filter(|copy| copy.has_name || name.digest().is_some());
+        Ok(copy.map(|copy| ImageSource {
+            node,
+            hostname: "this node".to_owned(),
+            copy,
+            is_trusted: true,
+        }))
     }
 
     /// Returns `None` if no stored login applies.
-    pub(crate) async fn request_credentials(&self, request: &CredentialsRequest) -> Result<Option<swarm_types::RegistryAuth>, ImageError> {
+    pub(crate) async fn request_credentials(
+        &self,
+        request: &CredentialsRequest,
+    ) -> Result<Option<swarm_types::RegistryAuth>, ImageError> {
         self.managers()?.credentials(request).await
     }
 
     /// Makes the source keep the image under the digest of its config, and returns that name.
-    pub(crate) async fn pin(&self, source: &ImageSource, name: &ImageName) -> Result<ImageName, ImageError> {
-        Ok(self.fetch_config(source, &FindImageRequest::new(name, SearchKind::ForClient), &BTreeSet::new()).await?.pinned_name(name))
+    pub(crate) async fn pin(
+        &self,
+        source: &ImageSource,
+        name: &ImageName,
+    ) -> Result<ImageName, ImageError> {
+        Ok(self
+            .fetch_config(
+                source,
+                &FindImageRequest::new(name, SearchKind::ForClient),
+                &BTreeSet::new(),
+            )
+            .await?
+            .pinned_name(name))
     }
 
     /// Whether the engine lists an image under exactly this name.
     pub(crate) async fn has_name(&self, name: &ImageName) -> Result<bool, ImageError> {
         let name = name.to_string();
-        Ok(self.engine.inspect(&name).await?.is_some_and(|image| image.references().any(|reference| *reference == name)))
+        Ok(self
+            .engine
+            .inspect(&name)
+            .await?
+            .is_some_and(|image| image.references().any(|reference| *reference == name)))
     }
 
     /// Returns the reference with which a container gets the agent's copy of the image.
-    pub(crate) async fn container_reference(&self, name: &ImageName, kind: SearchKind) -> Result<Option<String>, ImageError> {
-        let Some(image) = self.find_image(&ImageQuery::new(name, false).for_search(kind)).await? else {
+    pub(crate) async fn container_reference(
+        &self,
+        name: &ImageName,
+        kind: SearchKind,
+    ) -> Result<Option<String>, ImageError> {
+        let Some(image) = self.find_image(&ImageQuery::new(name, false).for_search(kind)).await?
+        else {
             return Ok(None);
         };
-        let is_containerd = name.digest() != Some(&image.id) && self.engine.store().await?.is_containerd;
+        let is_containerd =
+            name.digest() != Some(&image.id) && self.engine.store().await?.is_containerd;
         Ok(Some(references::container_reference(&image, name, is_containerd)))
     }
 

@@ -1,8 +1,10 @@
-//! Decides under which reference the engine keeps a pinned image, so that `docker image prune --all` keeps the operator's tag.
+//! Decides under which reference the engine keeps a pinned image, so that
+//! `docker image prune --all` keeps the operator's tag.
 //!
-//! Of an image with a container, the classic store keeps only the tag that sorts last. The agent therefore adds no tag beside the
-//! operator's, and uses the id. The containerd store keeps the tag in the container's reference. It needs the agent's tag too, because the
-//! next build may delete an image without a tag.
+//! Of an image with a container, the classic store keeps only the tag that sorts last. The agent
+//! therefore adds no tag beside the operator's, and uses the id. The containerd store keeps the tag
+//! in the container's reference. It needs the agent's tag too, because the next build may delete an
+//! image without a tag.
 
 use super::engine::EngineImage;
 use swarm_protocol::images::ImageName;
@@ -11,8 +13,13 @@ pub(super) fn needs_agent_tag(image: &EngineImage, name: &ImageName) -> bool {
     name.digest() != Some(&image.id) || operator_tag(image, name).is_none()
 }
 
-/// Returns the reference for a new container. It names this image even if the operator's tag moves meanwhile.
-pub(super) fn container_reference(image: &EngineImage, name: &ImageName, is_containerd: bool) -> String {
+/// Returns the reference for a new container. It names this image even if the operator's tag moves
+/// meanwhile.
+pub(super) fn container_reference(
+    image: &EngineImage,
+    name: &ImageName,
+    is_containerd: bool,
+) -> String {
     match operator_tag(image, name).filter(|_| name.digest().is_some()) {
         Some(tag) if is_containerd => format!("{tag}@{}", image.id),
         None if image.tags().any(|tag| *tag == name.agent_tag()) => name.agent_tag(),
@@ -21,8 +28,10 @@ pub(super) fn container_reference(image: &EngineImage, name: &ImageName, is_cont
 }
 
 fn operator_tag<'a>(image: &'a EngineImage, name: &ImageName) -> Option<&'a String> {
-    let is_in_repository =
-        |tag: &str| ImageName::parse(tag).is_some_and(|tag| tag.digest().is_none() && tag.repository() == name.repository());
+    let is_in_repository = |tag: &str| {
+        ImageName::parse(tag)
+            .is_some_and(|tag| tag.digest().is_none() && tag.repository() == name.repository())
+    };
     image.tags().find(|tag| is_in_repository(tag) && ImageName::from_agent_tag(tag).is_none())
 }
 
@@ -46,7 +55,10 @@ mod tests {
             let repo_tags = Some(tags.iter().map(ToString::to_string).collect());
             let image = EngineImage { id: id.clone(), repo_tags, ..EngineImage::default() };
             assert_eq!(
-                (needs_agent_tag(&image, &name), &container_reference(&image, &name, *id == manifest)),
+                (
+                    needs_agent_tag(&image, &name),
+                    &container_reference(&image, &name, *id == manifest)
+                ),
                 (needs_tag, reference),
                 "{tags:?}"
             );

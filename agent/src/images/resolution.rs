@@ -1,7 +1,8 @@
 //! Decides which image a tag names. Does no I/O.
 //!
-//! The manager has already dropped the nodes whose tags do not count, and put the best [rank](swarm_protocol::images::ImageCopy::rank)
-//! first. That step needs the roles of the nodes, and a worker must not learn of the dropped ones.
+//! The manager has already dropped the nodes whose tags do not count, and put the best
+//! [rank](swarm_protocol::images::ImageCopy::rank) first. That step needs the roles of the nodes,
+//! and a worker must not learn of the dropped ones.
 
 use super::ImageError;
 use swarm_protocol::images::{FindImageResponse, ImageName, ImageSource, SearchKind};
@@ -16,7 +17,8 @@ pub(super) enum Purpose<'a> {
         kind: SearchKind,
         /// The image that has the name on this host.
         own: Option<&'a ImageSource>,
-        /// The verified sources of [`FindImageResponse::deployed`]. `None` before [`Choice::LocateDeployed`].
+        /// The verified sources of [`FindImageResponse::deployed`]. `None` before
+        /// [`Choice::LocateDeployed`].
         deployed: Option<&'a [(ImageName, ImageSource)]>,
     },
 }
@@ -34,9 +36,13 @@ pub(super) enum Choice<'a> {
 /// Chooses the image that `name` stands for.
 ///
 /// # Errors
-/// [`ImageError::OnlyOnWorker`] if the only tag is one that does not count, and [`ImageError::OtherArchitecture`] if this host
-/// can run none of the builds.
-pub(super) fn choose_image<'a>(name: &'a ImageName, search: &'a FindImageResponse, purpose: Purpose<'a>) -> Result<Choice<'a>, ImageError> {
+/// [`ImageError::OnlyOnWorker`] if the only tag is one that does not count, and
+/// [`ImageError::OtherArchitecture`] if this host can run none of the builds.
+pub(super) fn choose_image<'a>(
+    name: &'a ImageName,
+    search: &'a FindImageResponse,
+    purpose: Purpose<'a>,
+) -> Result<Choice<'a>, ImageError> {
     let offered = search.sources.first();
     let without_source = || match search.ignored_worker.clone() {
         Some(hostname) => Err(ImageError::OnlyOnWorker { name: name.to_string(), hostname }),
@@ -44,32 +50,44 @@ pub(super) fn choose_image<'a>(name: &'a ImageName, search: &'a FindImageRespons
     };
     match purpose {
         // The copy of a tag serves while the node that built the image is away.
-        Purpose::Container { has_copy } => match offered.filter(|offered| offered.copy.has_name || !has_copy) {
-            Some(source) => Ok(Choice::Source(name, source)),
-            None if has_copy || name.has_registry() => Ok(Choice::NoSource),
-            None => match search.other_architecture.clone() {
-                Some(architecture) => Err(ImageError::OtherArchitecture { name: name.to_string(), architecture }),
-                None => without_source(),
-            },
-        },
+        Purpose::Container { has_copy } => {
+            match offered.filter(|offered| offered.copy.has_name || !has_copy) {
+                Some(source) => Ok(Choice::Source(name, source)),
+                None if has_copy || name.has_registry() => Ok(Choice::NoSource),
+                None => match search.other_architecture.clone() {
+                    Some(architecture) => {
+                        Err(ImageError::OtherArchitecture { name: name.to_string(), architecture })
+                    }
+                    None => without_source(),
+                },
+            }
+        }
         Purpose::Client { kind, own, deployed } => {
             let own = own.filter(|_| search.is_sharing_on);
             // The last of equal elements is the maximum.
             let best = offered.into_iter().chain(own).max_by_key(|source| source.copy.rank());
             let tag = best.filter(|best| best.copy.has_name);
             let mut chosen = best.map(|source| (name, source));
-            // A silent node may have the newest build. Without any tag, the alternative is a service that cannot start.
+            // A silent node may have the newest build. Without any tag, the alternative is a
+            // service that cannot start.
             if search.is_incomplete || (kind == SearchKind::ForService && tag.is_none()) {
                 let Some(deployed) = deployed else { return Ok(Choice::LocateDeployed) };
                 let newest = deployed.iter().max_by_key(|(_, build)| build.copy.created_at);
-                let newer = newest.filter(|(_, build)| tag.is_none_or(|tag| tag.copy.tagged_at < build.copy.created_at));
+                let newer = newest.filter(|(_, build)| {
+                    tag.is_none_or(|tag| tag.copy.tagged_at < build.copy.created_at)
+                });
                 chosen = newer.map(|(pinned, build)| (pinned, build)).or(chosen);
             }
             // The containerd store does not tell that it has pulled an image.
-            let is_from_registry = |source: &ImageSource| source.copy.is_in_registry || !search.recorded_configs.is_empty();
+            let is_from_registry = |source: &ImageSource| {
+                source.copy.is_in_registry || !search.recorded_configs.is_empty()
+            };
             match chosen {
-                // The registry of a pulled image is only unavailable. Its copy may be old, and is for one platform.
-                Some((_, source)) if kind == SearchKind::ForService && is_from_registry(source) => Ok(Choice::NoSource),
+                // The registry of a pulled image is only unavailable. Its copy may be old, and is
+                // for one platform.
+                Some((_, source)) if kind == SearchKind::ForService && is_from_registry(source) => {
+                    Ok(Choice::NoSource)
+                }
                 Some((name, source)) => Ok(Choice::Source(name, source)),
                 None => without_source(),
             }
@@ -77,9 +95,18 @@ pub(super) fn choose_image<'a>(name: &'a ImageName, search: &'a FindImageRespons
     }
 }
 
-/// Returns the search that [`choose_image`] needs for a client. No other node competes with a digest or a pulled image on this host.
-pub(super) fn required_search(name: &ImageName, kind: SearchKind, own: Option<&ImageSource>) -> SearchKind {
-    if own.is_some_and(|own| own.copy.is_in_registry || name.digest().is_some()) { SearchKind::SettingsOnly } else { kind }
+/// Returns the search that [`choose_image`] needs for a client. No other node competes with a
+/// digest or a pulled image on this host.
+pub(super) fn required_search(
+    name: &ImageName,
+    kind: SearchKind,
+    own: Option<&ImageSource>,
+) -> SearchKind {
+    if own.is_some_and(|own| own.copy.is_in_registry || name.digest().is_some()) {
+        SearchKind::SettingsOnly
+    } else {
+        kind
+    }
 }
 
 #[cfg(test)]
@@ -89,7 +116,8 @@ mod tests {
     use swarm_protocol::images::ImageCopy;
     use swarm_types::{NodeId, Platform, Timestamp};
 
-    /// Finds a fact such as `own:tag:5`: the node, how it got the image (`tag`, `pull`, `fetch`), and the time of the build.
+    /// Finds a fact such as `own:tag:5`: the node, how it got the image (`tag`, `pull`, `fetch`),
+    /// and the time of the build.
     fn sources(facts: &str, node: &str) -> Vec<ImageSource> {
         let parse = |fact: &str| {
             let (origin, time) = fact.strip_prefix(node)?.strip_prefix(':')?.split_once(':')?;
@@ -101,7 +129,12 @@ mod tests {
                 created_at: time,
                 tagged_at: time,
             };
-            Some(ImageSource { node: NodeId::from_random([1; 16]), hostname: fact.to_owned(), copy, is_trusted: true })
+            Some(ImageSource {
+                node: NodeId::from_random([1; 16]),
+                hostname: fact.to_owned(),
+                copy,
+                is_trusted: true,
+            })
         };
         facts.split(' ').filter_map(parse).collect()
     }
@@ -123,7 +156,9 @@ mod tests {
             }
             Ok(Choice::LocateDeployed) => "locate".to_owned(),
             Ok(Choice::NoSource) => "none".to_owned(),
-            Err(ImageError::OtherArchitecture { architecture, .. }) => format!("only for {architecture}"),
+            Err(ImageError::OtherArchitecture { architecture, .. }) => {
+                format!("only for {architecture}")
+            }
             Err(_) => "only on a worker".to_owned(),
         }
     }
@@ -158,9 +193,18 @@ mod tests {
             (ForService, "silent other:tag:9 deployed:fetch:5", true, "other:tag:9"),
         ] {
             let own = sources(facts, "own");
-            let deployed: Vec<_> = sources(facts, "deployed").into_iter().map(|build| (pinned.clone(), build)).collect();
-            let choice = |deployed| describe_choice(&name, facts, Purpose::Client { kind, own: own.first(), deployed });
-            assert_eq!(choice(None), if locates_deployed { "locate" } else { expected }, "{kind:?} {facts}");
+            let deployed: Vec<_> = sources(facts, "deployed")
+                .into_iter()
+                .map(|build| (pinned.clone(), build))
+                .collect();
+            let choice = |deployed| {
+                describe_choice(&name, facts, Purpose::Client { kind, own: own.first(), deployed })
+            };
+            assert_eq!(
+                choice(None),
+                if locates_deployed { "locate" } else { expected },
+                "{kind:?} {facts}"
+            );
             assert_eq!(choice(Some(&deployed)), expected, "{kind:?} {facts}");
         }
     }
@@ -178,7 +222,11 @@ mod tests {
             ("shop", false, "arm64 other:tag:1", "other:tag:1"),
             ("registry.example/shop", false, "worker", "none"),
         ] {
-            let choice = describe_choice(&ImageName::parse(image).unwrap(), facts, Purpose::Container { has_copy });
+            let choice = describe_choice(
+                &ImageName::parse(image).unwrap(),
+                facts,
+                Purpose::Container { has_copy },
+            );
             assert_eq!(choice, expected, "{image} {has_copy} {facts}");
         }
     }
@@ -192,7 +240,11 @@ mod tests {
             (&digest, "", ForClient),
             (&digest, "own:fetch:1", SettingsOnly),
         ] {
-            let search = required_search(&ImageName::parse(image).unwrap(), ForClient, sources(facts, "own").first());
+            let search = required_search(
+                &ImageName::parse(image).unwrap(),
+                ForClient,
+                sources(facts, "own").first(),
+            );
             assert_eq!(search, expected, "{image} {facts}");
         }
     }

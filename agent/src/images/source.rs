@@ -19,16 +19,21 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    images::{ImageCopy, ImageList, ImageManifest, ImageName, ImagePart, ImageQuery, ImageRequest, TransferStatus},
+    images::{
+        ImageCopy, ImageList, ImageManifest, ImageName, ImagePart, ImageQuery, ImageRequest,
+        TransferStatus,
+    },
     node_stream::StreamCall,
 };
 use swarm_types::Platform;
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
-/// Further receivers look for other sources, so the number of sources multiplies in a large cluster.
+/// Further receivers look for other sources, so the number of sources multiplies in a large
+/// cluster.
 const CONCURRENT_LAYERS_MAX: usize = 12;
-/// The files of an export stay this long after their last use, for the other layers and the other receivers.
+/// The files of an export stay this long after their last use, for the other layers and the other
+/// receivers.
 const EXPORT_LIFETIME: Duration = Duration::from_secs(60);
 /// A full cache is emptied.
 const CACHE_ENTRIES_MAX: usize = 256;
@@ -43,7 +48,8 @@ pub(super) struct OutgoingImages {
     manifests: Mutex<HashMap<String, ImageManifest>>,
     /// By diff id. A rebuilt image has mostly the same layers.
     layer_sizes: Mutex<HashMap<String, u64>>,
-    /// The engine's ids of the images whose configs were sent, by name and diff id. A tag may move during a transfer.
+    /// The engine's ids of the images whose configs were sent, by name and diff id. A tag may move
+    /// during a transfer.
     offered_layers: Mutex<HashMap<String, String>>,
 }
 
@@ -78,7 +84,9 @@ impl ImageServer for Images {
     fn list(&self) -> BoxFuture<'static, ImageList> {
         let images = self.clone();
         Box::pin(async move {
-            let list = images.engine.list().await.inspect_err(|error| tracing::warn!(error = %chain(error), "could not list the images"));
+            let list = images.engine.list().await.inspect_err(
+                |error| tracing::warn!(error = %chain(error), "could not list the images"),
+            );
             let mut list = list.unwrap_or_default();
             for (name, id) in images.tag_times.pins() {
                 if let Some(image) = list.0.iter_mut().find(|image| image.id == id) {
@@ -105,28 +113,42 @@ impl ImageServer for Images {
 }
 
 impl Images {
-    pub(super) async fn find_copy(&self, query: &ImageQuery) -> Result<Option<ImageCopy>, ImageError> {
+    pub(super) async fn find_copy(
+        &self,
+        query: &ImageQuery,
+    ) -> Result<Option<ImageCopy>, ImageError> {
         let Some(image) = self.find_image(query).await? else { return Ok(None) };
         let pulled = format!("{}@", query.name.repository());
         // The containerd store lists a digest for every tag.
-        let is_in_registry =
-            image.references().any(|reference| reference.starts_with(&pulled)) && !self.engine.store().await?.is_containerd;
+        let is_in_registry = image.references().any(|reference| reference.starts_with(&pulled))
+            && !self.engine.store().await?.is_containerd;
         let has_name = image.references().any(|reference| *reference == query.name.to_string());
         Ok(Some(ImageCopy {
             has_name,
             is_in_registry,
-            created_at: image.created_at().max(self.tag_times.get(&query.name, &image.id).unwrap_or_default()),
+            created_at: image
+                .created_at()
+                .max(self.tag_times.get(&query.name, &image.id).unwrap_or_default()),
             tagged_at: image.tagged_at(),
             platform: Platform { architecture: image.architecture, os: image.os },
         }))
     }
 
-    pub(super) async fn find_image(&self, query: &ImageQuery) -> Result<Option<EngineImage>, ImageError> {
+    pub(super) async fn find_image(
+        &self,
+        query: &ImageQuery,
+    ) -> Result<Option<EngineImage>, ImageError> {
         let is_in_repository = |image: &EngineImage| {
-            image.references().filter_map(|reference| ImageName::parse(reference)).any(|name| name.repository() == query.name.repository())
+            image
+                .references()
+                .filter_map(|reference| ImageName::parse(reference))
+                .any(|name| name.repository() == query.name.repository())
                 || self.tag_times.pins().get(&query.name) == Some(&image.id)
         };
-        Ok(self.find_in_any_repository(query).await?.filter(|image| !query.requires_repository || is_in_repository(image)))
+        Ok(self
+            .find_in_any_repository(query)
+            .await?
+            .filter(|image| !query.requires_repository || is_in_repository(image)))
     }
 
     async fn find_in_any_repository(
@@ -148,13 +170,21 @@ impl Images {
         }
     }
 
-    /// Makes the engine keep the image under the digest of its config, so that it outlives the next build under its name.
+    /// Makes the engine keep the image under the digest of its config, so that it outlives the next
+    /// build under its name.
     pub(super) async fn pin_here(&self, query: &ImageQuery) -> Result<ImageManifest, ImageError> {
-        let image = self.find_image(query).await?.ok_or_else(|| ImageError::Missing(query.name.to_string()))?;
+        let image = self
+            .find_image(query)
+            .await?
+            .ok_or_else(|| ImageError::Missing(query.name.to_string()))?;
         self.pin_image(&image, &query.name).await
     }
 
-    pub(super) async fn pin_image(&self, image: &EngineImage, name: &ImageName) -> Result<ImageManifest, ImageError> {
+    pub(super) async fn pin_image(
+        &self,
+        image: &EngineImage,
+        name: &ImageName,
+    ) -> Result<ImageManifest, ImageError> {
         let manifest = self.describe(&image.id).await?;
         let pinned = ImageConfig::parse(manifest.clone())?.pinned_name(name);
         let tag = pinned.agent_tag();
@@ -174,21 +204,40 @@ impl Images {
                 tracing::warn!(image = %name, error = %chain(&error), "could not protect the pinned builds from a prune");
             }
         }
-        image.diff_ids().for_each(|diff_id| cache(&self.outgoing.offered_layers, &format!("{name} {diff_id}"), image.id.clone()));
+        image.diff_ids().for_each(|diff_id| {
+            cache(&self.outgoing.offered_layers, &format!("{name} {diff_id}"), image.id.clone())
+        });
         Ok(manifest)
     }
 
     async fn describe(&self, id: &str) -> Result<ImageManifest, ImageError> {
-        if let Some(manifest) = self.outgoing.manifests.lock().expect("the lock is not poisoned").get(id) {
+        if let Some(manifest) =
+            self.outgoing.manifests.lock().expect("the lock is not poisoned").get(id)
+        {
             return Ok(manifest.clone());
         }
         let outgoing = Arc::clone(&self.outgoing);
         let stored = self.read_store(id, move |image| {
             let size = |layer: &StoredLayer| {
-                let cached = outgoing.layer_sizes.lock().expect("the lock is not poisoned").get(&layer.diff_id).copied();
-                cached.map_or_else(|| layer.archive_size().inspect(|size| cache(&outgoing.layer_sizes, &layer.diff_id, *size)), Ok)
+                let cached = outgoing
+                    .layer_sizes
+                    .lock()
+                    .expect("the lock is not poisoned")
+                    .get(&layer.diff_id)
+                    .copied();
+                cached.map_or_else(
+                    || {
+                        layer
+                            .archive_size()
+                            .inspect(|size| cache(&outgoing.layer_sizes, &layer.diff_id, *size))
+                    },
+                    Ok,
+                )
             };
-            Ok(ImageManifest { layer_sizes: image.layers.iter().map(size).collect::<io::Result<_>>()?, config: image.config })
+            Ok(ImageManifest {
+                layer_sizes: image.layers.iter().map(size).collect::<io::Result<_>>()?,
+                config: image.config,
+            })
         });
         let manifest = match stored.await? {
             Some(manifest) => manifest,
@@ -206,7 +255,10 @@ impl Images {
     ) -> Result<Option<T>, ImageError> {
         let store = self.engine.store().await?;
         let id = id.to_owned();
-        let Some(root) = store.root.filter(|_| !store.is_containerd && store.driver == "overlay2") else { return Ok(None) };
+        let Some(root) = store.root.filter(|_| !store.is_containerd && store.driver == "overlay2")
+        else {
+            return Ok(None);
+        };
         let result = blocking(move || read(StoredImage::open(&root, &id)?)).await;
         Ok(result.inspect_err(|error| tracing::info!(%error, "could not read an image from the engine's files; saving it instead")).ok())
     }
@@ -221,10 +273,14 @@ impl Images {
             cell
         };
         let export = cell.get_or_try_init(|| async {
-            let archive = StreamReader::new(self.engine.save(id).await?.into_data_stream().map_err(io::Error::other));
+            let archive = StreamReader::new(
+                self.engine.save(id).await?.into_data_stream().map_err(io::Error::other),
+            );
             let archive = SyncIoBridge::new(archive);
             let spool_dir = self.spool_dir.clone();
-            Ok::<_, ImageError>(Arc::new(blocking(move || ImageExport::read(archive, &spool_dir)).await?))
+            Ok::<_, ImageError>(Arc::new(
+                blocking(move || ImageExport::read(archive, &spool_dir)).await?,
+            ))
         });
         let export = Arc::clone(export.await?);
         tokio::spawn(async move {
@@ -248,12 +304,26 @@ impl Images {
         Ok(sent?)
     }
 
-    async fn open_part(&self, ImageRequest { query, part }: &ImageRequest) -> Result<PartContent, ImageError> {
-        let ImagePart::Layer { diff_id, forces_export } = part else { return self.pin_here(query).await.map(PartContent::Manifest) };
-        let image = self.find_image(query).await?.filter(|image| image.diff_ids().any(|present| present == diff_id));
+    async fn open_part(
+        &self,
+        ImageRequest { query, part }: &ImageRequest,
+    ) -> Result<PartContent, ImageError> {
+        let ImagePart::Layer { diff_id, forces_export } = part else {
+            return self.pin_here(query).await.map(PartContent::Manifest);
+        };
+        let image = self
+            .find_image(query)
+            .await?
+            .filter(|image| image.diff_ids().any(|present| present == diff_id));
         let missing = || ImageError::Missing(format!("{} with layer {diff_id}", query.name));
-        let offered =
-            || self.outgoing.offered_layers.lock().expect("the lock is not poisoned").get(&format!("{} {diff_id}", query.name)).cloned();
+        let offered = || {
+            self.outgoing
+                .offered_layers
+                .lock()
+                .expect("the lock is not poisoned")
+                .get(&format!("{} {diff_id}", query.name))
+                .cloned()
+        };
         let id = image.map(|image| image.id).or_else(offered).ok_or_else(missing)?;
         if !forces_export
             && let Some(image) = self.read_store(&id, Ok).await?
@@ -261,15 +331,27 @@ impl Images {
         {
             return Ok(PartContent::Stored(layer));
         }
-        self.export(&id).await?.layers.get(diff_id).cloned().map(PartContent::Exported).ok_or_else(missing)
+        self.export(&id)
+            .await?
+            .layers
+            .get(diff_id)
+            .cloned()
+            .map(PartContent::Exported)
+            .ok_or_else(missing)
     }
 }
 
-fn write_part(content: Result<PartContent, ImageError>, output: &mut impl io::Write) -> io::Result<()> {
+fn write_part(
+    content: Result<PartContent, ImageError>,
+    output: &mut impl io::Write,
+) -> io::Result<()> {
     let content = match content {
         Ok(content) => content,
         Err(ImageError::Busy) => return output.write_all(&[TransferStatus::Busy as u8]),
-        Err(error) => return output.write_all(&[&[TransferStatus::Failed as u8], chain(&error).as_bytes()].concat()),
+        Err(error) => {
+            return output
+                .write_all(&[&[TransferStatus::Failed as u8], chain(&error).as_bytes()].concat());
+        }
     };
     output.write_all(&[TransferStatus::Data as u8])?;
     match content {

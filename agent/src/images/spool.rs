@@ -37,14 +37,21 @@ impl LayerFile {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         while (&mut content).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? > 0 {
             if DiskUsage::of(dir)?.bytes.available < FREE_BYTES_MIN {
-                return Err(io::Error::new(io::ErrorKind::StorageFull, format!("{} has no space for the image's layers", dir.display())));
+                return Err(io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    format!("{} has no space for the image's layers", dir.display()),
+                ));
             }
             hasher.update(&chunk);
             file.write_all(&chunk)?;
             size += chunk.len() as u64;
             chunk.clear();
         }
-        Ok(Self { layer: Layer { diff_id: format_digest(hasher.finish()), size }, file: Arc::new(file), position: 0 })
+        Ok(Self {
+            layer: Layer { diff_id: format_digest(hasher.finish()), size },
+            file: Arc::new(file),
+            position: 0,
+        })
     }
 }
 
@@ -54,8 +61,11 @@ impl Read for LayerFile {
     }
 }
 
-/// Runs blocking I/O. It continues if the future is dropped, so it must end when its channel closes.
-pub(super) fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> impl Future<Output = io::Result<T>> {
+/// Runs blocking I/O. It continues if the future is dropped, so it must end when its channel
+/// closes.
+pub(super) fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> impl Future<Output = io::Result<T>> {
     let thread = tokio::task::spawn_blocking(work);
     async { thread.await.map_err(io::Error::other)? }
 }
@@ -73,7 +83,10 @@ pub(super) struct ChunkWriter(mpsc::Sender<Bytes>);
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.blocking_send(Bytes::copy_from_slice(bytes)).map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.0
+            .blocking_send(Bytes::copy_from_slice(bytes))
+            .map(|()| bytes.len())
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -1,10 +1,13 @@
-//! Records when the operator gave each tag to its image, so that `docker tag` and a build from the cache outrank newer images of other
-//! nodes. The engine keeps only one time for all tags of an image, and forgets its events.
+//! Records when the operator gave each tag to its image, so that `docker tag` and a build from the
+//! cache outrank newer images of other nodes. The engine keeps only one time for all tags of an
+//! image, and forgets its events.
 //!
-//! The record of a pinned name outlives the agent's tag. In the containerd store nothing else leads from the digest of a config to the image.
+//! The record of a pinned name outlives the agent's tag. In the containerd store nothing else leads
+//! from the digest of a config to the image.
 //!
-//! On the classic store a pinned build has only the operator's tag. It gets the agent's tag when the next build takes that one, because
-//! `docker image prune` would otherwise delete an image that a service or a rollback needs.
+//! On the classic store a pinned build has only the operator's tag. It gets the agent's tag when
+//! the next build takes that one, because `docker image prune` would otherwise delete an image that
+//! a service or a rollback needs.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -48,23 +51,36 @@ impl TagTimes {
     }
 
     pub(super) fn get(&self, name: &ImageName, id: &str) -> Option<Timestamp> {
-        self.tags.lock().expect("the lock is not poisoned").get(name).filter(|(_, tagged)| tagged == id).map(|(time, _)| *time)
+        self.tags
+            .lock()
+            .expect("the lock is not poisoned")
+            .get(name)
+            .filter(|(_, tagged)| tagged == id)
+            .map(|(time, _)| *time)
     }
 
     /// Returns the pinned names with the engine's ids of their images, which may have been removed.
     pub(super) fn pins(&self) -> BTreeMap<ImageName, String> {
         let tags = self.tags.lock().expect("the lock is not poisoned");
-        tags.iter().filter(|(name, _)| name.digest().is_some()).map(|(name, (_, id))| (name.clone(), id.clone())).collect()
+        tags.iter()
+            .filter(|(name, _)| name.digest().is_some())
+            .map(|(name, (_, id))| (name.clone(), id.clone()))
+            .collect()
     }
 
-    /// Returns the new content of the file, unless the event is known or is for the agent's copy of a tag.
+    /// Returns the new content of the file, unless the event is known or is for the agent's copy of
+    /// a tag.
     fn record(&self, event: &Value) -> Option<Vec<u8>> {
         let tag = event["Actor"]["Attributes"]["name"].as_str()?;
         let name = match ImageName::from_agent_tag(tag) {
             Some(name) => name.digest().is_some().then_some(name)?,
             None => ImageName::parse(tag)?,
         };
-        self.insert(name, Timestamp::from_nanos(event["timeNano"].as_i64()?), event["Actor"]["ID"].as_str()?)
+        self.insert(
+            name,
+            Timestamp::from_nanos(event["timeNano"].as_i64()?),
+            event["Actor"]["ID"].as_str()?,
+        )
     }
 
     fn insert(&self, name: ImageName, time: Timestamp, id: &str) -> Option<Vec<u8>> {
@@ -87,15 +103,21 @@ impl TagTimes {
     }
 
     /// Gives the agent's tag to each pinned build that has lost its last tag.
-    pub(super) async fn ensure_pins_are_tagged(&self, engine: &ImageEngine) -> Result<(), ImageError> {
+    pub(super) async fn ensure_pins_are_tagged(
+        &self,
+        engine: &ImageEngine,
+    ) -> Result<(), ImageError> {
         let mut pins = self.pins();
         pins.retain(|name, id| name.digest() == Some(id));
         if pins.is_empty() {
             return Ok(());
         }
         let mut untagged = engine.list().await?.0;
-        untagged.retain(|image| image.repo_tags.iter().flatten().all(|tag| tag.starts_with("<none>")));
-        for (name, id) in pins.iter().filter(|(_, id)| untagged.iter().any(|image| image.id == **id)) {
+        untagged
+            .retain(|image| image.repo_tags.iter().flatten().all(|tag| tag.starts_with("<none>")));
+        for (name, id) in
+            pins.iter().filter(|(_, id)| untagged.iter().any(|image| image.id == **id))
+        {
             engine.tag(id, &name.agent_tag()).await?;
         }
         Ok(())
@@ -104,7 +126,10 @@ impl TagTimes {
     async fn save(&self, content: Option<Vec<u8>>) -> io::Result<()> {
         let Some(content) = content else { return Ok(()) };
         let path = self.path.clone();
-        tokio::task::spawn_blocking(move || replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)).await?
+        tokio::task::spawn_blocking(move || {
+            replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)
+        })
+        .await?
     }
 
     /// Runs forever.
@@ -118,7 +143,10 @@ impl TagTimes {
     }
 
     async fn follow_events(&self, engine: &ImageEngine) -> Result<(), ImageError> {
-        let mut lines = StreamReader::new(engine.tag_events().await?.into_data_stream().map_err(io::Error::other)).lines();
+        let mut lines = StreamReader::new(
+            engine.tag_events().await?.into_data_stream().map_err(io::Error::other),
+        )
+        .lines();
         self.ensure_pins_are_tagged(engine).await?;
         while let Some(line) = lines.next_line().await? {
             let saving = self.save_lock.lock().await;
@@ -141,7 +169,10 @@ mod tests {
         for golden in swarm_testkit::GoldenSet::all().expect("golden sets") {
             let dir = tempfile::tempdir().expect("a directory");
             golden.unpack("agent", dir.path()).expect("unpacks");
-            let tags = TagTimes::load(dir.path().join("image-tags.json")).tags.into_inner().expect("the lock is not poisoned");
+            let tags = TagTimes::load(dir.path().join("image-tags.json"))
+                .tags
+                .into_inner()
+                .expect("the lock is not poisoned");
             assert!(tags.contains_key(&ImageName::parse("golden:1").expect("a name")));
         }
     }

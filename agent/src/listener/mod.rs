@@ -1,4 +1,5 @@
-//! Accepts API connections on Unix sockets and on TCP, with or without TLS. Never replaces the socket of a running agent.
+//! Accepts API connections on Unix sockets and on TCP, with or without TLS. Never replaces the
+//! socket of a running agent.
 
 mod tls;
 
@@ -88,7 +89,10 @@ impl Drop for SocketFile {
 
 impl Listener {
     /// `tls` applies only to TCP. A failure leaves no file behind.
-    pub async fn bind(endpoint: &Endpoint, tls: Option<Arc<ServerConfig>>) -> Result<Self, BindError> {
+    pub async fn bind(
+        endpoint: &Endpoint,
+        tls: Option<Arc<ServerConfig>>,
+    ) -> Result<Self, BindError> {
         let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
         let transport = match endpoint {
             Endpoint::Unix(path) => {
@@ -96,17 +100,30 @@ impl Listener {
                 let (listener, file) = bind_unix(path).map_err(failed)?;
                 Transport::Unix { listener, file: Some(file) }
             }
-            Endpoint::Tcp(authority) => Transport::Tcp { listener: TcpListener::bind(authority).await.map_err(failed)?, tls },
+            Endpoint::Tcp(authority) => Transport::Tcp {
+                listener: TcpListener::bind(authority).await.map_err(failed)?,
+                tls,
+            },
         };
         Ok(Self { endpoint: endpoint.clone(), transport })
     }
 
-    /// Uses a socket that systemd bound to `path`, and never removes its file. The unit sets no group, because the group may not exist.
-    pub fn adopt(path: &Path, inherited: std::os::unix::net::UnixListener) -> Result<Self, BindError> {
+    /// Uses a socket that systemd bound to `path`, and never removes its file. The unit sets no
+    /// group, because the group may not exist.
+    pub fn adopt(
+        path: &Path,
+        inherited: std::os::unix::net::UnixListener,
+    ) -> Result<Self, BindError> {
         let endpoint = Endpoint::Unix(path.to_owned());
-        let access = Directory::open_parent(path, LinkPolicy::Protected).and_then(|(directory, name)| set_access(&directory, name));
-        match access.and_then(|_| inherited.set_nonblocking(true)).and_then(|()| UnixListener::from_std(inherited)) {
-            Ok(listener) => Ok(Self { endpoint, transport: Transport::Unix { listener, file: None } }),
+        let access = Directory::open_parent(path, LinkPolicy::Protected)
+            .and_then(|(directory, name)| set_access(&directory, name));
+        match access
+            .and_then(|_| inherited.set_nonblocking(true))
+            .and_then(|()| UnixListener::from_std(inherited))
+        {
+            Ok(listener) => {
+                Ok(Self { endpoint, transport: Transport::Unix { listener, file: None } })
+            }
             Err(source) => Err(BindError::Io { endpoint, source }),
         }
     }
@@ -120,15 +137,24 @@ impl Listener {
         }
     }
 
-    /// Accepts a connection without TLS, for a server other than the gateway. Returns `None` when `stop` is cancelled.
-    pub(crate) async fn accept_plain(&self, stop: &CancellationToken) -> Option<Box<dyn ByteStream>> {
+    /// Accepts a connection without TLS, for a server other than the gateway. Returns `None` when
+    /// `stop` is cancelled.
+    pub(crate) async fn accept_plain(
+        &self,
+        stop: &CancellationToken,
+    ) -> Option<Box<dyn ByteStream>> {
         match &self.transport {
-            Transport::Unix { listener, .. } => Some(Box::new(accept(|| listener.accept(), stop).await?.0)),
-            Transport::Tcp { listener, .. } => Some(Box::new(accept(|| listener.accept(), stop).await?.0)),
+            Transport::Unix { listener, .. } => {
+                Some(Box::new(accept(|| listener.accept(), stop).await?.0))
+            }
+            Transport::Tcp { listener, .. } => {
+                Some(Box::new(accept(|| listener.accept(), stop).await?.0))
+            }
         }
     }
 
-    /// Passes each connection to `serve` until `stop` is cancelled, then gives open connections a grace period.
+    /// Passes each connection to `serve` until `stop` is cancelled, then gives open connections a
+    /// grace period.
     pub(crate) async fn serve<F: Future<Output = ()> + Send + 'static>(
         self,
         serve: impl Fn(Box<dyn ByteStream>, Caller) -> F + Clone + Send + 'static,
@@ -139,7 +165,10 @@ impl Listener {
         match self.transport {
             Transport::Unix { listener, file } => {
                 while let Some((stream, _)) = accept(|| listener.accept(), &stop).await {
-                    let client = stream.peer_cred().map_or_else(|error| format!("unknown ({error})"), |peer| format!("uid {}", peer.uid()));
+                    let client = stream.peer_cred().map_or_else(
+                        |error| format!("unknown ({error})"),
+                        |peer| format!("uid {}", peer.uid()),
+                    );
                     connections.spawn(serve(Box::new(stream), Caller::new(client)));
                 }
                 drop(file);
@@ -164,7 +193,10 @@ impl Listener {
 }
 
 /// Returns `None` at shutdown. Pauses and retries after an error.
-async fn accept<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() -> F, stop: &CancellationToken) -> Option<T> {
+async fn accept<T, F: Future<Output = io::Result<T>>>(
+    attempt: impl Fn() -> F,
+    stop: &CancellationToken,
+) -> Option<T> {
     loop {
         // Both are cancel-safe.
         tokio::select! {
@@ -178,46 +210,67 @@ async fn accept<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() -> F, s
     }
 }
 
-/// Names the caller by its address, and by the subject of its certificate. Returns `None` after a failed handshake.
-async fn accept_tls(stream: TcpStream, from: IpAddr, tls: Option<Arc<ServerConfig>>) -> Option<(Box<dyn ByteStream>, Caller)> {
+/// Names the caller by its address, and by the subject of its certificate. Returns `None` after a
+/// failed handshake.
+async fn accept_tls(
+    stream: TcpStream,
+    from: IpAddr,
+    tls: Option<Arc<ServerConfig>>,
+) -> Option<(Box<dyn ByteStream>, Caller)> {
     let Some(tls) = tls else { return Some((Box::new(stream), Caller::new(from.to_string()))) };
-    let handshake = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    let stream = handshake.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()?;
+    let handshake = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream))
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let stream =
+        handshake.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let parsed = certificate.and_then(|der| x509_parser::parse_x509_certificate(der).ok());
-    let name = parsed.map_or_else(|| from.to_string(), |(_, parsed)| format!("{} at {from}", parsed.subject()));
+    let name = parsed
+        .map_or_else(|| from.to_string(), |(_, parsed)| format!("{} at {from}", parsed.subject()));
     Some((Box::new(stream), Caller::new(name)))
 }
 
 /// Fails if a process still listens on the path.
 async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), BindError> {
     let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
-    let Some((directory, name)) = ignore_not_found(Directory::open_parent(path, LinkPolicy::Protected)).map_err(failed)? else {
+    let Some((directory, name)) =
+        ignore_not_found(Directory::open_parent(path, LinkPolicy::Protected)).map_err(failed)?
+    else {
         return Ok(());
     };
 
     match directory.find(name).map_err(failed)? {
         None => return Ok(()),
         // dockerd creates an empty directory if a container mounts the socket before it exists.
-        Some(entry) if entry.is_dir() && directory.remove_empty_child(name).is_ok() => return Ok(()),
-        Some(entry) if entry.kind != FileType::Socket => return Err(BindError::NotSocket(path.to_owned())),
+        Some(entry) if entry.is_dir() && directory.remove_empty_child(name).is_ok() => {
+            return Ok(());
+        }
+        Some(entry) if entry.kind != FileType::Socket => {
+            return Err(BindError::NotSocket(path.to_owned()));
+        }
         Some(_) => {}
     }
 
     match tokio::net::UnixStream::connect(path).await {
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => directory.remove_file(name).map_err(failed),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            directory.remove_file(name).map_err(failed)
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Ok(_) => Err(BindError::InUse(endpoint.clone())),
         Err(error) => Err(failed(error)),
     }
 }
 
-/// Binds a temporary path and renames it, so that the socket never appears with the wrong mode or group.
+/// Binds a temporary path and renames it, so that the socket never appears with the wrong mode or
+/// group.
 fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
-    // The address that is bound below is short, so this rejects a path that no client could connect to.
+    // The address that is bound below is short, so this rejects a path that no client could connect
+    // to.
     std::os::unix::net::SocketAddr::from_pathname(path)?;
-    let parent = path.parent().ok_or_else(|| io::Error::other("the socket path has no parent directory"))?;
-    let name = path.file_name().ok_or_else(|| io::Error::other("the socket path has no file name"))?;
+    let parent =
+        path.parent().ok_or_else(|| io::Error::other("the socket path has no parent directory"))?;
+    let name =
+        path.file_name().ok_or_else(|| io::Error::other("the socket path has no file name"))?;
     let directory = Directory::ensure(parent, LinkPolicy::Protected, DIRECTORY_MODE)?;
 
     let mut temp_name = name.to_owned();
@@ -225,7 +278,8 @@ fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     ignore_not_found(directory.remove_file(&temp_name))?;
     let listener = UnixListener::bind(descriptor_path(&directory).join(&temp_name))?;
 
-    let placed = set_access(&directory, &temp_name).and_then(|id| directory.rename(&temp_name, &directory, name).map(|()| id));
+    let placed = set_access(&directory, &temp_name)
+        .and_then(|id| directory.rename(&temp_name, &directory, name).map(|()| id));
     match placed {
         Ok(id) => Ok((listener, SocketFile { path: path.to_owned(), id })),
         Err(error) => {
@@ -235,7 +289,8 @@ fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     }
 }
 
-/// Another user may write the directory, and must not get the group and the mode onto a file of its choice. Returns the socket's id.
+/// Another user may write the directory, and must not get the group and the mode onto a file of its
+/// choice. Returns the socket's id.
 fn set_access(directory: &Directory, name: &OsStr) -> io::Result<FileId> {
     let socket = directory.pin(name)?;
     if !socket.metadata.file_type().is_socket() || socket.metadata.nlink() != 1 {

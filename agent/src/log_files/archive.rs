@@ -1,6 +1,7 @@
 //! Keeps the end of a task's log when its container is removed.
 //!
-//! Each log is one file with the name of its task: a [`KeptLogHeader`] in one line, and the compressed lines in the format of `json-file`.
+//! Each log is one file with the name of its task: a [`KeptLogHeader`] in one line, and the
+//! compressed lines in the format of `json-file`.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -50,7 +51,8 @@ impl LogArchive {
         Self { dir, headers: Arc::default() }
     }
 
-    /// Replaces an earlier log of the task, and keeps no empty log. Dropping the future does not cancel the work.
+    /// Replaces an earlier log of the task, and keeps no empty log. Dropping the future does not
+    /// cancel the work.
     pub(crate) async fn keep(&self, task: EndedTask, mut lines: JsonLines) -> io::Result<()> {
         let archive = self.clone();
         run_blocking(move || {
@@ -65,11 +67,20 @@ impl LogArchive {
     }
 
     /// Returns the oldest log first.
-    pub(crate) async fn list(&self, node: NodeId, selector: KeptLogSelector) -> io::Result<Vec<KeptLog>> {
+    pub(crate) async fn list(
+        &self,
+        node: NodeId,
+        selector: KeptLogSelector,
+    ) -> io::Result<Vec<KeptLog>> {
         let archive = self.clone();
-        let is_selected = move |header: &&KeptLogHeader| header.node == node && selector.matches(&header.log);
-        run_blocking(move || archive.edit(|headers| Ok(headers.iter().filter(is_selected).map(|header| header.log.clone()).collect())))
-            .await
+        let is_selected =
+            move |header: &&KeptLogHeader| header.node == node && selector.matches(&header.log);
+        run_blocking(move || {
+            archive.edit(|headers| {
+                Ok(headers.iter().filter(is_selected).map(|header| header.log.clone()).collect())
+            })
+        })
+        .await
     }
 
     pub(crate) async fn contains(&self, task: TaskId) -> bool {
@@ -77,14 +88,20 @@ impl LogArchive {
     }
 
     /// A missing log is empty.
-    pub(crate) async fn read(&self, task: TaskId, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+    pub(crate) async fn read(
+        &self,
+        task: TaskId,
+        options: &LogOptions,
+    ) -> Result<LogChunks, ExecutorError> {
         let filter = &EntryFilter::new(options)?;
         read_tail(options.tail, || async move {
             let path = self.path(task);
             match ignore_not_found(run_blocking(move || open_lines(&path)).await) {
                 Ok(Some(lines)) => Ok(read_json_lines(lines, filter.clone())),
                 Ok(None) => Ok(stream::empty().boxed()),
-                Err(error) => Err(ExecutorError::Rejected(format!("could not read the kept log: {error}"))),
+                Err(error) => {
+                    Err(ExecutorError::Rejected(format!("could not read the kept log: {error}")))
+                }
             }
         })
         .await
@@ -106,7 +123,10 @@ impl LogArchive {
     }
 
     /// Runs `edit`, and then enforces the limits. Blocks.
-    fn edit<T>(&self, edit: impl FnOnce(&mut Vec<KeptLogHeader>) -> io::Result<T>) -> io::Result<T> {
+    fn edit<T>(
+        &self,
+        edit: impl FnOnce(&mut Vec<KeptLogHeader>) -> io::Result<T>,
+    ) -> io::Result<T> {
         let mut loaded = self.headers.lock().expect("the lock is not poisoned");
         let headers = match &mut *loaded {
             Some(headers) => headers,
@@ -121,7 +141,12 @@ impl LogArchive {
         result
     }
 
-    fn write(&self, task: EndedTask, compressed: &[u8], headers: &mut Vec<KeptLogHeader>) -> io::Result<()> {
+    fn write(
+        &self,
+        task: EndedTask,
+        compressed: &[u8],
+        headers: &mut Vec<KeptLogHeader>,
+    ) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
         // The disk also holds the Raft log of a manager.
         if DiskUsage::of(&self.dir)?.is_full(false) {
@@ -129,11 +154,24 @@ impl LogArchive {
         }
         let EndedTask { log, node, exit_code, ended_at } = task;
         let kept_at = Timestamp::from_system(SystemTime::now());
-        let mut header = KeptLogHeader { log, node, exit_code, ended_at, kept_at, is_repetition: false, file_bytes: 0 };
+        let mut header = KeptLogHeader {
+            log,
+            node,
+            exit_code,
+            ended_at,
+            kept_at,
+            is_repetition: false,
+            file_bytes: 0,
+        };
         header.is_repetition = is_repetition(&header, headers);
         let content = [&serde_json::to_vec(&header)?[..], b"\n", compressed].concat();
         header.file_bytes = content.len() as u64;
-        replace_file(&self.path(header.log.task), &content, FileMode::Private, Durability::Unsynced)?;
+        replace_file(
+            &self.path(header.log.task),
+            &content,
+            FileMode::Private,
+            Durability::Unsynced,
+        )?;
         headers.retain(|old| old.log.task != header.log.task);
         headers.insert(headers.partition_point(|old| old.ended_at <= ended_at), header);
         Ok(())

@@ -34,14 +34,23 @@ struct JsonEntry<'a> {
     time: &'a str,
 }
 
-/// Returns the last `bytes_max` that the log at `path` and its rotated files have now. Later writes and rotations do not change them.
-/// `file_count` includes the current file. Blocks.
-pub(crate) fn open_json_files(path: &str, file_count: usize, mut bytes_max: u64) -> io::Result<JsonLines> {
+/// Returns the last `bytes_max` that the log at `path` and its rotated files have now. Later writes
+/// and rotations do not change them. `file_count` includes the current file. Blocks.
+pub(crate) fn open_json_files(
+    path: &str,
+    file_count: usize,
+    mut bytes_max: u64,
+) -> io::Result<JsonLines> {
     let mut lines: JsonLines = Box::new(io::empty());
     let mut inodes = BTreeSet::new();
-    // A rotation moves each file to a higher number, so this order can meet a file twice, but misses none.
+    // A rotation moves each file to a higher number, so this order can meet a file twice, but
+    // misses none.
     for number in 0..file_count.max(1) {
-        let file = if number == 0 { Some(File::open(path)?) } else { ignore_not_found(File::open(format!("{path}.{number}")))? };
+        let file = if number == 0 {
+            Some(File::open(path)?)
+        } else {
+            ignore_not_found(File::open(format!("{path}.{number}")))?
+        };
         let Some(mut file) = file else { continue };
         let metadata = file.metadata()?;
         if inodes.insert(metadata.ino()) {
@@ -58,7 +67,8 @@ pub(crate) fn open_json_files(path: &str, file_count: usize, mut bytes_max: u64)
 pub(crate) fn write_json_lines(entries: &[u8], out: &mut Vec<u8>) {
     for (output, time, text) in timed_entries(entries) {
         let stream = if output == 2 { "stderr" } else { "stdout" };
-        let entry = JsonEntry { log: String::from_utf8_lossy(text), stream, attrs: BTreeMap::new(), time };
+        let entry =
+            JsonEntry { log: String::from_utf8_lossy(text), stream, attrs: BTreeMap::new(), time };
         serde_json::to_writer(&mut *out, &entry).expect("an entry has only texts");
         out.push(b'\n');
     }
@@ -98,20 +108,34 @@ impl JsonScanner {
         Ok(true)
     }
 
-    /// Skips a line that is cut off: the first one of a kept log, or one that a full disk or a power cut has damaged.
+    /// Skips a line that is cut off: the first one of a kept log, or one that a full disk or a
+    /// power cut has damaged.
     fn scan_line(&self, line: &[u8], chunk: &mut BytesMut) {
         if !self.filter.may_match(line) {
             return;
         }
-        let Ok(JsonEntry { log, stream, attrs, time }) = serde_json::from_slice(line) else { return };
-        let attributes = if self.filter.options.details { format_attributes(&attrs) } else { String::new() };
-        self.filter.put(if stream == "stderr" { 2 } else { 1 }, &pad_time(time), attributes.as_bytes(), log.as_bytes(), chunk);
+        let Ok(JsonEntry { log, stream, attrs, time }) = serde_json::from_slice(line) else {
+            return;
+        };
+        let attributes =
+            if self.filter.options.details { format_attributes(&attrs) } else { String::new() };
+        self.filter.put(
+            if stream == "stderr" { 2 } else { 1 },
+            &pad_time(time),
+            attributes.as_bytes(),
+            log.as_bytes(),
+            chunk,
+        );
     }
 }
 
 fn format_attributes(attributes: &BTreeMap<String, String>) -> String {
     let encode = |text: &str| percent_encode(text).replace("%20", "+");
-    Vec::from_iter(attributes.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value)))).join(",") + " "
+    Vec::from_iter(
+        attributes.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))),
+    )
+    .join(",")
+        + " "
 }
 
 /// The file omits the trailing zeros, and the engine's API has all nine decimals.

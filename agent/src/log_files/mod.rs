@@ -1,9 +1,12 @@
-//! Searches the logs of tasks on this host, and keeps those of removed containers. The executor and the reader of logs use it.
+//! Searches the logs of tasks on this host, and keeps those of removed containers. The executor and
+//! the reader of logs use it.
 //!
 //! Invariants:
-//! - All searches together use at most half of the cores, and take turns, so no pattern stalls the node or another search.
+//! - All searches together use at most half of the cores, and take turns, so no pattern stalls the
+//!   node or another search.
 //! - A search holds one block of its log in memory, and stops when its stream is dropped.
-//! - The kept logs are bounded in bytes, number and age (`retention.rs`). A failure to keep a log never prevents a removal.
+//! - The kept logs are bounded in bytes, number and age (`retention.rs`). A failure to keep a log
+//!   never prevents a removal.
 
 mod archive;
 mod filter;

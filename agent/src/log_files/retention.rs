@@ -1,7 +1,8 @@
 //! Decides which kept logs a node removes. Does no I/O.
 //!
-//! The largest service of the largest stack gives up a log first, so neither a crash loop nor the many services of one deployer displace
-//! the logs of others. Within a service, the first task that has ended with an exit code outlasts those that repeat it.
+//! The largest service of the largest stack gives up a log first, so neither a crash loop nor the
+//! many services of one deployer displace the logs of others. Within a service, the first task that
+//! has ended with an exit code outlasts those that repeat it.
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
@@ -30,11 +31,15 @@ pub(super) struct KeptLogHeader {
 }
 
 pub(super) fn is_repetition(new: &KeptLogHeader, kept: &[KeptLogHeader]) -> bool {
-    let is_similar = |old: &&KeptLogHeader| old.log.service == new.log.service && old.exit_code == new.exit_code;
-    kept.iter().filter(is_similar).any(|old| old.ended_at < new.ended_at && new.ended_at.since(old.ended_at) < REPETITION_WINDOW)
+    let is_similar =
+        |old: &&KeptLogHeader| old.log.service == new.log.service && old.exit_code == new.exit_code;
+    kept.iter().filter(is_similar).any(|old| {
+        old.ended_at < new.ended_at && new.ended_at.since(old.ended_at) < REPETITION_WINDOW
+    })
 }
 
-/// Returns the index of a log to remove, or `None` if all are within the limits. `kept` is in the order of `ended_at`.
+/// Returns the index of a log to remove, or `None` if all are within the limits. `kept` is in the
+/// order of `ended_at`.
 pub(super) fn plan_removal(kept: &[KeptLogHeader], now: Timestamp) -> Option<usize> {
     if let Some(expired) = kept.iter().position(|header| now.since(header.kept_at) > AGE_MAX) {
         return Some(expired);
@@ -49,7 +54,8 @@ pub(super) fn plan_removal(kept: &[KeptLogHeader], now: Timestamp) -> Option<usi
     older.iter().find(|index| kept[**index].is_repetition).or(indexes.first()).copied()
 }
 
-/// Returns the indexes of the group that takes the most space. Among equal groups it chooses the one with the oldest log.
+/// Returns the indexes of the group that takes the most space. Among equal groups it chooses the
+/// one with the oldest log.
 fn largest_group(
     kept: &[KeptLogHeader],
     indexes: impl IntoIterator<Item = usize>,
@@ -61,7 +67,10 @@ fn largest_group(
         *bytes += counted_bytes(&kept[index]);
         members.push(index);
     }
-    groups.into_values().max_by_key(|(bytes, members)| (*bytes, std::cmp::Reverse(members[0]))).map(|(_, members)| members)
+    groups
+        .into_values()
+        .max_by_key(|(bytes, members)| (*bytes, std::cmp::Reverse(members[0])))
+        .map(|(_, members)| members)
 }
 
 fn counted_bytes(header: &KeptLogHeader) -> u64 {

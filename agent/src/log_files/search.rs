@@ -17,8 +17,9 @@ use tokio::sync::Semaphore;
 const TURN: Duration = Duration::from_millis(10);
 
 /// One permit per thread. The searches get them in the order of their requests.
-static THREADS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1))));
+static THREADS: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)))
+});
 
 pub(crate) fn read_json_lines(input: JsonLines, filter: EntryFilter) -> LogChunks {
     let chunks = stream::try_unfold(Some(JsonScanner::new(input, filter)), |scanner| async move {
@@ -52,8 +53,12 @@ pub(crate) fn filter_chunks(chunks: LogChunks, filter: EntryFilter) -> LogChunks
     without_empty_chunks(filtered.boxed())
 }
 
-/// Returns the last `tail` entries of the log that `open` reads. A first pass counts the entries, so that none waits in memory.
-pub(crate) async fn read_tail<F>(tail: Option<u64>, open: impl Fn() -> F) -> Result<LogChunks, ExecutorError>
+/// Returns the last `tail` entries of the log that `open` reads. A first pass counts the entries,
+/// so that none waits in memory.
+pub(crate) async fn read_tail<F>(
+    tail: Option<u64>,
+    open: impl Fn() -> F,
+) -> Result<LogChunks, ExecutorError>
 where
     F: Future<Output = Result<LogChunks, ExecutorError>>,
 {

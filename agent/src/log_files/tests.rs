@@ -13,7 +13,9 @@ use swarm_protocol::{
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
 fn json(second: u32, log: &str) -> String {
-    format!(r#"{{"log":"{log}\n","stream":"stdout","attrs":{{"a":"b c"}},"time":"1970-01-01T00:00:{second:02}.5Z"}}"#) + "\n"
+    format!(
+        r#"{{"log":"{log}\n","stream":"stdout","attrs":{{"a":"b c"}},"time":"1970-01-01T00:00:{second:02}.5Z"}}"#
+    ) + "\n"
 }
 
 fn grep(pattern: &str) -> LogOptions {
@@ -26,7 +28,9 @@ fn at(second: i64) -> Timestamp {
 
 async fn texts(chunks: LogChunks) -> String {
     let entries = chunks.try_collect::<Vec<_>>().await.unwrap().concat();
-    timed_entries(&entries).map(|(_, _, text)| String::from_utf8_lossy(text).replace('\n', ";")).collect()
+    timed_entries(&entries)
+        .map(|(_, _, text)| String::from_utf8_lossy(text).replace('\n', ";"))
+        .collect()
 }
 
 fn kept_log(service: u8, number: u8) -> KeptLog {
@@ -44,7 +48,11 @@ fn kept_log(service: u8, number: u8) -> KeptLog {
 async fn a_search_covers_the_rotated_files_and_matches_only_the_decoded_text() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log").display().to_string();
-    fs::write(format!("{path}.2"), json(1, "one") + &json(2, "filler").repeat(2000) + "\0\0damaged\n").unwrap();
+    fs::write(
+        format!("{path}.2"),
+        json(1, "one") + &json(2, "filler").repeat(2000) + "\0\0damaged\n",
+    )
+    .unwrap();
     fs::write(format!("{path}.1"), json(3, r#"\u003ctwo\u003e \"2\""#)).unwrap();
     fs::write(&path, json(4, "One more") + &json(5, "incomplete one")[..30]).unwrap();
     for (options, expected) in [
@@ -56,12 +64,27 @@ async fn a_search_covers_the_rotated_files_and_matches_only_the_decoded_text() {
         (LogOptions { since: at(4), details: true, ..grep("") }, "a=b+c One more;"),
         (LogOptions { stdout: false, ..grep("one") }, ""),
     ] {
-        let open = || async { Ok(read_json_lines(open_json_files(&path, 5, u64::MAX).unwrap(), EntryFilter::new(&options)?)) };
-        assert_eq!(texts(read_tail(options.tail, open).await.unwrap()).await, expected, "{options:?}");
+        let open = || async {
+            Ok(read_json_lines(
+                open_json_files(&path, 5, u64::MAX).unwrap(),
+                EntryFilter::new(&options)?,
+            ))
+        };
+        assert_eq!(
+            texts(read_tail(options.tail, open).await.unwrap()).await,
+            expected,
+            "{options:?}"
+        );
     }
-    let end = read_json_lines(open_json_files(&path, 5, 150).unwrap(), EntryFilter::new(&grep("")).unwrap());
+    let end = read_json_lines(
+        open_json_files(&path, 5, 150).unwrap(),
+        EntryFilter::new(&grep("")).unwrap(),
+    );
     let entries = end.try_collect::<Vec<_>>().await.unwrap().concat();
-    assert_eq!(Vec::from_iter(timed_entries(&entries)), [(1, "1970-01-01T00:00:04.500000000Z", &b"One more\n"[..])]);
+    assert_eq!(
+        Vec::from_iter(timed_entries(&entries)),
+        [(1, "1970-01-01T00:00:04.500000000Z", &b"One more\n"[..])]
+    );
 }
 
 #[tokio::test]
@@ -71,7 +94,10 @@ async fn a_pattern_ignores_the_attributes_of_the_engines_entries() {
         put_entry(1, &[b"1970-01-01T00:00:01.000000000Z ", text.as_bytes()], &mut entries);
     }
     let filter = EntryFilter::new(&LogOptions { details: true, ..grep("hit$|=hit") }).unwrap();
-    assert_eq!(texts(filter_chunks(stream::iter([Ok(entries.freeze())]).boxed(), filter)).await, "KEY=x a split hit; hit\r;");
+    assert_eq!(
+        texts(filter_chunks(stream::iter([Ok(entries.freeze())]).boxed(), filter)).await,
+        "KEY=x a split hit; hit\r;"
+    );
 }
 
 #[tokio::test]
@@ -79,16 +105,24 @@ async fn a_kept_log_survives_the_agent_and_belongs_to_its_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = NodeId::from_random([1; 16]);
     let archive = LogArchive::new(dir.path().to_owned());
-    for (number, node, lines) in
-        [(2, node, json(2, "b")), (1, node, json(1, "a")), (3, node, String::new()), (4, NodeId::from_random([2; 16]), json(4, "d"))]
-    {
-        let task = EndedTask { log: kept_log(1, number), node, exit_code: 1, ended_at: at(number.into()) };
+    for (number, node, lines) in [
+        (2, node, json(2, "b")),
+        (1, node, json(1, "a")),
+        (3, node, String::new()),
+        (4, NodeId::from_random([2; 16]), json(4, "d")),
+    ] {
+        let task =
+            EndedTask { log: kept_log(1, number), node, exit_code: 1, ended_at: at(number.into()) };
         archive.keep(task, Box::new(Cursor::new(lines))).await.unwrap();
     }
     fs::write(dir.path().join("incomplete"), "{").unwrap();
     let archive = LogArchive::new(dir.path().to_owned());
-    let of_stack = |stack: &str| KeptLogSelector { stack: Some(stack.to_owned()), service_names: Vec::new() };
-    assert_eq!(archive.list(node, of_stack("shop")).await.unwrap(), [kept_log(1, 1), kept_log(1, 2)]);
+    let of_stack =
+        |stack: &str| KeptLogSelector { stack: Some(stack.to_owned()), service_names: Vec::new() };
+    assert_eq!(
+        archive.list(node, of_stack("shop")).await.unwrap(),
+        [kept_log(1, 1), kept_log(1, 2)]
+    );
     assert_eq!(archive.list(node, of_stack("forum")).await.unwrap(), []);
     assert_eq!(texts(archive.read(kept_log(1, 2).task, &grep("")).await.unwrap()).await, "b;");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
@@ -103,22 +137,36 @@ fn a_crash_loop_keeps_its_first_log_and_displaces_no_other_service() {
     for (minute, (service, exit_code)) in (1..).zip(ends) {
         let time = at(60 * minute);
         let file_bytes = TOTAL_BYTES_MAX / 5;
-        let mut header =
-            KeptLogHeader { log: kept_log(service, 0), node, exit_code, ended_at: time, kept_at: time, is_repetition: false, file_bytes };
+        let mut header = KeptLogHeader {
+            log: kept_log(service, 0),
+            node,
+            exit_code,
+            ended_at: time,
+            kept_at: time,
+            is_repetition: false,
+            file_bytes,
+        };
         header.is_repetition = is_repetition(&header, &kept);
         kept.push(header);
         while let Some(index) = plan_removal(&kept, time) {
             kept.remove(index);
         }
     }
-    assert_eq!(Vec::from_iter(kept.iter().map(|header| header.ended_at)), [1, 2, 3, 201, 202].map(|minute| at(60 * minute)));
+    assert_eq!(
+        Vec::from_iter(kept.iter().map(|header| header.ended_at)),
+        [1, 2, 3, 201, 202].map(|minute| at(60 * minute))
+    );
     assert_eq!(plan_removal(&kept, at(7 * 24 * 3600 + 61)), Some(0));
     let mut small = vec![KeptLogHeader { file_bytes: 1, ..kept[4].clone() }; KEPT_LOGS_MAX];
     assert_eq!(plan_removal(&small, at(0)), None);
     small.push(kept[4].clone());
     assert_eq!(plan_removal(&small, at(0)), Some(0));
-    // The first log is the largest service, but each of the others is one service of a larger stack.
-    small.iter_mut().enumerate().for_each(|(index, header)| header.log.service_name = index.to_string());
+    // The first log is the largest service, but each of the others is one service of a larger
+    // stack.
+    small
+        .iter_mut()
+        .enumerate()
+        .for_each(|(index, header)| header.log.service_name = index.to_string());
     small.swap(0, KEPT_LOGS_MAX);
     small[0].log.stack = None;
     assert_eq!(plan_removal(&small, at(0)), Some(1));

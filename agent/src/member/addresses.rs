@@ -29,8 +29,9 @@ pub(super) struct AddressCheckTimer {
 
 impl AddressCheckTimer {
     pub(super) fn new() -> Self {
-        let events =
-            AddressEvents::subscribe().inspect_err(|error| tracing::warn!(%error, "could not watch the host's addresses; polling"));
+        let events = AddressEvents::subscribe().inspect_err(
+            |error| tracing::warn!(%error, "could not watch the host's addresses; polling"),
+        );
         Self { events: events.ok(), due: Instant::now() }
     }
 
@@ -49,12 +50,15 @@ impl Member {
             return;
         }
         self.address_check.due = Instant::now() + CHECK_INTERVAL;
-        let Ok(interfaces) = interfaces().inspect_err(|error| tracing::warn!(%error, "could not check the host's addresses")) else {
+        let Ok(interfaces) = interfaces()
+            .inspect_err(|error| tracing::warn!(%error, "could not check the host's addresses"))
+        else {
             return;
         };
         let mut record = self.record.clone();
         relocation::follow_interfaces(&mut record, &interfaces);
-        // DNS decides only behind a NAT, because it may lag behind the interfaces. The overlay networks need one address family.
+        // DNS decides only behind a NAT, because it may lag behind the interfaces. The overlay
+        // networks need one address family.
         if let (Some(name), Some(socket)) = (&record.advertise_name, record.advertised_socket())
             && !record.address_origins.contains_key(&socket.ip())
             && let Some(ip) = host_name::select_address(&host_name::lookup(name).await, &interfaces)
@@ -63,7 +67,8 @@ impl Member {
             record.advertise_addr = SocketAddr::new(ip, socket.port()).to_string();
         }
         if record != self.record {
-            // The node must stay reachable with a full disk. The next start derives the same addresses.
+            // The node must stay reachable with a full disk. The next start derives the same
+            // addresses.
             if let Err(error) = self.file.save(&record) {
                 tracing::error!(error = %chain(&error), "could not save the addresses of this node");
             }
@@ -71,7 +76,8 @@ impl Member {
         }
     }
 
-    /// See [`Membership::reconnect`](crate::membership::Membership::reconnect). An error changes nothing.
+    /// See [`Membership::reconnect`](crate::membership::Membership::reconnect). An error changes
+    /// nothing.
     pub(crate) async fn reconnect(&mut self, mut request: JoinRequest) -> Result<(), InitError> {
         let interfaces = interfaces()?;
         let name = host_name::replace_with_ip(&mut request.advertise_addr, "", &interfaces).await;
@@ -79,11 +85,16 @@ impl Member {
         if !request.advertise_addr.is_empty() {
             record.advertise_name = name;
         }
-        let manager = request.remote_addrs.first().map(|addr| address::complete("remoteAddr", addr)).transpose()?;
+        let manager = request
+            .remote_addrs
+            .first()
+            .map(|addr| address::complete("remoteAddr", addr))
+            .transpose()?;
         let mut chosen_epoch = self.chosen_epoch;
         if let Some(addr) = &manager {
             let roots = self.roots.borrow().clone();
-            if let Some(identity) = manager_requests::identify(addr, &roots).await.map_err(InitError::NoManager)?
+            if let Some(identity) =
+                manager_requests::identify(addr, &roots).await.map_err(InitError::NoManager)?
                 && let Ok(node_id) = NodeId::parse(&identity.node_id)
             {
                 chosen_epoch = Some(identity.epoch());
@@ -103,7 +114,9 @@ impl Member {
     }
 
     async fn adopt_addresses(&mut self, record: NodeRecord) {
-        let addresses = |record: &NodeRecord| [&record.listen_addr, &record.advertise_addr, &record.data_path_addr].map(String::clone);
+        let addresses = |record: &NodeRecord| {
+            [&record.listen_addr, &record.advertise_addr, &record.data_path_addr].map(String::clone)
+        };
         let old = std::mem::replace(&mut self.record, record);
         self.publish_local_addresses();
         if addresses(&old) != addresses(&self.record) {
@@ -118,7 +131,10 @@ impl Member {
     }
 
     pub(super) fn publish_local_addresses(&self) {
-        self.host.networks.once_local_tx.send_replace(self.record.address_origins.keys().copied().collect());
+        self.host
+            .networks
+            .once_local_tx
+            .send_replace(self.record.address_origins.keys().copied().collect());
     }
 
     pub(super) fn publish_addresses(&self) {

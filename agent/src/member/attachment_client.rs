@@ -8,7 +8,9 @@ use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse, paths};
+use swarm_protocol::{
+    AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse, paths,
+};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::RemoteManager;
 use tokio::{
@@ -16,7 +18,8 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// Long enough for a leader election, and shorter than the 15 s that the engine waits for a network driver.
+/// Long enough for a leader election, and shorter than the 15 s that the engine waits for a network
+/// driver.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// Short, because starting containers wait for a detach request to finish.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,9 +34,21 @@ pub(super) struct AttachmentClient {
 }
 
 impl AttachmentClient {
-    async fn call<T: Serialize, R: DeserializeOwned>(&self, addr: &str, path: &str, request: &T) -> Result<R, RpcError> {
-        let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-        let mut connection = Connection::open(addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await?;
+    async fn call<T: Serialize, R: DeserializeOwned>(
+        &self,
+        addr: &str,
+        path: &str,
+        request: &T,
+    ) -> Result<R, RpcError> {
+        let config =
+            swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
+        let mut connection = Connection::open(
+            addr,
+            config.into(),
+            swarm_pki::manager_server_name(),
+            ConnectOptions::AGENT,
+        )
+        .await?;
         connection.call_msgpack(path, request).await
     }
 
@@ -46,20 +61,27 @@ impl AttachmentClient {
         check: impl Fn(&R) -> Result<(), String>,
     ) -> Result<R, ManagersUnavailable> {
         let deadline = Instant::now() + time_limit;
-        let mut failure = ManagersUnavailable { reason: "no manager is known".to_owned(), may_have_applied: false };
+        let mut failure = ManagersUnavailable {
+            reason: "no manager is known".to_owned(),
+            may_have_applied: false,
+        };
         loop {
             for addr in self.manager_addresses() {
-                let response = match timeout_at(deadline, self.call::<T, R>(&addr, path, request)).await {
-                    Ok(response) => response,
-                    Err(_) => Err(RpcError::Timeout { addr }),
-                };
+                let response =
+                    match timeout_at(deadline, self.call::<T, R>(&addr, path, request)).await {
+                        Ok(response) => response,
+                        Err(_) => Err(RpcError::Timeout { addr }),
+                    };
                 match response.map(|response| (check(&response), response)) {
                     Ok((Ok(()), response)) => return Ok(response),
-                    Ok((Err(reason), _)) => failure = ManagersUnavailable { reason, may_have_applied: true },
+                    Ok((Err(reason), _)) => {
+                        failure = ManagersUnavailable { reason, may_have_applied: true }
+                    }
                     Err(error) => {
-                        let may_have_applied =
-                            failure.may_have_applied || !matches!(error, RpcError::Connect { .. } | RpcError::Tls { .. });
-                        failure = ManagersUnavailable { reason: error.to_string(), may_have_applied };
+                        let may_have_applied = failure.may_have_applied
+                            || !matches!(error, RpcError::Connect { .. } | RpcError::Tls { .. });
+                        failure =
+                            ManagersUnavailable { reason: error.to_string(), may_have_applied };
                     }
                 }
             }
@@ -72,24 +94,41 @@ impl AttachmentClient {
 
     fn manager_addresses(&self) -> Vec<String> {
         let first = self.session.borrow().manager.clone();
-        let others: Vec<_> =
-            self.managers.borrow().iter().map(|manager| manager.addr.clone()).filter(|addr| Some(addr) != first.as_ref()).collect();
+        let others: Vec<_> = self
+            .managers
+            .borrow()
+            .iter()
+            .map(|manager| manager.addr.clone())
+            .filter(|addr| Some(addr) != first.as_ref())
+            .collect();
         first.into_iter().chain(others).collect()
     }
 }
 
 impl AttachmentApi for AttachmentClient {
-    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>> {
+    fn find(
+        &self,
+        network: String,
+    ) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>> {
         Box::pin(async move {
             let check = |response: &FindNetworkResponse| match response {
                 FindNetworkResponse::Unavailable(reason) => Err(reason.clone()),
                 _ => Ok(()),
             };
-            self.call_any(REQUEST_TIMEOUT, paths::NETWORKS_FIND, &FindNetworkRequest { network }, check).await
+            self.call_any(
+                REQUEST_TIMEOUT,
+                paths::NETWORKS_FIND,
+                &FindNetworkRequest { network },
+                check,
+            )
+            .await
         })
     }
 
-    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>> {
+    fn attach(
+        &self,
+        request: AttachRequest,
+    ) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>> {
         Box::pin(async move {
             let check = |response: &AttachResponse| match response {
                 AttachResponse::Unavailable(reason) => Err(reason.clone()),
@@ -100,6 +139,8 @@ impl AttachmentApi for AttachmentClient {
     }
 
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>> {
-        Box::pin(async move { self.call_any(DETACH_TIMEOUT, paths::NETWORKS_DETACH, &request, |()| Ok(())).await })
+        Box::pin(async move {
+            self.call_any(DETACH_TIMEOUT, paths::NETWORKS_DETACH, &request, |()| Ok(())).await
+        })
     }
 }

@@ -1,8 +1,8 @@
 //! The life cycle of the manager on a host that is in a swarm.
 //!
-//! The manager runs if and only if the node's certificate has the manager role. The agent persists nothing else about a promotion or
-//! a demotion, so a crash may interrupt either at any step. A manager that starts on the Raft state of a demoted one learns of its
-//! removal again.
+//! The manager runs if and only if the node's certificate has the manager role. The agent persists
+//! nothing else about a promotion or a demotion, so a crash may interrupt either at any step. A
+//! manager that starts on the Raft state of a demoted one learns of its removal again.
 
 use super::manager::RunningManager;
 use crate::supervisor::ManagerState;
@@ -11,12 +11,13 @@ pub(super) enum ManagerLifecycle {
     /// No manager runs. This is the only state in which one may start.
     Stopped,
     Running(RunningManager),
-    /// The agent started with a worker certificate. A manager may still run, because a demotion replaces the certificate first.
+    /// The agent started with a worker certificate. A manager may still run, because a demotion
+    /// replaces the certificate first.
     PossiblyOrphaned,
     /// The manager has stopped, and the agent has yet to delete its state or to set it aside.
     PendingWipe,
-    /// The manager was removed from the Raft membership. The next certificate decides the node's role, and its epoch decides
-    /// whether the state is deleted.
+    /// The manager was removed from the Raft membership. The next certificate decides the node's
+    /// role, and its epoch decides whether the state is deleted.
     AwaitingRole,
 }
 
@@ -31,7 +32,8 @@ impl ManagerLifecycle {
         Some(manager.state.borrow().clone())
     }
 
-    /// Moves from `Running` to `next` and returns the manager, which the caller must stop. Leaves any other state unchanged.
+    /// Moves from `Running` to `next` and returns the manager, which the caller must stop. Leaves
+    /// any other state unchanged.
     pub(super) fn take_running(&mut self, next: Self) -> Option<RunningManager> {
         match std::mem::replace(self, next) {
             Self::Running(manager) => Some(manager),

@@ -29,7 +29,8 @@ impl RunningManager {
         let (state, state_rx) = watch::channel(ManagerState::Starting);
         let (stop, stopped) = watch::channel(None);
         let (addresses_tx, addresses_rx) = watch::channel(command.addresses.clone());
-        let supervisor = tokio::spawn(Supervisor { command, addresses_rx, state, stop: stopped }.run());
+        let supervisor =
+            tokio::spawn(Supervisor { command, addresses_rx, state, stop: stopped }.run());
         Self { state: state_rx, addresses_tx, stop, supervisor }
     }
 
@@ -41,7 +42,12 @@ impl RunningManager {
     }
 }
 
-pub(crate) fn manager_command(config: &Config, paths: &Paths, record: &NodeRecord, start: StartMode) -> ManagerCommand {
+pub(crate) fn manager_command(
+    config: &Config,
+    paths: &Paths,
+    record: &NodeRecord,
+    start: StartMode,
+) -> ManagerCommand {
     ManagerCommand {
         unit: config.manager_unit.as_ref().map(|name| Unit::new(name, &config.runtime_dir)),
         bin: config.manager_bin.clone(),
@@ -59,9 +65,14 @@ pub(crate) fn manager_command(config: &Config, paths: &Paths, record: &NodeRecor
 
 pub(super) fn manager_addresses(record: &NodeRecord) -> ManagerAddresses {
     let socket = record.advertised_socket();
-    let named = record.advertise_name.as_ref().zip(socket).map(|(name, socket)| format!("{name}:{}", socket.port()));
+    let named = record
+        .advertise_name
+        .as_ref()
+        .zip(socket)
+        .map(|(name, socket)| format!("{name}:{}", socket.port()));
     let alternates = record.alternate_addrs.iter().filter_map(|alternate| {
-        let manager = record.managers.iter().find(|manager| manager.node_id == alternate.node_id)?;
+        let manager =
+            record.managers.iter().find(|manager| manager.node_id == alternate.node_id)?;
         Some((manager.addr.clone(), alternate.addr.clone()))
     });
     ManagerAddresses {
@@ -74,7 +85,11 @@ pub(super) fn manager_addresses(record: &NodeRecord) -> ManagerAddresses {
 }
 
 /// Starts the manager of an existing member. A manager without Raft state joins the other managers.
-pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, local_id: NodeId) -> RunningManager {
+pub(crate) fn start_manager(
+    host: &HostContext,
+    record: &NodeRecord,
+    local_id: NodeId,
+) -> RunningManager {
     let start = StartMode::Join(record.other_manager_addrs(Some(local_id)));
     RunningManager::start(manager_command(&host.config, &host.paths, record, start))
 }
@@ -82,11 +97,16 @@ pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, local_id: N
 /// Stops a manager that a previous agent left running, if there is one.
 pub(crate) async fn stop_orphaned_manager(config: &Config, paths: &Paths) {
     let record = NodeRecord::new(Phase::Leaving);
-    supervisor::stop_orphan(&manager_command(config, paths, &record, StartMode::Join(vec![]))).await;
+    supervisor::stop_orphan(&manager_command(config, paths, &record, StartMode::Join(vec![])))
+        .await;
 }
 
-/// The advertise address comes first if it is local, so that the manager sees the node under that address.
-pub(crate) fn local_manager_addresses(record: &NodeRecord, interfaces: &[Interface]) -> Vec<String> {
+/// The advertise address comes first if it is local, so that the manager sees the node under that
+/// address.
+pub(crate) fn local_manager_addresses(
+    record: &NodeRecord,
+    interfaces: &[Interface],
+) -> Vec<String> {
     let mut addresses = Vec::new();
     if let Ok(advertise) = record.advertise_addr.parse::<SocketAddr>()
         && address::is_local(advertise.ip(), interfaces)
@@ -109,11 +129,19 @@ pub(crate) fn local_manager_addresses(record: &NodeRecord, interfaces: &[Interfa
 
 /// Returns the address for overlay traffic: the configured one, or else the advertise address.
 ///
-/// Returns `None` for a worker whose advertise address is not local. The managers then use the source address of its session.
-pub(crate) fn data_path_addr(record: &NodeRecord, role: Role, interfaces: Option<&[Interface]>) -> Option<IpAddr> {
+/// Returns `None` for a worker whose advertise address is not local. The managers then use the
+/// source address of its session.
+pub(crate) fn data_path_addr(
+    record: &NodeRecord,
+    role: Role,
+    interfaces: Option<&[Interface]>,
+) -> Option<IpAddr> {
     let configured = record.data_path_addr.parse().ok();
     let advertised = || record.advertise_addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-    let is_usable = |ip: &IpAddr| role == Role::Manager || interfaces.is_none_or(|interfaces| address::is_local(*ip, interfaces));
+    let is_usable = |ip: &IpAddr| {
+        role == Role::Manager
+            || interfaces.is_none_or(|interfaces| address::is_local(*ip, interfaces))
+    };
     configured.or_else(|| advertised().filter(is_usable))
 }
 
@@ -130,18 +158,26 @@ mod tests {
             [Interface { name, addresses, is_up: true, is_loopback: false, kind: None }]
         };
         let joined = record("0.0.0.0:2377", "10.0.0.7:2377");
-        let at = |record: &NodeRecord, role, address| data_path_addr(record, role, Some(&eth0(address)));
+        let at =
+            |record: &NodeRecord, role, address| data_path_addr(record, role, Some(&eth0(address)));
         let moved = "10.0.0.8".parse().expect("an address");
         assert_eq!(at(&joined, Role::Worker, here), Some(here));
         assert_eq!(at(&joined, Role::Worker, moved), None);
         assert_eq!(at(&joined, Role::Manager, moved), Some(here));
         let configured = NodeRecord { data_path_addr: "192.0.2.1".into(), ..joined.clone() };
-        assert_eq!(at(&configured, Role::Worker, moved), Some("192.0.2.1".parse().expect("an address")));
+        assert_eq!(
+            at(&configured, Role::Worker, moved),
+            Some("192.0.2.1".parse().expect("an address"))
+        );
         assert_eq!(data_path_addr(&joined, Role::Worker, None), Some(here));
     }
 
     fn record(listen: &str, advertise: &str) -> NodeRecord {
-        NodeRecord { listen_addr: listen.into(), advertise_addr: advertise.into(), ..NodeRecord::new(Phase::Active) }
+        NodeRecord {
+            listen_addr: listen.into(),
+            advertise_addr: advertise.into(),
+            ..NodeRecord::new(Phase::Active)
+        }
     }
 
     #[test]
@@ -153,7 +189,9 @@ mod tests {
             kind: None,
             addresses: vec!["10.0.0.5".parse().expect("an address")],
         };
-        let addresses = |listen, advertise| local_manager_addresses(&record(listen, advertise), std::slice::from_ref(&eth0));
+        let addresses = |listen, advertise| {
+            local_manager_addresses(&record(listen, advertise), std::slice::from_ref(&eth0))
+        };
         assert_eq!(addresses("0.0.0.0:2377", "10.0.0.5:2377"), ["10.0.0.5:2377", "127.0.0.1:2377"]);
         assert_eq!(addresses("0.0.0.0:2377", "192.0.2.1:2377"), ["127.0.0.1:2377"]);
         assert_eq!(addresses("10.0.0.5:2377", "10.0.0.5:2377"), ["10.0.0.5:2377"]);

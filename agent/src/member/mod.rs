@@ -1,6 +1,8 @@
-//! Runs the loops of a node that is in a swarm: session, worker, certificate renewal and the manager's supervisor.
+//! Runs the loops of a node that is in a swarm: session, worker, certificate renewal and the
+//! manager's supervisor.
 //!
-//! Each loop publishes its state on a `watch` channel. [`Member::reconcile`] reads all of them and is idempotent.
+//! Each loop publishes its state on a `watch` channel. [`Member::reconcile`] reads all of them and
+//! is idempotent.
 
 mod addresses;
 mod attachment_client;
@@ -40,7 +42,10 @@ use std::{
 };
 use swarm_pki::{CertStore, LiveIdentity, RootBundle, StoredIdentity};
 use swarm_protocol::NodeConfig;
-use swarm_types::{JoinRequest, LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults, TlsInfo};
+use swarm_types::{
+    JoinRequest, LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults,
+    TlsInfo,
+};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -69,11 +74,13 @@ pub(crate) struct Member {
     worker: Arc<watch::Sender<Option<WorkerHandle>>>,
     subscriptions: Subscriptions,
     manager: ManagerLifecycle,
-    /// The epoch that the operator chose with `swarm reconnect`. It may replace the state of the local manager.
+    /// The epoch that the operator chose with `swarm reconnect`. It may replace the state of the
+    /// local manager.
     chosen_epoch: Option<u64>,
     /// The certificate chain at the last reconciliation.
     chain: String,
-    /// Names the key that seals the node's private key on disk, or will seal it after the pending renewal.
+    /// Names the key that seals the node's private key on disk, or will seal it after the pending
+    /// renewal.
     seal: Option<String>,
     task_defaults: TaskDefaults,
     renewal: JoinHandle<()>,
@@ -96,7 +103,8 @@ struct Subscriptions {
 }
 
 impl Member {
-    /// Starts the loops. The caller passes the `manager` that already runs after an init or an unlock.
+    /// Starts the loops. The caller passes the `manager` that already runs after an init or an
+    /// unlock.
     pub(crate) fn start(
         host: HostContext,
         record: NodeRecord,
@@ -107,7 +115,9 @@ impl Member {
         let certificates = CertStore::new(&host.paths.state_dir);
         let manager = match manager {
             Some(manager) => ManagerLifecycle::Running(manager),
-            None if role_of(stored.credentials.identity().role) == Role::Worker => ManagerLifecycle::PossiblyOrphaned,
+            None if role_of(stored.credentials.identity().role) == Role::Worker => {
+                ManagerLifecycle::PossiblyOrphaned
+            }
             None => ManagerLifecycle::Stopped,
         };
         let seal = seal_of(&certificates);
@@ -176,7 +186,9 @@ impl Member {
     pub(crate) async fn changed(&mut self) -> Result<(), LoopExit> {
         let subscriptions = &mut self.subscriptions;
         let manager = async {
-            let ManagerLifecycle::Running(manager) = &mut self.manager else { return std::future::pending().await };
+            let ManagerLifecycle::Running(manager) = &mut self.manager else {
+                return std::future::pending().await;
+            };
             if manager.state.changed().await.is_ok() {
                 return Ok(());
             }
@@ -232,16 +244,22 @@ impl Member {
         let session = self.session_state.borrow().clone();
         let renewal = self.renewal_state.borrow().clone();
         // The session's clock comparison takes precedence over that of the last renewal.
-        let clock_fault = session.clock_fault.or(renewal.clock_fault().filter(|_| session.manager.is_none()));
-        let is_expired = clock_fault.is_none() && matches!(renewal, RenewalState::Failing { is_expired: true, .. });
+        let clock_fault =
+            session.clock_fault.or(renewal.clock_fault().filter(|_| session.manager.is_none()));
+        let is_expired = clock_fault.is_none()
+            && matches!(renewal, RenewalState::Failing { is_expired: true, .. });
         let error = match (&renewal, &manager_state) {
             _ if session.is_removed => session.error,
             (RenewalState::Removed(error), _) => error.clone(),
             (_, Some(ManagerState::Failed(error))) => error.clone(),
-            _ => clock_fault.filter(|_| session.manager.is_none()).map(|fault| fault.to_string()).unwrap_or_default(),
+            _ => clock_fault
+                .filter(|_| session.manager.is_none())
+                .map(|fault| fault.to_string())
+                .unwrap_or_default(),
         };
         let state = match () {
-            // The clients unlock only in this state, and a locked manager renews no expired certificate.
+            // The clients unlock only in this state, and a locked manager renews no expired
+            // certificate.
             () if manager_state == Some(ManagerState::Locked) => LocalNodeState::Locked,
             () if is_expired || !error.is_empty() => LocalNodeState::Error,
             () if self.was_ready => LocalNodeState::Active,
@@ -295,14 +313,19 @@ impl Member {
     }
 
     /// Restarts the manager as the only member of a new Raft group, with its current state.
-    pub(crate) async fn force_new_cluster(&mut self, addresses: JoinRequest) -> Result<NodeId, InitError> {
+    pub(crate) async fn force_new_cluster(
+        &mut self,
+        addresses: JoinRequest,
+    ) -> Result<NodeId, InitError> {
         if self.manager.state() == Some(ManagerState::Locked) {
             return Err(InitError::Locked);
         }
         if self.manager.is_running() {
             self.reconnect(addresses).await?;
         }
-        let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) else { return Err(InitError::NotManager) };
+        let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) else {
+            return Err(InitError::NotManager);
+        };
         manager.stop(StopMode::StopManager).await;
         let marked = self.host.paths.mark_new_cluster();
         self.ensure_manager().await;
@@ -335,11 +358,18 @@ impl Member {
         cleared
     }
 
-    /// Notifies another manager that this node leaves, so that the cluster does not wait for the heartbeat timeout.
+    /// Notifies another manager that this node leaves, so that the cluster does not wait for the
+    /// heartbeat timeout.
     pub(crate) async fn announce_leave(&self) {
         let roots = self.roots.borrow().clone();
         for addr in self.record.other_manager_addrs(Some(self.node_id)) {
-            match crate::identity::manager_requests::leave(&addr, Arc::clone(&self.identity), &roots).await {
+            match crate::identity::manager_requests::leave(
+                &addr,
+                Arc::clone(&self.identity),
+                &roots,
+            )
+            .await
+            {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::info!(%error, "could not notify a manager that this node leaves")
@@ -361,7 +391,8 @@ impl Member {
         let Some(node_config) = self.subscriptions.node_config.borrow_and_update().clone() else {
             return;
         };
-        let is_new = node_config.generation != self.record.config_generation || node_config.managers != self.record.managers;
+        let is_new = node_config.generation != self.record.config_generation
+            || node_config.managers != self.record.managers;
         if is_new && !node_config.managers.is_empty() {
             self.record.managers.clone_from(&node_config.managers);
             self.record.prune_alternate_addrs();
@@ -376,12 +407,17 @@ impl Member {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
         }
         let epoch = node_config.generation.epoch;
-        // A worker's certificate would end the local manager. The operator may still want to read its state, or to keep it.
-        let would_replace_state = self.manager.is_running() && self.host.paths.manager.is_older_than(epoch);
+        // A worker's certificate would end the local manager. The operator may still want to read
+        // its state, or to keep it.
+        let would_replace_state =
+            self.manager.is_running() && self.host.paths.manager.is_older_than(epoch);
         if !would_replace_state || self.chosen_epoch == Some(epoch) {
             let issuer = Some(node_config.issuer).filter(|issuer| !issuer.is_empty());
             let forced = self.renewal_request_tx.borrow().forced;
-            send_if_changed(&self.renewal_request_tx, RenewalRequest { role: Some(node_config.role), issuer, epoch, forced });
+            send_if_changed(
+                &self.renewal_request_tx,
+                RenewalRequest { role: Some(node_config.role), issuer, epoch, forced },
+            );
         }
         if self.task_defaults != node_config.task_defaults {
             self.task_defaults = node_config.task_defaults;
@@ -389,15 +425,17 @@ impl Member {
         }
     }
 
-    /// Trusts a new root bundle only if it verifies this node's certificate; otherwise the node would lock itself out. Returns whether the
-    /// trusted roots changed.
+    /// Trusts a new root bundle only if it verifies this node's certificate; otherwise the node
+    /// would lock itself out. Returns whether the trusted roots changed.
     fn adopt_roots(&self, pem: &str) -> bool {
         if pem.is_empty() || self.roots.borrow().pem() == pem {
             return false;
         }
         let verified = RootBundle::from_pem(pem).map_err(|error| chain(&error)).and_then(|roots| {
             let now = SystemTime::now();
-            roots.check_chain(self.identity.current().chain(), now).map_err(|error| chain(&error))?;
+            roots
+                .check_chain(self.identity.current().chain(), now)
+                .map_err(|error| chain(&error))?;
             self.certificates.save_roots(&roots).map_err(|error| chain(&error))?;
             Ok(roots)
         });
@@ -429,8 +467,8 @@ impl Member {
         }
     }
 
-    /// With autolock, the manager provides the seal of the node's private key. A new seal forces a renewal, which retires the key that was
-    /// stored in clear text.
+    /// With autolock, the manager provides the seal of the node's private key. A new seal forces a
+    /// renewal, which retires the key that was stored in clear text.
     fn renew_if_seal_changed(&mut self) {
         let ManagerLifecycle::Running(manager) = &self.manager else { return };
         if let ManagerState::Ready(status) = &*manager.state.borrow()
@@ -441,10 +479,14 @@ impl Member {
         }
     }
 
-    /// The seal disappears with the manager's state. A key that still used it would be unreadable after a reboot.
+    /// The seal disappears with the manager's state. A key that still used it would be unreadable
+    /// after a reboot.
     fn stop_sealing(&self) {
         if let Err(error) = self.certificates.stop_sealing() {
-            tracing::error!(error = chain(&error), "could not disable key sealing; the next renewal may seal this node's key");
+            tracing::error!(
+                error = chain(&error),
+                "could not disable key sealing; the next renewal may seal this node's key"
+            );
         }
     }
 
@@ -452,7 +494,8 @@ impl Member {
     async fn ensure_manager(&mut self) {
         let is_removed = self.manager.state() == Some(ManagerState::NotMember);
         let should_run = self.role() == Role::Manager;
-        let next = if should_run { ManagerLifecycle::AwaitingRole } else { ManagerLifecycle::PendingWipe };
+        let next =
+            if should_run { ManagerLifecycle::AwaitingRole } else { ManagerLifecycle::PendingWipe };
         if (is_removed || !should_run)
             && let Some(manager) = self.manager.take_running(next)
         {
@@ -465,20 +508,28 @@ impl Member {
         }
         self.wipe_manager();
         if should_run && matches!(self.manager, ManagerLifecycle::Stopped) {
-            self.manager = ManagerLifecycle::Running(start_manager(&self.host, &self.record, self.node_id));
+            self.manager =
+                ManagerLifecycle::Running(start_manager(&self.host, &self.record, self.node_id));
         }
         if self.manager.is_running() && self.local_manager_addrs.borrow().is_empty() {
-            self.local_manager_addrs.send_replace(local_manager_addresses(&self.record, &interfaces().unwrap_or_default()));
+            self.local_manager_addrs.send_replace(local_manager_addresses(
+                &self.record,
+                &interfaces().unwrap_or_default(),
+            ));
         }
     }
 
     /// Removes the state of a stopped manager. The next reconciliation retries after a failure.
     fn wipe_manager(&mut self) {
         // While the node's key is sealed, only the manager's state can open it after a reboot.
-        if matches!(self.manager, ManagerLifecycle::PendingWipe) && matches!(self.certificates.sealed_with(), Ok(None)) {
+        if matches!(self.manager, ManagerLifecycle::PendingWipe)
+            && matches!(self.certificates.sealed_with(), Ok(None))
+        {
             match self.host.paths.wipe_manager() {
                 Ok(()) => self.manager = ManagerLifecycle::Stopped,
-                Err(error) => tracing::error!(%error, "the state of the former manager could not be removed"),
+                Err(error) => {
+                    tracing::error!(%error, "the state of the former manager could not be removed")
+                }
             }
         }
     }
@@ -515,8 +566,11 @@ impl Member {
         let worker = self.subscriptions.worker.borrow_and_update().clone();
         let description = self.description.borrow().clone();
         if let (Some(worker), Some(description)) = (worker, description) {
-            let context =
-                NodeContext { hostname: description.hostname, platform: description.platform, task_defaults: self.task_defaults.clone() };
+            let context = NodeContext {
+                hostname: description.hostname,
+                platform: description.platform,
+                task_defaults: self.task_defaults.clone(),
+            };
             worker.set_node(context).await;
         }
     }

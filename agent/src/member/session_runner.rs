@@ -1,4 +1,5 @@
-//! Opens the worker, then maintains the session with a manager and serves the calls for logs, streams and images.
+//! Opens the worker, then maintains the session with a manager and serves the calls for logs,
+//! streams and images.
 
 use super::{attachment_client::AttachmentClient, task_tunnels::serve_task_sockets};
 use crate::{
@@ -56,14 +57,16 @@ impl SessionRunner {
             return;
         };
         let networks = self.host.networks.clone();
-        let tunnel = tokio::task::spawn_blocking(move || networks.tunnel_end()).await.unwrap_or_default();
+        let tunnel =
+            tokio::task::spawn_blocking(move || networks.tunnel_end()).await.unwrap_or_default();
         let calls = AttachmentClient {
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
             managers: self.managers.clone(),
             session: self.state.subscribe(),
         };
-        let (log_subscriptions_tx, log_subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
+        let (log_subscriptions_tx, log_subscriptions_rx) =
+            mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
         let (stream_calls_tx, stream_calls_rx) = mpsc::channel(STREAM_CALLS_QUEUED_MAX);
         let dialer = ManagerDialer {
             node_id: self.node_id,
@@ -73,7 +76,10 @@ impl SessionRunner {
             managers: self.managers.clone(),
         };
         let logs = LogReader::new(&self.host, dialer.clone(), worker.clone());
-        let _image_sharing = self.host.images.join(ImageRpc { dialer: dialer.clone(), session: self.state.subscribe() });
+        let _image_sharing = self
+            .host
+            .images
+            .join(ImageRpc { dialer: dialer.clone(), session: self.state.subscribe() });
         let hints = HintListener {
             listen_addr: self.listen_addr,
             node_id: self.node_id,
@@ -88,7 +94,11 @@ impl SessionRunner {
             managers: self.managers.clone(),
             session: self.state.subscribe(),
         };
-        let checks = self.host.doctor.add_member_checks(self.node_id, manager_checks, self.host.networks.clone());
+        let checks = self.host.doctor.add_member_checks(
+            self.node_id,
+            manager_checks,
+            self.host.networks.clone(),
+        );
         let _metric_sources = self.host.metrics.add_member(MemberSources {
             worker: worker.clone(),
             checks: Arc::clone(&checks),
@@ -96,8 +106,15 @@ impl SessionRunner {
             roots: self.roots.clone(),
             session: self.state.subscribe(),
         });
-        let epoch_guard = EpochGuard { manager_dir: self.host.paths.manager.clone(), managers: self.managers.clone() };
-        let sampler = UsageSampler::new(worker.clone(), self.host.networks.clone(), self.host.config.docker_host.clone());
+        let epoch_guard = EpochGuard {
+            manager_dir: self.host.paths.manager.clone(),
+            managers: self.managers.clone(),
+        };
+        let sampler = UsageSampler::new(
+            worker.clone(),
+            self.host.networks.clone(),
+            self.host.config.docker_host.clone(),
+        );
         let session = Session {
             tunnel,
             node_id: self.node_id,
@@ -109,7 +126,11 @@ impl SessionRunner {
             stream_calls_tx: self.host.config.remote_access.then(|| stream_calls_tx.clone()),
             usage_source: Some(Arc::new(sampler)),
             image_server: Some(Arc::new(self.host.images.clone())),
-            dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots, epoch_guard: Some(epoch_guard) }),
+            dialer: Arc::new(TlsDialer {
+                identity: self.identity,
+                roots: self.roots,
+                epoch_guard: Some(epoch_guard),
+            }),
             managers: self.managers,
             hint_rx: Some(self.hint_rx),
             stored_fallback_addrs: self.stored_fallback_addrs,
@@ -120,7 +141,8 @@ impl SessionRunner {
             state: Arc::clone(&self.state),
             stop: self.stop,
         };
-        let task_tunnels = serve_task_sockets(&self.host.task_sockets, dialer.clone(), self.state.subscribe());
+        let task_tunnels =
+            serve_task_sockets(&self.host.task_sockets, dialer.clone(), self.state.subscribe());
         let accepted = notify_networks_of_sessions(self.state, Arc::new(calls), self.host.networks);
         // Streams survive a reconnect. They stop only with the session loop.
         tokio::select! {
@@ -159,7 +181,11 @@ impl SessionRunner {
 }
 
 /// Notifies the network module each time a manager accepts this node.
-async fn notify_networks_of_sessions(state: Arc<watch::Sender<SessionState>>, calls: Arc<AttachmentClient>, networks: Networks) {
+async fn notify_networks_of_sessions(
+    state: Arc<watch::Sender<SessionState>>,
+    calls: Arc<AttachmentClient>,
+    networks: Networks,
+) {
     let mut state = state.subscribe();
     let mut previous = None;
     loop {
@@ -174,7 +200,10 @@ async fn notify_networks_of_sessions(state: Arc<watch::Sender<SessionState>>, ca
     }
 }
 
-pub(crate) async fn open_worker(host: &HostContext, node_id: NodeId) -> Result<WorkerHandle, String> {
+pub(crate) async fn open_worker(
+    host: &HostContext,
+    node_id: NodeId,
+) -> Result<WorkerHandle, String> {
     let config = WorkerConfig {
         dir: Some(host.paths.worker.clone()),
         node_id,

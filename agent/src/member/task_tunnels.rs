@@ -1,4 +1,5 @@
-//! Leads each connection to the socket of a task to the manager that holds this node's session. The agent parses none of its bytes.
+//! Leads each connection to the socket of a task to the manager that holds this node's session. The
+//! agent parses none of its bytes.
 
 use crate::{
     backend::ByteStream,
@@ -23,15 +24,17 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Further connections wait. With the streams of remote access this stays below the manager's limit on the connections of a node, so the
-/// session can always reconnect.
+/// Further connections wait. With the streams of remote access this stays below the manager's limit
+/// on the connections of a node, so the session can always reconnect.
 const TUNNELS_MAX: usize = 384;
 /// Further tunnels wait, so that their TLS handshakes displace none of the session.
 const CONCURRENT_DIALS_MAX: usize = 4;
-/// Longer than a node needs to notice the loss of its manager and to open a session with another one.
+/// Longer than a node needs to notice the loss of its manager and to open a session with another
+/// one.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// The task gets this long to see the end of the output. A close with unread input would reach it as a reset.
+/// The task gets this long to see the end of the output. A close with unread input would reach it
+/// as a reset.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct TunnelDialer {
@@ -43,8 +46,16 @@ struct TunnelDialer {
 type Tunnel = (Connection<ChunkBody>, Box<dyn ByteStream>);
 
 /// Never returns. Dropping the future breaks all tunnels.
-pub(super) async fn serve_task_sockets(sockets: &TaskSockets, dialer: ManagerDialer, session: watch::Receiver<SessionState>) {
-    let dialer = Arc::new(TunnelDialer { dialer, session, dial_permits: Semaphore::new(CONCURRENT_DIALS_MAX) });
+pub(super) async fn serve_task_sockets(
+    sockets: &TaskSockets,
+    dialer: ManagerDialer,
+    session: watch::Receiver<SessionState>,
+) {
+    let dialer = Arc::new(TunnelDialer {
+        dialer,
+        session,
+        dial_permits: Semaphore::new(CONCURRENT_DIALS_MAX),
+    });
     let mut tunnels = JoinSet::new();
     loop {
         // Both are cancel-safe.
@@ -61,15 +72,25 @@ pub(super) async fn serve_task_sockets(sockets: &TaskSockets, dialer: ManagerDia
 
 async fn serve_client(dialer: Arc<TunnelDialer>, mut client: TaskConnection) -> io::Result<()> {
     let (mut from_task, mut to_task) = client.stream.split();
-    let no_manager = |_| Err((StatusCode::SERVICE_UNAVAILABLE, "the node of this task reaches no manager".to_owned()));
-    let (_connection, stream) = match timeout(OPEN_TIMEOUT, dialer.open(client.task)).await.unwrap_or_else(no_manager) {
-        Ok(tunnel) => tunnel,
-        Err((status, message)) => return to_task.write_all(error_response(status, &message).as_bytes()).await,
+    let no_manager = |_| {
+        Err((
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the node of this task reaches no manager".to_owned(),
+        ))
     };
+    let (_connection, stream) =
+        match timeout(OPEN_TIMEOUT, dialer.open(client.task)).await.unwrap_or_else(no_manager) {
+            Ok(tunnel) => tunnel,
+            Err((status, message)) => {
+                return to_task.write_all(error_response(status, &message).as_bytes()).await;
+            }
+        };
     let (mut from_manager, mut to_manager) = tokio::io::split(stream);
     let input = async {
         // The rest of the output must arrive, also if the manager has stopped reading.
-        if let Err(error) = copy(&mut from_task, &mut to_manager).await.and(to_manager.shutdown().await) {
+        if let Err(error) =
+            copy(&mut from_task, &mut to_manager).await.and(to_manager.shutdown().await)
+        {
             tracing::trace!(%error, "could not pass the input of a task to the manager");
         }
         std::future::pending().await
@@ -84,11 +105,15 @@ async fn serve_client(dialer: Arc<TunnelDialer>, mut client: TaskConnection) -> 
 
 fn error_response(status: StatusCode, message: &str) -> String {
     let body = serde_json::json!({"message": message}).to_string();
-    format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+    format!(
+        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    )
 }
 
 impl TunnelDialer {
-    /// Retries until a manager accepts or refuses. That is safe, because no byte of the task has been sent.
+    /// Retries until a manager accepts or refuses. That is safe, because no byte of the task has
+    /// been sent.
     async fn open(&self, task: TaskId) -> Result<Tunnel, (StatusCode, String)> {
         loop {
             let permit = self.dial_permits.acquire().await;
@@ -96,8 +121,12 @@ impl TunnelDialer {
             if let Some(addr) = manager {
                 match self.dial(&addr, task).await {
                     Ok(tunnel) => return Ok(tunnel),
-                    Err(RpcError::Status { status, message, .. }) if status.is_client_error() => return Err((status, message)),
-                    Err(error) => tracing::debug!(%task, %error, "could not open the tunnel of a task; retrying"),
+                    Err(RpcError::Status { status, message, .. }) if status.is_client_error() => {
+                        return Err((status, message));
+                    }
+                    Err(error) => {
+                        tracing::debug!(%task, %error, "could not open the tunnel of a task; retrying")
+                    }
                 }
             }
             drop(permit);
@@ -109,7 +138,16 @@ impl TunnelDialer {
         let mut connection = self.dialer.connect_to(addr, ConnectOptions::NODE_STREAM).await?;
         let (outgoing_tx, outgoing_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let path = format!("{}?task={task}", paths::TASK_SOCKET);
-        let response = connection.send(Method::POST, &path, "application/octet-stream", chunk_body(outgoing_rx)).await?;
-        Ok((connection, node_stream(response.into_body().into_data_stream().map_err(io::Error::other), outgoing_tx, |_| ())))
+        let response = connection
+            .send(Method::POST, &path, "application/octet-stream", chunk_body(outgoing_rx))
+            .await?;
+        Ok((
+            connection,
+            node_stream(
+                response.into_body().into_data_stream().map_err(io::Error::other),
+                outgoing_tx,
+                |_| (),
+            ),
+        ))
     }
 }

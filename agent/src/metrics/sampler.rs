@@ -1,4 +1,5 @@
-//! Builds a usage report from two readings of the counters of the kernel and of the proxy. Nothing runs between two requests.
+//! Builds a usage report from two readings of the counters of the kernel and of the proxy. Nothing
+//! runs between two requests.
 
 use super::storage::EngineStorage;
 use crate::{
@@ -80,8 +81,14 @@ impl UsageSampler {
             tracing::debug!("the engine did not list its volumes in time for this usage report");
         }
         let canaries = self.networks.proxy.count_canary_requests().await;
-        let canaries = canaries.inspect_err(|error| tracing::debug!(error = chain(error), "could not count the requests of canaries"));
-        let report = UsageReport { disk: self.storage.disk(), canaries: canaries.unwrap_or_default(), ..current.report_since(&previous) };
+        let canaries = canaries.inspect_err(|error| {
+            tracing::debug!(error = chain(error), "could not count the requests of canaries")
+        });
+        let report = UsageReport {
+            disk: self.storage.disk(),
+            canaries: canaries.unwrap_or_default(),
+            ..current.report_since(&previous)
+        };
         *previous = current;
         Some(report)
     }
@@ -93,9 +100,13 @@ impl UsageSampler {
             return None;
         }
         let current = self.read_counters(Some(&selection)).await;
-        let earlier = previous.take().filter(|(at, _)| at.elapsed() <= READING_AGE_MAX).map(|(_, counters)| counters);
+        let earlier = previous
+            .take()
+            .filter(|(at, _)| at.elapsed() <= READING_AGE_MAX)
+            .map(|(_, counters)| counters);
         let mut report = current.report_since(&earlier.unwrap_or_default());
-        // The counters include all routes, or a newly selected one would report all its past requests.
+        // The counters include all routes, or a newly selected one would report all its past
+        // requests.
         report.requests.retain(|(service, _)| selection.routes_of.contains(service));
         *previous = Some((Instant::now(), current));
         Some(report)
@@ -103,21 +114,34 @@ impl UsageSampler {
 
     async fn count_requests(&self) -> Option<(Instant, Vec<RequestCount>)> {
         let counts = self.networks.proxy.count_requests().await;
-        let counts = counts.inspect_err(|error| tracing::debug!(error = chain(error), "could not count the requests of the proxy"));
+        let counts = counts.inspect_err(|error| {
+            tracing::debug!(error = chain(error), "could not count the requests of the proxy")
+        });
         counts.ok().map(|counts| (Instant::now(), counts))
     }
 
     async fn read_counters(&self, selection: Option<&UsageSelection>) -> Counters {
         let reads_host = selection.is_none();
         let reads_proxy = selection.is_none_or(|selection| !selection.routes_of.is_empty());
-        let requests = OptionFuture::from(reads_proxy.then(|| self.count_requests())).await.flatten();
+        let requests =
+            OptionFuture::from(reads_proxy.then(|| self.count_requests())).await.flatten();
         let mut running = self.worker.running_tasks().await;
-        running.retain(|task| selection.is_none_or(|selection| task.spec.service_id.is_some_and(|id| selection.tasks_of.contains(&id))));
+        running.retain(|task| {
+            selection.is_none_or(|selection| {
+                task.spec.service_id.is_some_and(|id| selection.tasks_of.contains(&id))
+            })
+        });
         run_blocking(move || {
             let reader = UsageReader::new("");
-            let usages = running.iter().map(|task| (task.id, reader.read_usage(task.status.pid, task.container.as_str())));
+            let usages = running
+                .iter()
+                .map(|task| (task.id, reader.read_usage(task.status.pid, task.container.as_str())));
             let tasks = usages.filter_map(|(id, usage)| Some((id, Reading::of(usage)?))).collect();
-            Counters { host: reads_host.then(|| reader.read_host_usage()).and_then(Reading::of), tasks, requests }
+            Counters {
+                host: reads_host.then(|| reader.read_host_usage()).and_then(Reading::of),
+                tasks,
+                requests,
+            }
         })
         .await
     }
@@ -140,19 +164,34 @@ impl UsageSource for UsageSampler {
 impl Counters {
     fn add_missing(&mut self, mut newer: Self) {
         newer.tasks.append(&mut self.tasks);
-        *self = Self { host: self.host.or(newer.host), tasks: newer.tasks, requests: self.requests.take().or(newer.requests) };
+        *self = Self {
+            host: self.host.or(newer.host),
+            tasks: newer.tasks,
+            requests: self.requests.take().or(newer.requests),
+        };
     }
 
     fn report_since(&self, earlier: &Self) -> UsageReport {
         let requests = earlier.requests.as_ref().zip(self.requests.as_ref());
         UsageReport {
-            host: self.host.zip(earlier.host).map(|(reading, earlier)| reading.usage_since(&earlier)),
+            host: self
+                .host
+                .zip(earlier.host)
+                .map(|(reading, earlier)| reading.usage_since(&earlier)),
             disk: None,
             is_selection: false,
             has_requests: requests.is_some(),
             canaries: Vec::new(),
-            tasks: self.tasks.iter().filter_map(|(id, reading)| Some((*id, reading.usage_since(earlier.tasks.get(id)?)))).collect(),
-            requests: requests.map(|((start, old), (end, new))| compute_rates(old, new, *end - *start)).unwrap_or_default(),
+            tasks: self
+                .tasks
+                .iter()
+                .filter_map(|(id, reading)| {
+                    Some((*id, reading.usage_since(earlier.tasks.get(id)?)))
+                })
+                .collect(),
+            requests: requests
+                .map(|((start, old), (end, new))| compute_rates(old, new, *end - *start))
+                .unwrap_or_default(),
         }
     }
 }
@@ -160,8 +199,16 @@ impl Counters {
 impl Reading {
     /// The memory is zero on a kernel without that controller.
     fn of(usage: Result<ContainerUsage, ReadError>) -> Option<Self> {
-        let usage = usage.inspect_err(|error| tracing::debug!(error = chain(error), "the usage report is incomplete")).ok()?;
-        Some(Self { at: Instant::now(), cpu_seconds: usage.cpu_seconds?, memory_bytes: usage.memory_bytes.unwrap_or(0.0) })
+        let usage = usage
+            .inspect_err(|error| {
+                tracing::debug!(error = chain(error), "the usage report is incomplete")
+            })
+            .ok()?;
+        Some(Self {
+            at: Instant::now(),
+            cpu_seconds: usage.cpu_seconds?,
+            memory_bytes: usage.memory_bytes.unwrap_or(0.0),
+        })
     }
 
     fn usage_since(&self, earlier: &Self) -> ResourceUsage {
@@ -170,17 +217,25 @@ impl Reading {
     }
 }
 
-fn compute_rates(old: &[RequestCount], new: &[RequestCount], interval: Duration) -> Vec<(ServiceId, RequestRates)> {
+fn compute_rates(
+    old: &[RequestCount],
+    new: &[RequestCount],
+    interval: Duration,
+) -> Vec<(ServiceId, RequestRates)> {
     let old: BTreeMap<_, _> = old.iter().map(|count| (&count.route, count)).collect();
     let per_minute = |count: u64| (count as f64 * 60.0 / interval.as_secs_f64()).round() as u32;
     let mut services = BTreeMap::<ServiceId, RequestRates>::new();
     for count in new {
         // A counter decreases when the proxy restarts.
-        let increase = |old: &&RequestCount| count.requests.checked_sub(old.requests).zip(count.errors.checked_sub(old.errors));
-        let (requests, errors) = old.get(&count.route).and_then(increase).unwrap_or((count.requests, count.errors));
+        let increase = |old: &&RequestCount| {
+            count.requests.checked_sub(old.requests).zip(count.errors.checked_sub(old.errors))
+        };
+        let (requests, errors) =
+            old.get(&count.route).and_then(increase).unwrap_or((count.requests, count.errors));
         if requests > 0 {
             let rates = services.entry(count.service).or_default();
-            rates.requests_per_minute = rates.requests_per_minute.saturating_add(per_minute(requests));
+            rates.requests_per_minute =
+                rates.requests_per_minute.saturating_add(per_minute(requests));
             rates.errors_per_minute = rates.errors_per_minute.saturating_add(per_minute(errors));
         }
     }
@@ -196,23 +251,44 @@ mod tests {
         let start = Instant::now();
         let counters = |seconds, cpu_seconds: &[f64]| {
             let at = start + Duration::from_secs(seconds);
-            let readings = cpu_seconds.iter().map(|&cpu_seconds| Reading { at, cpu_seconds, memory_bytes: 0.0 });
-            Counters { tasks: (1..9).map(|number| TaskId::from_random([number; 16])).zip(readings).collect(), ..Counters::default() }
+            let readings = cpu_seconds.iter().map(|&cpu_seconds| Reading {
+                at,
+                cpu_seconds,
+                memory_bytes: 0.0,
+            });
+            Counters {
+                tasks: (1..9)
+                    .map(|number| TaskId::from_random([number; 16]))
+                    .zip(readings)
+                    .collect(),
+                ..Counters::default()
+            }
         };
         let mut previous = counters(0, &[1.0]);
         previous.add_missing(counters(9, &[6.0, 70.0]));
         let report = counters(10, &[6.0, 72.0, 5.0]).report_since(&previous);
-        assert_eq!(Vec::from_iter(report.tasks.iter().map(|(_, usage)| usage.nano_cpus)), [500_000_000, 2_000_000_000]);
+        assert_eq!(
+            Vec::from_iter(report.tasks.iter().map(|(_, usage)| usage.nano_cpus)),
+            [500_000_000, 2_000_000_000]
+        );
     }
 
     #[test]
     fn a_removed_route_and_a_restart_of_the_proxy_cause_no_peak() {
         let service = ServiceId::from_random([1; 16]);
-        let count = |route: &str, requests, errors| RequestCount { route: route.into(), service, requests, errors };
+        let count = |route: &str, requests, errors| RequestCount {
+            route: route.into(),
+            service,
+            requests,
+            errors,
+        };
         let old = [count("kept", 1000, 50), count("removed", 500, 0), count("restarted", 900, 0)];
         let new = [count("kept", 1010, 51), count("added", 3, 0), count("restarted", 2, 1)];
         let interval = Duration::from_secs(10);
-        assert_eq!(compute_rates(&old, &new, interval), [(service, RequestRates { requests_per_minute: 90, errors_per_minute: 12 })]);
+        assert_eq!(
+            compute_rates(&old, &new, interval),
+            [(service, RequestRates { requests_per_minute: 90, errors_per_minute: 12 })]
+        );
         assert_eq!(compute_rates(&new, &new, interval), []);
     }
 }

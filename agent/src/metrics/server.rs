@@ -1,4 +1,5 @@
-//! The HTTP server of the metrics. It has no authentication, so it serves nothing else and limits what a client can consume.
+//! The HTTP server of the metrics. It has no authentication, so it serves nothing else and limits
+//! what a client can consume.
 
 use super::Metrics;
 use crate::{
@@ -34,8 +35,17 @@ struct MetricsServer {
 }
 
 /// Serves until `stop` is cancelled.
-pub(crate) async fn serve(listener: Listener, metrics: Arc<Metrics>, manager_socket: PathBuf, stop: CancellationToken) {
-    let server = Arc::new(MetricsServer { metrics, manager: Endpoint::Unix(manager_socket), scrape_permit: Arc::new(Semaphore::new(1)) });
+pub(crate) async fn serve(
+    listener: Listener,
+    metrics: Arc<Metrics>,
+    manager_socket: PathBuf,
+    stop: CancellationToken,
+) {
+    let server = Arc::new(MetricsServer {
+        metrics,
+        manager: Endpoint::Unix(manager_socket),
+        scrape_permit: Arc::new(Semaphore::new(1)),
+    });
     let mut connections = JoinSet::new();
     while let Some(stream) = listener.accept_plain(&stop).await {
         connections.spawn(Arc::clone(&server).serve_connection(stream));
@@ -51,14 +61,21 @@ impl MetricsServer {
         let service = service_fn(|request| async {
             let (status, content_type, body) = match self.handle(request).await {
                 Ok(body) => (StatusCode::OK, swarm_metrics::CONTENT_TYPE, body),
-                Err((status, message)) => (status, "text/plain; charset=utf-8", (message + "\n").into()),
+                Err((status, message)) => {
+                    (status, "text/plain; charset=utf-8", (message + "\n").into())
+                }
             };
-            let response = Response::builder().status(status).header(header::CONTENT_TYPE, content_type).body(Full::new(body));
+            let response = Response::builder()
+                .status(status)
+                .header(header::CONTENT_TYPE, content_type)
+                .body(Full::new(body));
             Ok::<_, Infallible>(response.expect("the header is valid"))
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).keep_alive(false);
-        match timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), service)).await {
+        match timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), service))
+            .await
+        {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "a connection to the metrics broke"),
             Err(_) => tracing::debug!("a connection to the metrics timed out"),
@@ -68,25 +85,48 @@ impl MetricsServer {
     async fn handle(&self, request: Request<Incoming>) -> Result<Bytes, (StatusCode, String)> {
         match (request.method(), request.uri().path()) {
             (&Method::GET, "/metrics") => {
-                let permit = Arc::clone(&self.scrape_permit).acquire_owned().await.expect("the semaphore is never closed");
+                let permit = Arc::clone(&self.scrape_permit)
+                    .acquire_owned()
+                    .await
+                    .expect("the semaphore is never closed");
                 let metrics = Arc::clone(&self.metrics);
-                // The thread holds the permit, because it continues after the client has disconnected.
+                // The thread holds the permit, because it continues after the client has
+                // disconnected.
                 let scrape = tokio::task::spawn_blocking(move || {
                     let _permit = permit;
                     metrics.scrape()
                 });
-                scrape.await.map(Bytes::from).map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+                scrape
+                    .await
+                    .map(Bytes::from)
+                    .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
             }
             (&Method::GET, "/metrics/manager") => self.scrape_manager().await.map_err(|reason| {
-                (StatusCode::SERVICE_UNAVAILABLE, format!("this host runs no unlocked manager that serves metrics: {reason}"))
+                (
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    format!("this host runs no unlocked manager that serves metrics: {reason}"),
+                )
             }),
-            _ => Err((StatusCode::NOT_FOUND, "use GET /metrics or GET /metrics/manager".to_owned())),
+            _ => {
+                Err((StatusCode::NOT_FOUND, "use GET /metrics or GET /metrics/manager".to_owned()))
+            }
         }
     }
 
     async fn scrape_manager(&self) -> Result<Bytes, String> {
-        let response = backend::fetch(&self.manager, Method::GET, INTERNAL_METRICS, MANAGER_TIMEOUT, MANAGER_BYTES_MAX).await;
+        let response = backend::fetch(
+            &self.manager,
+            Method::GET,
+            INTERNAL_METRICS,
+            MANAGER_TIMEOUT,
+            MANAGER_BYTES_MAX,
+        )
+        .await;
         let response = response.map_err(|error| chain(&error))?;
-        if response.status == StatusCode::OK { Ok(response.body) } else { Err(format!("the manager responded with {}", response.status)) }
+        if response.status == StatusCode::OK {
+            Ok(response.body)
+        } else {
+            Err(format!("the manager responded with {}", response.status))
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Caches the named volumes and the disk usage of the engine, so that a hanging engine delays no usage report.
+//! Caches the named volumes and the disk usage of the engine, so that a hanging engine delays no
+//! usage report.
 
 use crate::{
     backend::{self, Endpoint},
@@ -38,7 +39,12 @@ struct RefreshProgress {
 
 impl EngineStorage {
     pub(super) fn new(engine: Endpoint) -> Self {
-        Self { engine, progress: Mutex::default(), volumes: watch::Sender::default(), disk: watch::Sender::default() }
+        Self {
+            engine,
+            progress: Mutex::default(),
+            volumes: watch::Sender::default(),
+            disk: watch::Sender::default(),
+        }
     }
 
     pub(super) fn volumes(&self) -> Option<Arc<VolumeList>> {
@@ -49,7 +55,8 @@ impl EngineStorage {
         *self.disk.borrow()
     }
 
-    /// Does nothing during another refresh, or soon after one. New tasks end that pause, because they create their volumes.
+    /// Does nothing during another refresh, or soon after one. New tasks end that pause, because
+    /// they create their volumes.
     pub(super) async fn refresh(self: Arc<Self>, has_new_tasks: bool) {
         let Ok(mut progress) = self.progress.try_lock() else { return };
         if !has_new_tasks && progress.started_at.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL) {
@@ -58,47 +65,76 @@ impl EngineStorage {
         progress.started_at = Some(Instant::now());
         let response = self.fetch("/volumes").await;
         let list = parse_volumes(response.as_ref());
-        if self.volumes().is_none_or(|old| old.volumes != list.volumes || old.is_incomplete != list.is_incomplete) {
-            self.volumes.send_replace(Some(Arc::new(VolumeList { revision: rand::random(), ..list })));
+        if self.volumes().is_none_or(|old| {
+            old.volumes != list.volumes || old.is_incomplete != list.is_incomplete
+        }) {
+            self.volumes
+                .send_replace(Some(Arc::new(VolumeList { revision: rand::random(), ..list })));
         }
         if progress.root_dir.is_none() && matches!(self.engine, Endpoint::Unix(_)) {
-            progress.root_dir = self.fetch("/info").await.and_then(|info| info["DockerRootDir"].as_str().map(PathBuf::from));
+            progress.root_dir = self
+                .fetch("/info")
+                .await
+                .and_then(|info| info["DockerRootDir"].as_str().map(PathBuf::from));
         }
-        let root_dir = if response.is_some() { progress.root_dir.clone() } else { progress.root_dir.take() };
+        let root_dir =
+            if response.is_some() { progress.root_dir.clone() } else { progress.root_dir.take() };
         self.disk.send_replace(run_blocking(move || root_dir.and_then(observe_disk)).await);
     }
 
     async fn fetch(&self, path: &str) -> Option<Value> {
-        let parsed = match backend::fetch_from_engine(&self.engine, Method::GET, path, RESPONSE_BYTES_MAX).await {
-            Ok(response) if response.status.is_success() => serde_json::from_slice(&response.body).map_err(|error| error.to_string()),
-            Ok(response) => Err(response.error_message()),
-            Err(error) => Err(chain(&error)),
-        };
-        parsed.inspect_err(|error| tracing::debug!(path, error, "could not query the engine for the usage report")).ok()
+        let parsed =
+            match backend::fetch_from_engine(&self.engine, Method::GET, path, RESPONSE_BYTES_MAX)
+                .await
+            {
+                Ok(response) if response.status.is_success() => {
+                    serde_json::from_slice(&response.body).map_err(|error| error.to_string())
+                }
+                Ok(response) => Err(response.error_message()),
+                Err(error) => Err(chain(&error)),
+            };
+        parsed
+            .inspect_err(|error| {
+                tracing::debug!(path, error, "could not query the engine for the usage report")
+            })
+            .ok()
     }
 }
 
-/// The total excludes the blocks reserved for root, as the percentage of `df` does. An engine in another mount namespace has no result.
+/// The total excludes the blocks reserved for root, as the percentage of `df` does. An engine in
+/// another mount namespace has no result.
 fn observe_disk(dir: PathBuf) -> Option<DiskUsage> {
     let disk = statvfs(&dir).ok()?;
     let used = disk.blocks().saturating_sub(disk.blocks_free());
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-    Some(DiskUsage { total_bytes: bytes(used.saturating_add(disk.blocks_available())), used_bytes: bytes(used) })
+    Some(DiskUsage {
+        total_bytes: bytes(used.saturating_add(disk.blocks_available())),
+        used_bytes: bytes(used),
+    })
 }
 
 fn parse_volumes(response: Option<&Value>) -> VolumeList {
-    let Some(response) = response else { return VolumeList { is_incomplete: true, ..VolumeList::default() } };
+    let Some(response) = response else {
+        return VolumeList { is_incomplete: true, ..VolumeList::default() };
+    };
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let volumes = response["Volumes"].as_array().into_iter().flatten().map(|volume| {
         let labels = &volume["Labels"];
         let stack = labels.get(LABEL_VOLUME_OWNER).unwrap_or(&labels[STACK_LABEL]);
-        NamedVolume { name: text(&volume["Name"]), driver: text(&volume["Driver"]), stack: text(stack) }
+        NamedVolume {
+            name: text(&volume["Name"]),
+            driver: text(&volume["Driver"]),
+            stack: text(stack),
+        }
     });
     // Engines before 23 have no label for anonymous volumes.
-    let is_named = |volume: &NamedVolume| volume.name.len() != 64 || !volume.name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_named = |volume: &NamedVolume| {
+        volume.name.len() != 64 || !volume.name.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
     // A warning names a plugin that did not respond.
     let is_incomplete = response["Warnings"].get(0).is_some();
-    let mut list = VolumeList { revision: 0, volumes: volumes.filter(is_named).collect(), is_incomplete };
+    let mut list =
+        VolumeList { revision: 0, volumes: volumes.filter(is_named).collect(), is_incomplete };
     list.enforce_limits();
     list
 }
@@ -115,7 +151,8 @@ mod tests {
             {"Name": "a", "Labels": {STACK_LABEL: "shop"}},
             {"Name": "b", "Labels": {STACK_LABEL: "shop", LABEL_VOLUME_OWNER: "blog"}},
         ]})));
-        let stacks: Vec<_> = list.volumes.iter().map(|volume| (&*volume.name, &*volume.stack)).collect();
+        let stacks: Vec<_> =
+            list.volumes.iter().map(|volume| (&*volume.name, &*volume.stack)).collect();
         assert_eq!(stacks, [("a", "shop"), ("b", "blog"), ("c", "")]);
         assert!(!list.is_incomplete && parse_volumes(None).is_incomplete);
     }

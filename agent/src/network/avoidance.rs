@@ -1,4 +1,5 @@
-//! Names the nodes that the data plane probes, and applies its verdicts to DNS and to the proxy. Does no I/O.
+//! Names the nodes that the data plane probes, and applies its verdicts to DNS and to the proxy.
+//! Does no I/O.
 
 use super::plan::index;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,8 @@ pub(crate) struct AvoidedPeer {
 
 impl AvoidedPeers {
     pub(super) fn new(view: &NetworkView, paths: &AvoidedPaths) -> Self {
-        let candidates = view.nodes.values().flat_map(|peer| [(*peer, peer.encrypts_all), (*peer, true)]);
+        let candidates =
+            view.nodes.values().flat_map(|peer| [(*peer, peer.encrypts_all), (*peer, true)]);
         let avoided = candidates.filter_map(|(peer, is_encrypted)| {
             let reachability = *paths.get(&DataPath { node: index(&peer)?, is_encrypted })?;
             Some(((peer.node, is_encrypted), AvoidedPeer { peer, is_encrypted, reachability }))
@@ -40,46 +42,72 @@ impl AvoidedPeers {
     }
 
     pub(super) fn reachability(&self, node: NodeId, is_encrypted: bool) -> Reachability {
-        let through_tunnel = || self.0.get(&(node, true)).filter(|avoided| avoided.peer.encrypts_all);
-        self.0.get(&(node, is_encrypted)).or_else(through_tunnel).map(|avoided| avoided.reachability).unwrap_or_default()
+        let through_tunnel =
+            || self.0.get(&(node, true)).filter(|avoided| avoided.peer.encrypts_all);
+        self.0
+            .get(&(node, is_encrypted))
+            .or_else(through_tunnel)
+            .map(|avoided| avoided.reachability)
+            .unwrap_or_default()
     }
 
     /// Returns the tasks whose service has a better one.
     pub(super) fn select_routed_tasks(&self, config: &ProxyConfig) -> BTreeSet<TaskId> {
-        let in_service = || config.tasks.iter().filter(|(_, task)| task.readiness == Readiness::InService);
+        let in_service =
+            || config.tasks.iter().filter(|(_, task)| task.readiness == Readiness::InService);
         let of_task = |task: &RoutedTask| self.reachability(task.node, task.is_encrypted);
         let mut best = BTreeMap::new();
         for (_, task) in in_service() {
             let best = best.entry(task.service).or_insert(Reachability::Unreachable);
             *best = of_task(task).min(*best);
         }
-        in_service().filter(|(_, task)| of_task(task) > best[&task.service]).map(|(id, _)| *id).collect()
+        in_service()
+            .filter(|(_, task)| of_task(task) > best[&task.service])
+            .map(|(id, _)| *id)
+            .collect()
     }
 }
 
-/// Returns the nodes with a task on a network of this node. Tasks that are out of service count, because tracked flows may lead to them.
+/// Returns the nodes with a task on a network of this node. Tasks that are out of service count,
+/// because tracked flows may lead to them.
 pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarget> {
     let encrypts_all = view.encrypts_all();
     // By path and network: whether the node has a task in service there.
     let mut shared = BTreeMap::<(NodeId, bool), BTreeMap<&str, bool>>::new();
-    let mut add = |path, network, in_service| *shared.entry(path).or_default().entry(network).or_default() |= in_service;
+    let mut add = |path, network, in_service| {
+        *shared.entry(path).or_default().entry(network).or_default() |= in_service
+    };
     for (id, table) in &view.tables {
         for endpoint in table.endpoints.values() {
-            add((endpoint.node, encrypts_all || table.network.encrypted), id.as_str(), endpoint.in_service);
+            add(
+                (endpoint.node, encrypts_all || table.network.encrypted),
+                id.as_str(),
+                endpoint.in_service,
+            );
         }
     }
     for task in view.proxy.tasks.values() {
-        add((task.node, encrypts_all || task.is_encrypted), transit_id(task.is_encrypted), task.readiness == Readiness::InService);
+        add(
+            (task.node, encrypts_all || task.is_encrypted),
+            transit_id(task.is_encrypted),
+            task.readiness == Readiness::InService,
+        );
     }
     let ingress = view.tables.values().map(|table| &table.network).find(|network| network.ingress);
     let targets = shared.into_iter().filter_map(|((node, is_encrypted), networks)| {
-        // Every node has the ingress network. It may lack the network of a task that is not in service.
-        let ingress = ingress.filter(|ingress| encrypts_all || ingress.encrypted == is_encrypted).map(|ingress| ingress.id.as_str());
+        // Every node has the ingress network. It may lack the network of a task that is not in
+        // service.
+        let ingress = ingress
+            .filter(|ingress| encrypts_all || ingress.encrypted == is_encrypted)
+            .map(|ingress| ingress.id.as_str());
         let mut others = Vec::from_iter(networks.keys().copied().filter(|id| Some(*id) != ingress));
         others.sort_by_key(|id| !networks[id]);
         let has_backends = networks.values().any(|in_service| *in_service);
         let networks = ingress.into_iter().chain(others).map(str::to_owned).collect();
-        Some((DataPath { node: index(view.nodes.get(&node)?)?, is_encrypted }, ProbeTarget { networks, has_backends }))
+        Some((
+            DataPath { node: index(view.nodes.get(&node)?)?, is_encrypted },
+            ProbeTarget { networks, has_backends },
+        ))
     });
     targets.collect()
 }
@@ -95,7 +123,10 @@ mod tests {
         let mut view = NetworkView::default();
         for (number, &(index, service, is_encrypted)) in (1..).zip(tasks) {
             let node = NodeId::from_random([index; 16]);
-            let peer = DataPathNode { runs_proxy: true, ..DataPathNode::new(node, index.into(), [192, 0, 2, index].into()) };
+            let peer = DataPathNode {
+                runs_proxy: true,
+                ..DataPathNode::new(node, index.into(), [192, 0, 2, index].into())
+            };
             Arc::make_mut(&mut view.nodes).insert(node, peer);
             let task = RoutedTask {
                 service: ServiceId::from_random([service; 16]),
@@ -114,13 +145,19 @@ mod tests {
     #[test]
     fn the_proxy_keeps_a_last_task_and_those_on_another_transport() {
         let view = view(&[(2, 1, false), (3, 1, false), (2, 2, false), (2, 3, true), (3, 3, true)]);
-        let avoided = AvoidedPeers::new(&view, &[(DataPath { node: 2, is_encrypted: false }, Reachability::Unreachable)].into());
+        let avoided = AvoidedPeers::new(
+            &view,
+            &[(DataPath { node: 2, is_encrypted: false }, Reachability::Unreachable)].into(),
+        );
         assert_eq!(avoided.select_routed_tasks(&view.proxy), [TaskId::from_random([1; 16])].into());
     }
 
     #[test]
     fn a_proxy_without_a_shared_network_probes_on_the_transit_network() {
         let target = ProbeTarget { networks: vec![transit_id(true).into()], has_backends: true };
-        assert_eq!(probe_targets(&view(&[(2, 1, true)])), [(DataPath { node: 2, is_encrypted: true }, target)].into());
+        assert_eq!(
+            probe_targets(&view(&[(2, 1, true)])),
+            [(DataPath { node: 2, is_encrypted: true }, target)].into()
+        );
     }
 }

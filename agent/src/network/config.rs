@@ -1,4 +1,5 @@
-//! The network configuration that the worker receives from the managers and publishes to the network loops.
+//! The network configuration that the worker receives from the managers and publishes to the
+//! network loops.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +10,10 @@ use swarm_protocol::{AgentView, AssignedTask, Generation, NetworkView};
 use swarm_types::{NetworkId, NodeId, TaskId, TaskState};
 
 #[derive(Debug, Clone, Default, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "the agent has only a few values, and they are nearly always the large variant")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the agent has only a few values, and they are nearly always the large variant"
+)]
 pub enum NetworkConfig {
     /// The agent has just started. The loops change nothing.
     #[default]
@@ -26,7 +30,8 @@ pub struct MemberConfig {
     pub generation: Generation,
     pub view: NetworkView,
     pub tasks: Arc<BTreeMap<TaskId, AssignedTask>>,
-    /// The networks of desired tasks, and of exited ones. A client may start their containers again, which name the networks by id.
+    /// The networks of desired tasks, and of exited ones. A client may start their containers
+    /// again, which name the networks by id.
     pub task_networks: BTreeSet<NetworkId>,
     /// The DNS servers of the tasks whose spec sets any.
     pub name_servers: BTreeMap<TaskId, Vec<IpAddr>>,
@@ -46,14 +51,26 @@ impl MemberConfig {
     #[must_use]
     pub fn from_view(node: NodeId, view: &AgentView) -> Self {
         let name_servers = view.tasks.values().filter_map(|task| {
-            let dns = view.specs.get(&task.spec)?.template.container_spec.as_ref()?.dns_config.as_ref()?;
-            let servers: Vec<IpAddr> = dns.nameservers.iter().filter_map(|server| server.parse().ok()).collect();
+            let dns = view
+                .specs
+                .get(&task.spec)?
+                .template
+                .container_spec
+                .as_ref()?
+                .dns_config
+                .as_ref()?;
+            let servers: Vec<IpAddr> =
+                dns.nameservers.iter().filter_map(|server| server.parse().ok()).collect();
             (!servers.is_empty()).then_some((task.id, servers))
         });
         let startable = view.tasks.values().filter(|task| {
-            task.desired_state <= TaskState::Complete || matches!(task.recorded_state, TaskState::Complete | TaskState::Failed)
+            task.desired_state <= TaskState::Complete
+                || matches!(task.recorded_state, TaskState::Complete | TaskState::Failed)
         });
-        let task_networks = startable.flat_map(|task| &task.attachments).map(|attachment| attachment.network).collect();
+        let task_networks = startable
+            .flat_map(|task| &task.attachments)
+            .map(|attachment| attachment.network)
+            .collect();
         Self {
             node,
             tasks: Arc::clone(&view.tasks),

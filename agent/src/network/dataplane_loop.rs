@@ -1,16 +1,19 @@
-//! Decides when to reconcile the kernel with the [`NetworkConfig`], and serializes all dataplane operations on a blocking thread.
+//! Decides when to reconcile the kernel with the [`NetworkConfig`], and serializes all dataplane
+//! operations on a blocking thread.
 //!
-//! A change of the config or of the avoided nodes ([`PeerMonitor`]) triggers an incremental pass over the changed networks
-//! ([`Dataplane::update`]). A full pass ([`Dataplane::ensure`]) runs:
+//! A change of the config or of the avoided nodes ([`PeerMonitor`]) triggers an incremental pass
+//! over the changed networks ([`Dataplane::update`]). A full pass ([`Dataplane::ensure`]) runs:
 //! - every 15 s;
 //! - immediately when the kernel reports an external change ([`KernelWatch`]);
 //! - within 5 s of the agent's own changes, whose events hide those of external changes;
 //! - before a container is connected to a network that does not exist yet.
 //!
-//! Between the passes the loop polls the host's forwarding and the occupied published ports ([`Dataplane::poll`]). While another process
-//! holds any other needed resource, the retries back off to 30 s.
+//! Between the passes the loop polls the host's forwarding and the occupied published ports
+//! ([`Dataplane::poll`]). While another process holds any other needed resource, the retries back
+//! off to 30 s.
 //!
-//! Without a config or a cluster, a pass only maintains the rules that keep the host from routing ([`Dataplane::maintain_forwarding`]).
+//! Without a config or a cluster, a pass only maintains the rules that keep the host from routing
+//! ([`Dataplane::maintain_forwarding`]).
 
 use super::{
     avoidance::{AvoidedPeer, AvoidedPeers, probe_targets},
@@ -29,7 +32,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use swarm_dataplane::{AvoidedPaths, Comparison, Dataplane, KernelWatch, PeerMonitor, PeerStatus, Report, Underlay, transit_id};
+use swarm_dataplane::{
+    AvoidedPaths, Comparison, Dataplane, KernelWatch, PeerMonitor, PeerStatus, Report, Underlay,
+    transit_id,
+};
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId, PortHandover};
 use tokio::{
@@ -55,7 +61,8 @@ const MTU_DEFAULT: u32 = 1500;
 #[derive(Debug, Clone, Default)]
 pub struct NetworkStatus {
     pub generation: Generation,
-    /// The ids of the networks that exist on this node. Those that are also in `refused` reach no other node.
+    /// The ids of the networks that exist on this node. Those that are also in `refused` reach no
+    /// other node.
     pub present: BTreeSet<String>,
     /// The networks that this node cannot provide, by id, with the reason.
     pub refused: BTreeMap<String, String>,
@@ -69,7 +76,8 @@ pub struct NetworkStatus {
     pub repaired: u64,
     /// Conntrack entries deleted since the agent started.
     pub purged: u64,
-    /// The handovers that the kernel has, by the name of the service. Empty after a pass with errors.
+    /// The handovers that the kernel has, by the name of the service. Empty after a pass with
+    /// errors.
     pub port_handovers: BTreeMap<String, PortHandover>,
     /// The host is in no cluster, and all kernel objects of this agent are removed.
     pub is_clear: bool,
@@ -128,7 +136,8 @@ pub(super) struct DataplaneLoop {
     pub(super) path_mtu_tx: watch::Sender<Option<u16>>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
-    /// The links that were created and not removed, oldest first. The driver's state also has those whose requests are still queued.
+    /// The links that were created and not removed, oldest first. The driver's state also has those
+    /// whose requests are still queued.
     links: Vec<LinkSpec>,
     plan: Option<Plan>,
     /// The input of the last pass, if that pass had no errors.
@@ -189,7 +198,8 @@ impl DataplaneLoop {
             let external_change = lock(&self.watch).changed();
             let has_mesh = self.plan.as_ref().is_some_and(|plan| plan.desired.mesh.is_some());
             tokio::select! {
-                // Unbiased, so that a stream of config changes cannot starve link requests. `create_link` reconciles by itself if needed.
+                // Unbiased, so that a stream of config changes cannot starve link requests.
+                // `create_link` reconciles by itself if needed.
                 changed = self.config.changed() => {
                     if changed.is_err() {
                         return;
@@ -244,10 +254,14 @@ impl DataplaneLoop {
         }
     }
 
-    /// Confirms the new generation without a pass if the networks did not change. Returns whether it did.
+    /// Confirms the new generation without a pass if the networks did not change. Returns whether
+    /// it did.
     fn confirm_if_unchanged(&mut self) -> bool {
         let config = self.config.borrow_and_update().clone();
-        let (NetworkConfig::Member(member), Some((node, view))) = (config, &self.applied_view) else { return false };
+        let (NetworkConfig::Member(member), Some((node, view))) = (config, &self.applied_view)
+        else {
+            return false;
+        };
         if *node != member.node || !is_same(view, &member.view) {
             return false;
         }
@@ -260,7 +274,8 @@ impl DataplaneLoop {
 
     fn observe_avoided(&mut self) -> (AvoidedPaths, AvoidedPeers) {
         let paths = self.peers_rx.borrow_and_update().avoided.clone();
-        let peers = self.config.borrow().member().map(|member| AvoidedPeers::new(&member.view, &paths));
+        let peers =
+            self.config.borrow().member().map(|member| AvoidedPeers::new(&member.view, &paths));
         (paths, peers.unwrap_or_default())
     }
 
@@ -301,7 +316,8 @@ impl DataplaneLoop {
         self.has_repaired = false;
         let (avoided_paths, avoided_peers) = self.observe_avoided();
         self.set_avoided(avoided_peers);
-        // A task that is out of service leaves DNS first, then the load balancers. Only then is the generation confirmed.
+        // A task that is out of service leaves DNS first, then the load balancers. Only then is the
+        // generation confirmed.
         self.dns.publish(&self.config);
         let succeeded = match config.clone() {
             NetworkConfig::Unknown => true,
@@ -338,12 +354,17 @@ impl DataplaneLoop {
             let cleared = self.blocking(Dataplane::clear).await;
             self.is_clear = cleared.is_ok();
             let errors = cleared.err().unwrap_or_default();
-            self.publish(NetworkStatus { errors, is_clear: self.is_clear, ..NetworkStatus::default() });
+            self.publish(NetworkStatus {
+                errors,
+                is_clear: self.is_clear,
+                ..NetworkStatus::default()
+            });
         }
         self.is_clear
     }
 
-    /// Forwarding stays on after a leave, so the host still needs its drop repaired after a flush of the firewall.
+    /// Forwarding stays on after a leave, so the host still needs its drop repaired after a flush
+    /// of the firewall.
     async fn maintain_forwarding(&mut self) {
         let watch = Arc::clone(&self.watch);
         let maintain = move |dataplane: &mut Dataplane| {
@@ -362,7 +383,12 @@ impl DataplaneLoop {
         }
     }
 
-    async fn ensure(&mut self, member: MemberConfig, avoided: AvoidedPaths, scope: PassScope) -> bool {
+    async fn ensure(
+        &mut self,
+        member: MemberConfig,
+        avoided: AvoidedPaths,
+        scope: PassScope,
+    ) -> bool {
         self.is_clear = false;
         self.status.send_modify(|status| status.is_clear = false);
 
@@ -376,16 +402,20 @@ impl DataplaneLoop {
         let path_mtu = *self.path_mtu_tx.borrow();
 
         let result = self.blocking(move |dataplane| {
-            // Listen first: after an agent restart the networks already exist, and their tasks are waiting for DNS.
+            // Listen first: after an agent restart the networks already exist, and their tasks are
+            // waiting for DNS.
             for problem in dns.listen(&member.view) {
                 tracing::debug!(problem, "cannot serve DNS yet");
             }
 
             let plan = plan_pass(&member, &tunnel, &once_local, path_mtu, &avoided);
-            let result = plan.map(|plan| apply_plan(dataplane, plan, scope, &dns, &member, &mut lock(&monitor)));
+            let result = plan
+                .map(|plan| apply_plan(dataplane, plan, scope, &dns, &member, &mut lock(&monitor)));
 
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
-            if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str).chain([false, true].map(transit_id))) {
+            if let Err(error) = lock(&watch).set_networks(
+                networks.iter().map(String::as_str).chain([false, true].map(transit_id)),
+            ) {
                 tracing::debug!(error = %chain(&error), "could not watch for external changes");
             }
             result
@@ -405,14 +435,21 @@ impl DataplaneLoop {
                 status.refused = refused(&plan, status.tunnel_error.as_ref());
                 status.present = plan.desired.networks.keys().cloned().collect();
                 status.errors = report.errors;
-                status.warnings =
-                    plan.refused.values().chain(&plan.key_error).chain(&plan.unreachable_warning).cloned().chain(report.warnings).collect();
+                status.warnings = plan
+                    .refused
+                    .values()
+                    .chain(&plan.key_error)
+                    .chain(&plan.unreachable_warning)
+                    .cloned()
+                    .chain(report.warnings)
+                    .collect();
                 status.repaired += u64::try_from(report.repairs.len()).unwrap_or(u64::MAX);
                 status.purged += u64::try_from(report.purged).unwrap_or(u64::MAX);
                 self.plan = Some(plan);
                 succeeded
             }
-            // A node that was never in the data path has no networks, so it cannot misdirect traffic.
+            // A node that was never in the data path has no networks, so it cannot misdirect
+            // traffic.
             Err(PassError::Plan(error)) if self.plan.is_none() => {
                 status.errors.clear();
                 status.warnings = vec![error.to_string()];
@@ -424,7 +461,8 @@ impl DataplaneLoop {
             }
         };
 
-        // After an error a task may still receive connections. Without a confirmation the managers wait the full drain timeout.
+        // After an error a task may still receive connections. Without a confirmation the managers
+        // wait the full drain timeout.
         self.applied_view = succeeded.then_some(target);
         let applied = self.applied_view.as_ref().filter(|_| self.plan.is_some());
         status.port_handovers = applied.map(|(_, view)| port_handovers(view)).unwrap_or_default();
@@ -439,7 +477,9 @@ impl DataplaneLoop {
     /// Publishes the status and logs each new problem once.
     fn publish(&self, status: NetworkStatus) {
         let known = self.status.borrow().clone();
-        for problem in status.problems().filter(|problem| !known.problems().any(|known| known == *problem)) {
+        for problem in
+            status.problems().filter(|problem| !known.problems().any(|known| known == *problem))
+        {
             tracing::warn!(problem, "could not fully configure the cluster networks");
         }
         self.status.send_replace(status);
@@ -451,7 +491,9 @@ impl DataplaneLoop {
             Request::Compare(network, reply) => drop(reply.send(self.compare(network).await)),
             Request::RemoveLink(network, address, reply) => {
                 self.links.retain(|link| (link.network, link.address) != (network, address));
-                let removed = self.blocking(move |dataplane| dataplane.remove_link(&network.to_string(), address)).await;
+                let removed = self
+                    .blocking(move |dataplane| dataplane.remove_link(&network.to_string(), address))
+                    .await;
                 self.after_own_change();
                 drop(reply.send(removed.map_err(|error| chain(&error))));
             }
@@ -468,7 +510,9 @@ impl DataplaneLoop {
     async fn create_link(&mut self, spec: LinkSpec) -> Result<ContainerLink, String> {
         let id = spec.network.to_string();
         self.links.retain(|link| (link.network, link.address) != (spec.network, spec.address));
-        let is_planned = |plan: &Option<Plan>| plan.as_ref().is_some_and(|plan| plan.desired.networks.contains_key(&id));
+        let is_planned = |plan: &Option<Plan>| {
+            plan.as_ref().is_some_and(|plan| plan.desired.networks.contains_key(&id))
+        };
         let has_namespace = self.blocking({
             let id = id.clone();
             move |dataplane| dataplane.namespace(&id).is_ok()
@@ -481,18 +525,25 @@ impl DataplaneLoop {
         if let Some(reason) = self.status.borrow().refused.get(&id) {
             return Err(reason.clone());
         }
-        let Some(network) = self.plan.as_ref().and_then(|plan| plan.desired.networks.get(&id)) else {
+        let Some(network) = self.plan.as_ref().and_then(|plan| plan.desired.networks.get(&id))
+        else {
             let errors = self.status.borrow().problems().cloned().collect::<Vec<_>>().join("; ");
-            return Err(format!("this node does not have network {id} {errors}").trim_end().to_owned());
+            return Err(format!("this node does not have network {id} {errors}")
+                .trim_end()
+                .to_owned());
         };
-        let routes =
-            container_routes(network, spec.address, spec.ipv6).map_err(|address| format!("address {address} is outside network {id}"))?;
+        let routes = container_routes(network, spec.address, spec.ipv6)
+            .map_err(|address| format!("address {address} is outside network {id}"))?;
         let mtu = network.mtu;
         let addresses = routes.addresses(spec.address, spec.ipv6);
         let (internal, ingress) = self.network_flags(spec.network);
         let endpoint = spec.endpoint.clone();
         let mac = spec.mac;
-        let created = self.blocking(move |dataplane| dataplane.create_link(&id, addresses, &endpoint, Some(mac), mtu)).await;
+        let created = self
+            .blocking(move |dataplane| {
+                dataplane.create_link(&id, addresses, &endpoint, Some(mac), mtu)
+            })
+            .await;
         self.after_own_change();
         let link = created.map_err(|error| chain(&error))?;
         self.links.push(spec);
@@ -506,13 +557,17 @@ impl DataplaneLoop {
         table.map_or((false, false), |table| (table.network.internal, table.network.ingress))
     }
 
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&mut Dataplane) -> T + Send + 'static) -> T {
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Dataplane) -> T + Send + 'static,
+    ) -> T {
         let dataplane = Arc::clone(&self.dataplane);
         crate::blocking::run_blocking(move || work(&mut lock(&dataplane))).await
     }
 }
 
-/// Ignores poisoning: the next pass compares with the kernel, so the state after a panic is still usable.
+/// Ignores poisoning: the next pass compares with the kernel, so the state after a panic is still
+/// usable.
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -573,7 +628,8 @@ fn plan_pass(
     avoided: &AvoidedPaths,
 ) -> Result<Plan, PassError> {
     let (_, address) = data_path_identity(member.node, &member.view)?;
-    let underlay = observe_underlay(address, &member.view, once_local)?.unwrap_or(Underlay { address, mtu: MTU_DEFAULT });
+    let underlay = observe_underlay(address, &member.view, once_local)?
+        .unwrap_or(Underlay { address, mtu: MTU_DEFAULT });
     let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
     let mut plan = plan(member.node, &member.view, underlay, path_mtu, tunnel)?;
     plan.desired.avoid(avoided);
@@ -597,7 +653,12 @@ fn apply_plan(
         }
     };
     report.warnings.extend(dns.listen(&member.view));
-    report.warnings.extend(monitor.set_targets(&plan.desired, probe_targets(&member.view)).err().map(|error| chain(&error)));
+    report.warnings.extend(
+        monitor
+            .set_targets(&plan.desired, probe_targets(&member.view))
+            .err()
+            .map(|error| chain(&error)),
+    );
     PassOutcome { plan, report }
 }
 

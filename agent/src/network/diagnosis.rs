@@ -26,7 +26,8 @@ impl Networks {
         };
         let status = self.status.borrow().clone();
         let config = self.config.borrow().clone();
-        let diagnosis = config.member().map(|member| diagnosis(member, network, &compared, &status, &self.dns));
+        let diagnosis =
+            config.member().map(|member| diagnosis(member, network, &compared, &status, &self.dns));
         diagnosis.unwrap_or_default()
     }
 }
@@ -42,13 +43,20 @@ fn diagnosis(
     let networks = tables.map(|(id, table)| {
         let mut diagnosis = match compared.get(id.as_str()) {
             Some(Ok(kinds)) => {
-                let entries = kinds.iter().map(|(kind, compared)| ((*kind).to_owned(), entries(compared))).collect();
+                let entries = kinds
+                    .iter()
+                    .map(|(kind, compared)| ((*kind).to_owned(), entries(compared)))
+                    .collect();
                 NetworkDiagnosis { entries, ..NetworkDiagnosis::default() }
             }
-            Some(Err(error)) => NetworkDiagnosis { error: error.clone(), ..NetworkDiagnosis::default() },
+            Some(Err(error)) => {
+                NetworkDiagnosis { error: error.clone(), ..NetworkDiagnosis::default() }
+            }
             None => {
                 let error =
-                    status.refused.get(id.as_str()).cloned().unwrap_or_else(|| "the network does not exist on this node yet".to_owned());
+                    status.refused.get(id.as_str()).cloned().unwrap_or_else(|| {
+                        "the network does not exist on this node yet".to_owned()
+                    });
                 NetworkDiagnosis { error, ..NetworkDiagnosis::default() }
             }
         };
@@ -57,7 +65,13 @@ fn diagnosis(
     });
     let problems = status.problems().cloned().collect();
     let port_handovers = status.port_handovers.clone();
-    NodeDiagnosis { problems, port_handovers, repaired: status.repaired, networks: networks.collect(), ..NodeDiagnosis::default() }
+    NodeDiagnosis {
+        problems,
+        port_handovers,
+        repaired: status.repaired,
+        networks: networks.collect(),
+        ..NodeDiagnosis::default()
+    }
 }
 
 fn compare_dns(table: &Arc<NetworkTable>, dns: &DnsService) -> EntryDiff {

@@ -1,7 +1,8 @@
 //! Builds the DNS server's tables from the [`NetworkConfig`].
 //!
-//! The tables are updated before the kernel and do not wait for it. A task that goes out of service loses its names immediately. The server
-//! answers a task as soon as the config contains it, so a container can resolve names from its first instruction.
+//! The tables are updated before the kernel and do not wait for it. A task that goes out of service
+//! loses its names immediately. The server answers a task as soon as the config contains it, so a
+//! container can resolve names from its first instruction.
 
 pub(super) mod redirects;
 pub(super) mod standby;
@@ -44,7 +45,13 @@ type Zones = HashMap<NetworkId, (Arc<NetworkTable>, Arc<Zone>)>;
 
 impl DnsService {
     pub(super) fn new(prefix: Prefix, resolv_conf: PathBuf, servers: NameServers) -> Self {
-        Self { server: Server::new(resolv_conf), prefix, zones: Mutex::default(), avoided: watch::Sender::default(), servers }
+        Self {
+            server: Server::new(resolv_conf),
+            prefix,
+            zones: Mutex::default(),
+            avoided: watch::Sender::default(),
+            servers,
+        }
     }
 
     /// Takes effect with the next [`Self::publish`].
@@ -75,8 +82,8 @@ impl DnsService {
         self.server.publish(tables);
     }
 
-    /// Listens on the gateways of exactly those networks that have a namespace, and returns the errors. Needs a tokio runtime and blocks
-    /// briefly.
+    /// Listens on the gateways of exactly those networks that have a namespace, and returns the
+    /// errors. Needs a tokio runtime and blocks briefly.
     pub(super) fn listen(&self, view: &NetworkView) -> Vec<String> {
         let mut errors = Vec::new();
         let desired: BTreeSet<String> = view.tables.keys().map(ToString::to_string).collect();
@@ -85,13 +92,14 @@ impl DnsService {
         }
         for (id, table) in &view.tables {
             let id = id.to_string();
-            let listened = Netns::of_network(self.prefix, &id).and_then(|namespace| match namespace {
-                Some(namespace) => self.server.listen(&id, &namespace, &gateways(table)),
-                None => {
-                    self.server.close(&id);
-                    Ok(())
-                }
-            });
+            let listened =
+                Netns::of_network(self.prefix, &id).and_then(|namespace| match namespace {
+                    Some(namespace) => self.server.listen(&id, &namespace, &gateways(table)),
+                    None => {
+                        self.server.close(&id);
+                        Ok(())
+                    }
+                });
             if let Err(error) = listened {
                 errors.push(format!("DNS of network {}: {}", table.network.name, chain(&error)));
             }
@@ -104,7 +112,9 @@ impl DnsService {
         let id = table.network.id.to_string();
         let desired = zone(table, &self.avoided.borrow());
         let tables = self.server.tables();
-        let known = |zone: &Zone| -> BTreeSet<String> { zone.names().map(|(name, addresses)| format!("{name} {addresses:?}")).collect() };
+        let known = |zone: &Zone| -> BTreeSet<String> {
+            zone.names().map(|(name, addresses)| format!("{name} {addresses:?}")).collect()
+        };
         let desired = known(&desired);
         let actual = tables.zones.get(&id).map(|zone| known(zone)).unwrap_or_default();
         let mut compared = EntryDiff {
@@ -115,7 +125,9 @@ impl DnsService {
         };
         if !self.server.listening().contains(&id) {
             compared.actual = 0;
-            compared.missing.extend(gateways(table).iter().map(|gateway| format!("listener on {gateway}")));
+            compared
+                .missing
+                .extend(gateways(table).iter().map(|gateway| format!("listener on {gateway}")));
         }
         compared
     }
@@ -126,7 +138,10 @@ impl DnsService {
 }
 
 /// Publishes every config change until the channel closes.
-pub(super) async fn publish_changes(dns: Arc<DnsService>, mut config: watch::Receiver<NetworkConfig>) {
+pub(super) async fn publish_changes(
+    dns: Arc<DnsService>,
+    mut config: watch::Receiver<NetworkConfig>,
+) {
     loop {
         config.borrow_and_update();
         dns.publish(&config);
@@ -158,7 +173,9 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
     let mut in_service = HashMap::<ServiceId, Vec<&NetworkEndpoint>>::new();
     // A task's hostname may equal the name of a service. The service takes precedence.
     let of_services = table.services.values().flat_map(|service| {
-        std::iter::once(&service.name).chain(&service.aliases).map(|name| (service.is_guest, name.to_ascii_lowercase()))
+        std::iter::once(&service.name)
+            .chain(&service.aliases)
+            .map(|name| (service.is_guest, name.to_ascii_lowercase()))
     });
     let of_services: HashSet<_> = of_services.collect();
     for endpoint in table.endpoints.values() {
@@ -166,7 +183,10 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
             Some(service) => {
                 let is_guest = table.services.get(&service).is_some_and(|service| service.is_guest);
                 let zone = if is_guest { &mut guests } else { &mut zone };
-                let own = endpoint.task_aliases.iter().filter(|name| !of_services.contains(&(is_guest, name.to_ascii_lowercase())));
+                let own = endpoint
+                    .task_aliases
+                    .iter()
+                    .filter(|name| !of_services.contains(&(is_guest, name.to_ascii_lowercase())));
                 let names = std::iter::once(&endpoint.name).chain(own).map(String::as_str);
                 zone.add_task(names, &endpoint.addresses, endpoint.in_service);
                 if endpoint.in_service {
@@ -174,7 +194,8 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
                 }
             }
             None => {
-                let names = std::iter::once(&endpoint.name).chain(&endpoint.aliases).map(String::as_str);
+                let names =
+                    std::iter::once(&endpoint.name).chain(&endpoint.aliases).map(String::as_str);
                 zone.add_task(names, &endpoint.addresses, endpoint.in_service);
             }
         }
@@ -183,8 +204,13 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
         let names = std::iter::once(&service.name).chain(&service.aliases).map(String::as_str);
         let zone = if service.is_guest { &mut guests } else { &mut zone };
         let tasks = in_service.get(&service.service).into_iter().flatten();
-        let tasks = most_reachable(tasks, |task| avoided.reachability(task.node, table.network.encrypted));
-        zone.add_service(names, &service.vips, &Vec::from_iter(tasks.flat_map(|task| &task.addresses).copied()));
+        let tasks =
+            most_reachable(tasks, |task| avoided.reachability(task.node, table.network.encrypted));
+        zone.add_service(
+            names,
+            &service.vips,
+            &Vec::from_iter(tasks.flat_map(|task| &task.addresses).copied()),
+        );
     }
     zone.add_guests(guests);
     zone
@@ -199,25 +225,35 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
             ClientId::Container(name) => servers.get(name),
         };
         let forward = forward(&endpoints, servers);
-        // Tasks do not reach each other on the ingress network, so its names would only hide those of the upstream servers.
+        // Tasks do not reach each other on the ingress network, so its names would only hide those
+        // of the upstream servers.
         let named = endpoints.iter().filter(|endpoint| !endpoint.table.network.ingress);
-        let networks = named.clone().map(|endpoint| endpoint.table.network.id.to_string()).collect();
+        let networks =
+            named.clone().map(|endpoint| endpoint.table.network.id.to_string()).collect();
         let own_names = own_names(&Vec::from_iter(named), &mut served);
         let client = Arc::new(Client { networks, forward, own_names });
         for endpoint in endpoints {
             let clients = clients.entry(endpoint.table.network.id.to_string()).or_default();
-            clients.extend(endpoint.addresses.iter().map(|address| (*address, Arc::clone(&client))));
+            clients
+                .extend(endpoint.addresses.iter().map(|address| (*address, Arc::clone(&client))));
         }
     }
-    Tables { zones: zones.iter().map(|(id, (_, zone))| (id.to_string(), Arc::clone(zone))).collect(), clients }
+    Tables {
+        zones: zones.iter().map(|(id, (_, zone))| (id.to_string(), Arc::clone(zone))).collect(),
+        clients,
+    }
 }
 
 /// Caches the names on each network that lead to a task in service.
 type ServedNames = HashMap<NetworkId, HashSet<String>>;
 
-/// Maps the names of a task's service to the task itself, as long as they lead to no task in service. Otherwise a health check that uses
-/// such a name could never pass for the first task. A sidecar has the addresses of its primary, and so gets the same answers.
-fn own_names(endpoints: &[&ClientEndpoint<'_>], served: &mut ServedNames) -> HashMap<String, Vec<IpAddr>> {
+/// Maps the names of a task's service to the task itself, as long as they lead to no task in
+/// service. Otherwise a health check that uses such a name could never pass for the first task. A
+/// sidecar has the addresses of its primary, and so gets the same answers.
+fn own_names(
+    endpoints: &[&ClientEndpoint<'_>],
+    served: &mut ServedNames,
+) -> HashMap<String, Vec<IpAddr>> {
     let mut names = HashMap::new();
     if endpoints.iter().all(|endpoint| endpoint.in_service) {
         return names;
@@ -229,8 +265,15 @@ fn own_names(endpoints: &[&ClientEndpoint<'_>], served: &mut ServedNames) -> Has
     }
     for table in endpoints.iter().map(|endpoint| endpoint.table) {
         let served = served.entry(table.network.id).or_insert_with(|| {
-            let serving = table.endpoints.values().filter(|endpoint| endpoint.in_service).filter_map(|endpoint| endpoint.service);
-            BTreeSet::from_iter(serving).into_iter().flat_map(|id| service_names(table, id)).collect()
+            let serving = table
+                .endpoints
+                .values()
+                .filter(|endpoint| endpoint.in_service)
+                .filter_map(|endpoint| endpoint.service);
+            BTreeSet::from_iter(serving)
+                .into_iter()
+                .flat_map(|id| service_names(table, id))
+                .collect()
         });
         names.retain(|name, _| !served.contains(name));
     }
@@ -239,8 +282,14 @@ fn own_names(endpoints: &[&ClientEndpoint<'_>], served: &mut ServedNames) -> Has
 
 /// Returns the name and the aliases in lower case, each also with the name of the network.
 fn service_names(table: &NetworkTable, id: ServiceId) -> impl Iterator<Item = String> {
-    let names = table.services.get(&id).into_iter().flat_map(|service| std::iter::once(&service.name).chain(&service.aliases));
-    names.flat_map(|name| [name.clone(), format!("{name}.{}", table.network.name)]).map(|name| name.to_ascii_lowercase())
+    let names = table
+        .services
+        .get(&id)
+        .into_iter()
+        .flat_map(|service| std::iter::once(&service.name).chain(&service.aliases));
+    names
+        .flat_map(|name| [name.clone(), format!("{name}.{}", table.network.name)])
+        .map(|name| name.to_ascii_lowercase())
 }
 
 struct ClientEndpoint<'a> {
@@ -258,13 +307,20 @@ enum ClientId<'a> {
 }
 
 /// Returns this node's clients with their networks in lookup order, which is by name.
-fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<ClientId<'_>, Vec<ClientEndpoint<'_>>> {
+fn local_clients(
+    node: NodeId,
+    view: &NetworkView,
+) -> BTreeMap<ClientId<'_>, Vec<ClientEndpoint<'_>>> {
     let mut tables: Vec<_> = view.tables.values().collect();
     tables.sort_by_key(|table| &table.network.name);
     let mut clients = BTreeMap::<ClientId<'_>, Vec<ClientEndpoint<'_>>>::new();
     for table in tables {
         for endpoint in table.endpoints.values().filter(|endpoint| endpoint.node == node) {
-            let client_id = if endpoint.service.is_some() { ClientId::Task(endpoint.task) } else { ClientId::Container(&endpoint.name) };
+            let client_id = if endpoint.service.is_some() {
+                ClientId::Task(endpoint.task)
+            } else {
+                ClientId::Container(&endpoint.name)
+            };
             clients.entry(client_id).or_default().push(ClientEndpoint {
                 table,
                 addresses: &endpoint.addresses,
@@ -283,7 +339,9 @@ fn forward(endpoints: &[ClientEndpoint<'_>], servers: Option<&Vec<IpAddr>>) -> F
         return Forward::Disabled(servers.is_some());
     }
     match servers {
-        Some(servers) => Forward::Servers(servers.iter().map(|server| SocketAddr::new(*server, DNS_PORT)).collect()),
+        Some(servers) => Forward::Servers(
+            servers.iter().map(|server| SocketAddr::new(*server, DNS_PORT)).collect(),
+        ),
         None => Forward::Host,
     }
 }

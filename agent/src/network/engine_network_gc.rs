@@ -1,6 +1,7 @@
 //! Removes unused networks from dockerd and stale endpoints from the driver.
 //!
-//! An endpoint becomes stale when dockerd is killed, or deletes the endpoint while the agent is down. dockerd never repeats that call.
+//! An endpoint becomes stale when dockerd is killed, or deletes the endpoint while the agent is
+//! down. dockerd never repeats that call.
 
 use super::{
     config::{MemberConfig, NetworkConfig},
@@ -27,19 +28,28 @@ use tokio::{
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay after a collection that could not remove everything.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
-/// dockerd does not list the endpoints of a starting container. After this time the agent asks whether a start is still in progress.
+/// dockerd does not list the endpoints of a starting container. After this time the agent asks
+/// whether a start is still in progress.
 const START_GRACE: Duration = Duration::from_secs(60);
 
 /// Operations on the dockerd networks that this agent has created.
 pub trait EngineNetworks: Send + Sync + 'static {
     fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks>;
-    /// Whether dockerd may be starting or connecting any container. Costs one request per container.
+    /// Whether dockerd may be starting or connecting any container. Costs one request per
+    /// container.
     fn has_busy_container(&self) -> ExecutorFuture<'_, bool>;
-    /// Removes a network and returns whether it is gone. A missing network is not an error; a network in use is.
+    /// Removes a network and returns whether it is gone. A missing network is not an error; a
+    /// network in use is.
     ///
-    /// `is_needed` is checked last, when no container can start to use the network. Standalone containers, running or stopped, keep the
-    /// network unless `force` is set, which disconnects them.
-    fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), force: bool) -> ExecutorFuture<'a, bool>;
+    /// `is_needed` is checked last, when no container can start to use the network. Standalone
+    /// containers, running or stopped, keep the network unless `force` is set, which disconnects
+    /// them.
+    fn remove_network<'a>(
+        &'a self,
+        id: &'a str,
+        is_needed: &'a (dyn Fn() -> bool + Sync),
+        force: bool,
+    ) -> ExecutorFuture<'a, bool>;
     /// Creates the dockerd network for a cluster network unless it exists, and returns its name.
     fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String>;
     /// Returns the path of a file with this content, to be mounted as a container's `resolv.conf`.
@@ -105,7 +115,8 @@ impl EngineNetworkGc {
                     if now_needed.as_ref().is_none_or(|needed| !needed.is_empty()) {
                         self.cleanup.send_replace(CleanupState::Pending);
                     }
-                    // Leaving the cluster waits for a collection, so run one even if the needed networks did not change.
+                    // Leaving the cluster waits for a collection, so run one even if the needed
+                    // networks did not change.
                     if has_left || now_needed != needed {
                         needed = now_needed;
                         collect_at = Instant::now();
@@ -130,7 +141,8 @@ impl EngineNetworkGc {
 
     /// Returns whether all garbage was removed.
     async fn collect(&mut self) -> Result<bool, ExecutorError> {
-        // Read the state before querying dockerd, so that endpoints created in between do not count as missing.
+        // Read the state before querying dockerd, so that endpoints created in between do not count
+        // as missing.
         let known: Vec<String> = self.driver.state().endpoints().keys().cloned().collect();
         let is_any_overdue = self.missing.values().any(|since| since.elapsed() >= START_GRACE);
         let have_starts_ended = is_any_overdue && !self.engine.has_busy_container().await?;
@@ -140,11 +152,12 @@ impl EngineNetworkGc {
         let mut is_settled = true;
         let mut remaining = observed.networks.len();
         for engine_network in observed.networks {
-            // Evaluated on each call, because a new task may need the network while others are being removed.
+            // Evaluated on each call, because a new task may need the network while others are
+            // being removed.
             let is_needed = || match needed_networks(&self.config.borrow()) {
-                Some(needed) => {
-                    engine_network.network.is_some_and(|network| needed.contains(&network) || self.reservations.contains(network))
-                }
+                Some(needed) => engine_network.network.is_some_and(|network| {
+                    needed.contains(&network) || self.reservations.contains(network)
+                }),
                 None => true,
             };
             if is_needed() {
@@ -154,7 +167,10 @@ impl EngineNetworkGc {
             match self.engine.remove_network(&engine_network.id, &is_needed, force).await {
                 Ok(true) => {
                     remaining -= 1;
-                    tracing::info!(network = engine_network.id, "removed the engine's network of a cluster network");
+                    tracing::info!(
+                        network = engine_network.id,
+                        "removed the engine's network of a cluster network"
+                    );
                 }
                 Ok(false) => {}
                 Err(error) => {
@@ -182,8 +198,11 @@ impl EngineNetworkGc {
 
     /// Adds the dockerd networks that are missing from the driver's state.
     fn restore_networks(&self, observed: &ObservedNetworks) {
-        let overlays = observed.networks.iter().filter(|engine_network| !engine_network.is_node_local);
-        for (id, network) in overlays.filter_map(|engine_network| Some((&engine_network.id, engine_network.network?))) {
+        let overlays =
+            observed.networks.iter().filter(|engine_network| !engine_network.is_node_local);
+        for (id, network) in overlays
+            .filter_map(|engine_network| Some((&engine_network.id, engine_network.network?)))
+        {
             let mut state = self.driver.state();
             if state.network(id).is_none()
                 && let Err(error) = state.add_network(id, network)
@@ -193,13 +212,20 @@ impl EngineNetworkGc {
         }
     }
 
-    async fn remove_stale_endpoints(&mut self, known: Vec<String>, listed: &BTreeSet<String>, have_starts_ended: bool) {
+    async fn remove_stale_endpoints(
+        &mut self,
+        known: Vec<String>,
+        listed: &BTreeSet<String>,
+        have_starts_ended: bool,
+    ) {
         let now = Instant::now();
         let endpoints_at_activation = self.driver.endpoints_at_activation().borrow().clone();
         self.missing.retain(|id, _| known.contains(id) && !listed.contains(id));
         for id in known.into_iter().filter(|id| !listed.contains(id)) {
             let since = *self.missing.entry(id.clone()).or_insert(now);
-            if (now - since < START_GRACE || !have_starts_ended) && !endpoints_at_activation.contains(&id) {
+            if (now - since < START_GRACE || !have_starts_ended)
+                && !endpoints_at_activation.contains(&id)
+            {
                 continue;
             }
             tracing::info!(endpoint = id, "removing an endpoint whose container no longer exists");
@@ -216,7 +242,9 @@ fn needed_networks(config: &NetworkConfig) -> Option<BTreeSet<NetworkId>> {
         NetworkConfig::Unknown => None,
         NetworkConfig::NoCluster => Some(BTreeSet::new()),
         NetworkConfig::Member(MemberConfig { node, view, task_networks, .. }) => {
-            let needed = view.tables.iter().filter(|(_, table)| table.endpoints.values().any(|endpoint| endpoint.node == *node));
+            let needed = view.tables.iter().filter(|(_, table)| {
+                table.endpoints.values().any(|endpoint| endpoint.node == *node)
+            });
             Some(needed.map(|(id, _)| id).chain(task_networks).copied().collect())
         }
     }
@@ -259,13 +287,22 @@ mod tests {
             unreachable!("the test creates no containers")
         }
 
-        fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), _: bool) -> ExecutorFuture<'a, bool> {
+        fn remove_network<'a>(
+            &'a self,
+            id: &'a str,
+            is_needed: &'a (dyn Fn() -> bool + Sync),
+            _: bool,
+        ) -> ExecutorFuture<'a, bool> {
             // The hook changes the config just before the removal.
             if let Some(hook) = self.1.lock().expect("the lock is not poisoned").take() {
                 hook();
             }
             let is_removed = !is_needed();
-            self.0.lock().expect("the lock is not poisoned").networks.retain(|network| network.id != id || !is_removed);
+            self.0
+                .lock()
+                .expect("the lock is not poisoned")
+                .networks
+                .retain(|network| network.id != id || !is_removed);
             async move { Ok(is_removed) }.boxed()
         }
     }
@@ -282,13 +319,23 @@ mod tests {
         let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
         let link = watch::Sender::default();
         let known = watch::Sender::default();
-        let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), known.subscribe(), NameServers::default());
+        let attachments = Attachments::new(
+            Arc::clone(&state),
+            link.subscribe(),
+            known.subscribe(),
+            NameServers::default(),
+        );
         let redirects = crate::network::dns::redirects::DnsRedirects::without_config(&state);
         let driver = Driver::new(state, requests, attachments, redirects);
         let network = NetworkId::from_random([1; 16]);
-        let engine_network = ObservedNetwork { id: "n".into(), network: Some(network), is_node_local: false };
+        let engine_network =
+            ObservedNetwork { id: "n".into(), network: Some(network), is_node_local: false };
         let engine = Arc::new(ScriptedNetworks(
-            Mutex::new(ObservedNetworks { networks: vec![engine_network], endpoints: ["shown".to_owned()].into(), egress_bridges: vec![] }),
+            Mutex::new(ObservedNetworks {
+                networks: vec![engine_network],
+                endpoints: ["shown".to_owned()].into(),
+                egress_bridges: vec![],
+            }),
             Mutex::default(),
             watch::Sender::new(true),
         ));
@@ -318,24 +365,46 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(90)).await;
         assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown"]);
 
-        driver.state().add_endpoint("of an engine that died", serde_json::from_value(endpoint(5)).expect("an endpoint")).expect("writes");
+        driver
+            .state()
+            .add_endpoint(
+                "of an engine that died",
+                serde_json::from_value(endpoint(5)).expect("an endpoint"),
+            )
+            .expect("writes");
         driver.call("/Plugin.Activate", b"").await.expect("a response");
-        driver.state().add_endpoint("starting", serde_json::from_value(endpoint(6)).expect("an endpoint")).expect("writes");
+        driver
+            .state()
+            .add_endpoint("starting", serde_json::from_value(endpoint(6)).expect("an endpoint"))
+            .expect("writes");
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown", "starting"]);
-        assert_eq!(engine.0.lock().expect("the lock is not poisoned").networks.len(), 1, "the config is still unknown");
+        assert_eq!(
+            engine.0.lock().expect("the lock is not poisoned").networks.len(),
+            1,
+            "the config is still unknown"
+        );
         assert_eq!(*cleanup_rx.borrow(), CleanupState::Pending);
         let config = Arc::new(config);
         let config_tx = Arc::clone(&config);
-        *engine.1.lock().expect("the lock is not poisoned") = Some(Box::new(move || drop(config_tx.send_replace(NetworkConfig::Unknown))));
+        *engine.1.lock().expect("the lock is not poisoned") =
+            Some(Box::new(move || drop(config_tx.send_replace(NetworkConfig::Unknown))));
         config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(engine.0.lock().expect("the lock is not poisoned").networks.len(), 1, "it was needed again before the removal");
+        assert_eq!(
+            engine.0.lock().expect("the lock is not poisoned").networks.len(),
+            1,
+            "it was needed again before the removal"
+        );
         config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(4)).await;
         assert_eq!(*cleanup_rx.borrow(), CleanupState::Complete);
         assert!(engine.0.lock().expect("the lock is not poisoned").networks.is_empty());
-        assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0, "leaving deletes the state");
+        assert_eq!(
+            std::fs::read_dir(dir.path()).expect("a directory").count(),
+            0,
+            "leaving deletes the state"
+        );
 
         // The agent restarts as a member that needs no network, and then leaves.
         let member = MemberConfig {

@@ -1,7 +1,8 @@
 //! Assigns port numbers to the `mode=host` ports of a task that is also in the routing mesh.
 //!
-//! dockerd cannot publish these ports, because the task sends its replies through the ingress network and not through dockerd's bridge.
-//! They become mesh ports that exist only on this host and have this task as their only backend.
+//! dockerd cannot publish these ports, because the task sends its replies through the ingress
+//! network and not through dockerd's bridge. They become mesh ports that exist only on this host
+//! and have this task as their only backend.
 
 use std::{
     collections::BTreeSet,
@@ -17,10 +18,12 @@ const PORTS_PER_BLOCK: u32 = 16;
 /// The number of blocks that fit below port 65536. Each task gets one block.
 const BLOCKS: u32 = 283;
 
-/// Fills in the unspecified port numbers of a task that is about to start on `node`. The numbers travel with the container into the task's
-/// status, and return to the dataplane in the network table.
+/// Fills in the unspecified port numbers of a task that is about to start on `node`. The numbers
+/// travel with the container into the task's status, and return to the dataplane in the network
+/// table.
 ///
-/// The preferred block derives from the task's ingress address, because tasks that start concurrently have not reported their ports yet.
+/// The preferred block derives from the task's ingress address, because tasks that start
+/// concurrently have not reported their ports yet.
 pub(crate) fn assign_host_ports(
     task: TaskId,
     address: Ipv4Addr,
@@ -28,18 +31,32 @@ pub(crate) fn assign_host_ports(
     mesh: &NetworkTable,
     ports: impl IntoIterator<Item = PortConfig>,
 ) -> Vec<PortConfig> {
-    let neighbours = || mesh.endpoints.values().filter(move |endpoint| endpoint.node == node && endpoint.task != task);
-    let known = neighbours().flat_map(|endpoint| &endpoint.host_ports).chain(mesh.services.values().flat_map(|service| &service.ports));
-    let mut taken: BTreeSet<u32> = known.filter_map(|port| Some(port.published_port.checked_sub(FIRST_PORT)? / PORTS_PER_BLOCK)).collect();
+    let neighbours = || {
+        mesh.endpoints
+            .values()
+            .filter(move |endpoint| endpoint.node == node && endpoint.task != task)
+    };
+    let known = neighbours()
+        .flat_map(|endpoint| &endpoint.host_ports)
+        .chain(mesh.services.values().flat_map(|service| &service.ports));
+    let mut taken: BTreeSet<u32> = known
+        .filter_map(|port| Some(port.published_port.checked_sub(FIRST_PORT)? / PORTS_PER_BLOCK))
+        .collect();
     // Addresses are allocated in ascending order, so tasks with lower addresses choose first.
-    let starting = neighbours().filter(|endpoint| endpoint.host_ports.iter().any(|port| port.published_port == 0));
-    let before: BTreeSet<Ipv4Addr> = starting.filter_map(ipv4_of).filter(|other| *other < address).collect();
+    let starting = neighbours()
+        .filter(|endpoint| endpoint.host_ports.iter().any(|port| port.published_port == 0));
+    let before: BTreeSet<Ipv4Addr> =
+        starting.filter_map(ipv4_of).filter(|other| *other < address).collect();
     for other in before {
         taken.insert(free_block(other, &taken));
     }
     let first = FIRST_PORT + free_block(address, &taken) * PORTS_PER_BLOCK;
     let number = |(index, port): (u32, PortConfig)| {
-        let published_port = if port.published_port == 0 { first + index % PORTS_PER_BLOCK } else { port.published_port };
+        let published_port = if port.published_port == 0 {
+            first + index % PORTS_PER_BLOCK
+        } else {
+            port.published_port
+        };
         PortConfig { published_port, ..port }
     };
     (0..).zip(ports).map(number).collect()

@@ -1,9 +1,12 @@
 //! Keeps the [`TaskFilter`] current for this node's tasks of restricted stacks.
 //!
 //! Invariants:
-//! - A restricted container starts only under a [`StartPermit`]. The rules then cover its future ports until the loop has seen the real ones.
-//! - The rules change only when the ports of all restricted containers are known, so no failure and no restart of the agent opens anything.
-//! - A task that has left the assignment stays covered until its container stops. A file lists the tasks for the next agent.
+//! - A restricted container starts only under a [`StartPermit`]. The rules then cover its future
+//!   ports until the loop has seen the real ones.
+//! - The rules change only when the ports of all restricted containers are known, so no failure and
+//!   no restart of the agent opens anything.
+//! - A task that has left the assignment stays covered until its container stops. A file lists the
+//!   tasks for the next agent.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -40,11 +43,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub trait TaskNamespaces: Send + Sync {
-    /// Returns the network namespace of the task's container, if it runs and has its own. Waits for a start that is in progress.
+    /// Returns the network namespace of the task's container, if it runs and has its own. Waits for
+    /// a start that is in progress.
     fn observe_namespace(&self, task: TaskId) -> ExecutorFuture<'_, Option<PathBuf>>;
 }
 
-/// The starts that the agent has in progress, restricted or not, because a stack can become restricted during a start.
+/// The starts that the agent has in progress, restricted or not, because a stack can become
+/// restricted during a start.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TaskStarts(watch::Sender<StartTable>);
 
@@ -97,15 +102,26 @@ pub(crate) struct TaskIsolation {
 
 impl TaskIsolation {
     /// Fails if the task has left the assignment, because its restriction is then unknown.
-    pub(crate) fn restriction(&self, task: TaskId) -> Result<Option<Arc<Restriction>>, ExecutorError> {
+    pub(crate) fn restriction(
+        &self,
+        task: TaskId,
+    ) -> Result<Option<Arc<Restriction>>, ExecutorError> {
         let config = self.config_rx.borrow();
         let assigned = config.member().and_then(|member| member.tasks.get(&task));
-        let unassigned = || ExecutorError::Transient { what: "the task is no longer assigned to this node".into(), source: None };
+        let unassigned = || ExecutorError::Transient {
+            what: "the task is no longer assigned to this node".into(),
+            source: None,
+        };
         Ok(assigned.ok_or_else(unassigned)?.restriction.clone())
     }
 
-    /// Waits until the rules cover the container. Returns at once for a task that is not restricted.
-    pub(crate) async fn permit_start(&self, task: TaskId, joins_any_bridge: bool) -> Result<StartPermit, ExecutorError> {
+    /// Waits until the rules cover the container. Returns at once for a task that is not
+    /// restricted.
+    pub(crate) async fn permit_start(
+        &self,
+        task: TaskId,
+        joins_any_bridge: bool,
+    ) -> Result<StartPermit, ExecutorError> {
         let mut permit = StartPermit { starts: self.starts.clone(), number: 0 };
         self.starts.0.send_modify(|table| {
             table.last_number += 1;
@@ -114,12 +130,23 @@ impl TaskIsolation {
         });
         let mut status_rx = self.status_rx.clone();
         let number = permit.number;
-        let is_covered = async { status_rx.wait_for(|status| status.covered.contains(&number)).await.is_ok() };
-        if self.restriction(task)?.is_none() || timeout(PERMIT_TIMEOUT, is_covered).await == Ok(true) {
+        let is_covered =
+            async { status_rx.wait_for(|status| status.covered.contains(&number)).await.is_ok() };
+        if self.restriction(task)?.is_none()
+            || timeout(PERMIT_TIMEOUT, is_covered).await == Ok(true)
+        {
             return Ok(permit);
         }
-        let reason = self.status_rx.borrow().error.clone().unwrap_or_else(|| "the host is too slow".to_owned());
-        Err(ExecutorError::Transient { what: format!("cannot isolate the task of a restricted stack: {reason}"), source: None })
+        let reason = self
+            .status_rx
+            .borrow()
+            .error
+            .clone()
+            .unwrap_or_else(|| "the host is too slow".to_owned());
+        Err(ExecutorError::Transient {
+            what: format!("cannot isolate the task of a restricted stack: {reason}"),
+            source: None,
+        })
     }
 }
 
@@ -164,11 +191,24 @@ impl IsolationLoop {
         let path = state_dir.join(FILE);
         let saved = std::fs::read(&path).ok();
         // Only a power cut damages the file, and no container survives that.
-        let tasks = saved.as_ref().and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default();
+        let tasks =
+            saved.as_ref().and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default();
         let (status_tx, status_rx) = watch::channel(IsolationStatus::default());
         let starts_rx = starts.0.subscribe();
         let handle = TaskIsolation { config_rx: config_rx.clone(), starts, status_rx };
-        (Self { filter, config_rx, starts_rx, status_tx, tasks, pending: BTreeMap::new(), path, saved }, handle)
+        (
+            Self {
+                filter,
+                config_rx,
+                starts_rx,
+                status_tx,
+                tasks,
+                pending: BTreeMap::new(),
+                path,
+                saved,
+            },
+            handle,
+        )
     }
 
     /// Runs until dropped, and leaves the rules in place.
@@ -178,7 +218,10 @@ impl IsolationLoop {
             let result = self.reconcile(&config, containers).await;
             let error = result.err().map(|error| chain(&error));
             if error.is_some() && error != self.status_tx.borrow().error {
-                tracing::warn!(error, "could not update the isolation of restricted stacks; their tasks do not start meanwhile");
+                tracing::warn!(
+                    error,
+                    "could not update the isolation of restricted stacks; their tasks do not start meanwhile"
+                );
             }
             let is_clear = self.is_clear();
             let covered = self.pending.keys().filter(|_| error.is_none()).copied().collect();
@@ -196,7 +239,11 @@ impl IsolationLoop {
         self.tasks.is_empty() && self.saved.is_none()
     }
 
-    async fn reconcile(&mut self, config: &NetworkConfig, containers: &dyn TaskNamespaces) -> Result<(), IsolationError> {
+    async fn reconcile(
+        &mut self,
+        config: &NetworkConfig,
+        containers: &dyn TaskNamespaces,
+    ) -> Result<(), IsolationError> {
         let starts = self.starts_rx.borrow_and_update().starts.clone();
         let member = config.member();
         if let Some(member) = member {
@@ -224,7 +271,10 @@ impl IsolationLoop {
         Ok(saved?)
     }
 
-    async fn update_pending(&mut self, starts: &BTreeMap<u64, TaskStart>) -> Result<(), IsolationError> {
+    async fn update_pending(
+        &mut self,
+        starts: &BTreeMap<u64, TaskStart>,
+    ) -> Result<(), IsolationError> {
         self.pending.retain(|number, (id, _)| {
             let Some(task) = self.tasks.get_mut(id) else { return false };
             task.ports.take_if(|_| !starts.contains_key(number));
@@ -234,17 +284,23 @@ impl IsolationLoop {
             if self.tasks.contains_key(&task) && !self.pending.contains_key(number) {
                 let filter = self.filter.clone();
                 let earlier_ports = run_blocking(move || filter.observe_ports()).await?;
-                self.pending.insert(*number, (task, PendingStart { earlier_ports, joins_any_bridge }));
+                self.pending
+                    .insert(*number, (task, PendingStart { earlier_ports, joins_any_bridge }));
             }
         }
         Ok(())
     }
 
     /// Finds the unknown ports, and forgets the tasks that are neither assigned nor running.
-    async fn observe_containers(&mut self, member: Option<&MemberConfig>, containers: &dyn TaskNamespaces) -> Result<(), IsolationError> {
+    async fn observe_containers(
+        &mut self,
+        member: Option<&MemberConfig>,
+        containers: &dyn TaskNamespaces,
+    ) -> Result<(), IsolationError> {
         let mut ended = BTreeSet::new();
         for (id, task) in &mut self.tasks {
-            let may_start = member.is_some_and(|member| member.tasks.contains_key(id)) || self.pending.values().any(|(task, _)| task == id);
+            let may_start = member.is_some_and(|member| member.tasks.contains_key(id))
+                || self.pending.values().any(|(task, _)| task == id);
             if may_start && task.ports.is_some() {
                 continue;
             }
@@ -252,7 +308,8 @@ impl IsolationLoop {
                 Some(_) if task.ports.is_some() => {}
                 Some(path) => {
                     let filter = self.filter.clone();
-                    task.ports = Some(run_blocking(move || filter.observe_container_ports(&path)).await?);
+                    task.ports =
+                        Some(run_blocking(move || filter.observe_container_ports(&path)).await?);
                 }
                 None if may_start => task.ports = Some(Vec::new()),
                 None => drop(ended.insert(*id)),
@@ -266,8 +323,13 @@ impl IsolationLoop {
         let content = serde_json::to_vec(&self.tasks)?;
         if *self.saved.get_or_insert_default() != content {
             let path = self.path.clone();
-            self.saved =
-                Some(run_blocking(move || replace_file(&path, &content, FileMode::Umask, Durability::Unsynced).map(|()| content)).await?);
+            self.saved = Some(
+                run_blocking(move || {
+                    replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)
+                        .map(|()| content)
+                })
+                .await?,
+            );
         }
         Ok(())
     }
@@ -283,40 +345,63 @@ fn update_tasks(tasks: &mut BTreeMap<TaskId, RestrictedTask>, member: &MemberCon
         let task = tasks.entry(*id).or_default();
         task.has_host_access = restriction.grants.has(GrantKind::HostAccess, "");
         // The managers release the addresses of an orphaned task while its container still runs.
-        if let Some(attachment) = assigned.attachments.iter().find(|it| Some(it.network) == ingress && !it.addresses.is_empty()) {
+        if let Some(attachment) = assigned
+            .attachments
+            .iter()
+            .find(|it| Some(it.network) == ingress && !it.addresses.is_empty())
+        {
             task.ingress_addresses = attachment.addresses.iter().map(ipnet::IpNet::addr).collect();
         }
     }
 }
 
 fn ingress_table(member: &MemberConfig) -> Option<&Arc<NetworkTable>> {
-    // A removed ingress network stays until its tasks have stopped. The plan gives the uplink to the last one.
+    // A removed ingress network stays until its tasks have stopped. The plan gives the uplink to
+    // the last one.
     member.view.tables.values().rfind(|table| table.network.ingress)
 }
 
-fn plan_filter(tasks: &BTreeMap<TaskId, RestrictedTask>, member: &MemberConfig) -> TaskFilterConfig {
+fn plan_filter(
+    tasks: &BTreeMap<TaskId, RestrictedTask>,
+    member: &MemberConfig,
+) -> TaskFilterConfig {
     let ingress = ingress_table(member);
-    let local = ingress.iter().flat_map(|table| member.tasks.keys().filter_map(|id| table.endpoints.get(id)));
-    let holders: BTreeMap<_, _> = local.flat_map(|endpoint| endpoint.addresses.iter().map(|address| (address, endpoint.task))).collect();
+    let local = ingress
+        .iter()
+        .flat_map(|table| member.tasks.keys().filter_map(|id| table.endpoints.get(id)));
+    let holders: BTreeMap<_, _> = local
+        .flat_map(|endpoint| endpoint.addresses.iter().map(|address| (address, endpoint.task)))
+        .collect();
     let filtered = tasks.iter().map(|(id, task)| FilteredTask {
         has_host_access: task.has_host_access,
         // Another task may have the address of an ended one.
-        ingress_addresses: task.ingress_addresses.iter().filter(|it| holders.get(it).is_none_or(|holder| holder == id)).copied().collect(),
+        ingress_addresses: task
+            .ingress_addresses
+            .iter()
+            .filter(|it| holders.get(it).is_none_or(|holder| holder == id))
+            .copied()
+            .collect(),
         ports: task.ports.clone().unwrap_or_default(),
     });
-    let published = ingress.iter().flat_map(|table| table.services.values()).flat_map(|service| &service.ports);
+    let published =
+        ingress.iter().flat_map(|table| table.services.values()).flat_map(|service| &service.ports);
     let mut config = TaskFilterConfig {
         tasks: filtered.collect(),
         vtep: member.view.nodes.get(&member.node).map(|node| node.vtep),
         mesh_ports: published.filter_map(port_mapping).map(|(port, _)| port).collect(),
         ..TaskFilterConfig::default()
     };
-    // A worker may claim the address of another host, so a port is open only if all nodes with the address publish it.
+    // A worker may claim the address of another host, so a port is open only if all nodes with the
+    // address publish it.
     let mut ports_by_address = BTreeMap::new();
     for (node, host) in &member.view.hosts {
-        let ports = BTreeSet::from_iter(host.ports.iter().map(|(kind, port)| (protocol(*kind), *port)));
+        let ports =
+            BTreeSet::from_iter(host.ports.iter().map(|(kind, port)| (protocol(*kind), *port)));
         for address in &host.addresses {
-            ports_by_address.entry(*address).or_insert_with(|| ports.clone()).retain(|port| ports.contains(port));
+            ports_by_address
+                .entry(*address)
+                .or_insert_with(|| ports.clone())
+                .retain(|port| ports.contains(port));
         }
         if *node == member.node {
             config.local_ports = ports;
@@ -324,7 +409,9 @@ fn plan_filter(tasks: &BTreeMap<TaskId, RestrictedTask>, member: &MemberConfig) 
     }
     for (address, ports) in ports_by_address {
         config.hosts.insert(address);
-        config.host_ports.extend(ports.into_iter().map(|(protocol, port)| (address, protocol, port)));
+        config
+            .host_ports
+            .extend(ports.into_iter().map(|(protocol, port)| (address, protocol, port)));
     }
     config
 }
@@ -342,10 +429,17 @@ mod tests {
     /// `tasks` has the number of each task, and whether it is restricted.
     fn member(tasks: &[(u8, bool)]) -> MemberConfig {
         let assign = |&(number, is_restricted): &(u8, bool)| {
-            let assigned = swarm_fixtures::assigned_task(task(number), SpecId::from_random([1; 16]), 1);
-            (assigned.id, AssignedTask { restriction: is_restricted.then(Arc::default), ..assigned })
+            let assigned =
+                swarm_fixtures::assigned_task(task(number), SpecId::from_random([1; 16]), 1);
+            (
+                assigned.id,
+                AssignedTask { restriction: is_restricted.then(Arc::default), ..assigned },
+            )
         };
-        let view = AgentView { tasks: Arc::new(tasks.iter().map(assign).collect()), ..AgentView::default() };
+        let view = AgentView {
+            tasks: Arc::new(tasks.iter().map(assign).collect()),
+            ..AgentView::default()
+        };
         MemberConfig::from_view(NodeId::from_random([1; 16]), &view)
     }
 
@@ -361,18 +455,36 @@ mod tests {
     fn a_node_cannot_open_a_port_of_another_host() {
         let [honest, lying] = [2, 3].map(|number| IpAddr::from([192, 0, 2, number]));
         let mut member = member(&[]);
-        for (number, addresses, ports) in [(2, [honest].into(), [].into()), (3, [honest, lying].into(), [(PortProtocol::Tcp, 22)].into())] {
-            member.view.hosts.insert(NodeId::from_random([number; 16]), Arc::new(ClusterHost { addresses, ports }));
+        for (number, addresses, ports) in [
+            (2, [honest].into(), [].into()),
+            (3, [honest, lying].into(), [(PortProtocol::Tcp, 22)].into()),
+        ] {
+            member.view.hosts.insert(
+                NodeId::from_random([number; 16]),
+                Arc::new(ClusterHost { addresses, ports }),
+            );
         }
-        assert_eq!(plan_filter(&BTreeMap::new(), &member).host_ports, [(lying, swarm_dataplane::Protocol::Tcp, 22)].into());
+        assert_eq!(
+            plan_filter(&BTreeMap::new(), &member).host_ports,
+            [(lying, swarm_dataplane::Protocol::Tcp, 22)].into()
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn without_rules_only_an_unrestricted_task_starts() {
-        let (_config_tx, config_rx) = watch::channel(NetworkConfig::Member(member(&[(1, true), (2, false)])));
-        let (_status_tx, status_rx) = watch::channel(IsolationStatus { error: Some("nft failed".into()), ..IsolationStatus::default() });
+        let (_config_tx, config_rx) =
+            watch::channel(NetworkConfig::Member(member(&[(1, true), (2, false)])));
+        let (_status_tx, status_rx) = watch::channel(IsolationStatus {
+            error: Some("nft failed".into()),
+            ..IsolationStatus::default()
+        });
         let isolation = TaskIsolation { config_rx, starts: TaskStarts::default(), status_rx };
-        assert!(isolation.permit_start(task(1), false).await.is_err_and(|error| error.to_string().ends_with("nft failed")));
+        assert!(
+            isolation
+                .permit_start(task(1), false)
+                .await
+                .is_err_and(|error| error.to_string().ends_with("nft failed"))
+        );
         assert!(!isolation.starts.contains(task(1)));
         assert!(isolation.permit_start(task(2), false).await.is_ok());
         assert!(isolation.permit_start(task(3), false).await.is_err());
@@ -380,7 +492,9 @@ mod tests {
 
     #[test]
     fn golden_restricted_tasks_keep_their_fields() {
-        let reencode = |text: &str| serde_json::to_value(serde_json::from_str::<BTreeMap<TaskId, RestrictedTask>>(text)?);
+        let reencode = |text: &str| {
+            serde_json::to_value(serde_json::from_str::<BTreeMap<TaskId, RestrictedTask>>(text)?)
+        };
         swarm_testkit::GoldenSet::expect_agent_file(FILE, reencode).expect("loads");
     }
 }

@@ -1,4 +1,5 @@
-//! Reconnects running containers whose links were deleted, for example together with the namespace of their network.
+//! Reconnects running containers whose links were deleted, for example together with the namespace
+//! of their network.
 
 use super::{config::MemberConfig, routes::container_routes};
 use crate::error_chain::chain;
@@ -27,10 +28,22 @@ pub(super) struct LinkSpec {
 }
 
 /// `links` are those that dockerd has joined and not left.
-pub(super) fn restore_links(dataplane: &Dataplane, desired: &DesiredState, member: &MemberConfig, links: &[LinkSpec], report: &mut Report) {
+pub(super) fn restore_links(
+    dataplane: &Dataplane,
+    desired: &DesiredState,
+    member: &MemberConfig,
+    links: &[LinkSpec],
+    report: &mut Report,
+) {
     for id in BTreeSet::from_iter(links.iter().map(|link| link.network)) {
-        let Some((network, table)) = desired.networks.get(id.as_str()).zip(member.view.tables.get(&id)) else { continue };
-        let failed = |error: Error| format!("could not reconnect the containers of network {id}: {}", chain(&error));
+        let Some((network, table)) =
+            desired.networks.get(id.as_str()).zip(member.view.tables.get(&id))
+        else {
+            continue;
+        };
+        let failed = |error: Error| {
+            format!("could not reconnect the containers of network {id}: {}", chain(&error))
+        };
         let present = match dataplane.observe_links(id.as_str()) {
             Ok(present) => present,
             Err(error) => {
@@ -38,9 +51,14 @@ pub(super) fn restore_links(dataplane: &Dataplane, desired: &DesiredState, membe
                 continue;
             }
         };
-        for link in links.iter().filter(|link| link.network == id && !present.contains(&link.address)) {
+        for link in
+            links.iter().filter(|link| link.network == id && !present.contains(&link.address))
+        {
             match restore_link(dataplane, network, table.network.ingress, link) {
-                Ok(true) => report.repairs.push(format!("network {id}: the link to {} was missing and is restored", link.address)),
+                Ok(true) => report.repairs.push(format!(
+                    "network {id}: the link to {} was missing and is restored",
+                    link.address
+                )),
                 Ok(false) => {}
                 Err(error) => report.warnings.push(failed(error)),
             }
@@ -49,18 +67,45 @@ pub(super) fn restore_links(dataplane: &Dataplane, desired: &DesiredState, membe
 }
 
 /// Returns `false` if the container no longer runs.
-fn restore_link(dataplane: &Dataplane, network: &Network, is_ingress: bool, link: &LinkSpec) -> Result<bool, Error> {
-    let (Some(sandbox), Ok(routes)) = (&link.sandbox, container_routes(network, link.address, link.ipv6)) else { return Ok(false) };
-    let with_prefix = |address: IpAddr| IpNet::new(address, network.subnet_of(address)?.range.prefix_len()).ok();
-    let gateways = [Some(routes.gateway.into()), routes.gateway_ipv6.map(IpAddr::from)].into_iter().flatten().filter(|_| is_ingress);
-    let default_routes = gateways.filter_map(|gateway| Some((IpNet::new(gateway, 0).ok()?.trunc(), Some(gateway))));
+fn restore_link(
+    dataplane: &Dataplane,
+    network: &Network,
+    is_ingress: bool,
+    link: &LinkSpec,
+) -> Result<bool, Error> {
+    let (Some(sandbox), Ok(routes)) =
+        (&link.sandbox, container_routes(network, link.address, link.ipv6))
+    else {
+        return Ok(false);
+    };
+    let with_prefix =
+        |address: IpAddr| IpNet::new(address, network.subnet_of(address)?.range.prefix_len()).ok();
+    let gateways = [Some(routes.gateway.into()), routes.gateway_ipv6.map(IpAddr::from)]
+        .into_iter()
+        .flatten()
+        .filter(|_| is_ingress);
+    let default_routes =
+        gateways.filter_map(|gateway| Some((IpNet::new(gateway, 0).ok()?.trunc(), Some(gateway))));
     let interface = ContainerInterface {
         namespace: sandbox.clone(),
         name: link.interface.clone(),
         mac: link.mac,
         mtu: network.mtu,
-        addresses: [Some(link.address.into()), link.ipv6.map(IpAddr::from)].into_iter().flatten().filter_map(with_prefix).collect(),
-        routes: routes.routes.iter().map(|route| (route.destination, route.next_hop)).chain(default_routes).collect(),
+        addresses: [Some(link.address.into()), link.ipv6.map(IpAddr::from)]
+            .into_iter()
+            .flatten()
+            .filter_map(with_prefix)
+            .collect(),
+        routes: routes
+            .routes
+            .iter()
+            .map(|route| (route.destination, route.next_hop))
+            .chain(default_routes)
+            .collect(),
     };
-    dataplane.restore_link(link.network.as_str(), routes.addresses(link.address, link.ipv6), &interface)
+    dataplane.restore_link(
+        link.network.as_str(),
+        routes.addresses(link.address, link.ipv6),
+        &interface,
+    )
 }

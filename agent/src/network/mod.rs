@@ -1,8 +1,11 @@
 //! Implements cluster networks on this host.
 //!
-//! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. These loops act on it:
-//! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`, without the backends on unreachable nodes (`avoidance`).
-//! - `dns` builds the DNS tables, and redirects the queries of containers that were connected later.
+//! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the
+//! managers. These loops act on it:
+//! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`, without the backends on
+//!   unreachable nodes (`avoidance`).
+//! - `dns` builds the DNS tables, and redirects the queries of containers that were connected
+//!   later.
 //! - `isolation` filters the packets of the tasks of restricted stacks.
 //! - `proxy` runs the reverse proxy.
 //! - `driver` is dockerd's network driver and connects containers.
@@ -11,11 +14,16 @@
 //! - `engine_network_gc` removes unused networks from dockerd.
 //!
 //! Invariants:
-//! - Nothing changes before the first config arrives, so starting the agent does not disturb traffic.
-//! - The agent's kernel objects carry a prefix derived from its state directory, so several agents can share a host.
-//! - The kernel state and the userspace tunnel outlive the agent, so traffic continues while the agent is down.
-//! - The network driver never calls dockerd, because dockerd waits for the driver and the two would deadlock.
-//! - Beside Docker's swarm that copy has a longer name, because Docker's workers create their own overlays on demand.
+//! - Nothing changes before the first config arrives, so starting the agent does not disturb
+//!   traffic.
+//! - The agent's kernel objects carry a prefix derived from its state directory, so several agents
+//!   can share a host.
+//! - The kernel state and the userspace tunnel outlive the agent, so traffic continues while the
+//!   agent is down.
+//! - The network driver never calls dockerd, because dockerd waits for the driver and the two would
+//!   deadlock.
+//! - Beside Docker's swarm that copy has a longer name, because Docker's workers create their own
+//!   overlays on demand.
 
 mod avoidance;
 mod config;
@@ -51,7 +59,8 @@ pub use isolation::TaskNamespaces;
 pub(crate) use isolation::{StartPermit, TaskIsolation};
 pub use options::AttachRequest;
 pub(crate) use options::{
-    LABEL_NODE_LOCAL, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
+    LABEL_NODE_LOCAL, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER,
+    OPTION_NETWORK, OPTION_TASK,
 };
 pub(crate) use plan::{transit_peers, vxlan_port};
 pub(crate) use resolver::RESOLV_CONF;
@@ -76,7 +85,9 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_dataplane::{Dataplane, HostForwarding, Netns, PeerStatus, Prefix, TaskFilter, UserspaceTunnel};
+use swarm_dataplane::{
+    Dataplane, HostForwarding, Netns, PeerStatus, Prefix, TaskFilter, UserspaceTunnel,
+};
 use swarm_protocol::Generation;
 use swarm_types::TunnelEndpoint;
 use tokio::sync::{mpsc, watch};
@@ -150,14 +161,30 @@ impl NetworkLoops {
         &self.socket
     }
 
-    /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver socket; its file is never removed.
-    pub async fn run(self, socket: Option<UnixListener>, containers: Arc<impl StandaloneContainers + TaskNamespaces>) {
-        let recovery = standalone::container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
+    /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver
+    /// socket; its file is never removed.
+    pub async fn run(
+        self,
+        socket: Option<UnixListener>,
+        containers: Arc<impl StandaloneContainers + TaskNamespaces>,
+    ) {
+        let recovery = standalone::container_recovery::recover_containers(
+            &*containers,
+            self.attachments.released_endpoints(),
+        );
         let peers_rx = self.dataplane_loop.peers_rx.clone();
-        let avoidance = proxy::avoidance::send_avoided_tasks(self.proxy_loop.handle().socket, self.config.clone(), peers_rx);
+        let avoidance = proxy::avoidance::send_avoided_tasks(
+            self.proxy_loop.handle().socket,
+            self.config.clone(),
+            peers_rx,
+        );
         let mut reconciled_rx = self.dataplane_loop.reconciled_tx.subscribe();
         let takeover = async {
-            if reconciled_rx.wait_for(|config| !matches!(config, NetworkConfig::Unknown)).await.is_ok() {
+            if reconciled_rx
+                .wait_for(|config| !matches!(config, NetworkConfig::Unknown))
+                .await
+                .is_ok()
+            {
                 self.dns_standby.dismiss();
             }
         };
@@ -168,7 +195,18 @@ impl NetworkLoops {
         let redirects = self.redirects.run();
         let isolation = self.isolation_loop.run(&*containers);
         let attachments = self.attachments.run(&*containers);
-        tokio::join!(dataplane_loop, self.proxy_loop.run(), avoidance, driver, gc, names, redirects, isolation, attachments, recovery);
+        tokio::join!(
+            dataplane_loop,
+            self.proxy_loop.run(),
+            avoidance,
+            driver,
+            gc,
+            names,
+            redirects,
+            isolation,
+            attachments,
+            recovery
+        );
     }
 }
 
@@ -180,7 +218,9 @@ pub fn driver_name(state_dir: &Path) -> String {
 
 /// Whether `name` has the form of any agent's [`driver_name`].
 pub(crate) fn is_driver_name(name: &str) -> bool {
-    name.strip_prefix("sw").is_some_and(|digits| digits.len() == 6 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    name.strip_prefix("sw").is_some_and(|digits| {
+        digits.len() == 6 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    })
 }
 
 #[expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
@@ -196,8 +236,9 @@ fn userspace_tunnel(state_dir: &Path) -> UserspaceTunnel {
 }
 
 impl Networks {
-    /// Creates the handle and its loops without changing any network. `plugin_dir` is dockerd's plugin directory, and `tunnel_port` is the
-    /// UDP port for WireGuard. `has_run_before` means that another agent has used `state_dir`.
+    /// Creates the handle and its loops without changing any network. `plugin_dir` is dockerd's
+    /// plugin directory, and `tunnel_port` is the UDP port for WireGuard. `has_run_before` means
+    /// that another agent has used `state_dir`.
     pub fn new(
         state_dir: &Path,
         has_run_before: bool,
@@ -214,29 +255,46 @@ impl Networks {
 
         let dns_standby = Arc::new(DnsStandby::adopt(state_dir));
         let servers = NameServers::default();
-        let dns = Arc::new(DnsService::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers)));
+        let dns =
+            Arc::new(DnsService::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers)));
 
         let tunnel = TunnelSettings { key: KeyFile::new(state_dir), port: tunnel_port };
         if let Err(error) = tunnel.key.remove_temp_file() {
             tracing::warn!(%error, "could not remove the temporary WireGuard key file");
         }
 
-        // The data plane, the bridges with IPv6 and the doctor share one record of who has turned forwarding on.
-        let forwarding = host_network::open_forwarding(prefix, state_dir, has_run_before).map_err(NetworkError::Forwarding)?;
+        // The data plane, the bridges with IPv6 and the doctor share one record of who has turned
+        // forwarding on.
+        let forwarding = host_network::open_forwarding(prefix, state_dir, has_run_before)
+            .map_err(NetworkError::Forwarding)?;
         let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir))
             .with_port_record(state_dir.join(PORT_RECORD))
             .with_forwarding(forwarding.clone());
         let state = DriverState::open(&state_dir.join(driver::state::STATE_FILE));
-        let dataplane_loop =
-            DataplaneLoop::new(dataplane, config_rx.clone(), requests_rx, status, applied_generation, Arc::clone(&dns), tunnel.clone())
-                .with_links(state.links());
-        let proxy_loop = ProxyLoop::new(proxy_bin, state_dir, prefix, dataplane_loop.reconciled_tx.subscribe(), applied_generation_rx);
+        let dataplane_loop = DataplaneLoop::new(
+            dataplane,
+            config_rx.clone(),
+            requests_rx,
+            status,
+            applied_generation,
+            Arc::clone(&dns),
+            tunnel.clone(),
+        )
+        .with_links(state.links());
+        let proxy_loop = ProxyLoop::new(
+            proxy_bin,
+            state_dir,
+            prefix,
+            dataplane_loop.reconciled_tx.subscribe(),
+            applied_generation_rx,
+        );
 
         let state = Arc::new(Mutex::new(state));
         let (link, link_rx) = watch::channel(ManagerLink::default());
         let attachments = Attachments::new(Arc::clone(&state), link_rx, config_rx.clone(), servers);
         let redirects = DnsRedirects::new(Arc::clone(&dns), Arc::clone(&state), config_rx.clone());
-        let driver = Driver::new(state, requests.clone(), Arc::clone(&attachments), Arc::clone(&redirects));
+        let driver =
+            Driver::new(state, requests.clone(), Arc::clone(&attachments), Arc::clone(&redirects));
         let socket = plugin_dir.join(format!("{}.sock", driver_name(state_dir)));
 
         let (cleanup, cleanup_rx) = watch::channel(CleanupState::default());
@@ -251,7 +309,8 @@ impl Networks {
         };
 
         let filter = TaskFilter::new(prefix, Netns::current()?);
-        let (isolation_loop, isolation) = IsolationLoop::new(filter, state_dir, config_rx.clone(), driver.starts.clone());
+        let (isolation_loop, isolation) =
+            IsolationLoop::new(filter, state_dir, config_rx.clone(), driver.starts.clone());
 
         let loops = NetworkLoops {
             isolation_loop,
@@ -297,13 +356,21 @@ impl Networks {
         Arc::clone(&self.config)
     }
 
-    /// Returns this node's WireGuard public key and port, and generates the key if necessary. Blocks on disk I/O.
+    /// Returns this node's WireGuard public key and port, and generates the key if necessary.
+    /// Blocks on disk I/O.
     ///
-    /// On failure it logs the error and returns `None`; the node then cannot use encrypted networks.
+    /// On failure it logs the error and returns `None`; the node then cannot use encrypted
+    /// networks.
     #[must_use]
     pub fn tunnel_end(&self) -> Option<TunnelEndpoint> {
-        let key =
-            self.tunnel.key.ensure().inspect_err(|error| tracing::error!(%error, "this host has no key for encrypted networks")).ok()?;
+        let key = self
+            .tunnel
+            .key
+            .ensure()
+            .inspect_err(
+                |error| tracing::error!(%error, "this host has no key for encrypted networks"),
+            )
+            .ok()?;
         Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port })
     }
 
@@ -317,7 +384,8 @@ impl Networks {
         self.status.borrow().tunnel_error.clone().map_or(Ok(port), Err)
     }
 
-    /// The newest generation that DNS, the load balancers and the proxy reflect. Errors keep it from advancing; warnings do not.
+    /// The newest generation that DNS, the load balancers and the proxy reflect. Errors keep it
+    /// from advancing; warnings do not.
     #[must_use]
     pub fn applied_generation(&self) -> watch::Receiver<Generation> {
         self.proxy.applied_rx.clone()
@@ -335,7 +403,10 @@ impl Networks {
     /// Starts a process that resolves names until the next agent does. The loops must still run.
     pub(crate) async fn hand_over_dns(&self) {
         let networks = self.clone();
-        if let Err(error) = crate::blocking::run_blocking(move || networks.dns_standby.spawn(&networks.dns.server)).await {
+        if let Err(error) =
+            crate::blocking::run_blocking(move || networks.dns_standby.spawn(&networks.dns.server))
+                .await
+        {
             tracing::warn!(%error, "containers resolve no names until the agent returns");
         }
     }
@@ -346,15 +417,22 @@ impl Networks {
         self.config.send_replace(NetworkConfig::NoCluster);
     }
 
-    /// Waits until the networks are removed from the kernel and, if it is reachable, from dockerd. After a timeout the loops keep retrying,
-    /// and so does the next agent with this state directory. Returns whether all are removed.
+    /// Waits until the networks are removed from the kernel and, if it is reachable, from dockerd.
+    /// After a timeout the loops keep retrying, and so does the next agent with this state
+    /// directory. Returns whether all are removed.
     pub async fn wait_until_cleared(&self) -> bool {
         let mut status = self.status.clone();
         let mut cleanup = self.cleanup.clone();
         let cleared = async {
             let kernel = status.wait_for(|status| status.is_clear).await.is_ok();
             kernel
-                && self.proxy.status_rx.clone().wait_for(|status| status.is_desired == Some(false)).await.is_ok()
+                && self
+                    .proxy
+                    .status_rx
+                    .clone()
+                    .wait_for(|status| status.is_desired == Some(false))
+                    .await
+                    .is_ok()
                 && cleanup
                     .wait_for(|cleanup| *cleanup != CleanupState::Pending)
                     .await

@@ -5,9 +5,11 @@ use std::net::IpAddr;
 
 /// Network option: the id of the cluster network that an engine network represents.
 pub(crate) const OPTION_NETWORK: &str = "swarm.network";
-/// Label of the engine network of a node-local network: the cluster network with the settings of this host, as JSON.
+/// Label of the engine network of a node-local network: the cluster network with the settings of
+/// this host, as JSON.
 pub(crate) const LABEL_NODE_LOCAL: &str = "com.docker.swarm.network.node-local";
-/// Label of a standalone container: the gateway that the agent set as its DNS server. It outlives the container's endpoints.
+/// Label of a standalone container: the gateway that the agent set as its DNS server. It outlives
+/// the container's endpoints.
 pub(crate) const LABEL_RESOLVER: &str = "com.docker.swarm.network.resolver";
 /// Endpoint option of a task: its IPv4 address in CIDR notation.
 pub(crate) const OPTION_ADDRESS: &str = "swarm.address";
@@ -37,8 +39,8 @@ pub struct AttachRequest {
     /// Resolves like an alias. Empty if the engine chooses it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hostname: String,
-    /// The address that must serve the cluster's names to the container: the gateway that it got at its creation, or else the embedded
-    /// resolver.
+    /// The address that must serve the cluster's names to the container: the gateway that it got at
+    /// its creation, or else the embedded resolver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolver: Option<IpAddr>,
 }

@@ -8,17 +8,26 @@ use swarm_dataplane::Protocol;
 type PortConnections = BTreeMap<(Protocol, u16), (String, u64)>;
 
 impl Networks {
-    /// Omits the ports that have no task in service, and those that dockerd publishes. Blocks on the kernel.
-    pub(crate) fn observe_port_connections(&self) -> Result<PortConnections, swarm_dataplane::Error> {
-        let Some((node, view)) = self.config.borrow().member().map(|member| (member.node, member.view.clone())) else {
+    /// Omits the ports that have no task in service, and those that dockerd publishes. Blocks on
+    /// the kernel.
+    pub(crate) fn observe_port_connections(
+        &self,
+    ) -> Result<PortConnections, swarm_dataplane::Error> {
+        let Some((node, view)) =
+            self.config.borrow().member().map(|member| (member.node, member.view.clone()))
+        else {
             return Ok(PortConnections::new());
         };
-        let Some(ingress) = view.tables.values().find(|table| table.network.ingress) else { return Ok(PortConnections::new()) };
+        let Some(ingress) = view.tables.values().find(|table| table.network.ingress) else {
+            return Ok(PortConnections::new());
+        };
         let counters = swarm_dataplane::PortCounters::observe(self.prefix)?;
         let local = ingress.endpoints.values().filter(|endpoint| endpoint.node == node);
         let host_ports = local.map(|endpoint| (&endpoint.service_name, &endpoint.host_ports));
         let mesh_ports = ingress.services.values().map(|service| (&service.name, &service.ports));
-        let ports = host_ports.chain(mesh_ports).flat_map(|(service, ports)| ports.iter().map(move |port| (service, port)));
+        let ports = host_ports
+            .chain(mesh_ports)
+            .flat_map(|(service, ports)| ports.iter().map(move |port| (service, port)));
         let connections = ports.filter_map(|(service, port)| {
             let ((protocol, number), _) = port_mapping(port)?;
             Some(((protocol, number), (service.clone(), counters.connections(protocol, number)?)))

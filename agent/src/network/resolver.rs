@@ -1,9 +1,12 @@
 //! Derives the DNS settings of a container on cluster networks. Does no I/O.
 //!
-//! dockerd embeds a resolver in each container (127.0.0.11), and the agent's DNS server is its only upstream. In two cases the embedded
-//! resolver answers wrongly, and the container gets a `resolv.conf` that bypasses it:
-//! - With any `ndots` option it does not forward names without a dot, and reports that `web` does not exist.
-//! - It resolves an explicit hostname to the container's own address, even if a service has the same name.
+//! dockerd embeds a resolver in each container (127.0.0.11), and the agent's DNS server is its only
+//! upstream. In two cases the embedded resolver answers wrongly, and the container gets a
+//! `resolv.conf` that bypasses it:
+//! - With any `ndots` option it does not forward names without a dot, and reports that `web` does
+//!   not exist.
+//! - It resolves an explicit hostname to the container's own address, even if a service has the
+//!   same name.
 
 use std::{fmt::Write as _, net::IpAddr};
 use swarm_types::ContainerSpec;
@@ -21,8 +24,9 @@ pub struct Resolver {
     pub file: Option<String>,
 }
 
-/// Derives the DNS settings. `gateway` belongs to any of the container's networks and serves the names of all of them. `host_file` is the
-/// content of the host's `resolv.conf` and supplies the defaults.
+/// Derives the DNS settings. `gateway` belongs to any of the container's networks and serves the
+/// names of all of them. `host_file` is the content of the host's `resolv.conf` and supplies the
+/// defaults.
 #[must_use]
 pub fn resolver(spec: &ContainerSpec, gateway: IpAddr, host_file: &str) -> Resolver {
     let dns = spec.dns_config.clone().unwrap_or_default();
@@ -93,32 +97,52 @@ mod tests {
 
     fn spec(hostname: &str, search: &[&str], options: &[&str]) -> ContainerSpec {
         let words = |words: &[&str]| words.iter().map(ToString::to_string).collect();
-        let dns_config = Some(DnsConfig { nameservers: vec!["192.0.2.1".into()], search: words(search), options: words(options) });
+        let dns_config = Some(DnsConfig {
+            nameservers: vec!["192.0.2.1".into()],
+            search: words(search),
+            options: words(options),
+        });
         ContainerSpec { hostname: hostname.into(), dns_config, ..ContainerSpec::default() }
     }
 
     #[test]
     fn the_gateway_replaces_only_the_name_servers() {
-        let plain = resolver(&ContainerSpec::default(), GATEWAY, "nameserver 192.0.2.2\nsearch host.example\n");
+        let plain = resolver(
+            &ContainerSpec::default(),
+            GATEWAY,
+            "nameserver 192.0.2.2\nsearch host.example\n",
+        );
         assert_eq!(plain, Resolver { servers: vec!["10.0.1.1".into()], ..Resolver::default() });
         let given = resolver(&spec("", &["a.example"], &["timeout:1"]), GATEWAY, "");
-        assert_eq!((given.servers, given.search), (vec!["10.0.1.1".into()], vec!["a.example".into()]));
+        assert_eq!(
+            (given.servers, given.search),
+            (vec!["10.0.1.1".into()], vec!["a.example".into()])
+        );
         assert_eq!((given.options, given.file), (vec!["timeout:1".into()], None));
     }
 
     #[test]
     fn names_without_dots_are_found_with_ndots() {
-        let given = resolver(&spec("", &["a.example", "b.example"], &["ndots:2", "timeout:1"]), GATEWAY, "search host.example\n");
-        let expected = "nameserver 10.0.1.1\nsearch a.example b.example\noptions ndots:2 timeout:1\n";
+        let given = resolver(
+            &spec("", &["a.example", "b.example"], &["ndots:2", "timeout:1"]),
+            GATEWAY,
+            "search host.example\n",
+        );
+        let expected =
+            "nameserver 10.0.1.1\nsearch a.example b.example\noptions ndots:2 timeout:1\n";
         assert_eq!(given.file.as_deref(), Some(expected));
         assert!(given.options.is_empty(), "the engine must not receive ndots");
         let host = resolver(&spec("", &[], &[]), GATEWAY, "search host.example\noptions ndots:5\n");
-        assert_eq!(host.file.as_deref(), Some("nameserver 10.0.1.1\nsearch host.example\noptions ndots:5\n"));
+        assert_eq!(
+            host.file.as_deref(),
+            Some("nameserver 10.0.1.1\nsearch host.example\noptions ndots:5\n")
+        );
     }
 
     #[test]
     fn a_host_name_hides_no_service() {
-        let given = resolver(&spec("web", &["."], &[]), GATEWAY, "search host.example\noptions rotate\n");
+        let given =
+            resolver(&spec("web", &["."], &[]), GATEWAY, "search host.example\noptions rotate\n");
         assert_eq!(given.file.as_deref(), Some("nameserver 10.0.1.1\noptions rotate ndots:0\n"));
     }
 }

@@ -1,7 +1,9 @@
-//! Computes the routes that a container needs besides the connected route of its IPv4 subnet. Does no I/O.
+//! Computes the routes that a container needs besides the connected route of its IPv4 subnet. Does
+//! no I/O.
 //!
-//! A network may have several subnets, and a task has one address per family. All traffic passes through the network's router. For IPv4 the
-//! router uses proxy ARP. Proxy NDP would need an entry per link and task, so IPv6 gets explicit routes via the router.
+//! A network may have several subnets, and a task has one address per family. All traffic passes
+//! through the network's router. For IPv4 the router uses proxy ARP. Proxy NDP would need an entry
+//! per link and task, so IPv6 gets explicit routes via the router.
 
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -28,24 +30,43 @@ impl ContainerRoutes {
     }
 }
 
-/// Returns the routes of a container, or as the error the address that is in none of the network's subnets.
-pub(super) fn container_routes(network: &Network, ipv4: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> Result<ContainerRoutes, IpAddr> {
-    let (own, gateway) = match network.subnet_of(ipv4.into()).map(|subnet| (subnet.range, subnet.gateway)) {
-        Some((own, IpAddr::V4(gateway))) => (own, gateway),
-        _ => return Err(ipv4.into()),
+/// Returns the routes of a container, or as the error the address that is in none of the network's
+/// subnets.
+pub(super) fn container_routes(
+    network: &Network,
+    ipv4: Ipv4Addr,
+    ipv6: Option<Ipv6Addr>,
+) -> Result<ContainerRoutes, IpAddr> {
+    let (own, gateway) =
+        match network.subnet_of(ipv4.into()).map(|subnet| (subnet.range, subnet.gateway)) {
+            Some((own, IpAddr::V4(gateway))) => (own, gateway),
+            _ => return Err(ipv4.into()),
+        };
+    let others = |own: IpNet| {
+        network.subnets.iter().map(|subnet| subnet.range).filter(move |range| is_other(own, range))
     };
-    let others = |own: IpNet| network.subnets.iter().map(|subnet| subnet.range).filter(move |range| is_other(own, range));
-    let mut routes: Vec<Route> = others(own).map(|destination| Route { destination, next_hop: Some(gateway.into()) }).collect();
-    let Some(ipv6) = ipv6 else { return Ok(ContainerRoutes { gateway, gateway_ipv6: None, routes }) };
-    let (own, gateway_ipv6) = match network.subnet_of(ipv6.into()).map(|subnet| (subnet.range, subnet.gateway)) {
-        Some((own, IpAddr::V6(gateway))) => (own, gateway),
-        _ => return Err(ipv6.into()),
+    let mut routes: Vec<Route> = others(own)
+        .map(|destination| Route { destination, next_hop: Some(gateway.into()) })
+        .collect();
+    let Some(ipv6) = ipv6 else {
+        return Ok(ContainerRoutes { gateway, gateway_ipv6: None, routes });
     };
+    let (own, gateway_ipv6) =
+        match network.subnet_of(ipv6.into()).map(|subnet| (subnet.range, subnet.gateway)) {
+            Some((own, IpAddr::V6(gateway))) => (own, gateway),
+            _ => return Err(ipv6.into()),
+        };
     let router = IpNet::from(IpAddr::from(gateway_ipv6));
     routes.push(Route { destination: router, next_hop: None });
-    // The two halves are more specific than the connected route, which would use neighbour discovery for every address.
-    let halves = own.subnets(own.prefix_len() + 1).into_iter().flatten().filter(|half| *half != router);
-    routes.extend(halves.chain(others(own)).map(|destination| Route { destination, next_hop: Some(gateway_ipv6.into()) }));
+    // The two halves are more specific than the connected route, which would use neighbour
+    // discovery for every address.
+    let halves =
+        own.subnets(own.prefix_len() + 1).into_iter().flatten().filter(|half| *half != router);
+    routes.extend(
+        halves
+            .chain(others(own))
+            .map(|destination| Route { destination, next_hop: Some(gateway_ipv6.into()) }),
+    );
     Ok(ContainerRoutes { gateway, gateway_ipv6: Some(gateway_ipv6), routes })
 }
 
@@ -80,23 +101,47 @@ mod tests {
 
     fn text(routes: &ContainerRoutes) -> Vec<String> {
         let text = |route: &Route| {
-            route.next_hop.map_or_else(|| route.destination.to_string(), |next_hop| format!("{} via {next_hop}", route.destination))
+            route.next_hop.map_or_else(
+                || route.destination.to_string(),
+                |next_hop| format!("{} via {next_hop}", route.destination),
+            )
         };
         routes.routes.iter().map(text).collect()
     }
 
     #[test]
     fn a_single_ipv4_subnet_needs_no_routes() {
-        let found = container_routes(&network(&[("10.0.1.0/24", "10.0.1.1")]), Ipv4Addr::new(10, 0, 1, 5), None).expect("routes");
-        assert_eq!(found, ContainerRoutes { gateway: Ipv4Addr::new(10, 0, 1, 1), gateway_ipv6: None, routes: vec![] });
+        let found = container_routes(
+            &network(&[("10.0.1.0/24", "10.0.1.1")]),
+            Ipv4Addr::new(10, 0, 1, 5),
+            None,
+        )
+        .expect("routes");
+        assert_eq!(
+            found,
+            ContainerRoutes {
+                gateway: Ipv4Addr::new(10, 0, 1, 1),
+                gateway_ipv6: None,
+                routes: vec![]
+            }
+        );
     }
 
     #[test]
     fn other_subnets_and_ipv6_are_routed_via_the_gateway() {
-        let subnets =
-            [("10.0.1.0/24", "10.0.1.1"), ("10.0.9.0/24", "10.0.9.9"), ("fd00:1::/64", "fd00:1::1"), ("fd00:2::/64", "fd00:2::1")];
+        let subnets = [
+            ("10.0.1.0/24", "10.0.1.1"),
+            ("10.0.9.0/24", "10.0.9.9"),
+            ("fd00:1::/64", "fd00:1::1"),
+            ("fd00:2::/64", "fd00:2::1"),
+        ];
         let network = network(&subnets);
-        let found = container_routes(&network, Ipv4Addr::new(10, 0, 9, 5), Some("fd00:1::5".parse().expect("an address"))).expect("routes");
+        let found = container_routes(
+            &network,
+            Ipv4Addr::new(10, 0, 9, 5),
+            Some("fd00:1::5".parse().expect("an address")),
+        )
+        .expect("routes");
         let expected = [
             "10.0.1.0/24 via 10.0.9.9",
             "fd00:1::1/128",

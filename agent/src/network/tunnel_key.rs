@@ -1,5 +1,5 @@
-//! Stores this node's WireGuard private key. The key is generated on joining, is deleted on leaving and never leaves the host. The managers
-//! replicate only the public key.
+//! Stores this node's WireGuard private key. The key is generated on joining, is deleted on leaving
+//! and never leaves the host. The managers replicate only the public key.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -33,23 +33,39 @@ impl KeyFile {
     }
 
     pub(crate) fn load(&self) -> io::Result<Option<PrivateKey>> {
-        let Some(bytes) = ignore_not_found(fs::read(&self.path))?.map(zeroize::Zeroizing::new) else { return Ok(None) };
+        let Some(bytes) = ignore_not_found(fs::read(&self.path))?.map(zeroize::Zeroizing::new)
+        else {
+            return Ok(None);
+        };
         let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice());
-        let key = key.map_err(|_| io::Error::new(ErrorKind::InvalidData, format!("{} is not a valid key", self.path.display())))?;
+        let key = key.map_err(|_| {
+            io::Error::new(
+                ErrorKind::InvalidData,
+                format!("{} is not a valid key", self.path.display()),
+            )
+        })?;
         Ok(Some(PrivateKey::from_bytes(key)))
     }
 
-    /// Loads the key, or generates one and writes it durably. An invalid file is replaced; the next session announces the new key.
+    /// Loads the key, or generates one and writes it durably. An invalid file is replaced; the next
+    /// session announces the new key.
     pub(crate) fn ensure(&self) -> io::Result<PrivateKey> {
         match self.load() {
             Ok(Some(key)) => return Ok(key),
             Ok(None) => {}
-            Err(error) if error.kind() == ErrorKind::InvalidData => tracing::warn!(%error, "generating a new WireGuard key"),
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                tracing::warn!(%error, "generating a new WireGuard key")
+            }
             Err(error) => return Err(error),
         }
         let key = PrivateKey::random();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        replace_file(&self.path, &*zeroize::Zeroizing::new(key.to_bytes()), FileMode::Private, Durability::Synced)?;
+        replace_file(
+            &self.path,
+            &*zeroize::Zeroizing::new(key.to_bytes()),
+            FileMode::Private,
+            Durability::Synced,
+        )?;
         Ok(key)
     }
 }
@@ -83,7 +99,10 @@ mod tests {
         fs::write(dir.path().join(".tunnel.key.new"), b"left behind").expect("a file");
         let key = file.ensure().expect("a key");
         assert_eq!(file.load().expect("no error"), Some(key));
-        assert_eq!(fs::metadata(dir.path().join(FILE)).expect("the file").permissions().mode() & 0o777, 0o600);
+        assert_eq!(
+            fs::metadata(dir.path().join(FILE)).expect("the file").permissions().mode() & 0o777,
+            0o600
+        );
     }
 
     #[test]

@@ -41,7 +41,12 @@ const RESTORE_BYTES_PER_SECOND_MIN: u64 = 2 << 20;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl NodeLoop {
-    pub(crate) async fn init(&mut self, request: InitRequest, backup: Option<Vec<u8>>, reply: oneshot::Sender<Result<NodeId, InitError>>) {
+    pub(crate) async fn init(
+        &mut self,
+        request: InitRequest,
+        backup: Option<Vec<u8>>,
+        reply: oneshot::Sender<Result<NodeId, InitError>>,
+    ) {
         match self.begin_init(request, backup).await {
             Ok(init) => {
                 let node_id = init.node_id;
@@ -54,16 +59,27 @@ impl NodeLoop {
     }
 
     /// Recovers from a lost quorum by making the local manager the only one.
-    pub(crate) async fn force_new_cluster(&mut self, request: InitRequest, reply: oneshot::Sender<Result<NodeId, InitError>>) {
+    pub(crate) async fn force_new_cluster(
+        &mut self,
+        request: InitRequest,
+        reply: oneshot::Sender<Result<NodeId, InitError>>,
+    ) {
         let InitRequest { mut listen_addr, advertise_addr, data_path_addr, .. } = request;
         // Docker's clients send this value when the operator sets none.
         if listen_addr == format!("0.0.0.0:{CLUSTER_PORT}") {
             listen_addr.clear();
         }
-        let addresses = JoinRequest { listen_addr, advertise_addr, data_path_addr, ..JoinRequest::default() };
+        let addresses =
+            JoinRequest { listen_addr, advertise_addr, data_path_addr, ..JoinRequest::default() };
         let forced = async { self.require_member()?.force_new_cluster(addresses).await }.await;
         match forced {
-            Ok(node_id) => self.pending = PendingRequest::NewCluster { node_id, until: Instant::now() + INIT_TIMEOUT, reply },
+            Ok(node_id) => {
+                self.pending = PendingRequest::NewCluster {
+                    node_id,
+                    until: Instant::now() + INIT_TIMEOUT,
+                    reply,
+                }
+            }
             Err(error) => self.reply(reply, Err(error)),
         }
     }
@@ -79,16 +95,23 @@ impl NodeLoop {
     }
 
     #[expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
-    async fn begin_init(&mut self, mut request: InitRequest, backup: Option<Vec<u8>>) -> Result<InitAttempt, InitError> {
+    async fn begin_init(
+        &mut self,
+        mut request: InitRequest,
+        backup: Option<Vec<u8>>,
+    ) -> Result<InitAttempt, InitError> {
         if !matches!(self.state, State::Inactive { .. }) {
             return Err(InitError::AlreadyInSwarm);
         }
         let default = &self.host.config.default_advertise_addr;
         let interfaces = interfaces()?;
-        let advertise_name = host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
+        let advertise_name =
+            host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
         let InitPlan { listen, advertise, request } = plan_init(request, default, &interfaces)?;
         let paths = &self.host.paths;
-        let node_id = NodeId::from_random(swarm_pki::random_bytes().map_err(|error| InitError::State(error.to_string()))?);
+        let node_id = NodeId::from_random(
+            swarm_pki::random_bytes().map_err(|error| InitError::State(error.to_string()))?,
+        );
         let record = NodeRecord {
             node_id: Some(node_id),
             listen_addr: listen.to_string(),
@@ -99,20 +122,46 @@ impl NodeLoop {
         };
         let host_subnets = observe_host_subnets().await.map_err(InitError::State)?;
         wipe(paths).map_err(InitError::State)?;
-        RecordFile::new(&paths.state_dir).save(&record).map_err(|error| InitError::State(chain(&error)))?;
-        let deadline =
-            Instant::now() + INIT_TIMEOUT + Duration::from_secs(backup.as_ref().map_or(0, Vec::len) as u64 / RESTORE_BYTES_PER_SECOND_MIN);
-        let restore_from = backup.map(|backup| serve_backup(&paths.restore_socket, backup, deadline)).transpose()?;
-        let file = InitFile { node_id, request, hostname: self.host.config.hostname.clone(), host_subnets, restore_from };
+        RecordFile::new(&paths.state_dir)
+            .save(&record)
+            .map_err(|error| InitError::State(chain(&error)))?;
+        let deadline = Instant::now()
+            + INIT_TIMEOUT
+            + Duration::from_secs(
+                backup.as_ref().map_or(0, Vec::len) as u64 / RESTORE_BYTES_PER_SECOND_MIN,
+            );
+        let restore_from = backup
+            .map(|backup| serve_backup(&paths.restore_socket, backup, deadline))
+            .transpose()?;
+        let file = InitFile {
+            node_id,
+            request,
+            hostname: self.host.config.hostname.clone(),
+            host_subnets,
+            restore_from,
+        };
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
-        let command = manager_command(&self.host.config, &self.host.paths, &record, StartMode::Init(paths.init.clone()));
+        let command = manager_command(
+            &self.host.config,
+            &self.host.paths,
+            &record,
+            StartMode::Init(paths.init.clone()),
+        );
         tracing::info!(node = %node_id, advertise = %record.advertise_addr, "creating a swarm");
-        Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), started_at: Instant::now(), deadline })
+        Ok(InitAttempt {
+            record,
+            node_id,
+            manager: RunningManager::start(command),
+            started_at: Instant::now(),
+            deadline,
+        })
     }
 
     pub(crate) async fn finish_init(&mut self, status: &ManagerStatus) {
-        let State::Initializing(init) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) else {
+        let State::Initializing(init) =
+            std::mem::replace(&mut self.state, State::Inactive { error: String::new() })
+        else {
             return;
         };
         let InitAttempt { mut record, node_id, manager, started_at, deadline } = *init;
@@ -121,7 +170,9 @@ impl NodeLoop {
         record.cluster_id = status.cluster_id;
         record.managers.clone_from(&status.remote_managers);
         let saved = stored.and_then(|stored| {
-            RecordFile::new(&self.host.paths.state_dir).save(&record).map_err(|error| chain(&error))?;
+            RecordFile::new(&self.host.paths.state_dir)
+                .save(&record)
+                .map_err(|error| chain(&error))?;
             Ok(stored)
         });
         match saved {
@@ -129,10 +180,22 @@ impl NodeLoop {
                 if let PendingRequest::Init { until, .. } = &mut self.pending {
                     *until = Instant::now() + INIT_SESSION_TIMEOUT;
                 }
-                self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
+                self.state = State::Member(Box::new(Member::start(
+                    self.host.clone(),
+                    record,
+                    node_id,
+                    stored,
+                    Some(manager),
+                )));
             }
             Err(error) => {
-                self.state = State::Initializing(Box::new(InitAttempt { record, node_id, manager, started_at, deadline }));
+                self.state = State::Initializing(Box::new(InitAttempt {
+                    record,
+                    node_id,
+                    manager,
+                    started_at,
+                    deadline,
+                }));
                 self.roll_back_init(InitError::State(error)).await;
             }
         }
@@ -147,12 +210,18 @@ impl NodeLoop {
                 tracing::error!(error, "could not remove the files of the failed attempt");
             }
         }
-        if let PendingRequest::Init { reply, .. } = std::mem::replace(&mut self.pending, PendingRequest::None) {
+        if let PendingRequest::Init { reply, .. } =
+            std::mem::replace(&mut self.pending, PendingRequest::None)
+        {
             self.reply(reply, Err(error));
         }
     }
 
-    pub(crate) async fn join(&mut self, request: JoinRequest, reply: oneshot::Sender<Result<(), JoinError>>) {
+    pub(crate) async fn join(
+        &mut self,
+        request: JoinRequest,
+        reply: oneshot::Sender<Result<(), JoinError>>,
+    ) {
         match self.begin_join(request).await {
             Ok(state) => {
                 self.state = state;
@@ -168,7 +237,8 @@ impl NodeLoop {
         }
         let default = &self.host.config.default_advertise_addr;
         let interfaces = interfaces()?;
-        let advertise_name = host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
+        let advertise_name =
+            host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
         let plan = JoinPlan { advertise_name, ..plan_join(&request, default, &interfaces)? };
         let paths = &self.host.paths;
         let file = RecordFile::new(&paths.state_dir);
@@ -179,7 +249,8 @@ impl NodeLoop {
         tracing::info!(remote = plan.remote, "joining a swarm");
         let task = tokio::spawn(async move {
             let joined = bootstrap::bootstrap(&plan).await?;
-            bootstrap::save(&file, &certificates, &plan, &joined).map_err(|error| JoinError::State(chain(&error)))
+            bootstrap::save(&file, &certificates, &plan, &joined)
+                .map_err(|error| JoinError::State(chain(&error)))
         });
         Ok(State::Joining(task))
     }
@@ -187,23 +258,39 @@ impl NodeLoop {
     pub(super) fn resume_if_unlocked(&mut self) {
         let State::Locked(locked) = &self.state else { return };
         let Some(stored) = locked.certificates(&self.host) else { return };
-        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
+        if let State::Locked(locked) =
+            std::mem::replace(&mut self.state, State::Inactive { error: String::new() })
+        {
             let LockedMember { record, node_id, manager } = *locked;
             tracing::info!(node = %node_id, "this node's key is unsealed");
-            self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
+            self.state = State::Member(Box::new(Member::start(
+                self.host.clone(),
+                record,
+                node_id,
+                stored,
+                Some(manager),
+            )));
         }
     }
 
     pub(crate) fn finish_join(&mut self, result: Result<NodeRecord, JoinError>) {
         let result = result.and_then(|record| {
-            let node_id = record.node_id.ok_or_else(|| JoinError::State("the record names no node".to_owned()))?;
+            let node_id = record
+                .node_id
+                .ok_or_else(|| JoinError::State("the record names no node".to_owned()))?;
             let stored = load_certificates(&self.host, node_id).map_err(JoinError::State)?;
             Ok((record, node_id, stored))
         });
         match result {
             Ok((record, node_id, stored)) => {
                 tracing::info!(node = %node_id, role = %stored.credentials.identity().role, "joined a swarm");
-                self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, None)));
+                self.state = State::Member(Box::new(Member::start(
+                    self.host.clone(),
+                    record,
+                    node_id,
+                    stored,
+                    None,
+                )));
             }
             Err(error) => {
                 tracing::error!(%error, "could not join the swarm");
@@ -211,22 +298,25 @@ impl NodeLoop {
                     tracing::error!(error, "could not remove the files of the failed attempt");
                 }
                 // A waiting client receives the error. Otherwise `/info` shows it.
-                let reported_error = match std::mem::replace(&mut self.pending, PendingRequest::None) {
-                    PendingRequest::Join { reply, .. } => {
-                        self.reply(reply, Err(error));
-                        String::new()
-                    }
-                    _ => error.to_string(),
-                };
+                let reported_error =
+                    match std::mem::replace(&mut self.pending, PendingRequest::None) {
+                        PendingRequest::Join { reply, .. } => {
+                            self.reply(reply, Err(error));
+                            String::new()
+                        }
+                        _ => error.to_string(),
+                    };
                 self.state = State::Inactive { error: reported_error };
             }
         }
     }
 }
 
-/// Sends `backup` to the first client of a new socket, and returns the socket's path. A file would put the secrets on disk in clear text.
+/// Sends `backup` to the first client of a new socket, and returns the socket's path. A file would
+/// put the secrets on disk in clear text.
 fn serve_backup(path: &Path, backup: Vec<u8>, deadline: Instant) -> Result<PathBuf, InitError> {
-    let listener = UnixListener::bind(path).map_err(|error| InitError::State(format!("{}: {error}", path.display())))?;
+    let listener = UnixListener::bind(path)
+        .map_err(|error| InitError::State(format!("{}: {error}", path.display())))?;
     tokio::spawn(timeout_at(deadline, async move {
         // The manager fails on an incomplete stream, and the client gets that error.
         if let Err(error) = async { listener.accept().await?.0.write_all(&backup).await }.await {

@@ -18,9 +18,9 @@ const LEAVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 const LEAVE_REQUESTED: &str = "this node is leaving the swarm";
 
-const MANAGER_WARNING: &str = "You are attempting to leave the swarm on a node that is participating as a manager. ";
-const LAST_MANAGER_WARNING: &str =
-    "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ";
+const MANAGER_WARNING: &str =
+    "You are attempting to leave the swarm on a node that is participating as a manager. ";
+const LAST_MANAGER_WARNING: &str = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ";
 const CONSENSUS_WARNING: &str = "Doing so may lose the consensus of your cluster. ";
 const RECOVERY_HINT: &str = "The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use \
      `--force` to suppress this message.";
@@ -39,7 +39,9 @@ impl NodeLoop {
             }
             State::Joining(task) => {
                 task.abort();
-                if let PendingRequest::Join { reply, .. } = std::mem::replace(&mut self.pending, PendingRequest::None) {
+                if let PendingRequest::Join { reply, .. } =
+                    std::mem::replace(&mut self.pending, PendingRequest::None)
+                {
                     self.reply(reply, Err(JoinError::Interrupted(LEAVE_REQUESTED)));
                 }
                 self.state = State::Inactive { error: String::new() };
@@ -61,7 +63,9 @@ impl NodeLoop {
         }
         if view.manager != ManagerView::None && !force {
             let counts = match view.node_id {
-                Some(local_id) => supervisor::count_managers(&self.host.paths.manager_socket, local_id).await,
+                Some(local_id) => {
+                    supervisor::count_managers(&self.host.paths.manager_socket, local_id).await
+                }
                 None => None,
             };
             return Err(LeaveError::Manager(leave_warning(counts)));
@@ -70,20 +74,28 @@ impl NodeLoop {
             if !force {
                 return Err(LeaveError::Containers(error));
             }
-            tracing::error!(error, "could not remove this node's task containers; they stop when this host joins a swarm again");
+            tracing::error!(
+                error,
+                "could not remove this node's task containers; they stop when this host joins a swarm again"
+            );
         }
         // The saved record commits the leave. The agent resumes it after a crash.
         let record = NodeRecord { phase: Phase::Leaving, ..member.record().clone() };
         let saved = RecordFile::new(&self.host.paths.state_dir).save(&record);
         saved.map_err(|error| LeaveError::State(chain(&error)))?;
-        // The announcement needs a leader, which may be the local manager, so it precedes the manager's stop.
+        // The announcement needs a leader, which may be the local manager, so it precedes the
+        // manager's stop.
         if timeout(ANNOUNCE_TIMEOUT, member.announce_leave()).await.is_err() {
             tracing::info!("timed out notifying the managers that this node leaves");
         }
         if view.manager != ManagerView::None {
             supervisor::leave_raft(&self.host.paths.manager_socket).await;
         }
-        let failed = State::Failed { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
+        let failed = State::Failed {
+            record: Box::new(record),
+            error: "this node is leaving its swarm".to_owned(),
+            retry_at: None,
+        };
         if let State::Member(member) = std::mem::replace(&mut self.state, failed) {
             member.stop(StopMode::StopManager).await;
         }
@@ -94,9 +106,15 @@ impl NodeLoop {
         if !force {
             return Err(LeaveError::Locked);
         }
-        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
+        if let State::Locked(locked) =
+            std::mem::replace(&mut self.state, State::Inactive { error: String::new() })
+        {
             let record = locked.stop(StopMode::StopManager).await;
-            self.state = State::Failed { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
+            self.state = State::Failed {
+                record: Box::new(record),
+                error: "this node is leaving its swarm".to_owned(),
+                retry_at: None,
+            };
         }
         self.leave_failed(force).await
     }
@@ -119,13 +137,20 @@ impl NodeLoop {
             if let Err(error) = cleared
                 && !force
             {
-                let retry_at = (record.phase == Phase::Leaving).then(|| Instant::now() + LEAVE_RETRY_INTERVAL);
-                self.state = State::Failed { record, error: format!("this node cannot leave its swarm yet: {error}"), retry_at };
+                let retry_at =
+                    (record.phase == Phase::Leaving).then(|| Instant::now() + LEAVE_RETRY_INTERVAL);
+                self.state = State::Failed {
+                    record,
+                    error: format!("this node cannot leave its swarm yet: {error}"),
+                    retry_at,
+                };
                 return Err(LeaveError::Containers(error));
             }
         }
         record.phase = Phase::Leaving;
-        RecordFile::new(&self.host.paths.state_dir).save(&record).map_err(|error| LeaveError::State(chain(&error)))?;
+        RecordFile::new(&self.host.paths.state_dir)
+            .save(&record)
+            .map_err(|error| LeaveError::State(chain(&error)))?;
         self.finish_leaving().await
     }
 
@@ -152,11 +177,15 @@ impl NodeLoop {
 /// Removes secrets and configs from memory, even if their containers could not be removed.
 pub(super) async fn remove_task_files(host: &HostContext) {
     if let Err(error) = host.executor.remove_all_files().await {
-        tracing::error!(error = chain(&error), "could not remove the secret and config files of this node's tasks");
+        tracing::error!(
+            error = chain(&error),
+            "could not remove the secret and config files of this node's tasks"
+        );
     }
 }
 
-/// Returns Docker's text for a manager that leaves without `--force`. `counts` is `None` if the manager does not respond.
+/// Returns Docker's text for a manager that leaves without `--force`. `counts` is `None` if the
+/// manager does not respond.
 fn leave_warning(counts: Option<ManagerCounts>) -> String {
     let Some(counts) = counts else {
         return format!("{MANAGER_WARNING}{CONSENSUS_WARNING}{RECOVERY_HINT}");
@@ -188,9 +217,15 @@ mod tests {
     #[test]
     fn leave_warnings_match_docker() {
         assert_eq!(text(1, 0), format!("{MANAGER_WARNING}{LAST_MANAGER_WARNING}"));
-        assert!(text(2, 0).contains("Removing this node leaves 1 managers out of 2. Without a Raft quorum"));
+        assert!(
+            text(2, 0)
+                .contains("Removing this node leaves 1 managers out of 2. Without a Raft quorum")
+        );
         assert!(text(2, 1).contains("leaves 1 managers out of 3."));
         assert_eq!(text(3, 0), format!("{MANAGER_WARNING}{RECOVERY_HINT}"));
-        assert_eq!(leave_warning(None), format!("{MANAGER_WARNING}{CONSENSUS_WARNING}{RECOVERY_HINT}"));
+        assert_eq!(
+            leave_warning(None),
+            format!("{MANAGER_WARNING}{CONSENSUS_WARNING}{RECOVERY_HINT}")
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! The state of a manager's host after a reboot with autolock.
 //!
-//! The node's private key is sealed on disk, so the agent cannot open a session. Only the manager runs, and it waits for the unlock key. It
-//! then stores the seal in a tmpfs, where the seal survives restarts of both processes until the next reboot.
+//! The node's private key is sealed on disk, so the agent cannot open a session. Only the manager
+//! runs, and it waits for the unlock key. It then stores the seal in a tmpfs, where the seal
+//! survives restarts of both processes until the next reboot.
 
 use crate::{
     chain,
@@ -16,8 +17,8 @@ use swarm_pki::{CertStore, StoreError, StoredIdentity};
 use swarm_types::{LocalNodeState, NodeId};
 use tokio::time::sleep;
 
-/// An unlocked manager provides the seal at once, but its state changes only when a quorum is unlocked. Polling lets this host's tasks
-/// start earlier.
+/// An unlocked manager provides the seal at once, but its state changes only when a quorum is
+/// unlocked. Polling lets this host's tasks start earlier.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct LockedMember {
@@ -51,7 +52,9 @@ impl LockedMember {
     pub(super) fn view(&self) -> NodeView {
         let (state, manager, error) = match &*self.manager.state.borrow() {
             ManagerState::Locked => (LocalNodeState::Locked, ManagerView::Locked, String::new()),
-            ManagerState::Failed(error) => (LocalNodeState::Error, ManagerView::NotReady, error.clone()),
+            ManagerState::Failed(error) => {
+                (LocalNodeState::Error, ManagerView::NotReady, error.clone())
+            }
             ManagerState::Starting | ManagerState::Ready(_) | ManagerState::NotMember => {
                 (LocalNodeState::Pending, ManagerView::NotReady, String::new())
             }

@@ -1,7 +1,7 @@
 //! Decides whether this host is in a swarm, and implements init, join, unlock and leave.
 //!
-//! One loop ([`node_loop`]) owns the membership and receives requests as commands. An init or a join runs in the background, and the loop
-//! replies when it completes.
+//! One loop ([`node_loop`]) owns the membership and receives requests as commands. An init or a
+//! join runs in the background, and the loop replies when it completes.
 
 mod init_and_join;
 mod leave;
@@ -14,7 +14,10 @@ pub use startup::NodeStartError;
 use super::paths::Paths;
 use crate::host_context::HostContext;
 use crate::{
-    membership::{InitError, JoinError, LeaveError, ManagerView, Membership, MembershipFuture, NodeView, UnlockError},
+    membership::{
+        InitError, JoinError, LeaveError, ManagerView, Membership, MembershipFuture, NodeView,
+        UnlockError,
+    },
     supervisor,
 };
 use node_loop::{Command, NodeLoop, STOPPING};
@@ -42,7 +45,9 @@ pub(crate) struct Node {
 
 impl Node {
     /// Restores the state from disk. The caller spawns the returned loop.
-    pub(crate) async fn start(host: HostContext) -> Result<(Self, impl Future<Output = ()> + Send), NodeStartError> {
+    pub(crate) async fn start(
+        host: HostContext,
+    ) -> Result<(Self, impl Future<Output = ()> + Send), NodeStartError> {
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
         let (view, view_rx) = watch::channel(NodeView::default());
         let paths = host.paths.clone();
@@ -57,7 +62,10 @@ impl Node {
         self.send_command(|reply| Command::Stop { reply }).await;
     }
 
-    async fn send_command<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+    async fn send_command<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> Command,
+    ) -> Option<T> {
         let (reply, response) = oneshot::channel();
         self.commands.send(command(reply)).await.ok()?;
         response.await.ok()
@@ -73,7 +81,11 @@ impl Membership for Node {
         Box::pin(supervisor::status(&self.paths.manager_socket))
     }
 
-    fn init(&self, request: InitRequest, backup: Option<Vec<u8>>) -> MembershipFuture<'_, Result<NodeId, InitError>> {
+    fn init(
+        &self,
+        request: InitRequest,
+        backup: Option<Vec<u8>>,
+    ) -> MembershipFuture<'_, Result<NodeId, InitError>> {
         let call = self.send_command(|reply| Command::Init(Box::new(request), backup, reply));
         Box::pin(async { call.await.unwrap_or(Err(InitError::Interrupted(STOPPING))) })
     }
@@ -92,8 +104,10 @@ impl Membership for Node {
         Box::pin(async move {
             supervisor::unlock(&self.paths.manager_socket, &key).await?;
             let mut view = self.view.clone();
-            let ready = view
-                .wait_for(|view| matches!(view.manager, ManagerView::Ready | ManagerView::None) && view.state != LocalNodeState::Pending);
+            let ready = view.wait_for(|view| {
+                matches!(view.manager, ManagerView::Ready | ManagerView::None)
+                    && view.state != LocalNodeState::Pending
+            });
             if timeout(UNLOCK_TIMEOUT, ready).await.is_err() {
                 tracing::info!("the manager was unlocked, and the node is not active yet");
             }

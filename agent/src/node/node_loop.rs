@@ -48,7 +48,8 @@ pub(crate) enum State {
     Member(Box<Member>),
     /// The node is a member, but its private key is sealed.
     Locked(Box<LockedMember>),
-    /// The membership is unusable, and the node can only leave. The loop retries the leave at `retry_at`.
+    /// The membership is unusable, and the node can only leave. The loop retries the leave at
+    /// `retry_at`.
     Failed {
         record: Box<NodeRecord>,
         error: String,
@@ -67,9 +68,20 @@ pub(crate) struct InitAttempt {
 /// A client request that waits for a state change.
 pub(crate) enum PendingRequest {
     None,
-    Init { node_id: NodeId, until: Instant, reply: oneshot::Sender<Result<NodeId, InitError>> },
-    Join { until: Instant, reply: oneshot::Sender<Result<(), JoinError>> },
-    NewCluster { node_id: NodeId, until: Instant, reply: oneshot::Sender<Result<NodeId, InitError>> },
+    Init {
+        node_id: NodeId,
+        until: Instant,
+        reply: oneshot::Sender<Result<NodeId, InitError>>,
+    },
+    Join {
+        until: Instant,
+        reply: oneshot::Sender<Result<(), JoinError>>,
+    },
+    NewCluster {
+        node_id: NodeId,
+        until: Instant,
+        reply: oneshot::Sender<Result<NodeId, InitError>>,
+    },
 }
 
 pub(crate) struct NodeLoop {
@@ -91,11 +103,17 @@ enum Event {
 }
 
 impl NodeLoop {
-    pub(super) fn new(host: HostContext, commands: mpsc::Receiver<Command>, view: watch::Sender<NodeView>, state: State) -> Self {
+    pub(super) fn new(
+        host: HostContext,
+        commands: mpsc::Receiver<Command>,
+        view: watch::Sender<NodeView>,
+        state: State,
+    ) -> Self {
         Self { host, commands, view, state, pending: PendingRequest::None, replies: Vec::new() }
     }
 
-    /// Defers a reply until the view is published, so that the client's next request sees the result.
+    /// Defers a reply until the view is published, so that the client's next request sees the
+    /// result.
     pub(crate) fn reply<T: Send + 'static>(&mut self, to: oneshot::Sender<T>, response: T) {
         self.replies.push(Box::new(move || drop(to.send(response))));
     }
@@ -115,15 +133,21 @@ impl NodeLoop {
                     return;
                 }
                 Event::Joined(result) => self.finish_join(result),
-                Event::Command(Some(Command::Init(request, None, reply))) if request.force_new_cluster => {
+                Event::Command(Some(Command::Init(request, None, reply)))
+                    if request.force_new_cluster =>
+                {
                     self.force_new_cluster(*request, reply).await
                 }
-                Event::Command(Some(Command::Init(request, backup, reply))) => self.init(*request, backup, reply).await,
+                Event::Command(Some(Command::Init(request, backup, reply))) => {
+                    self.init(*request, backup, reply).await
+                }
                 Event::Command(Some(Command::Reconnect(request, reply))) => {
                     let result = async { self.require_member()?.reconnect(request).await }.await;
                     self.reply(reply, result);
                 }
-                Event::Command(Some(Command::Join(request, reply))) => self.join(request, reply).await,
+                Event::Command(Some(Command::Join(request, reply))) => {
+                    self.join(request, reply).await
+                }
                 Event::Command(Some(Command::Leave { force, reply })) => {
                     let result = self.leave(force).await;
                     self.reply(reply, result);
@@ -142,14 +166,16 @@ impl NodeLoop {
     async fn next_event(&mut self) -> Event {
         let request_deadline = match &self.pending {
             PendingRequest::None => None,
-            PendingRequest::Init { until, .. } | PendingRequest::Join { until, .. } | PendingRequest::NewCluster { until, .. } => {
-                Some(*until)
-            }
+            PendingRequest::Init { until, .. }
+            | PendingRequest::Join { until, .. }
+            | PendingRequest::NewCluster { until, .. } => Some(*until),
         };
         let due = match &self.state {
             State::Initializing(init) => Some(init.deadline),
             State::Failed { retry_at, .. } => *retry_at,
-            State::Inactive { .. } | State::Joining(_) | State::Member(_) | State::Locked(_) => None,
+            State::Inactive { .. } | State::Joining(_) | State::Member(_) | State::Locked(_) => {
+                None
+            }
         };
         let change = async {
             match &mut self.state {
@@ -161,7 +187,9 @@ impl NodeLoop {
                     }
                     Event::Changed
                 }
-                State::Joining(task) => Event::Joined(task.await.unwrap_or_else(|error| Err(JoinError::State(error.to_string())))),
+                State::Joining(task) => Event::Joined(
+                    task.await.unwrap_or_else(|error| Err(JoinError::State(error.to_string()))),
+                ),
                 State::Member(member) => match member.changed().await {
                     Ok(()) => Event::Changed,
                     Err(ended) => Event::Broken(ended),
@@ -188,14 +216,23 @@ impl NodeLoop {
                 let state = init.manager.state.borrow_and_update().clone();
                 match state {
                     ManagerState::Ready(status) => self.finish_init(&status).await,
-                    ManagerState::Failed(error) => self.roll_back_init(InitError::Manager(error)).await,
+                    ManagerState::Failed(error) => {
+                        self.roll_back_init(InitError::Manager(error)).await
+                    }
                     ManagerState::NotMember => {
-                        self.roll_back_init(InitError::Manager("the new manager is not a Raft member".to_owned())).await;
+                        self.roll_back_init(InitError::Manager(
+                            "the new manager is not a Raft member".to_owned(),
+                        ))
+                        .await;
                     }
                     ManagerState::Starting if init.deadline <= Instant::now() => {
-                        let manager = crate::supervisor::ProcessIdentity::of_lock_holder(&self.host.paths.manager_lock);
+                        let manager = crate::supervisor::ProcessIdentity::of_lock_holder(
+                            &self.host.paths.manager_lock,
+                        );
                         if let PendingRequest::Init { until, .. } = &mut self.pending
-                            && manager.is_some_and(|manager| manager.is_starved(init.started_at.elapsed()))
+                            && manager.is_some_and(|manager| {
+                                manager.is_starved(init.started_at.elapsed())
+                            })
                         {
                             init.deadline = Instant::now() + INIT_TIMEOUT;
                             *until = init.deadline;
@@ -226,7 +263,11 @@ impl NodeLoop {
     fn publish(&self) {
         let view = match &self.state {
             State::Inactive { error } if error.is_empty() => NodeView::default(),
-            State::Inactive { error } => NodeView { state: LocalNodeState::Error, error: error.clone(), ..NodeView::default() },
+            State::Inactive { error } => NodeView {
+                state: LocalNodeState::Error,
+                error: error.clone(),
+                ..NodeView::default()
+            },
             State::Initializing(init) => NodeView {
                 state: LocalNodeState::Pending,
                 manager: ManagerView::NotReady,
@@ -254,14 +295,21 @@ impl NodeLoop {
         match std::mem::replace(&mut self.pending, PendingRequest::None) {
             PendingRequest::None => {}
             PendingRequest::Init { node_id, until, reply } => match &self.state {
-                State::Member(member) if is_active || (until <= now && member.is_manager_ready()) => {
+                State::Member(member)
+                    if is_active || (until <= now && member.is_manager_ready()) =>
+                {
                     if !is_active {
-                        tracing::warn!(reason = member.session_error(), "the swarm was created, but this node has no session yet");
+                        tracing::warn!(
+                            reason = member.session_error(),
+                            "the swarm was created, but this node has no session yet"
+                        );
                     }
                     drop(reply.send(Ok(node_id)));
                 }
                 State::Member(_) if until <= now => {
-                    drop(reply.send(Err(InitError::Manager("the manager failed after it became ready".to_owned()))));
+                    drop(reply.send(Err(InitError::Manager(
+                        "the manager failed after it became ready".to_owned(),
+                    ))));
                 }
                 _ => self.pending = PendingRequest::Init { node_id, until, reply },
             },
@@ -278,7 +326,11 @@ impl NodeLoop {
                 }
                 _ if until <= now => {
                     let error = self.view.borrow().error.clone();
-                    let reason = if error.is_empty() { "the manager is not ready yet".to_owned() } else { error };
+                    let reason = if error.is_empty() {
+                        "the manager is not ready yet".to_owned()
+                    } else {
+                        error
+                    };
                     drop(reply.send(Err(InitError::Manager(reason))));
                 }
                 _ => self.pending = PendingRequest::NewCluster { node_id, until, reply },
@@ -293,7 +345,9 @@ impl NodeLoop {
             PendingRequest::Init { reply, .. } | PendingRequest::NewCluster { reply, .. } => {
                 drop(reply.send(Err(InitError::Interrupted(STOPPING))))
             }
-            PendingRequest::Join { reply, .. } => drop(reply.send(Err(JoinError::Interrupted(STOPPING)))),
+            PendingRequest::Join { reply, .. } => {
+                drop(reply.send(Err(JoinError::Interrupted(STOPPING))))
+            }
         }
         match std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
             State::Inactive { .. } | State::Failed { .. } => {}

@@ -28,7 +28,8 @@ pub enum NodeStartError {
     Wipe(String),
 }
 
-/// Resumes an interrupted leave, discards an unfinished init or join, or starts the loops of a member.
+/// Resumes an interrupted leave, discards an unfinished init or join, or starts the loops of a
+/// member.
 pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStartError> {
     let file = RecordFile::new(&host.paths.state_dir);
     let record = file.load()?;
@@ -36,12 +37,18 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
     let certificates = CertStore::new(&host.paths.state_dir);
     let stored = certificates.recover().and_then(|()| certificates.load());
     // A sealed key cannot be loaded, so the node id comes from the record.
-    let locked = record.as_ref().and_then(|record| record.node_id).filter(|_| matches!(stored, Err(StoreError::Locked { .. })));
+    let locked = record
+        .as_ref()
+        .and_then(|record| record.node_id)
+        .filter(|_| matches!(stored, Err(StoreError::Locked { .. })));
     let (stored, damage) = match stored {
         Ok(stored) => (stored, "its certificate is missing".to_owned()),
         Err(error) => (None, chain(&error)),
     };
-    let certificate_of = stored.as_ref().and_then(|stored| NodeId::parse(&stored.credentials.identity().node_id).ok()).or(locked);
+    let certificate_of = stored
+        .as_ref()
+        .and_then(|stored| NodeId::parse(&stored.credentials.identity().node_id).ok())
+        .or(locked);
     match (recover_membership(record, certificate_of), stored, certificate_of) {
         (StoredMembership::Member(record), Some(stored), Some(node_id)) => {
             save_recovered(&file, on_disk.as_ref(), &record);
@@ -50,22 +57,32 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         }
         (StoredMembership::Member(record), None, Some(node_id)) => {
             // A locked node runs no worker, but dockerd restarts its standalone containers.
-            match worker::load_last_assignment(host.paths.worker.clone(), node_id, &*host.executor).await {
+            match worker::load_last_assignment(host.paths.worker.clone(), node_id, &*host.executor)
+                .await
+            {
                 Ok(config) => drop(host.networks.config_tx().send_replace(config)),
-                Err(error) => tracing::warn!(error = %chain(&error), "cluster networks are unavailable until this node is unlocked"),
+                Err(error) => {
+                    tracing::warn!(error = %chain(&error), "cluster networks are unavailable until this node is unlocked")
+                }
             }
             Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id))))
         }
         (StoredMembership::Member(record) | StoredMembership::CertificateMissing(record), ..) => {
-            let error = format!("this node cannot take part in its swarm: {damage}. Leave the swarm and join again.");
+            let error = format!(
+                "this node cannot take part in its swarm: {damage}. Leave the swarm and join again."
+            );
             tracing::error!(error, "this node's swarm state is damaged");
             stop_orphaned_manager(&host.config, &host.paths).await;
             Ok(State::Failed { record: Box::new(record), error, retry_at: None })
         }
         (StoredMembership::Leaving(record), stored, _) => {
             tracing::info!("resuming an interrupted leave");
-            // With two managers the membership change needs both, so a running manager leaves Raft before it is stopped.
-            if stored.as_ref().is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager) {
+            // With two managers the membership change needs both, so a running manager leaves Raft
+            // before it is stopped.
+            if stored
+                .as_ref()
+                .is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager)
+            {
                 supervisor::leave_raft(&host.paths.manager_socket).await;
             }
             stop_orphaned_manager(&host.config, &host.paths).await;
@@ -75,9 +92,13 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         }
         (StoredMembership::NotMember, ..) => {
             stop_orphaned_manager(&host.config, &host.paths).await;
-            // A leave removes the record last, so a manager's state without a record was not given up by the operator.
+            // A leave removes the record last, so a manager's state without a record was not given
+            // up by the operator.
             if on_disk.is_none() && host.paths.manager.epoch().is_some() {
-                host.paths.manager.stage_identity().map_err(|error| NodeStartError::Wipe(error.to_string()))?;
+                host.paths
+                    .manager
+                    .stage_identity()
+                    .map_err(|error| NodeStartError::Wipe(error.to_string()))?;
             }
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
@@ -88,7 +109,8 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
     }
 }
 
-/// Saves the record if recovery changed it. A full disk does not stop the member, because the next start recovers the same record.
+/// Saves the record if recovery changed it. A full disk does not stop the member, because the next
+/// start recovers the same record.
 fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &NodeRecord) {
     if on_disk == Some(recovered) {
         return;
@@ -98,9 +120,11 @@ fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &N
     }
 }
 
-/// Removes the local manager from the Raft membership after an interrupted leave, so that it no longer counts towards the quorum.
+/// Removes the local manager from the Raft membership after an interrupted leave, so that it no
+/// longer counts towards the quorum.
 ///
-/// Tries every manager, because only the leader can do it. The request is idempotent. The node leaves even if it fails.
+/// Tries every manager, because only the leader can do it. The request is idempotent. The node
+/// leaves even if it fails.
 async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
     let Some(StoredIdentity { roots, credentials }) = stored else { return };
     let Ok(local_id) = NodeId::parse(&credentials.identity().node_id) else { return };
@@ -110,9 +134,12 @@ async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
     let identity = Arc::new(LiveIdentity::new(credentials));
     let call = async {
         for addr in record.other_manager_addrs(Some(local_id)) {
-            match manager_requests::leave_raft(&addr, Arc::clone(&identity), &roots, local_id).await {
+            match manager_requests::leave_raft(&addr, Arc::clone(&identity), &roots, local_id).await
+            {
                 Ok(()) => return,
-                Err(error) => tracing::info!(addr, %error, "a manager did not remove this node from the Raft membership"),
+                Err(error) => {
+                    tracing::info!(addr, %error, "a manager did not remove this node from the Raft membership")
+                }
             }
         }
     };

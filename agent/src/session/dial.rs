@@ -23,7 +23,11 @@ const SEND_QUEUE: usize = 16;
 /// The transport of sessions: TLS in the daemon, a virtual network in the simulation.
 pub trait Dialer: Send + Sync + 'static {
     /// Opens a stream whose request body starts with `first`. The caller sets the timeout.
-    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<SessionStream, SessionEnd>>;
+    fn open<'a>(
+        &'a self,
+        addr: &'a str,
+        first: Bytes,
+    ) -> BoxFuture<'a, Result<SessionStream, SessionEnd>>;
 }
 
 /// Dropping `outgoing` closes the agent's half of the stream.
@@ -40,8 +44,8 @@ pub struct TlsDialer {
     pub epoch_guard: Option<EpochGuard>,
 }
 
-/// Keeps a host with a manager's state out of a newer epoch that only a hint or a fallback address leads to. That epoch may come from an
-/// old backup.
+/// Keeps a host with a manager's state out of a newer epoch that only a hint or a fallback address
+/// leads to. That epoch may come from an old backup.
 pub struct EpochGuard {
     pub(crate) manager_dir: ManagerDir,
     /// Includes the address that the operator gave to `swarm reconnect`.
@@ -50,16 +54,28 @@ pub struct EpochGuard {
 
 impl EpochGuard {
     fn permits(&self, addr: &str, epoch: u64) -> bool {
-        self.managers.borrow().iter().any(|known| known.addr == addr) || !self.manager_dir.is_older_than(epoch)
+        self.managers.borrow().iter().any(|known| known.addr == addr)
+            || !self.manager_dir.is_older_than(epoch)
     }
 }
 
 impl Dialer for TlsDialer {
-    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<SessionStream, SessionEnd>> {
+    fn open<'a>(
+        &'a self,
+        addr: &'a str,
+        first: Bytes,
+    ) -> BoxFuture<'a, Result<SessionStream, SessionEnd>> {
         Box::pin(async move {
             let failed = |error: RpcError| session_end(&error, addr);
-            let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-            let connected = Connection::open(addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await;
+            let config =
+                swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
+            let connected = Connection::open(
+                addr,
+                config.into(),
+                swarm_pki::manager_server_name(),
+                ConnectOptions::AGENT,
+            )
+            .await;
             let mut connection = connected.map_err(|error| match failed(error) {
                 SessionEnd::TryAnotherManager(reason) => SessionEnd::Unreachable(reason),
                 other => other,
@@ -72,12 +88,18 @@ impl Dialer for TlsDialer {
             }
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
-            let sent = connection.send(Method::POST, paths::SESSION, headers::MSGPACK, chunk_body(queue));
+            let sent =
+                connection.send(Method::POST, paths::SESSION, headers::MSGPACK, chunk_body(queue));
             let response = sent.await.map_err(failed)?;
             let incoming = BodyStream::new(response.into_body()).filter_map(move |frame| {
                 // Keeps the connection open as long as the stream exists.
                 let _open = &connection;
-                ready(frame.map_err(|error| error.to_string()).map(|frame| frame.into_data().ok()).transpose())
+                ready(
+                    frame
+                        .map_err(|error| error.to_string())
+                        .map(|frame| frame.into_data().ok())
+                        .transpose(),
+                )
             });
             Ok(SessionStream { outgoing, incoming: incoming.boxed() })
         })
@@ -87,7 +109,9 @@ impl Dialer for TlsDialer {
 fn session_end(error: &RpcError, addr: &str) -> SessionEnd {
     match error {
         RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. } => SessionEnd::Removed,
-        RpcError::Status { status: StatusCode::FORBIDDEN, message, .. } => SessionEnd::Refused(message.clone()),
+        RpcError::Status { status: StatusCode::FORBIDDEN, message, .. } => {
+            SessionEnd::Refused(message.clone())
+        }
         RpcError::Clock(fault) => SessionEnd::Clock(*fault),
         other => SessionEnd::TryAnotherManager(format!("no session with {addr}: {other}")),
     }

@@ -1,7 +1,9 @@
-//! Receives [`ManagerHint`] datagrams, through which a node finds a cluster whose managers all have new addresses.
+//! Receives [`ManagerHint`] datagrams, through which a node finds a cluster whose managers all have
+//! new addresses.
 //!
-//! A hint reaches the session only if TLS verifies its manager, so a forged hint cannot disturb the session. The known managers must also
-//! have failed, so a restored copy of a live cluster cannot take its nodes. [`super::EpochGuard`] protects the hosts of managers.
+//! A hint reaches the session only if TLS verifies its manager, so a forged hint cannot disturb the
+//! session. The known managers must also have failed, so a restored copy of a live cluster cannot
+//! take its nodes. [`super::EpochGuard`] protects the hosts of managers.
 
 use super::SessionState;
 use crate::identity::manager_requests;
@@ -16,12 +18,14 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// A node id, the longest host name and a port take 330 bytes. A longer datagram is truncated and then ignored.
+/// A node id, the longest host name and a port take 330 bytes. A longer datagram is truncated and
+/// then ignored.
 const HINT_BYTES_MAX: usize = 1024;
 /// Pauses between attempts to bind a port that another program holds.
 const BIND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Managers that respond but accept no session for this long have lost their quorum. An election takes far less.
+/// Managers that respond but accept no session for this long have lost their quorum. An election
+/// takes far less.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits the connections that a flood of hints causes.
 const HINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -43,7 +47,10 @@ impl HintListener {
             match self.receive().await {
                 Ok(addr) => {
                     if self.should_follow(&addr).await {
-                        tracing::info!(addr, "the known managers failed, and a manager of this swarm announces a new address");
+                        tracing::info!(
+                            addr,
+                            "the known managers failed, and a manager of this swarm announces a new address"
+                        );
                         self.hint_tx.send_replace(addr);
                     }
                     sleep(HINT_INTERVAL_MIN).await;
@@ -56,7 +63,8 @@ impl HintListener {
         }
     }
 
-    /// Returns the next unknown address. Closing the socket afterwards keeps stale hints from queueing up.
+    /// Returns the next unknown address. Closing the socket afterwards keeps stale hints from
+    /// queueing up.
     async fn receive(&self) -> io::Result<String> {
         let socket = UdpSocket::bind(&self.listen_addr).await?;
         let mut datagram = [0; HINT_BYTES_MAX];
@@ -76,8 +84,14 @@ impl HintListener {
             return false;
         }
         let known = self.managers.borrow().clone();
-        if join_all(known.iter().map(|manager| self.responds(&manager.addr))).await.contains(&true) {
-            return timeout(SESSION_TIMEOUT, self.session.wait_for(|state| state.manager.is_some())).await.is_err();
+        if join_all(known.iter().map(|manager| self.responds(&manager.addr))).await.contains(&true)
+        {
+            return timeout(
+                SESSION_TIMEOUT,
+                self.session.wait_for(|state| state.manager.is_some()),
+            )
+            .await
+            .is_err();
         }
         // A new list shows that the session works.
         *self.managers.borrow() == known

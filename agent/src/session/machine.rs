@@ -3,8 +3,9 @@
 use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
 use swarm_protocol::{
-    Assignment, CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, Hello, LogSubscription, NodeConfig, PROTOCOL_VERSION,
-    StatusReport, encode, images::ImageQuery, node_stream::StreamCall,
+    Assignment, CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, Hello,
+    LogSubscription, NodeConfig, PROTOCOL_VERSION, StatusReport, encode, images::ImageQuery,
+    node_stream::StreamCall,
 };
 use swarm_types::{
     Nanos, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
@@ -44,7 +45,8 @@ pub enum Event {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     Send(FromAgent),
-    /// The manager accepted the session, with this heartbeat period. All statuses must be reported again.
+    /// The manager accepted the session, with this heartbeat period. All statuses must be reported
+    /// again.
     Accepted(Duration),
     /// `None` if the manager's clock is known to be wrong.
     ManagerClock(Option<Timestamp>),
@@ -91,7 +93,8 @@ pub enum SessionEnd {
     Removed,
     /// Retrying fails until the operator intervenes.
     Refused(String),
-    /// The manager's certificate has expired according to this host's clock. Another manager's may not have.
+    /// The manager's certificate has expired according to this host's clock. Another manager's may
+    /// not have.
     Clock(ClockFault),
     Stopped,
 }
@@ -107,7 +110,8 @@ enum Phase {
 pub struct SessionMachine {
     phase: Phase,
     config_generation: Generation,
-    /// The unacknowledged batch and its sequence number. Only one is in flight, so later changes are merged.
+    /// The unacknowledged batch and its sequence number. Only one is in flight, so later changes
+    /// are merged.
     batch: Option<(u64, Vec<StatusReport>)>,
     next_seq: u64,
     has_new_statuses: bool,
@@ -147,8 +151,14 @@ impl SessionMachine {
             has_images: services.has_images,
             accepts_large_frames: true,
         };
-        let machine =
-            Self { phase: Phase::AwaitingWelcome, config_generation, batch: None, next_seq: 1, has_new_statuses: false, description };
+        let machine = Self {
+            phase: Phase::AwaitingWelcome,
+            config_generation,
+            batch: None,
+            next_seq: 1,
+            has_new_statuses: false,
+            description,
+        };
         (machine, Effect::Send(FromAgent::Hello(Box::new(hello))))
     }
 
@@ -172,10 +182,14 @@ impl SessionMachine {
             (Phase::Open, Event::Reports(reports)) => self.report(reports),
             (Phase::Open, Event::HeartbeatDue) => vec![Effect::Send(FromAgent::Heartbeat)],
             (Phase::Open, Event::Description(description)) => self.describe(*description),
-            (Phase::Open, Event::Problems(problems)) => vec![Effect::Send(FromAgent::Problems(truncate_problems(problems)))],
+            (Phase::Open, Event::Problems(problems)) => {
+                vec![Effect::Send(FromAgent::Problems(truncate_problems(problems)))]
+            }
             (Phase::Open, Event::Copies(reports)) if reports.is_empty() => vec![],
             (Phase::Open, Event::Copies(reports)) => vec![Effect::Send(FromAgent::Copies(reports))],
-            (Phase::Open, Event::NetworksApplied(generation)) => vec![Effect::Send(FromAgent::Applied { generation })],
+            (Phase::Open, Event::NetworksApplied(generation)) => {
+                vec![Effect::Send(FromAgent::Applied { generation })]
+            }
             (Phase::Open, Event::Assigned(Ok(()))) => vec![],
             // The next session starts with a complete assignment.
             (Phase::Open, Event::Assigned(Err(error))) => self.end(SessionEnd::Reconnect(error)),
@@ -187,11 +201,14 @@ impl SessionMachine {
             Event::Received(FromManager::Welcome { session_id: _, heartbeat_period, clock }) => {
                 self.phase = Phase::Open;
                 let accepted = [Effect::Accepted(period(heartbeat_period)), Effect::CollectReports];
-                accepted.into_iter().chain(clock.map(|time| Effect::ManagerClock(Some(time)))).collect()
+                accepted
+                    .into_iter()
+                    .chain(clock.map(|time| Effect::ManagerClock(Some(time))))
+                    .collect()
             }
-            Event::Received(_) => {
-                self.end(SessionEnd::TryAnotherManager("the manager sent a message before it accepted the session".to_owned()))
-            }
+            Event::Received(_) => self.end(SessionEnd::TryAnotherManager(
+                "the manager sent a message before it accepted the session".to_owned(),
+            )),
             // Changes since the Hello are sent after the session is open.
             Event::Description(_)
             | Event::Problems(_)
@@ -207,7 +224,9 @@ impl SessionMachine {
 
     fn receive(&mut self, message: FromManager) -> Vec<Effect> {
         match message {
-            FromManager::Node(node_config) if node_config.generation < self.config_generation => vec![],
+            FromManager::Node(node_config) if node_config.generation < self.config_generation => {
+                vec![]
+            }
             FromManager::Node(node_config) => {
                 self.config_generation = node_config.generation;
                 vec![Effect::Configure(node_config)]
@@ -216,16 +235,27 @@ impl SessionMachine {
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
             FromManager::OpenStream(call) => vec![Effect::OpenStream(call)],
             FromManager::ListImages { request_id } => vec![Effect::ListImages { request_id }],
-            FromManager::FindImage { request_id, query } => vec![Effect::FindImage { request_id, query }],
-            FromManager::ReportUsage { volumes_revision } => vec![Effect::ReportUsage { volumes_revision }],
-            FromManager::ReportSelectedUsage(selection) => vec![Effect::ReportSelectedUsage(selection)],
+            FromManager::FindImage { request_id, query } => {
+                vec![Effect::FindImage { request_id, query }]
+            }
+            FromManager::ReportUsage { volumes_revision } => {
+                vec![Effect::ReportUsage { volumes_revision }]
+            }
+            FromManager::ReportSelectedUsage(selection) => {
+                vec![Effect::ReportSelectedUsage(selection)]
+            }
             FromManager::StatusesAcked { seq } => self.acknowledge(seq),
             FromManager::Diagnose { request_id, network, run_checks } => {
-                vec![Effect::Diagnose { request_id, request: DiagnoseRequest { network, run_checks } }]
+                vec![Effect::Diagnose {
+                    request_id,
+                    request: DiagnoseRequest { network, run_checks },
+                }]
             }
             FromManager::HeartbeatPeriod(nanos) => vec![Effect::HeartbeatPeriod(period(nanos))],
             FromManager::Clock(time) => vec![Effect::ManagerClock(time)],
-            FromManager::Welcome { .. } => self.end(SessionEnd::TryAnotherManager("the manager accepted the session twice".to_owned())),
+            FromManager::Welcome { .. } => self.end(SessionEnd::TryAnotherManager(
+                "the manager accepted the session twice".to_owned(),
+            )),
             FromManager::Close(reason) => self.end(closed(reason)),
         }
     }
@@ -238,7 +268,8 @@ impl SessionMachine {
         vec![Effect::CollectReports]
     }
 
-    /// Sends as many statuses as fit into one message. The rest is collected again after the acknowledgement.
+    /// Sends as many statuses as fit into one message. The rest is collected again after the
+    /// acknowledgement.
     fn report(&mut self, mut reports: Vec<StatusReport>) -> Vec<Effect> {
         if reports.is_empty() {
             return vec![];
@@ -312,7 +343,9 @@ fn closed(reason: CloseReason) -> SessionEnd {
         CloseReason::TryAnotherManager(reason) => SessionEnd::TryAnotherManager(reason),
         CloseReason::Removed => SessionEnd::Removed,
         CloseReason::Refused(reason) => SessionEnd::Refused(reason),
-        CloseReason::Replaced => SessionEnd::TryAnotherManager("a newer session of this node took over".to_owned()),
+        CloseReason::Replaced => {
+            SessionEnd::TryAnotherManager("a newer session of this node took over".to_owned())
+        }
         CloseReason::TooSlow => SessionEnd::Reconnect("this node fell behind".to_owned()),
     }
 }
@@ -337,14 +370,23 @@ mod tests {
             None,
             NodeServices::default(),
         );
-        let Effect::Send(FromAgent::Hello(hello)) = first else { panic!("the first message is a Hello") };
-        assert_eq!((hello.protocol, hello.node_id, hello.generation), (PROTOCOL_VERSION, node_id, Generation::of(5)));
+        let Effect::Send(FromAgent::Hello(hello)) = first else {
+            panic!("the first message is a Hello")
+        };
+        assert_eq!(
+            (hello.protocol, hello.node_id, hello.generation),
+            (PROTOCOL_VERSION, node_id, Generation::of(5))
+        );
         machine
     }
 
     fn open() -> SessionMachine {
         let mut machine = started();
-        let welcome = FromManager::Welcome { session_id: SessionId::from_random([2; 16]), heartbeat_period: 5_000_000_000, clock: None };
+        let welcome = FromManager::Welcome {
+            session_id: SessionId::from_random([2; 16]),
+            heartbeat_period: 5_000_000_000,
+            clock: None,
+        };
         let effects = machine.step(Event::Received(welcome));
         assert_eq!(effects, [Effect::Accepted(Duration::from_secs(5)), Effect::CollectReports]);
         machine
@@ -377,21 +419,33 @@ mod tests {
         assert_eq!(acknowledged, [Effect::Acknowledged(vec![report(1)]), Effect::CollectReports]);
         let sent = machine.step(Event::Reports(vec![report(2)]));
         assert_eq!(sent, [Effect::Send(FromAgent::Statuses { seq: 2, reports: vec![report(2)] })]);
-        assert_eq!(machine.step(Event::Received(FromManager::StatusesAcked { seq: 2 })), [Effect::Acknowledged(vec![report(2)])]);
+        assert_eq!(
+            machine.step(Event::Received(FromManager::StatusesAcked { seq: 2 })),
+            [Effect::Acknowledged(vec![report(2)])]
+        );
         assert_eq!(machine.step(Event::Reports(vec![])), []);
     }
 
     #[test]
     fn statuses_are_split_to_fit_the_message_limit() {
         let mut machine = open();
-        let long = |n: u8| StatusReport { status: TaskStatus { err: "x".repeat(62_000), ..TaskStatus::default() }, ..report(n) };
+        let long = |n: u8| StatusReport {
+            status: TaskStatus { err: "x".repeat(62_000), ..TaskStatus::default() },
+            ..report(n)
+        };
         let mut unreported: Vec<StatusReport> = (0..170).map(long).collect();
         let mut effects = machine.step(Event::Reports(unreported.clone()));
         while let [Effect::Send(FromAgent::Statuses { seq, reports })] = &effects[..] {
-            let message = encode(&FromAgent::Statuses { seq: *seq, reports: reports.clone() }).expect("encodes");
-            assert!(!reports.is_empty() && message.len() <= NODE_MESSAGE_BYTES_MAX, "{} bytes", message.len());
+            let message = encode(&FromAgent::Statuses { seq: *seq, reports: reports.clone() })
+                .expect("encodes");
+            assert!(
+                !reports.is_empty() && message.len() <= NODE_MESSAGE_BYTES_MAX,
+                "{} bytes",
+                message.len()
+            );
             unreported.drain(..reports.len());
-            let acknowledged = machine.step(Event::Received(FromManager::StatusesAcked { seq: *seq }));
+            let acknowledged =
+                machine.step(Event::Received(FromManager::StatusesAcked { seq: *seq }));
             assert_eq!(acknowledged.contains(&Effect::CollectReports), !unreported.is_empty());
             effects = machine.step(Event::Reports(unreported.clone()));
         }
@@ -400,17 +454,27 @@ mod tests {
 
     #[test]
     fn a_status_with_all_ports_fits_into_a_message() {
-        let port = swarm_types::PortConfig { name: "x".repeat(99), target_port: 65_535, published_port: 65_535, ..Default::default() };
+        let port = swarm_types::PortConfig {
+            name: "x".repeat(99),
+            target_port: 65_535,
+            published_port: 65_535,
+            ..Default::default()
+        };
         let mut report = report(1);
         report.status.port_status.ports = std::iter::repeat_n(port, 30_000).collect();
         let effects = open().step(Event::Reports(vec![report]));
-        assert!(matches!(&effects[..], [Effect::Send(message)] if encode(message).expect("encodes").len() <= NODE_MESSAGE_BYTES_MAX));
+        assert!(
+            matches!(&effects[..], [Effect::Send(message)] if encode(message).expect("encodes").len() <= NODE_MESSAGE_BYTES_MAX)
+        );
     }
 
     #[test]
     fn problems_are_truncated_to_the_status_limit() {
         let effects = open().step(Event::Problems(vec!["x".repeat(STATUS_TEXT_BYTES_MAX / 2); 9]));
-        assert!(matches!(&effects[..], [Effect::Send(FromAgent::Problems(problems))] if problems.len() == 2), "{effects:?}");
+        assert!(
+            matches!(&effects[..], [Effect::Send(FromAgent::Problems(problems))] if problems.len() == 2),
+            "{effects:?}"
+        );
     }
 
     #[test]
@@ -447,12 +511,21 @@ mod tests {
             other => panic!("expected an end, got {other:?}"),
         };
         assert_eq!(closed(CloseReason::Removed), SessionEnd::Removed);
-        assert_eq!(closed(CloseReason::TryAnotherManager("x".into())), SessionEnd::TryAnotherManager("x".into()));
+        assert_eq!(
+            closed(CloseReason::TryAnotherManager("x".into())),
+            SessionEnd::TryAnotherManager("x".into())
+        );
         assert!(matches!(closed(CloseReason::TooSlow), SessionEnd::Reconnect(_)));
         assert!(matches!(closed(CloseReason::Replaced), SessionEnd::TryAnotherManager(_)));
         let premature = started().step(Event::Received(node_config(9)));
         assert!(matches!(premature[..], [Effect::End(SessionEnd::TryAnotherManager(_))]));
         let stopped = open().step(Event::Stop("bye".into()));
-        assert_eq!(stopped, [Effect::Send(FromAgent::Goodbye { reason: "bye".into() }), Effect::End(SessionEnd::Stopped)]);
+        assert_eq!(
+            stopped,
+            [
+                Effect::Send(FromAgent::Goodbye { reason: "bye".into() }),
+                Effect::End(SessionEnd::Stopped)
+            ]
+        );
     }
 }

@@ -1,10 +1,12 @@
 //! The agent's side of the session with a manager.
 //!
-//! [`machine`] makes the decisions, `run` performs them, [`manager_selection`] picks the next manager, and `dial` connects to it.
+//! [`machine`] makes the decisions, `run` performs them, [`manager_selection`] picks the next
+//! manager, and `dial` connects to it.
 //!
 //! Invariants:
 //! - The agent resends each task status until a manager acknowledges it.
-//! - The agent rejects assignments and node configurations that are older than the generation it has.
+//! - The agent rejects assignments and node configurations that are older than the generation it
+//!   has.
 //! - Losing all managers changes nothing on this host.
 
 mod dial;

@@ -1,4 +1,5 @@
-//! The session loop: connects to a manager, feeds events to the state machine, performs its effects, and reconnects.
+//! The session loop: connects to a manager, feeds events to the state machine, performs its
+//! effects, and reconnects.
 
 use super::{
     dial::{Dialer, SessionStream},
@@ -15,13 +16,16 @@ use std::{
 };
 use swarm_pki::ClockFault;
 use swarm_protocol::{
-    COPY_REPORTS_MAX, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LARGE_FRAME_BYTES_MAX, LogSubscription,
-    NodeConfig, encode, encode_with_max,
+    COPY_REPORTS_MAX, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation,
+    LARGE_FRAME_BYTES_MAX, LogSubscription, NodeConfig, encode, encode_with_max,
     images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
     usage::{UsageReport, UsageSelection, VolumeList},
 };
-use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
+use swarm_types::{
+    NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint,
+    limits::NODE_MESSAGE_BYTES_MAX,
+};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout},
@@ -30,8 +34,8 @@ use tokio_util::sync::CancellationToken;
 
 /// A manager opens the stream without any work.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The manager commits the registration first, and another attempt would only queue behind that. It redirects the agent if it has no
-/// leader, and the pings of the connection detect its death.
+/// The manager commits the registration first, and another attempt would only queue behind that. It
+/// redirects the agent if it has no leader, and the pings of the connection detect its death.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(30);
 /// The session ends if the manager does not read for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,8 +44,9 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
 /// These delays are long because only the operator can fix the cause.
 const REFUSED_DELAY: Duration = Duration::from_secs(30);
 const REMOVED_DELAY: Duration = Duration::from_secs(300);
-/// Caps the delay when the host may be partitioned: a manager is unreachable, or the local manager redirects the agent. After a partition
-/// the host sends packets to removed tasks until it has a session again.
+/// Caps the delay when the host may be partitioned: a manager is unreachable, or the local manager
+/// redirects the agent. After a partition the host sends packets to removed tasks until it has a
+/// session again.
 const PARTITION_DELAY_MAX: Duration = Duration::from_millis(300);
 /// A larger difference from the manager's clock is reported. The agent needs no better accuracy.
 const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
@@ -92,7 +97,8 @@ pub struct Session<T> {
     /// `None` lets the manager use the source address of the session.
     pub data_path_addr: Option<IpAddr>,
     pub tunnel: Option<TunnelEndpoint>,
-    /// The generation up to which DNS and load balancing are programmed; `None` without a data plane.
+    /// The generation up to which DNS and load balancing are programmed; `None` without a data
+    /// plane.
     pub applied_generation: Option<watch::Receiver<Generation>>,
     /// `None` without a data plane.
     pub network_inspector: Option<Arc<dyn NetworkInspector>>,
@@ -108,7 +114,8 @@ pub struct Session<T> {
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
     pub stored_fallback_addrs: Vec<String>,
-    /// The verified address of a manager. Each one interrupts a session or an attempt with another manager.
+    /// The verified address of a manager. Each one interrupts a session or an attempt with another
+    /// manager.
     pub hint_rx: Option<watch::Receiver<String>>,
     /// In order of preference.
     pub local_manager_addrs: watch::Receiver<Vec<String>>,
@@ -195,12 +202,18 @@ impl<T: TaskWorker> Session<T> {
             let delay = match &ended {
                 SessionEnd::Stopped => return,
                 // A failed fallback must not delay the next known manager.
-                SessionEnd::TryAnotherManager(_) | SessionEnd::Unreachable(_) if is_fallback => Duration::ZERO,
-                SessionEnd::TryAnotherManager(_) if is_local => backoff.next_jittered_delay(rand::random()).min(PARTITION_DELAY_MAX),
-                SessionEnd::Unreachable(_) => backoff.next_jittered_delay(rand::random()).min(PARTITION_DELAY_MAX),
-                SessionEnd::TryAnotherManager(_) | SessionEnd::Clock(_) | SessionEnd::Reconnect(_) => {
-                    backoff.next_jittered_delay(rand::random())
+                SessionEnd::TryAnotherManager(_) | SessionEnd::Unreachable(_) if is_fallback => {
+                    Duration::ZERO
                 }
+                SessionEnd::TryAnotherManager(_) if is_local => {
+                    backoff.next_jittered_delay(rand::random()).min(PARTITION_DELAY_MAX)
+                }
+                SessionEnd::Unreachable(_) => {
+                    backoff.next_jittered_delay(rand::random()).min(PARTITION_DELAY_MAX)
+                }
+                SessionEnd::TryAnotherManager(_)
+                | SessionEnd::Clock(_)
+                | SessionEnd::Reconnect(_) => backoff.next_jittered_delay(rand::random()),
                 SessionEnd::Refused(_) => REFUSED_DELAY,
                 SessionEnd::Removed => REMOVED_DELAY,
             };
@@ -224,14 +237,16 @@ impl<T: TaskWorker> Session<T> {
         let managers = self.managers.borrow_and_update().clone();
         let local = self.local_manager_addrs.borrow();
         let local = manager_selection::LocalManager { node_id: self.node_id, addrs: &local };
-        manager_selection::dial_order(local, &managers, previous.as_deref(), |bound| rand::random_range(0..bound))
+        manager_selection::dial_order(local, &managers, previous.as_deref(), |bound| {
+            rand::random_range(0..bound)
+        })
     }
 
     fn fallback_addrs(&self) -> Vec<String> {
-        self.node_config
-            .borrow()
-            .as_ref()
-            .map_or_else(|| self.stored_fallback_addrs.clone(), |node_config| node_config.fallback_addrs.clone())
+        self.node_config.borrow().as_ref().map_or_else(
+            || self.stored_fallback_addrs.clone(),
+            |node_config| node_config.fallback_addrs.clone(),
+        )
     }
 
     fn publish_end(&self, end: &SessionEnd) {
@@ -243,7 +258,10 @@ impl<T: TaskWorker> Session<T> {
             | SessionEnd::Refused(reason) => reason.clone(),
             SessionEnd::Clock(fault) => fault.to_string(),
             SessionEnd::Removed => {
-                format!("rpc error: code = PermissionDenied desc = Permission denied: node {} was removed from swarm", self.node_id)
+                format!(
+                    "rpc error: code = PermissionDenied desc = Permission denied: node {} was removed from swarm",
+                    self.node_id
+                )
             }
         };
         tracing::info!(%error, "no session with a manager");
@@ -267,8 +285,11 @@ impl<T: TaskWorker> Session<T> {
                 Err(_) => return (SessionEnd::Stopped, false),
             },
         };
-        let config_generation =
-            self.node_config.borrow().as_ref().map_or(self.stored_config_generation, |node_config| node_config.generation);
+        let config_generation = self
+            .node_config
+            .borrow()
+            .as_ref()
+            .map_or(self.stored_config_generation, |node_config| node_config.generation);
         let (mut machine, hello) = SessionMachine::start(
             self.node_id,
             description,
@@ -300,11 +321,22 @@ impl<T: TaskWorker> Session<T> {
         let welcome_deadline = Instant::now() + WELCOME_TIMEOUT;
         let hello = encode(hello).map_err(|error| SessionEnd::Refused(error.to_string()))?;
         let transport = timeout(OPEN_TIMEOUT, self.dialer.open(addr, hello)).await;
-        let transport = transport.map_err(|_| SessionEnd::Unreachable(format!("{addr} did not accept the session in time")))??;
-        Ok(Stream { transport, decoder: FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX), welcome_deadline })
+        let transport = transport.map_err(|_| {
+            SessionEnd::Unreachable(format!("{addr} did not accept the session in time"))
+        })??;
+        Ok(Stream {
+            transport,
+            decoder: FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX),
+            welcome_deadline,
+        })
     }
 
-    async fn drive(&mut self, machine: &mut SessionMachine, stream: &mut Stream, addr: &str) -> SessionEnd {
+    async fn drive(
+        &mut self,
+        machine: &mut SessionMachine,
+        stream: &mut Stream,
+        addr: &str,
+    ) -> SessionEnd {
         let mut reports = self.tasks.reports_changed();
         let mut copies_rx = self.tasks.copy_reports();
         let welcome_deadline = stream.welcome_deadline;
@@ -380,7 +412,8 @@ impl<T: TaskWorker> Session<T> {
         }
     }
 
-    /// Compares this host's clock with the manager's. Returns whether it has become wrong or correct since the last call.
+    /// Compares this host's clock with the manager's. Returns whether it has become wrong or
+    /// correct since the last call.
     fn clock_fault_changed(&self, manager: Option<&ManagerClock>) -> bool {
         let fault = manager.and_then(|manager| manager.fault_of(SystemTime::now(), Instant::now()));
         self.state.send_if_modified(|state| {
@@ -393,7 +426,11 @@ impl<T: TaskWorker> Session<T> {
     }
 
     fn with_clock_fault(&self, problems: &[String]) -> Vec<String> {
-        problems.iter().cloned().chain(self.state.borrow().clock_fault.map(|fault| fault.to_string())).collect()
+        problems
+            .iter()
+            .cloned()
+            .chain(self.state.borrow().clock_fault.map(|fault| fault.to_string()))
+            .collect()
     }
 
     async fn on_accepted(&mut self, addr: &str) {
@@ -403,20 +440,31 @@ impl<T: TaskWorker> Session<T> {
         }
         tracing::info!(manager = addr, "a manager accepted the session");
         self.tasks.report_all_again().await;
-        self.state.send_replace(SessionState { manager: Some(addr.to_owned()), was_accepted: true, ..SessionState::default() });
+        self.state.send_replace(SessionState {
+            manager: Some(addr.to_owned()),
+            was_accepted: true,
+            ..SessionState::default()
+        });
     }
 
     fn open_stream(&self, mut call: StreamCall) {
         match (call.image.take(), &self.image_server, &self.stream_calls_tx) {
             (Some(request), Some(server), _) => drop(tokio::spawn(server.send(call, request))),
             // A full queue drops the call. The manager resends it.
-            (None, _, Some(calls_tx)) => calls_tx.try_send(call).unwrap_or_else(|error| tracing::debug!(%error, "dropped a stream call")),
+            (None, _, Some(calls_tx)) => calls_tx
+                .try_send(call)
+                .unwrap_or_else(|error| tracing::debug!(%error, "dropped a stream call")),
             _ => tracing::debug!("ignored a stream call that this agent does not offer"),
         }
     }
 
-    /// Performs an effect that does not change the timers of the session. Returns the resulting event.
-    async fn perform(&self, effect: Effect, outgoing: &mpsc::Sender<Bytes>) -> Result<Option<Event>, SessionEnd> {
+    /// Performs an effect that does not change the timers of the session. Returns the resulting
+    /// event.
+    async fn perform(
+        &self,
+        effect: Effect,
+        outgoing: &mpsc::Sender<Bytes>,
+    ) -> Result<Option<Event>, SessionEnd> {
         match effect {
             Effect::Send(message) => send(outgoing, &message).await.map(|()| None),
             Effect::Assign(assign) => Ok(Some(Event::Assigned(self.tasks.assign(*assign).await))),
@@ -431,7 +479,10 @@ impl<T: TaskWorker> Session<T> {
             }
             Effect::ReadLogs(subscription) => {
                 // A full queue drops the subscription. The manager resends it.
-                if let Some(Err(error)) = self.log_subscriptions_tx.as_ref().map(|subscriptions_tx| subscriptions_tx.try_send(subscription))
+                if let Some(Err(error)) = self
+                    .log_subscriptions_tx
+                    .as_ref()
+                    .map(|subscriptions_tx| subscriptions_tx.try_send(subscription))
                 {
                     tracing::debug!(%error, "dropped a log subscription");
                 }
@@ -446,7 +497,12 @@ impl<T: TaskWorker> Session<T> {
                     let copy = server.find(query);
                     let outgoing = outgoing.clone();
                     // The response is not needed after the session has ended.
-                    tokio::spawn(async move { drop(send(&outgoing, &FromAgent::ImageCopy { request_id, copy: copy.await }).await) });
+                    tokio::spawn(async move {
+                        drop(
+                            send(&outgoing, &FromAgent::ImageCopy { request_id, copy: copy.await })
+                                .await,
+                        )
+                    });
                 }
                 Ok(None)
             }
@@ -454,7 +510,15 @@ impl<T: TaskWorker> Session<T> {
                 if let Some(server) = &self.image_server {
                     let images = server.list();
                     let outgoing = outgoing.clone();
-                    tokio::spawn(async move { drop(send(&outgoing, &FromAgent::ImageList { request_id, images: images.await }).await) });
+                    tokio::spawn(async move {
+                        drop(
+                            send(
+                                &outgoing,
+                                &FromAgent::ImageList { request_id, images: images.await },
+                            )
+                            .await,
+                        )
+                    });
                 }
                 Ok(None)
             }
@@ -475,29 +539,49 @@ impl<T: TaskWorker> Session<T> {
                     // A diagnosis is slow and must not block the session.
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
-                        let response = diagnosis_message(request_id, network_inspector.diagnose(request).await);
+                        let response = diagnosis_message(
+                            request_id,
+                            network_inspector.diagnose(request).await,
+                        );
                         // The response is not needed after the session has ended.
                         drop(send(&outgoing, &response).await);
                     });
                 }
                 Ok(None)
             }
-            Effect::Accepted(_) | Effect::ManagerClock(_) | Effect::HeartbeatPeriod(_) | Effect::End(_) => Ok(None),
+            Effect::Accepted(_)
+            | Effect::ManagerClock(_)
+            | Effect::HeartbeatPeriod(_)
+            | Effect::End(_) => Ok(None),
         }
     }
 }
 
 /// The sender is weak, so that a slow sample does not keep the stream of an ended session open.
-async fn report_usage(source: Arc<dyn UsageSource>, volumes_revision: Option<u64>, outgoing: mpsc::WeakSender<Bytes>) {
-    let Some((mut report, outgoing)) = source.sample().await.zip(outgoing.upgrade()) else { return };
+async fn report_usage(
+    source: Arc<dyn UsageSource>,
+    volumes_revision: Option<u64>,
+    outgoing: mpsc::WeakSender<Bytes>,
+) {
+    let Some((mut report, outgoing)) = source.sample().await.zip(outgoing.upgrade()) else {
+        return;
+    };
     report.enforce_limits();
     let volumes = source.volumes().filter(|list| Some(list.revision) != volumes_revision);
     // The response is not needed after the session has ended.
     drop(send(&outgoing, &FromAgent::Usage { report: Box::new(report), volumes }).await);
 }
 
-async fn report_selected_usage(source: Arc<dyn UsageSource>, selection: UsageSelection, outgoing: mpsc::WeakSender<Bytes>) {
-    let Some((mut report, outgoing)) = source.sample_selection(selection).await.zip(outgoing.upgrade()) else { return };
+async fn report_selected_usage(
+    source: Arc<dyn UsageSource>,
+    selection: UsageSelection,
+    outgoing: mpsc::WeakSender<Bytes>,
+) {
+    let Some((mut report, outgoing)) =
+        source.sample_selection(selection).await.zip(outgoing.upgrade())
+    else {
+        return;
+    };
     report.is_selection = true;
     report.enforce_limits();
     // The response is not needed after the session has ended.
@@ -512,7 +596,10 @@ async fn next_hint(hint_rx: &mut Option<watch::Receiver<String>>, current: &str)
 }
 
 /// Cancel-safe.
-async fn next_problems(network_inspector: Option<&dyn NetworkInspector>, reported: &[String]) -> Vec<String> {
+async fn next_problems(
+    network_inspector: Option<&dyn NetworkInspector>,
+    reported: &[String],
+) -> Vec<String> {
     match network_inspector {
         Some(network_inspector) => network_inspector.next_problems(reported).await,
         None => std::future::pending().await,
@@ -520,7 +607,9 @@ async fn next_problems(network_inspector: Option<&dyn NetworkInspector>, reporte
 }
 
 /// Cancel-safe.
-async fn next_applied_generation(applied_generation: &mut Option<watch::Receiver<Generation>>) -> Generation {
+async fn next_applied_generation(
+    applied_generation: &mut Option<watch::Receiver<Generation>>,
+) -> Generation {
     if let Some(generation_rx) = applied_generation
         && generation_rx.changed().await.is_ok()
     {
@@ -535,15 +624,20 @@ fn diagnosis_message(request_id: u64, diagnosis: NodeDiagnosis) -> FromAgent {
     if encode(&response).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
         return response;
     }
-    let error = "too many network entries differ to list them; diagnose one network at a time".to_owned();
-    FromAgent::Diagnosis { request_id, diagnosis: Box::new(NodeDiagnosis { error, ..NodeDiagnosis::default() }) }
+    let error =
+        "too many network entries differ to list them; diagnose one network at a time".to_owned();
+    FromAgent::Diagnosis {
+        request_id,
+        diagnosis: Box::new(NodeDiagnosis { error, ..NodeDiagnosis::default() }),
+    }
 }
 
 fn next_heartbeat(period: Duration) -> Instant {
     Instant::now() + period.mul_f64(1.0 - HEARTBEAT_JITTER * rand::random::<f64>())
 }
 
-/// Omits a message for which the manager would close the session. The state machine bounds those that must arrive.
+/// Omits a message for which the manager would close the session. The state machine bounds those
+/// that must arrive.
 async fn send(outgoing: &mpsc::Sender<Bytes>, message: &FromAgent) -> Result<(), SessionEnd> {
     let frame = match encode_with_max(message, NODE_MESSAGE_BYTES_MAX) {
         Ok(frame) => frame,
@@ -554,8 +648,12 @@ async fn send(outgoing: &mpsc::Sender<Bytes>, message: &FromAgent) -> Result<(),
     };
     match timeout(SEND_TIMEOUT, outgoing.send(frame)).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => Err(SessionEnd::TryAnotherManager("the manager closed the session".to_owned())),
-        Err(_) => Err(SessionEnd::TryAnotherManager("the manager stopped reading the session".to_owned())),
+        Ok(Err(_)) => {
+            Err(SessionEnd::TryAnotherManager("the manager closed the session".to_owned()))
+        }
+        Err(_) => {
+            Err(SessionEnd::TryAnotherManager("the manager stopped reading the session".to_owned()))
+        }
     }
 }
 
@@ -565,7 +663,8 @@ async fn receive(stream: &mut Stream) -> Result<FromManager, String> {
         if let Some(message) = stream.decoder.next_value().map_err(|error| error.to_string())? {
             return Ok(message);
         }
-        let chunk = stream.transport.incoming.next().await.ok_or("the manager closed the stream")??;
+        let chunk =
+            stream.transport.incoming.next().await.ok_or("the manager closed the stream")??;
         stream.decoder.extend(&chunk);
     }
 }

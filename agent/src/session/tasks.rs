@@ -12,7 +12,8 @@ pub trait TaskWorker: Send + Sync + 'static {
     fn assign(&self, assign: Assignment) -> impl Future<Output = Result<(), String>> + Send;
     /// The value changes whenever there may be new statuses.
     fn reports_changed(&self) -> watch::Receiver<u64>;
-    /// The value changes whenever the session must send these reports. The key is the name of the copy.
+    /// The value changes whenever the session must send these reports. The key is the name of the
+    /// copy.
     fn copy_reports(&self) -> watch::Receiver<BTreeMap<String, CopyReport>> {
         watch::channel(BTreeMap::new()).1
     }

@@ -22,9 +22,11 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Further calls are ignored. The manager repeats them for a few seconds. Its limit on the connections of a node is about twice this.
+/// Further calls are ignored. The manager repeats them for a few seconds. Its limit on the
+/// connections of a node is about twice this.
 const STREAMS_MAX: usize = 512;
-/// The requests of one command share a TLS handshake. The period is short, because a connection ends when its certificate expires.
+/// The requests of one command share a TLS handshake. The period is short, because a connection
+/// ends when its certificate expires.
 const REUSE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Carries the streams that the gateway serves.
@@ -37,7 +39,11 @@ struct ManagerConnection {
 }
 
 /// Serves calls until the channel closes. Dropping the future breaks all streams.
-pub(crate) async fn serve_calls(dialer: ManagerDialer, mut calls_rx: mpsc::Receiver<StreamCall>, streams_tx: StreamSender) {
+pub(crate) async fn serve_calls(
+    dialer: ManagerDialer,
+    mut calls_rx: mpsc::Receiver<StreamCall>,
+    streams_tx: StreamSender,
+) {
     let mut loops = JoinSet::new();
     let mut idle = Vec::<ManagerConnection>::new();
     loop {
@@ -82,15 +88,24 @@ async fn serve_call(
     let (outgoing_tx, outgoing_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let (incoming_tx, incoming_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let path = format!("{}?id={}", paths::STREAM, call.id);
-    let response = open.connection.send(Method::POST, &path, "application/octet-stream", chunk_body(outgoing_rx)).await?;
+    let response = open
+        .connection
+        .send(Method::POST, &path, "application/octet-stream", chunk_body(outgoing_rx))
+        .await?;
     // Without a gateway the agent is stopping, and the caller sees a broken stream.
-    drop(streams_tx.send(node_stream(ReceiverStream::new(incoming_rx).map(Ok), outgoing_tx, |_| ())).await);
+    drop(
+        streams_tx
+            .send(node_stream(ReceiverStream::new(incoming_rx).map(Ok), outgoing_tx, |_| ()))
+            .await,
+    );
     let mut incoming = response.into_body().into_data_stream();
     while let Some(bytes) = incoming.next().await {
         match bytes {
-            // The gateway may be done with the stream. The connection stays open until the caller has read the response.
+            // The gateway may be done with the stream. The connection stays open until the caller
+            // has read the response.
             Ok(bytes) => drop(incoming_tx.send(bytes).await),
-            // The manager resets the stream when its caller disconnects. After other errors the connection is closed.
+            // The manager resets the stream when its caller disconnects. After other errors the
+            // connection is closed.
             Err(error) => {
                 tracing::trace!(%error, "a stream to a manager ended");
                 break;

@@ -30,10 +30,21 @@ pub(crate) struct ManagerDialer {
 }
 
 impl ManagerDialer {
-    pub(crate) async fn connect(&self, manager: &RemoteManager, options: ConnectOptions) -> Result<Connection<ChunkBody>, RpcError> {
+    pub(crate) async fn connect(
+        &self,
+        manager: &RemoteManager,
+        options: ConnectOptions,
+    ) -> Result<Connection<ChunkBody>, RpcError> {
         let is_local = manager.node_id == self.node_id;
-        let mut addrs = if is_local { self.local_manager_addrs.borrow().clone() } else { Vec::new() };
-        addrs.extend(self.managers.borrow().iter().filter(|known| known.node_id == manager.node_id).map(|known| known.addr.clone()));
+        let mut addrs =
+            if is_local { self.local_manager_addrs.borrow().clone() } else { Vec::new() };
+        addrs.extend(
+            self.managers
+                .borrow()
+                .iter()
+                .filter(|known| known.node_id == manager.node_id)
+                .map(|known| known.addr.clone()),
+        );
         addrs.retain(|addr| *addr != manager.addr);
         addrs.push(manager.addr.clone());
         let mut last_error = None;
@@ -46,11 +57,16 @@ impl ManagerDialer {
         Err(last_error.expect("there is at least one address"))
     }
 
-    pub(crate) async fn connect_to<B>(&self, addr: &str, options: ConnectOptions) -> Result<Connection<B>, RpcError>
+    pub(crate) async fn connect_to<B>(
+        &self,
+        addr: &str,
+        options: ConnectOptions,
+    ) -> Result<Connection<B>, RpcError>
     where
         B: hyper::body::Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
     {
-        let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
+        let config =
+            swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
         Connection::open(addr, config.into(), swarm_pki::manager_server_name(), options).await
     }
 }

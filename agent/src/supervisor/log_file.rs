@@ -38,13 +38,15 @@ impl LogFile {
         Ok(file)
     }
 
-    /// Copies the file and truncates it. The process appends, so it continues at offset zero. Lines written between the two steps are lost.
+    /// Copies the file and truncates it. The process appends, so it continues at offset zero. Lines
+    /// written between the two steps are lost.
     pub(crate) fn rotate_if_large(&mut self) {
         if fs::metadata(&self.path).map_or(0, |meta| meta.size()) <= BYTES_MAX {
             return;
         }
         let rotated = self.path.with_extension("log.1");
-        let moved = fs::copy(&self.path, rotated).and_then(|_| OpenOptions::new().write(true).open(&self.path)?.set_len(0));
+        let moved = fs::copy(&self.path, rotated)
+            .and_then(|_| OpenOptions::new().write(true).open(&self.path)?.set_len(0));
         match moved {
             Ok(()) => self.begin = 0,
             Err(error) => {
@@ -63,7 +65,11 @@ impl LogFile {
         file.take(TAIL_BYTES).read_to_end(&mut bytes).ok()?;
         let text = String::from_utf8_lossy(&bytes);
         let line = text.lines().rev().map(str::trim).find(|line| !line.is_empty())?;
-        Some(line.trim_start_matches("swarm-manager: ").trim_start_matches("swarm-proxy: ").to_owned())
+        Some(
+            line.trim_start_matches("swarm-manager: ")
+                .trim_start_matches("swarm-proxy: ")
+                .to_owned(),
+        )
     }
 }
 

@@ -1,7 +1,9 @@
-//! Starts, monitors, restarts and stops the local manager process. The node loop decides whether a manager should run.
+//! Starts, monitors, restarts and stops the local manager process. The node loop decides whether a
+//! manager should run.
 //!
-//! At most one manager runs per state directory. The manager outlives the agent, and the next agent adopts it. After an upgrade, that
-//! agent restarts it as soon as the other managers can do without it.
+//! At most one manager runs per state directory. The manager outlives the agent, and the next agent
+//! adopts it. After an upgrade, that agent restarts it as soon as the other managers can do without
+//! it.
 
 mod log_file;
 mod process;
@@ -22,7 +24,9 @@ use http::Method;
 use process::ManagerProcess;
 use replacement::Replacement;
 use std::{path::PathBuf, time::Duration};
-use swarm_protocol::{EXIT_NOT_MEMBER, ManagerAddresses, ManagerPhase, ManagerStatus, UnlockRequest, paths};
+use swarm_protocol::{
+    EXIT_NOT_MEMBER, ManagerAddresses, ManagerPhase, ManagerStatus, UnlockRequest, paths,
+};
 use swarm_types::{Backoff, Node, NodeId, Reachability};
 use tokio::{
     sync::watch,
@@ -106,7 +110,8 @@ pub enum ManagerState {
     /// The manager waits for the unlock key.
     Locked,
     Ready(Box<ManagerStatus>),
-    /// The manager exited, failed to start, or reports an error. The supervisor restarts it after an exit.
+    /// The manager exited, failed to start, or reports an error. The supervisor restarts it after
+    /// an exit.
     Failed(String),
     /// The manager was removed from the Raft membership. The supervisor does not restart it.
     NotMember,
@@ -197,7 +202,8 @@ impl Supervisor {
                     if status.is_some() || sent_at.elapsed() < STATUS_TIMEOUT {
                         silent_since = None;
                     } else if silent_since.is_none_or(|since: Instant| process.identity.is_starved(since.elapsed())) {
-                        // The manager keeps its state. The first timeout may only mean that the agent itself was starved.
+                        // The manager keeps its state. The first timeout may only mean that the
+                        // agent itself was starved.
                         silent_since.get_or_insert(sent_at);
                         continue;
                     }
@@ -221,17 +227,30 @@ impl Supervisor {
         }
     }
 
-    /// Sends the desired addresses to a manager that has other ones. Returns `false` if only a restart can apply them.
+    /// Sends the desired addresses to a manager that has other ones. Returns `false` if only a
+    /// restart can apply them.
     async fn update_addresses(&self, status: Option<&ManagerStatus>) -> bool {
-        let Some(ManagerStatus { addresses: Some(observed), state, .. }) = status else { return true };
+        let Some(ManagerStatus { addresses: Some(observed), state, .. }) = status else {
+            return true;
+        };
         let desired = &self.command.addresses;
-        if observed.listen != desired.listen || (*state == ManagerPhase::Joining && observed.advertise != desired.advertise) {
+        if observed.listen != desired.listen
+            || (*state == ManagerPhase::Joining && observed.advertise != desired.advertise)
+        {
             return false;
         }
         if observed != desired {
             let endpoint = Endpoint::Unix(self.command.socket.clone());
             let body = serde_json::json!(desired);
-            if let Err(error) = backend::post_json(&endpoint, paths::INTERNAL_ADDRESSES, &body, STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
+            if let Err(error) = backend::post_json(
+                &endpoint,
+                paths::INTERNAL_ADDRESSES,
+                &body,
+                STATUS_TIMEOUT,
+                STATUS_BYTES_MAX,
+            )
+            .await
+            {
                 tracing::warn!(%error, "could not send the addresses of this host to the manager; retrying");
             }
         }
@@ -261,7 +280,9 @@ impl Supervisor {
 
 /// Cancel-safe.
 async fn stop_requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
-    stop.wait_for(Option::is_some).await.map_or(StopMode::KeepManager, |mode| mode.unwrap_or(StopMode::KeepManager))
+    stop.wait_for(Option::is_some)
+        .await
+        .map_or(StopMode::KeepManager, |mode| mode.unwrap_or(StopMode::KeepManager))
 }
 
 enum RunOutcome {
@@ -282,8 +303,17 @@ fn with_log(what: String, log: &LogFile) -> String {
 /// Returns `None` if the manager does not respond.
 pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let response = backend::fetch(&endpoint, Method::GET, paths::INTERNAL_STATUS, STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
-    let response = response.inspect_err(|error| tracing::trace!(%error, "the manager does not respond")).ok()?;
+    let response = backend::fetch(
+        &endpoint,
+        Method::GET,
+        paths::INTERNAL_STATUS,
+        STATUS_TIMEOUT,
+        STATUS_BYTES_MAX,
+    )
+    .await;
+    let response = response
+        .inspect_err(|error| tracing::trace!(%error, "the manager does not respond"))
+        .ok()?;
     let parsed = serde_json::from_slice::<ManagerStatus>(&response.body);
     parsed.inspect_err(|error| tracing::warn!(%error, status = %response.status, "the manager's status cannot be read")).ok()
 }
@@ -299,7 +329,10 @@ pub struct ManagerCounts {
 /// Returns `None` if the local manager does not respond.
 pub async fn count_managers(socket: &std::path::Path, local_id: NodeId) -> Option<ManagerCounts> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let response = backend::fetch(&endpoint, Method::GET, "/nodes", STATUS_TIMEOUT, NODES_BYTES_MAX).await.ok()?;
+    let response =
+        backend::fetch(&endpoint, Method::GET, "/nodes", STATUS_TIMEOUT, NODES_BYTES_MAX)
+            .await
+            .ok()?;
     let nodes: Vec<Node> = serde_json::from_slice(&response.body).ok()?;
     let mut counts = ManagerCounts::default();
     for node in &nodes {
@@ -315,11 +348,19 @@ pub async fn count_managers(socket: &std::path::Path, local_id: NodeId) -> Optio
     Some(counts)
 }
 
-/// Makes the manager leave the Raft membership, so that the others keep their quorum. This fails for the last manager and without a leader.
-/// A failure is only logged, because the node leaves anyway.
+/// Makes the manager leave the Raft membership, so that the others keep their quorum. This fails
+/// for the last manager and without a leader. A failure is only logged, because the node leaves
+/// anyway.
 pub async fn leave_raft(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let result = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_LEAVE, LEAVE_TIMEOUT, STATUS_BYTES_MAX).await;
+    let result = backend::fetch(
+        &endpoint,
+        Method::POST,
+        paths::INTERNAL_LEAVE,
+        LEAVE_TIMEOUT,
+        STATUS_BYTES_MAX,
+    )
+    .await;
     match result {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {
@@ -333,18 +374,35 @@ pub async fn leave_raft(socket: &std::path::Path) {
 pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockError> {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let body = serde_json::json!(UnlockRequest { unlock_key: key.to_owned() });
-    let response = backend::post_json(&endpoint, paths::INTERNAL_UNLOCK, &body, UNLOCK_TIMEOUT, STATUS_BYTES_MAX).await;
+    let response = backend::post_json(
+        &endpoint,
+        paths::INTERNAL_UNLOCK,
+        &body,
+        UNLOCK_TIMEOUT,
+        STATUS_BYTES_MAX,
+    )
+    .await;
     let response = response.map_err(|error| UnlockError::Unavailable(crate::chain(&error)))?;
     if response.status.is_success() {
         return Ok(());
     }
-    Err(UnlockError::Refused { status: response.status.as_u16(), message: String::from_utf8_lossy(&response.body).into_owned() })
+    Err(UnlockError::Refused {
+        status: response.status.as_u16(),
+        message: String::from_utf8_lossy(&response.body).into_owned(),
+    })
 }
 
 /// Makes the manager reload the node's certificate. A manager that is down reads it when it starts.
 pub async fn certificates_changed(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let result = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_CERTS_CHANGED, STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
+    let result = backend::fetch(
+        &endpoint,
+        Method::POST,
+        paths::INTERNAL_CERTS_CHANGED,
+        STATUS_TIMEOUT,
+        STATUS_BYTES_MAX,
+    )
+    .await;
     match result {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {
@@ -373,10 +431,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_manager_stays_ready_only_while_it_is_starved() {
         let dir = tempfile::tempdir().unwrap();
-        let [bin, socket, lock, log_file] = ["manager", "socket", "lock", "log"].map(|name| dir.path().join(name));
+        let [bin, socket, lock, log_file] =
+            ["manager", "socket", "lock", "log"].map(|name| dir.path().join(name));
         // A file that this process has open for writing during another test's fork cannot be run.
         let script = r#"printf '#!/bin/sh\necho >"$0.runs"; while [ -e "$0" ]; do :; done' >"$0"; chmod +x "$0""#;
-        assert!(std::process::Command::new("sh").args(["-c", script]).arg(&bin).status().unwrap().success());
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-c", script])
+                .arg(&bin)
+                .status()
+                .unwrap()
+                .success()
+        );
         let _listener = tokio::net::UnixListener::bind(&socket).unwrap();
         let addresses = ManagerAddresses::default();
         let (_addresses_tx, addresses_rx) = watch::channel(addresses.clone());
@@ -395,7 +461,10 @@ mod tests {
             log_format: LogFormat::Text,
             start: StartMode::Join(Vec::new()),
         };
-        let process = ManagerProcess::find_or_start(&command, &mut LogFile::new(&command.log_file)).await.unwrap().identity;
+        let process = ManagerProcess::find_or_start(&command, &mut LogFile::new(&command.log_file))
+            .await
+            .unwrap()
+            .identity;
         while !dir.path().join("manager.runs").exists() {
             assert!(process.is_alive());
         }

@@ -1,6 +1,9 @@
 //! Spawns the manager process, or finds a running one through its lock file.
 
-#![expect(clippy::disallowed_methods, reason = "these files are the kernel's, or in the state directory")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "these files are the kernel's, or in the state directory"
+)]
 
 use super::{
     LogFile, ManagerCommand,
@@ -33,7 +36,13 @@ const STARVATION_MAX: Duration = Duration::from_secs(600);
 
 /// A record lock on a whole file.
 #[expect(clippy::cast_possible_truncation, reason = "both are below 3")]
-const WHOLE_FILE: libc::flock = libc::flock { l_type: libc::F_WRLCK as _, l_whence: libc::SEEK_SET as _, l_start: 0, l_len: 0, l_pid: 0 };
+const WHOLE_FILE: libc::flock = libc::flock {
+    l_type: libc::F_WRLCK as _,
+    l_whence: libc::SEEK_SET as _,
+    l_start: 0,
+    l_len: 0,
+    l_pid: 0,
+};
 
 /// Identifies a process even if its id is reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,9 +68,11 @@ impl ProcessIdentity {
         Self::of(lock_holder(lock)?)
     }
 
-    /// Whether a process that has been silent for `silence` only lacks CPU time or waits for its disk. It then has not failed.
+    /// Whether a process that has been silent for `silence` only lacks CPU time or waits for its
+    /// disk. It then has not failed.
     pub(crate) fn is_starved(&self, silence: Duration) -> bool {
-        silence < STARVATION_MAX && crate::backend::waits_for_cpu_or_disk(Path::new(&format!("/proc/{}", self.pid)))
+        silence < STARVATION_MAX
+            && crate::backend::waits_for_cpu_or_disk(Path::new(&format!("/proc/{}", self.pid)))
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -74,7 +85,8 @@ impl ProcessIdentity {
     }
 }
 
-/// Parses the state and the start time from `/proc/PID/stat`. The command name may contain parentheses.
+/// Parses the state and the start time from `/proc/PID/stat`. The command name may contain
+/// parentheses.
 fn read_stat(stat: &str) -> Option<(&str, u64)> {
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace();
     let state = fields.next()?;
@@ -109,9 +121,15 @@ pub(super) struct ManagerProcess {
 }
 
 impl ManagerProcess {
-    pub(super) async fn find_or_start(command: &ManagerCommand, log: &mut LogFile) -> Result<Self, StartError> {
+    pub(super) async fn find_or_start(
+        command: &ManagerCommand,
+        log: &mut LogFile,
+    ) -> Result<Self, StartError> {
         if let Some(found) = Self::find(command) {
-            tracing::info!(pid = found.identity.pid, "found the manager that an earlier agent started");
+            tracing::info!(
+                pid = found.identity.pid,
+                "found the manager that an earlier agent started"
+            );
             return Ok(found);
         }
         let Some(unit) = &command.unit else { return Self::start(command, log) };
@@ -119,10 +137,15 @@ impl ManagerProcess {
         log.open().map_err(|source| StartError::Open { path: command.log_file.clone(), source })?;
         let pid = unit.start(&command.args()).await?;
         tracing::info!(pid, "started the manager's unit");
-        Ok(Self::of(ProcessIdentity::of(pid).unwrap_or(ProcessIdentity { pid, start_time: 0 }), None, command))
+        Ok(Self::of(
+            ProcessIdentity::of(pid).unwrap_or(ProcessIdentity { pid, start_time: 0 }),
+            None,
+            command,
+        ))
     }
 
-    /// Returns the process that holds the manager's lock. Only the owner of the state directory can take that lock.
+    /// Returns the process that holds the manager's lock. Only the owner of the state directory can
+    /// take that lock.
     pub(super) fn find(command: &ManagerCommand) -> Option<Self> {
         let identity = ProcessIdentity::of_lock_holder(&command.lock)?;
         Some(Self::of(identity, None, command))
@@ -139,7 +162,12 @@ impl ManagerProcess {
         };
         let out = log.open().map_err(failed(&command.log_file))?;
         let err = out.try_clone().map_err(failed(&command.log_file))?;
-        let lock = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&command.lock);
+        let lock = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(&command.lock);
         let lock = lock.map_err(failed(&command.lock))?;
         let mut process = Command::new(&command.bin);
         process
@@ -153,8 +181,9 @@ impl ManagerProcess {
             .env_remove("WATCHDOG_PID");
         let begin = move || -> io::Result<()> {
             nix::unistd::setsid()?;
-            // The manager takes this lock when it starts. The lock is taken here already, so that another agent finds the process even if
-            // this agent is killed now. `exec` keeps the lock as long as the file stays open.
+            // The manager takes this lock when it starts. The lock is taken here already, so that
+            // another agent finds the process even if this agent is killed now. `exec` keeps the
+            // lock as long as the file stays open.
             fcntl(&lock, FcntlArg::F_SETLK(&WHOLE_FILE))?;
             fcntl(&lock, FcntlArg::F_SETFD(FdFlag::empty()))?;
             Ok(())
@@ -165,9 +194,12 @@ impl ManagerProcess {
         }
         let spawn = |source| StartError::Spawn { bin: command.bin.clone(), source };
         let child = process.spawn().map_err(spawn)?;
-        let pid =
-            child.id().and_then(|pid| i32::try_from(pid).ok()).ok_or_else(|| spawn(io::Error::other("the process exited immediately")))?;
-        // The child is not reaped yet, so its id cannot have been reused. A zombie gets the start time zero.
+        let pid = child
+            .id()
+            .and_then(|pid| i32::try_from(pid).ok())
+            .ok_or_else(|| spawn(io::Error::other("the process exited immediately")))?;
+        // The child is not reaped yet, so its id cannot have been reused. A zombie gets the start
+        // time zero.
         let start_time = ProcessIdentity::of(pid).map_or(0, |identity| identity.start_time);
         let identity = ProcessIdentity { pid, start_time };
         tracing::info!(pid, "started the manager");
@@ -177,7 +209,10 @@ impl ManagerProcess {
     /// Whether another file has taken the place of the program that the process runs.
     pub(super) fn is_program_replaced(&self) -> bool {
         let program = fs::read_link(format!("/proc/{}/exe", self.identity.pid)).unwrap_or_default();
-        program.to_str().and_then(|path| path.strip_suffix(" (deleted)")).is_some_and(|path| Path::new(path).exists())
+        program
+            .to_str()
+            .and_then(|path| path.strip_suffix(" (deleted)"))
+            .is_some_and(|path| Path::new(path).exists())
     }
 
     /// Returns at once after the exit, so it is cancel-safe.
@@ -196,7 +231,12 @@ impl ManagerProcess {
     /// Returns the code of the exited process, if it is known. systemd may take seconds to tell it.
     pub(super) async fn exit_code(&mut self) -> Option<i32> {
         match &mut self.child {
-            Some(child) => child.wait().await.inspect_err(|error| tracing::warn!(%error, "could not wait for the manager")).ok()?.code(),
+            Some(child) => child
+                .wait()
+                .await
+                .inspect_err(|error| tracing::warn!(%error, "could not wait for the manager"))
+                .ok()?
+                .code(),
             None => self.unit.as_ref()?.exit_code(self.identity.pid).await,
         }
     }
@@ -217,7 +257,8 @@ impl ManagerProcess {
     }
 
     pub(super) fn remove_socket(&self) {
-        // Clients fail faster on a missing socket than on a stale one. After `systemctl restart` the file belongs to the next manager.
+        // Clients fail faster on a missing socket than on a stale one. After `systemctl restart`
+        // the file belongs to the next manager.
         if self.unit.is_none()
             && let Err(error) = swarm_files::remove_if_exists(&self.socket)
         {
@@ -235,7 +276,8 @@ fn lock_holder(lock: &Path) -> Option<i32> {
         tracing::warn!(%errno, path = %lock.display(), "could not check whether a manager runs");
         return None;
     }
-    // Zero means that no process holds the lock, or a process of another PID namespace. In the second case the new manager refuses to run.
+    // Zero means that no process holds the lock, or a process of another PID namespace. In the
+    // second case the new manager refuses to run.
     (held.l_pid != 0).then_some(held.l_pid)
 }
 

@@ -19,7 +19,8 @@ pub(super) struct Replacement {
 }
 
 impl Replacement {
-    /// Called once per process. An upgrade restarts the agent after it has installed all files, so a later check could see half of them.
+    /// Called once per process. An upgrade restarts the agent after it has installed all files, so
+    /// a later check could see half of them.
     pub(super) fn of(process: &ManagerProcess) -> Option<Self> {
         process.is_program_replaced().then(|| Self { next_attempt: Instant::now(), obstacle: None })
     }
@@ -34,7 +35,8 @@ impl Replacement {
             tracing::info!(reason = obstacle, "the manager keeps running its previous build");
         }
         self.obstacle = Some(obstacle);
-        self.next_attempt = Instant::now() + Duration::from_millis(rand::random_range(RETRY_AFTER_MS));
+        self.next_attempt =
+            Instant::now() + Duration::from_millis(rand::random_range(RETRY_AFTER_MS));
         false
     }
 }
@@ -45,11 +47,19 @@ async fn prepare_restart(socket: &Path, status: &ManagerStatus) -> Result<(), St
         return Ok(());
     }
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let response = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_PREPARE_RESTART, PREPARE_TIMEOUT, STATUS_BYTES_MAX).await;
+    let response = backend::fetch(
+        &endpoint,
+        Method::POST,
+        paths::INTERNAL_PREPARE_RESTART,
+        PREPARE_TIMEOUT,
+        STATUS_BYTES_MAX,
+    )
+    .await;
     let response = response.map_err(|error| crate::chain(&error))?;
     match response.status {
         StatusCode::OK => Ok(()),
         StatusCode::CONFLICT => Err(String::from_utf8_lossy(&response.body).into_owned()),
-        _ => Err("it cannot coordinate a restart; restart the managers by hand, one at a time".to_owned()),
+        _ => Err("it cannot coordinate a restart; restart the managers by hand, one at a time"
+            .to_owned()),
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the manager as a systemd unit of its own.
 //!
-//! A child process of the agent belongs to the control group of the agent's unit. systemd kills it with that unit, and an upgrade does not
-//! restart it.
+//! A child process of the agent belongs to the control group of the agent's unit. systemd kills it
+//! with that unit, and an upgrade does not restart it.
 
 #![expect(clippy::disallowed_methods, reason = "only root writes these directories")]
 
@@ -41,7 +41,8 @@ pub(super) enum UnitError {
 }
 
 impl Unit {
-    /// `name` is for example `swarm-manager.service`. The unit reads its arguments from `NAME.args` in `runtime_dir`.
+    /// `name` is for example `swarm-manager.service`. The unit reads its arguments from `NAME.args`
+    /// in `runtime_dir`.
     #[must_use]
     pub fn new(name: &str, runtime_dir: &Path) -> Self {
         Self { name: name.to_owned(), args_file: runtime_dir.join(format!("{name}.args")) }
@@ -51,13 +52,15 @@ impl Unit {
     pub(super) async fn start(&self, args: &[OsString]) -> Result<i32, UnitError> {
         let text = args.join(OsStr::new("\n"));
         let directory = self.args_file.parent().unwrap_or(&self.args_file);
-        let written = fs::create_dir_all(directory).and_then(|()| fs::write(&self.args_file, text.as_encoded_bytes()));
+        let written = fs::create_dir_all(directory)
+            .and_then(|()| fs::write(&self.args_file, text.as_encoded_bytes()));
         written.map_err(|source| UnitError::Args { path: self.args_file.clone(), source })?;
         self.systemctl(&["start"]).await?;
         Ok(self.main_process().await?.0)
     }
 
-    /// Returns the exit code of the unit's process `pid`, which has ended. `None`: a signal killed it, or the unit runs another process now.
+    /// Returns the exit code of the unit's process `pid`, which has ended. `None`: a signal killed
+    /// it, or the unit runs another process now.
     pub(super) async fn exit_code(&self, pid: i32) -> Option<i32> {
         loop {
             match self.main_process().await {
@@ -68,7 +71,10 @@ impl Unit {
                 Ok((0, ..)) => return Some(0),
                 Ok(_) => return None,
                 Err(error) => {
-                    tracing::warn!(error = crate::chain(&error), "could not read the manager's exit code");
+                    tracing::warn!(
+                        error = crate::chain(&error),
+                        "could not read the manager's exit code"
+                    );
                     return None;
                 }
             }
@@ -77,8 +83,14 @@ impl Unit {
 
     /// Returns `ExecMainPID`, `ExecMainCode` (zero while the process runs) and `ExecMainStatus`.
     async fn main_process(&self) -> Result<(i32, i32, i32), UnitError> {
-        let properties = self.systemctl(&["show", "--property=ExecMainPID,ExecMainCode,ExecMainStatus"]).await?;
-        let value = |key: &str| properties.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse().ok()).unwrap_or(0);
+        let properties =
+            self.systemctl(&["show", "--property=ExecMainPID,ExecMainCode,ExecMainStatus"]).await?;
+        let value = |key: &str| {
+            properties
+                .lines()
+                .find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse().ok())
+                .unwrap_or(0)
+        };
         Ok((value("ExecMainPID"), value("ExecMainCode"), value("ExecMainStatus")))
     }
 

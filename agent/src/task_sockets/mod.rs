@@ -1,10 +1,15 @@
-//! Listens on one socket for each task with a service account. `member/task_tunnels.rs` leads the connections to a manager.
+//! Listens on one socket for each task with a service account. `member/task_tunnels.rs` leads the
+//! connections to a manager.
 //!
 //! Invariants:
-//! - The socket is the credential. Every user of the container may connect, and only root can reach its directory on the host.
+//! - The socket is the credential. Every user of the container may connect, and only root can reach
+//!   its directory on the host.
 //! - Each task has a few connections of its own, so other tasks cannot lock it out.
 
-#![expect(clippy::disallowed_methods, reason = "the directories are private, and a container gets only single files")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the directories are private, and a container gets only single files"
+)]
 
 mod remount;
 
@@ -33,7 +38,8 @@ const TASK_CONNECTIONS_MAX: usize = 32;
 const RESERVED_CONNECTIONS: usize = 4;
 /// Further connections of the node's tasks wait.
 const SHARED_CONNECTIONS_MAX: usize = 128;
-/// Half of the tunnels of a node, because a deployer can start any number of tasks. Further connections of a stack wait.
+/// Half of the tunnels of a node, because a deployer can start any number of tasks. Further
+/// connections of a stack wait.
 const STACK_CONNECTIONS_MAX: usize = 192;
 /// `accept` fails when descriptors are exhausted. An immediate retry would spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -66,7 +72,13 @@ impl TaskSockets {
     pub(crate) fn new(dir: PathBuf) -> Self {
         let (connections_tx, connections_rx) = mpsc::channel(1);
         let shared_permits = Arc::new(Semaphore::new(SHARED_CONNECTIONS_MAX));
-        Self { dir, sockets: Mutex::default(), shared_permits, connections_tx, connections_rx: connections_rx.into() }
+        Self {
+            dir,
+            sockets: Mutex::default(),
+            shared_permits,
+            connections_tx,
+            connections_rx: connections_rx.into(),
+        }
     }
 
     pub(crate) fn path(&self, task: TaskId) -> PathBuf {
@@ -79,7 +91,12 @@ impl TaskSockets {
     }
 
     /// `has_container` says that a container may mount the path already.
-    pub(crate) fn ensure_listening(&self, task: TaskId, stack: Option<&str>, has_container: bool) -> io::Result<()> {
+    pub(crate) fn ensure_listening(
+        &self,
+        task: TaskId,
+        stack: Option<&str>,
+        has_container: bool,
+    ) -> io::Result<()> {
         let mut sockets = self.lock();
         if sockets.contains_key(&task) {
             return Ok(());
@@ -87,24 +104,43 @@ impl TaskSockets {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let path = self.path(task);
         let was_bound = ignore_not_found(fs::remove_file(&path))?.is_some();
-        // The address of a socket has at most 107 bytes, and the path of the state directory may be long.
+        // The address of a socket has at most 107 bytes, and the path of the state directory may be
+        // long.
         let dir = fs::File::open(&self.dir)?;
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{task}", dir.as_raw_fd()))?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
-        let sibling = sockets.values().find(|socket| stack.is_some() && socket.stack.as_deref() == stack);
-        let stack_permits =
-            sibling.map_or_else(|| Arc::new(Semaphore::new(STACK_CONNECTIONS_MAX)), |socket| Arc::clone(&socket.stack_permits));
+        let sibling =
+            sockets.values().find(|socket| stack.is_some() && socket.stack.as_deref() == stack);
+        let stack_permits = sibling.map_or_else(
+            || Arc::new(Semaphore::new(STACK_CONNECTIONS_MAX)),
+            |socket| Arc::clone(&socket.stack_permits),
+        );
         let permits = [&stack_permits, &self.shared_permits].map(Arc::clone);
-        let _accept_loop = AbortOnDropHandle::new(tokio::spawn(accept_connections(task, listener, permits, self.connections_tx.clone())));
+        let _accept_loop = AbortOnDropHandle::new(tokio::spawn(accept_connections(
+            task,
+            listener,
+            permits,
+            self.connections_tx.clone(),
+        )));
         sockets.insert(
             task,
-            TaskSocket { needs_remount: has_container || was_bound, stack: stack.map(str::to_owned), stack_permits, _accept_loop },
+            TaskSocket {
+                needs_remount: has_container || was_bound,
+                stack: stack.map(str::to_owned),
+                stack_permits,
+                _accept_loop,
+            },
         );
         Ok(())
     }
 
     /// Gives a running container the socket of this agent process.
-    pub(crate) async fn ensure_mounted(&self, task: TaskId, container_id: &str, pid: i64) -> io::Result<()> {
+    pub(crate) async fn ensure_mounted(
+        &self,
+        task: TaskId,
+        container_id: &str,
+        pid: i64,
+    ) -> io::Result<()> {
         if self.lock().get(&task).is_some_and(|socket| socket.needs_remount) {
             remount::remount(self.path(task), container_id, pid).await?;
             self.lock().entry(task).and_modify(|socket| socket.needs_remount = false);
@@ -123,7 +159,8 @@ impl TaskSockets {
         let sockets = self.lock();
         for entry in ignore_not_found(fs::read_dir(&self.dir))?.into_iter().flatten() {
             let entry = entry?;
-            if TaskId::parse(&entry.file_name().to_string_lossy()).is_ok_and(|task| !tasks.contains(&task) && !sockets.contains_key(&task))
+            if TaskId::parse(&entry.file_name().to_string_lossy())
+                .is_ok_and(|task| !tasks.contains(&task) && !sockets.contains_key(&task))
             {
                 remove_if_exists(&entry.path())?;
             }
@@ -148,7 +185,8 @@ async fn accept_connections(
     [of_stack, shared]: [Arc<Semaphore>; 2],
     connections_tx: mpsc::Sender<TaskConnection>,
 ) {
-    let [all, reserved] = [TASK_CONNECTIONS_MAX, RESERVED_CONNECTIONS].map(|count| Arc::new(Semaphore::new(count)));
+    let [all, reserved] =
+        [TASK_CONNECTIONS_MAX, RESERVED_CONNECTIONS].map(|count| Arc::new(Semaphore::new(count)));
     loop {
         let task_permit = acquire(&all).await;
         let stream = match listener.accept().await {
@@ -165,7 +203,15 @@ async fn accept_connections(
             permit = acquire(&reserved) => permit,
             permit = acquire(&shared) => permit,
         };
-        if connections_tx.send(TaskConnection { task, stream, _permits: [task_permit, stack_permit, node_permit] }).await.is_err() {
+        if connections_tx
+            .send(TaskConnection {
+                task,
+                stream,
+                _permits: [task_permit, stack_permit, node_permit],
+            })
+            .await
+            .is_err()
+        {
             return;
         }
     }
@@ -208,7 +254,9 @@ mod tests {
             std::os::unix::net::UnixStream::connect(sockets.path(task)).unwrap()
         };
         let _clients = [greedy; TASK_CONNECTIONS_MAX + 1].map(connect);
-        let mut open = futures_util::future::join_all([(); TASK_CONNECTIONS_MAX].map(|()| sockets.accept())).await;
+        let mut open =
+            futures_util::future::join_all([(); TASK_CONNECTIONS_MAX].map(|()| sockets.accept()))
+                .await;
         sockets.shared_permits.forget_permits(SHARED_CONNECTIONS_MAX);
         let _client = connect(other);
         assert_eq!(sockets.accept().await.task, other);

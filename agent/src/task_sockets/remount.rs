@@ -1,11 +1,15 @@
 //! Replaces the socket in a running container. Needs Linux 5.2, and nothing of the engine.
 //!
-//! A bind mount refers to an inode, and no process can listen on the inode of a closed socket again. A mounted directory would avoid that,
-//! but would hide the `/var/run` of the image.
+//! A bind mount refers to an inode, and no process can listen on the inode of a closed socket
+//! again. A mounted directory would avoid that, but would hide the `/var/run` of the image.
 //!
-//! Invariant: the target is resolved inside the container's mount namespace, so a link in the container leads to no path of the host.
+//! Invariant: the target is resolved inside the container's mount namespace, so a link in the
+//! container leads to no path of the host.
 
-#![expect(clippy::disallowed_methods, reason = "the target resolves in the container's namespace, and the other files are the kernel's")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the target resolves in the container's namespace, and the other files are the kernel's"
+)]
 
 use nix::{
     errno::Errno,
@@ -36,8 +40,10 @@ pub(super) async fn remount(socket: PathBuf, container_id: &str, pid: i64) -> io
         return Err(io::Error::other(format!("process {pid} does not belong to the container")));
     }
     let (result_tx, result_rx) = oneshot::channel();
-    // The thread never leaves the namespace, so it must not belong to a pool. After the timeout the result has no receiver.
-    std::thread::Builder::new().spawn(move || drop(result_tx.send(replace_mount(&socket, &namespace))))?;
+    // The thread never leaves the namespace, so it must not belong to a pool. After the timeout the
+    // result has no receiver.
+    std::thread::Builder::new()
+        .spawn(move || drop(result_tx.send(replace_mount(&socket, &namespace))))?;
     timeout(REMOUNT_TIMEOUT, result_rx).await?.map_err(io::Error::other)?
 }
 
@@ -52,14 +58,23 @@ fn replace_mount(socket: &Path, namespace: &File) -> io::Result<()> {
     }
     // The process of a sandboxed runtime may see the files of the host, whose socket must stay.
     if old.dev() != new.dev() || old.nlink() > 0 {
-        return Err(io::Error::other(format!("{TASK_SOCKET_TARGET} is not the socket of a previous agent process")));
+        return Err(io::Error::other(format!(
+            "{TASK_SOCKET_TARGET} is not the socket of a previous agent process"
+        )));
     }
     // The kernel mounts nothing on top of a deleted file.
     umount2(TASK_SOCKET_TARGET, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
     let target = CString::new(TASK_SOCKET_TARGET)?;
     // SAFETY: the descriptor is open, and both strings outlive the call.
     Errno::result(unsafe {
-        libc::syscall(libc::SYS_move_mount, mount.as_raw_fd(), c"".as_ptr(), libc::AT_FDCWD, target.as_ptr(), libc::MOVE_MOUNT_F_EMPTY_PATH)
+        libc::syscall(
+            libc::SYS_move_mount,
+            mount.as_raw_fd(),
+            c"".as_ptr(),
+            libc::AT_FDCWD,
+            target.as_ptr(),
+            libc::MOVE_MOUNT_F_EMPTY_PATH,
+        )
     })?;
     Ok(())
 }
@@ -68,7 +83,9 @@ fn detached_bind_mount(source: &Path) -> io::Result<File> {
     let source = CString::new(source.as_os_str().as_bytes())?;
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
     // SAFETY: the string outlives the call.
-    let descriptor = Errno::result(unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, source.as_ptr(), flags) })?;
+    let descriptor = Errno::result(unsafe {
+        libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, source.as_ptr(), flags)
+    })?;
     let descriptor = RawFd::try_from(descriptor).map_err(io::Error::other)?;
     // SAFETY: the kernel has just opened the descriptor, and nothing else owns it.
     Ok(unsafe { File::from_raw_fd(descriptor) })

@@ -1,8 +1,9 @@
 //! Reads the output of a dump command from its container.
 //!
-//! The end of the engine's stream proves nothing, and the engine waits only briefly for a slow reader after a process has exited. So a shell
-//! prints a random marker and the exit code after the command, and then waits until the agent closes its input. The engine cannot kill
-//! a command, so that shell also ends one that still runs then (`run_dump.sh`).
+//! The end of the engine's stream proves nothing, and the engine waits only briefly for a slow
+//! reader after a process has exited. So a shell prints a random marker and the exit code after the
+//! command, and then waits until the agent closes its input. The engine cannot kill a command, so
+//! that shell also ends one that still runs then (`run_dump.sh`).
 
 use crate::{
     backend::{self, Endpoint},
@@ -53,7 +54,9 @@ impl CommandOutput {
     ) -> Result<Self, VolumeError> {
         let marker = format!("{:032x}", rand::random::<u128>());
         let arguments = ["sh", "-c", SCRIPT, "sh", command, &marker];
-        let id = create_exec(&json!({"Cmd": arguments, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true}))?;
+        let id = create_exec(
+            &json!({"Cmd": arguments, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true}),
+        )?;
         let request = Request::post(format!("/exec/{id}/start"))
             .header(header::HOST, "localhost")
             .header(header::CONTENT_TYPE, "application/json")
@@ -62,10 +65,16 @@ impl CommandOutput {
             .body(Full::<Bytes>::from("{}"))
             .expect("the ID is encoded");
         let stream = Handle::current().block_on(async {
-            let response = backend::unless_engine_hangs(engine, backend::send(engine, request)).await.flatten();
-            hyper::upgrade::on(response.map_err(|error| chain(&error))?).await.map_err(|error| chain(&error))
+            let response = backend::unless_engine_hangs(engine, backend::send(engine, request))
+                .await
+                .flatten();
+            hyper::upgrade::on(response.map_err(|error| chain(&error))?)
+                .await
+                .map_err(|error| chain(&error))
         });
-        let stream = stream.map_err(|cause| VolumeError::Interrupted(format!("could not start the dump command: {cause}")))?;
+        let stream = stream.map_err(|cause| {
+            VolumeError::Interrupted(format!("could not start the dump command: {cause}"))
+        })?;
         let frames = LengthDelimitedCodec::builder()
             .length_field_offset(4)
             .length_adjustment(HEADER_BYTES as isize)
@@ -106,11 +115,17 @@ impl CommandOutput {
         }
 
         let errors = String::from_utf8_lossy(&self.errors);
-        Ok(io::Error::other(format!("the dump command exited with {code}: {}", errors.trim()).trim_end_matches(": ")))
+        Ok(io::Error::other(
+            format!("the dump command exited with {code}: {}", errors.trim())
+                .trim_end_matches(": "),
+        ))
     }
 
     fn exit_code(&self) -> Option<u8> {
-        let digits = self.unread.strip_prefix(self.marker.as_bytes()).filter(|_| self.unread.len() == TRAILER_BYTES)?;
+        let digits = self
+            .unread
+            .strip_prefix(self.marker.as_bytes())
+            .filter(|_| self.unread.len() == TRAILER_BYTES)?;
         str::from_utf8(digits).ok()?.parse().ok()
     }
 
@@ -129,7 +144,9 @@ impl CommandOutput {
 
 impl Read for CommandOutput {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        Handle::current().block_on(async { timeout(READ_TIMEOUT, self.fill()).await }).map_err(|_| io::ErrorKind::WouldBlock)??;
+        Handle::current()
+            .block_on(async { timeout(READ_TIMEOUT, self.fill()).await })
+            .map_err(|_| io::ErrorKind::WouldBlock)??;
 
         let length = buffer.len().min(self.unread.len() - TRAILER_BYTES);
         self.unread.copy_to_slice(&mut buffer[..length]);

@@ -37,15 +37,22 @@ impl Volumes {
     pub(crate) fn new(endpoint: Endpoint, state_dir: PathBuf) -> Self {
         let journal = FreezeJournal::new(&state_dir);
         let node = Arc::new(NodeVolumes::new(VolumeEngine { endpoint, state_dir }));
-        Self { journal, node, permits: Arc::new(Semaphore::new(OPERATIONS_MAX)), operation_failed: Arc::default() }
+        Self {
+            journal,
+            node,
+            permits: Arc::new(Semaphore::new(OPERATIONS_MAX)),
+            operation_failed: Arc::default(),
+        }
     }
 
     /// The operation ends when the stream breaks.
     pub(crate) async fn serve(self, stream: impl ByteStream + 'static) {
         let _permit = self.permits.acquire().await.expect("the semaphore stays open");
         let (input, output) = tokio::io::split(stream);
-        if let Err(error) =
-            run_blocking(move || self.node.serve(SyncIoBridge::new(input), SyncIoBridge::new(output), SystemTime::now())).await
+        if let Err(error) = run_blocking(move || {
+            self.node.serve(SyncIoBridge::new(input), SyncIoBridge::new(output), SystemTime::now())
+        })
+        .await
         {
             self.operation_failed.notify_one();
             tracing::warn!(error = error.to_string(), "an operation on a volume failed");
@@ -61,7 +68,9 @@ impl Volumes {
         loop {
             tokio::time::sleep(CLEAN_UP_INTERVAL).await;
             let node = Arc::clone(&self.node);
-            if let Err(error) = run_blocking(move || node.remove_abandoned_staging(SystemTime::now())).await {
+            if let Err(error) =
+                run_blocking(move || node.remove_abandoned_staging(SystemTime::now())).await
+            {
                 tracing::warn!(%error, "could not remove the incomplete copies of volumes");
             }
         }
@@ -72,7 +81,8 @@ impl Volumes {
             let journal = self.journal.clone();
             match run_blocking(move || journal.thaw_abandoned()).await {
                 Ok(false) => self.operation_failed.notified().await,
-                // The process may be that of an earlier agent, whose crash causes no notification here.
+                // The process may be that of an earlier agent, whose crash causes no notification
+                // here.
                 Ok(true) => tokio::time::sleep(THAW_INTERVAL).await,
                 Err(error) => {
                     tracing::warn!(%error, "could not resume the containers that a backup has paused; trying again");
@@ -85,8 +95,12 @@ impl Volumes {
 
 /// Runs the process of [`FREEZER_SUBCOMMAND`].
 pub fn run_freezer(docker_host: &str, state_dir: &Path) -> Result<(), VolumeError> {
-    let engine = VolumeEngine { endpoint: Endpoint::parse(docker_host, 0).map_err(io::Error::other)?, state_dir: state_dir.into() };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let engine = VolumeEngine {
+        endpoint: Endpoint::parse(docker_host, 0).map_err(io::Error::other)?,
+        state_dir: state_dir.into(),
+    };
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let _context = runtime.enter();
     swarm_volumes::run_freezer(&engine, state_dir)
 }

@@ -1,7 +1,8 @@
-//! Drives one task: performs the action that [`GroupRole::step`] returns, and reports the result to the reconciler.
+//! Drives one task: performs the action that [`GroupRole::step`] returns, and reports the result to
+//! the reconciler.
 //!
-//! An actor exits when its task is removed or the reconciler halts it. A halt never interrupts a create or a start, so the reconciler knows
-//! which containers exist.
+//! An actor exits when its task is removed or the reconciler halts it. A halt never interrupts a
+//! create or a start, so the reconciler knows which containers exist.
 
 mod reload;
 
@@ -15,13 +16,17 @@ use super::{
 };
 use crate::{
     executor::{
-        ContainerConfig, ContainerId, Executor, ExecutorError, FilesError, NodeContext, Phase, RunningStatus, TaskFile, task_files,
+        ContainerConfig, ContainerId, Executor, ExecutorError, FilesError, NodeContext, Phase,
+        RunningStatus, TaskFile, task_files,
     },
     network::NetworkConfig,
 };
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
-use swarm_types::{Backoff, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp, limits::truncate_status_text};
+use swarm_types::{
+    Backoff, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp,
+    limits::truncate_status_text,
+};
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
@@ -30,7 +35,8 @@ use tokio::{
 /// Each report of an image's progress is a write to the Raft log.
 const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// The reconciler's input to an actor. Lost, merged or repeated notifications cost time, never correctness.
+/// The reconciler's input to an actor. Lost, merged or repeated notifications cost time, never
+/// correctness.
 #[derive(Debug, Clone)]
 pub(super) struct Directive {
     pub(super) goal: TaskGoal,
@@ -45,9 +51,11 @@ pub(super) struct Directive {
     pub(super) may_start: bool,
     /// Makes the actor exit after its current action.
     pub(super) halt: bool,
-    /// Replaces the task's first template. A reload changes the versions of its secrets and configs this way.
+    /// Replaces the task's first template. A reload changes the versions of its secrets and configs
+    /// this way.
     pub(super) spec: Option<Arc<SharedSpec>>,
-    /// Replaces `awaits_volumes` and `existing_volumes` of the first assignment. A move changes them.
+    /// Replaces `awaits_volumes` and `existing_volumes` of the first assignment. A move changes
+    /// them.
     pub(super) volumes: Option<(bool, BTreeMap<String, Timestamp>)>,
 }
 
@@ -93,7 +101,8 @@ struct LoopState {
     change_count: u64,
     image: ImageState,
     pull_failure: Option<crate::executor::PullFailure>,
-    /// Whether this actor has written or removed the files of its exited container. `None` before either.
+    /// Whether this actor has written or removed the files of its exited container. `None` before
+    /// either.
     has_restart_files: Option<bool>,
     /// A repeated stop does not extend the wait for open requests.
     first_stop_at: Option<Instant>,
@@ -104,14 +113,19 @@ struct LoopState {
 #[derive(PartialEq)]
 enum ImageState {
     Unknown,
-    /// A pull was attempted with these credentials. A restarted agent has none until its first assignment.
+    /// A pull was attempted with these credentials. A restarted agent has none until its first
+    /// assignment.
     EnsuredWith(Option<Arc<RegistryAuth>>),
 }
 
 impl Actor {
     pub(super) async fn run(mut self) {
         let change_count = self.directives.borrow().change_count;
-        let seed = self.id.as_str().bytes().fold(0_u64, |sum, b| sum.wrapping_mul(36).wrapping_add(b.into()));
+        let seed = self
+            .id
+            .as_str()
+            .bytes()
+            .fold(0_u64, |sum, b| sum.wrapping_mul(36).wrapping_add(b.into()));
         let mut progress = LoopState {
             backoff: ENGINE_BACKOFF,
             jitter_seed: seed,
@@ -140,7 +154,10 @@ impl Actor {
                 progress.change_count = directive.change_count;
                 self.observed = Observation::Stale;
             }
-            self.record.primary_pid = self.record.primary_pid.or(directive.role.primary().and_then(|primary| primary.pid));
+            self.record.primary_pid = self
+                .record
+                .primary_pid
+                .or(directive.role.primary().and_then(|primary| primary.pid));
             let has_assignment = self.context.payloads.borrow().complete;
             let input = StepInput {
                 goal: directive.goal,
@@ -186,7 +203,9 @@ impl Actor {
             (Action::EnsureImage, _) => self.ensure_image(progress).await,
             (Action::Create, _) => self.create(progress).await,
             (Action::Start, Some(id)) => self.start(id).await,
-            (Action::Stop, Some(id)) => self.stop(id, *progress.first_stop_at.get_or_insert_with(Instant::now)).await,
+            (Action::Stop, Some(id)) => {
+                self.stop(id, *progress.first_stop_at.get_or_insert_with(Instant::now)).await
+            }
             (Action::Remove, Some(id)) => self.remove(id).await,
             (Action::Start | Action::Stop | Action::Remove, None) => {
                 self.observed = Observation::Stale;
@@ -195,7 +214,8 @@ impl Actor {
             _ => self.inspect().await,
         };
         match result {
-            // Every retry starts with an inspection, so a successful one must not reset the back-off.
+            // Every retry starts with an inspection, so a successful one must not reset the
+            // back-off.
             Ok(()) if is_inspection => {}
             Ok(()) => progress.backoff.reset(),
             Err(StepError::Final { message, text }) => {
@@ -223,7 +243,9 @@ impl Actor {
         let executor = Arc::clone(&self.context.executor);
         let mut ensured = executor.ensure_image(&config);
         loop {
-            let cancelled = wait_for_directive(&mut self.directives, |directive| directive.halt || directive.goal >= TaskGoal::Stopped);
+            let cancelled = wait_for_directive(&mut self.directives, |directive| {
+                directive.halt || directive.goal >= TaskGoal::Stopped
+            });
             // All are cancel-safe.
             tokio::select! {
                 biased;
@@ -235,12 +257,19 @@ impl Actor {
                 }
                 () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
             }
-            if let Some(message) = executor.image_progress(&config).filter(|message| *message != self.record.status.message) {
+            if let Some(message) = executor
+                .image_progress(&config)
+                .filter(|message| *message != self.record.status.message)
+            {
                 self.record.status.message = message;
                 self.report_record().await;
             }
         }
-        let checked = if self.awaits_volumes() { self.check_before_move(progress, &config).await } else { Ok(()) };
+        let checked = if self.awaits_volumes() {
+            self.check_before_move(progress, &config).await
+        } else {
+            Ok(())
+        };
         // A temporary error must repeat the checks.
         checked.inspect_err(|_| progress.image = ImageState::Unknown)
     }
@@ -249,10 +278,22 @@ impl Actor {
         self.template.as_ref().is_some_and(|(task, _)| task.awaits_volumes)
     }
 
-    /// The creation of the container would reveal these faults only after the move has stopped the previous task.
-    async fn check_before_move(&mut self, progress: &LoopState, config: &ContainerConfig) -> Result<(), StepError> {
-        if let Some(failure) = progress.pull_failure.as_ref().filter(|it| !it.has_local_copy && !self.credentials_may_help(progress)) {
-            return Err(StepError::Final { message: None, text: failure.describe(&format!("No such image: {}", config.spec.image)) });
+    /// The creation of the container would reveal these faults only after the move has stopped the
+    /// previous task.
+    async fn check_before_move(
+        &mut self,
+        progress: &LoopState,
+        config: &ContainerConfig,
+    ) -> Result<(), StepError> {
+        if let Some(failure) = progress
+            .pull_failure
+            .as_ref()
+            .filter(|it| !it.has_local_copy && !self.credentials_may_help(progress))
+        {
+            return Err(StepError::Final {
+                message: None,
+                text: failure.describe(&format!("No such image: {}", config.spec.image)),
+            });
         }
         self.files(config)?;
         self.context.executor.check_host(config).await.map_err(StepError::classify)
@@ -272,13 +313,20 @@ impl Actor {
         config.files = self.files(&config)?;
         self.require_volumes().await?;
         let created = self.context.executor.create(&config).await;
-        let describe = |text: String| progress.pull_failure.as_ref().map(|failure| failure.describe(&text)).unwrap_or(text);
+        let describe = |text: String| {
+            progress.pull_failure.as_ref().map(|failure| failure.describe(&text)).unwrap_or(text)
+        };
         let created = created.map_err(|error| match error {
             ExecutorError::NoImage(text) if self.credentials_may_help(progress) => {
-                let what = format!("{} (waiting for a manager, which may have credentials for its registry)", describe(text));
+                let what = format!(
+                    "{} (waiting for a manager, which may have credentials for its registry)",
+                    describe(text)
+                );
                 StepError::classify(ExecutorError::Transient { what, source: None })
             }
-            ExecutorError::NoImage(text) => StepError::Final { message: None, text: describe(text) },
+            ExecutorError::NoImage(text) => {
+                StepError::Final { message: None, text: describe(text) }
+            }
             error => StepError::classify(error),
         })?;
         self.record.set_container(Some(&created));
@@ -294,18 +342,25 @@ impl Actor {
         self.require_volumes().await?;
         self.ensure_files().await?;
         self.reload_before_start().await?;
-        let priority = self.template.as_ref().map(|(task, _)| task.start_priority).unwrap_or_default();
+        let priority =
+            self.template.as_ref().map(|(task, _)| task.start_priority).unwrap_or_default();
         let started = self.context.executor.start(self.id, &id, priority).await;
         self.observed = Observation::Stale;
         started.map_err(|error| match error {
-            ExecutorError::Rejected(text) => StepError::Final { message: None, text: format!("starting container failed: {text}") },
+            ExecutorError::Rejected(text) => StepError::Final {
+                message: None,
+                text: format!("starting container failed: {text}"),
+            },
             temporary => StepError::classify(temporary),
         })
     }
 
-    /// Restores the files that a reboot removed. Existing files are kept, so that a start needs no manager.
+    /// Restores the files that a reboot removed. Existing files are kept, so that a start needs no
+    /// manager.
     async fn ensure_files(&mut self) -> Result<(), StepError> {
-        if !self.needs_files() || self.context.executor.has_files(self.id).await.map_err(StepError::classify)? {
+        if !self.needs_files()
+            || self.context.executor.has_files(self.id).await.map_err(StepError::classify)?
+        {
             return Ok(());
         }
         let config = self.container_config()?;
@@ -316,13 +371,26 @@ impl Actor {
     async fn stop(&mut self, id: ContainerId, since: Instant) -> Result<(), StepError> {
         let executor = Arc::clone(&self.context.executor);
         let grace = self.record.grace;
-        let primary_stays = self.directives.borrow().role.primary().is_some_and(|primary| !primary.has_ended);
+        let primary_stays =
+            self.directives.borrow().role.primary().is_some_and(|primary| !primary.has_ended);
         let stop = async {
             // An unhealthy task gets new requests until it has ended.
             if !self.record.unhealthy {
-                wait_for_requests(&*executor, &self.context.networks, self.id, self.record.primary, since, grace).await;
+                wait_for_requests(
+                    &*executor,
+                    &self.context.networks,
+                    self.id,
+                    self.record.primary,
+                    since,
+                    grace,
+                )
+                .await;
             }
-            if primary_stays && !self.record.unhealthy { executor.stop_sidecar(&id, grace).await } else { executor.stop(&id, grace).await }
+            if primary_stays && !self.record.unhealthy {
+                executor.stop_sidecar(&id, grace).await
+            } else {
+                executor.stop(&id, grace).await
+            }
         };
         tokio::select! {
             biased;
@@ -373,22 +441,34 @@ impl Actor {
     }
 
     fn container_config(&self) -> Result<ContainerConfig, StepError> {
-        let unresolved = |text: String| StepError::Final { message: Some("resolving controller failed"), text };
+        let unresolved =
+            |text: String| StepError::Final { message: Some("resolving controller failed"), text };
         let Some((task, shared)) = &self.template else {
             return Err(unresolved("the task's template is gone".into()));
         };
         let node = self.context.node.borrow().clone();
         let offline = self.context.prefer_offline_images;
         let network_config = self.context.networks.borrow().clone();
-        let networks = network_config.member().map(|member| member.view.clone()).unwrap_or_default();
+        let networks =
+            network_config.member().map(|member| member.view.clone()).unwrap_or_default();
         // The restriction of a task changes with the policy of its stack.
-        let current = network_config.member().and_then(|member| member.tasks.get(&self.id)).unwrap_or(task);
-        let config = ContainerConfig::new(task, shared, self.context.node_id, &node, &networks, offline);
+        let current =
+            network_config.member().and_then(|member| member.tasks.get(&self.id)).unwrap_or(task);
+        let config =
+            ContainerConfig::new(task, shared, self.context.node_id, &node, &networks, offline);
         let mut config = config.map_err(|error| unresolved(error.to_string()))?;
-        if let Some((primary, template)) = self.directives.borrow().role.primary().and_then(|primary| primary.template.as_ref()) {
-            config.join_primary(shared, primary, template, &node).map_err(|error| unresolved(error.to_string()))?;
+        if let Some((primary, template)) =
+            self.directives.borrow().role.primary().and_then(|primary| primary.template.as_ref())
+        {
+            config
+                .join_primary(shared, primary, template, &node)
+                .map_err(|error| unresolved(error.to_string()))?;
         }
-        Ok(ContainerConfig { registry_auth: self.registry_auth(), restriction: current.restriction.clone(), ..config })
+        Ok(ContainerConfig {
+            registry_auth: self.registry_auth(),
+            restriction: current.restriction.clone(),
+            ..config
+        })
     }
 
     fn registry_auth(&self) -> Option<Arc<RegistryAuth>> {
@@ -398,7 +478,8 @@ impl Actor {
 
     /// Whether credentials arrived after the last pull, or may still arrive.
     fn credentials_may_help(&self, progress: &LoopState) -> bool {
-        !self.context.payloads.borrow().complete || progress.image != ImageState::EnsuredWith(self.registry_auth())
+        !self.context.payloads.borrow().complete
+            || progress.image != ImageState::EnsuredWith(self.registry_auth())
     }
 
     /// A payload that has not arrived is a temporary error.
@@ -407,27 +488,35 @@ impl Actor {
         let node = self.context.node.borrow().clone();
         // Marks the value as seen, so that only new payloads end the retry delay.
         let held = self.context.payloads.borrow_and_update();
-        task_files(task, shared, &config.spec, self.context.node_id, &node, &held).map_err(|error| match error {
-            FilesError::NotReceived { .. } => {
-                StepError::Temporary { error: ExecutorError::Transient { what: error.to_string(), source: None }, is_reported: true }
-            }
-            error => StepError::Final { message: None, text: error.to_string() },
-        })
+        task_files(task, shared, &config.spec, self.context.node_id, &node, &held).map_err(
+            |error| match error {
+                FilesError::NotReceived { .. } => StepError::Temporary {
+                    error: ExecutorError::Transient { what: error.to_string(), source: None },
+                    is_reported: true,
+                },
+                error => StepError::Final { message: None, text: error.to_string() },
+            },
+        )
     }
 
     fn needs_files(&self) -> bool {
-        let spec = self.template.as_ref().and_then(|(_, shared)| shared.template.container_spec.as_ref());
+        let spec =
+            self.template.as_ref().and_then(|(_, shared)| shared.template.container_spec.as_ref());
         spec.is_some_and(|spec| {
-            spec.secrets.iter().any(|secret| secret.file.is_some()) || spec.configs.iter().any(|config| config.file.is_some())
+            spec.secrets.iter().any(|secret| secret.file.is_some())
+                || spec.configs.iter().any(|config| config.file.is_some())
         })
     }
 
-    /// Whether another client may have stopped the container, and needs its files to start it again.
+    /// Whether another client may have stopped the container, and needs its files to start it
+    /// again.
     fn needs_restart_files(&self) -> bool {
-        matches!(self.record.status.state, TaskState::Complete | TaskState::Failed) && self.needs_files()
+        matches!(self.record.status.state, TaskState::Complete | TaskState::Failed)
+            && self.needs_files()
     }
 
-    /// Keeps the files of an exited container exactly as long as this node holds their payloads for other tasks.
+    /// Keeps the files of an exited container exactly as long as this node holds their payloads for
+    /// other tasks.
     async fn sync_restart_files(&mut self, progress: &mut LoopState) {
         if !self.needs_restart_files() || !self.context.payloads.borrow_and_update().complete {
             return;
@@ -510,7 +599,10 @@ impl Actor {
 }
 
 /// Also returns when the reconciler has exited.
-async fn wait_for_directive(directives: &mut watch::Receiver<Directive>, predicate: impl FnMut(&Directive) -> bool) {
+async fn wait_for_directive(
+    directives: &mut watch::Receiver<Directive>,
+    predicate: impl FnMut(&Directive) -> bool,
+) {
     drop(directives.wait_for(predicate).await);
 }
 
@@ -529,7 +621,9 @@ enum StepError {
 impl StepError {
     fn classify(error: ExecutorError) -> Self {
         match error {
-            ExecutorError::Rejected(text) | ExecutorError::NoImage(text) => Self::Final { message: None, text },
+            ExecutorError::Rejected(text) | ExecutorError::NoImage(text) => {
+                Self::Final { message: None, text }
+            }
             error => Self::Temporary { error, is_reported: true },
         }
     }

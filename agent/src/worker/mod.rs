@@ -1,20 +1,27 @@
 //! Runs the tasks that the managers assign to this node, and reports their statuses.
 //!
-//! The `reconciler` owns the assignment and the task records. One `actor` per task performs the actions that the pure function `step`
-//! returns. The `watcher` follows the engine. Invariants:
-//! - The worker starts a container once and never again. A restarted agent adopts running containers, even after a crash.
+//! The `reconciler` owns the assignment and the task records. One `actor` per task performs the
+//! actions that the pure function `step` returns. The `watcher` follows the engine. Invariants:
+//! - The worker starts a container once and never again. A restarted agent adopts running
+//!   containers, even after a crash.
 //! - Observed states only go forward, even if the agent lost its records.
-//! - The container of an unknown task is removed only after this process has received a full assignment.
-//! - An unreachable engine changes no task's state. The worker checks every container when the engine returns.
-//! - The worker touches only containers with this node's label, and those that this agent created as a former node.
-//! - A task starts only after those containers, and the stopping tasks of its slot and of its data, have stopped.
+//! - The container of an unknown task is removed only after this process has received a full
+//!   assignment.
+//! - An unreachable engine changes no task's state. The worker checks every container when the
+//!   engine returns.
+//! - The worker touches only containers with this node's label, and those that this agent created
+//!   as a former node.
+//! - A task starts only after those containers, and the stopping tasks of its slot and of its data,
+//!   have stopped.
 //! - Each container gets its stop signal and its grace period before its removal.
 //! - Secrets, configs and registry credentials stay in memory.
-//! - The agent confirms a generation after its proxy has, so a task stops only when no proxy sends it requests. Its stop signal then waits,
-//!   for one grace period at most, until conntrack shows no connection from a proxy (`worker/request_drain.rs`).
-//! - A primary becomes ready, running and shut down only after its sidecars (`worker/sidecars.rs`), so updates, drains and moves wait for
-//!   all of them.
-//! - A reload marks its signal as due before it writes the files (`worker/actor/reload.rs`), so a crash loses no signal.
+//! - The agent confirms a generation after its proxy has, so a task stops only when no proxy sends
+//!   it requests. Its stop signal then waits, for one grace period at most, until conntrack shows
+//!   no connection from a proxy (`worker/request_drain.rs`).
+//! - A primary becomes ready, running and shut down only after its sidecars (`worker/sidecars.rs`),
+//!   so updates, drains and moves wait for all of them.
+//! - A reload marks its signal as due before it writes the files (`worker/actor/reload.rs`), so a
+//!   crash loses no signal.
 //!
 //! The worker never restarts a task. The managers replace it.
 
@@ -50,7 +57,8 @@ const QUEUED_REQUESTS_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
 pub struct WorkerConfig {
-    /// The directory of the task records. `None` disables persistence, for workers that never restart.
+    /// The directory of the task records. `None` disables persistence, for workers that never
+    /// restart.
     pub dir: Option<PathBuf>,
     /// The worker discards the records of any other node.
     pub node_id: NodeId,
@@ -74,7 +82,8 @@ pub enum WorkerError {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AssignError {
-    /// The assignment does not apply to the worker's current one. The caller must request a full assignment.
+    /// The assignment does not apply to the worker's current one. The caller must request a full
+    /// assignment.
     #[error(transparent)]
     Refused(#[from] AssignmentError),
     #[error("the worker has stopped")]
@@ -91,10 +100,15 @@ pub struct WorkerHandle {
 }
 
 impl WorkerHandle {
-    /// Opens the records and spawns the loops, which adopt the containers of known tasks when the engine responds.
+    /// Opens the records and spawns the loops, which adopt the containers of known tasks when the
+    /// engine responds.
     ///
-    /// Fails if another agent uses the directory. After other disk errors the worker runs without persistence and retries later.
-    pub async fn open(config: WorkerConfig, executor: Arc<dyn Executor>) -> Result<Self, WorkerError> {
+    /// Fails if another agent uses the directory. After other disk errors the worker runs without
+    /// persistence and retries later.
+    pub async fn open(
+        config: WorkerConfig,
+        executor: Arc<dyn Executor>,
+    ) -> Result<Self, WorkerError> {
         let (requests, received) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (reconciler, generation, changed) = Reconciler::open(config, executor).await?;
         let copy_reports_rx = reconciler.context.copies.reports_rx.clone();
@@ -108,8 +122,9 @@ impl WorkerHandle {
         *self.generation.borrow()
     }
 
-    /// Accepts an assignment and returns before any container changes. Stops are initiated before new tasks. A rejected assignment changes
-    /// nothing. If the future is dropped, the assignment may still be applied.
+    /// Accepts an assignment and returns before any container changes. Stops are initiated before
+    /// new tasks. A rejected assignment changes nothing. If the future is dropped, the assignment
+    /// may still be applied.
     pub async fn assign(&self, assign: Assignment) -> Result<(), AssignError> {
         let result = self.call(|reply_tx| Request::Assign(Box::new(assign), reply_tx)).await;
         Ok(result.ok_or(AssignError::Stopped)??)
@@ -151,9 +166,11 @@ impl WorkerHandle {
         self.call(Request::RunningTasks).await.unwrap_or_default()
     }
 
-    /// Stops and removes all containers of this node and deletes all records, when the node leaves its swarm.
+    /// Stops and removes all containers of this node and deletes all records, when the node leaves
+    /// its swarm.
     ///
-    /// After [`WorkerError::Engine`] the records and the remaining tasks are intact, and the caller can retry.
+    /// After [`WorkerError::Engine`] the records and the remaining tasks are intact, and the caller
+    /// can retry.
     pub async fn clear(&self) -> Result<(), WorkerError> {
         self.call(Request::Clear).await.ok_or(WorkerError::Stopped)?
     }
@@ -177,8 +194,14 @@ impl WorkerHandle {
 }
 
 /// Protects the volumes of the last assignment and returns its networks, without starting a worker.
-pub(crate) async fn load_last_assignment(dir: PathBuf, node: NodeId, executor: &dyn Executor) -> Result<NetworkConfig, WorkerError> {
-    let loading = tokio::task::spawn_blocking(move || record_store::RecordStore::open(&dir, node).map(|(_, stored)| stored.view));
+pub(crate) async fn load_last_assignment(
+    dir: PathBuf,
+    node: NodeId,
+    executor: &dyn Executor,
+) -> Result<NetworkConfig, WorkerError> {
+    let loading = tokio::task::spawn_blocking(move || {
+        record_store::RecordStore::open(&dir, node).map(|(_, stored)| stored.view)
+    });
     let view = loading.await.map_err(|_| WorkerError::Stopped)??;
     Ok(if view.generation == Generation::default() {
         NetworkConfig::Unknown

@@ -12,7 +12,10 @@ use super::{
     watcher::{EngineUpdate, watch_engine},
 };
 use crate::error_chain::chain;
-use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext, stop_and_remove};
+use crate::executor::{
+    ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext,
+    stop_and_remove,
+};
 use crate::network::{MemberConfig, NetworkConfig};
 use futures_util::future::OptionFuture;
 use std::{
@@ -21,7 +24,9 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_protocol::{AgentView, Assignment, AssignmentError, Generation, PayloadCache, StatusReport};
+use swarm_protocol::{
+    AgentView, Assignment, AssignmentError, Generation, PayloadCache, StatusReport,
+};
 use swarm_types::{Platform, TaskId, TaskState};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
@@ -37,8 +42,8 @@ use persistence::{DiskJobResult, REOPEN_DELAY};
 
 /// Actors and the watcher block when their queue is full.
 const QUEUED_UPDATES_MAX: usize = 1024;
-/// A task passes four states before it runs, and each report is a write to the Raft log. The next state usually replaces such a status
-/// within this time.
+/// A task passes four states before it runs, and each report is a write to the Raft log. The next
+/// state usually replaces such a status within this time.
 const INTERIM_STATUS_DELAY: Duration = Duration::from_millis(300);
 
 pub(super) enum Request {
@@ -69,7 +74,8 @@ pub(super) struct Reconciler {
     /// Prevents new actors while all actors are being halted.
     halting: bool,
     has_sidecars: bool,
-    /// The tasks whose container ran at the last list and has not ended since. `None` before the first list.
+    /// The tasks whose container ran at the last list and has not ended since. `None` before the
+    /// first list.
     listed_as_running: Option<BTreeSet<TaskId>>,
     /// Whether the containers of this agent's former nodes have stopped.
     former_stopped_rx: watch::Receiver<bool>,
@@ -114,11 +120,22 @@ impl Reconciler {
         let (reports_tx, reports) = mpsc::channel(QUEUED_UPDATES_MAX);
         let (engine_updates_tx, engine_updates_rx) = mpsc::channel(QUEUED_UPDATES_MAX);
         let list_now = Arc::new(Notify::new());
-        let watcher = watch_engine(Arc::clone(&executor), node_id, connections, engine_updates_tx, Arc::clone(&list_now));
+        let watcher = watch_engine(
+            Arc::clone(&executor),
+            node_id,
+            connections,
+            engine_updates_tx,
+            Arc::clone(&list_now),
+        );
         tokio::spawn(watcher);
         let (former_stopped_tx, former_stopped_rx) = watch::channel(false);
         let mut cleanups = JoinSet::new();
-        cleanups.spawn(remove_former_containers(Arc::clone(&executor), node_id, engine.clone(), former_stopped_tx));
+        cleanups.spawn(remove_former_containers(
+            Arc::clone(&executor),
+            node_id,
+            engine.clone(),
+            former_stopped_tx,
+        ));
         let context = ActorContext {
             copies: NodeCopies::start(Arc::clone(&executor), &mut cleanups),
             executor,
@@ -131,7 +148,8 @@ impl Reconciler {
             reports: reports_tx,
         };
         let mut reconciler = Self {
-            disk_job_due: (dir.is_some() && !records.is_persistent()).then(|| Instant::now() + REOPEN_DELAY),
+            disk_job_due: (dir.is_some() && !records.is_persistent())
+                .then(|| Instant::now() + REOPEN_DELAY),
             records,
             records_dir: dir,
             view: stored.view,
@@ -225,7 +243,11 @@ impl Reconciler {
             }
             Request::Acknowledge(reports, reply_tx) => {
                 for report in reports {
-                    if let Some(entry) = self.tasks.get_mut(&report.task_id).filter(|entry| entry.status() == report.status) {
+                    if let Some(entry) = self
+                        .tasks
+                        .get_mut(&report.task_id)
+                        .filter(|entry| entry.status() == report.status)
+                    {
                         entry.reporting = Reporting::Acknowledged;
                     }
                 }
@@ -244,11 +266,13 @@ impl Reconciler {
                 let _ = reply_tx.send(());
             }
             Request::Containers(tasks, reply_tx) => {
-                let container = |task: TaskId| Some((task, self.tasks.get(&task)?.record.container.clone()?));
+                let container =
+                    |task: TaskId| Some((task, self.tasks.get(&task)?.record.container.clone()?));
                 let _ = reply_tx.send(tasks.into_iter().filter_map(container).collect());
             }
             Request::RunningTasks(reply_tx) => {
-                let _ = reply_tx.send(self.tasks.values().filter_map(TaskEntry::running_task).collect());
+                let _ = reply_tx
+                    .send(self.tasks.values().filter_map(TaskEntry::running_task).collect());
             }
             Request::Clear(reply_tx) => {
                 let _ = reply_tx.send(self.clear().await);
@@ -260,9 +284,17 @@ impl Reconciler {
 
     /// A job is open until a manager has its result. No assignment follows its completion.
     fn publish_open_jobs(&self) {
-        let is_open = |entry: &TaskEntry| !entry.record.status.state.is_terminal() || entry.reporting != Reporting::Acknowledged;
-        let jobs = self.view.tasks.values().filter(|task| task.is_job && !task.recorded_state.is_terminal());
-        self.context.executor.watch_jobs(jobs.map(|task| task.id).filter(|id| self.tasks.get(id).is_some_and(is_open)).collect());
+        let is_open = |entry: &TaskEntry| {
+            !entry.record.status.state.is_terminal() || entry.reporting != Reporting::Acknowledged
+        };
+        let jobs = self
+            .view
+            .tasks
+            .values()
+            .filter(|task| task.is_job && !task.recorded_state.is_terminal());
+        self.context.executor.watch_jobs(
+            jobs.map(|task| task.id).filter(|id| self.tasks.get(id).is_some_and(is_open)).collect(),
+        );
     }
 
     /// Starts the actors of the tasks that the previous agent process stored.
@@ -271,7 +303,9 @@ impl Reconciler {
             let Some(shared) = self.view.specs.get(&task.spec).cloned() else {
                 continue;
             };
-            let record = records.remove(&id).unwrap_or_else(|| TaskRecord::new(&task, &shared, self.context.node_id));
+            let record = records
+                .remove(&id)
+                .unwrap_or_else(|| TaskRecord::new(&task, &shared, self.context.node_id));
             let goal = TaskGoal::from_desired(task.desired_state);
             let recorded = task.recorded_state;
             self.add(id, record, Some((task, shared)), goal, recorded);
@@ -312,7 +346,8 @@ impl Reconciler {
             self.update_goal(*id, TaskGoal::Removed, TaskState::New);
         }
         applied.changed.sort_by_key(|id| self.view.tasks.get(id).map(|task| task.start_priority));
-        let (known, new): (Vec<TaskId>, Vec<TaskId>) = applied.changed.into_iter().partition(|id| self.tasks.contains_key(id));
+        let (known, new): (Vec<TaskId>, Vec<TaskId>) =
+            applied.changed.into_iter().partition(|id| self.tasks.contains_key(id));
         for id in known {
             let Some(task) = self.view.tasks.get(&id) else {
                 continue;
@@ -327,7 +362,8 @@ impl Reconciler {
             }
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
-        let added: Vec<(TaskId, Observation)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
+        let added: Vec<(TaskId, Observation)> =
+            new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
         self.has_full_assignment |= complete;
         self.update_group_roles();
         self.update_start_permissions();
@@ -347,14 +383,22 @@ impl Reconciler {
         let record = TaskRecord::new(&task, &shared, self.context.node_id);
         let goal = TaskGoal::from_desired(task.desired_state);
         let recorded = task.recorded_state;
-        // An unreported task needs no inspection, because `create` adopts an existing container. A task that must stop does need one: its
-        // container may have started before a crash that lost both the record and the report.
+        // An unreported task needs no inspection, because `create` adopts an existing container. A
+        // task that must stop does need one: its container may have started before a crash that
+        // lost both the record and the report.
         let is_fresh = recorded <= TaskState::Assigned && goal < TaskGoal::Stopped;
         self.add(id, record, Some((task, shared)), goal, recorded);
         Some(if is_fresh { Observation::Missing } else { Observation::Unknown })
     }
 
-    fn add(&mut self, id: TaskId, mut record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
+    fn add(
+        &mut self,
+        id: TaskId,
+        mut record: TaskRecord,
+        template: Template,
+        goal: TaskGoal,
+        recorded: TaskState,
+    ) {
         if let Some((task, spec)) = &template {
             record.written_data.get_or_insert_with(|| written_data(task, spec, &self.view));
         }
@@ -415,7 +459,8 @@ impl Reconciler {
                     self.update_start_permissions();
                 }
                 if is_interim {
-                    self.interim_statuses_due.get_or_insert_with(|| Instant::now() + INTERIM_STATUS_DELAY);
+                    self.interim_statuses_due
+                        .get_or_insert_with(|| Instant::now() + INTERIM_STATUS_DELAY);
                 } else {
                     self.notify_reports_changed();
                 }
@@ -423,7 +468,9 @@ impl Reconciler {
             Report::Forgotten(id) => {
                 self.tasks.remove(&id);
                 self.schedule_flush(self.records.delete_record(id));
-                self.listed_as_running.iter_mut().for_each(|running| running.retain(|task| *task != id));
+                self.listed_as_running
+                    .iter_mut()
+                    .for_each(|running| running.retain(|task| *task != id));
                 self.publish_claims();
                 // The task may have been assigned again during its removal.
                 if let Some(observed) = self.add_assigned(id) {
@@ -437,7 +484,9 @@ impl Reconciler {
 
     /// Takes the task out of service. Its state waits for the engine, which knows the exit code.
     fn on_process_exit(&mut self, task: TaskId, pid: i64) {
-        if let Some(entry) = self.tasks.get_mut(&task).filter(|entry| entry.goal() == TaskGoal::Running) {
+        if let Some(entry) =
+            self.tasks.get_mut(&task).filter(|entry| entry.goal() == TaskGoal::Running)
+        {
             entry.exited_pid = Some(pid);
             entry.reporting = Reporting::Due;
             self.notify_reports_changed();
@@ -461,9 +510,13 @@ impl Reconciler {
                 let Some(entry) = self.tasks.get(&task) else {
                     return;
                 };
-                // The managers may give up the task and reassign its devices or its data before the next list.
-                let has_data = entry.record.written_data.as_ref().is_none_or(|names| !names.is_empty());
-                if matches!(kind, ContainerEventKind::Started) && (has_data || !entry.record.devices.is_empty()) {
+                // The managers may give up the task and reassign its devices or its data before the
+                // next list.
+                let has_data =
+                    entry.record.written_data.as_ref().is_none_or(|names| !names.is_empty());
+                if matches!(kind, ContainerEventKind::Started)
+                    && (has_data || !entry.record.devices.is_empty())
+                {
                     self.listed_as_running.iter_mut().for_each(|running| running.extend([task]));
                 }
                 let state = entry.record.status.state;
@@ -471,12 +524,18 @@ impl Reconciler {
                     ContainerEventKind::Died { exit_code } => entry.wake(Some(exit_code)),
                     ContainerEventKind::Health | ContainerEventKind::Removed => entry.wake(None),
                     // The actor started the container and inspects it anyway.
-                    ContainerEventKind::Started if matches!(state, TaskState::Starting | TaskState::Running) => {}
+                    ContainerEventKind::Started
+                        if matches!(state, TaskState::Starting | TaskState::Running) => {}
                     ContainerEventKind::Started => entry.wake(None),
                 }
             }
             EngineUpdate::Listed(list) => {
-                self.listed_as_running = Some(list.iter().filter(|container| container.running).map(|container| container.task).collect());
+                self.listed_as_running = Some(
+                    list.iter()
+                        .filter(|container| container.running)
+                        .map(|container| container.task)
+                        .collect(),
+                );
                 self.update_start_permissions();
                 self.reconcile_containers(&list);
                 self.remove_stale_files(&list);
@@ -484,7 +543,8 @@ impl Reconciler {
         }
     }
 
-    /// Wakes the actors whose container contradicts their record, removes orphans, and replaces panicked actors.
+    /// Wakes the actors whose container contradicts their record, removes orphans, and replaces
+    /// panicked actors.
     fn reconcile_containers(&mut self, list: &[ListedContainer]) {
         let mut unlisted: BTreeSet<TaskId> = self.tasks.keys().copied().collect();
         for container in list {
@@ -507,12 +567,18 @@ impl Reconciler {
             let Some(entry) = self.tasks.get(&id) else {
                 continue;
             };
-            let should_exist = (TaskState::Ready..=TaskState::Running).contains(&entry.record.status.state);
+            let should_exist =
+                (TaskState::Ready..=TaskState::Running).contains(&entry.record.status.state);
             if should_exist && entry.record.container.is_some() {
                 entry.wake(None);
             }
         }
-        let lost: Vec<TaskId> = self.tasks.iter().filter(|(_, entry)| entry.actor.is_none()).map(|(id, _)| *id).collect();
+        let lost: Vec<TaskId> = self
+            .tasks
+            .iter()
+            .filter(|(_, entry)| entry.actor.is_none())
+            .map(|(id, _)| *id)
+            .collect();
         for id in lost {
             self.start_actor(id, Observation::Unknown);
         }
@@ -523,9 +589,16 @@ impl Reconciler {
         if !self.has_full_assignment {
             return;
         }
-        let live = self.tasks.iter().filter(|(_, entry)| !entry.record.status.state.is_terminal()).map(|(id, _)| *id);
-        let known: BTreeSet<TaskId> =
-            live.chain(list.iter().filter(|container| container.running).map(|container| container.task)).collect();
+        let live = self
+            .tasks
+            .iter()
+            .filter(|(_, entry)| !entry.record.status.state.is_terminal())
+            .map(|(id, _)| *id);
+        let known: BTreeSet<TaskId> = live
+            .chain(
+                list.iter().filter(|container| container.running).map(|container| container.task),
+            )
+            .collect();
         let executor = Arc::clone(&self.context.executor);
         self.cleanups.spawn(async move {
             if let Err(error) = executor.remove_stale_files(&known).await {
@@ -551,10 +624,11 @@ impl Reconciler {
     }
 
     fn unreported(&self) -> Vec<StatusReport> {
-        let due = self
-            .tasks
-            .iter()
-            .filter(|(_, entry)| entry.reporting == Reporting::Due && entry.record.is_reportable() && entry.goal() != TaskGoal::Removed);
+        let due = self.tasks.iter().filter(|(_, entry)| {
+            entry.reporting == Reporting::Due
+                && entry.record.is_reportable()
+                && entry.goal() != TaskGoal::Removed
+        });
         due.map(|(id, entry)| StatusReport { task_id: *id, status: entry.status() }).collect()
     }
 
@@ -563,7 +637,8 @@ impl Reconciler {
             return;
         };
         if let Some(panic) = panic {
-            // The next container list replaces the actor. An immediate restart could panic in a busy loop.
+            // The next container list replaces the actor. An immediate restart could panic in a
+            // busy loop.
             tracing::error!(%task, error = %panic, "the loop of a task panicked");
         }
         if let Some(entry) = self.tasks.get_mut(&task).filter(|entry| entry.actor == Some(id)) {
@@ -571,14 +646,18 @@ impl Reconciler {
         }
     }
 
-    /// Publishes nothing before the first assignment, so that the network module leaves the kernel unchanged.
+    /// Publishes nothing before the first assignment, so that the network module leaves the kernel
+    /// unchanged.
     fn publish_networks(&self, tasks_changed: bool) {
         if self.view.generation == Generation::default() {
             return;
         }
         self.networks.send_modify(|config| match config {
             NetworkConfig::Member(member) if !tasks_changed => member.update_networks(&self.view),
-            config => *config = NetworkConfig::Member(MemberConfig::from_view(self.context.node_id, &self.view)),
+            config => {
+                *config =
+                    NetworkConfig::Member(MemberConfig::from_view(self.context.node_id, &self.view))
+            }
         });
     }
 

@@ -1,11 +1,13 @@
-//! The persistent record of one task: its status, and the data needed to stop its container without the template.
+//! The persistent record of one task: its status, and the data needed to stop its container without
+//! the template.
 
 use crate::executor::{Container, ContainerId, Health, Phase, StopOrigin, container_config};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{AssignedTask, SharedSpec};
 use swarm_types::{
-    ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskState, TaskStatus, Timestamp, host_access::held_devices,
+    ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskState, TaskStatus,
+    Timestamp, host_access::held_devices,
 };
 
 pub(crate) type HostPort = (PortProtocol, u32);
@@ -41,7 +43,8 @@ pub(crate) struct TaskRecord {
     /// The devices that no other task may have at the same time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) devices: Vec<String>,
-    /// The volumes and paths that the task writes. The reconciler sets them, except in a record of 0.1.0 whose template is gone.
+    /// The volumes and paths that the task writes. The reconciler sets them, except in a record of
+    /// 0.1.0 whose template is gone.
     #[serde(default)]
     pub(crate) written_data: Option<BTreeSet<String>>,
 }
@@ -84,7 +87,8 @@ impl TaskRecord {
         !self.status.timestamp.is_zero()
     }
 
-    /// Returns the host ports that the container has or will have, including those that the engine chose.
+    /// Returns the host ports that the container has or will have, including those that the engine
+    /// chose.
     pub(crate) fn held_ports(&self) -> impl Iterator<Item = HostPort> {
         let open = self.status.port_status.ports.iter();
         let open = open.map(|port| (port.protocol, port.published_port));
@@ -114,7 +118,12 @@ impl TaskRecord {
         }
     }
 
-    pub(crate) fn apply(&mut self, transition: Transition, observed: Option<&Container>, now: Timestamp) {
+    pub(crate) fn apply(
+        &mut self,
+        transition: Transition,
+        observed: Option<&Container>,
+        now: Timestamp,
+    ) {
         debug_assert!(transition.state >= self.status.state, "states only go forward");
         self.status.timestamp = now;
         self.status.state = transition.state;
@@ -124,7 +133,9 @@ impl TaskRecord {
         self.status.err = transition.err;
         if transition.state == TaskState::Failed {
             self.status.cause = self.failure_cause(observed).into_field();
-        } else if let (TaskState::Complete, Some(Container { phase: Phase::Exited(exit), .. })) = (transition.state, observed) {
+        } else if let (TaskState::Complete, Some(Container { phase: Phase::Exited(exit), .. })) =
+            (transition.state, observed)
+        {
             let client_stopped = exit.stopped_by == Some(StopOrigin::Client);
             self.status.cause = TaskCause { client_stopped, ..TaskCause::default() }.into_field();
         }
@@ -136,17 +147,20 @@ impl TaskRecord {
     }
 
     fn failure_cause(&self, observed: Option<&Container>) -> TaskCause {
-        let mut cause = TaskCause { health_output: self.health_output.clone(), ..TaskCause::default() };
+        let mut cause =
+            TaskCause { health_output: self.health_output.clone(), ..TaskCause::default() };
         if let Some(Container { phase: Phase::Exited(exit), .. }) = observed {
             cause.oom_killed = exit.oom_killed;
-            cause.engine_stopped = exit.stopped_by == Some(StopOrigin::Engine) && !self.unhealthy && !exit.oom_killed;
+            cause.engine_stopped =
+                exit.stopped_by == Some(StopOrigin::Engine) && !self.unhealthy && !exit.oom_killed;
         }
         cause
     }
 
     fn update_container_status(&mut self, observed: Option<&Container>) {
         let Some(id) = &self.container else { return };
-        let mut status = ContainerStatus { container_id: id.as_str().to_owned(), ..ContainerStatus::default() };
+        let mut status =
+            ContainerStatus { container_id: id.as_str().to_owned(), ..ContainerStatus::default() };
         self.status.port_status = PortStatus::default();
         match observed.map(|container| &container.phase) {
             Some(Phase::Running(running)) => {

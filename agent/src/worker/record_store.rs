@@ -1,8 +1,9 @@
 //! Stores the assignment and the task records in sled, for a restarted agent.
 //!
-//! The store is only a cache: the managers have the assignment, and the containers carry their task ids. Writes are therefore flushed in
-//! the background, within [`FLUSH_DELAY`]. A corrupt database is renamed and replaced by an empty one, and a full disk disables the store.
-//! Neither keeps the agent from starting.
+//! The store is only a cache: the managers have the assignment, and the containers carry their task
+//! ids. Writes are therefore flushed in the background, within [`FLUSH_DELAY`]. A corrupt database
+//! is renamed and replaced by an empty one, and a full disk disables the store. Neither keeps the
+//! agent from starting.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -20,14 +21,16 @@ use std::{
 };
 use swarm_files::ignore_not_found;
 use swarm_protocol::{
-    AgentView, AssignedTask, Generation, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, SharedSpec,
+    AgentView, AssignedTask, Generation, NetworkEndpoint, NetworkService, NetworkTable,
+    NetworkView, NodeNetwork, SharedSpec,
     proxy::{ProxyConfig, RoutedTask},
 };
 use swarm_types::{NetworkId, NodeId, SpecId, TaskId};
 
 pub(super) const FLUSH_DELAY: Duration = Duration::from_millis(200);
 
-/// A cancelled `open` still runs to completion, and sled's threads hold the lock for some milliseconds after a close.
+/// A cancelled `open` still runs to completion, and sled's threads hold the lock for some
+/// milliseconds after a close.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 
@@ -101,11 +104,16 @@ impl RecordStore {
 
     /// Discards the records of any node other than `owner`. Blocks.
     pub(super) fn open(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), RecordStoreError> {
-        let refused = |source: Box<dyn std::error::Error + Send + Sync>| RecordStoreError::Open { path: dir.to_owned(), source };
+        let refused = |source: Box<dyn std::error::Error + Send + Sync>| RecordStoreError::Open {
+            path: dir.to_owned(),
+            source,
+        };
         make_private(dir).map_err(|error| refused(error.into()))?;
         match Self::read_unlocked(dir, owner) {
             Ok(opened) => return Ok(opened),
-            Err(LoadError::Locked(source)) => return Err(RecordStoreError::Locked { path: dir.to_owned(), source }),
+            Err(LoadError::Locked(source)) => {
+                return Err(RecordStoreError::Locked { path: dir.to_owned(), source });
+            }
             Err(LoadError::Io(error)) => return Err(refused(error.into())),
             Err(LoadError::Corrupt(why)) => {
                 let destination = dir.with_extension("broken");
@@ -124,7 +132,9 @@ impl RecordStore {
         loop {
             match Self::read(dir, owner) {
                 // Polls, because sled cannot wait for its lock.
-                Err(LoadError::Locked(_)) if Instant::now() < deadline => std::thread::sleep(LOCK_RETRY),
+                Err(LoadError::Locked(_)) if Instant::now() < deadline => {
+                    std::thread::sleep(LOCK_RETRY)
+                }
                 read => return read,
             }
         }
@@ -133,7 +143,12 @@ impl RecordStore {
     fn read(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), LoadError> {
         // sled panics on corrupt pages.
         let opened = std::panic::catch_unwind(|| {
-            let db = sled::Config::new().path(dir).mode(sled::Mode::LowSpace).cache_capacity(CACHE_BYTES).flush_every_ms(None).open()?;
+            let db = sled::Config::new()
+                .path(dir)
+                .mode(sled::Mode::LowSpace)
+                .cache_capacity(CACHE_BYTES)
+                .flush_every_ms(None)
+                .open()?;
             let disk = Disk { db, dir: dir.to_owned() };
             let found = disk.load(owner)?;
             Ok((Self { disk: Some(disk) }, found))
@@ -142,7 +157,11 @@ impl RecordStore {
     }
 
     /// Writes the difference between two assignments atomically.
-    pub(super) fn save_view(&self, old: &AgentView, new: &AgentView) -> Result<(), RecordStoreError> {
+    pub(super) fn save_view(
+        &self,
+        old: &AgentView,
+        new: &AgentView,
+    ) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         let mut batch = sled::Batch::default();
         let gone_specs = old.specs.keys().filter(|id| !new.specs.contains_key(id));
@@ -169,7 +188,11 @@ impl RecordStore {
         Ok(db.apply_batch(batch)?)
     }
 
-    pub(super) fn save_record(&self, id: TaskId, record: &TaskRecord) -> Result<(), RecordStoreError> {
+    pub(super) fn save_record(
+        &self,
+        id: TaskId,
+        record: &TaskRecord,
+    ) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.insert(record_key(id), encode(record)?)?;
         Ok(())
@@ -229,8 +252,10 @@ impl Disk {
     }
 
     fn load_networks(&self) -> Result<NetworkView, LoadError> {
-        let mut tables: BTreeMap<NetworkId, NetworkTable> =
-            self.values::<NodeNetwork>(NETWORK)?.map(|network| (network.id, NetworkTable::new(network))).collect();
+        let mut tables: BTreeMap<NetworkId, NetworkTable> = self
+            .values::<NodeNetwork>(NETWORK)?
+            .map(|network| (network.id, NetworkTable::new(network)))
+            .collect();
         let lost = |id| LoadError::Corrupt(format!("network {id} is missing"));
         for endpoint in self.values::<Arc<NetworkEndpoint>>(ENDPOINT)? {
             let table = tables.get_mut(&endpoint.network).ok_or_else(|| lost(endpoint.network))?;
@@ -244,7 +269,10 @@ impl Disk {
             tables: tables.into_iter().map(|(id, table)| (id, Arc::new(table))).collect(),
             nodes: self.value(DATA_PATH_NODES)?.unwrap_or_default(),
             data_path_port: self.value(DATA_PATH_PORT)?.unwrap_or_default(),
-            proxy: ProxyConfig { tasks: self.by_task::<Arc<RoutedTask>>(ROUTED_TASK)?.into(), ..ProxyConfig::default() },
+            proxy: ProxyConfig {
+                tasks: self.by_task::<Arc<RoutedTask>>(ROUTED_TASK)?.into(),
+                ..ProxyConfig::default()
+            },
             hosts: self.value(HOSTS)?.unwrap_or_default(),
         })
     }
@@ -253,7 +281,10 @@ impl Disk {
         let read = |entry: sled::Result<(sled::IVec, sled::IVec)>| {
             let (key, value) = entry?;
             let id = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|id| id.parse().ok());
-            Ok((id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?, decode(&value)?))
+            Ok((
+                id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?,
+                decode(&value)?,
+            ))
         };
         self.db.scan_prefix(prefix).map(read).collect()
     }
@@ -262,14 +293,22 @@ impl Disk {
         self.db.get(key)?.map(|value| decode(&value)).transpose()
     }
 
-    fn values<T: DeserializeOwned>(&self, prefix: &str) -> Result<impl Iterator<Item = T> + use<T>, LoadError> {
-        let values: Result<Vec<T>, LoadError> = self.db.scan_prefix(prefix).values().map(|value| decode(&value?)).collect();
+    fn values<T: DeserializeOwned>(
+        &self,
+        prefix: &str,
+    ) -> Result<impl Iterator<Item = T> + use<T>, LoadError> {
+        let values: Result<Vec<T>, LoadError> =
+            self.db.scan_prefix(prefix).values().map(|value| decode(&value?)).collect();
         values.map(Vec::into_iter)
     }
 }
 
 /// Skips the tables that both views share.
-fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) -> Result<(), RecordStoreError> {
+fn save_networks(
+    batch: &mut sled::Batch,
+    old: &NetworkView,
+    new: &NetworkView,
+) -> Result<(), RecordStoreError> {
     let ids: BTreeSet<&NetworkId> = old.tables.keys().chain(new.tables.keys()).collect();
     for id in ids {
         let before = old.tables.get(id);
@@ -284,12 +323,21 @@ fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) 
                 None => batch.remove(key.as_bytes()),
             }
         }
-        let endpoints = |table: Option<&Arc<NetworkTable>>| table.map(|table| table.endpoints.clone()).unwrap_or_default();
-        save_map(batch, &endpoints(before), &endpoints(after), |task| format!("{ENDPOINT}{id}/{task}"))?;
-        let services = |table: Option<&Arc<NetworkTable>>| table.map(|table| table.services.clone()).unwrap_or_default();
-        save_map(batch, &services(before), &services(after), |service| format!("{SERVICE}{id}/{service}"))?;
+        let endpoints = |table: Option<&Arc<NetworkTable>>| {
+            table.map(|table| table.endpoints.clone()).unwrap_or_default()
+        };
+        save_map(batch, &endpoints(before), &endpoints(after), |task| {
+            format!("{ENDPOINT}{id}/{task}")
+        })?;
+        let services = |table: Option<&Arc<NetworkTable>>| {
+            table.map(|table| table.services.clone()).unwrap_or_default()
+        };
+        save_map(batch, &services(before), &services(after), |service| {
+            format!("{SERVICE}{id}/{service}")
+        })?;
     }
-    // The data plane needs the tasks after a restart. The routes and certificates have secrets, and stay in memory.
+    // The data plane needs the tasks after a restart. The routes and certificates have secrets, and
+    // stay in memory.
     save_map(batch, &old.proxy.tasks, &new.proxy.tasks, |task| format!("{ROUTED_TASK}{task}"))?;
     if !Arc::ptr_eq(&old.nodes, &new.nodes) {
         batch.insert(DATA_PATH_NODES, encode(&new.nodes)?);
@@ -312,7 +360,9 @@ fn save_map<K: Ord, V: Serialize + PartialEq>(
     for change in old.diff(new) {
         match change {
             DiffItem::Remove(gone, _) => batch.remove(key(gone).as_bytes()),
-            DiffItem::Add(id, value) | DiffItem::Update { new: (id, value), .. } => batch.insert(key(id).as_bytes(), encode(value)?),
+            DiffItem::Add(id, value) | DiffItem::Update { new: (id, value), .. } => {
+                batch.insert(key(id).as_bytes(), encode(value)?)
+            }
         }
     }
     Ok(())
@@ -345,13 +395,15 @@ fn quarantine(dir: &Path, destination: &Path) -> std::io::Result<()> {
     make_private(dir)
 }
 
-/// Restricts the directory to its owner, because task templates can contain passwords in their environment.
+/// Restricts the directory to its owner, because task templates can contain passwords in their
+/// environment.
 fn make_private(dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
 }
 
-/// Deletes a database that is no longer updated, so that a restarted agent does not trust stale records.
+/// Deletes a database that is no longer updated, so that a restarted agent does not trust stale
+/// records.
 pub(super) fn discard(dir: &Path) {
     if let Err(error) = ignore_not_found(fs::remove_dir_all(dir)) {
         tracing::error!(dir = %dir.display(), %error, "could not delete the stale task records");
@@ -367,7 +419,9 @@ enum LoadError {
 impl From<sled::Error> for LoadError {
     fn from(error: sled::Error) -> Self {
         match error {
-            sled::Error::Io(ref io) if io.to_string().starts_with("could not acquire lock") => Self::Locked(error),
+            sled::Error::Io(ref io) if io.to_string().starts_with("could not acquire lock") => {
+                Self::Locked(error)
+            }
             sled::Error::Io(_) => Self::Io(error),
             error => Self::Corrupt(error.to_string()),
         }

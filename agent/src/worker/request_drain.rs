@@ -1,6 +1,7 @@
 //! Delays the stop signal of a routed task until the proxies have closed their connections to it.
 //!
-//! A proxy keeps no idle connection to a task that is out of service, so each connection carries a request or a stream.
+//! A proxy keeps no idle connection to a task that is out of service, so each connection carries a
+//! request or a stream.
 
 use crate::{executor::Executor, network::NetworkConfig};
 use std::time::Duration;
@@ -13,12 +14,15 @@ use tokio::{
 
 /// Each poll lists all connections of the task's network on this node.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Bounds the wait while no other task serves. The proxies hold new requests meanwhile, and their limit allows for this time.
+/// Bounds the wait while no other task serves. The proxies hold new requests meanwhile, and their
+/// limit allows for this time.
 const LAST_TASK_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Waits until `grace` after `since` at most. Returns at once for a task without a route. Cancel-safe.
+/// Waits until `grace` after `since` at most. Returns at once for a task without a route.
+/// Cancel-safe.
 ///
-/// A sidecar may serve the requests of its `primary`, and waits for them if that task is out of service.
+/// A sidecar may serve the requests of its `primary`, and waits for them if that task is out of
+/// service.
 pub(super) async fn wait_for_requests(
     executor: &dyn Executor,
     network_config_rx: &watch::Receiver<NetworkConfig>,
@@ -28,21 +32,32 @@ pub(super) async fn wait_for_requests(
     grace: Duration,
 ) {
     loop {
-        let Some(view) = network_config_rx.borrow().member().map(|member| member.view.clone()) else { return };
+        let Some(view) = network_config_rx.borrow().member().map(|member| member.view.clone())
+        else {
+            return;
+        };
         let routed = view.proxy.tasks.get(&primary.unwrap_or(task));
-        let Some(routed) = routed.filter(|routed| primary.is_none() || routed.readiness != Readiness::InService) else { return };
+        let Some(routed) =
+            routed.filter(|routed| primary.is_none() || routed.readiness != Readiness::InService)
+        else {
+            return;
+        };
         match executor.count_proxy_connections(routed).await {
             Ok(0) => return,
             Ok(connections) if is_overdue(&view, routed.service, since.elapsed(), grace) => {
                 return tracing::info!(%task, connections, "the task gets its stop signal while requests or streams are open");
             }
             Ok(_) => sleep(POLL_INTERVAL).await,
-            Err(error) => return tracing::warn!(%task, error = crate::chain(&error), "the task stops without a wait for its requests"),
+            Err(error) => {
+                return tracing::warn!(%task, error = crate::chain(&error), "the task stops without a wait for its requests");
+            }
         }
     }
 }
 
 fn is_overdue(view: &NetworkView, service: ServiceId, waited: Duration, grace: Duration) -> bool {
     let mut endpoints = view.tables.values().flat_map(|table| table.endpoints.values());
-    waited >= grace || (waited >= LAST_TASK_WAIT_MAX && !endpoints.any(|endpoint| endpoint.in_service && endpoint.service == Some(service)))
+    waited >= grace
+        || (waited >= LAST_TASK_WAIT_MAX
+            && !endpoints.any(|endpoint| endpoint.in_service && endpoint.service == Some(service)))
 }

@@ -1,9 +1,10 @@
 //! Orders the steps of a primary task and its sidecars. Performs no I/O, and needs no manager.
 //!
 //! Invariants:
-//! - A sidecar runs only in the namespace of the process that it has joined. It starts after that process and stops after it.
-//! - A primary becomes `ready`, `running` and `shutdown` only after its sidecars. Updates, drains and load balancers therefore wait for the
-//!   whole group.
+//! - A sidecar runs only in the namespace of the process that it has joined. It starts after that
+//!   process and stops after it.
+//! - A primary becomes `ready`, `running` and `shutdown` only after its sidecars. Updates, drains
+//!   and load balancers therefore wait for the whole group.
 
 use super::{
     record::{TaskRecord, Transition},
@@ -30,22 +31,41 @@ pub(super) struct PrimaryState {
     pub(super) template: Option<(AssignedTask, Arc<SharedSpec>)>,
     /// `None` unless the container is known to run.
     pub(super) pid: Option<i64>,
-    /// The sidecar depends on the health of the primary, whose container has not passed a check yet.
+    /// The sidecar depends on the health of the primary, whose container has not passed a check
+    /// yet.
     awaits_health: bool,
     is_stopping: bool,
     pub(super) has_ended: bool,
 }
 
 impl PrimaryState {
-    pub(super) fn new(record: &TaskRecord, goal: TaskGoal, template: Option<&(AssignedTask, Arc<SharedSpec>)>, needs_health: bool) -> Self {
-        let pid = record.status.container_status.as_ref().map(|status| status.pid).filter(|pid| *pid != 0);
+    pub(super) fn new(
+        record: &TaskRecord,
+        goal: TaskGoal,
+        template: Option<&(AssignedTask, Arc<SharedSpec>)>,
+        needs_health: bool,
+    ) -> Self {
+        let pid = record
+            .status
+            .container_status
+            .as_ref()
+            .map(|status| status.pid)
+            .filter(|pid| *pid != 0);
         // Without the message the record may be new, and lack the process of a running container.
-        let has_ended = record.status.state.is_terminal() || goal >= TaskGoal::Stopped && pid.is_none() && record.status.message == WAITING;
+        let has_ended = record.status.state.is_terminal()
+            || goal >= TaskGoal::Stopped && pid.is_none() && record.status.message == WAITING;
         let template = template.filter(|_| record.container.is_some()).cloned();
         // A starting primary waits for its sidecars only once it is healthy.
         let state = record.status.state;
-        let is_healthy = state == TaskState::Running || state == TaskState::Starting && record.status.message == WAITING;
-        Self { template, pid, awaits_health: needs_health && !is_healthy, is_stopping: goal >= TaskGoal::Stopped && !has_ended, has_ended }
+        let is_healthy = state == TaskState::Running
+            || state == TaskState::Starting && record.status.message == WAITING;
+        Self {
+            template,
+            pid,
+            awaits_health: needs_health && !is_healthy,
+            is_stopping: goal >= TaskGoal::Stopped && !has_ended,
+            has_ended,
+        }
     }
 
     pub(super) fn removed() -> Self {
@@ -66,15 +86,25 @@ impl SidecarStates {
     pub(super) fn new(tasks: &[(&TaskRecord, TaskGoal)]) -> Self {
         let mut services = BTreeMap::<_, Vec<_>>::new();
         for (record, _) in tasks.iter().filter(|(_, goal)| *goal != TaskGoal::Removed) {
-            services.entry(record.name.split('.').next().unwrap_or_default()).or_default().push(&record.status);
+            services
+                .entry(record.name.split('.').next().unwrap_or_default())
+                .or_default()
+                .push(&record.status);
         }
         let have_ended = tasks.iter().all(|(record, _)| record.status.state.is_terminal());
         let mut states = Self { reached: TaskState::Running, error: String::new(), have_ended };
         for (name, statuses) in services {
-            let reached =
-                statuses.iter().map(|status| status.state).filter(|state| *state <= TaskState::Complete).max().unwrap_or_default();
+            let reached = statuses
+                .iter()
+                .map(|status| status.state)
+                .filter(|state| *state <= TaskState::Complete)
+                .max()
+                .unwrap_or_default();
             states.reached = states.reached.min(reached);
-            let failed = statuses.iter().filter(|status| !status.err.is_empty()).max_by_key(|status| status.timestamp);
+            let failed = statuses
+                .iter()
+                .filter(|status| !status.err.is_empty())
+                .max_by_key(|status| status.timestamp);
             if let Some(failed) = failed.filter(|_| reached < TaskState::Running) {
                 states.error = format!("sidecar {name} does not start: {}", failed.err);
             }
@@ -101,8 +131,13 @@ impl GroupRole {
 
 fn step_sidecar(record: &TaskRecord, input: &StepInput<'_>, primary: &PrimaryState) -> Action {
     // A container that another client has restarted has a new namespace.
-    let has_restarted = record.primary_pid.zip(primary.pid).is_some_and(|(joined, current)| joined != current);
-    let goal = if primary.has_ended || has_restarted { input.goal.max(TaskGoal::Stopped) } else { input.goal };
+    let has_restarted =
+        record.primary_pid.zip(primary.pid).is_some_and(|(joined, current)| joined != current);
+    let goal = if primary.has_ended || has_restarted {
+        input.goal.max(TaskGoal::Stopped)
+    } else {
+        input.goal
+    };
     let start_blocked = input.start_blocked || primary.pid.is_none() || primary.awaits_health;
     match step(record, &StepInput { goal, start_blocked, ..input.clone() }) {
         Action::Create if primary.template.is_none() => Action::Wait,
@@ -115,13 +150,22 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
     let action = step(record, input);
     let status = &record.status;
     let err = match action {
-        // A primary that awaits its volumes is ready without a container, which its sidecars would need.
-        Action::Transition(Transition { state: next @ (TaskState::Ready | TaskState::Running), .. })
-            if status.state < next && sidecars.reached < next && input.observed.container().is_some() =>
+        // A primary that awaits its volumes is ready without a container, which its sidecars would
+        // need.
+        Action::Transition(Transition {
+            state: next @ (TaskState::Ready | TaskState::Running),
+            ..
+        }) if status.state < next
+            && sidecars.reached < next
+            && input.observed.container().is_some() =>
         {
             sidecars.error.clone()
         }
-        Action::Transition(Transition { state: TaskState::Shutdown, .. }) if !sidecars.have_ended => String::new(),
+        Action::Transition(Transition { state: TaskState::Shutdown, .. })
+            if !sidecars.have_ended =>
+        {
+            String::new()
+        }
         // The engine removes the anonymous volumes only if no sidecar mounts them.
         Action::Remove => String::new(),
         _ => return action,
@@ -131,7 +175,9 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
         _ => 0,
     };
     // The sidecars learn of the container and of its process from the record.
-    let is_recorded = status.message == WAITING && status.err == err && status.container_status.as_ref().is_none_or(|it| it.pid == pid);
+    let is_recorded = status.message == WAITING
+        && status.err == err
+        && status.container_status.as_ref().is_none_or(|it| it.pid == pid);
     if is_recorded || status.state.is_terminal() {
         return Action::Wait;
     }

@@ -1,10 +1,12 @@
-//! Decides the next action for one task from its record, its goal and its observed container. Performs no I/O.
+//! Decides the next action for one task from its record, its goal and its observed container.
+//! Performs no I/O.
 
 use super::record::{TaskRecord, Transition};
 use crate::executor::{Container, ExitStatus, Health, Phase, StopOrigin};
 use swarm_types::TaskState;
 
-/// The desired state of a task, reduced to the cases that a node distinguishes. It only goes forward.
+/// The desired state of a task, reduced to the cases that a node distinguishes. It only goes
+/// forward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TaskGoal {
     /// The container is created but not started.
@@ -19,13 +21,21 @@ pub(crate) enum TaskGoal {
 impl TaskGoal {
     pub(crate) fn from_desired(desired: TaskState) -> Self {
         match desired {
-            TaskState::New | TaskState::Pending | TaskState::Assigned | TaskState::Accepted | TaskState::Preparing | TaskState::Ready => {
-                Self::Ready
-            }
+            TaskState::New
+            | TaskState::Pending
+            | TaskState::Assigned
+            | TaskState::Accepted
+            | TaskState::Preparing
+            | TaskState::Ready => Self::Ready,
             // The tasks of a job run until they complete on their own.
             TaskState::Starting | TaskState::Running | TaskState::Complete => Self::Running,
-            // A task with the desired state `Remove` leaves the assignment only after the node has reported its stop.
-            TaskState::Shutdown | TaskState::Failed | TaskState::Rejected | TaskState::Remove | TaskState::Orphaned => Self::Stopped,
+            // A task with the desired state `Remove` leaves the assignment only after the node has
+            // reported its stop.
+            TaskState::Shutdown
+            | TaskState::Failed
+            | TaskState::Rejected
+            | TaskState::Remove
+            | TaskState::Orphaned => Self::Stopped,
         }
     }
 }
@@ -82,7 +92,8 @@ pub(crate) enum Action {
     Forget,
 }
 
-/// States only go forward. A container is created or started only for a desired task that has never run.
+/// States only go forward. A container is created or started only for a desired task that has never
+/// run.
 pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     if *input.observed == Observation::Stale {
         return Action::Inspect;
@@ -94,7 +105,9 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         return match input.observed {
             // Avoids an inspection of every historic task at each agent start.
             Observation::Unknown => Action::Wait,
-            observed if must_stay_stopped(record.status.state) => stop_if_running(observed, Action::Wait, Action::Wait),
+            observed if must_stay_stopped(record.status.state) => {
+                stop_if_running(observed, Action::Wait, Action::Wait)
+            }
             _ => Action::Wait,
         };
     }
@@ -103,7 +116,9 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         return stop_if_running(input.observed, shutdown.clone(), shutdown);
     }
     match record.status.state {
-        TaskState::Accepted => Action::Transition(Transition::to(TaskState::Preparing, "preparing")),
+        TaskState::Accepted => {
+            Action::Transition(Transition::to(TaskState::Preparing, "preparing"))
+        }
         TaskState::Preparing | TaskState::Ready => prepare(record, input),
         TaskState::Starting => start(record, input),
         TaskState::Running => keep_running(record, input),
@@ -111,8 +126,9 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     }
 }
 
-/// The managers set these states while the container may still run. In the other terminal states the agent saw the container end. If it
-/// runs again, another client started it, and it may run until its task is removed, as in Docker.
+/// The managers set these states while the container may still run. In the other terminal states
+/// the agent saw the container end. If it runs again, another client started it, and it may run
+/// until its task is removed, as in Docker.
 pub(crate) fn must_stay_stopped(state: TaskState) -> bool {
     matches!(state, TaskState::Rejected | TaskState::Orphaned)
 }
@@ -139,10 +155,14 @@ fn prepare(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         }
         Observation::Missing => Action::Wait,
         Observation::Present(container) => match &container.phase {
-            Phase::Created if record.status.state < TaskState::Ready => Action::Transition(Transition::to(TaskState::Ready, "prepared")),
+            Phase::Created if record.status.state < TaskState::Ready => {
+                Action::Transition(Transition::to(TaskState::Ready, "prepared"))
+            }
             Phase::Created if input.goal == TaskGoal::Ready || input.start_blocked => Action::Wait,
             // A container that has already run was started by this agent before it lost its record.
-            Phase::Created | Phase::Running(_) | Phase::Exited(_) => Action::Transition(Transition::to(TaskState::Starting, "starting")),
+            Phase::Created | Phase::Running(_) | Phase::Exited(_) => {
+                Action::Transition(Transition::to(TaskState::Starting, "starting"))
+            }
         },
     }
 }
@@ -161,7 +181,9 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 }
                 Health::Starting if !record.unhealthy => match &record.status.container_status {
                     // A deployment reads from the pid that the container has started.
-                    Some(reported) if reported.pid != running.pid => Action::Transition(Transition::to(TaskState::Starting, "starting")),
+                    Some(reported) if reported.pid != running.pid => {
+                        Action::Transition(Transition::to(TaskState::Starting, "starting"))
+                    }
                     _ => Action::Wait,
                 },
                 _ => stop_unhealthy(record),
@@ -178,11 +200,18 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
             // This is not the container that ran, and a task never runs twice.
             Phase::Created => Action::Transition(after_loss(record, input)),
             Phase::Exited(exit) => Action::Transition(after_exit(record, exit, input)),
-            Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => stop_unhealthy(record),
-            Phase::Running(running) if running.health == Health::StaleSocket && input.has_assignment => Action::MarkUnhealthy,
+            Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => {
+                stop_unhealthy(record)
+            }
+            Phase::Running(running)
+                if running.health == Health::StaleSocket && input.has_assignment =>
+            {
+                Action::MarkUnhealthy
+            }
             Phase::Running(running) => {
                 let reported_pid = record.status.container_status.as_ref().map(|status| status.pid);
-                let unchanged = reported_pid == Some(running.pid) && record.status.port_status.ports == running.ports;
+                let unchanged = reported_pid == Some(running.pid)
+                    && record.status.port_status.ports == running.ports;
                 if unchanged {
                     Action::Wait
                 } else {
@@ -197,14 +226,19 @@ fn stop_unhealthy(record: &TaskRecord) -> Action {
     if record.unhealthy { Action::Stop } else { Action::MarkUnhealthy }
 }
 
-/// A task completes only if its program has ended by itself. There is one exception, as in Docker: backup tools stop the container of a
-/// service with the restart condition `on-failure`, and rely on getting no second one. The texts for other codes than 0 are Docker's.
+/// A task completes only if its program has ended by itself. There is one exception, as in Docker:
+/// backup tools stop the container of a service with the restart condition `on-failure`, and rely
+/// on getting no second one. The texts for other codes than 0 are Docker's.
 fn after_exit(record: &TaskRecord, exit: &ExitStatus, input: &StepInput<'_>) -> Transition {
     let cause = if record.unhealthy { unhealthy_cause(record) } else { &exit.error };
     match (exit.exit_code, cause) {
         (0, "") => match exit.stopped_by {
-            Some(StopOrigin::Engine) => ran_and_failed("the engine stopped the container".to_owned()),
-            Some(StopOrigin::Client) if input.is_job => ran_and_failed("another client stopped the container".to_owned()),
+            Some(StopOrigin::Engine) => {
+                ran_and_failed("the engine stopped the container".to_owned())
+            }
+            Some(StopOrigin::Client) if input.is_job => {
+                ran_and_failed("another client stopped the container".to_owned())
+            }
             Some(StopOrigin::Client) | None => Transition::to(TaskState::Complete, "finished"),
         },
         (0, cause) => ran_and_failed(cause.to_owned()),
@@ -246,8 +280,16 @@ fn failed(err: String) -> Transition {
 }
 
 /// Rejects a task that has not reached `Starting`, and fails any other.
-pub(crate) fn after_fatal_error(record: &TaskRecord, message: Option<&'static str>, err: String) -> Transition {
-    let state = if record.status.state < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed };
+pub(crate) fn after_fatal_error(
+    record: &TaskRecord,
+    message: Option<&'static str>,
+    err: String,
+) -> Transition {
+    let state = if record.status.state < TaskState::Starting {
+        TaskState::Rejected
+    } else {
+        TaskState::Failed
+    };
     Transition { state, message, err }
 }
 

@@ -45,8 +45,17 @@ pub(super) struct TaskEntry {
 }
 
 impl TaskEntry {
-    pub(super) fn new(record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) -> Self {
-        let role = if record.primary.is_some() { GroupRole::Sidecar(Arc::default()) } else { GroupRole::Alone };
+    pub(super) fn new(
+        record: TaskRecord,
+        template: Template,
+        goal: TaskGoal,
+        recorded: TaskState,
+    ) -> Self {
+        let role = if record.primary.is_some() {
+            GroupRole::Sidecar(Arc::default())
+        } else {
+            GroupRole::Alone
+        };
         let directive = Directive {
             goal,
             role,
@@ -73,16 +82,26 @@ impl TaskEntry {
     /// Returns the status for the managers.
     pub(super) fn status(&self) -> TaskStatus {
         let mut status = self.record.status.clone();
-        if let Some(container) = status.container_status.as_mut().filter(|_| status.state == TaskState::Running) {
+        if let Some(container) =
+            status.container_status.as_mut().filter(|_| status.state == TaskState::Running)
+        {
             container.has_exited = self.exited_pid == Some(container.pid);
         }
         status
     }
 
-    /// Adds the process of a running task to `exits`, once. Only a task with an address gets connections that its exit must end.
-    pub(super) fn watch_process(&mut self, executor: &dyn Executor, exits: &mut JoinSet<(TaskId, i64)>) {
-        if let Some((task, _)) = self.template.as_ref().filter(|(task, _)| !task.attachments.is_empty())
-            && let TaskStatus { state: TaskState::Running, container_status: Some(container), .. } = &self.record.status
+    /// Adds the process of a running task to `exits`, once. Only a task with an address gets
+    /// connections that its exit must end.
+    pub(super) fn watch_process(
+        &mut self,
+        executor: &dyn Executor,
+        exits: &mut JoinSet<(TaskId, i64)>,
+    ) {
+        if let Some((task, _)) =
+            self.template.as_ref().filter(|(task, _)| !task.attachments.is_empty())
+            && let TaskStatus {
+                state: TaskState::Running, container_status: Some(container), ..
+            } = &self.record.status
             && self.watched_pid.replace(container.pid) != Some(container.pid)
             && let Some(exit) = executor.watch_process(&container.container_id, container.pid)
         {
@@ -95,17 +114,26 @@ impl TaskEntry {
         self.directives.borrow().goal
     }
 
-    /// Whether the task is on its way to its goal, without an error. No decision of the planner waits for such a status.
+    /// Whether the task is on its way to its goal, without an error. No decision of the planner
+    /// waits for such a status.
     pub(super) fn has_interim_status(&self) -> bool {
-        let target = if self.goal() == TaskGoal::Ready { TaskState::Ready } else { TaskState::Running };
+        let target =
+            if self.goal() == TaskGoal::Ready { TaskState::Ready } else { TaskState::Running };
         self.record.status.state < target && self.record.status.err.is_empty()
     }
 
     pub(super) fn running_task(&self) -> Option<RunningTask> {
-        let (task, spec) = self.template.as_ref().filter(|_| !self.record.status.state.is_terminal())?;
+        let (task, spec) =
+            self.template.as_ref().filter(|_| !self.record.status.state.is_terminal())?;
         let container = self.record.container.clone()?;
         let status = self.running_tx.borrow().clone()?;
-        Some(RunningTask { id: task.id, spec: Arc::clone(spec), slot: task.slot, container, status })
+        Some(RunningTask {
+            id: task.id,
+            spec: Arc::clone(spec),
+            slot: task.slot,
+            container,
+            status,
+        })
     }
 
     pub(super) fn wake(&self, reported_exit_code: Option<i64>) {

@@ -7,7 +7,10 @@ use crate::executor::{
 };
 use std::time::Duration;
 use swarm_protocol::{AssignedTask, PayloadDelta, SharedSpec};
-use swarm_types::{ContainerSpec, EndpointSpec, PortConfig, PublishMode, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
+use swarm_types::{
+    ContainerSpec, EndpointSpec, PortConfig, PublishMode, SpecId, TaskId, TaskSpec, TaskState,
+    TaskStatus,
+};
 use tempfile::TempDir;
 
 mod copies;
@@ -25,9 +28,17 @@ type FakeEngine = fake::FakeEngine<OperationLog>;
 struct OperationLog(Vec<String>);
 
 impl Hooks for OperationLog {
-    fn before(&mut self, operation: Operation<'_>, _task: TaskId, phase: Option<&Phase>) -> Option<Duration> {
+    fn before(
+        &mut self,
+        operation: Operation<'_>,
+        _task: TaskId,
+        phase: Option<&Phase>,
+    ) -> Option<Duration> {
         let has_run = phase.is_some_and(|phase| *phase != Phase::Created);
-        assert!(!(has_run && matches!(operation, Operation::Start)), "the worker started a container twice");
+        assert!(
+            !(has_run && matches!(operation, Operation::Start)),
+            "the worker started a container twice"
+        );
         None
     }
 
@@ -48,7 +59,11 @@ impl FakeEngine {
     }
 
     fn set_health(&self, task: TaskId, health: Health) {
-        self.change(task, Some(Phase::Running(RunningStatus { health, pid: 1, ..RunningStatus::default() })), ContainerEventKind::Health);
+        self.change(
+            task,
+            Some(Phase::Running(RunningStatus { health, pid: 1, ..RunningStatus::default() })),
+            ContainerEventKind::Health,
+        );
     }
 }
 
@@ -80,7 +95,12 @@ impl Fixture {
         let assign = Assignment {
             from: None,
             generation: Generation::of(self.generation),
-            specs: vec![spec(1, 0), spec(2, 8080), losses::spec_with_secret(), losses::spec_with_reload()],
+            specs: vec![
+                spec(1, 0),
+                spec(2, 8080),
+                losses::spec_with_secret(),
+                losses::spec_with_reload(),
+            ],
             tasks: tasks.to_vec(),
             removed: vec![],
             specs_removed: vec![],
@@ -98,14 +118,17 @@ impl Fixture {
             loop {
                 changed.mark_unchanged();
                 let reports = self.worker.unreported().await;
-                let found = reports.into_iter().find(|r| r.task_id == task && r.status.state == state);
+                let found =
+                    reports.into_iter().find(|r| r.task_id == task && r.status.state == state);
                 if let Some(report) = found {
                     return report.status;
                 }
                 changed.changed().await.expect("the worker runs");
             }
         });
-        let Ok(status) = waited.await else { panic!("{task} does not reach {state}; reported: {:?}", self.worker.unreported().await) };
+        let Ok(status) = waited.await else {
+            panic!("{task} does not reach {state}; reported: {:?}", self.worker.unreported().await)
+        };
         status
     }
 
@@ -143,7 +166,12 @@ async fn open(engine: &Arc<FakeEngine>, dir: &TempDir) -> WorkerHandle {
 }
 
 fn spec(n: u8, published_port: u32) -> SharedSpec {
-    let port = PortConfig { target_port: 80, published_port, publish_mode: PublishMode::Host, ..PortConfig::default() };
+    let port = PortConfig {
+        target_port: 80,
+        published_port,
+        publish_mode: PublishMode::Host,
+        ..PortConfig::default()
+    };
     let container = ContainerSpec { image: "busybox".into(), ..ContainerSpec::default() };
     SharedSpec {
         template: TaskSpec { container_spec: Some(container), ..TaskSpec::default() },
@@ -153,7 +181,11 @@ fn spec(n: u8, published_port: u32) -> SharedSpec {
 }
 
 fn task(n: u8) -> AssignedTask {
-    swarm_fixtures::assigned_task(TaskId::from_random([n; 16]), SpecId::from_random([1; 16]), n.into())
+    swarm_fixtures::assigned_task(
+        TaskId::from_random([n; 16]),
+        SpecId::from_random([1; 16]),
+        n.into(),
+    )
 }
 
 fn desired(desired_state: TaskState, task: &AssignedTask) -> AssignedTask {
@@ -175,7 +207,10 @@ async fn a_task_runs_stops_and_is_forgotten() {
     fixture.assign(&[task(1)]).await;
     let status = fixture.reaches(one.id, TaskState::Running).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("started", ""));
-    assert_eq!(status.container_status.map(|c| (c.container_id, c.pid)), Some((one.id.to_string(), 1)));
+    assert_eq!(
+        status.container_status.map(|c| (c.container_id, c.pid)),
+        Some((one.id.to_string(), 1))
+    );
     assert_eq!(verbs(&fixture.engine.take_operations()), ["create", "start"]);
     fixture.assign(&[desired(TaskState::Shutdown, &one)]).await;
     let status = fixture.reaches(one.id, TaskState::Shutdown).await;
@@ -210,7 +245,10 @@ async fn refusals_of_the_engine_end_a_task() {
     fixture.engine.state().create_error = Some("No such image: busybox:latest".into());
     fixture.assign(&[task(1), task(2)]).await;
     let status = fixture.reaches(task(2).id, TaskState::Rejected).await;
-    assert_eq!((status.message.as_str(), status.err.as_str()), ("preparing", "No such image: busybox:latest"));
+    assert_eq!(
+        (status.message.as_str(), status.err.as_str()),
+        ("preparing", "No such image: busybox:latest")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -220,7 +258,11 @@ async fn long_errors_of_the_engine_are_cut() {
     fixture.assign(&[task(1)]).await;
     let status = fixture.reaches(task(1).id, TaskState::Failed).await;
     assert!(status.err.starts_with("starting container failed: x"), "{}", status.err);
-    assert!(status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX, "{} bytes", status.err.len());
+    assert!(
+        status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX,
+        "{} bytes",
+        status.err.len()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -296,7 +338,10 @@ async fn an_unreachable_engine_fails_no_task() {
     fixture.engine.change(task(2).id, Some(Phase::Exited(ended)), ContainerEventKind::Health);
     fixture.engine.set_down(false);
     assert_eq!(fixture.reaches(task(3).id, TaskState::Running).await.err, "");
-    assert_eq!(fixture.reaches(task(2).id, TaskState::Failed).await.err, "task: non-zero exit (137)");
+    assert_eq!(
+        fixture.reaches(task(2).id, TaskState::Failed).await.err,
+        "task: non-zero exit (137)"
+    );
     assert_eq!(fixture.engine.phase(task(1).id), Some(running()));
 }
 
@@ -342,7 +387,11 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
         for n in 1..=3 {
             fixture.reaches(task(n).id, TaskState::Running).await;
         }
-        assert_eq!(verbs(&fixture.engine.take_operations()), ["start"], "only the prepared task is started");
+        assert_eq!(
+            verbs(&fixture.engine.take_operations()),
+            ["start"],
+            "only the prepared task is started"
+        );
         assert_eq!(fixture.engine.state().containers.len(), 3);
         fixture.engine.exit(task(1).id, 1, String::new());
         fixture.reaches(task(1).id, TaskState::Failed).await;
@@ -365,7 +414,9 @@ async fn a_task_that_the_managers_recorded_as_terminal_is_stopped() {
     fixture.reaches(task(1).id, TaskState::Running).await;
     fixture.assign(&[AssignedTask { recorded_state: TaskState::Rejected, ..task(1) }]).await;
     fixture
-        .until("the container is stopped", |engine| engine.take_operations().contains(&format!("stop {}", &task(1).id.as_str()[..4])))
+        .until("the container is stopped", |engine| {
+            engine.take_operations().contains(&format!("stop {}", &task(1).id.as_str()[..4]))
+        })
         .await;
     assert_eq!(fixture.worker.unreported().await, [], "the state of the managers takes precedence");
 }
@@ -379,7 +430,12 @@ async fn a_restarted_container_runs_until_its_task_is_removed() {
     fixture.reaches(task(1).id, TaskState::Failed).await;
     fixture.engine.change(task(1).id, Some(running()), ContainerEventKind::Started);
     for keep_records in [true, false, true] {
-        fixture.assign(&[AssignedTask { recorded_state: TaskState::Failed, ..desired(TaskState::Shutdown, &task(1)) }]).await;
+        fixture
+            .assign(&[AssignedTask {
+                recorded_state: TaskState::Failed,
+                ..desired(TaskState::Shutdown, &task(1))
+            }])
+            .await;
         fixture.settle().await;
         assert_eq!(fixture.engine.phase(task(1).id), Some(running()));
         fixture.restart(keep_records).await;
@@ -491,7 +547,10 @@ async fn assignments_that_do_not_fit_change_nothing() {
         networks: swarm_protocol::NetworkDelta::default(),
         payloads: PayloadDelta::default(),
     };
-    assert!(matches!(fixture.worker.assign(gap).await, Err(AssignError::Refused(AssignmentError::Gap { .. }))));
+    assert!(matches!(
+        fixture.worker.assign(gap).await,
+        Err(AssignError::Refused(AssignmentError::Gap { .. }))
+    ));
     assert_eq!(fixture.worker.generation(), Generation::of(1));
     fixture.reaches(task(1).id, TaskState::Running).await;
 }
@@ -509,7 +568,10 @@ async fn clearing_removes_all_containers_or_leaves_the_tasks_running() {
     fixture.reaches(task(1).id, TaskState::Failed).await;
     fixture.engine.take_operations();
     fixture.worker.clear().await.expect("the engine is there");
-    assert!(verbs(&fixture.engine.take_operations()).contains(&"stop"), "the running task was killed");
+    assert!(
+        verbs(&fixture.engine.take_operations()).contains(&"stop"),
+        "the running task was killed"
+    );
     assert_eq!(fixture.engine.state().containers.len(), 0);
     assert_eq!(fixture.worker.generation(), Generation::of(0));
     assert_eq!(fixture.worker.unreported().await, []);

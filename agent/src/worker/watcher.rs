@@ -1,7 +1,7 @@
 //! Follows the engine's container events, and lists the node's containers periodically.
 //!
-//! The list is authoritative, and events only reduce latency. A failed list also detects an engine that stopped without closing the event
-//! stream.
+//! The list is authoritative, and events only reduce latency. A failed list also detects an engine
+//! that stopped without closing the event stream.
 
 use crate::executor::{ContainerEvent, Executor, ExecutorError, ExecutorFuture, ListedContainer};
 use futures_util::{StreamExt as _, future::OptionFuture};
@@ -9,9 +9,10 @@ use std::{sync::Arc, time::Duration};
 use swarm_types::{Backoff, NodeId};
 use tokio::sync::{Notify, mpsc, watch};
 
-/// Delays between retries of an engine call. An engine restart takes about a second. A reported change ends a delay early, so the
-/// maximum matters only for unreported changes.
-pub(super) const ENGINE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// Delays between retries of an engine call. An engine restart takes about a second. A reported
+/// change ends a delay early, so the maximum matters only for unreported changes.
+pub(super) const ENGINE_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// No task starts before the first list, and a refused connection costs the engine nothing.
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
@@ -50,7 +51,10 @@ pub(super) async fn watch_engine(
         match disconnect {
             Disconnect::WorkerStopped => return,
             Disconnect::EngineLost(error) if !was_lost => {
-                let error = error.map_or_else(|| "it closed the connection".into(), |e| crate::error_chain::chain(&e));
+                let error = error.map_or_else(
+                    || "it closed the connection".into(),
+                    |e| crate::error_chain::chain(&e),
+                );
                 tracing::warn!(%error, "the container engine disconnected; task states stay unchanged until it returns");
                 was_lost = true;
             }

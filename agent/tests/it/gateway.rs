@@ -21,9 +21,17 @@ use swarm_types::{LocalNodeState, NodeId};
 async fn requests_use_a_version_that_the_engine_supports() {
     let fixture = Fixture::new().await;
     let engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.30");
-    for (requests, passed) in [("1.56", "1.41"), ("1.41", "1.41"), ("1.40", "1.40"), ("1.24", "1.30")] {
-        assert_eq!(fixture.get(&format!("/v{requests}/containers/json?all=1")).await, (200, "[]".into()));
-        assert_eq!(engine.requests().last().map(String::as_str), Some(&*format!("GET /v{passed}/containers/json?all=1")));
+    for (requests, passed) in
+        [("1.56", "1.41"), ("1.41", "1.41"), ("1.40", "1.40"), ("1.24", "1.30")]
+    {
+        assert_eq!(
+            fixture.get(&format!("/v{requests}/containers/json?all=1")).await,
+            (200, "[]".into())
+        );
+        assert_eq!(
+            engine.requests().last().map(String::as_str),
+            Some(&*format!("GET /v{passed}/containers/json?all=1"))
+        );
     }
     assert_eq!(fixture.get("/containers/json").await.0, 200);
     assert_eq!(engine.requests().last().map(String::as_str), Some("GET /containers/json"));
@@ -31,7 +39,10 @@ async fn requests_use_a_version_that_the_engine_supports() {
     let too_old = "client version 1.10 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version";
     assert_eq!((status, message(&body).as_str()), (400, too_old));
     let (status, body) = fixture.get("/v1.99/nodes").await;
-    assert_eq!((status, message(&body).as_str()), (400, "client version 1.99 is too new. Maximum supported API version is 1.56"));
+    assert_eq!(
+        (status, message(&body).as_str()),
+        (400, "client version 1.99 is too new. Maximum supported API version is 1.56")
+    );
 }
 
 #[tokio::test]
@@ -39,7 +50,10 @@ async fn a_replaced_engine_is_probed_and_a_missing_one_is_reported() {
     let fixture = Fixture::new().await;
     let (status, body) = fixture.get("/v1.40/containers/json").await;
     let socket = fixture.dir.path().join("docker.sock");
-    let missing = format!("Cannot connect to the Docker daemon at unix://{}. Is the docker daemon running?", socket.display());
+    let missing = format!(
+        "Cannot connect to the Docker daemon at unix://{}. Is the docker daemon running?",
+        socket.display()
+    );
     assert_eq!((status, message(&body)), (503, missing.clone()));
     let (status, body) = fixture.get("/info").await;
     assert_eq!((status, message(&body)), (503, missing));
@@ -82,7 +96,11 @@ async fn a_ping_reports_the_swarm_and_the_engine() {
             assert_eq!(head.header(name), Some(value), "{name}");
         }
     }
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     let (head, _) = call(&fixture.socket, "GET", "/_ping", "").await;
     assert_eq!(head.header("swarm"), Some("active/manager"));
     let (head, body) = call(&fixture.socket, "POST", "/_ping", "").await;
@@ -101,13 +119,21 @@ async fn info_is_the_engines_with_our_swarm() {
     assert_eq!(info["Swarm"]["NodeID"], "");
     assert_eq!(engine.requests().last().map(String::as_str), Some("GET /v1.41/info"));
 
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     let status = r#"{"state":"ready","has_leader":true,"nodes":3,"managers":2}"#;
-    *fixture.node.status.lock().expect("not poisoned") = Some(serde_json::from_str(status).expect("a status"));
+    *fixture.node.status.lock().expect("not poisoned") =
+        Some(serde_json::from_str(status).expect("a status"));
     let (_, body) = fixture.get("/info").await;
     let info: serde_json::Value = serde_json::from_str(&body).expect("JSON");
     assert_eq!(info["Swarm"]["ControlAvailable"], true);
-    assert_eq!((info["Swarm"]["Nodes"].as_u64(), info["Swarm"]["Managers"].as_u64()), (Some(3), Some(2)));
+    assert_eq!(
+        (info["Swarm"]["Nodes"].as_u64(), info["Swarm"]["Managers"].as_u64()),
+        (Some(3), Some(2))
+    );
     assert!(info["Swarm"]["Warnings"][0].as_str().is_some_and(|w| w.contains("two-manager")));
 }
 
@@ -181,7 +207,10 @@ async fn a_client_that_expects_100_continue_gets_it() {
     let fixture = Fixture::new().await;
     let _engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
     let mut raw = RawConnection::connect(&fixture.socket).await;
-    raw.send("POST /upload HTTP/1.1\r\nHost: d\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n").await;
+    raw.send(
+        "POST /upload HTTP/1.1\r\nHost: d\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n",
+    )
+    .await;
     assert_eq!(raw.head().await.status, 100);
     raw.send("12345").await;
     let head = raw.head().await;
@@ -205,11 +234,18 @@ async fn cluster_calls_go_to_the_local_manager() {
     let _engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
     let requests = fake_manager(&fixture);
     assert_eq!(fixture.get("/_ping").await.0, 200);
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     let mut raw = RawConnection::connect(&fixture.socket).await;
     raw.send("POST /v1.44/services/create?x=1 HTTP/1.1\r\nHost: d\r\nX-Registry-Auth: abc\r\nX-Swarm-Api-Version: 9.9\r\nContent-Length: 2\r\n\r\n{}").await;
     let head = raw.head().await;
-    assert_eq!((head.status, head.header("api-version"), head.header("ostype")), (201, Some("1.41"), Some("linux")));
+    assert_eq!(
+        (head.status, head.header("api-version"), head.header("ostype")),
+        (201, Some("1.41"), Some("linux"))
+    );
     assert_eq!(fixture.get("/nodes").await.0, 201);
     let seen = requests.lock().expect("not poisoned").clone();
     assert_eq!(seen, ["POST /services/create?x=1 1.44 abc 2", "GET /nodes 1.56 - 0"]);
@@ -219,14 +255,21 @@ async fn cluster_calls_go_to_the_local_manager() {
 async fn a_request_with_more_headers_than_the_manager_accepts_reaches_it() {
     let fixture = Fixture::new().await;
     let requests = fake_manager(&fixture);
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     let headers = "X-Other: a\r\nX-Registry-Auth: b\r\n".repeat(200);
     for (path, user_agent) in [("create", "curl"), ("web/update", "Docker-Client/29.0.0 (linux)")] {
         let mut raw = RawConnection::connect(&fixture.socket).await;
         raw.send(&format!("POST /services/{path} HTTP/1.1\r\nUser-Agent: {user_agent}\r\n{headers}Content-Length: 2\r\n\r\n{{}}")).await;
         assert_eq!(raw.head().await.status, 201, "{path}");
     }
-    assert_eq!(*requests.lock().expect("not poisoned"), ["POST /services/create 1.56 b 2", "POST /services/web/update 1.56 b 2"]);
+    assert_eq!(
+        *requests.lock().expect("not poisoned"),
+        ["POST /services/create 1.56 b 2", "POST /services/web/update 1.56 b 2"]
+    );
 }
 
 /// dockerd matches decoded paths, and would start its own swarm mode.
@@ -235,25 +278,53 @@ async fn no_spelling_of_a_cluster_path_reaches_the_engine() {
     let fixture = Fixture::new().await;
     let engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
     let requests = fake_manager(&fixture);
-    for path in ["/swarm%2Finit", "/%73warm/init", "/v1.41/swarm%2finit", "/v1%2E41/swarm/init", "/%76%31.41%2Fswarm%2Finit"] {
+    for path in [
+        "/swarm%2Finit",
+        "/%73warm/init",
+        "/v1.41/swarm%2finit",
+        "/v1%2E41/swarm/init",
+        "/%76%31.41%2Fswarm%2Finit",
+    ] {
         assert_eq!(fixture.post(path, "{}").await.0, 200, "{path}");
     }
-    assert_eq!(fixture.node.calls.lock().expect("not poisoned").len(), 5, "the node handles each request");
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    assert_eq!(
+        fixture.node.calls.lock().expect("not poisoned").len(),
+        5,
+        "the node handles each request"
+    );
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     assert_eq!(fixture.post("/service%73%2Fcreate", "{}").await.0, 201);
     assert_eq!(fixture.get("/nodes/a%252Fb").await.0, 201);
-    assert_eq!(*requests.lock().expect("not poisoned"), ["POST /services/create 1.56 - 2", "GET /nodes/a%252Fb 1.56 - 0"]);
-    assert!(!engine.requests().iter().any(|request| request.starts_with("POST")), "{:?}", engine.requests());
+    assert_eq!(
+        *requests.lock().expect("not poisoned"),
+        ["POST /services/create 1.56 - 2", "GET /nodes/a%252Fb 1.56 - 0"]
+    );
+    assert!(
+        !engine.requests().iter().any(|request| request.starts_with("POST")),
+        "{:?}",
+        engine.requests()
+    );
     // The engine gets the path that the gateway routed.
     assert_eq!(fixture.get("/v1%2E41/images/a%2fb:1%3F/json").await.0, 404);
-    assert_eq!(engine.requests().last().map(String::as_str), Some("GET /v1.41/images/a/b:1%3F/json"));
+    assert_eq!(
+        engine.requests().last().map(String::as_str),
+        Some("GET /v1.41/images/a/b:1%3F/json")
+    );
     assert_eq!(fixture.get("/swarm%zz").await.0, 400);
 }
 
 #[tokio::test]
 async fn calls_share_a_connection_to_the_manager_and_outlive_its_restarts() {
     let fixture = Fixture::new().await;
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     let first = CountingManager::start(&fixture);
     for _ in 0..5 {
         assert_eq!(fixture.post("/services/create", "{}").await.0, 201);
@@ -263,7 +334,10 @@ async fn calls_share_a_connection_to_the_manager_and_outlive_its_restarts() {
     // Concurrent requests need one connection each, and the pool keeps them all.
     for _ in 0..3 {
         let calls = (0..4).map(|_| fixture.get("/tasks/hold"));
-        futures_util::future::join_all(calls).await.iter().for_each(|response| assert_eq!(response.0, 201));
+        futures_util::future::join_all(calls)
+            .await
+            .iter()
+            .for_each(|response| assert_eq!(response.0, 201));
     }
     assert_eq!(first.counts(), (4, 22));
     first.stop().await;
@@ -275,12 +349,19 @@ async fn calls_share_a_connection_to_the_manager_and_outlive_its_restarts() {
 #[tokio::test]
 async fn a_write_is_never_sent_twice_and_a_read_is_retried_once() {
     let fixture = Fixture::new().await;
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     let manager = CountingManager::start(&fixture);
     assert_eq!(fixture.get("/nodes").await.0, 201);
     let (status, body) = fixture.post("/services/break", "{}").await;
     assert_eq!(status, 500);
-    assert!(message(&body).starts_with("the manager of this node did not complete the request"), "{body}");
+    assert!(
+        message(&body).starts_with("the manager of this node did not complete the request"),
+        "{body}"
+    );
     assert_eq!(manager.counts(), (1, 2), "the write is not retried");
     assert_eq!(fixture.get("/nodes").await.0, 201);
     assert_eq!(fixture.get("/services/break").await.0, 500, "the retry also fails");
@@ -290,24 +371,35 @@ async fn a_write_is_never_sent_twice_and_a_read_is_retried_once() {
 #[tokio::test]
 async fn errors_without_a_manager_match_docker() {
     let fixture = Fixture::new().await;
-    let outside =
-        "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
+    let outside = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
     let worker = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
     let preparing = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
-    let expired =
-        "Swarm certificates have expired. To replace them, run `swarm ca --renew-expired` on a manager, or leave the swarm and join again.";
-    let clock_fault = swarm_pki::ClockFault::not_yet_valid(std::time::SystemTime::UNIX_EPOCH, std::time::SystemTime::now());
+    let expired = "Swarm certificates have expired. To replace them, run `swarm ca --renew-expired` on a manager, or leave the swarm and join again.";
+    let clock_fault = swarm_pki::ClockFault::not_yet_valid(
+        std::time::SystemTime::UNIX_EPOCH,
+        std::time::SystemTime::now(),
+    );
     let node_id = Some(NodeId::from_random([1; 16]));
     let active = NodeView { state: LocalNodeState::Active, node_id, ..NodeView::default() };
     for (view, expected) in [
         (NodeView::default(), outside),
-        (NodeView { state: LocalNodeState::Error, error: "x".into(), ..NodeView::default() }, outside),
+        (
+            NodeView { state: LocalNodeState::Error, error: "x".into(), ..NodeView::default() },
+            outside,
+        ),
         (active.clone(), worker),
         (NodeView { manager: ManagerView::NotReady, ..active.clone() }, preparing),
         // The view shows a ready manager, but its socket is missing.
         (NodeView { manager: ManagerView::Ready, ..active.clone() }, preparing),
         (NodeView { is_expired: true, ..active.clone() }, expired),
-        (NodeView { state: LocalNodeState::Error, clock_fault: Some(clock_fault), ..active.clone() }, &clock_fault.to_string()),
+        (
+            NodeView {
+                state: LocalNodeState::Error,
+                clock_fault: Some(clock_fault),
+                ..active.clone()
+            },
+            &clock_fault.to_string(),
+        ),
     ] {
         fixture.node.set(view);
         let (status, body) = fixture.get("/v1.41/services").await;
@@ -322,23 +414,34 @@ async fn errors_without_a_manager_match_docker() {
 async fn the_manager_learns_the_caller_from_the_listener() {
     let fixture = Fixture::new().await;
     let _requests = fake_manager(&fixture);
-    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    fixture.node.set(NodeView {
+        state: LocalNodeState::Active,
+        manager: ManagerView::Ready,
+        ..NodeView::default()
+    });
     let mut raw = RawConnection::connect(&fixture.socket).await;
     raw.send("GET /services HTTP/1.1\r\nHost: d\r\nX-Swarm-Caller: another user\r\n\r\n").await;
-    assert_eq!(raw.head().await.header("seen-caller"), Some(format!("uid {}", nix::unistd::Uid::effective()).as_str()));
+    assert_eq!(
+        raw.head().await.header("seen-caller"),
+        Some(format!("uid {}", nix::unistd::Uid::effective()).as_str())
+    );
 }
 
 #[tokio::test]
 async fn membership_requests_go_to_the_node() {
     let fixture = Fixture::new().await;
-    let (status, body) = fixture.post("/v1.41/swarm/init", r#"{"ListenAddr":"a","Spec":{"Labels":null}}"#).await;
+    let (status, body) =
+        fixture.post("/v1.41/swarm/init", r#"{"ListenAddr":"a","Spec":{"Labels":null}}"#).await;
     assert_eq!((status, body), (200, format!("\"{}\"", NodeId::from_random([1; 16]))));
     let (status, body) = fixture.post("/swarm/join", r#"{"RemoteAddrs":["b"]}"#).await;
     assert_eq!(status, 503);
     assert!(message(&body).starts_with("Timeout was reached before node joined."));
     assert_eq!(fixture.post("/swarm/leave?force=1", "").await.0, 503);
     assert_eq!(fixture.get("/swarm/init").await.0, 404);
-    assert_eq!(*fixture.node.calls.lock().expect("not poisoned"), ["init a", "join b", "leave true"]);
+    assert_eq!(
+        *fixture.node.calls.lock().expect("not poisoned"),
+        ["init a", "join b", "leave true"]
+    );
 }
 
 #[tokio::test]
@@ -348,7 +451,10 @@ async fn invalid_bodies_never_reach_the_node() {
         ("", "got EOF while reading request body"),
         ("{bad", "invalid request body: key must be a string at line 1 column 2"),
         ("[]", "invalid request body: expected an object"),
-        (r#"{"ListenAddr":5}"#, "invalid JSON: cannot unmarshal number 5 into field ListenAddr of type a string"),
+        (
+            r#"{"ListenAddr":5}"#,
+            "invalid JSON: cannot unmarshal number 5 into field ListenAddr of type a string",
+        ),
         (r#"{"Availability":"foo"}"#, "invalid Availability: \"foo\""),
     ] {
         let (status, response) = fixture.post("/swarm/join", body).await;
@@ -372,7 +478,12 @@ async fn mutual_tls_rejects_clients_without_a_certificate() {
     let now = std::time::SystemTime::now();
     let ca = swarm_pki::RootCa::create(now).expect("a root");
     let key = swarm_pki::NodeKey::generate().expect("a key");
-    let subject = swarm_pki::NodeSubject { node_id: "n", role: swarm_pki::Role::Manager, cluster_id: "c", issued_from: None };
+    let subject = swarm_pki::NodeSubject {
+        node_id: "n",
+        role: swarm_pki::Role::Manager,
+        cluster_id: "c",
+        issued_from: None,
+    };
     let csr = key.csr_pem().expect("a request");
     let chain = ca.sign_csr(&csr, subject, crate::support::cluster::VALIDITY, now).expect("signs");
     let file = |name: &str, text: &str| {
@@ -386,7 +497,9 @@ async fn mutual_tls_rejects_clients_without_a_certificate() {
         client_ca: Some(file("ca.pem", ca.cert_pem())),
     };
     let tls = swarm_agent::listener::server_tls(&files).expect("a configuration");
-    let listener = Listener::bind(&Endpoint::Tcp("127.0.0.1:0".into()), Some(Arc::new(tls))).await.expect("binds");
+    let listener = Listener::bind(&Endpoint::Tcp("127.0.0.1:0".into()), Some(Arc::new(tls)))
+        .await
+        .expect("binds");
     let port = listener.tcp_port().expect("a port");
     tokio::spawn(fixture.gateway.clone().serve(listener, Socket::Host, fixture.stop.clone()));
 
@@ -395,9 +508,13 @@ async fn mutual_tls_rejects_clients_without_a_certificate() {
         let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("connects");
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let tls = connector.connect(swarm_pki::manager_server_name(), stream).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(tls)).await.expect("shakes hands");
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(tls)).await.expect("shakes hands");
         tokio::spawn(connection);
-        let request = Request::get("/_ping").header("host", "d").body(Full::<bytes::Bytes>::default()).expect("a request");
+        let request = Request::get("/_ping")
+            .header("host", "d")
+            .body(Full::<bytes::Bytes>::default())
+            .expect("a request");
         let response = sender.send_request(request).await.map_err(std::io::Error::other)?;
         Ok::<_, std::io::Error>(response.status().as_u16())
     };

@@ -33,9 +33,15 @@ async fn join(cluster: &FakeCluster, token: &JoinToken) -> Result<JoinOutcome, J
 #[tokio::test]
 async fn the_token_decides_the_role_and_everything_is_saved() {
     let cluster = FakeCluster::start().await;
-    for (token, role) in [(&cluster.shared.worker_token, Role::Worker), (&cluster.shared.manager_token, Role::Manager)] {
+    for (token, role) in [
+        (&cluster.shared.worker_token, Role::Worker),
+        (&cluster.shared.manager_token, Role::Manager),
+    ] {
         let joined = join(&cluster, token).await.expect("joins");
-        assert_eq!((joined.issued.role, joined.issued.cluster_id), (role, cluster.shared.cluster_id));
+        assert_eq!(
+            (joined.issued.role, joined.issued.cluster_id),
+            (role, cluster.shared.cluster_id)
+        );
 
         let dir = tempfile::tempdir().expect("a directory");
         let file = RecordFile::new(dir.path());
@@ -45,16 +51,23 @@ async fn the_token_decides_the_role_and_everything_is_saved() {
         assert_eq!(record.managers, [cluster.remote()]);
         let stored = certificates.load().expect("loads").expect("is there");
         let id = NodeId::parse(&stored.credentials.identity().node_id).expect("an id");
-        assert_eq!(recover_membership(file.load().expect("loads"), Some(id)), StoredMembership::Member(record));
+        assert_eq!(
+            recover_membership(file.load().expect("loads"), Some(id)),
+            StoredMembership::Member(record)
+        );
     }
-    assert_eq!(cluster.requests()[..2], ["GET /ca/root by anonymous", "POST /ca/issue by anonymous"]);
+    assert_eq!(
+        cluster.requests()[..2],
+        ["GET /ca/root by anonymous", "POST /ca/issue by anonymous"]
+    );
 }
 
 #[tokio::test]
 async fn nothing_is_sent_to_a_cluster_with_another_root() {
     let cluster = FakeCluster::start().await;
     let other = FakeCluster::start().await;
-    let refused = join(&cluster, &other.shared.worker_token).await.expect_err("is refused").to_string();
+    let refused =
+        join(&cluster, &other.shared.worker_token).await.expect_err("is refused").to_string();
     let expected = other.shared.ca.roots().digest().hex();
     assert_eq!(refused, format!("remote CA does not match fingerprint. Expected: {expected}"));
     assert_eq!(cluster.requests(), ["GET /ca/root by anonymous"]);
@@ -73,7 +86,8 @@ async fn a_foreign_secret_is_refused_in_dockers_words() {
 #[tokio::test]
 async fn a_cluster_without_a_leader_is_waited_for() {
     let cluster = FakeCluster::start().await;
-    *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
+    *cluster.shared.refusal.lock().expect("not poisoned") =
+        Some((StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
     let to = cluster.addr.to_string();
     let token = cluster.shared.worker_token.clone();
     let joining = tokio::spawn(async move { bootstrap(&plan(&to, &token)).await });
@@ -89,7 +103,8 @@ async fn a_closed_port_is_named_after_five_attempts() {
     drop(free);
     let cluster = FakeCluster::start().await;
     let started_at = tokio::time::Instant::now();
-    let error = bootstrap(&plan(&addr, &cluster.shared.worker_token)).await.expect_err("is refused");
+    let error =
+        bootstrap(&plan(&addr, &cluster.shared.worker_token)).await.expect_err("is refused");
     assert_eq!(
         error.to_string(),
         format!(
@@ -110,6 +125,8 @@ async fn a_server_that_is_not_a_manager_is_rejected() {
         }
     });
     let cluster = FakeCluster::start().await;
-    let error = with_timeout("a refusal", bootstrap(&plan(&addr, &cluster.shared.worker_token))).await.expect_err("is refused");
+    let error = with_timeout("a refusal", bootstrap(&plan(&addr, &cluster.shared.worker_token)))
+        .await
+        .expect_err("is refused");
     assert!(matches!(error, JoinError::NotManager(_)), "{error}");
 }

@@ -32,17 +32,27 @@ async fn the_manager_process() {
 }
 
 fn engine(fixture: &AgentFixture) -> FakeDockerd {
-    FakeDockerd::start(&fixture.dir.path().join("docker.sock"), "Docker/20.10.24 (linux)", "1.41", "1.12")
+    FakeDockerd::start(
+        &fixture.dir.path().join("docker.sock"),
+        "Docker/20.10.24 (linux)",
+        "1.41",
+        "1.12",
+    )
 }
 
 fn init_body() -> String {
     let port = free_port();
-    format!(r#"{{"ListenAddr":"127.0.0.1:{port}","AdvertiseAddr":"127.0.0.1:{port}","Spec":{{"Labels":null}}}}"#)
+    format!(
+        r#"{{"ListenAddr":"127.0.0.1:{port}","AdvertiseAddr":"127.0.0.1:{port}","Spec":{{"Labels":null}}}}"#
+    )
 }
 
 fn join_body(cluster: &FakeCluster, token: &swarm_pki::JoinToken) -> String {
     let port = free_port();
-    format!(r#"{{"ListenAddr":"127.0.0.1:{port}","AdvertiseAddr":"","RemoteAddrs":["{}"],"JoinToken":"{token}"}}"#, cluster.addr)
+    format!(
+        r#"{{"ListenAddr":"127.0.0.1:{port}","AdvertiseAddr":"","RemoteAddrs":["{}"],"JoinToken":"{token}"}}"#,
+        cluster.addr
+    )
 }
 
 async fn init(fixture: &AgentFixture) -> String {
@@ -59,8 +69,14 @@ async fn a_first_manager_initializes_restarts_and_leaves() {
     assert_eq!(fixture.swarm().await["LocalNodeState"], "inactive");
     let node = init(&fixture).await;
     let swarm = fixture.swarm().await;
-    assert_eq!((swarm["NodeID"].as_str(), swarm["NodeAddr"].as_str()), (Some(&*node), Some("127.0.0.1")));
-    assert_eq!((&swarm["LocalNodeState"], &swarm["ControlAvailable"]), (&"active".into(), &true.into()));
+    assert_eq!(
+        (swarm["NodeID"].as_str(), swarm["NodeAddr"].as_str()),
+        (Some(&*node), Some("127.0.0.1"))
+    );
+    assert_eq!(
+        (&swarm["LocalNodeState"], &swarm["ControlAvailable"]),
+        (&"active".into(), &true.into())
+    );
     let (head, _) = fixture.get("/_ping").await;
     assert_eq!(head.header("swarm"), Some("active/manager"));
     let (status, body) = fixture.post("/swarm/init", &init_body()).await;
@@ -117,7 +133,10 @@ async fn a_process_that_only_looks_like_the_manager_does_not_keep_it_from_starti
     let socket = fixture.state.join("manager.sock");
     let look_alike = || {
         let mut process = Command::new("sh");
-        process.args(["-c", "read line", "swarm-manager", "--socket"]).arg(&socket).stdin(Stdio::piped());
+        process
+            .args(["-c", "read line", "swarm-manager", "--socket"])
+            .arg(&socket)
+            .stdin(Stdio::piped());
         if nix::unistd::Uid::effective().is_root() {
             process.uid(NOBODY);
         }
@@ -186,8 +205,13 @@ async fn a_crash_in_the_middle_of_an_init_leaves_a_host_without_a_swarm() {
     fixture.manager_mode("hang");
     fixture.start().await;
     let socket = fixture.socket.clone();
-    let hanging = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/init", &init_body()).await });
-    until("a manager", || !fixture.managers().is_empty() && fixture.state.join("certificates/swarm-node.crt").exists()).await;
+    let hanging = tokio::spawn(async move {
+        crate::support::raw::call(&socket, "POST", "/swarm/init", &init_body()).await
+    });
+    until("a manager", || {
+        !fixture.managers().is_empty() && fixture.state.join("certificates/swarm-node.crt").exists()
+    })
+    .await;
     assert_eq!(fixture.swarm().await["LocalNodeState"], "pending");
     fixture.end(Signal::SIGKILL).await;
     assert!(hanging.await.is_err(), "the init request gets no response");
@@ -208,7 +232,10 @@ async fn a_worker_joins_and_leaves() {
     let shared = std::sync::Arc::clone(&cluster.shared);
     let remote = cluster.addr.to_string();
     let body = join_body(&cluster, &shared.worker_token);
-    let wrong = join_body(&cluster, &swarm_pki::JoinToken::generate(shared.ca.roots().digest()).expect("randomness"));
+    let wrong = join_body(
+        &cluster,
+        &swarm_pki::JoinToken::generate(shared.ca.roots().digest()).expect("randomness"),
+    );
     tokio::spawn(cluster.accept_all_sessions(Role::Worker));
     fixture.start().await;
 
@@ -221,7 +248,10 @@ async fn a_worker_joins_and_leaves() {
     let (status, response) = fixture.post("/swarm/join", &body).await;
     assert_eq!((status, response.as_str()), (200, ""), "{}", fixture.log());
     let swarm = fixture.swarm().await;
-    assert_eq!((&swarm["LocalNodeState"], &swarm["ControlAvailable"]), (&"active".into(), &false.into()));
+    assert_eq!(
+        (&swarm["LocalNodeState"], &swarm["ControlAvailable"]),
+        (&"active".into(), &false.into())
+    );
     assert_eq!(swarm["RemoteManagers"][0]["Addr"], remote);
     assert_eq!(swarm["NodeAddr"], "127.0.0.1");
     let (head, body) = fixture.get("/services").await;
@@ -252,7 +282,9 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     fixture.start().await;
     let socket = fixture.socket.clone();
     let body = join_body(&cluster, &shared.worker_token);
-    let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await });
+    let joining = tokio::spawn(async move {
+        crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await
+    });
     let mut peer = cluster.session().await;
     peer.welcome().await;
     peer.send(&swarm_protocol::FromManager::Node(cluster.node_config(1, Role::Worker))).await;
@@ -271,7 +303,10 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
 
     *shared.renew_as.lock().expect("not poisoned") = swarm_pki::Role::Worker;
     peer.send(&swarm_protocol::FromManager::Node(cluster.node_config(3, Role::Worker))).await;
-    until("the manager ends", || fixture.managers().is_empty() && !fixture.state.join("manager").exists()).await;
+    until("the manager ends", || {
+        fixture.managers().is_empty() && !fixture.state.join("manager").exists()
+    })
+    .await;
     assert_eq!(fixture.until_state("active").await["ControlAvailable"], false);
     let renewals = shared.requests().iter().filter(|call| call.contains(paths::CA_RENEW)).count();
     assert_eq!(renewals, 2);
@@ -303,8 +338,12 @@ async fn two_agents_do_not_share_a_directory_or_a_socket() {
     let output = fixture.command().stderr(std::process::Stdio::piped()).output().expect("runs");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1));
-    assert!(text.contains("another agent (process ") && text.contains("uses the state directory"), "{text}");
-    let output = fixture.command_in("other").stderr(std::process::Stdio::piped()).output().expect("runs");
+    assert!(
+        text.contains("another agent (process ") && text.contains("uses the state directory"),
+        "{text}"
+    );
+    let output =
+        fixture.command_in("other").stderr(std::process::Stdio::piped()).output().expect("runs");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1));
     assert!(text.contains("swarm.sock is in use by another process"), "{text}");
@@ -318,7 +357,8 @@ async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
     let cluster = FakeCluster::start().await;
     let shared = std::sync::Arc::clone(&cluster.shared);
     let refuse = |refusal: Option<&str>| {
-        let refusal = refusal.map(|text| (http::StatusCode::SERVICE_UNAVAILABLE, text.to_owned(), None));
+        let refusal =
+            refusal.map(|text| (http::StatusCode::SERVICE_UNAVAILABLE, text.to_owned(), None));
         *shared.refusal.lock().expect("not poisoned") = refusal;
     };
     let body = join_body(&cluster, &shared.worker_token);
@@ -328,8 +368,13 @@ async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
     refuse(Some("no leader"));
     let socket = fixture.socket.clone();
     let hanging = body.clone();
-    let hanging = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &hanging).await });
-    until("a request for a certificate", || shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))).await;
+    let hanging = tokio::spawn(async move {
+        crate::support::raw::call(&socket, "POST", "/swarm/join", &hanging).await
+    });
+    until("a request for a certificate", || {
+        shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))
+    })
+    .await;
     assert_eq!(fixture.swarm().await["LocalNodeState"], "pending");
     fixture.end(Signal::SIGKILL).await;
     assert!(hanging.await.is_err());
@@ -340,7 +385,9 @@ async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
     let started_at = std::time::Instant::now();
     let (status, response) = fixture.post("/swarm/join", &body).await;
     assert_eq!(status, 503);
-    assert!(message(&response).starts_with("Timeout was reached before node joined. The attempt to join the swarm will continue"));
+    assert!(message(&response).starts_with(
+        "Timeout was reached before node joined. The attempt to join the swarm will continue"
+    ));
     assert!(started_at.elapsed().as_secs() >= 20, "{:?}", started_at.elapsed());
     let (status, response) = fixture.post("/swarm/join", &body).await;
     assert_eq!((status, message(&response).as_str()), (503, ALREADY));
@@ -355,12 +402,18 @@ async fn a_leave_interrupts_a_join() {
     let cluster = FakeCluster::start().await;
     let shared = std::sync::Arc::clone(&cluster.shared);
     let body = join_body(&cluster, &shared.worker_token);
-    *shared.refusal.lock().expect("not poisoned") = Some((http::StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
+    *shared.refusal.lock().expect("not poisoned") =
+        Some((http::StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
     fixture.start().await;
     let socket = fixture.socket.clone();
     let leaving = body.clone();
-    let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &leaving).await });
-    until("a request for a certificate", || shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))).await;
+    let joining = tokio::spawn(async move {
+        crate::support::raw::call(&socket, "POST", "/swarm/join", &leaving).await
+    });
+    until("a request for a certificate", || {
+        shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))
+    })
+    .await;
     assert_eq!(fixture.post("/swarm/leave", "").await.0, 200);
     let (head, response) = joining.await.expect("no panic");
     let expected = "the operation was interrupted because this node is leaving the swarm";
@@ -378,13 +431,18 @@ async fn a_removed_node_reports_an_error_until_it_leaves() {
     fixture.start().await;
     let socket = fixture.socket.clone();
     let body = join_body(&cluster, &shared.worker_token);
-    let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await });
+    let joining = tokio::spawn(async move {
+        crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await
+    });
     let mut peer = cluster.session().await;
     peer.welcome().await;
     assert_eq!(joining.await.expect("no panic").0.status, 200);
     peer.send(&swarm_protocol::FromManager::Close(swarm_protocol::CloseReason::Removed)).await;
     let swarm = fixture.until_state("error").await;
-    assert!(swarm["Error"].as_str().is_some_and(|error| error.ends_with("was removed from swarm")), "{swarm}");
+    assert!(
+        swarm["Error"].as_str().is_some_and(|error| error.ends_with("was removed from swarm")),
+        "{swarm}"
+    );
     let (head, _) = fixture.get("/_ping").await;
     assert_eq!(head.header("swarm"), Some("error"));
     assert_eq!(fixture.post("/swarm/leave", "").await.0, 200);
@@ -427,11 +485,15 @@ async fn systemd_runs_the_manager_where_it_has_a_unit_for_it() {
     fixture.start_with_unit("swarm-manager.service", &variables).await;
     fixture.until_state("active").await;
     assert_eq!(fixture.managers(), managers);
-    let calls = || std::fs::read_to_string(fixture.dir.path().join("systemctl.log")).expect("reads");
+    let calls =
+        || std::fs::read_to_string(fixture.dir.path().join("systemctl.log")).expect("reads");
     assert_eq!(calls().matches("start swarm-manager.service").count(), 1, "{}", calls());
     // The supervisor reads the exit code from systemd: 3 means that the manager is no member.
     fixture.kill_manager().await;
-    until("the end of the supervisor", || fixture.log().contains("was removed from the Raft membership")).await;
+    until("the end of the supervisor", || {
+        fixture.log().contains("was removed from the Raft membership")
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -444,7 +506,9 @@ async fn systemd_is_notified() {
     fixture.start_with(&[("NOTIFY_SOCKET", &path), ("WATCHDOG_USEC", "200000")]).await;
     let next = async || {
         let mut buffer = [0; 256];
-        let length = crate::support::with_timeout("a notification", notified.recv(&mut buffer)).await.expect("receives");
+        let length = crate::support::with_timeout("a notification", notified.recv(&mut buffer))
+            .await
+            .expect("receives");
         String::from_utf8_lossy(&buffer[..length]).trim().to_owned()
     };
     let mut reported = vec![next().await, next().await, next().await];
@@ -465,7 +529,8 @@ async fn a_socket_activated_driver_socket_is_served() {
     let mut fixture = AgentFixture::new();
     let plugins = fixture.dir.path().join("plugins");
     std::fs::create_dir(&plugins).expect("a directory");
-    let socket = plugins.join(format!("{}.sock", swarm_agent::network::driver_name(&fixture.state)));
+    let socket =
+        plugins.join(format!("{}.sock", swarm_agent::network::driver_name(&fixture.state)));
     let listener = UnixListener::bind(&socket).expect("a socket");
     let requests = tokio::spawn(async move { call(&socket, "POST", "/Plugin.Activate", "").await });
     fixture.start_on(listener).await;
@@ -479,13 +544,21 @@ async fn a_socket_activated_api_socket_survives_restarts() {
     let mut fixture = AgentFixture::new();
     let listener = UnixListener::bind(&fixture.socket).expect("a socket");
     // Like a container that mounts the socket, the descriptor keeps the first file of that name.
-    let pinned = std::fs::File::options().read(true).custom_flags(libc::O_PATH).open(&fixture.socket).expect("a descriptor");
+    let pinned = std::fs::File::options()
+        .read(true)
+        .custom_flags(libc::O_PATH)
+        .open(&fixture.socket)
+        .expect("a descriptor");
     let mounted = swarm_files::beneath::descriptor_path(&pinned);
     for signal in [Signal::SIGTERM, Signal::SIGKILL, Signal::SIGTERM] {
         fixture.start_on(listener.try_clone().expect("a descriptor")).await;
         assert_eq!(call(&mounted, "GET", "/_ping", "").await.0.status, 200);
         fixture.end(signal).await;
-        assert_eq!(std::fs::metadata(&fixture.socket).expect("the file stays").permissions().mode() & 0o777, 0o660);
+        assert_eq!(
+            std::fs::metadata(&fixture.socket).expect("the file stays").permissions().mode()
+                & 0o777,
+            0o660
+        );
     }
 }
 

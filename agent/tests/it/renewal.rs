@@ -43,7 +43,12 @@ impl Fixture {
         let certificates = CertStore::new(dir.path());
         let key = NodeKey::generate().expect("a key");
         let node = node();
-        let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: cluster.shared.cluster_id.as_str(), issued_from: None };
+        let subject = NodeSubject {
+            node_id: node.as_str(),
+            role,
+            cluster_id: cluster.shared.cluster_id.as_str(),
+            issued_from: None,
+        };
         let csr = key.csr_pem().expect("a request");
         let chain = cluster.shared.ca.sign_csr(&csr, subject, 90 * DAY, at).expect("signs");
         let credentials = Credentials::new(&chain, key).expect("credentials");
@@ -84,19 +89,32 @@ fn local_manager_socket(cluster: &FakeCluster, socket: &Path) {
             let body = request.collect().await.expect("a body").to_bytes();
             let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
             let node = node();
-            let subject =
-                NodeSubject { node_id: node.as_str(), role: Role::Manager, cluster_id: shared.cluster_id.as_str(), issued_from: None };
-            let chain = shared.ca.sign_csr(body["csr"].as_str().expect("a request"), subject, 90 * DAY, SystemTime::now());
+            let subject = NodeSubject {
+                node_id: node.as_str(),
+                role: Role::Manager,
+                cluster_id: shared.cluster_id.as_str(),
+                issued_from: None,
+            };
+            let chain = shared.ca.sign_csr(
+                body["csr"].as_str().expect("a request"),
+                subject,
+                90 * DAY,
+                SystemTime::now(),
+            );
             let renewed = serde_json::json!({
                 "role": "manager", "certificate": chain.expect("signs"), "root_ca": shared.ca.cert_pem(),
             });
-            Ok::<_, std::convert::Infallible>(Response::new(Full::<Bytes>::from(renewed.to_string())))
+            Ok::<_, std::convert::Infallible>(Response::new(Full::<Bytes>::from(
+                renewed.to_string(),
+            )))
         }
     });
     let listener = tokio::net::UnixListener::bind(socket).expect("binds");
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone()).await);
+            drop(
+                http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone()).await,
+            );
         }
     });
 }
@@ -116,25 +134,45 @@ async fn an_old_certificate_is_replaced_on_disk_and_in_use() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, 80 * DAY);
     let old = fixture.identity.current().chain_pem().to_owned();
-    fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
+    fixture
+        .until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. }))
+        .await;
     let new = fixture.identity.current().chain_pem().to_owned();
     assert_ne!(old, new);
     let stored = fixture.certificates.load().expect("loads").expect("is there");
     assert_eq!(stored.credentials.chain_pem(), new);
-    assert_eq!(cluster.requests(), [format!("POST /ca/renew by worker {}", NodeId::from_random([1; 16]))]);
+    assert_eq!(
+        cluster.requests(),
+        [format!("POST /ca/renew by worker {}", NodeId::from_random([1; 16]))]
+    );
 }
 
 #[tokio::test]
 async fn a_fresh_certificate_is_left_alone_until_the_role_changes() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, DAY);
-    fixture.renewal_request_tx.send_replace(RenewalRequest { role: Some(swarm_types::Role::Worker), ..RenewalRequest::default() });
+    fixture.renewal_request_tx.send_replace(RenewalRequest {
+        role: Some(swarm_types::Role::Worker),
+        ..RenewalRequest::default()
+    });
     // The cluster issues the old role at first. The node retries until it receives the new one.
-    fixture.renewal_request_tx.send_replace(RenewalRequest { role: Some(swarm_types::Role::Manager), ..RenewalRequest::default() });
-    fixture.until_state("the first renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
+    fixture.renewal_request_tx.send_replace(RenewalRequest {
+        role: Some(swarm_types::Role::Manager),
+        ..RenewalRequest::default()
+    });
+    fixture
+        .until_state("the first renewal", |state| {
+            matches!(state, RenewalState::Renewed { count: 1, .. })
+        })
+        .await;
     *cluster.shared.renew_as.lock().expect("not poisoned") = Role::Manager;
     let manager = swarm_types::Role::Manager;
-    fixture.until_state("the new role", |state| matches!(state, RenewalState::Renewed { role, .. } if *role == manager)).await;
+    fixture
+        .until_state(
+            "the new role",
+            |state| matches!(state, RenewalState::Renewed { role, .. } if *role == manager),
+        )
+        .await;
     assert_eq!(fixture.identity.current().identity().role, Role::Manager);
     let count = cluster.requests().len();
     fixture.renewal_request_tx.send_modify(|request| request.forced += 1);
@@ -147,7 +185,9 @@ async fn a_renewal_that_is_forced_before_the_loop_runs_is_done() {
     let fixture = Fixture::new(&cluster, DAY);
     // The loop has not run yet, because this thread has not yielded since the spawn.
     fixture.renewal_request_tx.send_modify(|request| request.forced += 1);
-    fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
+    fixture
+        .until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. }))
+        .await;
 }
 
 #[tokio::test]
@@ -155,7 +195,11 @@ async fn a_manager_renews_an_expired_certificate_locally() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::of(&cluster, Role::Manager, 100 * DAY);
     let old = fixture.identity.current();
-    fixture.until_state("a renewal, and then a new key", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
+    fixture
+        .until_state("a renewal, and then a new key", |state| {
+            matches!(state, RenewalState::Renewed { count: 2, .. })
+        })
+        .await;
     assert_ne!(fixture.identity.current().key().public_key(), old.key().public_key());
     assert!(fixture.identity.current().identity().not_after > SystemTime::now() + 80 * DAY);
 }
@@ -166,11 +210,17 @@ async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
     let cluster = FakeCluster::start().await;
     *cluster.shared.behind.lock().expect("not poisoned") = 80 * DAY;
     let fixture = Fixture::new(&cluster, 80 * DAY);
-    let is_reported = |state: &RenewalState| state.clock_fault().is_some_and(|fault| fault.to_string().ends_with(": set the clock"));
+    let is_reported = |state: &RenewalState| {
+        state.clock_fault().is_some_and(|fault| fault.to_string().ends_with(": set the clock"))
+    };
     fixture.until_state("a renewal and the fault", is_reported).await;
     // A second renewal because of age would precede this forced one.
     fixture.renewal_request_tx.send_modify(|request| request.forced += 1);
-    fixture.until_state("a forced renewal", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
+    fixture
+        .until_state("a forced renewal", |state| {
+            matches!(state, RenewalState::Renewed { count: 2, .. })
+        })
+        .await;
     assert_eq!(cluster.requests().len(), 2);
 }
 
@@ -178,9 +228,15 @@ async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
 async fn expiry_and_removal_are_reported() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, 100 * DAY);
-    fixture.until_state("the end of the certificate", |state| matches!(state, RenewalState::Failing { is_expired: true, .. })).await;
-    let text = "rpc error: code = NotFound desc = node x not found when attempting to renew certificate";
-    *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::FORBIDDEN, text.into(), Some(ErrorCode::NodeRemoved)));
+    fixture
+        .until_state("the end of the certificate", |state| {
+            matches!(state, RenewalState::Failing { is_expired: true, .. })
+        })
+        .await;
+    let text =
+        "rpc error: code = NotFound desc = node x not found when attempting to renew certificate";
+    *cluster.shared.refusal.lock().expect("not poisoned") =
+        Some((StatusCode::FORBIDDEN, text.into(), Some(ErrorCode::NodeRemoved)));
     let fixture = Fixture::new(&cluster, 80 * DAY);
     fixture.until_state("the removal", |state| *state == RenewalState::Removed(text.into())).await;
 }

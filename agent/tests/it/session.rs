@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use swarm_agent::session::{Session, SessionState, TaskWorker, TlsDialer};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
-use swarm_protocol::{Assignment, CloseReason, FromAgent, FromManager, Generation, PayloadDelta, StatusReport};
+use swarm_protocol::{
+    Assignment, CloseReason, FromAgent, FromManager, Generation, PayloadDelta, StatusReport,
+};
 use swarm_types::{NodeDescription, NodeId, RemoteManager, TaskId, TaskStatus};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +33,8 @@ impl FakeTasks {
     }
 
     fn report(&self, n: u8) {
-        let report = StatusReport { task_id: TaskId::from_random([n; 16]), status: TaskStatus::default() };
+        let report =
+            StatusReport { task_id: TaskId::from_random([n; 16]), status: TaskStatus::default() };
         self.0.unreported.lock().expect("not poisoned").push(report);
         self.0.changed.send_modify(|count| *count += 1);
     }
@@ -84,7 +87,12 @@ impl Fixture {
             issued_from: None,
         };
         let csr = key.csr_pem().expect("a request");
-        let chain = cluster.shared.ca.sign_csr(&csr, subject, crate::support::cluster::VALIDITY, std::time::SystemTime::now());
+        let chain = cluster.shared.ca.sign_csr(
+            &csr,
+            subject,
+            crate::support::cluster::VALIDITY,
+            std::time::SystemTime::now(),
+        );
         let credentials = Credentials::new(&chain.expect("signs"), key).expect("credentials");
         let tasks = FakeTasks::new();
         let managers = watch::channel(managers).0;
@@ -118,7 +126,15 @@ impl Fixture {
             state: Arc::new(state_sender),
             stop: stop.clone(),
         };
-        Self { tasks, managers, description, node_config, state, stop, session: tokio::spawn(session.run()) }
+        Self {
+            tasks,
+            managers,
+            description,
+            node_config,
+            state,
+            stop,
+            session: tokio::spawn(session.run()),
+        }
     }
 }
 
@@ -148,13 +164,19 @@ async fn a_session_sends_statuses_heartbeats_and_a_goodbye() {
     let mut peer = cluster.session().await;
     peer.welcome().await;
     let first = peer.receive().await;
-    assert!(matches!(&first, FromAgent::Statuses { seq: 1, reports } if reports.len() == 1), "{first:?}");
+    assert!(
+        matches!(&first, FromAgent::Statuses { seq: 1, reports } if reports.len() == 1),
+        "{first:?}"
+    );
     // Statuses that change while a batch is in flight go into the next batch.
     fixture.tasks.report(2);
     fixture.tasks.report(3);
     peer.send(&FromManager::StatusesAcked { seq: 1 }).await;
     let second = peer.receive().await;
-    assert!(matches!(&second, FromAgent::Statuses { seq: 2, reports } if reports.len() == 2), "{second:?}");
+    assert!(
+        matches!(&second, FromAgent::Statuses { seq: 2, reports } if reports.len() == 2),
+        "{second:?}"
+    );
     peer.send(&FromManager::StatusesAcked { seq: 2 }).await;
     assert_eq!(peer.receive().await, FromAgent::Heartbeat);
     assert_eq!(peer.receive().await, FromAgent::Heartbeat);
@@ -190,7 +212,10 @@ async fn a_clock_that_the_manager_contradicts_is_reported() {
         }
     };
     let fault = fixture.state.borrow().clock_fault.expect("the clocks differ").to_string();
-    assert!(fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"), "{fault}");
+    assert!(
+        fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"),
+        "{fault}"
+    );
     assert_eq!(problems, FromAgent::Problems(vec![fault]));
     fixture.stop.cancel();
 }
@@ -221,7 +246,9 @@ async fn a_gap_in_assignments_brings_a_new_session() {
     until("the assignment is applied", || fixture.tasks.generation() == Generation::of(7)).await;
     peer.send(&assign(Some(8), 9)).await;
     let mut peer = cluster.session().await;
-    let FromAgent::Hello(hello) = peer.receive().await else { panic!("a session begins with a Hello") };
+    let FromAgent::Hello(hello) = peer.receive().await else {
+        panic!("a session begins with a Hello")
+    };
     assert_eq!(hello.generation, Generation::of(7));
     fixture.stop.cancel();
 }
@@ -237,7 +264,10 @@ async fn stale_node_configurations_are_ignored() {
     with_timeout("the node configuration", node_config.changed()).await.expect("the session runs");
     peer.send(&FromManager::Node(cluster.node_config(8, swarm_types::Role::Worker))).await;
     peer.send(&FromManager::Node(cluster.node_config(10, swarm_types::Role::Manager))).await;
-    until("the newest node configuration", || node_config.borrow().as_ref().is_some_and(|o| o.generation == Generation::of(10))).await;
+    until("the newest node configuration", || {
+        node_config.borrow().as_ref().is_some_and(|o| o.generation == Generation::of(10))
+    })
+    .await;
     fixture.stop.cancel();
 }
 
@@ -270,7 +300,9 @@ async fn a_removed_node_stops_reconnecting() {
     let words = "rpc error: code = PermissionDenied desc = Permission denied: node 02cpx0h9c3gfeb4vd5oj7n5y9 was removed from swarm";
     let error = fixture.state.borrow().error.clone();
     assert_eq!(error.split(" node ").next(), words.split(" node ").next());
-    assert!(tokio::time::timeout(Duration::from_secs(2), cluster.session_or_never()).await.is_err());
+    assert!(
+        tokio::time::timeout(Duration::from_secs(2), cluster.session_or_never()).await.is_err()
+    );
     // A new manager list does not undo the removal.
     fixture.managers.send_replace(vec![]);
     fixture.stop.cancel();

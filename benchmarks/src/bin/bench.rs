@@ -25,7 +25,10 @@ struct Arguments {
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     if arguments.names == ["list"] {
-        BENCHMARKS.iter().chain(LONG_BENCHMARKS).for_each(|benchmark| println!("{:<15}{}", benchmark.name, benchmark.title));
+        BENCHMARKS
+            .iter()
+            .chain(LONG_BENCHMARKS)
+            .for_each(|benchmark| println!("{:<15}{}", benchmark.name, benchmark.title));
         return Ok(ExitCode::SUCCESS);
     }
     let mut failed = false;
@@ -37,7 +40,11 @@ fn main() -> Result<ExitCode> {
                 let table = report::table(&lines);
                 println!("{table}");
                 if let (Some(path), false) = (&arguments.results, arguments.options.quick) {
-                    report::save(path, benchmark.title, &format!("`make bench ROW={}` — {machine}\n\n{table}", benchmark.name))?;
+                    report::save(
+                        path,
+                        benchmark.title,
+                        &format!("`make bench ROW={}` — {machine}\n\n{table}", benchmark.name),
+                    )?;
                 }
             }
             Err(error) => {
@@ -53,11 +60,20 @@ fn select_benchmarks(names: &[String]) -> Result<Vec<Benchmark>> {
     if names.is_empty() {
         return Ok(BENCHMARKS.to_vec());
     }
-    let find = |name: &String| match BENCHMARKS.iter().chain(LONG_BENCHMARKS).find(|benchmark| benchmark.name == name) {
+    let find = |name: &String| match BENCHMARKS
+        .iter()
+        .chain(LONG_BENCHMARKS)
+        .find(|benchmark| benchmark.name == name)
+    {
         Some(benchmark) => Ok(*benchmark),
         None => bail!(
             "there is no benchmark {name}: {}",
-            BENCHMARKS.iter().chain(LONG_BENCHMARKS).map(|benchmark| benchmark.name).collect::<Vec<_>>().join(", ")
+            BENCHMARKS
+                .iter()
+                .chain(LONG_BENCHMARKS)
+                .map(|benchmark| benchmark.name)
+                .collect::<Vec<_>>()
+                .join(", ")
         ),
     };
     names.iter().map(find).collect()

@@ -27,9 +27,11 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Mode {
-    /// Serves all kinds of clients on every address until it is killed. Prints a line when it listens.
+    /// Serves all kinds of clients on every address until it is killed. Prints a line when it
+    /// listens.
     Serve { port: u16 },
-    /// Sends at full speed for MILLIS milliseconds. Prints the bytes per second that the server received.
+    /// Sends at full speed for MILLIS milliseconds. Prints the bytes per second that the server
+    /// received.
     Send { to: SocketAddr, millis: u64 },
     /// Sends each request on a new connection. Prints requests per second.
     Connections { to: SocketAddr, millis: u64, clients: usize },
@@ -46,7 +48,9 @@ fn main() -> Result<()> {
         Mode::Connections { to, millis, clients } => {
             print_rate(clients, Duration::from_millis(millis), |until| count_connections(to, until))
         }
-        Mode::Requests { to, millis, clients } => print_rate(clients, Duration::from_millis(millis), |until| count_requests(to, until)),
+        Mode::Requests { to, millis, clients } => {
+            print_rate(clients, Duration::from_millis(millis), |until| count_requests(to, until))
+        }
         Mode::Resolve { name, count } => resolve(&name, count),
     }
 }
@@ -90,7 +94,8 @@ fn serve_connection(mut stream: TcpStream) -> Result<()> {
 }
 
 fn connect(to: SocketAddr, kind: u8) -> Result<TcpStream> {
-    let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).with_context(|| format!("could not connect to {to}"))?;
+    let mut stream = TcpStream::connect_timeout(&to, TIMEOUT)
+        .with_context(|| format!("could not connect to {to}"))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.set_write_timeout(Some(TIMEOUT))?;
     stream.set_nodelay(true)?;
@@ -113,10 +118,15 @@ fn send(to: SocketAddr, span: Duration) -> Result<()> {
 }
 
 /// Prints the completed requests per second of all clients together.
-fn print_rate(clients: usize, span: Duration, client: impl Fn(Instant) -> Result<u64> + Sync) -> Result<()> {
+fn print_rate(
+    clients: usize,
+    span: Duration,
+    client: impl Fn(Instant) -> Result<u64> + Sync,
+) -> Result<()> {
     let started_at = Instant::now();
     let count = thread::scope(|scope| {
-        let clients: Vec<_> = (0..clients).map(|_| scope.spawn(|| client(started_at + span))).collect();
+        let clients: Vec<_> =
+            (0..clients).map(|_| scope.spawn(|| client(started_at + span))).collect();
         clients.into_iter().map(|c| c.join().expect("no client panics")).sum::<Result<u64>>()
     })?;
     println!("{:.0}", count as f64 / started_at.elapsed().as_secs_f64());
@@ -174,7 +184,10 @@ fn resolve(name: &str, count: usize) -> Result<()> {
         socket.send(&query)?;
         let length = socket.recv(&mut answer)?;
         took.push(started_at.elapsed());
-        let is_good = length > query.len() && answer[..2] == query[..2] && answer[3] & 15 == 0 && answer[7] > 0;
+        let is_good = length > query.len()
+            && answer[..2] == query[..2]
+            && answer[3] & 15 == 0
+            && answer[7] > 0;
         ensure!(is_good, "no address of {name}: {:?}", &answer[..length]);
     }
     took.sort();

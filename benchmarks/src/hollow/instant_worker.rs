@@ -36,12 +36,22 @@ impl TaskWorker for InstantWorker {
             let state = task.desired_state.min(TaskState::Shutdown);
             if state > task.recorded_state {
                 // The managers store this id, and a real one does not compress.
-                let container_id = format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
-                let container = ContainerStatus { container_id, pid: 1, ..ContainerStatus::default() };
+                let container_id =
+                    format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
+                let container =
+                    ContainerStatus { container_id, pid: 1, ..ContainerStatus::default() };
                 let timestamp = Timestamp::from_system(SystemTime::now());
                 let message = state.to_string();
-                unreported
-                    .insert(task.id, TaskStatus { timestamp, state, message, container_status: Some(container), ..TaskStatus::default() });
+                unreported.insert(
+                    task.id,
+                    TaskStatus {
+                        timestamp,
+                        state,
+                        message,
+                        container_status: Some(container),
+                        ..TaskStatus::default()
+                    },
+                );
                 self.changed.send_modify(|count| *count += 1);
             }
         }
@@ -53,7 +63,11 @@ impl TaskWorker for InstantWorker {
     }
 
     async fn unreported(&self) -> Vec<StatusReport> {
-        self.tasks().unreported.iter().map(|(id, status)| StatusReport { task_id: *id, status: status.clone() }).collect()
+        self.tasks()
+            .unreported
+            .iter()
+            .map(|(id, status)| StatusReport { task_id: *id, status: status.clone() })
+            .collect()
     }
 
     async fn acknowledge(&self, reports: &[StatusReport]) {

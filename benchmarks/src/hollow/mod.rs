@@ -1,13 +1,17 @@
-//! Runs thousands of nodes in one process, with the agent's real session. [`NodeKind`] says what runs behind it.
+//! Runs thousands of nodes in one process, with the agent's real session. [`NodeKind`] says what
+//! runs behind it.
 //!
-//! Each node has its own certificate and TLS connection, so the managers cannot distinguish it from a real node. The nodes persist nothing,
-//! because they would all share one disk.
+//! Each node has its own certificate and TLS connection, so the managers cannot distinguish it from
+//! a real node. The nodes persist nothing, because they would all share one disk.
 
 mod instant_worker;
 mod run;
 mod synthetic_host;
 
-pub use run::{Cost, ReportCost, RunReport, Scenario, measure_alerts, measure_node_down, measure_usage_reports, run};
+pub use run::{
+    Cost, ReportCost, RunReport, Scenario, measure_alerts, measure_node_down,
+    measure_usage_reports, run,
+};
 
 use crate::managers::{Managers, NodeIdentity, admit_with};
 use anyhow::{Context, Result, ensure};
@@ -30,7 +34,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The number of nodes that join concurrently. They share one address, and a manager limits the handshakes of each address.
+/// The number of nodes that join concurrently. They share one address, and a manager limits the
+/// handshakes of each address.
 const JOINING_MAX: usize = 24;
 /// How long all nodes may take to join and open their sessions.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
@@ -42,7 +47,8 @@ const MEMORY_BYTES: i64 = 16 << 30;
 pub enum NodeKind {
     /// The agent's worker over a fake engine.
     Full,
-    /// Only the session. On two cores, the workers of 5,000 nodes need so much CPU time that their sessions time out.
+    /// Only the session. On two cores, the workers of 5,000 nodes need so much CPU time that their
+    /// sessions time out.
     SessionOnly,
 }
 
@@ -58,7 +64,11 @@ struct Node {
     network_config_rx: watch::Receiver<NetworkConfig>,
     _stop: tokio_util::sync::DropGuard,
     /// The session stops when these senders are dropped.
-    _inputs: (watch::Sender<RootBundle>, watch::Sender<Vec<swarm_types::RemoteManager>>, watch::Sender<Vec<String>>),
+    _inputs: (
+        watch::Sender<RootBundle>,
+        watch::Sender<Vec<swarm_types::RemoteManager>>,
+        watch::Sender<Vec<String>>,
+    ),
     _description: watch::Sender<Option<NodeDescription>>,
 }
 
@@ -77,8 +87,10 @@ impl HollowNodes {
             let permits = Arc::clone(&permits);
             joining.spawn(async move {
                 let _permit = permits.acquire_owned().await?;
-                let mut node = Node::start(admit_with(leader, &token, &roots).await?, number, kind).await?;
-                tokio::time::timeout(JOIN_TIMEOUT, node.state.wait_for(|state| state.was_accepted)).await??;
+                let mut node =
+                    Node::start(admit_with(leader, &token, &roots).await?, number, kind).await?;
+                tokio::time::timeout(JOIN_TIMEOUT, node.state.wait_for(|state| state.was_accepted))
+                    .await??;
                 anyhow::Ok(node)
             });
         }
@@ -94,7 +106,8 @@ impl HollowNodes {
     /// Opens the sessions of the managers' own nodes, which are otherwise down.
     async fn add_manager_nodes(&mut self, managers: &Managers) -> Result<()> {
         for manager in managers.members() {
-            self.nodes.push(Node::start(manager.load_identity()?, self.count(), NodeKind::Full).await?);
+            self.nodes
+                .push(Node::start(manager.load_identity()?, self.count(), NodeKind::Full).await?);
         }
         self.wait_for_sessions(None).await
     }
@@ -105,13 +118,20 @@ impl HollowNodes {
         let deadline = tokio::time::Instant::now() + JOIN_TIMEOUT;
         for node in &self.nodes {
             let mut state = node.state.clone();
-            let opened = tokio::time::timeout_at(deadline, state.wait_for(|s| s.manager.is_some() && s.manager != except));
-            opened.await.context("not all nodes got a session in time")?.context("a session stopped permanently")?;
+            let opened = tokio::time::timeout_at(
+                deadline,
+                state.wait_for(|s| s.manager.is_some() && s.manager != except),
+            );
+            opened
+                .await
+                .context("not all nodes got a session in time")?
+                .context("a session stopped permanently")?;
         }
         Ok(())
     }
 
-    /// Ends the session of one node, and makes it leave the cluster through the manager at `addr`. Returns its host name.
+    /// Ends the session of one node, and makes it leave the cluster through the manager at `addr`.
+    /// Returns its host name.
     async fn leave_one(&mut self, addr: SocketAddr) -> Result<String> {
         let Node { hostname, dialer, .. } = self.nodes.pop().context("no node is left")?;
         let roots = dialer.roots.borrow().clone();
@@ -145,9 +165,20 @@ impl Node {
         let networks: Arc<watch::Sender<NetworkConfig>> = Arc::default();
         let network_config_rx = networks.subscribe();
         if kind == NodeKind::SessionOnly {
-            return Ok(Self::start_session(identity, hostname, InstantWorker::default(), network_config_rx));
+            return Ok(Self::start_session(
+                identity,
+                hostname,
+                InstantWorker::default(),
+                network_config_rx,
+            ));
         }
-        let config = WorkerConfig { dir: None, node_id, hostname: hostname.clone(), prefer_offline_images: true, networks };
+        let config = WorkerConfig {
+            dir: None,
+            node_id,
+            hostname: hostname.clone(),
+            prefer_offline_images: true,
+            networks,
+        };
         let tasks = WorkerHandle::open(config, Arc::new(FakeEngine::<()>::default())).await?;
         Ok(Self::start_session(identity, hostname, tasks, network_config_rx))
     }
@@ -162,7 +193,11 @@ impl Node {
         let description = NodeDescription {
             hostname: hostname.clone(),
             platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
-            resources: Resources { nano_cpus: NANO_CPUS, memory_bytes: MEMORY_BYTES, ..Resources::default() },
+            resources: Resources {
+                nano_cpus: NANO_CPUS,
+                memory_bytes: MEMORY_BYTES,
+                ..Resources::default()
+            },
             ..NodeDescription::default()
         };
         let (roots, roots_seen) = watch::channel(roots);
@@ -171,7 +206,11 @@ impl Node {
         let (description, description_seen) = watch::channel(Some(description));
         let state = Arc::new(watch::Sender::new(SessionState::default()));
         let stop = CancellationToken::new();
-        let dialer = Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen, epoch_guard: None });
+        let dialer = Arc::new(TlsDialer {
+            identity: Arc::new(LiveIdentity::new(credentials)),
+            roots: roots_seen,
+            epoch_guard: None,
+        });
         let node = Self {
             hostname,
             dialer: Arc::clone(&dialer),

@@ -1,5 +1,5 @@
-//! Measures one run: the nodes join, a service starts, its tasks are listed, a node changes, a manager restarts, and the service is
-//! removed. A separate run measures nodes that go down.
+//! Measures one run: the nodes join, a service starts, its tasks are listed, a node changes, a
+//! manager restarts, and the service is removed. A separate run measures nodes that go down.
 
 use super::{HollowNodes, NodeKind};
 use crate::{
@@ -25,7 +25,8 @@ const IDLE: Duration = Duration::from_secs(5);
 const NODE_CHANGES: u32 = 1000;
 /// Fewer than half of the smallest cluster.
 const NODES_DOWN: u32 = 40;
-/// The removal watches this many nodes. Listing the tasks of one costs the same in a cluster of any size.
+/// The removal watches this many nodes. Listing the tasks of one costs the same in a cluster of any
+/// size.
 const SAMPLED_NODES: usize = 20;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -43,7 +44,8 @@ pub struct RunReport {
     pub join: Cost,
     /// From the creation of the service until all tasks were reported running.
     pub start: Cost,
-    /// The CPU time of all managers after that, without their idle use. It includes a postponed snapshot.
+    /// The CPU time of all managers after that, without their idle use. It includes a postponed
+    /// snapshot.
     pub cpu_after_start: Duration,
     /// The CPU time of this process, which runs the nodes, while the tasks started.
     pub cpu_nodes: Duration,
@@ -53,9 +55,11 @@ pub struct RunReport {
     pub rss_listed: u64,
     /// The cores that all managers together use in an idle cluster.
     pub cpu_idle: f64,
-    /// The CPU time of all managers for one change of a node's availability, without their idle use.
+    /// The CPU time of all managers for one change of a node's availability, without their idle
+    /// use.
     pub cpu_node_change: Duration,
-    /// From the start of a killed follower until it served a read. The CPU time is that of the follower alone.
+    /// From the start of a killed follower until it served a read. The CPU time is that of the
+    /// follower alone.
     pub restart: Cost,
     /// From the removal of the service until no task was left.
     pub removal: Cost,
@@ -68,7 +72,8 @@ pub struct Cost {
     pub cpu: Duration,
 }
 
-/// Runs the tasks on hollow nodes with three managers from `bin_dir`. `progress` receives status lines.
+/// Runs the tasks on hollow nodes with three managers from `bin_dir`. `progress` receives status
+/// lines.
 pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) -> Result<RunReport> {
     let Scenario { nodes, tasks, kind } = scenario;
     let mut managers = start_managers(bin_dir, kind).await?;
@@ -109,9 +114,13 @@ pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) ->
     })
 }
 
-/// Returns the CPU time of all managers for one node that goes down, until its tasks run elsewhere, without their idle use. The nodes leave
-/// the cluster, because a lost node is down only after three seconds.
-pub async fn measure_node_down(bin_dir: &Path, Scenario { nodes, tasks, kind }: Scenario) -> Result<Duration> {
+/// Returns the CPU time of all managers for one node that goes down, until its tasks run elsewhere,
+/// without their idle use. The nodes leave the cluster, because a lost node is down only after
+/// three seconds.
+pub async fn measure_node_down(
+    bin_dir: &Path,
+    Scenario { nodes, tasks, kind }: Scenario,
+) -> Result<Duration> {
     let managers = start_managers(bin_dir, kind).await?;
     let mut hollow = HollowNodes::join(&managers, nodes, kind).await?;
     let leader = managers.leader().await?;
@@ -123,13 +132,20 @@ pub async fn measure_node_down(bin_dir: &Path, Scenario { nodes, tasks, kind }: 
         for _ in 0..NODES_DOWN {
             let hostname = hollow.leave_one(leader.addr()).await?;
             let started_at = Instant::now();
-            let desired = format!("/tasks?filters=%7B%22node%22%3A%5B%22{hostname}%22%5D%2C%22desired-state%22%3A%5B%22running%22%5D%7D");
+            let desired = format!(
+                "/tasks?filters=%7B%22node%22%3A%5B%22{hostname}%22%5D%2C%22desired-state%22%3A%5B%22running%22%5D%7D"
+            );
             loop {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
-                if count_tasks(&socket, &desired).await? == 0 && count_running(&mut api).await? == tasks as u64 {
+                if count_tasks(&socket, &desired).await? == 0
+                    && count_running(&mut api).await? == tasks as u64
+                {
                     break;
                 }
-                ensure!(started_at.elapsed() < TIMEOUT, "the tasks of {hostname} do not run elsewhere after {TIMEOUT:?}");
+                ensure!(
+                    started_at.elapsed() < TIMEOUT,
+                    "the tasks of {hostname} do not run elsewhere after {TIMEOUT:?}"
+                );
             }
         }
         Ok(())
@@ -148,11 +164,20 @@ pub struct ReportCost {
 }
 
 /// Measures for `period`, with a load that is at the target.
-pub async fn measure_usage_reports(nodes: usize, tasks: usize, period: Duration) -> Result<ReportCost> {
+pub async fn measure_usage_reports(
+    nodes: usize,
+    tasks: usize,
+    period: Duration,
+) -> Result<ReportCost> {
     measure_feature(nodes, tasks, period, async |api| {
         let mut service = api.get("/services/hollow").await?;
-        service["Spec"]["Labels"] = json!({"swarm.autoscale": format!("max={},cpu=0.06,warmup=0s", 2 * tasks)});
-        api.post(&format!("/services/hollow/update?version={}", service["Version"]["Index"]), &service["Spec"]).await?;
+        service["Spec"]["Labels"] =
+            json!({"swarm.autoscale": format!("max={},cpu=0.06,warmup=0s", 2 * tasks)});
+        api.post(
+            &format!("/services/hollow/update?version={}", service["Version"]["Index"]),
+            &service["Spec"],
+        )
+        .await?;
         let started_at = Instant::now();
         while api.get("/swarm/services/hollow/autoscale").await?["Metrics"][0]["Usage"].is_null() {
             ensure!(started_at.elapsed() < TIMEOUT, "the leader has no usage after {TIMEOUT:?}");
@@ -163,7 +188,8 @@ pub async fn measure_usage_reports(nodes: usize, tasks: usize, period: Duration)
     .await
 }
 
-/// Measures for `period`, with one channel. Nothing listens at its URL, so an alert would also cause a log entry.
+/// Measures for `period`, with one channel. Nothing listens at its URL, so an alert would also
+/// cause a log entry.
 pub async fn measure_alerts(nodes: usize, tasks: usize, period: Duration) -> Result<ReportCost> {
     measure_feature(nodes, tasks, period, async |api| {
         api.post("/swarm/alerts/bench", &json!({"URL": "http://127.0.0.1:9/"})).await.map(drop)
@@ -178,7 +204,8 @@ async fn measure_feature(
     turn_on: impl AsyncFnOnce(&mut Api) -> Result<()>,
 ) -> Result<ReportCost> {
     let managers = start_managers(&swarm_testkit::bin_dir()?, NodeKind::Full).await?;
-    let mut hollow = HollowNodes::join(&managers, nodes - managers.members().len(), NodeKind::Full).await?;
+    let mut hollow =
+        HollowNodes::join(&managers, nodes - managers.members().len(), NodeKind::Full).await?;
     hollow.add_manager_nodes(&managers).await?;
     let leader = managers.leader().await?;
     let measure_cores = async |period: Duration| {
@@ -195,8 +222,14 @@ async fn measure_feature(
     let log_entries = write_marker(&leader.socket(), "after").await? - first_index - 1;
     for path in ["/nodes", "/services", "/tasks"].into_iter().filter(|_| log_entries > 0) {
         let objects = Api::connect(&leader.socket()).await?.get(path).await?;
-        let changed = objects.as_array().into_iter().flatten().filter(|object| object["Version"]["Index"].as_u64() > Some(first_index));
-        changed.take(3).for_each(|object| println!("A log entry has changed this one of {path}: {object}"));
+        let changed = objects
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|object| object["Version"]["Index"].as_u64() > Some(first_index));
+        changed
+            .take(3)
+            .for_each(|object| println!("A log entry has changed this one of {path}: {object}"));
     }
     ensure!(hollow.open() == nodes, "{} of {nodes} nodes have a session", hollow.open());
     Ok(ReportCost { cores, idle_cores, log_entries })
@@ -206,23 +239,30 @@ async fn measure_feature(
 async fn write_marker(socket: &Path, name: &str) -> Result<u64> {
     let mut api = Api::connect(socket).await?;
     api.post("/configs/create", &json!({"Name": name, "Data": "AAAA"})).await?;
-    api.get(&format!("/configs/{name}")).await?["Version"]["Index"].as_u64().context("the config has no version")
+    api.get(&format!("/configs/{name}")).await?["Version"]["Index"]
+        .as_u64()
+        .context("the config has no version")
 }
 
 async fn start_managers(bin_dir: &Path, kind: NodeKind) -> Result<Managers> {
     let managers = Managers::start_build(bin_dir, 3).await?;
-    // Real nodes have their own CPUs. These would miss their heartbeats while the managers are busy.
+    // Real nodes have their own CPUs. These would miss their heartbeats while the managers are
+    // busy.
     managers.members().iter().try_for_each(Manager::reset_priority)?;
     if kind == NodeKind::SessionOnly {
-        // On a network, each node holds the addresses of all nodes. For 5,000 nodes in one process that takes gigabytes.
-        let (status, _) =
-            Api::connect(&managers.leader().await?.socket()).await?.send(Method::DELETE, "/networks/ingress", Vec::new()).await?;
+        // On a network, each node holds the addresses of all nodes. For 5,000 nodes in one process
+        // that takes gigabytes.
+        let (status, _) = Api::connect(&managers.leader().await?.socket())
+            .await?
+            .send(Method::DELETE, "/networks/ingress", Vec::new())
+            .await?;
         ensure!(status.is_success(), "could not remove the ingress network: {status}");
     }
     Ok(managers)
 }
 
-/// Returns the cores that the idle managers use, and the CPU time that they need beyond that to become idle.
+/// Returns the cores that the idle managers use, and the CPU time that they need beyond that to
+/// become idle.
 async fn measure_idle(managers: &Managers) -> Result<(f64, Duration)> {
     let mut periods = [Duration::ZERO; 2];
     for used in &mut periods {
@@ -234,7 +274,10 @@ async fn measure_idle(managers: &Managers) -> Result<(f64, Duration)> {
     Ok((first.min(second).as_secs_f64() / IDLE.as_secs_f64(), first.abs_diff(second)))
 }
 
-async fn measure<T>(managers: &Managers, step: impl Future<Output = Result<T>>) -> Result<(T, Cost)> {
+async fn measure<T>(
+    managers: &Managers,
+    step: impl Future<Output = Result<T>>,
+) -> Result<(T, Cost)> {
     let started_at = Instant::now();
     let cpu_before = cpu(managers)?;
     let output = step.await?;
@@ -246,7 +289,10 @@ fn cpu(managers: &Managers) -> Result<Duration> {
 }
 
 fn rss_max(managers: &Managers) -> Result<u64> {
-    managers.members().iter().try_fold(0, |largest, m| Ok(ResourceUsage::of(m.pid())?.rss_max.max(largest)))
+    managers
+        .members()
+        .iter()
+        .try_fold(0, |largest, m| Ok(ResourceUsage::of(m.pid())?.rss_max.max(largest)))
 }
 
 /// Creates the service and waits until all its tasks are reported running.
@@ -275,7 +321,9 @@ async fn start_service(socket: &Path, tasks: usize, progress: &impl Fn(&str)) ->
 }
 
 async fn count_running(api: &mut Api) -> Result<u64> {
-    Ok(api.get("/v1.41/services?status=true").await?[0]["ServiceStatus"]["RunningTasks"].as_u64().unwrap_or(0))
+    Ok(api.get("/v1.41/services?status=true").await?[0]["ServiceStatus"]["RunningTasks"]
+        .as_u64()
+        .unwrap_or(0))
 }
 
 /// Pauses and activates one node in turn. Its tasks stay where they are.
@@ -291,7 +339,8 @@ async fn change_node(socket: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The nodes move to the other managers first, so that their handshakes stay out of the measurement.
+/// The nodes move to the other managers first, so that their handshakes stay out of the
+/// measurement.
 async fn restart_follower(managers: &mut Managers, hollow: &HollowNodes) -> Result<Cost> {
     let follower = managers.follower().await?;
     follower.kill()?;
@@ -309,8 +358,12 @@ async fn remove_service(socket: &Path, nodes: usize) -> Result<()> {
     Api::connect(socket).await?.send(Method::DELETE, "/services/hollow", Vec::new()).await?;
     let started_at = Instant::now();
     // Listing all tasks loads the manager, so that starts only when few are left.
-    let of_node = |number| (format!("/tasks?filters=%7B%22node%22%3A%5B%22hollow-{number}%22%5D%7D"), SAMPLE_INTERVAL);
-    for (path, interval) in (0..SAMPLED_NODES.min(nodes)).map(of_node).chain([("/tasks".to_owned(), POLL_INTERVAL)]) {
+    let of_node = |number| {
+        (format!("/tasks?filters=%7B%22node%22%3A%5B%22hollow-{number}%22%5D%7D"), SAMPLE_INTERVAL)
+    };
+    for (path, interval) in
+        (0..SAMPLED_NODES.min(nodes)).map(of_node).chain([("/tasks".to_owned(), POLL_INTERVAL)])
+    {
         while let left @ 1.. = count_tasks(socket, &path).await? {
             ensure!(started_at.elapsed() < TIMEOUT, "{path} lists {left} tasks after {TIMEOUT:?}");
             tokio::time::sleep(interval).await;

@@ -1,4 +1,5 @@
-//! Invents the usage, the volumes and the findings of a hollow node. The usage changes with each report, as on a real node.
+//! Invents the usage, the volumes and the findings of a hollow node. The usage changes with each
+//! report, as on a real node.
 
 use futures_util::future::BoxFuture;
 use std::{
@@ -25,8 +26,15 @@ pub(super) struct SyntheticHost {
 
 impl SyntheticHost {
     pub(super) fn new(hostname: &str) -> Self {
-        let volume = |number| NamedVolume { name: format!("data-{number}-{hostname}"), driver: "local".into(), stack: String::new() };
-        let volumes = VolumeList { volumes: (0..VOLUME_COUNT).map(volume).collect(), ..VolumeList::default() };
+        let volume = |number| NamedVolume {
+            name: format!("data-{number}-{hostname}"),
+            driver: "local".into(),
+            stack: String::new(),
+        };
+        let volumes = VolumeList {
+            volumes: (0..VOLUME_COUNT).map(volume).collect(),
+            ..VolumeList::default()
+        };
         Self { running_tasks: Mutex::default(), volumes: Arc::new(volumes) }
     }
 
@@ -49,9 +57,20 @@ impl UsageSource for SyntheticHost {
             nano_cpus: tasks * rand::random_range(10_000_000..100_000_000),
             memory_bytes: tasks * rand::random_range(100 << 20..200 << 20),
         };
-        let tasks: Vec<_> = self.running_tasks.lock().expect("the lock is not poisoned").iter().map(|id| (*id, usage(1))).collect();
+        let tasks: Vec<_> = self
+            .running_tasks
+            .lock()
+            .expect("the lock is not poisoned")
+            .iter()
+            .map(|id| (*id, usage(1)))
+            .collect();
         let disk = Some(DiskUsage { total_bytes: 100 << 30, used_bytes: 30 << 30 });
-        Box::pin(ready(Some(UsageReport { host: Some(usage(tasks.len() as u64 + 1)), disk, tasks, ..UsageReport::default() })))
+        Box::pin(ready(Some(UsageReport {
+            host: Some(usage(tasks.len() as u64 + 1)),
+            disk,
+            tasks,
+            ..UsageReport::default()
+        })))
     }
 
     /// Reports all tasks, as if each service were autoscaled.
@@ -66,7 +85,8 @@ impl UsageSource for SyntheticHost {
 
 impl NetworkInspector for SyntheticHost {
     fn diagnose(&self, _: DiagnoseRequest) -> BoxFuture<'_, NodeDiagnosis> {
-        let findings = vec![Finding::ok("networks", "the agent has configured all networks"); FINDING_COUNT];
+        let findings =
+            vec![Finding::ok("networks", "the agent has configured all networks"); FINDING_COUNT];
         Box::pin(ready(NodeDiagnosis { findings, ..NodeDiagnosis::default() }))
     }
 
@@ -95,7 +115,9 @@ impl<T: TaskWorker> TaskWorker for ObservedWorker<T> {
         self.worker.reports_changed()
     }
 
-    fn copy_reports(&self) -> watch::Receiver<std::collections::BTreeMap<String, swarm_types::claims::CopyReport>> {
+    fn copy_reports(
+        &self,
+    ) -> watch::Receiver<std::collections::BTreeMap<String, swarm_types::claims::CopyReport>> {
         self.worker.copy_reports()
     }
 

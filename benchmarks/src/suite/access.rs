@@ -1,7 +1,8 @@
-//! Compares a deployer of one stack with an admin on the API port, and writes with and without the audit log.
+//! Compares a deployer of one stack with an admin on the API port, and writes with and without the
+//! audit log.
 //!
-//! One manager runs, so that no replication hides a cost. The requests of a comparison alternate. The deployer's stack has a quota, the
-//! admin's has none, and the audit log is full.
+//! One manager runs, so that no replication hides a cost. The requests of a comparison alternate.
+//! The deployer's stack has a quota, the admin's has none, and the audit log is full.
 
 use crate::{
     api::Api,
@@ -16,8 +17,11 @@ use std::time::{Duration, Instant};
 use swarm_client::{Endpoint, TlsMaterial};
 use swarm_types::{STACK_LABEL, access::IssuedCredential};
 
-pub(super) const BENCHMARK: Benchmark =
-    Benchmark { name: "access", title: "Users and the audit log, with 1,000 users and 5,000 services", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark {
+    name: "access",
+    title: "Users and the audit log, with 1,000 users and 5,000 services",
+    run,
+};
 
 /// Each stack has one user.
 const STACKS: usize = 1000;
@@ -39,9 +43,16 @@ async fn measure(rounds: usize) -> Result<Vec<Measurement>> {
     let port = free_address()?.port();
     update_swarm(&mut root, "API", json!({"Enabled": true, "Port": port})).await?;
     fill_state(&mut root).await?;
-    root.post("/swarm/stacks/s0/update", &json!({"Grant": [{"Kind": "managers"}], "Quota": {"replicas": 10}})).await?;
-    let mut scoped = Client::connect(&mut root, port, "s0", json!({"Role": "deployer", "Stacks": ["s0"]})).await?;
-    let mut admin = Client::connect(&mut root, port, "s1", json!({"Role": "admin", "Cluster": true})).await?;
+    root.post(
+        "/swarm/stacks/s0/update",
+        &json!({"Grant": [{"Kind": "managers"}], "Quota": {"replicas": 10}}),
+    )
+    .await?;
+    let mut scoped =
+        Client::connect(&mut root, port, "s0", json!({"Role": "deployer", "Stacks": ["s0"]}))
+            .await?;
+    let mut admin =
+        Client::connect(&mut root, port, "s1", json!({"Role": "admin", "Cluster": true})).await?;
     let [mut lists, mut writes, mut audited] = [(); 3].map(|()| Comparison::default());
     for _ in 0..rounds * REQUESTS_PER_ROUND {
         lists.ours.push(scoped.time_list().await?);
@@ -69,12 +80,18 @@ async fn measure(rounds: usize) -> Result<Vec<Measurement>> {
 async fn update_swarm(root: &mut Api, field: &str, value: Value) -> Result<()> {
     let mut swarm = root.get("/swarm").await?;
     swarm["Spec"][field] = value;
-    root.post(&format!("/swarm/update?version={}", swarm["Version"]["Index"]), &swarm["Spec"]).await.map(drop)
+    root.post(&format!("/swarm/update?version={}", swarm["Version"]["Index"]), &swarm["Spec"])
+        .await
+        .map(drop)
 }
 
 async fn fill_state(root: &mut Api) -> Result<()> {
     for stack in (0..STACKS).map(|number| format!("s{number}")) {
-        root.post("/swarm/users/create", &json!({"Name": stack, "Rights": {"Role": "deployer", "Stacks": [stack]}})).await?;
+        root.post(
+            "/swarm/users/create",
+            &json!({"Name": stack, "Rights": {"Role": "deployer", "Stacks": [stack]}}),
+        )
+        .await?;
         for number in 0..SERVICES_PER_STACK {
             root.post("/services/create", &service_spec(&stack, number)).await?;
         }
@@ -84,7 +101,11 @@ async fn fill_state(root: &mut Api) -> Result<()> {
             .await?;
     }
     for number in 0..FILLER_RECORDS {
-        root.post("/swarm/audit/records", &json!({"User": format!("s{}", number % STACKS), "Detail": "x".repeat(FILLER_CHARS)})).await?;
+        root.post(
+            "/swarm/audit/records",
+            &json!({"User": format!("s{}", number % STACKS), "Detail": "x".repeat(FILLER_CHARS)}),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -105,22 +126,41 @@ struct Client {
 }
 
 impl Client {
-    async fn connect(root: &mut Api, port: u16, stack: &'static str, rights: Value) -> Result<Self> {
-        let issued = root.post("/swarm/users/create", &json!({"Name": format!("client-{stack}"), "Rights": rights})).await?;
-        let IssuedCredential { ca_certificate, certificate, key, .. } = serde_json::from_slice(&issued)?;
-        let tls =
-            TlsMaterial { ca: Some(ca_certificate.into()), cert: Some(certificate.into()), key: Some(key.into()), skip_verify: false };
+    async fn connect(
+        root: &mut Api,
+        port: u16,
+        stack: &'static str,
+        rights: Value,
+    ) -> Result<Self> {
+        let issued = root
+            .post(
+                "/swarm/users/create",
+                &json!({"Name": format!("client-{stack}"), "Rights": rights}),
+            )
+            .await?;
+        let IssuedCredential { ca_certificate, certificate, key, .. } =
+            serde_json::from_slice(&issued)?;
+        let tls = TlsMaterial {
+            ca: Some(ca_certificate.into()),
+            cert: Some(certificate.into()),
+            key: Some(key.into()),
+            skip_verify: false,
+        };
         let endpoint = Endpoint::parse(&format!("tcp://127.0.0.1:{port}"), Some(tls))?;
         Ok(Self { api: Api::over(swarm_client::dial(&endpoint).await?).await?, stack })
     }
 
     /// Sends the request of `docker stack services`, so both users get responses of the same size.
     async fn time_list(&mut self) -> Result<Duration> {
-        let path = format!("/services?status=true&filters=%7B%22label%22:%5B%22{STACK_LABEL}%3D{}%22%5D%7D", self.stack);
+        let path = format!(
+            "/services?status=true&filters=%7B%22label%22:%5B%22{STACK_LABEL}%3D{}%22%5D%7D",
+            self.stack
+        );
         let started_at = Instant::now();
         let (_, body) = self.api.send(Method::GET, &path, Vec::new()).await?;
         let time = started_at.elapsed();
-        let services: Vec<Value> = serde_json::from_slice(&body).with_context(|| format!("{body:?}"))?;
+        let services: Vec<Value> =
+            serde_json::from_slice(&body).with_context(|| format!("{body:?}"))?;
         ensure!(services.len() == SERVICES_PER_STACK, "the list has {} services", services.len());
         Ok(time)
     }

@@ -1,6 +1,8 @@
-//! Measures `swarm backup` beside `etcdctl snapshot save | zstd | age`, the write rate during backups, and `swarm restore`.
+//! Measures `swarm backup` beside `etcdctl snapshot save | zstd | age`, the write rate during
+//! backups, and `swarm restore`.
 //!
-//! Both systems hold the same data, compress at the same level, encrypt to the same key, and sync the file to the same disk.
+//! Both systems hold the same data, compress at the same level, encrypt to the same key, and sync
+//! the file to the same disk.
 
 use crate::benchmark::{Benchmark, Options, median, runtime, seconds};
 use crate::{
@@ -22,15 +24,19 @@ use std::{
 };
 use swarm_testkit::{AgentProcess, Cluster, Request, bin_dir, until};
 
-pub(super) const BENCHMARK: Benchmark =
-    Benchmark { name: "backup", title: "Backup and restore of 10,000 services and 200 MB of configs", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark {
+    name: "backup",
+    title: "Backup and restore of 10,000 services and 200 MB of configs",
+    run,
+};
 
 const SERVICES: usize = 10_000;
 const CONFIGS: usize = 2_000;
 const CONFIG_BYTES: usize = 100_000;
 const CLIENTS: usize = 32;
 const ROUNDS: usize = 3;
-/// The duration of one measurement of the write rate. It covers most of a backup that yields to the writers.
+/// The duration of one measurement of the write rate. It covers most of a backup that yields to the
+/// writers.
 const SPAN: Duration = Duration::from_secs(10);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -38,14 +44,19 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let rounds = if options.quick { 1 } else { ROUNDS };
     let dir = tempfile::Builder::new().prefix("swarm-bench-backup-").tempdir()?;
     let dir = dir.path();
-    run_shell(dir, "etcdctl version && age-keygen -o identity && age-keygen -y identity >recipients")?;
+    run_shell(
+        dir,
+        "etcdctl version && age-keygen -o identity && age-keygen -y identity >recipients",
+    )?;
     let cluster = Cluster::up(2)?;
     cluster.init(1)?;
     let runtime = runtime()?;
     let etcd = runtime.block_on(Etcd::start())?;
     let etcd_addr = runtime.block_on(etcd.leader())?;
-    let writers = (0..CLIENTS).map(|client_index| create_objects(cluster.agent(1).socket(), etcd_addr, client_index));
-    let results = runtime.block_on(async { writers.collect::<tokio::task::JoinSet<_>>().join_all().await });
+    let writers = (0..CLIENTS)
+        .map(|client_index| create_objects(cluster.agent(1).socket(), etcd_addr, client_index));
+    let results =
+        runtime.block_on(async { writers.collect::<tokio::task::JoinSet<_>>().join_all().await });
     results.into_iter().collect::<Result<()>>()?;
     let backup = measure_backup(cluster.agent(1), etcd_addr, dir, rounds)?;
     drop(etcd);
@@ -89,8 +100,14 @@ fn generate_config() -> String {
     text
 }
 
-fn measure_backup(agent: &AgentProcess, etcd_addr: SocketAddr, dir: &Path, rounds: usize) -> Result<Measurement> {
-    // etcdctl writes only to `NAME.part`, so that name is a link to the pipe. It fails to sync the pipe after the last byte.
+fn measure_backup(
+    agent: &AgentProcess,
+    etcd_addr: SocketAddr,
+    dir: &Path,
+    rounds: usize,
+) -> Result<Measurement> {
+    // etcdctl writes only to `NAME.part`, so that name is a link to the pipe. It fails to sync the
+    // pipe after the last byte.
     let etcd_script = format!(
         "ln -sf /dev/fd/3 snapshot.part && etcdctl --endpoints {etcd_addr} snapshot save snapshot 3>&1 >&2 \
          | zstd -1 | age -R recipients >etcd.backup && sync etcd.backup"
@@ -100,13 +117,21 @@ fn measure_backup(agent: &AgentProcess, etcd_addr: SocketAddr, dir: &Path, round
     for _ in 0..rounds {
         ours.push(measure_time(|| save_backup(agent, dir))?);
         theirs.push(measure_time(|| run_shell(dir, &etcd_script))?);
-        let bytes: usize = run_shell(dir, "age -d -i identity etcd.backup | zstd -d | wc -c")?.parse()?;
+        let bytes: usize =
+            run_shell(dir, "age -d -i identity etcd.backup | zstd -d | wc -c")?.parse()?;
         // A complete snapshot consists of whole pages and a SHA-256 digest.
-        ensure!(bytes > CONFIGS * CONFIG_BYTES && bytes % 512 == 32, "the snapshot of etcd is incomplete: {bytes} bytes");
+        ensure!(
+            bytes > CONFIGS * CONFIG_BYTES && bytes % 512 == 32,
+            "the snapshot of etcd is incomplete: {bytes} bytes"
+        );
     }
     let ours = median(&ours);
     let theirs = median(&theirs);
-    let describe = |time, file: &str| dir.join(file).metadata().map(|metadata| format!("{}, {}", seconds(time), mb(metadata.len())));
+    let describe = |time, file: &str| {
+        dir.join(file)
+            .metadata()
+            .map(|metadata| format!("{}, {}", seconds(time), mb(metadata.len())))
+    };
     Ok(Measurement {
         label: format!("backup, median of {rounds}"),
         etcd: Some(describe(theirs, "etcd.backup")?),
@@ -123,9 +148,12 @@ fn measure_restore(cluster: &Cluster, dir: &Path, rounds: usize) -> Result<Measu
     let original = cluster.agent(1);
     let replacement = cluster.agent(2);
     let address = cluster.host(2).ip().to_string();
-    let restore_args = ["restore", "--identity", "identity", "--advertise-addr", &address, "swarm.backup"];
+    let restore_args =
+        ["restore", "--identity", "identity", "--advertise-addr", &address, "swarm.backup"];
     let wait_for_read = |agent: &AgentProcess| {
-        until("the manager serves a read", READY_TIMEOUT, || agent.api(&Request::get(&format!("/configs/config-{}", CONFIGS - 1)))?.ok())
+        until("the manager serves a read", READY_TIMEOUT, || {
+            agent.api(&Request::get(&format!("/configs/config-{}", CONFIGS - 1)))?.ok()
+        })
     };
     let mut restores = Vec::new();
     let mut restarts = Vec::new();
@@ -133,9 +161,12 @@ fn measure_restore(cluster: &Cluster, dir: &Path, rounds: usize) -> Result<Measu
         let manager = original.manager().context("no manager")?;
         original.stop()?;
         manager.kill()?;
-        restores.push(measure_time(|| run_swarm(replacement, dir, &restore_args).and_then(|_| wait_for_read(replacement)))?);
+        restores.push(measure_time(|| {
+            run_swarm(replacement, dir, &restore_args).and_then(|_| wait_for_read(replacement))
+        })?);
         run_swarm(replacement, dir, &["leave", "--force"])?;
-        restarts.push(measure_time(|| original.start_again().and_then(|()| wait_for_read(original)))?);
+        restarts
+            .push(measure_time(|| original.start_again().and_then(|()| wait_for_read(original)))?);
     }
     let restore = median(&restores);
     let restart = median(&restarts);
@@ -151,7 +182,9 @@ fn measure_restore(cluster: &Cluster, dir: &Path, rounds: usize) -> Result<Measu
 
 fn measure_writes(agent: &AgentProcess, dir: &Path, rounds: usize) -> Result<Measurement> {
     let target = Target::Configs(agent.socket());
-    let measure_rate = |tag: String| anyhow::Ok(runtime()?.block_on(load::run(&target, CLIENTS, SPAN, &tag))?.rate());
+    let measure_rate = |tag: String| {
+        anyhow::Ok(runtime()?.block_on(load::run(&target, CLIENTS, SPAN, &tag))?.rate())
+    };
     let mut without = Vec::new();
     let mut during = Vec::new();
     for round in 0..rounds {

@@ -1,4 +1,5 @@
-//! Measures how far the control plane scales, with hollow nodes that hold real TLS sessions to three real managers.
+//! Measures how far the control plane scales, with hollow nodes that hold real TLS sessions to
+//! three real managers.
 
 use crate::benchmark::{Benchmark, Options, seconds};
 use crate::{
@@ -10,19 +11,27 @@ use crate::{
 use anyhow::Result;
 use std::{path::Path, time::Duration};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "hollow", title: "Hollow nodes: create → all tasks reported running", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "hollow", title: "Hollow nodes: create → all tasks reported running", run };
 /// These two take minutes and gigabytes of memory, so they run only when they are named.
-pub(super) const CURVE: Benchmark = Benchmark { name: "curve", title: "Hollow nodes: the curve up to 5,000", run: run_curve };
-pub(super) const LARGEST: Benchmark = Benchmark { name: "largest", title: "Hollow nodes: 10,000 with 500,000 tasks", run: run_largest };
+pub(super) const CURVE: Benchmark =
+    Benchmark { name: "curve", title: "Hollow nodes: the curve up to 5,000", run: run_curve };
+pub(super) const LARGEST: Benchmark = Benchmark {
+    name: "largest",
+    title: "Hollow nodes: 10,000 with 500,000 tasks",
+    run: run_largest,
+};
 
 /// The scenario for which there is an absolute target.
 const TARGET: Scenario = Scenario { nodes: 1000, tasks: 30_000, kind: NodeKind::Full };
 const TASKS_PER_NODE: usize = 30;
-/// The time of one build varies by a third between runs, so the curve compares the medians of this many.
+/// The time of one build varies by a third between runs, so the curve compares the medians of this
+/// many.
 const ROUNDS: usize = 3;
 const RUNNING_MAX: Duration = Duration::from_secs(30);
 const RSS_MAX: u64 = 300_000_000;
-/// Names a directory with the `swarm-manager` of another build. The curve measures both builds in turn.
+/// Names a directory with the `swarm-manager` of another build. The curve measures both builds in
+/// turn.
 const BASELINE_VARIABLE: &str = "SWARM_CURVE_BASELINE_DIR";
 
 fn run(_options: Options) -> Result<Vec<Measurement>> {
@@ -30,18 +39,25 @@ fn run(_options: Options) -> Result<Vec<Measurement>> {
 }
 
 fn run_largest(_options: Options) -> Result<Vec<Measurement>> {
-    Ok(lines(&measure(&swarm_testkit::bin_dir()?, Scenario { nodes: 10_000, tasks: 500_000, kind: NodeKind::SessionOnly })?))
+    Ok(lines(&measure(
+        &swarm_testkit::bin_dir()?,
+        Scenario { nodes: 10_000, tasks: 500_000, kind: NodeKind::SessionOnly },
+    )?))
 }
 
 fn run_curve(options: Options) -> Result<Vec<Measurement>> {
     let bin_dir = swarm_testkit::bin_dir()?;
     let baseline_dir = baseline::find_programs(BASELINE_VARIABLE);
-    let scenario = |nodes| Scenario { nodes, tasks: nodes * TASKS_PER_NODE, kind: NodeKind::SessionOnly };
-    let [mut small, mut medium, mut large, mut old_medium, mut old_large] = [const { Vec::new() }; 5];
+    let scenario =
+        |nodes| Scenario { nodes, tasks: nodes * TASKS_PER_NODE, kind: NodeKind::SessionOnly };
+    let [mut small, mut medium, mut large, mut old_medium, mut old_large] =
+        [const { Vec::new() }; 5];
     let [mut small_down, mut large_down] = [const { Vec::new() }; 2];
     for _ in 0..if options.quick { 1 } else { ROUNDS } {
         small.push(measure(&bin_dir, scenario(100))?);
-        for (nodes, ours, old) in [(1000, &mut medium, &mut old_medium), (5000, &mut large, &mut old_large)] {
+        for (nodes, ours, old) in
+            [(1000, &mut medium, &mut old_medium), (5000, &mut large, &mut old_large)]
+        {
             ours.push(measure(&bin_dir, scenario(nodes))?);
             let Some(baseline_dir) = &baseline_dir else { continue };
             match measure(baseline_dir, scenario(nodes)) {
@@ -54,9 +70,26 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
             costs.push(runtime()?.block_on(hollow::measure_node_down(&bin_dir, scenario(nodes)))?);
         }
     }
-    let mut all: Vec<_> = [&small, &medium, &large].into_iter().flat_map(|runs| lines(median_run(runs, start_seconds))).collect();
-    all.push(compare("CPU per task, 5000 against 1000 nodes", &large, &medium, cpu_per_task, "ms", 1.3));
-    all.push(compare("CPU per node change, 5000 against 100 nodes", &large, &small, |r| r.cpu_node_change.as_secs_f64() * 1e3, "ms", 2.0));
+    let mut all: Vec<_> = [&small, &medium, &large]
+        .into_iter()
+        .flat_map(|runs| lines(median_run(runs, start_seconds)))
+        .collect();
+    all.push(compare(
+        "CPU per task, 5000 against 1000 nodes",
+        &large,
+        &medium,
+        cpu_per_task,
+        "ms",
+        1.3,
+    ));
+    all.push(compare(
+        "CPU per node change, 5000 against 100 nodes",
+        &large,
+        &small,
+        |r| r.cpu_node_change.as_secs_f64() * 1e3,
+        "ms",
+        2.0,
+    ));
     all.push(compare(
         "CPU per node that goes down, 5000 against 100 nodes",
         &large_down,
@@ -67,19 +100,50 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
     ));
     let against_baseline: [(_, _, _, Figure, _, _); 5] = [
         ("create → all running", &large, &old_large, start_seconds, "s", 1.0 / 5.0),
-        ("CPU per task until the managers are idle", &large, &old_large, cpu_per_task_until_idle, "ms", 1.0 / 4.0),
+        (
+            "CPU per task until the managers are idle",
+            &large,
+            &old_large,
+            cpu_per_task_until_idle,
+            "ms",
+            1.0 / 4.0,
+        ),
         ("largest manager", &large, &old_large, |r| r.rss_running as f64 / 1e6, "MB", 1.0 / 2.0),
-        ("a follower restarts", &large, &old_large, |r| r.restart.time.as_secs_f64(), "s", 1.0 / 3.0),
-        ("remove → all tasks gone", &medium, &old_medium, |r| r.removal.time.as_secs_f64(), "s", 1.0 / 5.0),
+        (
+            "a follower restarts",
+            &large,
+            &old_large,
+            |r| r.restart.time.as_secs_f64(),
+            "s",
+            1.0 / 3.0,
+        ),
+        (
+            "remove → all tasks gone",
+            &medium,
+            &old_medium,
+            |r| r.removal.time.as_secs_f64(),
+            "s",
+            1.0 / 5.0,
+        ),
     ];
-    for (step, ours, old, figure, unit, ratio_max) in against_baseline.into_iter().filter(|(_, _, old, ..)| !old.is_empty()) {
-        all.push(compare(&format!("{} nodes, against the baseline: {step}", ours[0].scenario.nodes), ours, old, figure, unit, ratio_max));
+    for (step, ours, old, figure, unit, ratio_max) in
+        against_baseline.into_iter().filter(|(_, _, old, ..)| !old.is_empty())
+    {
+        all.push(compare(
+            &format!("{} nodes, against the baseline: {step}", ours[0].scenario.nodes),
+            ours,
+            old,
+            figure,
+            unit,
+            ratio_max,
+        ));
     }
     Ok(all)
 }
 
 fn measure(bin_dir: &Path, scenario: Scenario) -> Result<RunReport> {
-    runtime()?.block_on(hollow::run(bin_dir, scenario, |what| eprintln!("{}: {what}", bin_dir.display())))
+    runtime()?
+        .block_on(hollow::run(bin_dir, scenario, |what| eprintln!("{}: {what}", bin_dir.display())))
 }
 
 /// The nodes use all cores, because real nodes would each have their own CPUs.
@@ -100,7 +164,8 @@ fn cpu_per_task(report: &RunReport) -> f64 {
 
 /// In milliseconds.
 fn cpu_per_task_until_idle(report: &RunReport) -> f64 {
-    (report.start.cpu + report.cpu_after_start).as_secs_f64() * 1000.0 / report.scenario.tasks as f64
+    (report.start.cpu + report.cpu_after_start).as_secs_f64() * 1000.0
+        / report.scenario.tasks as f64
 }
 
 /// Of two runs in the middle, returns the better one.
@@ -110,8 +175,17 @@ fn median_run<Run>(runs: &[Run], figure: Figure<Run>) -> &Run {
     sorted[(sorted.len() - 1) / 2]
 }
 
-fn compare<Run>(label: &str, ours: &[Run], other: &[Run], figure: Figure<Run>, unit: &str, ratio_max: f64) -> Measurement {
-    let text = |runs: &[Run]| runs.iter().map(|run| format!("{:.3}", figure(run))).collect::<Vec<_>>().join(", ");
+fn compare<Run>(
+    label: &str,
+    ours: &[Run],
+    other: &[Run],
+    figure: Figure<Run>,
+    unit: &str,
+    ratio_max: f64,
+) -> Measurement {
+    let text = |runs: &[Run]| {
+        runs.iter().map(|run| format!("{:.3}", figure(run))).collect::<Vec<_>>().join(", ")
+    };
     let figures = format!("{} against {} {unit}", text(ours), text(other));
     let ours = figure(median_run(ours, figure));
     let other = figure(median_run(other, figure));
@@ -129,22 +203,49 @@ fn compare<Run>(label: &str, ours: &[Run], other: &[Run], figure: Figure<Run>, u
 #[must_use]
 pub fn lines(report: &RunReport) -> Vec<Measurement> {
     let RunReport { scenario: Scenario { nodes, tasks, .. }, start, .. } = report;
-    let line = |step: &str, ours| Measurement { label: format!("{nodes} nodes, {tasks} tasks: {step}"), ours, ..Measurement::default() };
+    let line = |step: &str, ours| Measurement {
+        label: format!("{nodes} nodes, {tasks} tasks: {step}"),
+        ours,
+        ..Measurement::default()
+    };
     let cost = |cost: &Cost| format!("{}, managers' CPU {}", seconds(cost.time), seconds(cost.cpu));
     let has_target = report.scenario == TARGET;
-    let running = format!("{}, nodes' CPU {}; largest manager {}", cost(start), seconds(report.cpu_nodes), mb(report.rss_running));
+    let running = format!(
+        "{}, nodes' CPU {}; largest manager {}",
+        cost(start),
+        seconds(report.cpu_nodes),
+        mb(report.rss_running)
+    );
     vec![
         line("nodes join", cost(&report.join)),
         Measurement {
             ratio: format!("{:.3} ms CPU per task", cpu_per_task(report)),
-            target: if has_target { format!("≤ {} s, ≤ {}", RUNNING_MAX.as_secs(), mb(RSS_MAX)) } else { String::new() },
-            reached: has_target.then_some(start.time <= RUNNING_MAX && report.rss_listed <= RSS_MAX),
+            target: if has_target {
+                format!("≤ {} s, ≤ {}", RUNNING_MAX.as_secs(), mb(RSS_MAX))
+            } else {
+                String::new()
+            },
+            reached: has_target
+                .then_some(start.time <= RUNNING_MAX && report.rss_listed <= RSS_MAX),
             ..line("create → all running", running)
         },
-        line("idle", format!("{:.2} cores, after {} of further CPU time", report.cpu_idle, seconds(report.cpu_after_start))),
-        line("a node is paused or activated", format!("managers' CPU {} µs", report.cpu_node_change.as_micros())),
+        line(
+            "idle",
+            format!(
+                "{:.2} cores, after {} of further CPU time",
+                report.cpu_idle,
+                seconds(report.cpu_after_start)
+            ),
+        ),
+        line(
+            "a node is paused or activated",
+            format!("managers' CPU {} µs", report.cpu_node_change.as_micros()),
+        ),
         line("a client lists all tasks", format!("largest manager {}", mb(report.rss_listed))),
-        line("a follower restarts", format!("{}, its CPU {}", seconds(report.restart.time), seconds(report.restart.cpu))),
+        line(
+            "a follower restarts",
+            format!("{}, its CPU {}", seconds(report.restart.time), seconds(report.restart.cpu)),
+        ),
         line("remove → all tasks gone", cost(&report.removal)),
     ]
 }

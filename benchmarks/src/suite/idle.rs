@@ -11,7 +11,8 @@ use anyhow::{Context, Result};
 use std::{thread, time::Duration};
 use swarm_testkit::{Cluster, Process};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "idle", title: "Memory while idle, a manager host and a worker", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "idle", title: "Memory while idle, a manager host and a worker", run };
 
 /// The target for the manager and its agent together.
 const RSS_MAX: u64 = 40_000_000;
@@ -38,7 +39,9 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         }
     }
     for (index, name) in PROCESSES.iter().enumerate() {
-        let median_of = |samples: &[[ResourceUsage; 3]]| median(&Vec::from_iter(samples.iter().map(|sample| sample[index].rss_anon)));
+        let median_of = |samples: &[[ResourceUsage; 3]]| {
+            median(&Vec::from_iter(samples.iter().map(|sample| sample[index].rss_anon)))
+        };
         let format = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
         let ours = median_of(&ours);
         let theirs = (!theirs.is_empty()).then(|| median_of(&theirs));
@@ -46,7 +49,9 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             label: format!("anonymous memory of {name}, median of {rounds}"),
             baseline: theirs.map(format),
             ours: format(ours),
-            ratio: theirs.map_or_else(String::new, |theirs| format!("{:+.1} MB", (ours as f64 - theirs as f64) / 1e6)),
+            ratio: theirs.map_or_else(String::new, |theirs| {
+                format!("{:+.1} MB", (ours as f64 - theirs as f64) / 1e6)
+            }),
             target: format!("≤ baseline + {}", mb(GROWTH_MAX)),
             reached: theirs.map(|theirs| ours <= theirs + GROWTH_MAX),
             ..Measurement::default()
@@ -57,7 +62,11 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 
 /// Returns the usage in the order of [`PROCESSES`].
 fn measure_processes(cluster: &Cluster) -> Result<[ResourceUsage; 3]> {
-    Ok([measure(cluster.agent(1).manager())?, measure(cluster.agent(1).process())?, measure(cluster.agent(2).process())?])
+    Ok([
+        measure(cluster.agent(1).manager())?,
+        measure(cluster.agent(1).process())?,
+        measure(cluster.agent(2).process())?,
+    ])
 }
 
 fn measure(process: Option<Process>) -> Result<ResourceUsage> {
@@ -73,21 +82,40 @@ fn compare_hosts(cluster: &Cluster, options: Options) -> Result<[Measurement; 2]
         nomad = Nomad::form(cluster.testbed(), 1)?;
         thread::sleep(IDLE);
     }
-    let format = |usage: ResourceUsage| format!("{}, {} anonymous", mb(usage.rss), mb(usage.rss_anon));
+    let format =
+        |usage: ResourceUsage| format!("{}, {} anonymous", mb(usage.rss), mb(usage.rss_anon));
     let line = |name: &str, number: u8, ours: ResourceUsage| {
-        let nomad = nomad.as_ref().map(|nomad| ResourceUsage::of(nomad.find_process(number)?.pid)).transpose()?;
+        let nomad = nomad
+            .as_ref()
+            .map(|nomad| ResourceUsage::of(nomad.find_process(number)?.pid))
+            .transpose()?;
         anyhow::Ok(Measurement {
-            label: format!("resident on {name} (Docker: all of dockerd, which the others also need)"),
-            docker: (!options.quick).then(|| measure(cluster.host(number).dockerd())).transpose()?.map(format),
+            label: format!(
+                "resident on {name} (Docker: all of dockerd, which the others also need)"
+            ),
+            docker: (!options.quick)
+                .then(|| measure(cluster.host(number).dockerd()))
+                .transpose()?
+                .map(format),
             nomad: nomad.map(format),
             ours: format(ours),
-            ratio: nomad.map_or_else(String::new, |nomad| format!("{:.2} × Nomad", ours.rss as f64 / nomad.rss as f64)),
+            ratio: nomad.map_or_else(String::new, |nomad| {
+                format!("{:.2} × Nomad", ours.rss as f64 / nomad.rss as f64)
+            }),
             ..Measurement::default()
         })
     };
-    let sum = ResourceUsage { rss: manager.rss + agent.rss, rss_anon: manager.rss_anon + agent.rss_anon, ..ResourceUsage::default() };
+    let sum = ResourceUsage {
+        rss: manager.rss + agent.rss,
+        rss_anon: manager.rss_anon + agent.rss_anon,
+        ..ResourceUsage::default()
+    };
     Ok([
-        Measurement { target: format!("≤ {}", mb(RSS_MAX)), reached: Some(sum.rss <= RSS_MAX), ..line("the manager host", 1, sum)? },
+        Measurement {
+            target: format!("≤ {}", mb(RSS_MAX)),
+            reached: Some(sum.rss <= RSS_MAX),
+            ..line("the manager host", 1, sum)?
+        },
         line("the worker", 2, worker)?,
     ])
 }

@@ -1,4 +1,5 @@
-//! Measures how long an image takes to other nodes, beside `docker save | docker load` and beside a registry.
+//! Measures how long an image takes to other nodes, beside `docker save | docker load` and beside a
+//! registry.
 
 use crate::benchmark::{Benchmark, Options, median, seconds};
 use crate::{docker_swarm, report::Measurement};
@@ -6,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 use swarm_testkit::{Cluster, Request, run_with_timeout};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "images", title: "Images from node to node", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "images", title: "Images from node to node", run };
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -14,14 +16,21 @@ const LAYERS: u32 = 5;
 const LARGE_ROUNDS: u32 = 3;
 const RECEIVERS: [u8; 3] = [2, 3, 4];
 
-/// The manager's host builds. The registry delivers to a fifth host, because an engine that has loaded a layer would pull it again.
+/// The manager's host builds. The registry delivers to a fifth host, because an engine that has
+/// loaded a layer would pull it again.
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let (megabytes, rounds) = if options.quick { (100, 3) } else { (500, 5) };
     let cluster = Cluster::up(5)?.form(1, 3)?;
     let sh = |script: &str| -> Result<Duration> {
         let mut command = cluster.host(1).command("bash");
-        command.env("DOCKER_HOST", cluster.host(1).docker_url()).env("FIFTH", cluster.host(5).docker_url()).env("DOCKER_BUILDKIT", "0");
-        command.args(["-ec", &format!("set -o pipefail; cd {}; {script}", cluster.host(1).dir().display())]);
+        command
+            .env("DOCKER_HOST", cluster.host(1).docker_url())
+            .env("FIFTH", cluster.host(5).docker_url())
+            .env("DOCKER_BUILDKIT", "0");
+        command.args([
+            "-ec",
+            &format!("set -o pipefail; cd {}; {script}", cluster.host(1).dir().display()),
+        ]);
         let started_at = Instant::now();
         run_with_timeout(command, TIMEOUT, None)?.ok()?;
         Ok(started_at.elapsed())
@@ -34,10 +43,15 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         ))
     };
     let urls = RECEIVERS.map(|number| cluster.host(number).docker_url()).join(" ");
-    let remove_copies = || sh(&format!("for url in {urls}; do docker -H $url images -q base | xargs -r docker -H $url rmi -f; done; sync"));
+    let remove_copies = || {
+        sh(&format!(
+            "for url in {urls}; do docker -H $url images -q base | xargs -r docker -H $url rmi -f; done; sync"
+        ))
+    };
     build_base("base")?;
     sh("docker save -o file.tar base; sync")?;
-    let engines_alone = sh(&format!("printf '%s\\n' {urls} | xargs -P 3 -I URL docker -H URL load -i file.tar"))?;
+    let engines_alone =
+        sh(&format!("printf '%s\\n' {urls} | xargs -P 3 -I URL docker -H URL load -i file.tar"))?;
     sh("rm -r file.tar base")?;
     let mut to_three = Vec::new();
     let mut piped = Vec::new();
@@ -53,8 +67,11 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 
     docker_swarm::start_registry(&cluster)?;
     let address = docker_swarm::registry_address(&cluster);
-    let push_and_pull =
-        |name| sh(&format!("docker tag {name} {address}/app; docker push -q {address}/app; docker -H $FIFTH pull -q {address}/app"));
+    let push_and_pull = |name| {
+        sh(&format!(
+            "docker tag {name} {address}/app; docker push -q {address}/app; docker -H $FIFTH pull -q {address}/app"
+        ))
+    };
     push_and_pull("base")?;
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
@@ -95,16 +112,40 @@ fn deliver(cluster: &Cluster, image: &str, hosts: &[u8]) -> Result<Duration> {
     let id = cluster.host(1).docker(&["inspect", "--format", "{{.Id}}", image])?.ok()?;
     let constraint = if hosts.len() == 1 { "node.hostname==h2" } else { "node.role==worker" };
     let started_at = Instant::now();
-    cluster.swarm(1, &["service", "create", "-d", "--name", "app", "--mode", "global", "--constraint", constraint, image])?.ok()?;
+    cluster
+        .swarm(
+            1,
+            &[
+                "service",
+                "create",
+                "-d",
+                "--name",
+                "app",
+                "--mode",
+                "global",
+                "--constraint",
+                constraint,
+                image,
+            ],
+        )?
+        .ok()?;
     for number in hosts {
-        while cluster.host(*number).docker_api(&Request::get(&format!("/images/{id}/json")))?.status != 200 {
-            ensure!(started_at.elapsed() < TIMEOUT, "h{number} lacks the image\n{}", cluster.logs());
+        while cluster.host(*number).docker_api(&Request::get(&format!("/images/{id}/json")))?.status
+            != 200
+        {
+            ensure!(
+                started_at.elapsed() < TIMEOUT,
+                "h{number} lacks the image\n{}",
+                cluster.logs()
+            );
             std::thread::sleep(POLL_INTERVAL);
         }
     }
     let time = started_at.elapsed();
     cluster.wait_running("app", hosts.len(), TIMEOUT)?;
     cluster.swarm(1, &["service", "rm", "app"])?.ok()?;
-    cluster.until("no container", TIMEOUT, || cluster.containers("app")?.is_empty().then_some(()).context("one runs"))?;
+    cluster.until("no container", TIMEOUT, || {
+        cluster.containers("app")?.is_empty().then_some(()).context("one runs")
+    })?;
     Ok(time)
 }

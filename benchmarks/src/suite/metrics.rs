@@ -1,7 +1,9 @@
-//! Compares the processor time of one scrape with that of `docker stats --no-stream`, for the same 200 containers.
+//! Compares the processor time of one scrape with that of `docker stats --no-stream`, for the same
+//! 200 containers.
 //!
-//! Both figures cover all processes of the host outside the containers: the agent, the manager, dockerd, containerd and its shims. They
-//! include the idle work of these processes, and exclude the clients.
+//! Both figures cover all processes of the host outside the containers: the agent, the manager,
+//! dockerd, containerd and its shims. They include the idle work of these processes, and exclude
+//! the clients.
 
 use crate::benchmark::{Benchmark, Options, median, millis, ratio_to_docker};
 use crate::{queries, report::Measurement, usage::ResourceUsage};
@@ -10,7 +12,8 @@ use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_testkit::{AgentOptions, Cluster, Host, METRICS_PORT, Request, SLEEP, Testbed};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "metrics", title: "Processor time to read the usage of 200 tasks", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "metrics", title: "Processor time to read the usage of 200 tasks", run };
 
 const TASKS: usize = 200;
 /// The target, as a fraction of Docker's time.
@@ -20,14 +23,19 @@ const SCRAPES_PER_ROUND: u32 = 20;
 const TIMEOUT: Duration = Duration::from_secs(900);
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
-    let cluster = Cluster::with_options(Testbed::up(1)?, |_| AgentOptions::with_metrics())?.form(1, 0)?;
+    let cluster =
+        Cluster::with_options(Testbed::up(1)?, |_| AgentOptions::with_metrics())?.form(1, 0)?;
     let spec = json!({"Name": "bench", "TaskTemplate": {"ContainerSpec": {"Image": SLEEP}}, "Mode": {"Replicated": {"Replicas": TASKS}}});
     cluster.api(1, &Request::post("/services/create", &spec))?.ok()?;
     queries::wait_for_tasks(|request| cluster.api(1, request), TASKS, TIMEOUT)?;
     let host = cluster.host(1);
     let scrape = || {
         let text = host.http_get((host.ip(), METRICS_PORT), "/metrics")?.ok()?;
-        ensure!(text.lines().filter(|line| line.starts_with("swarm_task_memory_bytes")).count() == TASKS, "tasks are missing: {text}");
+        ensure!(
+            text.lines().filter(|line| line.starts_with("swarm_task_memory_bytes")).count()
+                == TASKS,
+            "tasks are missing: {text}"
+        );
         Ok(())
     };
     let stats = || {
@@ -38,7 +46,10 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let mut ours = Vec::new();
     let mut docker = Vec::new();
     for _ in 0..if options.quick { 1 } else { 5 } {
-        ours.push(measure_cpu(host, || (0..SCRAPES_PER_ROUND).try_for_each(|_| scrape()))? / SCRAPES_PER_ROUND);
+        ours.push(
+            measure_cpu(host, || (0..SCRAPES_PER_ROUND).try_for_each(|_| scrape()))?
+                / SCRAPES_PER_ROUND,
+        );
         docker.push(measure_cpu(host, stats)?);
     }
     let rounds = ours.len();
@@ -55,10 +66,16 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     }])
 }
 
-/// Returns the processor time that the host's processes use during `work`. Skips the processes that start or exit meanwhile.
+/// Returns the processor time that the host's processes use during `work`. Skips the processes that
+/// start or exit meanwhile.
 fn measure_cpu(host: &Host, work: impl FnOnce() -> Result<()>) -> Result<Duration> {
     let processes = host.processes();
-    let read = || BTreeMap::from_iter(processes.iter().filter_map(|process| Some((process.pid, ResourceUsage::of(process.pid).ok()?.cpu))));
+    let read =
+        || {
+            BTreeMap::from_iter(processes.iter().filter_map(|process| {
+                Some((process.pid, ResourceUsage::of(process.pid).ok()?.cpu))
+            }))
+        };
     let before = read();
     work()?;
     Ok(read().iter().filter_map(|(pid, after)| after.checked_sub(*before.get(pid)?)).sum())

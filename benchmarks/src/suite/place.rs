@@ -5,10 +5,12 @@ use crate::report::Measurement;
 use anyhow::{Context, Result, ensure};
 use std::process::Command;
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "place", title: "100,000 tasks placed on 1,000 nodes, planner alone", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "place", title: "100,000 tasks placed on 1,000 nodes, planner alone", run };
 
 const SECONDS_MAX: f64 = 0.5;
-/// The result of SwarmKit's own benchmark on this kind of machine. It is a constant, because a run needs Go and SwarmKit's source.
+/// The result of SwarmKit's own benchmark on this kind of machine. It is a constant, because a run
+/// needs Go and SwarmKit's source.
 const SWARMKIT_SECONDS: f64 = 51.0;
 
 fn run(_: Options) -> Result<Vec<Measurement>> {
@@ -17,7 +19,8 @@ fn run(_: Options) -> Result<Vec<Measurement>> {
     let output = output.with_context(|| format!("could not run {}", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    let planning = text.lines().find_map(|l| l.strip_prefix("planning ")).and_then(|l| l.split(' ').next());
+    let planning =
+        text.lines().find_map(|l| l.strip_prefix("planning ")).and_then(|l| l.split(' ').next());
     let planning = planning.with_context(|| format!("the output has no planning time: {text}"))?;
     let took = seconds_of(planning).with_context(|| format!("{planning} is not a duration"))?;
     Ok(vec![Measurement {

@@ -1,5 +1,5 @@
-//! Measures how long `volume move` stops a task, beside a container that is stopped, copied with `tar` and started.
-//! Also measures the bytes of a move back to the kept copy.
+//! Measures how long `volume move` stops a task, beside a container that is stopped, copied with
+//! `tar` and started. Also measures the bytes of a move back to the kept copy.
 
 use crate::benchmark::{Benchmark, Options, median, millis};
 use crate::report::Measurement;
@@ -7,13 +7,15 @@ use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 use swarm_testkit::{BUSYBOX, Cluster, run_with_timeout};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "volume", title: "Moving a volume between two workers over 1 Gbit/s", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "volume", title: "Moving a volume between two workers over 1 Gbit/s", run };
 
 const TIMEOUT: Duration = Duration::from_secs(1800);
 const SOURCE: u8 = 2;
 const TARGET: u8 = 3;
 const TAR_PORT: u16 = 5001;
-/// Notes its start and its stop on the clock that all hosts share. It also rewrites the ten files when it stops, so no earlier pass has them.
+/// Notes its start and its stop on the clock that all hosts share. It also rewrites the ten files
+/// when it stops, so no earlier pass has them.
 const PROGRAM: &str = r#"note() { cut -d ' ' -f 1 /proc/uptime >>/data/times; }
 change() { for n in $(seq 10); do dd if=/dev/urandom of=/data/$n bs=1000000 count=1 conv=notrunc 2>/dev/null; done; }
 trap 'note; change; exit' TERM
@@ -31,8 +33,12 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     for host in 1..=3 {
         shell(&cluster, host, "tc qdisc add dev eth0 root tbf rate 1gbit burst 1mb latency 20ms")?;
     }
-    let measure =
-        |round| Ok((time_move(&cluster, &format!("moved{round}"), files)?, time_tar(&cluster, &format!("copied{round}"), files)?));
+    let measure = |round| {
+        Ok((
+            time_move(&cluster, &format!("moved{round}"), files)?,
+            time_tar(&cluster, &format!("copied{round}"), files)?,
+        ))
+    };
     let (moved, copied): (Vec<_>, Vec<_>) = (0..rounds).map(measure).collect::<Result<_>>()?;
     let moved = median(&moved);
     let copied = median(&copied);
@@ -65,7 +71,9 @@ fn measure_move_back(cluster: &Cluster, megabytes: u32) -> Result<Measurement> {
     let checksum = |host| shell(cluster, host, &format!("cksum <'{}'", table(host)));
     ensure!(checksum(SOURCE)? == checksum(TARGET)?, "the copies differ");
     Ok(Measurement {
-        label: format!("bytes of a move back of {megabytes} MB, with 1 % changed in scattered pages of 8 KiB"),
+        label: format!(
+            "bytes of a move back of {megabytes} MB, with 1 % changed in scattered pages of 8 KiB"
+        ),
         ours: format!("{back:.1} MB; the first move {first:.1} MB"),
         target: "≤ 0.05 ×".to_owned(),
         reached: Some(back <= first * 0.05),
@@ -75,11 +83,15 @@ fn measure_move_back(cluster: &Cluster, megabytes: u32) -> Result<Measurement> {
 
 /// Counts both directions of the host's interface.
 fn read_wire_bytes(cluster: &Cluster, host: u8) -> Result<u64> {
-    Ok(shell(cluster, host, "set -- $(sed -n 's/^ *eth0://p' /proc/net/dev); echo $(($1 + $9))")?.trim().parse()?)
+    Ok(shell(cluster, host, "set -- $(sed -n 's/^ *eth0://p' /proc/net/dev); echo $(($1 + $9))")?
+        .trim()
+        .parse()?)
 }
 
 fn start_service(cluster: &Cluster, name: &str, program: &str) -> Result<()> {
-    let create = format!("service create -d --name {name} --label swarm.volume.sticky=true --mount src={name},dst=/data {BUSYBOX} sh -c");
+    let create = format!(
+        "service create -d --name {name} --label swarm.volume.sticky=true --mount src={name},dst=/data {BUSYBOX} sh -c"
+    );
     cluster.swarm(1, &Vec::from_iter(create.split(' ').chain([program])))?.ok()?;
     cluster.wait_running(name, 1, TIMEOUT).map(drop)
 }
@@ -88,7 +100,9 @@ fn time_move(cluster: &Cluster, name: &str, files: u32) -> Result<Duration> {
     fill_volume(cluster, name, files)?;
     start_service(cluster, name, PROGRAM)?;
     wait_for_times(cluster, SOURCE, name, 1)?;
-    cluster.swarm(1, &["volume", "move", "--detach", name, cluster.host(TARGET).hostname()])?.ok()?;
+    cluster
+        .swarm(1, &["volume", "move", "--detach", name, cluster.host(TARGET).hostname()])?
+        .ok()?;
     let downtime = read_downtime(cluster, name)?;
     cluster.swarm(1, &["service", "rm", name])?.ok()?;
     remove_volume(cluster, name).map(|()| downtime)
@@ -98,7 +112,20 @@ fn time_move(cluster: &Cluster, name: &str, files: u32) -> Result<Duration> {
 fn time_tar(cluster: &Cluster, name: &str, files: u32) -> Result<Duration> {
     fill_volume(cluster, name, files)?;
     for host in [SOURCE, TARGET] {
-        cluster.host(host).docker(&["create", "--name", name, "-v", &format!("{name}:/data"), BUSYBOX, "sh", "-c", PROGRAM])?.ok()?;
+        cluster
+            .host(host)
+            .docker(&[
+                "create",
+                "--name",
+                name,
+                "-v",
+                &format!("{name}:/data"),
+                BUSYBOX,
+                "sh",
+                "-c",
+                PROGRAM,
+            ])?
+            .ok()?;
     }
     cluster.host(SOURCE).docker(&["start", name])?.ok()?;
     wait_for_times(cluster, SOURCE, name, 1)?;
@@ -106,10 +133,24 @@ fn time_tar(cluster: &Cluster, name: &str, files: u32) -> Result<Duration> {
         "import socket, subprocess, sys\nclient, _ = socket.create_server(('', {TAR_PORT})).accept()\n\
          subprocess.run(['tar', '-xC', sys.argv[1]], stdin=client, check=True)"
     );
-    let mut receiver = cluster.host(TARGET).command("python3").args(["-c", &script, &data_dir(cluster, TARGET, name)]).spawn()?;
-    cluster.until("the receiver", TIMEOUT, || shell(cluster, TARGET, &format!("ss -ltn | grep :{TAR_PORT}")))?;
+    let mut receiver = cluster
+        .host(TARGET)
+        .command("python3")
+        .args(["-c", &script, &data_dir(cluster, TARGET, name)])
+        .spawn()?;
+    cluster.until("the receiver", TIMEOUT, || {
+        shell(cluster, TARGET, &format!("ss -ltn | grep :{TAR_PORT}"))
+    })?;
     cluster.host(SOURCE).docker(&["stop", name])?.ok()?;
-    shell(cluster, SOURCE, &format!("tar -cC '{}' . >/dev/tcp/{}/{TAR_PORT}", data_dir(cluster, SOURCE, name), cluster.host(TARGET).ip()))?;
+    shell(
+        cluster,
+        SOURCE,
+        &format!(
+            "tar -cC '{}' . >/dev/tcp/{}/{TAR_PORT}",
+            data_dir(cluster, SOURCE, name),
+            cluster.host(TARGET).ip()
+        ),
+    )?;
     ensure!(receiver.wait()?.success(), "tar failed");
     cluster.host(TARGET).docker(&["start", name])?.ok()?;
     let downtime = read_downtime(cluster, name)?;
@@ -127,14 +168,17 @@ fn fill_volume(cluster: &Cluster, name: &str, files: u32) -> Result<()> {
 
 fn remove_volume(cluster: &Cluster, name: &str) -> Result<()> {
     [SOURCE, TARGET].into_iter().try_for_each(|host| {
-        let remove = || cluster.swarm(1, &["volume", "rm", "--node", cluster.host(host).hostname(), name])?.ok();
+        let remove = || {
+            cluster.swarm(1, &["volume", "rm", "--node", cluster.host(host).hostname(), name])?.ok()
+        };
         cluster.until("the removal of the volume", TIMEOUT, remove).map(drop)
     })
 }
 
 fn read_downtime(cluster: &Cluster, name: &str) -> Result<Duration> {
     let times = wait_for_times(cluster, TARGET, name, 3)?;
-    Duration::try_from_secs_f64(times[2] - times[1]).context("the program started before it stopped")
+    Duration::try_from_secs_f64(times[2] - times[1])
+        .context("the program started before it stopped")
 }
 
 fn wait_for_times(cluster: &Cluster, host: u8, name: &str, count: usize) -> Result<Vec<f64>> {

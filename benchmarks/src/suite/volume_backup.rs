@@ -1,4 +1,5 @@
-//! Compares the backups of a volume with restic's, to the same S3 server. Also measures their memory with large volumes.
+//! Compares the backups of a volume with restic's, to the same S3 server. Also measures their
+//! memory with large volumes.
 
 use super::volume::{data_dir, shell};
 use crate::benchmark::{Benchmark, Options, median, seconds};
@@ -8,10 +9,17 @@ use anyhow::{Context, Result, anyhow};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
-use swarm_testkit::{BUSYBOX, COMMAND_TIMEOUT, Cluster, Process, S3Server, repository_root, target_dir};
+use swarm_testkit::{
+    BUSYBOX, COMMAND_TIMEOUT, Cluster, Process, S3Server, repository_root, target_dir,
+};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "volume-backup", title: "Backups of PostgreSQL beside restic", run };
-pub(super) const MEMORY: Benchmark = Benchmark { name: "backup-memory", title: "Memory of backups of large volumes", run: run_memory };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "volume-backup", title: "Backups of PostgreSQL beside restic", run };
+pub(super) const MEMORY: Benchmark = Benchmark {
+    name: "backup-memory",
+    title: "Memory of backups of large volumes",
+    run: run_memory,
+};
 
 const MANAGER: u8 = 1;
 const WORKER: u8 = 2;
@@ -37,7 +45,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     site.create_database(scale)?;
     let dir = data_dir(&site.cluster, WORKER, "db");
     let size = mb(site.shell(WORKER, &format!("du -sb '{dir}' | cut -f 1"))?.parse()?);
-    let restic = format!("restic --quiet --repo {} --password-file ~/key", site.server.restic_url("restic"));
+    let restic =
+        format!("restic --quiet --repo {} --password-file ~/key", site.server.restic_url("restic"));
     site.shell(WORKER, &format!("{restic} init"))?;
     let back_up = || site.measure_both("swarm backup run db", &format!("{restic} backup '{dir}'"));
     let first = back_up()?;
@@ -47,29 +56,49 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         site.shell(MANAGER, "swarm service exec db sh -c 'pgbench --no-vacuum --transactions 1000 && psql -c checkpoint'")?;
         increments.push(back_up()?);
         let ours = format!("swarm volume restore --as copy{round} db");
-        restores.push(site.measure_both(&ours, &format!("{restic} restore latest --target ~/copy{round}"))?);
+        restores.push(
+            site.measure_both(&ours, &format!("{restic} restore latest --target ~/copy{round}"))?,
+        );
     }
     let pause = median(&(0..rounds).map(|_| site.measure_pause()).collect::<Result<Vec<_>>>()?);
     let pauses = [pause, site.time_tar(&dir)?];
-    let bytes = [0, 1].map(|side| median(&Vec::from_iter(increments.iter().map(|costs| costs[side].stored_bytes))));
+    let bytes = [0, 1].map(|side| {
+        median(&Vec::from_iter(increments.iter().map(|costs| costs[side].stored_bytes)))
+    });
     Ok(vec![
-        compare("bytes after 1,000 scattered transactions", "restic", bytes.map(|bytes| (bytes as f64, mb(bytes))), 0.4),
+        compare(
+            "bytes after 1,000 scattered transactions",
+            "restic",
+            bytes.map(|bytes| (bytes as f64, mb(bytes))),
+            0.4,
+        ),
         compare_cpu(&format!("CPU of the first backup of {size}"), &[first], 1.2),
         compare_cpu("CPU of that increment", &increments, 0.6),
         compare_cpu("CPU of a restore", &restores, 2.0),
-        compare("longest pause of a client", "stop, `tar czf` and start", pauses.map(|time| (time.as_secs_f64(), seconds(time))), 0.05),
+        compare(
+            "longest pause of a client",
+            "stop, `tar czf` and start",
+            pauses.map(|time| (time.as_secs_f64(), seconds(time))),
+            0.05,
+        ),
     ])
 }
 
 fn compare_cpu(label: &str, rounds: &[[TransferCost; 2]], ratio_max: f64) -> Measurement {
-    let times = [0, 1].map(|side| median(&Vec::from_iter(rounds.iter().map(|costs| costs[side].cpu))));
+    let times =
+        [0, 1].map(|side| median(&Vec::from_iter(rounds.iter().map(|costs| costs[side].cpu))));
     let [mut ours, theirs] = times.map(|time| (time.as_secs_f64(), seconds(time)));
     let children = median(&Vec::from_iter(rounds.iter().map(|costs| costs[0].children_cpu)));
     ours.1 = format!("{}, of which {} in child processes", ours.1, seconds(children));
     compare(label, "restic", [ours, theirs], ratio_max)
 }
 
-fn compare(label: &str, rival: &str, [(ours, our_text), (theirs, their_text)]: [(f64, String); 2], ratio_max: f64) -> Measurement {
+fn compare(
+    label: &str,
+    rival: &str,
+    [(ours, our_text), (theirs, their_text)]: [(f64, String); 2],
+    ratio_max: f64,
+) -> Measurement {
     Measurement {
         label: label.to_owned(),
         ours: format!("{our_text}; {rival} {their_text}"),
@@ -83,16 +112,26 @@ fn compare(label: &str, rival: &str, [(ours, our_text), (theirs, their_text)]: [
 /// The full size needs 30 GB of disk space.
 fn run_memory(options: Options) -> Result<Vec<Measurement>> {
     let (gigabytes, folders) = if options.quick { (1, 100) } else { (10, 1000) };
-    let large = format!("head -c {gigabytes}GB /dev/zero | openssl enc -aes-128-ctr -pbkdf2 -k seed >table");
-    let many = format!("for n in $(seq {folders}); do mkdir $n; seq ${{n}}000 ${{n}}999 | split -l 1 -a 3 - $n/; done");
+    let large = format!(
+        "head -c {gigabytes}GB /dev/zero | openssl enc -aes-128-ctr -pbkdf2 -k seed >table"
+    );
+    let many = format!(
+        "for n in $(seq {folders}); do mkdir $n; seq ${{n}}000 ${{n}}999 | split -l 1 -a 3 - $n/; done"
+    );
     let mut lines = Vec::new();
-    for (contents, fill) in [(format!("{gigabytes} GB"), large), (format!("{} small files", folders * 1000), many)] {
+    for (contents, fill) in
+        [(format!("{gigabytes} GB"), large), (format!("{} small files", folders * 1000), many)]
+    {
         let site = BackupCluster::start()?;
         site.start_service(&format!("{BUSYBOX} sleep infinity"))?;
         site.shell(WORKER, &format!("cd '{}'; {fill}", data_dir(&site.cluster, WORKER, "db")))?;
         for command in ["backup run", "volume restore --as copy"] {
             let ours = site.measure_memory(&format!("swarm {command} db"))?;
-            lines.push(Measurement { label: format!("`{command}` with {contents}"), ours, ..Measurement::default() });
+            lines.push(Measurement {
+                label: format!("`{command}` with {contents}"),
+                ours,
+                ..Measurement::default()
+            });
         }
     }
     Ok(lines)
@@ -107,11 +146,16 @@ impl BackupCluster {
     }
 
     fn shell(&self, host: u8, script: &str) -> Result<String> {
-        shell(&self.cluster, host, &format!("export DOCKER_HOST={}; {script}", self.cluster.agent(host).url()))
+        shell(
+            &self.cluster,
+            host,
+            &format!("export DOCKER_HOST={}; {script}", self.cluster.agent(host).url()),
+        )
     }
 
     fn start_service(&self, image_and_command: &str) -> Result<()> {
-        let flags = "--no-resolve-image --constraint node.role==worker --label swarm.backup.max-freeze=60s";
+        let flags =
+            "--no-resolve-image --constraint node.role==worker --label swarm.backup.max-freeze=60s";
         self.shell(MANAGER, &format!("swarm service create --name db {flags} --mount src=db,dst=/var/lib/postgresql {image_and_command}"))?;
         Ok(())
     }
@@ -121,9 +165,18 @@ impl BackupCluster {
         let mut build = Command::new("sh");
         build.arg(repository_root().join("examples/images.sh")).args(["--make", "postgres"]);
         swarm_testkit::run(build)?.ok()?;
-        self.cluster.host(WORKER).docker(&["load", "--input", &target_dir().join("examples/postgres.tar").to_string_lossy()])?.ok()?;
+        self.cluster
+            .host(WORKER)
+            .docker(&[
+                "load",
+                "--input",
+                &target_dir().join("examples/postgres.tar").to_string_lossy(),
+            ])?
+            .ok()?;
         self.start_service(POSTGRES)?;
-        self.cluster.until("PostgreSQL", COMMAND_TIMEOUT, || self.shell(MANAGER, "swarm service exec db pg_isready"))?;
+        self.cluster.until("PostgreSQL", COMMAND_TIMEOUT, || {
+            self.shell(MANAGER, "swarm service exec db pg_isready")
+        })?;
         let script = format!(
             "swarm service exec db pgbench --initialize --init-steps t
             swarm service exec db psql -c 'insert into pgbench_branches select generate_series(1, {scale}), 0;
@@ -134,7 +187,8 @@ impl BackupCluster {
         self.shell(MANAGER, &script).map(drop)
     }
 
-    /// Our side includes the CLI, both agents, the manager, their child processes, and the backup of the state.
+    /// Our side includes the CLI, both agents, the manager, their child processes, and the backup
+    /// of the state.
     fn measure_both(&self, ours: &str, restic: &str) -> Result<[TransferCost; 2]> {
         let before = self.read_daemon_usage()?;
         let mut cost = self.measure_command(MANAGER, "ours", ours)?;
@@ -148,16 +202,33 @@ impl BackupCluster {
 
     fn measure_command(&self, host: u8, folder: &str, command: &str) -> Result<TransferCost> {
         let before = self.server.list_objects(self.cluster.testbed(), folder)?;
-        let times = self.shell(host, &format!("TIMEFORMAT='%U %S'; {{ time {command} >&3 2>&3; }} 3>&2 2>&1"))?;
-        let cpu = Duration::from_secs_f64(times.split(' ').map(str::parse::<f64>).sum::<Result<_, _>>()?);
-        let added = self.server.list_objects(self.cluster.testbed(), folder)?.into_iter().filter(|object| !before.contains(object));
-        Ok(TransferCost { cpu, children_cpu: Duration::ZERO, stored_bytes: added.map(|(_, size)| size).sum() })
+        let times = self.shell(
+            host,
+            &format!("TIMEFORMAT='%U %S'; {{ time {command} >&3 2>&3; }} 3>&2 2>&1"),
+        )?;
+        let cpu =
+            Duration::from_secs_f64(times.split(' ').map(str::parse::<f64>).sum::<Result<_, _>>()?);
+        let added = self
+            .server
+            .list_objects(self.cluster.testbed(), folder)?
+            .into_iter()
+            .filter(|object| !before.contains(object));
+        Ok(TransferCost {
+            cpu,
+            children_cpu: Duration::ZERO,
+            stored_bytes: added.map(|(_, size)| size).sum(),
+        })
     }
 
     fn read_daemon_usage(&self) -> Result<Vec<ResourceUsage>> {
         let leader = self.cluster.agent(MANAGER);
-        let read_usage = |process: Option<Process>| ResourceUsage::of(process.context("a daemon has ended")?.pid);
-        [leader.process(), leader.manager(), self.cluster.agent(WORKER).process()].into_iter().map(read_usage).collect()
+        let read_usage = |process: Option<Process>| {
+            ResourceUsage::of(process.context("a daemon has ended")?.pid)
+        };
+        [leader.process(), leader.manager(), self.cluster.agent(WORKER).process()]
+            .into_iter()
+            .map(read_usage)
+            .collect()
     }
 
     /// Returns the longest gap between two transactions of a client that writes during a backup.
@@ -177,31 +248,51 @@ impl BackupCluster {
         self.cluster.wait_running("db", 0, COMMAND_TIMEOUT)?;
         let run_until_ready = |script: &str| {
             self.shell(WORKER, script)?;
-            self.cluster.until("PostgreSQL", COMMAND_TIMEOUT, || self.cluster.host(WORKER).docker(&["exec", "plain", "pg_isready"])?.ok())
+            self.cluster.until("PostgreSQL", COMMAND_TIMEOUT, || {
+                self.cluster.host(WORKER).docker(&["exec", "plain", "pg_isready"])?.ok()
+            })
         };
-        run_until_ready(&format!("docker run --detach --name plain --volume db:/var/lib/postgresql {POSTGRES}"))?;
+        run_until_ready(&format!(
+            "docker run --detach --name plain --volume db:/var/lib/postgresql {POSTGRES}"
+        ))?;
         let start = Instant::now();
-        run_until_ready(&format!("docker stop plain; tar czf ~/db.tar.gz -C '{dir}' .; docker start plain"))?;
+        run_until_ready(&format!(
+            "docker stop plain; tar czf ~/db.tar.gz -C '{dir}' .; docker start plain"
+        ))?;
         Ok(start.elapsed())
     }
 
     /// Samples the peak resident memory of each program.
     fn measure_memory(&self, command: &str) -> Result<String> {
-        let mut peaks =
-            [(WORKER, "swarm-backup", 0), (WORKER, "swarm-agent", 0), (MANAGER, "swarm-backup", 0), (MANAGER, "swarm-manager", 0)];
+        let mut peaks = [
+            (WORKER, "swarm-backup", 0),
+            (WORKER, "swarm-agent", 0),
+            (MANAGER, "swarm-backup", 0),
+            (MANAGER, "swarm-manager", 0),
+        ];
         thread::scope(|scope| {
             let running = scope.spawn(|| self.shell(MANAGER, command));
             while !running.is_finished() {
                 for (host, program, peak) in &mut peaks {
-                    let processes = self.cluster.host(*host).processes().into_iter().filter(|process| process.program() == *program);
+                    let processes = self
+                        .cluster
+                        .host(*host)
+                        .processes()
+                        .into_iter()
+                        .filter(|process| process.program() == *program);
                     // A process can end before it is read.
-                    *peak = processes.flat_map(|process| ResourceUsage::of(process.pid)).map(|usage| usage.rss_max).fold(*peak, u64::max);
+                    *peak = processes
+                        .flat_map(|process| ResourceUsage::of(process.pid))
+                        .map(|usage| usage.rss_max)
+                        .fold(*peak, u64::max);
                 }
                 thread::sleep(SAMPLE_INTERVAL);
             }
             running.join().map_err(|_| anyhow!("the command panicked"))?
         })?;
         let [node, agent, server, manager] = peaks.map(|(_, _, peak)| mb(peak));
-        Ok(format!("worker: `swarm-backup` {node}, agent {agent}; leader: `swarm-backup` {server}, manager {manager}"))
+        Ok(format!(
+            "worker: `swarm-backup` {node}, agent {agent}; leader: `swarm-backup` {server}, manager {manager}"
+        ))
     }
 }

@@ -1,6 +1,8 @@
-//! Compares the web UI on three and on 1,000 hollow nodes. `web/tests/benchmark.js` deploys the services and measures in Chromium.
+//! Compares the web UI on three and on 1,000 hollow nodes. `web/tests/benchmark.js` deploys the
+//! services and measures in Chromium.
 //!
-//! Each cluster has one manager, because all managers of a cluster open the same API port. That manager also serves all nodes.
+//! Each cluster has one manager, because all managers of a cluster open the same API port. That
+//! manager also serves all nodes.
 
 use crate::{
     benchmark::{Benchmark, Options},
@@ -12,7 +14,8 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "web", title: "The web UI in Chromium, with 30 tasks per hollow node", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "web", title: "The web UI in Chromium, with 30 tasks per hollow node", run };
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web/tests/benchmark.js");
 
@@ -22,12 +25,20 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let runtime = tokio::runtime::Runtime::new()?;
     let small = runtime.block_on(HollowCluster::start(3))?;
     let large = runtime.block_on(HollowCluster::start(nodes))?;
-    let settings = json!({"small": small.describe()?, "large": large.describe()?, "rounds": rounds});
-    let output =
-        Command::new("node").args([SCRIPT, &settings.to_string()]).stderr(Stdio::inherit()).output().context("could not run node")?;
+    let settings =
+        json!({"small": small.describe()?, "large": large.describe()?, "rounds": rounds});
+    let output = Command::new("node")
+        .args([SCRIPT, &settings.to_string()])
+        .stderr(Stdio::inherit())
+        .output()
+        .context("could not run node")?;
     let rows = String::from_utf8(output.stdout)?;
     ensure!(output.status.success(), "the script failed after these rows:\n{rows}");
-    ensure!(large.nodes.open() == nodes, "only {} of {nodes} nodes still have a session", large.nodes.open());
+    ensure!(
+        large.nodes.open() == nodes,
+        "only {} of {nodes} nodes still have a session",
+        large.nodes.open()
+    );
     rows.lines().map(|row| Ok(serde_json::from_str(row)?)).collect()
 }
 
@@ -46,6 +57,8 @@ impl HollowCluster {
 
     fn describe(&self) -> Result<Value> {
         let manager = &self.managers.members()[0];
-        Ok(json!({"socket": manager.socket(), "pid": manager.pid(), "port": free_address()?.port(), "nodes": self.nodes.count()}))
+        Ok(
+            json!({"socket": manager.socket(), "pid": manager.pid(), "port": free_address()?.port(), "nodes": self.nodes.count()}),
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! Names the manager that has the journal, in a config of Docker's swarm. Names are unique, so only one manager can create it.
+//! Names the manager that has the journal, in a config of Docker's swarm. Names are unique, so only
+//! one manager can create it.
 
 use super::hosts::SwarmHost;
 use crate::error::CliResult;
@@ -12,7 +13,11 @@ const HOSTNAME_LABEL: &str = "swarm.adopt.hostname";
 /// Fails if an adoption has begun of which this host has no journal.
 pub(super) async fn require_unclaimed() -> CliResult {
     // On a host that is no manager, the caller has a better error. `ensure` precedes each change.
-    find_labels(swarm_hosts::Host::local().engine()).await.ok().flatten().map_or(Ok(()), |labels| refuse(&labels))
+    find_labels(swarm_hosts::Host::local().engine())
+        .await
+        .ok()
+        .flatten()
+        .map_or(Ok(()), |labels| refuse(&labels))
 }
 
 pub(super) async fn ensure(local: &SwarmHost) -> CliResult {
@@ -22,7 +27,12 @@ pub(super) async fn ensure(local: &SwarmHost) -> CliResult {
         None => {
             let labels = json!({HELPER_LABEL: "claim", NODE_LABEL: local.record.docker_node_id, HOSTNAME_LABEL: local.name()});
             // Docker refuses an empty config. This one holds a line end.
-            Ok(local.docker.post("/configs/create").json(&json!({"Name": NAME, "Labels": labels, "Data": "Cg=="})).finish().await?)
+            Ok(local
+                .docker
+                .post("/configs/create")
+                .json(&json!({"Name": NAME, "Labels": labels, "Data": "Cg=="}))
+                .finish()
+                .await?)
         }
     }
 }

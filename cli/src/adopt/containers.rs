@@ -22,7 +22,11 @@ pub(super) struct ListedContainer {
 impl ListedContainer {
     pub(super) fn name(&self) -> &str {
         // The other names are those of links.
-        self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/')).unwrap_or(&self.id)
+        self.names
+            .iter()
+            .map(|name| name.trim_start_matches('/'))
+            .find(|name| !name.contains('/'))
+            .unwrap_or(&self.id)
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -34,7 +38,8 @@ impl ListedContainer {
         self.host_config["NetworkMode"].as_str().unwrap_or_default()
     }
 
-    /// Returns the node if this is the container of a task. The labels alone prove nothing, because a committed image passes them on.
+    /// Returns the node if this is the container of a task. The labels alone prove nothing, because
+    /// a committed image passes them on.
     pub(super) fn task_node(&self) -> Option<NodeId> {
         self.labels.get("com.docker.swarm.task.id").filter(|task| self.name().ends_with(*task))?;
         NodeId::parse(self.labels.get("com.docker.swarm.node.id")?).ok()

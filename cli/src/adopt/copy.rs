@@ -1,4 +1,5 @@
-//! Copies the networks, secrets and configs into our cluster. A second run creates only what is missing.
+//! Copies the networks, secrets and configs into our cluster. A second run creates only what is
+//! missing.
 
 use super::hosts::{SwarmHost, SwarmHosts, read};
 use super::{cluster, secrets};
@@ -12,20 +13,24 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_adopt::{IdMap, PayloadPlan, Plan};
 use swarm_types::{
-    Config, Ipam, Network, NetworkCreate, Payload, PayloadObject, PayloadSpec, RegistryAuth, SCOPE_SWARM, ServiceSpec, validate::overlap,
+    Config, Ipam, Network, NetworkCreate, Payload, PayloadObject, PayloadSpec, RegistryAuth,
+    SCOPE_SWARM, ServiceSpec, validate::overlap,
 };
 
 pub(super) async fn copy_objects(hosts: &SwarmHosts, plan: &Plan) -> CliResult<IdMap> {
     let local = hosts.local();
     local.run_step(copy_networks(local, &plan.networks)).await?;
     for config in missing_payloads(local, "config", &plan.configs).await? {
-        let original: Config = read(&local.docker, &format!("/configs/{}", config.docker_id)).await?;
+        let original: Config =
+            read(&local.docker, &format!("/configs/{}", config.docker_id)).await?;
         create_payload(local, "config", config, original.spec.data).await?;
     }
     let mut unread = Vec::new();
     for secret in missing_payloads(local, "secret", &plan.secrets).await? {
         match &secret.file {
-            Some(file) => create_payload(local, "secret", secret, secrets::read_file(file)?).await?,
+            Some(file) => {
+                create_payload(local, "secret", secret, secrets::read_file(file)?).await?
+            }
             None => unread.push(secret),
         }
     }
@@ -41,20 +46,27 @@ pub(super) async fn copy_objects(hosts: &SwarmHosts, plan: &Plan) -> CliResult<I
 
 /// Returns the operator's login, as `--with-registry-auth` does.
 pub(super) fn registry_auth(cli: &Cli, spec: &ServiceSpec) -> CliResult<Option<RegistryAuth>> {
-    spec.task_template.container_spec.as_ref().map_or(Ok(None), |container| credentials::for_image(&container.image, cli))
+    spec.task_template
+        .container_spec
+        .as_ref()
+        .map_or(Ok(None), |container| credentials::for_image(&container.image, cli))
 }
 
 async fn copy_networks(local: &SwarmHost, planned: &[NetworkCreate]) -> CliResult {
     let mut present: Vec<Network> = read(&local.agent, "/networks").await?;
     present.retain(|network| network.scope == SCOPE_SWARM);
-    if let Some(index) = present.iter().position(|network| network.ingress && !suits_as_ingress(network, planned))
+    if let Some(index) =
+        present.iter().position(|network| network.ingress && !suits_as_ingress(network, planned))
         && read::<Vec<Value>>(&local.agent, "/services").await?.is_empty()
     {
         local.agent.delete(&format!("/networks/{}", present.remove(index).id)).finish().await?;
     }
     for network in planned {
         match present.iter().find(|copy| copy.name == network.name) {
-            Some(copy) => require(copy.ingress || is_copy_of(copy, network), outdated("network", &network.name))?,
+            Some(copy) => require(
+                copy.ingress || is_copy_of(copy, network),
+                outdated("network", &network.name),
+            )?,
             None => create(local, "network", &network.name, network).await?,
         }
     }
@@ -63,44 +75,86 @@ async fn copy_networks(local: &SwarmHost, planned: &[NetworkCreate]) -> CliResul
 
 /// A new cluster has an ingress network with default settings.
 fn suits_as_ingress(ours: &Network, planned: &[NetworkCreate]) -> bool {
-    let has_options = |network: &NetworkCreate| network.options.iter().all(|(name, value)| ours.options.get(name) == Some(value));
-    let mut taken = planned.iter().filter(|network| !network.ingress).flat_map(|network| &network.ipam).flat_map(subnets);
-    planned.iter().any(|network| network.ingress && is_copy_of(ours, network) && has_options(network) && network.labels == ours.labels)
-        && !taken.any(|subnet| subnets(&ours.ipam).iter().any(|own| overlap(own, &subnet)))
+    let has_options = |network: &NetworkCreate| {
+        network.options.iter().all(|(name, value)| ours.options.get(name) == Some(value))
+    };
+    let mut taken = planned
+        .iter()
+        .filter(|network| !network.ingress)
+        .flat_map(|network| &network.ipam)
+        .flat_map(subnets);
+    planned.iter().any(|network| {
+        network.ingress
+            && is_copy_of(ours, network)
+            && has_options(network)
+            && network.labels == ours.labels
+    }) && !taken.any(|subnet| subnets(&ours.ipam).iter().any(|own| overlap(own, &subnet)))
 }
 
 fn is_copy_of(ours: &Network, planned: &NetworkCreate) -> bool {
-    (&ours.name, &ours.driver, ours.internal, ours.attachable) == (&planned.name, &planned.driver, planned.internal, planned.attachable)
+    (&ours.name, &ours.driver, ours.internal, ours.attachable)
+        == (&planned.name, &planned.driver, planned.internal, planned.attachable)
         && planned.ipam.iter().all(|ipam| subnets(ipam).is_subset(&subnets(&ours.ipam)))
 }
 
 fn subnets(ipam: &Ipam) -> BTreeSet<IpNet> {
-    ipam.config.iter().filter_map(|config| config.subnet.parse::<IpNet>().ok()).map(|subnet| subnet.trunc()).collect()
+    ipam.config
+        .iter()
+        .filter_map(|config| config.subnet.parse::<IpNet>().ok())
+        .map(|subnet| subnet.trunc())
+        .collect()
 }
 
 /// Docker never changes the data of an object, so a copy is outdated only if the original is newer.
-async fn missing_payloads<'a>(local: &SwarmHost, kind: &str, planned: &'a [PayloadPlan]) -> CliResult<Vec<&'a PayloadPlan>> {
+async fn missing_payloads<'a>(
+    local: &SwarmHost,
+    kind: &str,
+    planned: &'a [PayloadPlan],
+) -> CliResult<Vec<&'a PayloadPlan>> {
     let copies: Vec<PayloadObject<String>> = read(&local.agent, &format!("/{kind}s")).await?;
-    let copied_at: BTreeMap<_, _> = copies.into_iter().map(|copy| (copy.spec.name, copy.created_at)).collect();
+    let copied_at: BTreeMap<_, _> =
+        copies.into_iter().map(|copy| (copy.spec.name, copy.created_at)).collect();
     for PayloadPlan { spec, created_at, .. } in planned {
-        require(copied_at.get(&spec.name).is_none_or(|copied_at| copied_at >= created_at), outdated(kind, &spec.name))?;
+        require(
+            copied_at.get(&spec.name).is_none_or(|copied_at| copied_at >= created_at),
+            outdated(kind, &spec.name),
+        )?;
     }
     Ok(planned.iter().filter(|payload| !copied_at.contains_key(&payload.spec.name)).collect())
 }
 
 fn outdated(kind: &str, name: &str) -> String {
-    format!("Docker's {kind} {name} has changed since it was copied; run `swarm {kind} rm {name}`, or `swarm adopt undo`")
+    format!(
+        "Docker's {kind} {name} has changed since it was copied; run `swarm {kind} rm {name}`, or `swarm adopt undo`"
+    )
 }
 
-async fn create_payload(local: &SwarmHost, kind: &str, payload: &PayloadPlan, data: Payload) -> CliResult {
-    local.run_step(create(local, kind, &payload.spec.name, &PayloadSpec { data, driver: None, ..payload.spec.clone() })).await
+async fn create_payload(
+    local: &SwarmHost,
+    kind: &str,
+    payload: &PayloadPlan,
+    data: Payload,
+) -> CliResult {
+    local
+        .run_step(create(
+            local,
+            kind,
+            &payload.spec.name,
+            &PayloadSpec { data, driver: None, ..payload.spec.clone() },
+        ))
+        .await
 }
 
 async fn create(local: &SwarmHost, kind: &str, name: &str, body: &impl Serialize) -> CliResult {
     let created = local.agent.post(&format!("/{kind}s/create")).json(body).finish().await;
-    created.map_err(|error| CliError::from(error).context(&format!("could not create {kind} {name}")))
+    created
+        .map_err(|error| CliError::from(error).context(&format!("could not create {kind} {name}")))
 }
 
 async fn read_ids(local: &SwarmHost, path: &str) -> CliResult<BTreeMap<String, String>> {
-    Ok(read::<Vec<PayloadObject<String>>>(&local.agent, path).await?.into_iter().map(|object| (object.spec.name, object.id)).collect())
+    Ok(read::<Vec<PayloadObject<String>>>(&local.agent, path)
+        .await?
+        .into_iter()
+        .map(|object| (object.spec.name, object.id))
+        .collect())
 }

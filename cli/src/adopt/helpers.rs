@@ -17,35 +17,55 @@ const EMPTY_TAR: &[u8] = &[0; 1024];
 pub(super) async fn ensure_image(host: &SwarmHost) -> CliResult<String> {
     let path = format!("/images/{IMAGE}/json");
     if host.docker.get(&path).finish().await.is_err() {
-        let import = host.docker.post("/images/create").queries([("fromSrc", "-"), ("repo", IMAGE)]);
+        let import =
+            host.docker.post("/images/create").queries([("fromSrc", "-"), ("repo", IMAGE)]);
         import.body("application/x-tar", EMPTY_TAR).finish().await?;
     }
-    Ok(read::<Value>(&host.docker, &path).await?["Id"].as_str().ok_or("the engine reports an image without an id")?.to_owned())
+    Ok(read::<Value>(&host.docker, &path).await?["Id"]
+        .as_str()
+        .ok_or("the engine reports an image without an id")?
+        .to_owned())
 }
 
 /// Returns what a helper must mount to run a program of its host.
 pub(super) async fn program_directories(host: &SwarmHost) -> CliResult<Vec<String>> {
-    let directories = host.host.run("for path in /bin /lib /lib64 /usr; do [ ! -d $path ] || echo $path; done").await?;
+    let directories = host
+        .host
+        .run("for path in /bin /lib /lib64 /usr; do [ ! -d $path ] || echo $path; done")
+        .await?;
     Ok(directories.lines().map(str::to_owned).collect())
 }
 
 pub(super) async fn remove_secret_reader(local: &SwarmHost) -> CliResult {
     let path = format!("/services/{SECRET_READER}");
-    retry("remove the service that reads the secrets", async || ensure_deleted(local.docker.delete(&path)).await).await
+    retry("remove the service that reads the secrets", async || {
+        ensure_deleted(local.docker.delete(&path)).await
+    })
+    .await
 }
 
-/// Deletes no volume. Afterwards nothing keeps Docker from deleting the anonymous volumes of its old tasks.
+/// Deletes no volume. Afterwards nothing keeps Docker from deleting the anonymous volumes of its
+/// old tasks.
 pub(super) async fn remove_helpers(hosts: &SwarmHosts) -> CliResult {
     if hosts.local().docker_info().await?.swarm.control_available {
         remove_secret_reader(hosts.local()).await?;
     }
-    on_each(hosts.iter(), async |host| retry("remove the helper containers", async || remove_from(host).await).await).await.map(drop)
+    on_each(hosts.iter(), async |host| {
+        retry("remove the helper containers", async || remove_from(host).await).await
+    })
+    .await
+    .map(drop)
 }
 
 pub(super) async fn remove_from(host: &SwarmHost) -> CliResult {
     for container in list_containers(host).await? {
-        if container.labels.contains_key(HELPER_LABEL) && container.name().starts_with("swarm-adopt-") {
-            ensure_deleted(host.docker.delete(&format!("/containers/{}", container.id)).query("force", "1")).await?;
+        if container.labels.contains_key(HELPER_LABEL)
+            && container.name().starts_with("swarm-adopt-")
+        {
+            ensure_deleted(
+                host.docker.delete(&format!("/containers/{}", container.id)).query("force", "1"),
+            )
+            .await?;
         }
     }
     ensure_deleted(host.docker.delete(&format!("/images/{IMAGE}"))).await

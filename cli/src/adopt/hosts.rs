@@ -1,7 +1,7 @@
 //! Reaches the hosts of Docker's swarm: this one directly, and the others through ssh.
 //!
-//! A node chooses its own host name and can claim any address. So a host name never becomes a destination, and the engine behind each
-//! destination must report the expected node id.
+//! A node chooses its own host name and can claim any address. So a host name never becomes a
+//! destination, and the engine behind each destination must report the expected node id.
 
 use crate::cli::decode;
 use crate::error::{CliError, CliResult};
@@ -67,17 +67,24 @@ impl SwarmHosts {
         let local = Host::local();
         let info: EngineInfo = read(local.engine(), "/info").await.map_err(|error| {
             // The client's own message names the agent.
-            CliError::new(error.to_string().replace("swarm-agent", "docker")).context("`swarm adopt` needs the dockerd of this host")
+            CliError::new(error.to_string().replace("swarm-agent", "docker"))
+                .context("`swarm adopt` needs the dockerd of this host")
         })?;
         if info.swarm.local_node_state == LocalNodeState::Locked {
             return Err("Docker's manager on this host is locked; run `docker swarm unlock`".into());
         }
         if !info.swarm.control_available {
-            return Err("this host is not a manager of a Docker swarm; run `swarm adopt` on one".into());
+            return Err(
+                "this host is not a manager of a Docker swarm; run `swarm adopt` on one".into()
+            );
         }
         let mut nodes: Vec<Node> = read(local.engine(), "/nodes").await?;
         nodes.sort_by_key(|node| {
-            (node.id.as_str() != info.swarm.node_id, node.spec.role == Role::Worker, node.description.hostname.clone())
+            (
+                node.id.as_str() != info.swarm.node_id,
+                node.spec.role == Role::Worker,
+                node.description.hostname.clone(),
+            )
         });
         Self::reconnect(flags, &collect(nodes.iter().map(|node| describe_node(node, known)))?).await
     }
@@ -90,7 +97,8 @@ impl SwarmHosts {
         let remote = collect(Host::connect_all(remote).await.into_iter().map(|host| Ok(host?)));
         let remote = remote.map_err(|error| format!("{error}\n{}", ssh_advice()))?;
         let hosts = std::iter::once(Host::local()).chain(remote).zip(records);
-        collect(for_each_host(hosts, |(host, record)| SwarmHost::verify(host, record)).await).map(Self)
+        collect(for_each_host(hosts, |(host, record)| SwarmHost::verify(host, record)).await)
+            .map(Self)
     }
 
     pub(super) fn local(&self) -> &SwarmHost {
@@ -118,11 +126,16 @@ impl SwarmHosts {
 impl SwarmHost {
     async fn verify(host: Host, mut record: HostRecord) -> CliResult<Self> {
         let host = host.with_name(&record.hostname);
-        let info: EngineInfo = read(host.engine(), "/info").await.map_err(|error| error.context(&record.hostname))?;
+        let info: EngineInfo =
+            read(host.engine(), "/info").await.map_err(|error| error.context(&record.hostname))?;
         let id = record.docker_node_id;
-        let has_left = info.swarm.node_id.is_empty() && !info.id.is_empty() && info.id == record.engine_id;
+        let has_left =
+            info.swarm.node_id.is_empty() && !info.id.is_empty() && info.id == record.engine_id;
         if info.swarm.node_id != id.as_str() && !has_left {
-            let problem = format!("{} is not Docker's node {id}; name its host with --ssh {id}=DESTINATION", record.destination);
+            let problem = format!(
+                "{} is not Docker's node {id}; name its host with --ssh {id}=DESTINATION",
+                record.destination
+            );
             return Err(host.error(problem).into());
         }
         record.engine_id = info.id;
@@ -145,14 +158,25 @@ impl SwarmHost {
     /// Reads a JSON file below dockerd's data directory, for the few facts that its API omits.
     pub(super) async fn read_engine_file<T: DeserializeOwned>(&self, path: &str) -> CliResult<T> {
         let path = format!("{}/{path}", self.docker_info().await?.docker_root_dir);
-        decode(self.host.run(&format!("cat -- {}", swarm_hosts::quote(&path))).await?.as_bytes()).map_err(|error| error.context(&path))
+        decode(self.host.run(&format!("cat -- {}", swarm_hosts::quote(&path))).await?.as_bytes())
+            .map_err(|error| error.context(&path))
     }
 
     /// Bounds a step, and names this host in its error.
-    pub(super) async fn run_step<T>(&self, step: impl Future<Output = CliResult<T>>) -> CliResult<T> {
-        let result = timeout(STEP_TIMEOUT, step).await.unwrap_or_else(|_| Err("the host does not respond".into()));
-        result
-            .map_err(|error| if error.to_string().starts_with(&format!("{}: ", self.name())) { error } else { error.context(self.name()) })
+    pub(super) async fn run_step<T>(
+        &self,
+        step: impl Future<Output = CliResult<T>>,
+    ) -> CliResult<T> {
+        let result = timeout(STEP_TIMEOUT, step)
+            .await
+            .unwrap_or_else(|_| Err("the host does not respond".into()));
+        result.map_err(|error| {
+            if error.to_string().starts_with(&format!("{}: ", self.name())) {
+                error
+            } else {
+                error.context(self.name())
+            }
+        })
     }
 }
 
@@ -172,16 +196,23 @@ pub(super) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Cl
 
 fn collect<T>(results: impl IntoIterator<Item = CliResult<T>>) -> CliResult<Vec<T>> {
     let mut errors = Vec::new();
-    let values = results.into_iter().filter_map(|result| result.map_err(|error| errors.push(error)).ok()).collect();
+    let values = results
+        .into_iter()
+        .filter_map(|result| result.map_err(|error| errors.push(error)).ok())
+        .collect();
     CliError::join(errors).map(|()| values)
 }
 
 fn describe_node(node: &Node, known: &[HostRecord]) -> CliResult<HostRecord> {
     let id = node.id;
-    let hostname = node.description.hostname.replace(|letter: char| !letter.is_ascii_graphic(), "?");
+    let hostname =
+        node.description.hostname.replace(|letter: char| !letter.is_ascii_graphic(), "?");
     if node.status.state == NodeState::Down {
         let ours = if known.is_empty() { "" } else { ", and with `swarm node rm`" };
-        return Err(format!("{hostname}: the node is down; start it, or remove it with `docker node rm {id}`{ours}").into());
+        return Err(format!(
+            "{hostname}: the node is down; start it, or remove it with `docker node rm {id}`{ours}"
+        )
+        .into());
     }
     // The status of a manager often has the address 0.0.0.0.
     let manager_host = node.manager_status.as_ref().and_then(|status| status.addr.rsplit_once(':'));
@@ -191,7 +222,11 @@ fn describe_node(node: &Node, known: &[HostRecord]) -> CliResult<HostRecord> {
         (None, Ok(IpAddr::V6(ip))) => format!("[{ip}]"),
         (None, Err(_)) => String::new(),
     };
-    let destination = known.iter().find(|record| record.docker_node_id == id).map_or(&address, |record| &record.destination).clone();
+    let destination = known
+        .iter()
+        .find(|record| record.docker_node_id == id)
+        .map_or(&address, |record| &record.destination)
+        .clone();
     Ok(HostRecord {
         docker_node_id: id,
         hostname,
@@ -206,7 +241,9 @@ impl SshFlags {
     /// Applies the flags to the records.
     fn choose_destinations(&self, records: &mut [HostRecord]) -> CliResult<Vec<Destination>> {
         let with_user = |host: &str| match &self.ssh_user {
-            Some(user) if !host.contains('@') => format!("{user}@{}", host.trim_start_matches("ssh://")),
+            Some(user) if !host.contains('@') => {
+                format!("{user}@{}", host.trim_start_matches("ssh://"))
+            }
             _ => host.to_owned(),
         };
         for record in records.iter_mut().filter(|_| self.ssh_user.is_some()) {
@@ -215,17 +252,25 @@ impl SshFlags {
             }
         }
         for flag in &self.ssh {
-            let invalid = |problem: &str| CliError::flags(format!("invalid --ssh {flag:?}: {problem}"));
-            let (node, destination) = flag.split_once('=').ok_or_else(|| invalid("expected NODE=DESTINATION"))?;
-            let mut named = records.iter_mut().filter(|record| record.hostname == node || record.docker_node_id.as_str() == node);
+            let invalid =
+                |problem: &str| CliError::flags(format!("invalid --ssh {flag:?}: {problem}"));
+            let (node, destination) =
+                flag.split_once('=').ok_or_else(|| invalid("expected NODE=DESTINATION"))?;
+            let mut named = records
+                .iter_mut()
+                .filter(|record| record.hostname == node || record.docker_node_id.as_str() == node);
             match (named.next(), named.next()) {
                 (Some(record), None) => record.destination = with_user(destination),
-                (None, _) => return Err(invalid("Docker's swarm has no node with this host name or id")),
+                (None, _) => {
+                    return Err(invalid("Docker's swarm has no node with this host name or id"));
+                }
                 _ => return Err(invalid("several nodes have this name; use the id")),
             }
         }
         collect(records.iter().map(|HostRecord { hostname, destination, .. }| {
-            destination.parse().map_err(|error| format!("{hostname}: {error}; see --ssh-user and --ssh").into())
+            destination
+                .parse()
+                .map_err(|error| format!("{hostname}: {error}; see --ssh-user and --ssh").into())
         }))
     }
 }
@@ -255,8 +300,13 @@ mod tests {
             engine_id: String::new(),
         };
         let mut records: Vec<_> = (1..).zip(hostnames).map(record).collect();
-        let flags = SshFlags { ssh_user: user.map(Into::into), ssh: ssh.iter().map(ToString::to_string).collect() };
-        flags.choose_destinations(&mut records).map_or_else(|error| error.to_string(), |all| format!("{} {}", all[0], all[1]))
+        let flags = SshFlags {
+            ssh_user: user.map(Into::into),
+            ssh: ssh.iter().map(ToString::to_string).collect(),
+        };
+        flags
+            .choose_destinations(&mut records)
+            .map_or_else(|error| error.to_string(), |all| format!("{} {}", all[0], all[1]))
     }
 
     #[test]

@@ -11,9 +11,14 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use swarm_adopt::{Choices, DockerTask, EngineInventory, EngineVolume, HELPER_LABEL, Inventory, Plan, plan_adoption, transfer::Side};
+use swarm_adopt::{
+    Choices, DockerTask, EngineInventory, EngineVolume, HELPER_LABEL, Inventory, Plan,
+    plan_adoption, transfer::Side,
+};
 use swarm_client::Client;
-use swarm_types::{Availability, Config, Network, RegistryAuth, SCOPE_SWARM, Swarm, validate::ImageReference};
+use swarm_types::{
+    Availability, Config, Network, RegistryAuth, SCOPE_SWARM, Swarm, validate::ImageReference,
+};
 
 /// An image stays unpinned if its registry needs longer.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,13 +39,24 @@ pub(crate) struct ChoiceFlags {
 
 fn parse_pair(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').filter(|(name, value)| !name.is_empty() && !value.is_empty());
-    pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or_else(|| "expected two names with = between them".to_owned())
+    pair.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .ok_or_else(|| "expected two names with = between them".to_owned())
 }
 
-/// The services that have moved cause no blocker, and neither do the nodes that the adoption has paused.
-pub(super) async fn read_plan(cli: &Cli, hosts: &SwarmHosts, flags: &ChoiceFlags, adoption: &Adoption) -> CliResult<Plan> {
+/// The services that have moved cause no blocker, and neither do the nodes that the adoption has
+/// paused.
+pub(super) async fn read_plan(
+    cli: &Cli,
+    hosts: &SwarmHosts,
+    flags: &ChoiceFlags,
+    adoption: &Adoption,
+) -> CliResult<Plan> {
     let choices = Choices {
-        secret_files: flags.secret_file.iter().map(|(name, file)| (name.clone(), file.into())).collect(),
+        secret_files: flags
+            .secret_file
+            .iter()
+            .map(|(name, file)| (name.clone(), file.into()))
+            .collect(),
         volume_nodes: flags.volume_node.iter().cloned().collect(),
         renew_anonymous_volumes: flags.renew_anonymous_volumes.iter().cloned().collect(),
     };
@@ -48,13 +64,22 @@ pub(super) async fn read_plan(cli: &Cli, hosts: &SwarmHosts, flags: &ChoiceFlags
         secrets::read_file(file)?;
     }
     let mut inventory = hosts.local().run_step(read_manager(hosts.local())).await?;
-    for node in inventory.nodes.iter_mut().filter(|node| node.spec.availability == Availability::Pause) {
-        let earlier = adoption.pauses.get(&Side::Docker).and_then(|pause| pause.availabilities.get(&node.id));
+    for node in
+        inventory.nodes.iter_mut().filter(|node| node.spec.availability == Availability::Pause)
+    {
+        let earlier =
+            adoption.pauses.get(&Side::Docker).and_then(|pause| pause.availabilities.get(&node.id));
         node.spec.availability = earlier.copied().unwrap_or(Availability::Pause);
     }
-    let images: BTreeSet<&str> =
-        inventory.services.iter().filter_map(|service| service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].as_str()).collect();
-    let engines = on_each(hosts.iter(), async |host| Ok((host.record.docker_node_id, read_engine(&host.docker, &images).await?))).await?;
+    let images: BTreeSet<&str> = inventory
+        .services
+        .iter()
+        .filter_map(|service| service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].as_str())
+        .collect();
+    let engines = on_each(hosts.iter(), async |host| {
+        Ok((host.record.docker_node_id, read_engine(&host.docker, &images).await?))
+    })
+    .await?;
     let mut logins = BTreeMap::new();
     for image in images {
         logins.extend(credentials::for_image(image, cli)?.map(|login| (image.to_owned(), login)));
@@ -93,10 +118,20 @@ async fn read_networks(docker: &Client, services: &[Value]) -> CliResult<Vec<Net
     let mut networks: Vec<Network> = read(docker, "/networks").await?;
     networks.retain(|network| network.scope == SCOPE_SWARM);
     // The list lacks the ids that the swarm has for `host` and `bridge`.
-    let lists = services.iter().flat_map(|service| [&service["Spec"]["Networks"], &service["Spec"]["TaskTemplate"]["Networks"]]);
-    for id in lists.filter_map(Value::as_array).flatten().filter_map(|attachment| attachment["Target"].as_str()) {
+    let lists = services.iter().flat_map(|service| {
+        [&service["Spec"]["Networks"], &service["Spec"]["TaskTemplate"]["Networks"]]
+    });
+    for id in lists
+        .filter_map(Value::as_array)
+        .flatten()
+        .filter_map(|attachment| attachment["Target"].as_str())
+    {
         if !networks.iter().any(|network| network.id == id) {
-            networks.extend(find(docker, &format!("/networks/{id}")).await?.map(|network| Network { id: id.to_owned(), ..network }));
+            networks.extend(
+                find(docker, &format!("/networks/{id}"))
+                    .await?
+                    .map(|network| Network { id: id.to_owned(), ..network }),
+            );
         }
     }
     Ok(networks)
@@ -124,10 +159,17 @@ async fn read_engine(docker: &Client, images: &BTreeSet<&str>) -> CliResult<Engi
     }
     let mut image_ids = BTreeMap::new();
     for name in images.iter().filter(|name| is_unpinned(name)) {
-        image_ids
-            .extend(find::<InspectedImage>(docker, &format!("/images/{name}/json")).await?.map(|image| ((*name).to_owned(), image.id)));
+        image_ids.extend(
+            find::<InspectedImage>(docker, &format!("/images/{name}/json"))
+                .await?
+                .map(|image| ((*name).to_owned(), image.id)),
+        );
     }
-    Ok(EngineInventory { containers, volumes: volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect(), image_ids })
+    Ok(EngineInventory {
+        containers,
+        volumes: volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect(),
+        image_ids,
+    })
 }
 
 fn is_unpinned(image: &str) -> bool {
@@ -140,28 +182,61 @@ async fn read_digests(
     inventory: &Inventory,
     logins: &BTreeMap<String, RegistryAuth>,
 ) -> CliResult<BTreeMap<(String, String), String>> {
-    let locate = |task: &DockerTask| Some(((task.image().to_owned(), inventory.container_of(task)?.image_id.clone()), task.node_id?));
-    let running: BTreeMap<_, _> =
-        inventory.tasks.iter().filter(|task| task.is_running() && is_unpinned(task.image())).filter_map(locate).collect();
+    let locate = |task: &DockerTask| {
+        Some((
+            (task.image().to_owned(), inventory.container_of(task)?.image_id.clone()),
+            task.node_id?,
+        ))
+    };
+    let running: BTreeMap<_, _> = inventory
+        .tasks
+        .iter()
+        .filter(|task| task.is_running() && is_unpinned(task.image()))
+        .filter_map(locate)
+        .collect();
     let queries = stream::iter(running).map(async |((name, id), node)| {
         let host = hosts.get(node)?;
-        let image = host.run_step(find(&host.docker, &format!("/images/{}/json", crate::query::escape(&id)))).await?;
-        let digest = confirm_digest(&hosts.local().docker, &name, image.unwrap_or_default(), logins.get(&name)).await;
+        let image = host
+            .run_step(find(&host.docker, &format!("/images/{}/json", crate::query::escape(&id))))
+            .await?;
+        let digest = confirm_digest(
+            &hosts.local().docker,
+            &name,
+            image.unwrap_or_default(),
+            logins.get(&name),
+        )
+        .await;
         Ok(digest.map(|digest| ((name, id), digest)))
     });
-    queries.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<CliResult<_>>>().await.into_iter().filter_map(Result::transpose).collect()
+    queries
+        .buffered(CONCURRENT_QUERIES_MAX)
+        .collect::<Vec<CliResult<_>>>()
+        .await
+        .into_iter()
+        .filter_map(Result::transpose)
+        .collect()
 }
 
 /// Asks the registry, because the containerd store also reports a digest for a local build.
-async fn confirm_digest(docker: &Client, name: &str, image: InspectedImage, login: Option<&RegistryAuth>) -> Option<String> {
+async fn confirm_digest(
+    docker: &Client,
+    name: &str,
+    image: InspectedImage,
+    login: Option<&RegistryAuth>,
+) -> Option<String> {
     let named = ImageReference::parse(name).ok()?;
     let mut pulled = image.repo_digests.iter().filter_map(|text| ImageReference::parse(text).ok());
-    let digest = pulled.find(|other| other.domain == named.domain && other.path == named.path)?.digest?;
-    let request =
-        docker.get(&format!("/distribution/{name}@{digest}/json")).header("X-Registry-Auth", login.map_or("", RegistryAuth::header));
-    let is_confirmed = matches!(tokio::time::timeout(REGISTRY_TIMEOUT, request.finish()).await, Ok(Ok(())));
+    let digest =
+        pulled.find(|other| other.domain == named.domain && other.path == named.path)?.digest?;
+    let request = docker
+        .get(&format!("/distribution/{name}@{digest}/json"))
+        .header("X-Registry-Auth", login.map_or("", RegistryAuth::header));
+    let is_confirmed =
+        matches!(tokio::time::timeout(REGISTRY_TIMEOUT, request.finish()).await, Ok(Ok(())));
     if !is_confirmed && digest != image.id {
-        warn(&format!("WARNING: the registry does not confirm the digest of {name}, so the new tasks may pull a newer image."));
+        warn(&format!(
+            "WARNING: the registry does not confirm the digest of {name}, so the new tasks may pull a newer image."
+        ));
     }
     is_confirmed.then_some(digest)
 }

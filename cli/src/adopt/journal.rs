@@ -1,4 +1,5 @@
-//! Records an adoption on the manager where it runs. A record precedes the change that it describes, and holds no secret.
+//! Records an adoption on the manager where it runs. A record precedes the change that it
+//! describes, and holds no secret.
 
 #![expect(clippy::disallowed_methods, reason = "the directory is private, which `open_in` checks")]
 
@@ -17,7 +18,8 @@ use swarm_files::beneath::{Directory, LinkPolicy};
 use swarm_files::{Durability, FileMode, ignore_not_found, remove_file, replace_file};
 use swarm_types::{Availability, NodeId, ServiceId};
 
-/// Lies outside the agent's directory, because the journal is older than our cluster and outlives it.
+/// Lies outside the agent's directory, because the journal is older than our cluster and outlives
+/// it.
 const DEFAULT_DIRECTORY: &str = "/var/lib/swarm-adopt";
 const FILE_NAME: &str = "journal.json";
 
@@ -26,7 +28,8 @@ const FILE_NAME: &str = "journal.json";
 pub(super) struct Adoption {
     pub(super) phase: Phase,
     pub(super) hosts: Vec<HostRecord>,
-    /// The digests of our cluster's objects as the adoption created them, without the services. Empty until the cluster is complete.
+    /// The digests of our cluster's objects as the adoption created them, without the services.
+    /// Empty until the cluster is complete.
     pub(super) baseline: BTreeMap<String, String>,
     /// The groups that have services in our cluster, in the order of their moves.
     pub(super) groups: Vec<GroupRecord>,
@@ -69,7 +72,8 @@ pub(super) struct GroupRecord {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum GroupState {
-    /// The other swarm runs no task of the group. While the group is in Docker, some of our services may be missing.
+    /// The other swarm runs no task of the group. While the group is in Docker, some of our
+    /// services may be missing.
     In(Side),
     MovingTo(Side),
 }
@@ -80,14 +84,26 @@ impl Adoption {
         read(&directory().join(FILE_NAME))
     }
 
-    pub(super) fn mark_unsettled(&mut self, side: Side, services: impl IntoIterator<Item = String>) {
+    pub(super) fn mark_unsettled(
+        &mut self,
+        side: Side,
+        services: impl IntoIterator<Item = String>,
+    ) {
         self.pauses.entry(side).or_default().unsettled_services.extend(services);
     }
 
     /// Accepts that the operator has removed the other hosts from Docker's swarm.
     pub(super) fn set_hosts(&mut self, hosts: Vec<HostRecord>) {
-        for lost in self.hosts.iter().map(|host| host.docker_node_id).filter(|id| hosts.iter().all(|host| host.docker_node_id != *id)) {
-            self.groups.iter_mut().flat_map(|group| &mut group.services).for_each(|service| service.lose_node(lost));
+        for lost in self
+            .hosts
+            .iter()
+            .map(|host| host.docker_node_id)
+            .filter(|id| hosts.iter().all(|host| host.docker_node_id != *id))
+        {
+            self.groups
+                .iter_mut()
+                .flat_map(|group| &mut group.services)
+                .for_each(|service| service.lose_node(lost));
         }
         self.hosts = hosts;
     }
@@ -112,13 +128,17 @@ impl Journal {
 
     fn open_in(directory: &Path) -> CliResult<Self> {
         let failed = |error| describe(directory, error);
-        let lock = Directory::ensure(directory, LinkPolicy::Protected, 0o700).and_then(|opened| opened.open_handle()).map_err(failed)?;
+        let lock = Directory::ensure(directory, LinkPolicy::Protected, 0o700)
+            .and_then(|opened| opened.open_handle())
+            .map_err(failed)?;
         let metadata = lock.metadata().map_err(failed)?;
         if metadata.uid() != rustix::process::geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
             return Err(describe(directory, "another user can write to this directory"));
         }
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
-            rustix::io::Errno::WOULDBLOCK => "another `swarm adopt` runs on this host: wait until it has ended".into(),
+            rustix::io::Errno::WOULDBLOCK => {
+                "another `swarm adopt` runs on this host: wait until it has ended".into()
+            }
             error => describe(directory, error),
         })?;
         let path = directory.join(FILE_NAME);
@@ -129,7 +149,8 @@ impl Journal {
     pub(super) fn commit(&mut self, change: impl FnOnce(&mut Adoption)) -> CliResult {
         change(&mut self.adoption);
         let text = serde_json::to_vec_pretty(&self.adoption).expect("the journal is plain JSON");
-        replace_file(&self.path, &text, FileMode::Private, Durability::Synced).map_err(|error| describe(&self.path, error))
+        replace_file(&self.path, &text, FileMode::Private, Durability::Synced)
+            .map_err(|error| describe(&self.path, error))
     }
 
     pub(super) fn delete(&mut self) -> CliResult {
@@ -139,7 +160,9 @@ impl Journal {
 }
 
 fn directory() -> PathBuf {
-    std::env::var_os("SWARM_ADOPT_DIR").filter(|path| !path.is_empty()).map_or_else(|| DEFAULT_DIRECTORY.into(), PathBuf::from)
+    std::env::var_os("SWARM_ADOPT_DIR")
+        .filter(|path| !path.is_empty())
+        .map_or_else(|| DEFAULT_DIRECTORY.into(), PathBuf::from)
 }
 
 fn read(path: &Path) -> CliResult<Adoption> {
@@ -164,7 +187,10 @@ mod tests {
         let mut journal = Journal::open_in(&directory).unwrap();
         journal.commit(|adoption| adoption.phase = Phase::Moved).unwrap();
         assert_eq!(journal.path.metadata().unwrap().mode() & 0o777, 0o600);
-        assert!(Journal::open_in(&directory).is_err_and(|error| error.to_string().starts_with("another `swarm adopt`")));
+        assert!(
+            Journal::open_in(&directory)
+                .is_err_and(|error| error.to_string().starts_with("another `swarm adopt`"))
+        );
         assert!(matches!(read(&journal.path).unwrap().phase, Phase::Moved));
         std::fs::write(&journal.path, "{").unwrap();
         assert!(read(&journal.path).is_err());

@@ -1,6 +1,7 @@
 //! `adopt`: moves a running Docker swarm into a cluster of ours on the same hosts.
 //!
-//! Both swarms run until `finish` or `undo`. The crate `swarm_adopt` decides, and this module reads and changes the hosts.
+//! Both swarms run until `finish` or `undo`. The crate `swarm_adopt` decides, and this module reads
+//! and changes the hosts.
 
 mod claim;
 mod cluster;

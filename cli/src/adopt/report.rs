@@ -9,16 +9,27 @@ use swarm_types::{NetworkCreate, Node, NodeId};
 
 pub(super) fn print_plan(plan: &Plan, node_actions: &BTreeMap<NodeId, String>) -> CliResult {
     let groups = || (1..).zip(&plan.groups);
-    let services = groups().flat_map(|(number, group)| group.services.iter().map(move |service| service_row(plan, number, service)));
-    let moving =
-        groups().flat_map(|(number, group)| group.containers.iter().map(move |container| container_row(plan, Some(number), container)));
-    let containers = moving.chain(plan.untouched_containers.iter().map(|container| container_row(plan, None, container)));
+    let services = groups().flat_map(|(number, group)| {
+        group.services.iter().map(move |service| service_row(plan, number, service))
+    });
+    let moving = groups().flat_map(|(number, group)| {
+        group.containers.iter().map(move |container| container_row(plan, Some(number), container))
+    });
+    let containers = moving.chain(
+        plan.untouched_containers.iter().map(|container| container_row(plan, None, container)),
+    );
     let sections = [
-        table(["NODE", "AVAILABILITY", "LABELS", "ACTION"], plan.nodes.iter().map(|node| node_row(node, node_actions.get(&node.id)))),
+        table(
+            ["NODE", "AVAILABILITY", "LABELS", "ACTION"],
+            plan.nodes.iter().map(|node| node_row(node, node_actions.get(&node.id))),
+        ),
         table(["NETWORK", "DRIVER", "ACTION"], plan.networks.iter().map(network_row)),
         table(["SECRET", "ACTION"], plan.secrets.iter().map(payload_row)),
         table(["CONFIG", "ACTION"], plan.configs.iter().map(payload_row)),
-        table(["VOLUME", "NODE", "ACTION"], plan.volumes.iter().map(|volume| volume_row(plan, volume))),
+        table(
+            ["VOLUME", "NODE", "ACTION"],
+            plan.volumes.iter().map(|volume| volume_row(plan, volume)),
+        ),
         table(["SERVICE", "GROUP", "TASKS", "ACTION", "INTERRUPTION"], services),
         table(["CONTAINER", "GROUP", "NODE", "ACTION", "INTERRUPTION"], containers),
         list("Notes", &plan.remarks.notes),
@@ -28,7 +39,10 @@ pub(super) fn print_plan(plan: &Plan, node_actions: &BTreeMap<NodeId, String>) -
 }
 
 pub(super) fn print_file_changes(changes: &BTreeSet<String>) -> CliResult {
-    print(&list("Put these changes into your stack files, or the next deploy reverts them", changes))
+    print(&list(
+        "Put these changes into your stack files, or the next deploy reverts them",
+        changes,
+    ))
 }
 
 pub(super) fn refuse_blockers(plan: &Plan) -> CliResult {
@@ -46,16 +60,28 @@ fn node_row(node: &Node, action: Option<&String>) -> [String; 4] {
 }
 
 fn network_row(network: &NetworkCreate) -> [String; 3] {
-    let subnets = join(network.ipam.iter().flat_map(|ipam| &ipam.config).map(|config| config.subnet.clone()));
-    [network.name.clone(), network.driver.clone(), if subnets.is_empty() { "copy".into() } else { format!("copy with {subnets}") }]
+    let subnets =
+        join(network.ipam.iter().flat_map(|ipam| &ipam.config).map(|config| config.subnet.clone()));
+    [
+        network.name.clone(),
+        network.driver.clone(),
+        if subnets.is_empty() { "copy".into() } else { format!("copy with {subnets}") },
+    ]
 }
 
 fn payload_row(payload: &PayloadPlan) -> [String; 2] {
-    [payload.spec.name.clone(), payload.file.as_ref().map_or("copy".into(), |file| format!("read from {}", file.display()))]
+    [
+        payload.spec.name.clone(),
+        payload.file.as_ref().map_or("copy".into(), |file| format!("read from {}", file.display())),
+    ]
 }
 
 fn volume_row(plan: &Plan, volume: &VolumePlan) -> [String; 3] {
-    let action = if volume.users.is_empty() { "keep, unused".into() } else { format!("keep for {}", join(volume.users.iter().cloned())) };
+    let action = if volume.users.is_empty() {
+        "keep, unused".into()
+    } else {
+        format!("keep for {}", join(volume.users.iter().cloned()))
+    };
     [volume.name.clone(), plan.hostname(volume.node), action]
 }
 
@@ -68,15 +94,19 @@ fn service_row(plan: &Plan, group: usize, service: &ServicePlan) -> [String; 5] 
     let start = if hosts.is_empty() { "start".into() } else { format!("start on {hosts}") };
     let (action, interruption) = match &service.handover {
         Handover::Overlap => (format!("{start}, then stop in Docker"), "none".into()),
-        Handover::StopFirst { reason } => (format!("stop in Docker, then {start}"), format!("one restart ({reason})")),
+        Handover::StopFirst { reason } => {
+            (format!("stop in Docker, then {start}"), format!("one restart ({reason})"))
+        }
         Handover::Idle => ("create without a task".into(), "none".into()),
     };
     [name, group.to_string(), service.running_tasks.to_string(), action, interruption]
 }
 
 fn container_row(plan: &Plan, group: Option<usize>, container: &ContainerPlan) -> [String; 5] {
-    let action = group.map_or("keep".into(), |_| format!("reconnect to {}", container.networks.join(", ")));
-    let interruption = if group.is_some() && container.is_running { "open connections end" } else { "none" };
+    let action =
+        group.map_or("keep".into(), |_| format!("reconnect to {}", container.networks.join(", ")));
+    let interruption =
+        if group.is_some() && container.is_running { "open connections end" } else { "none" };
     [
         container.name.clone(),
         group.map_or("-".into(), |number| number.to_string()),
@@ -92,7 +122,11 @@ fn join(texts: impl Iterator<Item = String>) -> String {
 
 fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let rows: String = rows.map(|row| row.map(|cell| one_line(&cell)).join("\t") + "\n").collect();
-    if rows.is_empty() { rows } else { align_tabs(&format!("{}\n{rows}", header.join("\t"))) + "\n" }
+    if rows.is_empty() {
+        rows
+    } else {
+        align_tabs(&format!("{}\n{rows}", header.join("\t"))) + "\n"
+    }
 }
 
 fn list(title: &str, items: &BTreeSet<String>) -> String {

@@ -45,7 +45,8 @@ pub(crate) struct AddArgs {
     /// Time that a problem or its end must last, or the period of a heartbeat (default 60s)
     #[arg(long, value_name = "duration", value_parser = values::duration_with_days)]
     after: Option<Nanos>,
-    /// Call the URL regularly and send it no alerts, so that an outside watcher notices a dead cluster
+    /// Call the URL regularly and send it no alerts, so that an outside watcher notices a dead
+    /// cluster
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     heartbeat: Option<bool>,
     /// Send only the problems of these stacks
@@ -85,17 +86,28 @@ pub(crate) async fn run(command: AlertCommand, invocation: &Invocation, cli: &Cl
 }
 
 async fn add(args: AddArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let [name, url] = &args.args[..] else { return Err(invocation.wrong_args("requires exactly 2 arguments")) };
+    let [name, url] = &args.args[..] else {
+        return Err(invocation.wrong_args("requires exactly 2 arguments"));
+    };
     let url = if url == "-" { read_url()? } else { url.clone() };
     let stacks = args.stack.into_iter().collect();
-    let request = AlertChannelCreate { url: ChannelUrl(url), stacks, after: args.after, heartbeat: args.heartbeat.unwrap_or_default() };
+    let request = AlertChannelCreate {
+        url: ChannelUrl(url),
+        stacks,
+        after: args.after,
+        heartbeat: args.heartbeat.unwrap_or_default(),
+    };
     cli.api.post_empty(&paths::add_alert_channel(name), Some(&request)).await?;
     print_line(name)
 }
 
 /// Keeps the token of the URL out of the shell's history.
 fn read_url() -> io::Result<String> {
-    let text = if io::stdin().is_terminal() { read_hidden_line("URL: ", io::stderr())? } else { io::read_to_string(io::stdin())? };
+    let text = if io::stdin().is_terminal() {
+        read_hidden_line("URL: ", io::stderr())?
+    } else {
+        io::read_to_string(io::stdin())?
+    };
     Ok(text.trim().to_owned())
 }
 
@@ -103,8 +115,14 @@ async fn silence(args: &SilenceArgs, invocation: &Invocation, cli: &Cli) -> CliR
     if args.args.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
-    let duration = args.duration.ok_or_else(|| invocation.flag_error("specify --for DURATION, because a silence always ends"))?;
+    let duration = args.duration.ok_or_else(|| {
+        invocation.flag_error("specify --for DURATION, because a silence always ends")
+    })?;
     let request = SilenceRequest { subject: args.args.concat(), duration };
     let silence: Silence = cli.api.post(paths::SILENCE_ALERTS, &request).await?;
-    print_line(&if duration == 0 { "The silence has ended.".to_owned() } else { show::describe_silence(&silence) })
+    print_line(&if duration == 0 {
+        "The silence has ended.".to_owned()
+    } else {
+        show::describe_silence(&silence)
+    })
 }

@@ -15,15 +15,28 @@ const FORMATS: Formats = Formats {
 
 /// The silences go to standard error, so that a script reads only the channels.
 pub(super) fn print_status(status: &AlertStatus, format: Option<&str>) -> CliResult {
-    let header =
-        Header::new([("Name", "NAME"), ("Kind", "KIND"), ("Host", "HOST"), ("Stacks", "STACKS"), ("After", "AFTER"), ("Error", "ERROR")]);
-    print_rows(&FORMATS, choose_format(format, "", false), false, &header, status.channels.iter().map(to_row))?;
+    let header = Header::new([
+        ("Name", "NAME"),
+        ("Kind", "KIND"),
+        ("Host", "HOST"),
+        ("Stacks", "STACKS"),
+        ("After", "AFTER"),
+        ("Error", "ERROR"),
+    ]);
+    print_rows(
+        &FORMATS,
+        choose_format(format, "", false),
+        false,
+        &header,
+        status.channels.iter().map(to_row),
+    )?;
     status.silences.iter().for_each(|silence| warn(&describe_silence(silence)));
     Ok(())
 }
 
 pub(super) fn describe_silence(Silence { subject, until }: &Silence) -> String {
-    let until = swarm_types::Timestamp::from_nanos(until.as_nanos() - until.as_nanos() % 1_000_000_000);
+    let until =
+        swarm_types::Timestamp::from_nanos(until.as_nanos() - until.as_nanos() % 1_000_000_000);
     if subject.is_empty() {
         format!("All alerts are silent until {until}.")
     } else {
@@ -32,7 +45,11 @@ pub(super) fn describe_silence(Silence { subject, until }: &Silence) -> String {
 }
 
 fn to_row(ChannelStatus { channel, failure }: &ChannelStatus) -> Row {
-    let stacks = if channel.stacks.is_empty() { "(all)".to_owned() } else { Vec::from_iter(channel.stacks.iter().cloned()).join(",") };
+    let stacks = if channel.stacks.is_empty() {
+        "(all)".to_owned()
+    } else {
+        Vec::from_iter(channel.stacks.iter().cloned()).join(",")
+    };
     Row::new("formatter.alertContext")
         .column("Name", channel.name.as_str())
         .column("Kind", channel.kind.as_str())

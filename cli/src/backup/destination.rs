@@ -27,7 +27,8 @@ impl Destination {
         let path = Path::new(target);
         match Directory::open(path, LinkPolicy::Protected) {
             Ok(_) => return Ok(Self { directory: path.to_owned(), file_name: None }),
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             Err(error) => return Err(error),
         }
         if target.ends_with('/') {
@@ -50,7 +51,8 @@ impl Destination {
         self.file_name.is_none()
     }
 
-    /// Each run opens the directory anew, because a disk may have been mounted there since the last one.
+    /// Each run opens the directory anew, because a disk may have been mounted there since the last
+    /// one.
     pub(super) fn open(&self) -> io::Result<OpenDestination<'_>> {
         let directory = Directory::open(&self.directory.join("."), LinkPolicy::Protected)?;
         Ok(OpenDestination { destination: self, directory })
@@ -64,16 +66,20 @@ pub(super) struct OpenDestination<'a> {
 }
 
 impl OpenDestination<'_> {
-    /// Creates a temporary file with mode 0600, and removes those of killed runs. A lock marks the file as in use.
+    /// Creates a temporary file with mode 0600, and removes those of killed runs. A lock marks the
+    /// file as in use.
     pub(super) fn create_partial_file(&self) -> io::Result<PartialFile> {
-        for name in self.list_files(|name| name.starts_with(PARTIAL_PREFIX) && name.ends_with(PARTIAL_SUFFIX))? {
+        for name in self
+            .list_files(|name| name.starts_with(PARTIAL_PREFIX) && name.ends_with(PARTIAL_SUFFIX))?
+        {
             // The file may belong to another user, which must not prevent this backup.
             let _ = self.remove_if_unlocked(&name);
         }
 
         loop {
             let partial = PartialFile::create(&self.directory, PARTIAL_PREFIX, PARTIAL_SUFFIX)?;
-            // On a file system without locks, other runs cannot lock the file either and leave it alone.
+            // On a file system without locks, other runs cannot lock the file either and leave it
+            // alone.
             let _ = flock(partial.file(), FlockOperation::LockExclusive);
             // Another run may have removed the file before it was locked.
             if partial.has_its_name()? {
@@ -83,10 +89,17 @@ impl OpenDestination<'_> {
     }
 
     /// Makes a complete file durable under its final path, and returns that path.
-    pub(super) fn publish_file(&self, partial: PartialFile, cluster: &ClusterId) -> io::Result<PathBuf> {
+    pub(super) fn publish_file(
+        &self,
+        partial: PartialFile,
+        cluster: &ClusterId,
+    ) -> io::Result<PathBuf> {
         let name = match &self.destination.file_name {
             Some(name) => name.clone(),
-            None => format!("swarm-{cluster}-{}.backup", jiff::Timestamp::now().strftime(TIME_FORMAT)).into(),
+            None => {
+                format!("swarm-{cluster}-{}.backup", jiff::Timestamp::now().strftime(TIME_FORMAT))
+                    .into()
+            }
         };
 
         partial.publish(&name)?;
@@ -94,8 +107,14 @@ impl OpenDestination<'_> {
         Ok(self.destination.directory.join(name))
     }
 
-    /// Keeps `saved` and the `keep - 1` backups before it. Later backups also stay, so two concurrent runs cannot remove both results.
-    pub(super) fn remove_old_backups(&self, cluster: &ClusterId, saved: &Path, keep: NonZeroUsize) -> io::Result<()> {
+    /// Keeps `saved` and the `keep - 1` backups before it. Later backups also stay, so two
+    /// concurrent runs cannot remove both results.
+    pub(super) fn remove_old_backups(
+        &self,
+        cluster: &ClusterId,
+        saved: &Path,
+        keep: NonZeroUsize,
+    ) -> io::Result<()> {
         let prefix = format!("swarm-{cluster}-");
         let mut backups = self.list_files(|name| {
             let time = name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(".backup"));

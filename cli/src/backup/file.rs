@@ -19,17 +19,27 @@ const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const DAMAGED: &str = "the backup is damaged or incomplete";
 
 /// Verifies, compresses and encrypts `stream`.
-pub(super) fn write_file(stream: impl BufRead, encryptor: Encryptor, file: &File) -> CliResult<BackupHeader> {
+pub(super) fn write_file(
+    stream: impl BufRead,
+    encryptor: Encryptor,
+    file: &File,
+) -> CliResult<BackupHeader> {
     let mut compressor = zstd::Encoder::new(encryptor.wrap_output(file)?, COMPRESSION_LEVEL)?;
     compressor.include_checksum(true)?;
-    let header = copy_and_verify(stream, &mut compressor, |mut line| BackupHeader::read_any_version(&mut line))?;
+    let header = copy_and_verify(stream, &mut compressor, |mut line| {
+        BackupHeader::read_any_version(&mut line)
+    })?;
     compressor.finish()?.finish()?;
     Ok(header)
 }
 
 /// Verifies a whole file in constant memory.
 pub(super) fn verify_file(path: &str, flags: &DecryptionFlags) -> CliResult<BackupHeader> {
-    copy_and_verify(BufReader::with_capacity(CHUNK_BYTES, open_file(path, flags)?), io::sink(), |mut line| BackupHeader::read(&mut line))
+    copy_and_verify(
+        BufReader::with_capacity(CHUNK_BYTES, open_file(path, flags)?),
+        io::sink(),
+        |mut line| BackupHeader::read(&mut line),
+    )
 }
 
 /// Verifies a whole file and returns its stream.
@@ -42,7 +52,10 @@ pub(crate) fn load_file(path: &str, flags: &DecryptionFlags) -> CliResult<Vec<u8
 /// The public key suffices to write a small file that expands without end.
 fn read_stream(input: impl Read, bytes_max: u64) -> CliResult<Vec<u8>> {
     let mut stream = Vec::new();
-    ReadLimit::new("the state in the backup", bytes_max).wrap(input).read_to_end(&mut stream).map_err(describe_read_error)?;
+    ReadLimit::new("the state in the backup", bytes_max)
+        .wrap(input)
+        .read_to_end(&mut stream)
+        .map_err(describe_read_error)?;
     Ok(stream)
 }
 
@@ -53,7 +66,11 @@ fn copy_and_verify(
     parse_header: fn(&[u8]) -> Result<BackupHeader, BackupHeaderError>,
 ) -> CliResult<BackupHeader> {
     let mut line = Vec::new();
-    stream.by_ref().take(CHUNK_BYTES as u64).read_until(b'\n', &mut line).map_err(describe_read_error)?;
+    stream
+        .by_ref()
+        .take(CHUNK_BYTES as u64)
+        .read_until(b'\n', &mut line)
+        .map_err(describe_read_error)?;
     let header = parse_header(&line).map_err(|error| error.to_string())?;
     output.write_all(&line)?;
     let mut tail = Vec::new();
@@ -72,16 +89,24 @@ fn copy_and_verify(
 
 /// Returns the stream of a file. A second thread decrypts while the caller's thread decompresses.
 fn open_file(path: &str, flags: &DecryptionFlags) -> CliResult<impl Read> {
-    let decryptor = Decryptor::new_buffered(BufReader::new(open_input(path)?)).map_err(|error| match error {
-        DecryptError::Io(error) if error.raw_os_error().is_some() => error.into(),
-        _ => CliError::new("the file is not a backup of a swarm, or it is damaged or incomplete"),
-    })?;
+    let decryptor = Decryptor::new_buffered(BufReader::new(open_input(path)?)).map_err(
+        |error| match error {
+            DecryptError::Io(error) if error.raw_os_error().is_some() => error.into(),
+            _ => {
+                CliError::new("the file is not a backup of a swarm, or it is damaged or incomplete")
+            }
+        },
+    )?;
     let identities = flags.load_identities(decryptor.is_scrypt())?;
-    let plaintext = decryptor.decrypt(identities.iter().map(|identity| identity.as_ref() as _)).map_err(|error| match error {
-        // age cannot distinguish a wrong key from a changed byte in the encrypted file key.
-        DecryptError::DecryptionFailed | DecryptError::NoMatchingKeys => format!("wrong passphrase or key, or {DAMAGED}"),
-        _ => DAMAGED.to_owned(),
-    })?;
+    let plaintext = decryptor
+        .decrypt(identities.iter().map(|identity| identity.as_ref() as _))
+        .map_err(|error| match error {
+            // age cannot distinguish a wrong key from a changed byte in the encrypted file key.
+            DecryptError::DecryptionFailed | DecryptError::NoMatchingKeys => {
+                format!("wrong passphrase or key, or {DAMAGED}")
+            }
+            _ => DAMAGED.to_owned(),
+        })?;
     let mut compressed = read_in_background(plaintext);
     if !compressed.fill_buf().map_err(describe_read_error)?.starts_with(&ZSTD_MAGIC) {
         return Err(BackupHeaderError::NotBackup.to_string().into());
@@ -105,9 +130,11 @@ fn read_in_background(mut input: impl Read + Send + 'static) -> ChunkReader {
     reader
 }
 
-/// Keeps the errors of the operating system and of the size limit. All errors of age and zstd mean the same to the operator.
+/// Keeps the errors of the operating system and of the size limit. All errors of age and zstd mean
+/// the same to the operator.
 fn describe_read_error(error: io::Error) -> CliError {
-    let is_about_size = matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::FileTooLarge);
+    let is_about_size =
+        matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::FileTooLarge);
     if error.raw_os_error().is_some() || is_about_size { error.into() } else { DAMAGED.into() }
 }
 
@@ -119,6 +146,9 @@ mod tests {
     fn a_stream_above_the_limit_is_not_reported_as_damage() {
         let error = read_stream(&[0; 11][..], 10).unwrap_err();
 
-        assert!(format!("{error:?}").contains("the state in the backup exceeds 10 bytes"), "{error:?}");
+        assert!(
+            format!("{error:?}").contains("the state in the backup exceeds 10 bytes"),
+            "{error:?}"
+        );
     }
 }

@@ -30,7 +30,10 @@ pub(super) fn run(args: &InspectArgs, invocation: &Invocation) -> CliResult {
         InspectFormat::Compact | InspectFormat::Indented => header_json,
         InspectFormat::Template(template) => {
             let value = json::parse(&header_json).map_err(|error| error.to_string())?;
-            template.missing_key(MissingKey::Error).render(&value).map_err(|error| format!("template parsing error: {error}"))?
+            template
+                .missing_key(MissingKey::Error)
+                .render(&value)
+                .map_err(|error| format!("template parsing error: {error}"))?
         }
     })
 }

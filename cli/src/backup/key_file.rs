@@ -8,14 +8,17 @@ use swarm_files::beneath::{Directory, LinkPolicy, open_input, read_input_text};
 use swarm_types::backup::BackupKey;
 
 pub(crate) fn read_key(path: &str) -> CliResult<BackupKey> {
-    let text = read_input_text(path).map_err(|error| format!("could not read the key file {path}: {error}"))?;
-    BackupKey::parse(&text).map_err(|error| CliError::new(format!("{path} is not a key file: {error}")))
+    let text = read_input_text(path)
+        .map_err(|error| format!("could not read the key file {path}: {error}"))?;
+    BackupKey::parse(&text)
+        .map_err(|error| CliError::new(format!("{path} is not a key file: {error}")))
 }
 
 /// Writes a random key durably, unless the path exists. Returns whether it has.
 pub(super) fn ensure_key_file(path: &str) -> CliResult<bool> {
     let describe = |error| CliError::new(format!("could not write the key file {path}: {error}"));
-    let (directory, name) = Directory::open_parent(Path::new(path), LinkPolicy::Protected).map_err(describe)?;
+    let (directory, name) =
+        Directory::open_parent(Path::new(path), LinkPolicy::Protected).map_err(describe)?;
     let mut file = match directory.create_file(name, 0o600) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(false),
         opened => opened.map_err(describe)?,

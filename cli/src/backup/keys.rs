@@ -7,7 +7,8 @@ use age::{Identity, IdentityFile, Recipient, scrypt};
 use std::io::{self, IsTerminal as _};
 use swarm_files::beneath::read_input_text;
 
-/// Takes 256 MiB and about a second. By default age measures the machine, so a busy machine would write a weak file.
+/// Takes 256 MiB and about a second. By default age measures the machine, so a busy machine would
+/// write a weak file.
 const WORK_FACTOR: u8 = 18;
 /// Takes 4 GiB. A file that demands more counts as damaged.
 const WORK_FACTOR_MAX: u8 = 22;
@@ -46,7 +47,8 @@ impl EncryptionFlags {
             recipients.extend(read_recipients(path)?);
         }
         if recipients.is_empty() {
-            let text = self.passphrase_file.as_deref().map_or_else(prompt_new_passphrase, read_text)?;
+            let text =
+                self.passphrase_file.as_deref().map_or_else(prompt_new_passphrase, read_text)?;
             let mut recipient = scrypt::Recipient::new(parse_passphrase(&text)?);
             recipient.set_work_factor(WORK_FACTOR);
             recipients.push(Box::new(recipient));
@@ -57,16 +59,29 @@ impl EncryptionFlags {
 
 impl DecryptionFlags {
     /// Prompts for a passphrase if the file needs one and no flag is set.
-    pub(super) fn load_identities(&self, needs_passphrase: bool) -> CliResult<Vec<Box<dyn Identity + Send + Sync>>> {
+    pub(super) fn load_identities(
+        &self,
+        needs_passphrase: bool,
+    ) -> CliResult<Vec<Box<dyn Identity + Send + Sync>>> {
         if let Some(path) = &self.identity {
             let file = IdentityFile::from_buffer(read_text(path)?.as_bytes()).ok();
-            return file.and_then(|file| file.into_identities().ok()).ok_or_else(|| format!("{path} is not an age identity file").into());
+            return file
+                .and_then(|file| file.into_identities().ok())
+                .ok_or_else(|| format!("{path} is not an age identity file").into());
         }
         let text = match &self.passphrase_file {
             Some(path) => read_text(path)?,
-            None if !needs_passphrase => return Err("the backup is encrypted to a key: use --identity".into()),
-            None if io::stdin().is_terminal() => read_hidden_line("Enter passphrase: ", io::stderr())?,
-            None => return Err("the backup is encrypted with a passphrase: use --passphrase-file".into()),
+            None if !needs_passphrase => {
+                return Err("the backup is encrypted to a key: use --identity".into());
+            }
+            None if io::stdin().is_terminal() => {
+                read_hidden_line("Enter passphrase: ", io::stderr())?
+            }
+            None => {
+                return Err(
+                    "the backup is encrypted with a passphrase: use --passphrase-file".into()
+                );
+            }
         };
         let mut identity = scrypt::Identity::new(parse_passphrase(&text)?);
         identity.set_max_work_factor(WORK_FACTOR_MAX);
@@ -78,10 +93,17 @@ fn read_recipients(path: &str) -> CliResult<Vec<Box<dyn Recipient>>> {
     let mut recipients = Vec::new();
     for (line, number) in read_text(path)?.lines().map(str::trim).zip(1..) {
         if !line.is_empty() && !line.starts_with('#') {
-            recipients.push(parse_recipient(line).map_err(|error| error.context(&format!("{path}:{number}")))?);
+            recipients.push(
+                parse_recipient(line)
+                    .map_err(|error| error.context(&format!("{path}:{number}")))?,
+            );
         }
     }
-    if recipients.is_empty() { Err(format!("{path} contains no public key").into()) } else { Ok(recipients) }
+    if recipients.is_empty() {
+        Err(format!("{path} contains no public key").into())
+    } else {
+        Ok(recipients)
+    }
 }
 
 /// The error omits `key`, because the operator may have passed a private key by mistake.
@@ -90,12 +112,17 @@ fn parse_recipient(key: &str) -> CliResult<Box<dyn Recipient>> {
     if let Ok(recipient) = key.parse::<age::pq::Recipient>() {
         return Ok(Box::new(recipient));
     }
-    Ok(Box::new(key.parse::<age::x25519::Recipient>().map_err(|_| "not an age public key (age1...)")?))
+    Ok(Box::new(
+        key.parse::<age::x25519::Recipient>().map_err(|_| "not an age public key (age1...)")?,
+    ))
 }
 
 fn prompt_new_passphrase() -> CliResult<String> {
     if !io::stdin().is_terminal() {
-        return Err("a backup is always encrypted: use --passphrase-file, --recipient or --recipients-file".into());
+        return Err(
+            "a backup is always encrypted: use --passphrase-file, --recipient or --recipients-file"
+                .into(),
+        );
     }
     let passphrase = read_hidden_line("Enter passphrase: ", io::stderr())?;
     if passphrase != read_hidden_line("Confirm passphrase: ", io::stderr())? {
@@ -105,7 +132,11 @@ fn prompt_new_passphrase() -> CliResult<String> {
 }
 
 fn parse_passphrase(text: &str) -> CliResult<SecretString> {
-    text.lines().next().filter(|line| !line.is_empty()).map(SecretString::from).ok_or_else(|| "the passphrase is empty".into())
+    text.lines()
+        .next()
+        .filter(|line| !line.is_empty())
+        .map(SecretString::from)
+        .ok_or_else(|| "the passphrase is empty".into())
 }
 
 fn read_text(path: &str) -> CliResult<String> {

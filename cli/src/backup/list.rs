@@ -11,7 +11,9 @@ use std::time::{Duration, SystemTime};
 use swarm_client::paths;
 use swarm_template::{Formats, Header, Row, human};
 use swarm_types::Timestamp;
-use swarm_types::backup_status::{BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus};
+use swarm_types::backup_status::{
+    BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus,
+};
 use swarm_types::schedule::format_duration;
 
 const SOURCE_FORMATS: Formats = Formats {
@@ -20,18 +22,26 @@ const SOURCE_FORMATS: Formats = Formats {
     raw_quiet: None,
     quiet: "{{.Name}}",
 };
-const SNAPSHOT_FORMATS: Formats =
-    Formats { table: "table {{.ID}}\t{{.Node}}\t{{.Time}}\t{{.Size}}\t{{.Added}}\t{{.Files}}", quiet: "{{.ID}}", ..SOURCE_FORMATS };
+const SNAPSHOT_FORMATS: Formats = Formats {
+    table: "table {{.ID}}\t{{.Node}}\t{{.Time}}\t{{.Size}}\t{{.Added}}\t{{.Files}}",
+    quiet: "{{.ID}}",
+    ..SOURCE_FORMATS
+};
 /// restic prints as many.
 const SHORT_ID_CHARS: usize = 8;
 
-pub(super) async fn run(ListFormatArgs { format, args }: &ListFormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn run(
+    ListFormatArgs { format, args }: &ListFormatArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     if args.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
     let format = choose_format(format.as_deref(), "", false);
     let name = args.concat();
-    let BackupListing { settings, sources } = cli.api.get(&format!("{}?name={}", paths::LIST_BACKUPS, escape(&name))).await?;
+    let BackupListing { settings, sources } =
+        cli.api.get(&format!("{}?name={}", paths::LIST_BACKUPS, escape(&name))).await?;
     let header = Header::new([
         ("ID", "ID"),
         ("Name", "NAME"),
@@ -48,7 +58,9 @@ pub(super) async fn run(ListFormatArgs { format, args }: &ListFormatArgs, invoca
         ("Status", "STATUS"),
     ]);
     if !name.is_empty() {
-        let rows = sources.iter().flat_map(|status| status.snapshots.iter().map(move |snapshot| to_snapshot_row(status, snapshot)));
+        let rows = sources.iter().flat_map(|status| {
+            status.snapshots.iter().map(move |snapshot| to_snapshot_row(status, snapshot))
+        });
         return print_rows(&SNAPSHOT_FORMATS, format, false, &header, rows);
     }
     print_rows(&SOURCE_FORMATS, format, false, &header, sources.iter().map(to_source_row))?;
@@ -59,13 +71,16 @@ pub(super) async fn run(ListFormatArgs { format, args }: &ListFormatArgs, invoca
 }
 
 fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {
-    let Some(BackupSettingsStatus { url, keep, min_age, next_run_at: Some(next), .. }) = settings else {
+    let Some(BackupSettingsStatus { url, keep, min_age, next_run_at: Some(next), .. }) = settings
+    else {
         return "The swarm takes no backups. See 'swarm backup enable --help'.".to_owned();
     };
     let target = if url.is_empty() { url } else { format!(" to {url}") };
     let floor = match min_age {
         None | Some(0) => String::new(),
-        Some(nanos) => format!(" No snapshot expires within {}.", format_duration(Duration::from_nanos(nanos))),
+        Some(nanos) => {
+            format!(" No snapshot expires within {}.", format_duration(Duration::from_nanos(nanos)))
+        }
     };
     format!("The next backup{target} starts at {}, and keeps {keep}.{floor}", to_seconds_text(next))
 }
@@ -74,13 +89,27 @@ fn to_source_row(status: &BackupSourceStatus) -> Row {
     let BackupSourceStatus { condition, reason, .. } = status;
     let format_age = |time| ago(time, Timestamp::from_system(SystemTime::now()));
     to_common_row(status, status.snapshots.first())
-        .column("LastBackup", status.snapshots.first().map_or_else(|| "never".to_owned(), |newest| format_age(newest.time)))
+        .column(
+            "LastBackup",
+            status
+                .snapshots
+                .first()
+                .map_or_else(|| "never".to_owned(), |newest| format_age(newest.time)),
+        )
         .column("Snapshots", status.snapshot_count.to_string())
         .column("Verified", status.verified_at.map(format_age).unwrap_or_default())
-        .column("Status", if reason.is_empty() { condition.to_string() } else { format!("{condition}: {reason}") })
+        .column(
+            "Status",
+            if reason.is_empty() {
+                condition.to_string()
+            } else {
+                format!("{condition}: {reason}")
+            },
+        )
 }
 
-/// The time keeps its fraction, because `--at` with a rounded time would select the snapshot before.
+/// The time keeps its fraction, because `--at` with a rounded time would select the snapshot
+/// before.
 fn to_snapshot_row(status: &BackupSourceStatus, snapshot: &BackupSnapshotStatus) -> Row {
     to_common_row(status, Some(snapshot))
         .column("ID", String::from_iter(snapshot.id.chars().take(SHORT_ID_CHARS)))
@@ -88,14 +117,20 @@ fn to_snapshot_row(status: &BackupSourceStatus, snapshot: &BackupSnapshotStatus)
         .column("Files", snapshot.files.to_string())
 }
 
-fn to_common_row(BackupSourceStatus { source, repository, .. }: &BackupSourceStatus, snapshot: Option<&BackupSnapshotStatus>) -> Row {
+fn to_common_row(
+    BackupSourceStatus { source, repository, .. }: &BackupSourceStatus,
+    snapshot: Option<&BackupSnapshotStatus>,
+) -> Row {
     Row::new("formatter.backupContext")
         .column("Name", source.name.as_str())
         .column("Kind", source.kind.as_str())
         .column("Node", source.node.as_str())
         .column("Repository", repository.as_str())
         .column("Size", snapshot.map(|snapshot| format_size(snapshot.bytes)).unwrap_or_default())
-        .column("Added", snapshot.map(|snapshot| format_size(snapshot.added_bytes)).unwrap_or_default())
+        .column(
+            "Added",
+            snapshot.map(|snapshot| format_size(snapshot.added_bytes)).unwrap_or_default(),
+        )
 }
 
 pub(super) fn format_size(bytes: u64) -> String {

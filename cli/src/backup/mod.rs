@@ -1,7 +1,9 @@
-//! The `backup` commands, and the format of backup files. The managers take the backups to a bucket or a directory.
+//! The `backup` commands, and the format of backup files. The managers take the backups to a bucket
+//! or a directory.
 //!
-//! A file holds the stream of [`swarm_types::backup`], compressed with zstd and then encrypted with age. `age -d | zstd -d` opens it. The
-//! stream contains secrets, so the CLI never writes it to disk unencrypted.
+//! A file holds the stream of [`swarm_types::backup`], compressed with zstd and then encrypted with
+//! age. `age -d | zstd -d` opens it. The stream contains secrets, so the CLI never writes it to
+//! disk unencrypted.
 
 mod chunk_reader;
 mod destination;
@@ -73,7 +75,8 @@ pub(crate) async fn run(args: &BackupArgs, invocation: &Invocation, cli: &Cli) -
     match &args.command {
         Some(BackupCommand::Accept(PositionalArgs { args })) => {
             invocation.at_least_one_arg(args)?;
-            let selection = BackupSelection { names: args.iter().cloned().collect(), stack: String::new() };
+            let selection =
+                BackupSelection { names: args.iter().cloned().collect(), stack: String::new() };
             cli.api.post_empty(paths::ACCEPT_BACKUP_LOSS, Some(&selection)).await?;
             print_line(&args.join("\n"))
         }

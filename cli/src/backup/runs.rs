@@ -1,4 +1,5 @@
-//! `backup run` and `backup verify`: start a run and follow it. The run continues without the client.
+//! `backup run` and `backup verify`: start a run and follow it. The run continues without the
+//! client.
 
 use super::list::format_size;
 use crate::cli::Cli;
@@ -9,7 +10,9 @@ use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
 use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_types::BackupRunId;
-use swarm_types::backup_status::{BackupRunStatus, BackupSelection, BackupStepState, BackupStepStatus, StartedBackupRun};
+use swarm_types::backup_status::{
+    BackupRunStatus, BackupSelection, BackupStepState, BackupStepStatus, StartedBackupRun,
+};
 
 /// Covers an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -31,17 +34,29 @@ pub(super) struct RunArgs {
 
 /// `path` is that of a backup or of a verification.
 pub(super) async fn start(path: &str, args: &RunArgs, cli: &Cli) -> CliResult {
-    let selection = BackupSelection { names: args.names.iter().cloned().collect(), stack: args.stack.clone().unwrap_or_default() };
+    let selection = BackupSelection {
+        names: args.names.iter().cloned().collect(),
+        stack: args.stack.clone().unwrap_or_default(),
+    };
     let StartedBackupRun { id } = cli.api.post(path, &selection).await?;
     if args.detach.unwrap_or_default() {
         return print_line(id.as_str());
     }
     let run = follow_run(id, args.quiet.unwrap_or_default(), cli).await?;
     run.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
-    let (noun, success) =
-        if run.is_verification { ("verification", "The backups are intact.") } else { ("backup", "The backup is complete.") };
+    let (noun, success) = if run.is_verification {
+        ("verification", "The backups are intact.")
+    } else {
+        ("backup", "The backup is complete.")
+    };
     let failed = run.steps.iter().filter(|step| step.state != BackupStepState::Succeeded);
-    CliError::join(failed.map(|step| CliError::new(format!("the {noun} of {} failed: {}", step.source, step.error))).collect())?;
+    CliError::join(
+        failed
+            .map(|step| {
+                CliError::new(format!("the {noun} of {} failed: {}", step.source, step.error))
+            })
+            .collect(),
+    )?;
     print_line(success)
 }
 
@@ -66,8 +81,16 @@ async fn follow_run(id: BackupRunId, is_quiet: bool, cli: &Cli) -> CliResult<Bac
 async fn fetch_run(id: BackupRunId, cli: &Cli) -> CliResult<BackupRunStatus> {
     let started = Instant::now();
     loop {
-        match cli.api.get::<Vec<BackupRunStatus>>(&format!("{}?id={id}", paths::LIST_BACKUP_RUNS)).await {
-            Ok(mut runs) => return runs.pop().ok_or_else(|| "the swarm no longer lists the run: see `swarm backup ls`".into()),
+        match cli
+            .api
+            .get::<Vec<BackupRunStatus>>(&format!("{}?id={id}", paths::LIST_BACKUP_RUNS))
+            .await
+        {
+            Ok(mut runs) => {
+                return runs.pop().ok_or_else(|| {
+                    "the swarm no longer lists the run: see `swarm backup ls`".into()
+                });
+            }
             Err(_) if started.elapsed() < OUTAGE_MAX => tokio::time::sleep(POLL_INTERVAL).await,
             Err(error) => {
                 warn("The run continues in the cluster. Run 'swarm backup ls' to see its outcome.");
@@ -78,7 +101,8 @@ async fn fetch_run(id: BackupRunId, cli: &Cli) -> CliResult<BackupRunStatus> {
 }
 
 fn describe_step(step: &BackupStepStatus, is_verification: bool) -> Option<ProgressMessage> {
-    let [done, total, added] = [step.done_bytes, step.total_bytes, step.added_bytes].map(format_size);
+    let [done, total, added] =
+        [step.done_bytes, step.total_bytes, step.added_bytes].map(format_size);
     let verb = if is_verification { "reading" } else { "saving" };
     let text = match step.state {
         BackupStepState::Waiting => return None,
@@ -89,6 +113,15 @@ fn describe_step(step: &BackupStepStatus, is_verification: bool) -> Option<Progr
         BackupStepState::Succeeded => format!("saved {total} ({added} new)"),
         BackupStepState::Failed => "failed".to_owned(),
     };
-    let id = if step.source.node_id.is_some() { step.source.to_string() } else { step.source.name.clone() };
-    Some(ProgressMessage::Line { id, text, bar: (step.state == BackupStepState::Running).then_some((step.done_bytes, step.total_bytes)) })
+    let id = if step.source.node_id.is_some() {
+        step.source.to_string()
+    } else {
+        step.source.name.clone()
+    };
+    Some(ProgressMessage::Line {
+        id,
+        text,
+        bar: (step.state == BackupStepState::Running)
+            .then_some((step.done_bytes, step.total_bytes)),
+    })
 }

@@ -25,7 +25,8 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 /// Compression and encryption yield the CPU to the manager and to the tasks.
 const NICENESS: i32 = 10;
-/// A periodic backup that failed, for example before the first election after a boot, does not wait for a whole period.
+/// A periodic backup that failed, for example before the first election after a boot, does not wait
+/// for a whole period.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Much longer than an election. A backup fails if the daemon sends nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,13 +57,19 @@ fn parse_keep(text: &str) -> Result<NonZeroUsize, &'static str> {
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
     let nanos = duration(text)?;
-    if nanos > 0 { Ok(Duration::from_nanos(nanos.unsigned_abs())) } else { Err("duration must be positive".into()) }
+    if nanos > 0 {
+        Ok(Duration::from_nanos(nanos.unsigned_abs()))
+    } else {
+        Err("duration must be positive".into())
+    }
 }
 
 pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let target = invocation.one_arg(&args.args)?;
     if is_target_url(target) {
-        return Err(CliError::new(format!("{target} is not a file: run `swarm backup enable {target} --key-file FILE`")));
+        return Err(CliError::new(format!(
+            "{target} is not a file: run `swarm backup enable {target} --key-file FILE`"
+        )));
     }
     let failed = |error: CliError| error.context(&format!("could not save the swarm to {target}"));
     let destination = Destination::resolve(target).map_err(|error| failed(error.into()))?;
@@ -71,16 +78,22 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
     }
     let recipients = args.encryption.load_recipients()?;
     // New threads inherit the priority. The backup also works if the change fails.
-    let _ = getpriority_process(None).and_then(|niceness| setpriority_process(None, niceness.max(NICENESS)));
+    let _ = getpriority_process(None)
+        .and_then(|niceness| setpriority_process(None, niceness.max(NICENESS)));
     let save_and_prune = async || {
         let destination = destination.open().map_err(|error| failed(error.into()))?;
         let (path, cluster) = save_backup(cli, &recipients, &destination).await.map_err(failed)?;
-        let removal = args.keep.map_or(Ok(()), |keep| destination.remove_old_backups(&cluster, &path, keep));
+        let removal =
+            args.keep.map_or(Ok(()), |keep| destination.remove_old_backups(&cluster, &path, keep));
         print_line(&format!("Saved the swarm to {}.", path.display()))?;
         if let Err(error) = cli.api.post_empty(paths::RECORD_BACKUP, None::<&()>).await {
-            warn(&format!("WARNING: The backup is complete, but the swarm could not record its time for the metrics: {error}"));
+            warn(&format!(
+                "WARNING: The backup is complete, but the swarm could not record its time for the metrics: {error}"
+            ));
         }
-        removal.map_err(|error| CliError::new(format!("could not remove old backups from {target}: {error}")))
+        removal.map_err(|error| {
+            CliError::new(format!("could not remove old backups from {target}: {error}"))
+        })
     };
     let Some(period) = args.every else {
         return save_and_prune().await;
@@ -97,8 +110,13 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
 }
 
 /// Receives the stream on this thread while a second thread writes the file.
-async fn save_backup(cli: &Cli, recipients: &[Box<dyn Recipient>], destination: &OpenDestination<'_>) -> CliResult<(PathBuf, ClusterId)> {
-    let encryptor = Encryptor::with_recipients(recipients.iter().map(Box::as_ref)).map_err(|error| error.to_string())?;
+async fn save_backup(
+    cli: &Cli,
+    recipients: &[Box<dyn Recipient>],
+    destination: &OpenDestination<'_>,
+) -> CliResult<(PathBuf, ClusterId)> {
+    let encryptor = Encryptor::with_recipients(recipients.iter().map(Box::as_ref))
+        .map_err(|error| error.to_string())?;
     let partial = destination.create_partial_file()?;
     let file = partial.file().try_clone()?;
     let (chunks_tx, stream) = ChunkReader::channel();
@@ -110,9 +128,11 @@ async fn save_backup(cli: &Cli, recipients: &[Box<dyn Recipient>], destination: 
 
 async fn receive_stream(cli: &Cli, chunks_tx: SyncSender<io::Result<Bytes>>) -> CliResult {
     let stalled = |_| format!("the daemon sent no data for {STALL_TIMEOUT:?}");
-    let mut body = timeout(STALL_TIMEOUT, cli.api.post_stream(paths::BACKUP)).await.map_err(stalled)??;
+    let mut body =
+        timeout(STALL_TIMEOUT, cli.api.post_stream(paths::BACKUP)).await.map_err(stalled)??;
     while let Some(chunk) = timeout(STALL_TIMEOUT, body.next()).await.map_err(stalled)? {
-        // A full queue blocks the runtime, which has no other work. A closed queue means that the writer has an error to report.
+        // A full queue blocks the runtime, which has no other work. A closed queue means that the
+        // writer has an error to report.
         if chunks_tx.send(Ok(chunk?)).is_err() {
             break;
         }

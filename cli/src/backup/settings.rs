@@ -37,7 +37,9 @@ pub(super) struct EnableArgs {
 
 pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let target = resolve_target(invocation.one_arg(&args.args)?)?;
-    let path = args.key_file.as_deref().ok_or_else(|| invocation.flag_error("specify --key-file FILE, which receives or holds the key"))?;
+    let path = args.key_file.as_deref().ok_or_else(|| {
+        invocation.flag_error("specify --key-file FILE, which receives or holds the key")
+    })?;
     let force = args.force.unwrap_or_default();
     let BackupListing { sources, .. } = cli.api.get(paths::LIST_BACKUPS).await?;
     // A new file would look like the key of the existing backups.
@@ -53,21 +55,29 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
         min_age: args.min_age.map(i64::unsigned_abs),
         force,
     };
-    let response: CliResult<BackupSettingsStatus> = cli.api.post(paths::ENABLE_BACKUPS, &request).await;
+    let response: CliResult<BackupSettingsStatus> =
+        cli.api.post(paths::ENABLE_BACKUPS, &request).await;
     if is_new_key && response.is_err() {
-        warn(&format!("WARNING: {path} has a new key, which opens no earlier backup. The next attempt with this file uses it."));
+        warn(&format!(
+            "WARNING: {path} has a new key, which opens no earlier backup. The next attempt with this file uses it."
+        ));
     }
     let BackupSettingsStatus { url, next_run_at, min_age, .. } = response?;
     if is_new_key {
-        print_line(&format!("Wrote the key to {path}. Keep a copy outside the cluster: nothing can be restored without it."))?;
+        print_line(&format!(
+            "Wrote the key to {path}. Keep a copy outside the cluster: nothing can be restored without it."
+        ))?;
     }
     if !request.target.session_token.is_empty() {
-        warn("WARNING: the AWS credentials are temporary, and the backups fail once they expire. Repeat the command with lasting ones.");
+        warn(
+            "WARNING: the AWS credentials are temporary, and the backups fail once they expire. Repeat the command with lasting ones.",
+        );
     }
     if request.min_age.is_some() && min_age.is_none() {
         return Err("the backups are enabled, but the leader does not know --min-age: upgrade all managers, and repeat the command".into());
     }
-    let next = next_run_at.map(|time| format!(" The next one starts at {}.", to_seconds_text(time)));
+    let next =
+        next_run_at.map(|time| format!(" The next one starts at {}.", to_seconds_text(time)));
     print_line(&format!("Backups to {url} are enabled.{}", next.unwrap_or_default()))
 }
 

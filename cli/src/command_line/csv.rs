@@ -1,4 +1,5 @@
-//! Splits the CSV values of `--mount`, `--publish` and similar flags, with the error messages of Go's `encoding/csv`.
+//! Splits the CSV values of `--mount`, `--publish` and similar flags, with the error messages of
+//! Go's `encoding/csv`.
 
 pub(crate) fn fields(line: &str) -> Result<Vec<String>, String> {
     let line = line.split(['\n', '\r']).find(|line| !line.is_empty()).ok_or("EOF")?;
@@ -24,7 +25,8 @@ pub(crate) fn fields(line: &str) -> Result<Vec<String>, String> {
     }
 }
 
-/// Parses `text`, which follows an opening quote. Returns the field and the text after the closing quote.
+/// Parses `text`, which follows an opening quote. Returns the field and the text after the closing
+/// quote.
 fn quoted_field<'a>(line: &str, text: &'a str) -> Result<(String, &'a str), String> {
     let mut field = String::new();
     let mut rest = text;
@@ -40,7 +42,10 @@ fn quoted_field<'a>(line: &str, text: &'a str) -> Result<(String, &'a str), Stri
         } else if rest.is_empty() || rest.starts_with(',') {
             return Ok((field, rest));
         } else {
-            return Err(error(line.len() - rest.len() - 1, "extraneous or missing \" in quoted-field"));
+            return Err(error(
+                line.len() - rest.len() - 1,
+                "extraneous or missing \" in quoted-field",
+            ));
         }
     }
 }
@@ -55,10 +60,19 @@ mod tests {
 
     #[test]
     fn fields_may_be_quoted() {
-        assert_eq!(fields("type=bind,\"src=/a,b\",dst=/c"), Ok(vec!["type=bind".into(), "src=/a,b".into(), "dst=/c".into()]));
+        assert_eq!(
+            fields("type=bind,\"src=/a,b\",dst=/c"),
+            Ok(vec!["type=bind".into(), "src=/a,b".into(), "dst=/c".into()])
+        );
         assert_eq!(fields("\"a\"\"b\","), Ok(vec!["a\"b".into(), String::new()]));
         assert_eq!(fields(""), Err("EOF".into()));
-        assert_eq!(fields("a\"b"), Err("parse error on line 1, column 2: bare \" in non-quoted field".into()));
-        assert_eq!(fields("\"a\"b"), Err("parse error on line 1, column 3: extraneous or missing \" in quoted-field".into()));
+        assert_eq!(
+            fields("a\"b"),
+            Err("parse error on line 1, column 2: bare \" in non-quoted field".into())
+        );
+        assert_eq!(
+            fields("\"a\"b"),
+            Err("parse error on line 1, column 3: extraneous or missing \" in quoted-field".into())
+        );
     }
 }

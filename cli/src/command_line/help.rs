@@ -47,7 +47,8 @@ pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
 }
 
 fn commands(path: &str, command: &Command) -> String {
-    let mut visible: Vec<&Command> = command.get_subcommands().filter(|sub| !sub.is_hide_set()).collect();
+    let mut visible: Vec<&Command> =
+        command.get_subcommands().filter(|sub| !sub.is_hide_set()).collect();
     visible.sort_by_key(|sub| sub.get_name());
     let widest = visible.iter().map(|sub| sub.get_name().len()).max().unwrap_or(0).max(11);
     let section = |title: &str, groups: bool| {
@@ -63,7 +64,10 @@ fn commands(path: &str, command: &Command) -> String {
 }
 
 fn flags(command: &Command, width: usize) -> String {
-    let mut visible: Vec<&Arg> = command.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_long().is_some()).collect();
+    let mut visible: Vec<&Arg> = command
+        .get_arguments()
+        .filter(|arg| !arg.is_hide_set() && arg.get_long().is_some())
+        .collect();
     visible.sort_by_key(|arg| arg.get_long());
     let names: Vec<String> = visible.iter().map(|arg| name(arg)).collect();
     let widest = names.iter().map(String::len).max().unwrap_or(0);

@@ -15,7 +15,12 @@ pub(crate) struct CommandMatch<'a> {
 
 /// `words` excludes the binary's name.
 pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> CommandMatch<'a> {
-    let mut found = CommandMatch { command: root, path: root.get_name().to_owned(), start: 0, first_argument: None };
+    let mut found = CommandMatch {
+        command: root,
+        path: root.get_name().to_owned(),
+        start: 0,
+        first_argument: None,
+    };
     let mut index = 0;
     while let Some(word) = words.get(index) {
         if word == "--" {

@@ -1,4 +1,5 @@
-//! Adapts clap to the conventions of the docker CLI: where flags end, how errors are worded, and how help is laid out.
+//! Adapts clap to the conventions of the docker CLI: where flags end, how errors are worded, and
+//! how help is laid out.
 
 pub(crate) mod csv;
 mod help;
@@ -17,8 +18,8 @@ pub(crate) const HELP: &str = "help";
 
 /// Configures every command of the tree to parse flags like Docker.
 ///
-/// The last occurrence of a flag wins, and a value may begin with a hyphen. `--help` is an ordinary flag, so an error in another flag takes
-/// precedence.
+/// The last occurrence of a flag wins, and a value may begin with a hyphen. `--help` is an ordinary
+/// flag, so an error in another flag takes precedence.
 pub(crate) fn with_docker_conventions(command: Command) -> Command {
     command
         .disable_help_flag(true)
@@ -29,7 +30,11 @@ pub(crate) fn with_docker_conventions(command: Command) -> Command {
         .arg_required_else_help(false)
         .mut_args(|arg| {
             let takes_next_word = arg.get_action().takes_values() && !arg.is_require_equals_set();
-            if takes_next_word && !arg.is_positional() { arg.allow_hyphen_values(true) } else { arg }
+            if takes_next_word && !arg.is_positional() {
+                arg.allow_hyphen_values(true)
+            } else {
+                arg
+            }
         })
         .arg(Arg::new(HELP).long(HELP).short('h').action(ArgAction::SetTrue).hide(true))
         .mut_subcommands(with_docker_conventions)

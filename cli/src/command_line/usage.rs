@@ -21,7 +21,9 @@ pub(crate) struct Invocation {
 
 impl Invocation {
     pub(crate) fn new(path: &str, command: &Command, matches: &ArgMatches, help: String) -> Self {
-        let given = |arg: &Arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
+        let given = |arg: &Arg| {
+            matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine)
+        };
         let has_flags = command.get_arguments().any(|arg| !arg.is_positional() && given(arg));
         Self { has_flags, help, ..Self::without_matches(path, command) }
     }
@@ -57,7 +59,10 @@ impl Invocation {
 
     /// Reports an invalid flag. `text` names the flag.
     pub(crate) fn flag_error(&self, text: &str) -> CliError {
-        CliError::flags(format!("{text}\n\nUsage:  {}\n\nRun '{} --help' for more information", self.usage, self.path))
+        CliError::flags(format!(
+            "{text}\n\nUsage:  {}\n\nRun '{} --help' for more information",
+            self.usage, self.path
+        ))
     }
 
     /// Reports a wrong number of arguments.
@@ -74,7 +79,11 @@ impl Invocation {
 pub(crate) fn usage_line(path: &str, command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let rest = usage.strip_prefix("Usage:").unwrap_or(&usage).trim();
-    if is_group(command) && path.contains(' ') || rest.is_empty() { path.to_owned() } else { format!("{path} {rest}") }
+    if is_group(command) && path.contains(' ') || rest.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{path} {rest}")
+    }
 }
 
 /// Translates a clap error into Docker's message.
@@ -89,7 +98,9 @@ pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Er
     let arg = given(ContextKind::InvalidArg);
     let value = given(ContextKind::InvalidValue);
     match error.kind() {
-        ErrorKind::InvalidSubcommand => unknown_command(&invocation, found.command, &given(ContextKind::InvalidSubcommand)),
+        ErrorKind::InvalidSubcommand => {
+            unknown_command(&invocation, found.command, &given(ContextKind::InvalidSubcommand))
+        }
         ErrorKind::UnknownArgument if !arg.starts_with('-') => {
             if found.command.has_subcommands() {
                 unknown_command(&invocation, found.command, &arg)
@@ -97,14 +108,20 @@ pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Er
                 invocation.wrong_args("accepts no arguments")
             }
         }
-        ErrorKind::UnknownArgument => invocation.flag_error(&unknown_flag(found.command, &arg, &words[found.start..])),
-        ErrorKind::InvalidValue | ErrorKind::WrongNumberOfValues | ErrorKind::TooFewValues if value.is_empty() => {
+        ErrorKind::UnknownArgument => {
+            invocation.flag_error(&unknown_flag(found.command, &arg, &words[found.start..]))
+        }
+        ErrorKind::InvalidValue | ErrorKind::WrongNumberOfValues | ErrorKind::TooFewValues
+            if value.is_empty() =>
+        {
             invocation.flag_error(&missing_value(find_arg(found.command, &arg), &arg, words))
         }
         ErrorKind::ValueValidation => {
-            let reason = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
+            let reason =
+                std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
             let flag = find_arg(found.command, &arg).map_or(arg, flag_name);
-            invocation.flag_error(&format!("invalid argument {value:?} for \"{flag}\" flag: {reason}"))
+            invocation
+                .flag_error(&format!("invalid argument {value:?} for \"{flag}\" flag: {reason}"))
         }
         _ => {
             let text = error.to_string();
@@ -116,9 +133,14 @@ pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Er
 
 fn unknown_command(group: &Invocation, command: &Command, word: &str) -> CliError {
     let visible = command.get_subcommands().filter(|sub| !sub.is_hide_set());
-    let suggestion = did_you_mean(&format!("{} ", group.path), word, visible.flat_map(|sub| sub.get_all_aliases().chain([sub.get_name()])));
+    let suggestion = did_you_mean(
+        &format!("{} ", group.path),
+        word,
+        visible.flat_map(|sub| sub.get_all_aliases().chain([sub.get_name()])),
+    );
     let program = group.path.split(' ').next().unwrap_or_default();
-    let usage = if group.path == program { String::new() } else { format!("Usage:  {}\n\n", group.usage) };
+    let usage =
+        if group.path == program { String::new() } else { format!("Usage:  {}\n\n", group.usage) };
     CliError::new(format!(
         "{program}: unknown command: {path} {word}{suggestion}\n\n{usage}Run '{path} --help' for more information",
         path = group.path
@@ -128,12 +150,19 @@ fn unknown_command(group: &Invocation, command: &Command, word: &str) -> CliErro
 fn unknown_flag(command: &Command, arg: &str, words: &[String]) -> String {
     if let Some(long) = arg.strip_prefix("--") {
         let name = long.split('=').next().unwrap_or(long);
-        return format!("unknown flag: --{name}{}", did_you_mean("--", name, command.get_arguments().filter_map(Arg::get_long)));
+        return format!(
+            "unknown flag: --{name}{}",
+            did_you_mean("--", name, command.get_arguments().filter_map(Arg::get_long))
+        );
     }
     let letter = arg.chars().nth(1).unwrap_or('-');
     // clap reports only the letter. Docker also prints the rest of the word.
-    let short = |word: &&String| word.starts_with('-') && !word.starts_with("--") && word.contains(letter);
-    let rest = words.iter().find(short).and_then(|word| word.find(letter).map(|at| format!("-{}", &word[at..])));
+    let short =
+        |word: &&String| word.starts_with('-') && !word.starts_with("--") && word.contains(letter);
+    let rest = words
+        .iter()
+        .find(short)
+        .and_then(|word| word.find(letter).map(|at| format!("-{}", &word[at..])));
     format!("unknown shorthand flag: {letter:?} in {}", rest.as_deref().unwrap_or(arg))
 }
 
@@ -150,7 +179,10 @@ fn missing_value(flag: Option<&Arg>, shown: &str, words: &[String]) -> String {
 /// Finds the flag that clap displays as `--name <type>`.
 fn find_arg<'a>(command: &'a Command, shown: &str) -> Option<&'a Arg> {
     let name = shown.split([' ', '=', '[']).next()?.trim_start_matches('-');
-    command.get_arguments().find(|arg| arg.get_long() == Some(name) || arg.get_short().is_some_and(|letter| letter.to_string() == name))
+    command.get_arguments().find(|arg| {
+        arg.get_long() == Some(name)
+            || arg.get_short().is_some_and(|letter| letter.to_string() == name)
+    })
 }
 
 fn flag_name(arg: &Arg) -> String {

@@ -1,4 +1,5 @@
-//! Parses generic flag values with the syntax and the error messages of Go's `strconv`, like the docker CLI.
+//! Parses generic flag values with the syntax and the error messages of Go's `strconv`, like the
+//! docker CLI.
 
 use std::fmt::Display;
 
@@ -29,7 +30,9 @@ pub(crate) fn int(text: &str) -> Result<i64, String> {
         _ => (false, text),
     };
     let number = digits(rest).map(i128::from).map(|n| if negative { -n } else { n });
-    number.and_then(|n| i64::try_from(n).map_err(|_| OUT_OF_RANGE)).map_err(|reason| number_error("ParseInt", text, &reason))
+    number
+        .and_then(|n| i64::try_from(n).map_err(|_| OUT_OF_RANGE))
+        .map_err(|reason| number_error("ParseInt", text, &reason))
 }
 
 pub(crate) fn float(text: &str) -> Result<f32, String> {
@@ -57,7 +60,11 @@ pub(crate) fn port(text: &str) -> Result<u32, &'static str> {
 }
 
 fn decimal_digits<T: std::str::FromStr>(text: &str) -> Result<T, &'static str> {
-    if text.bytes().all(|b| b.is_ascii_digit()) && !text.is_empty() { text.parse().map_err(|_| OUT_OF_RANGE) } else { Err(SYNTAX) }
+    if text.bytes().all(|b| b.is_ascii_digit()) && !text.is_empty() {
+        text.parse().map_err(|_| OUT_OF_RANGE)
+    } else {
+        Err(SYNTAX)
+    }
 }
 
 /// A command line split into words as a shell does.
@@ -66,7 +73,11 @@ pub(crate) struct ShellWords(pub(crate) Vec<String>);
 
 pub(crate) fn shell_words(text: &str) -> Result<ShellWords, String> {
     swarm_compose::split_words(text).map(ShellWords).ok_or_else(|| {
-        let end = if text.ends_with('\\') { "after escape character" } else { "when expecting closing quote" };
+        let end = if text.ends_with('\\') {
+            "after escape character"
+        } else {
+            "when expecting closing quote"
+        };
         format!("EOF found {end}")
     })
 }
@@ -110,8 +121,14 @@ mod tests {
         assert_eq!(uint("abc"), Err("strconv.ParseUint: parsing \"abc\": invalid syntax".into()));
         assert_eq!(uint("-1"), Err("strconv.ParseUint: parsing \"-1\": invalid syntax".into()));
         assert_eq!(uint(""), Err("strconv.ParseUint: parsing \"\": invalid syntax".into()));
-        assert_eq!(uint("99999999999999999999"), Err("strconv.ParseUint: parsing \"99999999999999999999\": value out of range".into()));
-        assert_eq!(uint32("4294967296"), Err("strconv.ParseUint: parsing \"4294967296\": value out of range".into()));
+        assert_eq!(
+            uint("99999999999999999999"),
+            Err("strconv.ParseUint: parsing \"99999999999999999999\": value out of range".into())
+        );
+        assert_eq!(
+            uint32("4294967296"),
+            Err("strconv.ParseUint: parsing \"4294967296\": value out of range".into())
+        );
         assert_eq!(int("-5"), Ok(-5));
         assert_eq!(int("--5"), Err("strconv.ParseInt: parsing \"--5\": invalid syntax".into()));
         assert_eq!(decimal("010"), Ok(10));
@@ -123,8 +140,14 @@ mod tests {
     #[test]
     fn booleans_and_shell_words_parse_as_in_go() {
         assert_eq!(boolean("T"), Ok(true));
-        assert_eq!(boolean("maybe"), Err("strconv.ParseBool: parsing \"maybe\": invalid syntax".into()));
-        assert_eq!(shell_words("sh -c 'echo hi'"), Ok(ShellWords(vec!["sh".into(), "-c".into(), "echo hi".into()])));
+        assert_eq!(
+            boolean("maybe"),
+            Err("strconv.ParseBool: parsing \"maybe\": invalid syntax".into())
+        );
+        assert_eq!(
+            shell_words("sh -c 'echo hi'"),
+            Ok(ShellWords(vec!["sh".into(), "-c".into(), "echo hi".into()]))
+        );
         assert_eq!(shell_words(""), Ok(ShellWords(Vec::new())));
         assert_eq!(shell_words("'open"), Err("EOF found when expecting closing quote".into()));
     }

@@ -12,7 +12,8 @@ use swarm_hosts::{Destination, Host};
 /// Marks the contexts that the `host` commands may change.
 const DESCRIPTION: &str = "Created by swarm host add";
 
-/// The docker CLI does not use sudo. The agent gives its socket to the group `docker` if that exists when the agent starts.
+/// The docker CLI does not use sudo. The agent gives its socket to the group `docker` if that
+/// exists when the agent starts.
 const GRANT_SCRIPT: &str = r#"
 [ "${SUDO_UID:-0}" != 0 ] || exit 0
 groupadd --force --system docker
@@ -36,17 +37,33 @@ pub(super) enum ContextState {
 
 pub(super) fn read_context(name: &str, cli: &Cli) -> CliResult<Option<StoredContext>> {
     let path = context_metadata_path(&cli.config_dir, name);
-    let metadata: Value = match read_input(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-        Ok(metadata) => metadata,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(CliError::new(format!("{}: {error}", path.display()))),
+    let metadata: Value =
+        match read_input(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
+            Ok(metadata) => metadata,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(CliError::new(format!("{}: {error}", path.display()))),
+        };
+    let destination = metadata["Endpoints"]["docker"]["Host"]
+        .as_str()
+        .and_then(|url| url.strip_suffix(DEFAULT_SOCKET)?.parse().ok());
+    let state = if metadata["Metadata"]["Pending"] == true {
+        ContextState::Pending
+    } else {
+        ContextState::Established
     };
-    let destination = metadata["Endpoints"]["docker"]["Host"].as_str().and_then(|url| url.strip_suffix(DEFAULT_SOCKET)?.parse().ok());
-    let state = if metadata["Metadata"]["Pending"] == true { ContextState::Pending } else { ContextState::Established };
-    Ok(Some(StoredContext { destination, state, is_ours: metadata["Metadata"]["Description"] == DESCRIPTION }))
+    Ok(Some(StoredContext {
+        destination,
+        state,
+        is_ours: metadata["Metadata"]["Description"] == DESCRIPTION,
+    }))
 }
 
-pub(super) fn write_context(name: &str, destination: &Destination, state: ContextState, cli: &Cli) -> CliResult {
+pub(super) fn write_context(
+    name: &str,
+    destination: &Destination,
+    state: ContextState,
+    cli: &Cli,
+) -> CliResult {
     let metadata = json!({
         "Name": name,
         "Metadata": {"Description": DESCRIPTION, "Pending": state == ContextState::Pending},
@@ -72,7 +89,10 @@ pub(super) async fn grant_socket_access(host: &Host) -> CliResult {
 pub(super) async fn repoint_context(successor: &Host, cli: &Cli) -> CliResult {
     let is_ours = read_context(&cli.context, cli)?.is_some_and(|context| context.is_ours);
     let Some(destination) = successor.destination().filter(|_| is_ours) else {
-        warn(&format!("WARNING: this client uses a host that leaves the swarm. Point it at {} afterwards.", successor.name()));
+        warn(&format!(
+            "WARNING: this client uses a host that leaves the swarm. Point it at {} afterwards.",
+            successor.name()
+        ));
         return Ok(());
     };
     grant_socket_access(successor).await?;

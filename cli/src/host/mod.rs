@@ -1,8 +1,8 @@
 //! The `host` commands, which reach the hosts over SSH.
 //!
 //! Invariants:
-//! - `host add` plans from the state of the hosts, and first writes the context that names the first manager, so another run creates no
-//!   second swarm.
+//! - `host add` plans from the state of the hosts, and first writes the context that names the
+//!   first manager, so another run creates no second swarm.
 
 mod add;
 mod context;

@@ -13,13 +13,19 @@ impl Progress {
         let names: Vec<_> = names.into_iter().collect();
         // The cursor cannot return to a line that has left the screen.
         let fits = terminal_size().is_some_and(|size| names.len() < size.rows);
-        let progress = Self { screen: RefCell::new(if fits { Screen::for_stdout() } else { Screen::plain() }) };
+        let progress = Self {
+            screen: RefCell::new(if fits { Screen::for_stdout() } else { Screen::plain() }),
+        };
         names.iter().for_each(|name| progress.set(name.as_ref(), ""));
         progress
     }
 
     pub(crate) fn set(&self, name: &str, text: &str) {
-        let line = ProgressMessage::Line { id: escape_control(name).into(), text: escape_control(text).into(), bar: None };
+        let line = ProgressMessage::Line {
+            id: escape_control(name).into(),
+            text: escape_control(text).into(),
+            bar: None,
+        };
         // A closed standard output must not stop a host in the middle of a step.
         let _ = print_raw(&self.screen.borrow_mut().draw(&line));
     }

@@ -1,4 +1,5 @@
-//! `network connect` and `network disconnect`: attach and detach standalone containers of this host.
+//! `network connect` and `network disconnect`: attach and detach standalone containers of this
+//! host.
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
@@ -45,7 +46,9 @@ pub(crate) struct DisconnectArgs {
 /// Parses `KEY=VALUE`.
 fn option(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        Some((key, value)) if !key.is_empty() => {
+            Ok((key.trim().to_owned(), value.trim().to_owned()))
+        }
         _ => Err("invalid key/value pair format in driver options".to_owned()),
     }
 }
@@ -61,31 +64,50 @@ fn link(text: &str) -> Result<String, String> {
 }
 
 pub(super) async fn connect(args: &ConnectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let [network, container] = &args.args[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
+    let [network, container] = &args.args[..] else {
+        return Err(invocation.wrong_args("requires 2 arguments"));
+    };
     let body = json!({"Container": container, "EndpointConfig": endpoint(args)});
     cli.api.post_empty(&format!("/networks/{}/connect", escape(network)), Some(&body)).await
 }
 
-pub(super) async fn disconnect(args: &DisconnectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let [network, container] = &args.args[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
+pub(super) async fn disconnect(
+    args: &DisconnectArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
+    let [network, container] = &args.args[..] else {
+        return Err(invocation.wrong_args("requires 2 arguments"));
+    };
     let body = json!({"Container": container, "Force": args.force.unwrap_or_default()});
     cli.api.post_empty(&format!("/networks/{}/disconnect", escape(network)), Some(&body)).await
 }
 
-/// Includes only the flags that were set. The engine rejects even empty addresses on networks that assign addresses themselves.
+/// Includes only the flags that were set. The engine rejects even empty addresses on networks that
+/// assign addresses themselves.
 fn endpoint(args: &ConnectArgs) -> Value {
     let mut addresses = Map::new();
     let texts = [("IPv4Address", &args.ip), ("IPv6Address", &args.ip6)];
-    addresses.extend(texts.into_iter().filter_map(|(key, ip)| Some((key.to_owned(), ip.as_ref()?.as_str().into()))));
+    addresses.extend(
+        texts
+            .into_iter()
+            .filter_map(|(key, ip)| Some((key.to_owned(), ip.as_ref()?.as_str().into()))),
+    );
     if !args.link_local_ip.is_empty() {
         addresses.insert("LinkLocalIPs".to_owned(), json!(args.link_local_ip));
     }
     let mut endpoint = Map::new();
-    let mut set = |key: &str, is_set: bool, value: Value| drop(is_set.then(|| endpoint.insert(key.to_owned(), value)));
+    let mut set = |key: &str, is_set: bool, value: Value| {
+        drop(is_set.then(|| endpoint.insert(key.to_owned(), value)))
+    };
     set("IPAMConfig", !addresses.is_empty(), Value::Object(addresses));
     set("Links", !args.link.is_empty(), json!(args.link));
     set("Aliases", !args.alias.is_empty(), json!(args.alias));
-    set("DriverOpts", !args.driver_opt.is_empty(), args.driver_opt.iter().map(|(k, v)| (k.clone(), Value::from(v.as_str()))).collect());
+    set(
+        "DriverOpts",
+        !args.driver_opt.is_empty(),
+        args.driver_opt.iter().map(|(k, v)| (k.clone(), Value::from(v.as_str()))).collect(),
+    );
     set("GwPriority", args.gw_priority.is_some(), json!(args.gw_priority));
     Value::Object(endpoint)
 }

@@ -94,7 +94,10 @@ fn request(name: &str, args: &CreateArgs) -> CliResult<NetworkCreate> {
         attachable: args.attachable.unwrap_or_default(),
         ingress: args.ingress.unwrap_or_default(),
         config_only: args.config_only.unwrap_or_default(),
-        config_from: args.config_from.as_ref().map(|network| ConfigSource { network: network.clone() }),
+        config_from: args
+            .config_from
+            .as_ref()
+            .map(|network| ConfigSource { network: network.clone() }),
         options: pairs(&args.opt),
         labels: pairs(&args.label),
     })
@@ -107,35 +110,53 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
     }
     let mut subnets: Vec<(IpNet, IpamConfig)> = Vec::new();
     for text in &args.subnet {
-        let net: IpNet = text.parse().map_err(|_| format!("invalid subnet: invalid CIDR address: {text}"))?;
-        if subnets.iter().any(|(other, _)| other.contains(&net.network()) || net.contains(&other.network())) {
+        let net: IpNet =
+            text.parse().map_err(|_| format!("invalid subnet: invalid CIDR address: {text}"))?;
+        if subnets
+            .iter()
+            .any(|(other, _)| other.contains(&net.network()) || net.contains(&other.network()))
+        {
             return Err("multiple overlapping subnet configuration is not supported".into());
         }
         subnets.push((net, IpamConfig { subnet: text.clone(), ..IpamConfig::default() }));
     }
     for text in &args.ip_range {
-        let config = containing_subnet(&mut subnets, text).ok_or_else(|| format!("no matching subnet for range {text}"))?;
+        let config = containing_subnet(&mut subnets, text)
+            .ok_or_else(|| format!("no matching subnet for range {text}"))?;
         if !config.ip_range.is_empty() {
-            return Err(format!("cannot configure multiple ranges ({text}, {}) on the same subnet ({})", config.ip_range, config.subnet));
+            return Err(format!(
+                "cannot configure multiple ranges ({text}, {}) on the same subnet ({})",
+                config.ip_range, config.subnet
+            ));
         }
         config.ip_range.clone_from(text);
     }
     for text in &args.gateway {
-        let config = containing_subnet(&mut subnets, text).ok_or_else(|| format!("no matching subnet for gateway {text}"))?;
+        let config = containing_subnet(&mut subnets, text)
+            .ok_or_else(|| format!("no matching subnet for gateway {text}"))?;
         if !config.gateway.is_empty() {
-            return Err(format!("cannot configure multiple gateways ({text}, {}) for the same subnet ({})", config.gateway, config.subnet));
+            return Err(format!(
+                "cannot configure multiple gateways ({text}, {}) for the same subnet ({})",
+                config.gateway, config.subnet
+            ));
         }
         config.gateway.clone_from(text);
     }
-    for (name, text) in args.aux_address.iter().map(|pair| pair.split_once('=').unwrap_or((pair, ""))) {
-        let config = containing_subnet(&mut subnets, text).ok_or_else(|| format!("no matching subnet for aux-address {text}"))?;
+    for (name, text) in
+        args.aux_address.iter().map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+    {
+        let config = containing_subnet(&mut subnets, text)
+            .ok_or_else(|| format!("no matching subnet for aux-address {text}"))?;
         config.auxiliary_addresses.insert(name.to_owned(), text.to_owned());
     }
     Ok(subnets.into_iter().map(|(_, config)| config).collect())
 }
 
 /// Finds the subnet that contains an address or the start of a range.
-fn containing_subnet<'a>(subnets: &'a mut [(IpNet, IpamConfig)], text: &str) -> Option<&'a mut IpamConfig> {
+fn containing_subnet<'a>(
+    subnets: &'a mut [(IpNet, IpamConfig)],
+    text: &str,
+) -> Option<&'a mut IpamConfig> {
     let address: IpAddr = text.split_once('/').map_or(text, |(address, _)| address).parse().ok()?;
     subnets.iter_mut().find(|(net, _)| net.contains(&address)).map(|(_, config)| config)
 }
@@ -171,11 +192,26 @@ mod tests {
 
     #[test]
     fn inconsistent_addresses_fail_with_docker_messages() {
-        type Case = (&'static [&'static str], &'static [&'static str], &'static [&'static str], &'static str);
+        type Case = (
+            &'static [&'static str],
+            &'static [&'static str],
+            &'static [&'static str],
+            &'static str,
+        );
         let cases: [Case; 6] = [
-            (&[], &["10.0.0.0/25"], &[], "every ip-range or gateway must have a corresponding subnet"),
+            (
+                &[],
+                &["10.0.0.0/25"],
+                &[],
+                "every ip-range or gateway must have a corresponding subnet",
+            ),
             (&["x"], &[], &[], "invalid subnet: invalid CIDR address: x"),
-            (&["10.0.0.0/8", "10.1.0.0/16"], &[], &[], "multiple overlapping subnet configuration is not supported"),
+            (
+                &["10.0.0.0/8", "10.1.0.0/16"],
+                &[],
+                &[],
+                "multiple overlapping subnet configuration is not supported",
+            ),
             (&["10.0.0.0/24"], &["10.1.0.0/25"], &[], "no matching subnet for range 10.1.0.0/25"),
             (&["10.0.0.0/24"], &[], &["10.1.0.1"], "no matching subnet for gateway 10.1.0.1"),
             (
@@ -186,7 +222,12 @@ mod tests {
             ),
         ];
         for (subnet, range, gateway, text) in cases {
-            let args = CreateArgs { subnet: texts(subnet), ip_range: texts(range), gateway: texts(gateway), ..CreateArgs::default() };
+            let args = CreateArgs {
+                subnet: texts(subnet),
+                ip_range: texts(range),
+                gateway: texts(gateway),
+                ..CreateArgs::default()
+            };
             assert_eq!(config(&args), Err(text.to_owned()));
         }
     }

@@ -30,7 +30,8 @@ const KINDS: [(&str, &str, &str); 8] = [
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DiagnoseArgs {
-    /// Format output: 'table', 'json' (all details, one node per line), or a Go template for each row
+    /// Format output: 'table', 'json' (all details, one node per line), or a Go template for each
+    /// row
     #[arg(long, value_name = "string")]
     format: Option<String>,
     #[arg(hide = true)]
@@ -44,9 +45,12 @@ pub(super) async fn diagnose(args: &DiagnoseArgs, invocation: &Invocation, cli: 
         [network] => format!("?network={}", escape(network)),
         _ => return Err(invocation.wrong_args("requires at most 1 argument")),
     };
-    let nodes: Vec<NodeDiagnosis> = cli.api.get(&format!("{}{query}", paths::DIAGNOSE_NETWORKS)).await?;
+    let nodes: Vec<NodeDiagnosis> =
+        cli.api.get(&format!("{}{query}", paths::DIAGNOSE_NETWORKS)).await?;
     match choose_format(args.format.as_deref(), "", false) {
-        "json" => nodes.iter().try_for_each(|node| print_line(&serde_json::to_string(node).expect("a diagnosis is plain JSON"))),
+        "json" => nodes.iter().try_for_each(|node| {
+            print_line(&serde_json::to_string(node).expect("a diagnosis is plain JSON"))
+        }),
         format => {
             print_rows(&FORMATS, format, false, &header(), nodes.iter().flat_map(rows))?;
             if format == "table" { print(&problem_lines(&nodes)) } else { Ok(()) }
@@ -60,7 +64,8 @@ fn header() -> Header {
     Header::new(first.into_iter().chain(kinds).chain([("Repaired", "REPAIRED")]))
 }
 
-/// Returns one row per network. A node without networks or without a response gets one row with an empty network.
+/// Returns one row per network. A node without networks or without a response gets one row with an
+/// empty network.
 fn rows(node: &NodeDiagnosis) -> Vec<Row> {
     let repaired = if node.error.is_empty() { node.repaired.to_string() } else { String::new() };
     let row = |network: &NetworkDiagnosis, status: String| {
@@ -70,7 +75,12 @@ fn rows(node: &NodeDiagnosis) -> Vec<Row> {
             .column("Status", status);
         let row = KINDS.iter().fold(row, |row, (kind, column, _)| {
             let entries = network.entries.get(*kind);
-            row.column(column, entries.map_or_else(String::new, |entries| format!("{}/{}", entries.actual, entries.desired)))
+            row.column(
+                column,
+                entries.map_or_else(String::new, |entries| {
+                    format!("{}/{}", entries.actual, entries.desired)
+                }),
+            )
         });
         row.column("Repaired", repaired.as_str())
     };
@@ -83,7 +93,8 @@ fn rows(node: &NodeDiagnosis) -> Vec<Row> {
 }
 
 fn status(network: &NetworkDiagnosis) -> String {
-    let is_right = network.error.is_empty() && network.entries.values().all(swarm_types::DiagnosedEntries::is_consistent);
+    let is_right = network.error.is_empty()
+        && network.entries.values().all(swarm_types::DiagnosedEntries::is_consistent);
     if is_right { "ok" } else { "wrong" }.to_owned()
 }
 
@@ -91,7 +102,8 @@ fn status(network: &NetworkDiagnosis) -> String {
 fn problem_lines(nodes: &[NodeDiagnosis]) -> String {
     let mut lines = Vec::new();
     for node in nodes {
-        let node_problems = [&node.error].into_iter().filter(|error| !error.is_empty()).chain(&node.problems);
+        let node_problems =
+            [&node.error].into_iter().filter(|error| !error.is_empty()).chain(&node.problems);
         lines.extend(node_problems.map(|problem| format!("{}: {problem}", node.hostname)));
         for network in &node.networks {
             let location = format!("{}, network {}", node.hostname, network.name);
@@ -100,8 +112,12 @@ fn problem_lines(nodes: &[NodeDiagnosis]) -> String {
             }
             for (kind, entries) in &network.entries {
                 let sides = [("missing", &entries.missing), ("unexpected", &entries.unexpected)];
-                let named = sides.into_iter().flat_map(|(side, texts)| texts.iter().map(move |text| (side, text)));
-                lines.extend(named.map(|(side, text)| format!("{location}: {side} in {kind}: {text}")));
+                let named = sides
+                    .into_iter()
+                    .flat_map(|(side, texts)| texts.iter().map(move |text| (side, text)));
+                lines.extend(
+                    named.map(|(side, text)| format!("{location}: {side} in {kind}: {text}")),
+                );
             }
         }
     }
@@ -123,8 +139,10 @@ mod tests {
             {"Hostname": "two", "Error": "the node is down"},
         ]))
         .expect("the fixture is valid");
-        let shown = render_rows(FORMATS.table, &header(), nodes.iter().flat_map(rows)).expect("the template renders");
-        let lines: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
+        let shown = render_rows(FORMATS.table, &header(), nodes.iter().flat_map(rows))
+            .expect("the template renders");
+        let lines: Vec<Vec<&str>> =
+            shown.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(lines[1], ["one", "front", "wrong", "1/2", "2/2", "3"]);
         assert_eq!(lines[2], ["two", "unknown"]);
         let expected = "

@@ -32,11 +32,18 @@ pub(crate) struct LsArgs {
 pub(super) async fn ls(args: &LsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let flags = &args.list;
-    let mut networks: Vec<Network> = cli.api.get(&Filters::from_flags(&flags.filter).url("/networks", &[])).await?;
+    let mut networks: Vec<Network> =
+        cli.api.get(&Filters::from_flags(&flags.filter).url("/networks", &[])).await?;
     networks.sort_by(|a, b| natural::compare(&a.name, &b.name));
     let full = args.no_trunc.unwrap_or_default();
     let format = flags.format(&cli.config.networks_format);
-    print_rows(&FORMATS, format, flags.is_quiet(), &header(), networks.iter().map(|network| row(network, full)))
+    print_rows(
+        &FORMATS,
+        format,
+        flags.is_quiet(),
+        &header(),
+        networks.iter().map(|network| row(network, full)),
+    )
 }
 
 fn header() -> Header {
@@ -56,7 +63,9 @@ fn header() -> Header {
 fn row(network: &Network, full: bool) -> Row {
     let id = if full { network.id.clone() } else { network.id.chars().take(SHORT_ID).collect() };
     let created = network.created.to_string().replacen('T', " ", 1);
-    let created = created.strip_suffix('Z').map_or_else(|| created.clone(), |time| format!("{time} +0000 UTC"));
+    let created = created
+        .strip_suffix('Z')
+        .map_or_else(|| created.clone(), |time| format!("{time} +0000 UTC"));
     Row::new("network.networkContext")
         .column("ID", id.as_str())
         .column("Name", network.name.as_str())
@@ -85,9 +94,16 @@ mod tests {
 NETWORK ID     NAME      DRIVER    SCOPE
 abcdefghijkl   ingress   overlay   swarm
 ";
-        assert_eq!(render_rows(FORMATS.table, &header(), [row(&network, false)]).expect("the template renders"), expected);
+        assert_eq!(
+            render_rows(FORMATS.table, &header(), [row(&network, false)])
+                .expect("the template renders"),
+            expected
+        );
         let format = "{{.ID}} {{.IPv6}} {{.Internal}} {{.CreatedAt}}";
         let expected = "abcdefghijklmnopqrstuvwxy false false 2024-01-01 00:00:00 +0000 UTC\n";
-        assert_eq!(render_rows(format, &header(), [row(&network, true)]).expect("the template renders"), expected);
+        assert_eq!(
+            render_rows(format, &header(), [row(&network, true)]).expect("the template renders"),
+            expected
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The `network` commands. The agent presents cluster networks and the host's local networks together.
+//! The `network` commands. The agent presents cluster networks and the host's local networks
+//! together.
 
 mod connect;
 mod create;
@@ -82,7 +83,10 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
     let verbose = if args.verbose.unwrap_or_default() { "?verbose=true" } else { "" };
     let mut output = InspectOutput::new(form);
     for name_or_id in &args.networks {
-        output.add(ObjectKind::Network, cli.api.get_text(&format!("/networks/{}{verbose}", escape(name_or_id))).await);
+        output.add(
+            ObjectKind::Network,
+            cli.api.get_text(&format!("/networks/{}{verbose}", escape(name_or_id))).await,
+        );
     }
     output.finish()
 }

@@ -10,8 +10,7 @@ use crate::query::escape;
 use swarm_engine_api::decode_response;
 use swarm_types::Network;
 
-const INGRESS_WARNING: &str =
-    "WARNING! Without the routing-mesh network no service can publish ports on all nodes.\nAre you sure you want to continue?";
+const INGRESS_WARNING: &str = "WARNING! Without the routing-mesh network no service can publish ports on all nodes.\nAre you sure you want to continue?";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
@@ -41,7 +40,8 @@ async fn remove(name_or_id: &str, force: bool, cli: &Cli) -> CliResult<bool> {
     let path = format!("/networks/{}", escape(name_or_id));
     match cli.api.find_text(&path).await? {
         Some(json) => {
-            let network: Network = decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
+            let network: Network =
+                decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
             if network.ingress && !confirm(INGRESS_WARNING)? {
                 return Ok(false);
             }

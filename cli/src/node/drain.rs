@@ -1,4 +1,5 @@
-//! `node drain` and `node update --wait`: warn of the volumes on a node, and wait until its tasks run elsewhere.
+//! `node drain` and `node update --wait`: warn of the volumes on a node, and wait until its tasks
+//! run elsewhere.
 
 use super::update::{read_node, write_node};
 use crate::cli::Cli;
@@ -13,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use swarm_client::paths;
 use swarm_types::volumes::{DrainWarning, VolumeUse};
-use swarm_types::{Availability, Node, NodeId, NodeState, Service, Task, TaskState, claims::is_bind_path};
+use swarm_types::{
+    Availability, Node, NodeId, NodeState, Service, Task, TaskState, claims::is_bind_path,
+};
 
 /// The node is empty by then, so the scheduler needs only its next pass.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,12 +30,15 @@ pub(crate) struct DrainArgs {
     nodes: Vec<String>,
 }
 
-/// The node keeps its availability during the moves, so that the tasks of a failed move continue on it.
+/// The node keeps its availability during the moves, so that the tasks of a failed move continue on
+/// it.
 pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.nodes)?;
     let id = read_node(name, cli).await?.id;
     if args.move_volumes.unwrap_or_default() {
-        move_volumes(id, cli).await.inspect_err(|_| warn(&format!("The availability of node {name} is unchanged.")))?;
+        move_volumes(id, cli)
+            .await
+            .inspect_err(|_| warn(&format!("The availability of node {name} is unchanged.")))?;
     }
     warn_of_volumes(id, cli).await?;
     let mut node = read_node(id.as_str(), cli).await?;
@@ -47,16 +53,28 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     let mut tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get("/tasks").await?)).await?;
     tasks.retain(|task| task.slot > 0 && task.node_id.is_some() && task.job_iteration.is_none());
     tasks.sort_by_key(|task| (task.desired_state <= TaskState::Running, task.created_at));
-    let newest: BTreeMap<_, _> = tasks.iter().map(|task| ((task.service_id, task.slot), task)).collect();
-    let is_moved =
-        |task: &&Task| task.node_id == Some(node) && (!task.status.state.is_terminal() || task.status.state == TaskState::Shutdown);
+    let newest: BTreeMap<_, _> =
+        tasks.iter().map(|task| ((task.service_id, task.slot), task)).collect();
+    let is_moved = |task: &&Task| {
+        task.node_id == Some(node)
+            && (!task.status.state.is_terminal() || task.status.state == TaskState::Shutdown)
+    };
     let moved = Vec::from_iter(newest.into_values().filter(is_moved));
-    let services: Vec<Service> = outlast_outage(async || Ok(cli.api.get("/services").await?)).await?;
-    let slots_of = |service: &Service| moved.iter().filter(|task| task.service_id == Some(service.id)).map(|task| task.slot).collect();
-    let mut slots: Slots = services.iter().map(|service| (service.spec.name.clone(), slots_of(service))).collect();
+    let services: Vec<Service> =
+        outlast_outage(async || Ok(cli.api.get("/services").await?)).await?;
+    let slots_of = |service: &Service| {
+        moved
+            .iter()
+            .filter(|task| task.service_id == Some(service.id))
+            .map(|task| task.slot)
+            .collect()
+    };
+    let mut slots: Slots =
+        services.iter().map(|service| (service.spec.name.clone(), slots_of(service))).collect();
     let path = format!("{}?node={node}&limit=0", paths::read_summary("drain"));
     let text = outlast_outage(async || cli.api.find_permitted_text(&path).await).await?;
-    let DrainPreview { moved_slots } = crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
+    let DrainPreview { moved_slots } =
+        crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
     for (service, numbers) in moved_slots {
         slots.entry(service).or_default().extend(numbers);
     }
@@ -71,17 +89,28 @@ struct DrainPreview {
 }
 
 /// Succeeds only when the node is empty and its slots run again.
-pub(super) async fn wait_until_moved(id: NodeId, name: &str, slots: &Slots, cli: &Cli) -> CliResult {
+pub(super) async fn wait_until_moved(
+    id: NodeId,
+    name: &str,
+    slots: &Slots,
+    cli: &Cli,
+) -> CliResult {
     wait_until_empty(id, name, cli).await?;
     let result = wait_for_slots(slots, PLACEMENT_TIMEOUT, cli).await;
-    result.map_err(|error| CliError::new(format!("node {name} is empty, but not all of its tasks work elsewhere:\n{error}")))
+    result.map_err(|error| {
+        CliError::new(format!(
+            "node {name} is empty, but not all of its tasks work elsewhere:\n{error}"
+        ))
+    })
 }
 
 /// Skips the binds. The moves and the preview of the drain name them.
 pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
     let mut moved = BTreeSet::new();
-    while let Some(next) =
-        read_volume_uses(node, cli).await?.into_iter().find(|it| !is_bind_path(&it.volume) && !moved.contains(&it.volume))
+    while let Some(next) = read_volume_uses(node, cli)
+        .await?
+        .into_iter()
+        .find(|it| !is_bind_path(&it.volume) && !moved.contains(&it.volume))
     {
         let started = start_move(&next.volume, node.as_str(), "", cli).await?;
         moved.extend(started.status.volumes.iter().cloned());
@@ -91,11 +120,23 @@ pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
 }
 
 pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
-    let text = cli.api.find_permitted_text(&format!("{}?node={node}&limit=0&containers=1", paths::read_summary("drain"))).await?;
-    let preview: serde_json::Value = crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
+    let text = cli
+        .api
+        .find_permitted_text(&format!(
+            "{}?node={node}&limit=0&containers=1",
+            paths::read_summary("drain")
+        ))
+        .await?;
+    let preview: serde_json::Value =
+        crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
     let warnings: Vec<_> = match preview["Warnings"].as_array() {
-        Some(warnings) => warnings.iter().filter_map(|warning| warning["Text"].as_str().map(str::to_owned)).collect(),
-        None => describe_volume_uses(node, cli).await?.into_iter().map(|warning| warning.text).collect(),
+        Some(warnings) => warnings
+            .iter()
+            .filter_map(|warning| warning["Text"].as_str().map(str::to_owned))
+            .collect(),
+        None => {
+            describe_volume_uses(node, cli).await?.into_iter().map(|warning| warning.text).collect()
+        }
     };
     warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
     Ok(())
@@ -103,7 +144,11 @@ pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
 
 /// Replaces the warnings that the preview of 0.1 lacks.
 pub(crate) async fn describe_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<DrainWarning>> {
-    Ok(read_volume_uses(node, cli).await?.iter().map(|used| used.describe_drain(vec![used.slot_name()], Some(!used.sticky))).collect())
+    Ok(read_volume_uses(node, cli)
+        .await?
+        .iter()
+        .map(|used| used.describe_drain(vec![used.slot_name()], Some(!used.sticky)))
+        .collect())
 }
 
 /// Docker lacks the endpoint.
@@ -111,27 +156,42 @@ async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> 
     Ok(cli.api.find(&format!("{}?node={node}", paths::LIST_VOLUME_USES)).await?.unwrap_or_default())
 }
 
-/// Succeeds only when the node has reported the end of all its tasks, so that a script may power the host off. SIGINT therefore keeps its
-/// default action.
+/// Succeeds only when the node has reported the end of all its tasks, so that a script may power
+/// the host off. SIGINT therefore keeps its default action.
 pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliResult {
     let path = Filters::from_flags(&[format!("node={id}")]).url("/tasks", &[]);
     let mut screen = Screen::for_stdout();
     loop {
         let tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get(&path).await?)).await?;
-        // A task without a service is the network attachment of a standalone container, which a drain does not move.
-        let remaining = tasks.iter().filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
-        let (waiting, stopping): (Vec<&Task>, Vec<&Task>) = remaining.partition(|task| task.desired_state < TaskState::Shutdown);
-        let text = format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());
-        print_raw(&screen.draw(&ProgressMessage::Line { id: "tasks".to_owned(), text, bar: None }))?;
-        let node: Node = outlast_outage(async || Ok(cli.api.get(&format!("/nodes/{id}")).await?)).await?;
+        // A task without a service is the network attachment of a standalone container, which a
+        // drain does not move.
+        let remaining = tasks
+            .iter()
+            .filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
+        let (waiting, stopping): (Vec<&Task>, Vec<&Task>) =
+            remaining.partition(|task| task.desired_state < TaskState::Shutdown);
+        let text =
+            format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());
+        print_raw(&screen.draw(&ProgressMessage::Line {
+            id: "tasks".to_owned(),
+            text,
+            bar: None,
+        }))?;
+        let node: Node =
+            outlast_outage(async || Ok(cli.api.get(&format!("/nodes/{id}")).await?)).await?;
         if node.spec.availability != Availability::Drain {
-            return Err(CliError::new(format!("the availability of node {name} changed to {}", node.spec.availability)));
+            return Err(CliError::new(format!(
+                "the availability of node {name} changed to {}",
+                node.spec.availability
+            )));
         }
         if waiting.is_empty() && stopping.is_empty() {
             return print_line(&format!("Node {name} is drained."));
         }
         if node.status.state == NodeState::Down {
-            return Err(CliError::new(format!("node {name} is down and cannot confirm that its tasks have stopped")));
+            return Err(CliError::new(format!(
+                "node {name} is down and cannot confirm that its tasks have stopped"
+            )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -21,12 +21,23 @@ const FORMATS: Formats = Formats {
 };
 
 pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let mut nodes: Vec<Node> = cli.api.get(&Filters::from_flags(&flags.filter).url("/nodes", &[])).await?;
+    let mut nodes: Vec<Node> =
+        cli.api.get(&Filters::from_flags(&flags.filter).url("/nodes", &[])).await?;
     // Only needed to mark this node and to compare certificates.
-    let info = if nodes.is_empty() || flags.is_quiet() { SwarmInfo::default() } else { cli.api.swarm_info().await? };
+    let info = if nodes.is_empty() || flags.is_quiet() {
+        SwarmInfo::default()
+    } else {
+        cli.api.swarm_info().await?
+    };
     nodes.sort_by(|a, b| natural::compare(&a.description.hostname, &b.description.hostname));
     let format = flags.format(&cli.config.nodes_format);
-    print_rows(&FORMATS, format, flags.is_quiet(), &header(), nodes.iter().map(|node| row(node, &info)))?;
+    print_rows(
+        &FORMATS,
+        format,
+        flags.is_quiet(),
+        &header(),
+        nodes.iter().map(|node| row(node, &info)),
+    )?;
     if format.starts_with("table") && !flags.is_quiet() {
         warn_of_problems(&nodes);
     }
@@ -35,12 +46,19 @@ pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
 
 /// Writes to standard error, so that the table stays the same as Docker's.
 fn warn_of_problems(nodes: &[Node]) {
-    let degraded: Vec<_> = nodes.iter().filter(|node| node.status.state == NodeState::Ready && !node.status.message.is_empty()).collect();
+    let degraded: Vec<_> = nodes
+        .iter()
+        .filter(|node| node.status.state == NodeState::Ready && !node.status.message.is_empty())
+        .collect();
     for node in degraded.iter().take(WARNINGS_MAX) {
         warn(&format!("WARNING: {}: {}", node.description.hostname, node.status.message));
     }
     if !degraded.is_empty() {
-        warn(&format!("{} of {} nodes report problems. Run 'swarm doctor' for advice.", degraded.len(), nodes.len()));
+        warn(&format!(
+            "{} of {} nodes report problems. Run 'swarm doctor' for advice.",
+            degraded.len(),
+            nodes.len()
+        ));
     }
 }
 
@@ -103,12 +121,27 @@ mod tests {
 
     fn render(format: &str) -> String {
         let nodes = [
-            node("a", "host-1", "ready", json!({"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"})),
-            node("b", "host-2", "ready", json!({"Reachability": "reachable", "Addr": "10.0.0.2:2377"})),
+            node(
+                "a",
+                "host-1",
+                "ready",
+                json!({"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"}),
+            ),
+            node(
+                "b",
+                "host-2",
+                "ready",
+                json!({"Reachability": "reachable", "Addr": "10.0.0.2:2377"}),
+            ),
             node("c", "host-10", "down", json!(null)),
         ];
         let info = SwarmInfo { node_id: "a".repeat(25), ..SwarmInfo::default() };
-        render_rows(FORMATS.resolve(format, false), &header(), nodes.iter().map(|node| row(node, &info))).expect("the template renders")
+        render_rows(
+            FORMATS.resolve(format, false),
+            &header(),
+            nodes.iter().map(|node| row(node, &info)),
+        )
+        .expect("the template renders")
     }
 
     #[test]

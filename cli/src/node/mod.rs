@@ -84,7 +84,11 @@ pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, cli: &Cli
 
 async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.args)?;
-    let format = if args.inspect.pretty.unwrap_or_default() { "pretty" } else { args.inspect.format.as_deref().unwrap_or_default() };
+    let format = if args.inspect.pretty.unwrap_or_default() {
+        "pretty"
+    } else {
+        args.inspect.format.as_deref().unwrap_or_default()
+    };
     let form = InspectFormat::parse(format)?;
     if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
@@ -92,7 +96,11 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
             let reference = cli.api.resolve_self(name_or_id).await?;
             let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
             text.push_str(&pretty::pretty(&node));
-            let devices: Vec<_> = cli.api.find(&paths::list_node_devices(node.id.as_str())).await?.unwrap_or_default();
+            let devices: Vec<_> = cli
+                .api
+                .find(&paths::list_node_devices(node.id.as_str()))
+                .await?
+                .unwrap_or_default();
             text.push_str(&pretty::describe_devices(&devices));
         }
         return print(&text);

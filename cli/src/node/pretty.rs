@@ -33,7 +33,11 @@ pub(super) fn describe_devices(devices: &[DeviceStatus]) -> String {
         let usage = if task.is_empty() { "free".to_owned() } else { format!("used by {task}") };
         format!(" {}:\t{}{usage}\n", names.join(", "), if *missing { "missing, " } else { "" })
     };
-    if devices.is_empty() { String::new() } else { format!("Devices:\n{}", String::from_iter(devices.iter().map(describe))) }
+    if devices.is_empty() {
+        String::new()
+    } else {
+        format!("Devices:\n{}", String::from_iter(devices.iter().map(describe)))
+    }
 }
 
 fn description(out: &mut LineWriter, node: &Node) {

@@ -11,7 +11,12 @@ use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::placement::{Rebalance, TaskMove, TaskMoveState};
 
-const FORMATS: Formats = Formats { table: "table {{.Task}}\t{{.From}}\t{{.To}}", raw: None, raw_quiet: None, quiet: "{{.Task}}" };
+const FORMATS: Formats = Formats {
+    table: "table {{.Task}}\t{{.From}}\t{{.To}}",
+    raw: None,
+    raw_quiet: None,
+    quiet: "{{.Task}}",
+};
 /// Each request makes a manager read all tasks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Covers an election and the restart of a manager.
@@ -33,7 +38,11 @@ pub(crate) struct RebalanceArgs {
     args: Vec<String>,
 }
 
-pub(super) async fn rebalance(args: &RebalanceArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn rebalance(
+    args: &RebalanceArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     invocation.no_args(&args.args)?;
     let last: Rebalance = cli.api.get(paths::INSPECT_REBALANCE).await?;
     if args.cancel.unwrap_or_default() {
@@ -67,7 +76,9 @@ pub(super) async fn rebalance(args: &RebalanceArgs, invocation: &Invocation, cli
 fn print_plan(plan: &Rebalance) -> CliResult {
     if !plan.skipped.is_empty() {
         print_line("Left alone:")?;
-        plan.skipped.iter().try_for_each(|skipped| print_line(&format!("  {}: {}", skipped.service, skipped.reason)))?;
+        plan.skipped.iter().try_for_each(|skipped| {
+            print_line(&format!("  {}: {}", skipped.service, skipped.reason))
+        })?;
         print_line("")?;
     }
     if !plan.moves.is_empty() {
@@ -77,7 +88,13 @@ fn print_plan(plan: &Rebalance) -> CliResult {
                 .column("From", from.as_str())
                 .column("To", to.as_str())
         });
-        print_rows(&FORMATS, "table", false, &Header::new([("Task", "TASK"), ("From", "FROM"), ("To", "TO")]), rows)?;
+        print_rows(
+            &FORMATS,
+            "table",
+            false,
+            &Header::new([("Task", "TASK"), ("From", "FROM"), ("To", "TO")]),
+            rows,
+        )?;
         print_line("")?;
     }
     if plan.truncated {
@@ -92,7 +109,11 @@ async fn follow(planned: &[TaskMove], cli: &Cli) -> CliResult {
     let mut moved = 0;
     loop {
         let status = fetch_status(cli).await?;
-        for entry in status.moves.iter().filter(|entry| entry.state.is_final() && unfinished.remove(&key(entry))) {
+        for entry in status
+            .moves
+            .iter()
+            .filter(|entry| entry.state.is_final() && unfinished.remove(&key(entry)))
+        {
             let TaskMove { service, slot, to, state, error, .. } = entry;
             if *state == TaskMoveState::Moved {
                 moved += 1;
@@ -103,7 +124,11 @@ async fn follow(planned: &[TaskMove], cli: &Cli) -> CliResult {
         }
         if unfinished.is_empty() || !status.is_running() {
             let summary = format!("{moved} of {} tasks moved", planned.len());
-            return if moved == planned.len() { print_line(&format!("{summary}.")) } else { Err(CliError::new(format!("only {summary}"))) };
+            return if moved == planned.len() {
+                print_line(&format!("{summary}."))
+            } else {
+                Err(CliError::new(format!("only {summary}")))
+            };
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -113,9 +138,20 @@ async fn follow(planned: &[TaskMove], cli: &Cli) -> CliResult {
 async fn fetch_status(cli: &Cli) -> CliResult<Rebalance> {
     let start = Instant::now();
     loop {
-        let failure = match tokio::time::timeout(OUTAGE_MAX, cli.api.client().get(paths::INSPECT_REBALANCE).unversioned().fetch()).await {
+        let failure = match tokio::time::timeout(
+            OUTAGE_MAX,
+            cli.api.client().get(paths::INSPECT_REBALANCE).unversioned().fetch(),
+        )
+        .await
+        {
             Ok(Ok(status)) => return Ok(status),
-            Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error() && status != 429) => return Err(error.into()),
+            Ok(Err(error))
+                if error
+                    .status()
+                    .is_some_and(|status| status.is_client_error() && status != 429) =>
+            {
+                return Err(error.into());
+            }
             Ok(Err(error)) => CliError::from(error),
             Err(_) => CliError::new("the manager does not respond"),
         };

@@ -60,7 +60,13 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     let mut node = read_node(name, cli).await?;
     merge(args, &mut node.spec)?;
     let wait = args.wait.unwrap_or_default();
-    if wait && !node.spec.get("Availability").and_then(Value::as_str).is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
+    if wait
+        && !node
+            .spec
+            .get("Availability")
+            .and_then(Value::as_str)
+            .is_some_and(|word| word.eq_ignore_ascii_case("drain"))
+    {
         return Err("--wait requires --availability drain".into());
     }
     if args.availability.as_ref().is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
@@ -103,7 +109,14 @@ mod tests {
     use serde_json::json;
 
     fn args() -> UpdateArgs {
-        UpdateArgs { role: None, availability: None, label_add: Vec::new(), label_rm: Vec::new(), wait: None, nodes: Vec::new() }
+        UpdateArgs {
+            role: None,
+            availability: None,
+            label_add: Vec::new(),
+            label_rm: Vec::new(),
+            wait: None,
+            nodes: Vec::new(),
+        }
     }
 
     fn merged(args: &UpdateArgs, spec: Value) -> Result<Value, String> {
@@ -123,12 +136,20 @@ mod tests {
             label_rm: vec!["a".into()],
             ..args()
         };
-        assert_eq!(merged(&args, spec), Ok(json!({"Role": "worker", "Availability": "drain", "Labels": {"b": "3", "c": ""}, "Newer": 1})));
+        assert_eq!(
+            merged(&args, spec),
+            Ok(
+                json!({"Role": "worker", "Availability": "drain", "Labels": {"b": "3", "c": ""}, "Newer": 1})
+            )
+        );
     }
 
     #[test]
     fn removing_a_missing_label_fails() {
         let args = UpdateArgs { label_rm: vec!["x".into()], ..args() };
-        assert_eq!(merged(&args, json!({"Labels": null})), Err("key x doesn't exist in node's labels".into()));
+        assert_eq!(
+            merged(&args, json!({"Labels": null})),
+            Err("key x doesn't exist in node's labels".into())
+        );
     }
 }

@@ -10,7 +10,8 @@ use std::io::{self, Read};
 use swarm_files::beneath::open_input;
 use swarm_types::{Driver, PayloadSpec};
 
-/// The read limits exceed the daemon's size limits, so the daemon rejects oversized data with its own message.
+/// The read limits exceed the daemon's size limits, so the daemon rejects oversized data with its
+/// own message.
 const SECRET_BYTES_MAX: u64 = 2 * 500 * 1024;
 const CONFIG_BYTES_MAX: u64 = 2 * 1000 * 1024;
 
@@ -42,7 +43,11 @@ pub(crate) struct ConfigCreateArgs {
 }
 
 /// Creates a secret and prints its id.
-pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn secret(
+    args: &SecretCreateArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     let (name, file) = match args.args.as_slice() {
         [name] => (name, ""),
         [name, file] => (name, file.as_str()),
@@ -60,21 +65,37 @@ pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, cli
         labels: parse::pairs(&args.label),
         data: data.into(),
         driver: driver.map(driver_named),
-        templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(driver_named),
+        templating: args
+            .template_driver
+            .as_deref()
+            .filter(|driver| !driver.is_empty())
+            .map(driver_named),
     };
     post(PayloadKind::Secret, &spec, cli).await
 }
 
 /// Creates a config and prints its id.
-pub(super) async fn config(args: &ConfigCreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let [name, file] = args.args.as_slice() else { return Err(invocation.wrong_args("requires 2 arguments")) };
-    let data = read(file, CONFIG_BYTES_MAX).map_err(|reason| CliError::new(format!("error reading content from {file:?}: {reason}")))?;
+pub(super) async fn config(
+    args: &ConfigCreateArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
+    let [name, file] = args.args.as_slice() else {
+        return Err(invocation.wrong_args("requires 2 arguments"));
+    };
+    let data = read(file, CONFIG_BYTES_MAX).map_err(|reason| {
+        CliError::new(format!("error reading content from {file:?}: {reason}"))
+    })?;
     let spec = PayloadSpec {
         name: name.clone(),
         labels: parse::pairs(&args.label),
         data: data.into(),
         driver: None,
-        templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(driver_named),
+        templating: args
+            .template_driver
+            .as_deref()
+            .filter(|driver| !driver.is_empty())
+            .map(driver_named),
     };
     post(PayloadKind::Config, &spec, cli).await
 }
@@ -96,8 +117,11 @@ fn driver_named(name: &str) -> Driver {
 /// Rejects an empty file.
 pub(super) fn read_data(kind: PayloadKind, file: &str) -> CliResult<Vec<u8>> {
     let shown = if file == "-" { "STDIN" } else { file };
-    match read(file, if kind == PayloadKind::Secret { SECRET_BYTES_MAX } else { CONFIG_BYTES_MAX }) {
-        Ok(bytes) if bytes.is_empty() => Err(CliError::new(format!("error reading from {shown}: data is empty"))),
+    match read(file, if kind == PayloadKind::Secret { SECRET_BYTES_MAX } else { CONFIG_BYTES_MAX })
+    {
+        Ok(bytes) if bytes.is_empty() => {
+            Err(CliError::new(format!("error reading from {shown}: data is empty")))
+        }
         Ok(bytes) => Ok(bytes),
         Err(reason) => Err(CliError::new(format!("error reading from {shown}: {reason}"))),
     }

@@ -16,11 +16,18 @@ const SECRET_FORMATS: Formats = Formats {
     quiet: "{{.ID}}",
 };
 
-const CONFIG_FORMATS: Formats =
-    Formats { table: "table {{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}", raw: None, raw_quiet: None, quiet: "{{.ID}}" };
+const CONFIG_FORMATS: Formats = Formats {
+    table: "table {{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
+    raw: None,
+    raw_quiet: None,
+    quiet: "{{.ID}}",
+};
 
 pub(super) async fn secrets(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let mut secrets: Vec<Secret> = cli.api.get(&Filters::from_flags(&flags.filter).url(PayloadKind::Secret.path(), &[])).await?;
+    let mut secrets: Vec<Secret> = cli
+        .api
+        .get(&Filters::from_flags(&flags.filter).url(PayloadKind::Secret.path(), &[]))
+        .await?;
     secrets.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
     let format = flags.format(&cli.config.secret_format);
     let now = Timestamp::from_system(SystemTime::now());
@@ -29,7 +36,10 @@ pub(super) async fn secrets(flags: &ListFlags, cli: &Cli) -> CliResult {
 }
 
 pub(super) async fn configs(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let mut configs: Vec<Config> = cli.api.get(&Filters::from_flags(&flags.filter).url(PayloadKind::Config.path(), &[])).await?;
+    let mut configs: Vec<Config> = cli
+        .api
+        .get(&Filters::from_flags(&flags.filter).url(PayloadKind::Config.path(), &[]))
+        .await?;
     configs.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
     let format = flags.format(&cli.config.config_format);
     let now = Timestamp::from_system(SystemTime::now());
@@ -37,8 +47,15 @@ pub(super) async fn configs(flags: &ListFlags, cli: &Cli) -> CliResult {
     print_with_versions(PayloadKind::Config, format, flags.is_quiet(), rows, cli).await
 }
 
-/// The output stays Docker's, unless the format names a column of versions, or the default table lists an object whose data has changed.
-async fn print_with_versions(kind: PayloadKind, format: &str, quiet: bool, rows: Vec<(&str, Row)>, cli: &Cli) -> CliResult {
+/// The output stays Docker's, unless the format names a column of versions, or the default table
+/// lists an object whose data has changed.
+async fn print_with_versions(
+    kind: PayloadKind,
+    format: &str,
+    quiet: bool,
+    rows: Vec<(&str, Row)>,
+    cli: &Cli,
+) -> CliResult {
     let formats = if kind == PayloadKind::Secret { &SECRET_FORMATS } else { &CONFIG_FORMATS };
     let is_default = format == "table" && !quiet;
     if !is_default && !format.contains(".Version") && !format.contains(".Services") {
@@ -46,9 +63,15 @@ async fn print_with_versions(kind: PayloadKind, format: &str, quiet: bool, rows:
     }
     let versions = VersionList::fetch(kind, cli).await?;
     let extended = [formats.table, "{{.Version}}", "{{.Services}}"].join("\t");
-    let format = if is_default && rows.iter().any(|(id, _)| versions.has_changed(id)) { &extended } else { format };
-    let rows =
-        rows.into_iter().map(|(id, row)| row.column("Version", versions.current(id).to_string()).column("Services", versions.services(id)));
+    let format = if is_default && rows.iter().any(|(id, _)| versions.has_changed(id)) {
+        &extended
+    } else {
+        format
+    };
+    let rows = rows.into_iter().map(|(id, row)| {
+        row.column("Version", versions.current(id).to_string())
+            .column("Services", versions.services(id))
+    });
     print_rows(formats, format, quiet, &header(), rows)
 }
 
@@ -96,20 +119,34 @@ mod tests {
             "ID": "a".repeat(25), "Version": {"Index": 1}, "CreatedAt": "2024-01-01T00:00:00Z", "UpdatedAt": "2024-01-01T02:00:00Z",
             "Spec": {"Name": "key", "Labels": {"x": "1"}},
         });
-        let now: Timestamp = serde_json::from_value(json!("2024-01-01T03:00:00Z")).expect("the fixture is a time");
-        let secret: Secret = serde_json::from_value(object.clone()).expect("the fixture is a secret");
+        let now: Timestamp =
+            serde_json::from_value(json!("2024-01-01T03:00:00Z")).expect("the fixture is a time");
+        let secret: Secret =
+            serde_json::from_value(object.clone()).expect("the fixture is a secret");
         let expected = "\
 ID                          NAME      DRIVER    CREATED       UPDATED
 aaaaaaaaaaaaaaaaaaaaaaaaa   key                 3 hours ago   About an hour ago
 ";
-        assert_eq!(render_rows(SECRET_FORMATS.table, &header(), [secret_row(&secret, now)]).expect("the template renders"), expected);
+        assert_eq!(
+            render_rows(SECRET_FORMATS.table, &header(), [secret_row(&secret, now)])
+                .expect("the template renders"),
+            expected
+        );
         let config: Config = serde_json::from_value(object).expect("the fixture is a config");
         let expected = "\
 ID                          NAME      CREATED       UPDATED
 aaaaaaaaaaaaaaaaaaaaaaaaa   key       3 hours ago   About an hour ago
 ";
-        assert_eq!(render_rows(CONFIG_FORMATS.table, &header(), [config_row(&config, now)]).expect("the template renders"), expected);
+        assert_eq!(
+            render_rows(CONFIG_FORMATS.table, &header(), [config_row(&config, now)])
+                .expect("the template renders"),
+            expected
+        );
         let format = "{{.Labels}} {{.Label \"x\"}}";
-        assert_eq!(render_rows(format, &header(), [config_row(&config, now)]).expect("the template renders"), "x=1 1\n");
+        assert_eq!(
+            render_rows(format, &header(), [config_row(&config, now)])
+                .expect("the template renders"),
+            "x=1 1\n"
+        );
     }
 }

@@ -59,20 +59,32 @@ pub(crate) enum ConfigCommand {
     Rm(PositionalArgs),
 }
 
-pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(crate) async fn run_secret(
+    command: SecretCommand,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     match command {
         SecretCommand::Create(args) => create::secret(&args, invocation, cli).await,
-        SecretCommand::Update(args) => update::run(PayloadKind::Secret, &args, invocation, cli).await,
+        SecretCommand::Update(args) => {
+            update::run(PayloadKind::Secret, &args, invocation, cli).await
+        }
         SecretCommand::Ls(args) => ls(PayloadKind::Secret, &args, invocation, cli).await,
         SecretCommand::Inspect(args) => inspect(PayloadKind::Secret, &args, invocation, cli).await,
         SecretCommand::Rm(args) => rm(PayloadKind::Secret, &args, invocation, cli).await,
     }
 }
 
-pub(crate) async fn run_config(command: ConfigCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(crate) async fn run_config(
+    command: ConfigCommand,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     match command {
         ConfigCommand::Create(args) => create::config(&args, invocation, cli).await,
-        ConfigCommand::Update(args) => update::run(PayloadKind::Config, &args, invocation, cli).await,
+        ConfigCommand::Update(args) => {
+            update::run(PayloadKind::Config, &args, invocation, cli).await
+        }
         ConfigCommand::Ls(args) => ls(PayloadKind::Config, &args, invocation, cli).await,
         ConfigCommand::Inspect(args) => inspect(PayloadKind::Config, &args, invocation, cli).await,
         ConfigCommand::Rm(args) => rm(PayloadKind::Config, &args, invocation, cli).await,
@@ -87,9 +99,18 @@ async fn ls(kind: PayloadKind, args: &ListArgs, invocation: &Invocation, cli: &C
     }
 }
 
-async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+async fn inspect(
+    kind: PayloadKind,
+    args: &InspectArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     invocation.at_least_one_arg(&args.args)?;
-    let format = if args.inspect.pretty.unwrap_or_default() { "pretty" } else { args.inspect.format.as_deref().unwrap_or_default() };
+    let format = if args.inspect.pretty.unwrap_or_default() {
+        "pretty"
+    } else {
+        args.inspect.format.as_deref().unwrap_or_default()
+    };
     let form = InspectFormat::parse(format)?;
     let path = |name_or_id: &String| format!("{}/{}", kind.path(), escape(name_or_id));
     if matches!(form, InspectFormat::Pretty) {
@@ -99,13 +120,18 @@ async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation,
             let json = cli.api.get_text(&path(name_or_id)).await?;
             let read = |error: DecodeError| CliError::new(error.to_string());
             text.push_str(&match kind {
-                PayloadKind::Secret => pretty::secret(&decode_response(json.as_bytes()).map_err(read)?, &versions),
-                PayloadKind::Config => pretty::config(&decode_response(json.as_bytes()).map_err(read)?, &versions),
+                PayloadKind::Secret => {
+                    pretty::secret(&decode_response(json.as_bytes()).map_err(read)?, &versions)
+                }
+                PayloadKind::Config => {
+                    pretty::config(&decode_response(json.as_bytes()).map_err(read)?, &versions)
+                }
             });
         }
         return print(&text);
     }
-    let object_kind = if kind == PayloadKind::Secret { ObjectKind::Secret } else { ObjectKind::Config };
+    let object_kind =
+        if kind == PayloadKind::Secret { ObjectKind::Secret } else { ObjectKind::Config };
     let mut output = InspectOutput::new(form);
     for name_or_id in &args.args {
         output.add(object_kind, cli.api.get_text(&path(name_or_id)).await);
@@ -113,7 +139,12 @@ async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation,
     output.finish()
 }
 
-async fn rm(kind: PayloadKind, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+async fn rm(
+    kind: PayloadKind,
+    args: &PositionalArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     invocation.at_least_one_arg(&args.args)?;
     cli.api.delete_each(&args.args, |object| format!("{}/{}", kind.path(), escape(object))).await
 }

@@ -48,7 +48,10 @@ mod tests {
             "ID": "a".repeat(25), "Version": {"Index": 1}, "CreatedAt": "2024-01-01T00:00:00Z", "UpdatedAt": "2024-01-01T02:00:00.5Z",
             "Spec": {"Name": "key", "Labels": {"x": "1", "y": ""}, "Data": "aGVsbG8="},
         });
-        let shown = secret(&serde_json::from_value(object.clone()).expect("the fixture is a secret"), &VersionList::default());
+        let shown = secret(
+            &serde_json::from_value(object.clone()).expect("the fixture is a secret"),
+            &VersionList::default(),
+        );
         let expected = "ID:              aaaaaaaaaaaaaaaaaaaaaaaaa
 Name:              key
 Labels:
@@ -59,7 +62,10 @@ Created at:        2024-01-01 00:00:00 +0000 utc
 Updated at:        2024-01-01 02:00:00.5 +0000 utc
 ";
         assert_eq!(shown, expected);
-        let shown = config(&serde_json::from_value(object).expect("the fixture is a config"), &VersionList::default());
+        let shown = config(
+            &serde_json::from_value(object).expect("the fixture is a config"),
+            &VersionList::default(),
+        );
         let expected = "ID:\t\t\taaaaaaaaaaaaaaaaaaaaaaaaa
 Name:\t\t\tkey
 Labels:

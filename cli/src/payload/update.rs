@@ -25,26 +25,47 @@ pub(crate) struct UpdateArgs {
 }
 
 /// Prints the current version, and waits for the services that follow it unless detached.
-pub(super) async fn run(kind: PayloadKind, args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let [name, file] = args.args.as_slice() else { return Err(invocation.wrong_args("requires 2 arguments")) };
+pub(super) async fn run(
+    kind: PayloadKind,
+    args: &UpdateArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
+    let [name, file] = args.args.as_slice() else {
+        return Err(invocation.wrong_args("requires 2 arguments"));
+    };
     let data = read_data(kind, file)?.into();
-    let PayloadObject::<String> { id, version, spec, .. } = cli.api.get(&format!("{}/{}", kind.path(), escape(name))).await?;
+    let PayloadObject::<String> { id, version, spec, .. } =
+        cli.api.get(&format!("{}/{}", kind.path(), escape(name))).await?;
     let before = VersionList::fetch(kind, cli).await?.current(&id);
     let spec = PayloadSpec { data, ..spec };
-    cli.api.post_empty(&format!("{}/{id}/update?version={}&follow=true", kind.path(), version.index), Some(&spec)).await?;
+    cli.api
+        .post_empty(
+            &format!("{}/{id}/update?version={}&follow=true", kind.path(), version.index),
+            Some(&spec),
+        )
+        .await?;
     let after = VersionList::fetch(kind, cli).await?.current(&id);
-    print_line(&format!("{} is {} at version {after}", spec.name, if after == before { "unchanged" } else { "now" }))?;
+    print_line(&format!(
+        "{} is {} at version {after}",
+        spec.name,
+        if after == before { "unchanged" } else { "now" }
+    ))?;
     if args.wait.detach.detach.unwrap_or_default() {
         return Ok(());
     }
     let is_follower = |service: &Service| {
         let spec = &service.spec;
-        !spec.mode.is_job() && !spec.labels.contains_key(PIN_LABEL) && spec.task_template.payload_ids().any(|used| used.as_str() == id)
+        !spec.mode.is_job()
+            && !spec.labels.contains_key(PIN_LABEL)
+            && spec.task_template.payload_ids().any(|used| used.as_str() == id)
     };
     let mut followers = Vec::new();
     for service in cli.api.get::<Vec<Service>>("/services").await?.into_iter().filter(is_follower) {
         let name = &service.spec.name;
-        if read_canary(&service, cli).await?.is_some() && !VersionList::fetch(kind, cli).await?.has_reached(&id, name, after) {
+        if read_canary(&service, cli).await?.is_some()
+            && !VersionList::fetch(kind, cli).await?.has_reached(&id, name, after)
+        {
             warn(&format!("WARNING: service {name} gets the version after its canary"));
         } else {
             followers.push(service.spec.name);
@@ -57,9 +78,13 @@ pub(super) async fn run(kind: PayloadKind, args: &UpdateArgs, invocation: &Invoc
         for name in followers.iter().filter(|name| !versions.has_reached(&id, name, after)) {
             let service: Service = cli.api.get(&format!("/services/{name}")).await?;
             // Without the manager's judgement, an unchanged version may never arrive.
-            let is_final =
-                has_rejected(name, &id, cli).await?.unwrap_or(after == before) || is_rolled_back_since(&service, stored.updated_at);
-            let reason = if is_updating(&service) { ", because its previous update is still in progress" } else { "" };
+            let is_final = has_rejected(name, &id, cli).await?.unwrap_or(after == before)
+                || is_rolled_back_since(&service, stored.updated_at);
+            let reason = if is_updating(&service) {
+                ", because its previous update is still in progress"
+            } else {
+                ""
+            };
             require(is_final, format!("service {name} does not have version {after} yet{reason}"))?;
         }
         Ok(())
@@ -88,13 +113,20 @@ async fn require_accepted(services: &[String], id: &str, cli: &Cli) -> CliResult
 }
 
 async fn has_rejected(service: &str, id: &str, cli: &Cli) -> CliResult<Option<bool>> {
-    Ok(read_obstacles(service, cli).await?.map(|obstacles| obstacles.rejected_payloads.iter().any(|rejected| rejected == id)))
+    Ok(read_obstacles(service, cli)
+        .await?
+        .map(|obstacles| obstacles.rejected_payloads.iter().any(|rejected| rejected == id)))
 }
 
 /// A service may have tried the version and left it between two polls.
 fn is_rolled_back_since(service: &Service, since: Timestamp) -> bool {
     service.update_status.as_ref().is_some_and(|status| {
         status.started_at >= Some(since)
-            && matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
+            && matches!(
+                status.state,
+                UpdateState::RollbackStarted
+                    | UpdateState::RollbackPaused
+                    | UpdateState::RollbackCompleted
+            )
     })
 }

@@ -14,8 +14,14 @@ pub(super) struct VersionList(BTreeMap<String, PayloadUsage>);
 impl VersionList {
     /// The list is empty on Docker Swarm, and behind a proxy that permits only Docker's paths.
     pub(super) async fn fetch(kind: PayloadKind, cli: &Cli) -> CliResult<Self> {
-        let path = if kind == PayloadKind::Secret { paths::LIST_SECRET_VERSIONS } else { paths::LIST_CONFIG_VERSIONS };
-        let Some(text) = cli.api.find_permitted_text(path).await? else { return Ok(Self::default()) };
+        let path = if kind == PayloadKind::Secret {
+            paths::LIST_SECRET_VERSIONS
+        } else {
+            paths::LIST_CONFIG_VERSIONS
+        };
+        let Some(text) = cli.api.find_permitted_text(path).await? else {
+            return Ok(Self::default());
+        };
         let list: Vec<PayloadUsage> = decode(text.as_bytes())?;
         Ok(Self(list.into_iter().map(|usage| (usage.id.clone(), usage)).collect()))
     }
@@ -24,13 +30,19 @@ impl VersionList {
         self.0.get(id).map_or(1, |usage| usage.current)
     }
 
-    /// Whether the service or one of its tasks has this version or a later one. Also true if the service no longer uses the object.
+    /// Whether the service or one of its tasks has this version or a later one. Also true if the
+    /// service no longer uses the object.
     pub(super) fn has_reached(&self, id: &str, service: &str, number: u64) -> bool {
-        self.0.get(id).and_then(|usage| usage.services.get(service)).is_none_or(|numbers| numbers.iter().any(|own| *own >= number))
+        self.0
+            .get(id)
+            .and_then(|usage| usage.services.get(service))
+            .is_none_or(|numbers| numbers.iter().any(|own| *own >= number))
     }
 
     pub(super) fn has_changed(&self, id: &str) -> bool {
-        self.0.get(id).is_some_and(|usage| usage.current > 1 || usage.services.values().flatten().any(|number| *number > 1))
+        self.0.get(id).is_some_and(|usage| {
+            usage.current > 1 || usage.services.values().flatten().any(|number| *number > 1)
+        })
     }
 
     /// Returns a text such as `db (v1), web (v1, v2)`.
@@ -49,6 +61,11 @@ impl VersionList {
 
     fn service_entries(&self, id: &str) -> impl Iterator<Item = String> {
         let services = self.0.get(id).into_iter().flat_map(|usage| &usage.services);
-        services.map(|(name, numbers)| format!("{name} ({})", Vec::from_iter(numbers.iter().map(|number| format!("v{number}"))).join(", ")))
+        services.map(|(name, numbers)| {
+            format!(
+                "{name} ({})",
+                Vec::from_iter(numbers.iter().map(|number| format!("v{number}"))).join(", ")
+            )
+        })
     }
 }

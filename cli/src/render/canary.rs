@@ -10,7 +10,8 @@ use swarm_types::{
 
 /// Sends a request only for a service that can have a canary. Docker lacks the endpoint.
 pub(crate) async fn read_canary(service: &Service, cli: &Cli) -> CliResult<Option<CanaryStatus>> {
-    let is_updating = service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
+    let is_updating =
+        service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
     if !is_updating || CanaryPolicy::of(&service.spec).count == 0 {
         return Ok(None);
     }
@@ -20,9 +21,25 @@ pub(crate) async fn read_canary(service: &Service, cli: &Cli) -> CliResult<Optio
 /// Returns the section of `service inspect --pretty`.
 pub(crate) fn describe_canary(status: &CanaryStatus) -> String {
     let describe = |group: &CanaryGroup| {
-        let requests = status.share_percent.map(|_| format!(", {} of {} requests failed", group.failed_requests, group.requests));
-        format!("{}/{} tasks of {}{}", group.running, group.desired, image::display_name(&group.image), requests.unwrap_or_default())
+        let requests = status
+            .share_percent
+            .map(|_| format!(", {} of {} requests failed", group.failed_requests, group.requests));
+        format!(
+            "{}/{} tasks of {}{}",
+            group.running,
+            group.desired,
+            image::display_name(&group.image),
+            requests.unwrap_or_default()
+        )
     };
-    let share = status.share_percent.map(|percent| format!(" Share:\t\t{percent}% of the requests\n")).unwrap_or_default();
-    format!("Canary:\n State:\t\t{}\n New:\t\t{}\n Old:\t\t{}\n{share}", status.message, describe(&status.canary), describe(&status.stable))
+    let share = status
+        .share_percent
+        .map(|percent| format!(" Share:\t\t{percent}% of the requests\n"))
+        .unwrap_or_default();
+    format!(
+        "Canary:\n State:\t\t{}\n New:\t\t{}\n Old:\t\t{}\n{share}",
+        status.message,
+        describe(&status.canary),
+        describe(&status.stable)
+    )
 }

@@ -38,7 +38,9 @@ impl InspectFormat {
             "" | "raw" => Ok(Self::Indented),
             "json" => Ok(Self::Compact),
             "pretty" => Ok(Self::Pretty),
-            _ if format.starts_with("pretty") => Err("cannot supply extra formatting options to the pretty template".into()),
+            _ if format.starts_with("pretty") => {
+                Err("cannot supply extra formatting options to the pretty template".into())
+            }
             _ => Template::parse(format, &client_functions())
                 .map(|template| Self::Template(Box::new(template)))
                 .map_err(|e| CliError::template(format!("template parsing error: {e}"))),
@@ -46,14 +48,16 @@ impl InspectFormat {
     }
 }
 
-/// Runs `inspect` for a kind of object that Docker lacks. The text of `pretty` has no final line end.
+/// Runs `inspect` for a kind of object that Docker lacks. The text of `pretty` has no final line
+/// end.
 pub(crate) async fn print_objects<T: serde::de::DeserializeOwned>(
     flags: &InspectFlags,
     paths: impl Iterator<Item = String>,
     pretty: fn(&T) -> String,
     cli: &Cli,
 ) -> CliResult {
-    let form = match (flags.format.as_deref().unwrap_or_default(), flags.pretty.unwrap_or_default()) {
+    let form = match (flags.format.as_deref().unwrap_or_default(), flags.pretty.unwrap_or_default())
+    {
         ("", true) => InspectFormat::Pretty,
         (_, true) => return Err("--format is incompatible with human friendly format".into()),
         (format, false) => InspectFormat::parse(format)?,
@@ -87,18 +91,22 @@ fn render(template: &Template, kind: ObjectKind, json: &str) -> CliResult<String
     })
 }
 
-/// Renders an object whose Go type is unknown. The second attempt imitates the type: `Id` is also `ID`, and an omitted field is empty.
+/// Renders an object whose Go type is unknown. The second attempt imitates the type: `Id` is also
+/// `ID`, and an omitted field is empty.
 fn render_untyped(template: &Template, text: &str) -> CliResult<String> {
     let raw = json::parse(text).map_err(|e| CliError::new(e.to_string()))?;
     if let Ok(rendered) = template.clone().missing_key(MissingKey::Error).render(&raw) {
         return Ok(rendered);
     }
-    let mut fields: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).map_err(|e| CliError::new(e.to_string()))?;
+    let mut fields: serde_json::Map<String, serde_json::Value> =
+        serde_json::from_str(text).map_err(|e| CliError::new(e.to_string()))?;
     if let Some(id) = fields.get("Id").cloned() {
         fields.insert("ID".to_owned(), id);
     }
     let object = swarm_template::Value::from(&serde_json::Value::Object(fields));
-    template.render(&object).map_err(|error| CliError::new(format!("template parsing error: {error}")))
+    template
+        .render(&object)
+        .map_err(|error| CliError::new(format!("template parsing error: {error}")))
 }
 
 /// Collects the objects and the errors of one `inspect` command.
@@ -114,8 +122,15 @@ impl InspectOutput {
     /// The caller handles `InspectFormat::Pretty` itself.
     pub(crate) fn new(form: InspectFormat) -> Self {
         let compact = matches!(form, InspectFormat::Compact);
-        let template = if let InspectFormat::Template(template) = form { Some(template) } else { None };
-        Self { template, compact, objects: Vec::new(), rendered: String::new(), failures: Vec::new() }
+        let template =
+            if let InspectFormat::Template(template) = form { Some(template) } else { None };
+        Self {
+            template,
+            compact,
+            objects: Vec::new(),
+            rendered: String::new(),
+            failures: Vec::new(),
+        }
     }
 
     /// Adds the JSON of an object, or the error from fetching it.

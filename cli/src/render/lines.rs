@@ -20,7 +20,13 @@ impl LineWriter {
     }
 
     /// Adds a title and one line per pair, unless `pairs` is empty.
-    pub(crate) fn pairs(&mut self, title: &str, indent: &str, between: &str, pairs: &BTreeMap<String, String>) {
+    pub(crate) fn pairs(
+        &mut self,
+        title: &str,
+        indent: &str,
+        between: &str,
+        pairs: &BTreeMap<String, String>,
+    ) {
         if pairs.is_empty() {
             return;
         }

@@ -78,7 +78,9 @@ pub(crate) fn print_rows(
 /// Converts the first letter to upper case and the rest to lower case.
 pub(crate) fn capitalized(word: &str) -> String {
     let mut letters = word.chars();
-    letters.next().map_or_else(String::new, |first| format!("{}{}", first.to_uppercase(), letters.as_str().to_lowercase()))
+    letters.next().map_or_else(String::new, |first| {
+        format!("{}{}", first.to_uppercase(), letters.as_str().to_lowercase())
+    })
 }
 
 /// Formats a time as `--pretty` does: Go's layout in lower case.

@@ -62,7 +62,11 @@ struct Names {
 
 pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) -> CliResult {
     let quiet = flags.quiet.unwrap_or_default();
-    let names = if flags.no_resolve.unwrap_or_default() { Names::default() } else { resolve(&tasks, cli).await? };
+    let names = if flags.no_resolve.unwrap_or_default() {
+        Names::default()
+    } else {
+        resolve(&tasks, cli).await?
+    };
     let format = choose_format(flags.format.as_deref(), &cli.config.tasks_format, quiet);
     let truncate = !flags.no_trunc.unwrap_or_default();
     let now = Timestamp::from_system(std::time::SystemTime::now());
@@ -90,50 +94,80 @@ fn explanations(tasks: &[Task], names: &Names) -> Vec<String> {
     explained.sort_by_key(|task| std::cmp::Reverse(task.created_at));
     let mut listed = BTreeSet::new();
     explained.retain(|task| listed.insert((task.service_id, task.explanation.clone())));
-    explained.into_iter().map(|task| format!("{} ({}): {}", name(task, names), task.id.short(), task.explanation)).collect()
+    explained
+        .into_iter()
+        .map(|task| format!("{} ({}): {}", name(task, names), task.id.short(), task.explanation))
+        .collect()
 }
 
 /// Fetches the names with at most one request for services, one for nodes, and one per canary.
 async fn resolve(tasks: &[Task], cli: &Cli) -> CliResult<Names> {
-    let services: BTreeSet<String> = tasks.iter().filter_map(|task| task.service_id).map(|id| id.to_string()).collect();
-    let nodes: BTreeSet<String> = tasks.iter().filter_map(|task| task.node_id).map(|id| id.to_string()).collect();
-    let (services, nodes) = join(fetch_objects::<Service>("/services", &services, cli), fetch_objects::<Node>("/nodes", &nodes, cli)).await;
+    let services: BTreeSet<String> =
+        tasks.iter().filter_map(|task| task.service_id).map(|id| id.to_string()).collect();
+    let nodes: BTreeSet<String> =
+        tasks.iter().filter_map(|task| task.node_id).map(|id| id.to_string()).collect();
+    let (services, nodes) = join(
+        fetch_objects::<Service>("/services", &services, cli),
+        fetch_objects::<Node>("/nodes", &nodes, cli),
+    )
+    .await;
     let mut canaries = BTreeSet::new();
     for service in &services {
-        canaries.extend(read_canary(service, cli).await?.into_iter().flat_map(|status| status.tasks));
+        canaries
+            .extend(read_canary(service, cli).await?.into_iter().flat_map(|status| status.tasks));
     }
     Ok(Names {
         canaries,
-        services: services.into_iter().map(|service| (service.id.to_string(), service.spec.name)).collect(),
+        services: services
+            .into_iter()
+            .map(|service| (service.id.to_string(), service.spec.name))
+            .collect(),
         nodes: nodes
             .into_iter()
             .map(|node| {
                 let names = [node.spec.name, node.description.hostname, node.id.to_string()];
-                (node.id.to_string(), names.into_iter().find(|name| !name.is_empty()).unwrap_or_default())
+                (
+                    node.id.to_string(),
+                    names.into_iter().find(|name| !name.is_empty()).unwrap_or_default(),
+                )
             })
             .collect(),
     })
 }
 
 // Errors are ignored because the object may have been removed. The table then shows its id.
-async fn fetch_objects<T: DeserializeOwned>(collection: &str, ids: &BTreeSet<String>, cli: &Cli) -> Vec<T> {
+async fn fetch_objects<T: DeserializeOwned>(
+    collection: &str,
+    ids: &BTreeSet<String>,
+    cli: &Cli,
+) -> Vec<T> {
     match ids.iter().collect::<Vec<_>>()[..] {
         [] => Vec::new(),
-        [only] => cli.api.get(&format!("{collection}/{}", escape(only))).await.into_iter().collect(),
+        [only] => {
+            cli.api.get(&format!("{collection}/{}", escape(only))).await.into_iter().collect()
+        }
         _ => cli.api.get(collection).await.unwrap_or_default(),
     }
 }
 
 fn rows(tasks: Vec<Task>, names: &Names, truncate: bool, indent: bool, now: Timestamp) -> Vec<Row> {
-    let mut named: Vec<(String, Task)> = tasks.into_iter().map(|task| (name(&task, names), task)).collect();
+    let mut named: Vec<(String, Task)> =
+        tasks.into_iter().map(|task| (name(&task, names), task)).collect();
     // Group the tasks by slot, newest first.
-    named.sort_by(|(a_name, a), (b_name, b)| natural::compare(a_name, b_name).then_with(|| b.created_at.cmp(&a.created_at)));
+    named.sort_by(|(a_name, a), (b_name, b)| {
+        natural::compare(a_name, b_name).then_with(|| b.created_at.cmp(&a.created_at))
+    });
     let mut previous = String::new();
     named
         .into_iter()
         .map(|(name, task)| {
-            let shown = if indent && name == previous { format!(" \\_ {name}") } else { name.clone() };
-            let shown = if indent && names.canaries.contains(&task.id) { shown + " (canary)" } else { shown };
+            let shown =
+                if indent && name == previous { format!(" \\_ {name}") } else { name.clone() };
+            let shown = if indent && names.canaries.contains(&task.id) {
+                shown + " (canary)"
+            } else {
+                shown
+            };
             previous = name;
             row(&shown, &task, names, truncate, now)
         })
@@ -150,9 +184,15 @@ fn name(task: &Task, names: &Names) -> String {
 }
 
 fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -> Row {
-    let image = task.spec.container_spec.as_ref().map(|container| container.image.clone()).unwrap_or_default();
+    let image = task
+        .spec
+        .container_spec
+        .as_ref()
+        .map(|container| container.image.clone())
+        .unwrap_or_default();
     let node = task.node_id.map(|id| id.to_string()).unwrap_or_default();
-    let error = if truncate { ellipsis(&task.status.err, ERROR_WIDTH) } else { task.status.err.clone() };
+    let error =
+        if truncate { ellipsis(&task.status.err, ERROR_WIDTH) } else { task.status.err.clone() };
     let ports: Vec<String> = task
         .status
         .port_status
@@ -167,7 +207,10 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         .column("Image", if truncate { image::display_name(&image) } else { image })
         .column("Node", names.nodes.get(&node).cloned().unwrap_or(node))
         .column("DesiredState", capitalized(task.desired_state.as_str()))
-        .column("CurrentState", format!("{state} {}", ago(task.status.timestamp, now).to_lowercase()))
+        .column(
+            "CurrentState",
+            format!("{state} {}", ago(task.status.timestamp, now).to_lowercase()),
+        )
         .column("Error", if error.is_empty() { error } else { format!("\"{error}\"") })
         .column("Ports", ports.join(","))
 }
@@ -210,7 +253,8 @@ mod tests {
             ("Ports", "PORTS"),
         ]);
         let now = Timestamp::parse(NOW).expect("the fixture is a time");
-        render_rows(FORMATS.table, &header, rows(tasks, names, truncate, true, now)).expect("the template renders")
+        render_rows(FORMATS.table, &header, rows(tasks, names, truncate, true, now))
+            .expect("the template renders")
     }
 
     fn tasks() -> Vec<Task> {
@@ -246,7 +290,14 @@ t1t1t1t1t1t1   web.10      nginx:1   node-1    Running         Running 5 minutes
     fn no_trunc_shows_full_values() {
         let text = table(tasks(), &Names::default(), false);
         let line = text.lines().nth(2).expect("the text is long enough");
-        assert!(line.starts_with(&format!("{}    \\_ {}.2   nginx:1@sha256:", &"t2".repeat(13)[..25], "s".repeat(25))), "{line}");
+        assert!(
+            line.starts_with(&format!(
+                "{}    \\_ {}.2   nginx:1@sha256:",
+                &"t2".repeat(13)[..25],
+                "s".repeat(25)
+            )),
+            "{line}"
+        );
         assert!(line.contains("\"task: non-zero exit (137): unhealthy\""), "{line}");
     }
 }

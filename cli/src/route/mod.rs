@@ -39,12 +39,19 @@ pub(crate) enum RouteCommand {
 
 pub(crate) async fn run(command: RouteCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
-        RouteCommand::Ls(ListFormatArgs { format, args }) => print_routes(&fetch_routes(&args, invocation, cli).await?, format.as_deref()),
-        RouteCommand::Ca(PositionalArgs { args }) => match fetch_routes(&args, invocation, cli).await? {
-            list if !list.ca_cert.is_empty() => print(&list.ca_cert),
-            list if list.enabled => Err("The leader has not created the CA yet. If this lasts, see the leader's log.".into()),
-            _ => Err(PROXY_IS_OFF.into()),
-        },
+        RouteCommand::Ls(ListFormatArgs { format, args }) => {
+            print_routes(&fetch_routes(&args, invocation, cli).await?, format.as_deref())
+        }
+        RouteCommand::Ca(PositionalArgs { args }) => {
+            match fetch_routes(&args, invocation, cli).await? {
+                list if !list.ca_cert.is_empty() => print(&list.ca_cert),
+                list if list.enabled => Err(
+                    "The leader has not created the CA yet. If this lasts, see the leader's log."
+                        .into(),
+                ),
+                _ => Err(PROXY_IS_OFF.into()),
+            }
+        }
         RouteCommand::Import(args) => import::run(args, invocation, cli).await,
         RouteCommand::Zone(command) => zone::run(command, invocation, cli).await,
     }
@@ -53,7 +60,9 @@ pub(crate) async fn run(command: RouteCommand, invocation: &Invocation, cli: &Cl
 async fn fetch_routes(args: &[String], invocation: &Invocation, cli: &Cli) -> CliResult<RouteList> {
     invocation.no_args(args)?;
     let list: Option<RouteList> = cli.api.find(paths::LIST_ROUTES).await?;
-    Ok(list.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?)
+    Ok(list.ok_or(
+        "This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.",
+    )?)
 }
 
 fn print_routes(list: &RouteList, format: Option<&str>) -> CliResult {
@@ -69,7 +78,13 @@ fn print_routes(list: &RouteList, format: Option<&str>) -> CliResult {
         ("Expires", "EXPIRES"),
         ("Error", "ERROR"),
     ]);
-    print_rows(&FORMATS, choose_format(format, "", false), false, &header, list.routes.iter().map(to_row))
+    print_rows(
+        &FORMATS,
+        choose_format(format, "", false),
+        false,
+        &header,
+        list.routes.iter().map(to_row),
+    )
 }
 
 fn to_row(route: &RouteStatus) -> Row {
@@ -78,7 +93,13 @@ fn to_row(route: &RouteStatus) -> Row {
         source => source.to_string(),
     };
     let sources: BTreeSet<_> = route.certificates.iter().map(describe).collect();
-    let expiry = route.certificates.iter().map(|certificate| certificate.expires_at).min().map(|time| time.to_string()).unwrap_or_default();
+    let expiry = route
+        .certificates
+        .iter()
+        .map(|certificate| certificate.expires_at)
+        .min()
+        .map(|time| time.to_string())
+        .unwrap_or_default();
     let problems: Vec<_> = route.problems.iter().map(|problem| problem.message.as_str()).collect();
     // A rule from a Compose file may span several lines.
     let one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");

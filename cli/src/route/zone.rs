@@ -11,10 +11,13 @@ use swarm_files::beneath::read_input_text;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::{DnsProvider, DnsVariables, DnsZoneSpec, DnsZoneStatus, routes::RouteList};
 
-const FORMATS: Formats =
-    Formats { table: "table {{.Zone}}\t{{.Provider}}\t{{.Domains}}\t{{.Error}}", raw: None, raw_quiet: None, quiet: "{{.Zone}}" };
-const SET_EXAMPLES: &str =
-    "CF_DNS_API_TOKEN_FILE=token.txt swarm route zone set --provider cloudflare --domain '*.example.com' example.com";
+const FORMATS: Formats = Formats {
+    table: "table {{.Zone}}\t{{.Provider}}\t{{.Domains}}\t{{.Error}}",
+    raw: None,
+    raw_quiet: None,
+    quiet: "{{.Zone}}",
+};
+const SET_EXAMPLES: &str = "CF_DNS_API_TOKEN_FILE=token.txt swarm route zone set --provider cloudflare --domain '*.example.com' example.com";
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum ZoneCommand {
@@ -37,7 +40,8 @@ pub(crate) struct SetArgs {
     /// Provider of the zone, such as "cloudflare", "route53" or "rfc2136"
     #[arg(long, value_name = "string")]
     provider: Option<String>,
-    /// Server that looks up the public records, as IP or IP:PORT (default: those of the leader's host)
+    /// Server that looks up the public records, as IP or IP:PORT (default: those of the leader's
+    /// host)
     #[arg(long, value_name = "list", value_parser = parse_resolver)]
     resolver: Vec<SocketAddr>,
     #[arg(hide = true)]
@@ -57,10 +61,18 @@ pub(super) async fn run(command: ZoneCommand, invocation: &Invocation, cli: &Cli
     match command {
         ZoneCommand::Set(SetArgs { domain, provider, resolver, args }) => {
             let zone = invocation.one_arg(&args)?;
-            let known = Vec::from_iter(DnsProvider::ALL.iter().map(|provider| provider.as_str())).join(", ");
-            let provider = provider.and_then(|word| word.parse().ok()).ok_or(format!("--provider must be one of {known}"))?;
+            let known = Vec::from_iter(DnsProvider::ALL.iter().map(|provider| provider.as_str()))
+                .join(", ");
+            let provider = provider
+                .and_then(|word| word.parse().ok())
+                .ok_or(format!("--provider must be one of {known}"))?;
             let variables = read_variables(provider)?;
-            let spec = DnsZoneSpec { provider, variables, domains: domain.into_iter().collect(), resolvers: resolver };
+            let spec = DnsZoneSpec {
+                provider,
+                variables,
+                domains: domain.into_iter().collect(),
+                resolvers: resolver,
+            };
             cli.api.post_and_warn(&paths::store_dns_zone(zone), &spec).await?;
             print_line(zone)
         }
@@ -74,24 +86,38 @@ pub(super) async fn run(command: ZoneCommand, invocation: &Invocation, cli: &Cli
                 ("Resolvers", "RESOLVERS"),
                 ("Error", "ERROR"),
             ]);
-            print_rows(&FORMATS, choose_format(format.as_deref(), "", false), false, &header, list.dns_zones.into_iter().map(to_row))
+            print_rows(
+                &FORMATS,
+                choose_format(format.as_deref(), "", false),
+                false,
+                &header,
+                list.dns_zones.into_iter().map(to_row),
+            )
         }
         ZoneCommand::Rm(RemoveArgs { force, args }) => {
             let zone = invocation.one_arg(&args)?;
-            cli.api.delete(&format!("{}?force={}", paths::remove_dns_zone(zone), force.unwrap_or_default())).await?;
+            cli.api
+                .delete(&format!(
+                    "{}?force={}",
+                    paths::remove_dns_zone(zone),
+                    force.unwrap_or_default()
+                ))
+                .await?;
             print_line(zone)
         }
     }
 }
 
-/// As in Traefik, `NAME_FILE` names a file with the value of `NAME`. No flag takes a value, because `ps` would show it.
+/// As in Traefik, `NAME_FILE` names a file with the value of `NAME`. No flag takes a value, because
+/// `ps` would show it.
 fn read_variables(provider: DnsProvider) -> Result<DnsVariables, String> {
     let read_env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let mut variables = DnsVariables::default();
     for name in provider.variable_names() {
         let value = match (read_env(name), read_env(&format!("{name}_FILE"))) {
             (Some(value), _) => value,
-            (None, Some(path)) => read_input_text(path).map_err(|error| format!("cannot read the file in {name}_FILE: {error}"))?,
+            (None, Some(path)) => read_input_text(path)
+                .map_err(|error| format!("cannot read the file in {name}_FILE: {error}"))?,
             (None, None) => continue,
         };
         variables.0.insert(name.to_owned(), value.trim().to_owned());
@@ -100,7 +126,10 @@ fn read_variables(provider: DnsProvider) -> Result<DnsVariables, String> {
 }
 
 fn parse_resolver(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map(|address| SocketAddr::new(address, 53)).or_else(|_| text.parse()).map_err(|_| "expected IP or IP:PORT".to_owned())
+    text.parse()
+        .map(|address| SocketAddr::new(address, 53))
+        .or_else(|_| text.parse())
+        .map_err(|_| "expected IP or IP:PORT".to_owned())
 }
 
 fn to_row(zone: DnsZoneStatus) -> Row {
@@ -108,6 +137,12 @@ fn to_row(zone: DnsZoneStatus) -> Row {
         .column("Zone", zone.name)
         .column("Provider", zone.provider.as_str())
         .column("Domains", Vec::from_iter(zone.domains).join(", "))
-        .column("Resolvers", Vec::from_iter(zone.resolvers.iter().map(SocketAddr::to_string)).join(", "))
-        .column("Error", Vec::from_iter(zone.problems.into_iter().map(|problem| problem.message)).join("; "))
+        .column(
+            "Resolvers",
+            Vec::from_iter(zone.resolvers.iter().map(SocketAddr::to_string)).join(", "),
+        )
+        .column(
+            "Error",
+            Vec::from_iter(zone.problems.into_iter().map(|problem| problem.message)).join("; "),
+        )
 }

@@ -18,36 +18,56 @@ pub(super) struct TaskContainer {
     is_stable: bool,
 }
 
-/// Returns the running tasks of a service or of one `SERVICE.SLOT` in the order of their slots, or the task with this id or full name. A
-/// task counts as running only while it is healthy. The list is never empty.
+/// Returns the running tasks of a service or of one `SERVICE.SLOT` in the order of their slots, or
+/// the task with this id or full name. A task counts as running only while it is healthy. The list
+/// is never empty.
 pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskContainer>> {
-    let (service_name, slot) = target.split_once('.').map_or((target, None), |(service, slot)| (service, Some(slot)));
+    let (service_name, slot) =
+        target.split_once('.').map_or((target, None), |(service, slot)| (service, Some(slot)));
     let is_full_name = slot.is_some_and(|slot| slot.contains('.'));
-    let service: Option<Service> = if is_full_name { None } else { cli.api.find(&format!("/services/{}", escape(service_name))).await? };
+    let service: Option<Service> = if is_full_name {
+        None
+    } else {
+        cli.api.find(&format!("/services/{}", escape(service_name))).await?
+    };
     let (service, mut tasks) = match service {
         Some(service) => {
             let mut filters = Filters::default();
             filters.add("service", service.id.as_str());
             let mut tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
-            tasks.retain(|task| task.status.state == TaskState::Running && slot.is_none_or(|slot| slot_of(task) == slot));
+            tasks.retain(|task| {
+                task.status.state == TaskState::Running
+                    && slot.is_none_or(|slot| slot_of(task) == slot)
+            });
             (service, tasks)
         }
         None => {
             let task: Option<Task> = cli.api.find(&format!("/tasks/{}", escape(target))).await?;
-            let Some((service_id, task)) = task.and_then(|task| Some((task.service_id?, task))) else {
-                return Err(format!("no such task or service: {target}{}", cli.api.suggest_name(&["/services"], service_name).await).into());
+            let Some((service_id, task)) = task.and_then(|task| Some((task.service_id?, task)))
+            else {
+                return Err(format!(
+                    "no such task or service: {target}{}",
+                    cli.api.suggest_name(&["/services"], service_name).await
+                )
+                .into());
             };
             (cli.api.get(&format!("/services/{service_id}")).await?, vec![task])
         }
     };
     let nodes: Vec<Node> = cli.api.get("/nodes").await?;
     let node_of = |task: &Task| nodes.iter().find(|node| Some(node.id) == task.node_id);
-    let is_ready = |task: &Task| node_of(task).is_some_and(|node| node.status.state == NodeState::Ready);
+    let is_ready =
+        |task: &Task| node_of(task).is_some_and(|node| node.status.state == NodeState::Ready);
     // The replaced task of a node that is down keeps its last state.
     tasks.retain(|task| is_ready(task) || task.desired_state <= TaskState::Running);
     tasks.sort_by_key(|task| (task.slot, task.node_id));
     let container_of = |task: &Task| {
-        let id = &task.status.container_status.as_ref().filter(|status| !status.container_id.is_empty())?.container_id;
+        let id = &task
+            .status
+            .container_status
+            .as_ref()
+            .filter(|status| !status.container_id.is_empty())?
+            .container_id;
         Some(TaskContainer {
             name: format!("{}.{}", service.spec.name, slot_of(task)),
             hostname: node_of(task)?.description.hostname.clone(),
@@ -56,14 +76,25 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
         })
     };
     let containers: Vec<_> = tasks.iter().filter_map(container_of).collect();
-    if containers.is_empty() { Err(format!("{target} has no running task").into()) } else { Ok(containers) }
+    if containers.is_empty() {
+        Err(format!("{target} has no running task").into())
+    } else {
+        Ok(containers)
+    }
 }
 
-/// Picks the lowest slot, so that consecutive commands reach the same task. Prefers a task that is not about to stop.
+/// Picks the lowest slot, so that consecutive commands reach the same task. Prefers a task that is
+/// not about to stop.
 pub(super) async fn find_one(target: &str, cli: &Cli) -> CliResult<TaskContainer> {
-    Ok(find_all(target, cli).await?.into_iter().min_by_key(|container| !container.is_stable).expect("the list is never empty"))
+    Ok(find_all(target, cli)
+        .await?
+        .into_iter()
+        .min_by_key(|container| !container.is_stable)
+        .expect("the list is never empty"))
 }
 
 fn slot_of(task: &Task) -> String {
-    task.node_id.filter(|_| task.slot == 0).map_or_else(|| task.slot.to_string(), |node| node.to_string())
+    task.node_id
+        .filter(|_| task.slot == 0)
+        .map_or_else(|| task.slot.to_string(), |node| node.to_string())
 }

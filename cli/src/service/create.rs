@@ -1,4 +1,5 @@
-//! `service create`: builds the spec, resolves names and the image, and waits for convergence unless detached.
+//! `service create`: builds the spec, resolves names and the image, and waits for convergence
+//! unless detached.
 
 use super::environment::process_variable;
 use super::flags::CreateFlags;
@@ -32,9 +33,13 @@ pub(super) async fn create(flags: &CreateFlags, command: &[String], cli: &Cli) -
         _ => None,
     };
     let resolve = !flags.service.no_resolve_image.unwrap_or_default();
-    let access = pin::RegistryAccess { auth: auth.as_ref(), stack: swarm_types::access::stack_of(&spec.labels) };
+    let access = pin::RegistryAccess {
+        auth: auth.as_ref(),
+        stack: swarm_types::access::stack_of(&spec.labels),
+    };
     let warning = pin::pin(&mut spec.task_template, resolve, access, cli).await;
-    let created: CreateResponse = cli.api.post_with_auth("/services/create", &spec, auth.as_ref()).await?;
+    let created: CreateResponse =
+        cli.api.post_with_auth("/services/create", &spec, auth.as_ref()).await?;
     for warning in created.warnings.into_iter().flatten().chain(warning) {
         warn(&warning);
     }

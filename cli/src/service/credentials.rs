@@ -17,19 +17,38 @@ pub(crate) fn for_image(image: &str, cli: &Cli) -> CliResult<Option<RegistryAuth
     Ok(for_server(server, &cli.config.other)?.map(|json| RegistryAuth::of_json(&json)))
 }
 
-/// Returns the credentials for the default registry and for those that a build names. A failed helper causes only a warning, because most
-/// base images are public.
-pub(crate) fn for_build(is_named: impl Fn(&str) -> bool, cli: &Cli) -> BTreeMap<String, BuildLogin> {
-    let sections = ["auths", "credHelpers"].into_iter().filter_map(|section| cli.config.other.get(section)?.as_object());
+/// Returns the credentials for the default registry and for those that a build names. A failed
+/// helper causes only a warning, because most base images are public.
+pub(crate) fn for_build(
+    is_named: impl Fn(&str) -> bool,
+    cli: &Cli,
+) -> BTreeMap<String, BuildLogin> {
+    let sections = ["auths", "credHelpers"]
+        .into_iter()
+        .filter_map(|section| cli.config.other.get(section)?.as_object());
     let mut logins = BTreeMap::new();
     for server in BTreeSet::from_iter(sections.flat_map(serde_json::Map::keys)) {
-        let host = server.rsplit("://").next().and_then(|rest| rest.split('/').next()).filter(|host| is_named(host));
-        let Some(domain) = (server == server_address("docker.io")).then_some("docker.io").or(host) else { continue };
+        let host = server
+            .rsplit("://")
+            .next()
+            .and_then(|rest| rest.split('/').next())
+            .filter(|host| is_named(host));
+        let Some(domain) = (server == server_address("docker.io")).then_some("docker.io").or(host)
+        else {
+            continue;
+        };
         match for_server(server, &cli.config.other) {
             Ok(Some(login)) => {
                 let text = |key: &str| login[key].as_str().map(str::to_owned);
-                let secret = text("identitytoken").or(text("password")).unwrap_or_default().into_bytes().into();
-                logins.insert(domain.to_owned(), BuildLogin { username: text("username").unwrap_or_default(), secret });
+                let secret = text("identitytoken")
+                    .or(text("password"))
+                    .unwrap_or_default()
+                    .into_bytes()
+                    .into();
+                logins.insert(
+                    domain.to_owned(),
+                    BuildLogin { username: text("username").unwrap_or_default(), secret },
+                );
             }
             Ok(None) => {}
             Err(error) => warn(&format!("Building without the credentials for {domain}: {error}")),
@@ -44,14 +63,21 @@ fn for_server(server: &str, config: &impl serde::Serialize) -> CliResult<Option<
     // `docker login` stores bare host names. Older versions and other tools stored URLs.
     for key in [server.to_owned(), format!("https://{server}"), format!("http://{server}")] {
         match docker_credential::get_credential_from_reader(config.as_slice(), &key) {
-            Ok(DockerCredential::IdentityToken(token)) => return Ok(Some(json!({"identitytoken": token, "serveraddress": server}))),
+            Ok(DockerCredential::IdentityToken(token)) => {
+                return Ok(Some(json!({"identitytoken": token, "serveraddress": server})));
+            }
             Ok(DockerCredential::UsernamePassword(username, password)) => {
-                return Ok(Some(json!({"username": username, "password": password, "serveraddress": server})));
+                return Ok(Some(
+                    json!({"username": username, "password": password, "serveraddress": server}),
+                ));
             }
             Err(CredentialRetrievalError::NoCredentialConfigured) => {}
             // Credential helpers report an unknown registry with this text.
-            Err(CredentialRetrievalError::HelperFailure { stdout, .. }) if stdout.contains("credentials not found") => {}
-            Err(error) => return Err(CliError::new(format!("error getting credentials - err: {error}"))),
+            Err(CredentialRetrievalError::HelperFailure { stdout, .. })
+                if stdout.contains("credentials not found") => {}
+            Err(error) => {
+                return Err(CliError::new(format!("error getting credentials - err: {error}")));
+            }
         }
     }
     Ok(None)
@@ -66,8 +92,12 @@ mod tests {
         // me:p:w
         let config = json!({"auths": {"localhost:5000": {"auth": "bWU6cDp3"}, "https://old.example": {"auth": "bWU6cDp3"}}});
         for server in ["localhost:5000", "old.example"] {
-            let found = for_server(server, &config).expect("the config is valid").expect("it exists");
-            assert_eq!(found, json!({"username": "me", "password": "p:w", "serveraddress": server}));
+            let found =
+                for_server(server, &config).expect("the config is valid").expect("it exists");
+            assert_eq!(
+                found,
+                json!({"username": "me", "password": "p:w", "serveraddress": server})
+            );
         }
         assert_eq!(for_server("elsewhere", &config).expect("the config is valid"), None);
         assert_eq!(for_server("elsewhere", &json!({})).expect("the config is valid"), None);
@@ -78,6 +108,11 @@ mod tests {
     #[test]
     fn a_missing_helper_is_an_error() {
         let config = json!({"credHelpers": {"r.example": "no-such-helper-anywhere"}});
-        assert!(for_server("r.example", &config).expect_err("the helper is missing").to_string().starts_with("error getting credentials"));
+        assert!(
+            for_server("r.example", &config)
+                .expect_err("the helper is missing")
+                .to_string()
+                .starts_with("error getting credentials")
+        );
     }
 }

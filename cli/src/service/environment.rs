@@ -20,8 +20,13 @@ pub(crate) fn inherit_value(variable: &str, lookup: Lookup<'_>) -> String {
     lookup(variable).map_or_else(|| variable.to_owned(), |value| format!("{variable}={value}"))
 }
 
-/// Reads the variables of `files`, then of `flags`. A later variable replaces an earlier one of the same name.
-pub(crate) fn collect(files: &[String], flags: &[String], lookup: Lookup<'_>) -> CliResult<Vec<String>> {
+/// Reads the variables of `files`, then of `flags`. A later variable replaces an earlier one of the
+/// same name.
+pub(crate) fn collect(
+    files: &[String],
+    flags: &[String],
+    lookup: Lookup<'_>,
+) -> CliResult<Vec<String>> {
     let mut all = Vec::new();
     for path in files {
         let bytes = read_input(path).map_err(|e| CliError::new(open_error(path, &e)))?;
@@ -32,7 +37,9 @@ pub(crate) fn collect(files: &[String], flags: &[String], lookup: Lookup<'_>) ->
     let mut kept: Vec<String> = Vec::with_capacity(all.len());
     for variable in all {
         let key = key(&variable).to_owned();
-        kept.retain(|earlier| earlier.contains('=').then(|| self::key(earlier)) != Some(key.as_str()));
+        kept.retain(|earlier| {
+            earlier.contains('=').then(|| self::key(earlier)) != Some(key.as_str())
+        });
         kept.push(variable);
     }
     Ok(kept)
@@ -69,7 +76,8 @@ mod tests {
     #[test]
     fn files_are_read_before_flags() {
         let file = tempfile::NamedTempFile::new().expect("the temp directory is writable");
-        std::fs::write(file.path(), "\u{feff}# comment\n A=from file\r\nHOME\nNONE\n\nB= x \n").expect("writing succeeds");
+        std::fs::write(file.path(), "\u{feff}# comment\n A=from file\r\nHOME\nNONE\n\nB= x \n")
+            .expect("writing succeeds");
         let path = file.path().to_string_lossy().into_owned();
         let all = collect(&[path], &["A=flag".into()], &lookup).expect("the input is valid");
         assert_eq!(all, ["HOME=/root", "B= x ", "A=flag"]);
@@ -79,9 +87,19 @@ mod tests {
 
     #[test]
     fn invalid_files_fail_with_docker_messages() {
-        assert_eq!(parse("=x"), Err("poorly formatted environment: no variable name on line '=x'".into()));
-        assert_eq!(parse("a b=x"), Err("poorly formatted environment: variable 'a b' contains whitespaces".into()));
-        let bytes = env_file::variables("f", b"A=1\nB=\xff", &lookup).expect_err("the file is not UTF-8");
-        assert_eq!(bytes.to_string(), "env file f contains invalid utf8 bytes at line 2: [66 61 255]");
+        assert_eq!(
+            parse("=x"),
+            Err("poorly formatted environment: no variable name on line '=x'".into())
+        );
+        assert_eq!(
+            parse("a b=x"),
+            Err("poorly formatted environment: variable 'a b' contains whitespaces".into())
+        );
+        let bytes =
+            env_file::variables("f", b"A=1\nB=\xff", &lookup).expect_err("the file is not UTF-8");
+        assert_eq!(
+            bytes.to_string(),
+            "env file f contains invalid utf8 bytes at line 2: [66 61 255]"
+        );
     }
 }

@@ -40,8 +40,14 @@ pub(crate) struct ExecFlags {
     workdir: Option<String>,
 }
 
-/// Exits with the code of the command. With `--all` that is the code of the lowest slot that failed.
-pub(super) async fn exec(flags: &ExecFlags, target: &str, command: &[String], cli: &Cli) -> CliResult {
+/// Exits with the code of the command. With `--all` that is the code of the lowest slot that
+/// failed.
+pub(super) async fn exec(
+    flags: &ExecFlags,
+    target: &str,
+    command: &[String],
+    cli: &Cli,
+) -> CliResult {
     if flags.all != Some(true) {
         if flags.tty && flags.interactive && !std::io::stdin().is_terminal() {
             return Err("the input device is not a TTY".into());
@@ -60,24 +66,44 @@ pub(super) async fn exec(flags: &ExecFlags, target: &str, command: &[String], cl
             Err(error) => Some(error.context(&name)),
         }
     };
-    let failures: Vec<_> = stream::iter(find_all(target, cli).await?).map(run_in).buffered(CONCURRENT_TASKS_MAX).collect().await;
+    let failures: Vec<_> = stream::iter(find_all(target, cli).await?)
+        .map(run_in)
+        .buffered(CONCURRENT_TASKS_MAX)
+        .collect()
+        .await;
     CliError::join(failures.into_iter().flatten().collect())
 }
 
 /// Returns the exit code.
-async fn run(flags: &ExecFlags, container: &TaskContainer, command: &[String], prefix: String, cli: &Cli) -> CliResult<u8> {
+async fn run(
+    flags: &ExecFlags,
+    container: &TaskContainer,
+    command: &[String],
+    prefix: String,
+    cli: &Cli,
+) -> CliResult<u8> {
     let config = json!({
         "Cmd": command, "Env": flags.env, "User": flags.user, "WorkingDir": flags.workdir,
         "Tty": flags.tty, "AttachStdin": flags.interactive, "AttachStdout": true, "AttachStderr": true,
     });
     let created: Value = cli.api.post(&format!("{}/exec", container.path), &config).await?;
     let path = format!("/exec/{}", escape(created["Id"].as_str().unwrap_or_default()));
-    let connection = cli.api.client().post(&format!("{path}/start")).json(&json!({"Tty": flags.tty})).upgrade("tcp").await?;
+    let connection = cli
+        .api
+        .client()
+        .post(&format!("{path}/start"))
+        .json(&json!({"Tty": flags.tty}))
+        .upgrade("tcp")
+        .await?;
     let (from_daemon, mut to_daemon) = tokio::io::split(connection);
     let raw_mode = (flags.tty && flags.interactive).then(RawMode::enter).transpose()?;
     let input = async {
-        // The command may exit without reading its input. The exec's state below reports a broken connection.
-        if flags.interactive && tokio::io::copy(&mut tokio::io::stdin(), &mut to_daemon).await.is_ok() && !flags.tty {
+        // The command may exit without reading its input. The exec's state below reports a broken
+        // connection.
+        if flags.interactive
+            && tokio::io::copy(&mut tokio::io::stdin(), &mut to_daemon).await.is_ok()
+            && !flags.tty
+        {
             drop(to_daemon.shutdown().await);
         }
         std::future::pending().await
@@ -97,7 +123,11 @@ async fn run(flags: &ExecFlags, container: &TaskContainer, command: &[String], p
 }
 
 /// With a prefix, prints only whole lines, so that the lines of different tasks do not mix.
-async fn print_output(mut from_daemon: impl AsyncRead + Unpin, is_tty: bool, prefix: &str) -> CliResult {
+async fn print_output(
+    mut from_daemon: impl AsyncRead + Unpin,
+    is_tty: bool,
+    prefix: &str,
+) -> CliResult {
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut decoder = FrameDecoder::default();
     let mut lines = [Vec::new(), Vec::new()];
@@ -133,7 +163,10 @@ async fn print_output(mut from_daemon: impl AsyncRead + Unpin, is_tty: bool, pre
 }
 
 fn write_line(is_stderr: bool, prefix: &str, line: &[u8]) -> CliResult {
-    write_bytes(is_stderr, &[prefix.as_bytes(), line.strip_suffix(b"\n").unwrap_or(line), b"\n"].concat())
+    write_bytes(
+        is_stderr,
+        &[prefix.as_bytes(), line.strip_suffix(b"\n").unwrap_or(line), b"\n"].concat(),
+    )
 }
 
 /// Gives the terminal of the exec the size of this one, now and after each change.
@@ -141,7 +174,13 @@ async fn follow_window_size(path: &str, cli: &Cli) -> CliResult {
     let mut changes = signal(SignalKind::window_change())?;
     while let Ok(size) = tcgetwinsize(stdout()) {
         // The request fails if the command has just exited. The output continues in any case.
-        drop(cli.api.client().post(&format!("{path}/resize?h={}&w={}", size.ws_row, size.ws_col)).finish().await);
+        drop(
+            cli.api
+                .client()
+                .post(&format!("{path}/resize?h={}&w={}", size.ws_row, size.ws_col))
+                .finish()
+                .await,
+        );
         changes.recv().await;
     }
     Ok(())

@@ -26,7 +26,8 @@ pub(super) async fn inspect(flags: &InspectFlags, services: &[String], cli: &Cli
         let mut text = String::new();
         for name_or_id in services {
             let json = read(name_or_id, cli).await?;
-            let mut service: Service = decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
+            let mut service: Service =
+                decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
             resolve_network_names(&mut service, cli).await?;
             text.push_str(&pretty::pretty(&service, now));
             text.push_str(&extensions::describe(&service, cli).await?);
@@ -60,6 +61,9 @@ async fn read(name_or_id: &str, cli: &Cli) -> CliResult<String> {
     let path = format!("/services/{}?insertDefaults=true", escape(name_or_id));
     match cli.api.find_text(&path).await? {
         Some(json) => Ok(json),
-        None => Err(CliError::new(format!("no such service: {name_or_id}{}", cli.api.suggest_name(&["/services"], name_or_id).await))),
+        None => Err(CliError::new(format!(
+            "no such service: {name_or_id}{}",
+            cli.api.suggest_name(&["/services"], name_or_id).await
+        ))),
     }
 }

@@ -10,7 +10,9 @@ use swarm_types::{PortConfig, PortProtocol, PublishMode, Service};
 
 const FORMATS: Formats = Formats {
     table: "table {{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}",
-    raw: Some("id: {{.ID}}\\nname: {{.Name}}\\nmode: {{.Mode}}\\nreplicas: {{.Replicas}}\\nimage: {{.Image}}\\nports: {{.Ports}}\\n"),
+    raw: Some(
+        "id: {{.ID}}\\nname: {{.Name}}\\nmode: {{.Mode}}\\nreplicas: {{.Replicas}}\\nimage: {{.Image}}\\nports: {{.Ports}}\\n",
+    ),
     raw_quiet: Some("id: {{.ID}}"),
     quiet: "{{.ID}}",
 };
@@ -21,7 +23,11 @@ pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
 }
 
 /// Fetches the services that match `filters`, sorted by name.
-pub(crate) async fn fetch_services(flags: &ListFlags, filters: &Filters, cli: &Cli) -> CliResult<Vec<Service>> {
+pub(crate) async fn fetch_services(
+    flags: &ListFlags,
+    filters: &Filters,
+    cli: &Cli,
+) -> CliResult<Vec<Service>> {
     // `--quiet` prints only ids, so the daemon need not count tasks.
     let more: &[(&str, &str)] = if flags.is_quiet() { &[] } else { &[("status", "true")] };
     let mut services: Vec<Service> = cli.api.get(&filters.url("/services", more)).await?;
@@ -35,7 +41,14 @@ pub(crate) fn print_services(flags: &ListFlags, services: &[Service], cli: &Cli)
 }
 
 fn header() -> Header {
-    Header::new([("ID", "ID"), ("Name", "NAME"), ("Mode", "MODE"), ("Replicas", "REPLICAS"), ("Image", "IMAGE"), ("Ports", "PORTS")])
+    Header::new([
+        ("ID", "ID"),
+        ("Name", "NAME"),
+        ("Mode", "MODE"),
+        ("Replicas", "REPLICAS"),
+        ("Image", "IMAGE"),
+        ("Ports", "PORTS"),
+    ])
 }
 
 fn row(service: &Service) -> Row {
@@ -45,7 +58,10 @@ fn row(service: &Service) -> Row {
         .column("Name", service.spec.name.as_str())
         .column("Mode", mode(service))
         .column("Replicas", replicas(service))
-        .column("Image", container.map(|container| image::display_name(&container.image)).unwrap_or_default())
+        .column(
+            "Image",
+            container.map(|container| image::display_name(&container.image)).unwrap_or_default(),
+        )
         .column("Ports", ports(&service.endpoint.ports))
 }
 
@@ -80,8 +96,13 @@ fn replicas(service: &Service) -> String {
         let total = status.desired_tasks + status.completed_tasks;
         return format!("{counts} ({}/{total} completed)", status.completed_tasks);
     }
-    let max = service.spec.task_template.placement.as_ref().map_or(0, |placement| placement.max_replicas);
-    if mode.replicated.is_some() && max > 0 { format!("{counts} (max {max} per node)") } else { counts }
+    let max =
+        service.spec.task_template.placement.as_ref().map_or(0, |placement| placement.max_replicas);
+    if mode.replicated.is_some() && max > 0 {
+        format!("{counts} (max {max} per node)")
+    } else {
+        counts
+    }
 }
 
 /// Consecutive published ports and their target ports.
@@ -101,7 +122,8 @@ impl PortRange {
         }
     }
 
-    /// Extends the range if `port` continues it, either with the next target port or with the range's single target port.
+    /// Extends the range if `port` continues it, either with the next target port or with the
+    /// range's single target port.
     fn try_extend(&mut self, port: &PortConfig) -> bool {
         let follows = |port: u32, end: u32| port.checked_sub(end).is_some_and(|step| step <= 1);
         let many_targets = self.target.0 != self.target.1;
@@ -126,8 +148,10 @@ impl PortRange {
 
 /// Formats the routing mesh ports, with consecutive ports merged into ranges.
 fn ports(ports: &[PortConfig]) -> String {
-    let mut ports: Vec<&PortConfig> =
-        ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress && port.published_port > 0).collect();
+    let mut ports: Vec<&PortConfig> = ports
+        .iter()
+        .filter(|port| port.publish_mode == PublishMode::Ingress && port.published_port > 0)
+        .collect();
     ports.sort_by_key(|port| (port.protocol.as_str(), port.published_port));
     let mut ranges: Vec<PortRange> = Vec::new();
     for port in ports {
@@ -162,7 +186,12 @@ mod tests {
     #[test]
     fn table_matches_docker() {
         let services = [
-            service("a", "agent", &json!({"Mode": {"Global": {}}}), &json!({"RunningTasks": 2, "DesiredTasks": 3})),
+            service(
+                "a",
+                "agent",
+                &json!({"Mode": {"Global": {}}}),
+                &json!({"RunningTasks": 2, "DesiredTasks": 3}),
+            ),
             service(
                 "b",
                 "web",
@@ -183,7 +212,11 @@ aaaaaaaaaaaa   agent     global           2/3                    nginx:1        
 bbbbbbbbbbbb   web       replicated       1/5 (max 2 per node)   reg.local:5000/web:v1   *:8080->80/tcp
 cccccccccccc   job       replicated job   2/2 (4/9 completed)    nginx:1                 *:8080->80/tcp
 ";
-        assert_eq!(render_rows(FORMATS.table, &header(), services.iter().map(row)).expect("the template renders"), expected);
+        assert_eq!(
+            render_rows(FORMATS.table, &header(), services.iter().map(row))
+                .expect("the template renders"),
+            expected
+        );
     }
 
     fn render(given: &[(u32, u32, &str)]) -> String {
@@ -203,7 +236,10 @@ cccccccccccc   job       replicated job   2/2 (4/9 completed)    nginx:1        
     fn consecutive_ports_form_a_range() {
         assert_eq!(render(&[(80, 80, "tcp"), (81, 80, "tcp")]), "*:80-81->80/tcp");
         assert_eq!(render(&[(81, 81, "tcp"), (80, 80, "tcp")]), "*:80-81->80-81/tcp");
-        assert_eq!(render(&[(80, 80, "tcp"), (81, 81, "tcp"), (82, 80, "tcp")]), "*:80-81->80-81/tcp, *:82->80/tcp");
+        assert_eq!(
+            render(&[(80, 80, "tcp"), (81, 81, "tcp"), (82, 80, "tcp")]),
+            "*:80-81->80-81/tcp, *:82->80/tcp"
+        );
         assert_eq!(render(&[(53, 53, "udp"), (53, 53, "tcp")]), "*:53->53/tcp, *:53->53/udp");
         assert_eq!(render(&[(80, 80, "tcp"), (90, 81, "tcp")]), "*:80->80/tcp, *:90->81/tcp");
         assert_eq!(render(&[]), "");

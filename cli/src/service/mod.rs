@@ -197,7 +197,9 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
             logs::logs(&args.flags, target, cli).await
         }
         ServiceCommand::Exec(args) => match &args.words[..] {
-            [target, command @ ..] if !command.is_empty() => exec::exec(&args.flags, target, command, cli).await,
+            [target, command @ ..] if !command.is_empty() => {
+                exec::exec(&args.flags, target, command, cli).await
+            }
             _ => Err(invocation.wrong_args("requires at least 2 arguments")),
         },
         ServiceCommand::Stats(args) => {
@@ -226,25 +228,38 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
         }
         ServiceCommand::Scale(args) => {
             invocation.at_least_one_arg(&args.services)?;
-            scale::scale(args.detach.detach.unwrap_or_default(), &args.services, invocation, cli).await
+            scale::scale(args.detach.detach.unwrap_or_default(), &args.services, invocation, cli)
+                .await
         }
         ServiceCommand::Run(args) => runs::run(&args, invocation, cli).await,
         ServiceCommand::Runs(args) => runs::runs(&args, invocation, cli).await,
-        ServiceCommand::Suspend(args) => runs::switch(paths::suspend_job, &args, invocation, cli).await,
-        ServiceCommand::Resume(args) => runs::switch(paths::resume_job, &args, invocation, cli).await,
-        ServiceCommand::Promote(args) => update::promote(args.wait, invocation.one_arg(&args.services)?, cli).await,
+        ServiceCommand::Suspend(args) => {
+            runs::switch(paths::suspend_job, &args, invocation, cli).await
+        }
+        ServiceCommand::Resume(args) => {
+            runs::switch(paths::resume_job, &args, invocation, cli).await
+        }
+        ServiceCommand::Promote(args) => {
+            update::promote(args.wait, invocation.one_arg(&args.services)?, cli).await
+        }
         ServiceCommand::Rollback(args) => {
             let service = invocation.one_arg(&args.services)?;
             match args.to {
-                Some(revision) => rollback::restore_revision(args.wait, service, revision, cli).await,
+                Some(revision) => {
+                    rollback::restore_revision(args.wait, service, revision, cli).await
+                }
                 None => rollback::rollback(args.wait, service, cli).await,
             }
         }
-        ServiceCommand::History(args) => revisions::history("service", &args, invocation, cli).await,
+        ServiceCommand::History(args) => {
+            revisions::history("service", &args, invocation, cli).await
+        }
         ServiceCommand::Diff(args) => revisions::diff("service", &args, invocation, cli).await,
         ServiceCommand::Rm(args) => {
             invocation.at_least_one_arg(&args.args)?;
-            cli.api.delete_each(&args.args, |service| format!("/services/{}", escape(service))).await
+            cli.api
+                .delete_each(&args.args, |service| format!("/services/{}", escape(service)))
+                .await
         }
     }
 }

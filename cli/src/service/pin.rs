@@ -1,7 +1,7 @@
 //! Pins an image to a digest, so that every node runs the same image.
 //!
-//! The daemon queries the registry, and then the engines of the cluster. An error or a timeout is only a warning. Each node then resolves
-//! the tag itself.
+//! The daemon queries the registry, and then the engines of the cluster. An error or a timeout is
+//! only a warning. Each node then resolves the tag itself.
 
 use crate::cli::Cli;
 use serde::de::DeserializeOwned;
@@ -12,7 +12,8 @@ use swarm_types::{ContainerSpec, Placement, RegistryAuth, TaskSpec};
 
 /// After this timeout the command continues without a digest.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Applies to a name without a registry. The daemon may have to read the whole image to learn the digest of its config.
+/// Applies to a name without a registry. The daemon may have to read the whole image to learn the
+/// digest of its config.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The client's own credentials, and the stack whose stored login replaces them.
@@ -22,8 +23,14 @@ pub(crate) struct RegistryAccess<'a> {
     pub(crate) stack: Option<&'a str>,
 }
 
-/// Adds the default tag and, if `resolve`, the digest and the platforms. Returns a warning if the registry lookup fails.
-pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, access: RegistryAccess<'_>, cli: &Cli) -> Option<String> {
+/// Adds the default tag and, if `resolve`, the digest and the platforms. Returns a warning if the
+/// registry lookup fails.
+pub(crate) async fn pin(
+    task: &mut TaskSpec,
+    resolve: bool,
+    access: RegistryAccess<'_>,
+    cli: &Cli,
+) -> Option<String> {
     let container = task.container_spec.get_or_insert_with(ContainerSpec::default);
     // The daemon rejects invalid image references.
     let mut image = ImageReference::parse(&container.image).ok()?.with_default_tag();
@@ -44,12 +51,20 @@ pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, access: RegistryAcce
 }
 
 /// Returns `None` after an error or a timeout.
-pub(crate) async fn query_distribution<T: DeserializeOwned>(image: &ImageReference, access: RegistryAccess<'_>, cli: &Cli) -> Option<T> {
+pub(crate) async fn query_distribution<T: DeserializeOwned>(
+    image: &ImageReference,
+    access: RegistryAccess<'_>,
+    cli: &Cli,
+) -> Option<T> {
     let name = image.familiar();
     // A valid image reference needs no escaping in a path.
-    let query = access.stack.map(|stack| format!("?stack={}", swarm_engine_api::percent_encode(stack))).unwrap_or_default();
+    let query = access
+        .stack
+        .map(|stack| format!("?stack={}", swarm_engine_api::percent_encode(stack)))
+        .unwrap_or_default();
     let path = format!("/distribution/{name}/json{query}");
     let has_registry = name.starts_with(&format!("{}/", image.domain));
-    let time_limit = if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT };
+    let time_limit =
+        if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT };
     tokio::time::timeout(time_limit, cli.api.get_with_auth(&path, access.auth)).await.ok()?.ok()
 }

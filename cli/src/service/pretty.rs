@@ -6,7 +6,8 @@ use crate::render::list::ago;
 use crate::wording::reword_update_message;
 use swarm_template::{duration, human};
 use swarm_types::{
-    ContainerSpec, HealthConfig, Limits, Mount, Resources, Service, TaskSpec, Timestamp, UpdateConfig, UpdateState, UpdateStatus,
+    ContainerSpec, HealthConfig, Limits, Mount, Resources, Service, TaskSpec, Timestamp,
+    UpdateConfig, UpdateState, UpdateStatus,
 };
 
 const NANO: f64 = 1e9;
@@ -36,7 +37,8 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     log_driver(&mut out, task);
     resources(&mut out, task);
     if !task.networks.is_empty() {
-        let names: Vec<String> = task.networks.iter().map(|network| format!(" {}", network.target)).collect();
+        let names: Vec<String> =
+            task.networks.iter().map(|network| format!(" {}", network.target)).collect();
         out.line(&format!("Networks:{} ", names.concat()));
     }
     let mode = spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.mode);
@@ -73,7 +75,8 @@ fn update_status(out: &mut LineWriter, status: &UpdateStatus, now: Timestamp) {
     if let Some(started) = status.started_at {
         out.line(&format!(" Started:\t{}", ago(started, now)));
     }
-    if let Some(completed) = status.completed_at.filter(|_| status.state == UpdateState::Completed) {
+    if let Some(completed) = status.completed_at.filter(|_| status.state == UpdateState::Completed)
+    {
         out.line(&format!(" Completed:\t{}", ago(completed, now)));
     }
     out.line(&format!(" Message:\t{}", reword_update_message(&status.message)));
@@ -107,7 +110,10 @@ fn update_config(out: &mut LineWriter, title: &str, order: &str, config: &Update
     if config.delay > 0 {
         out.line(&format!(" Delay:\t\t{}", duration::format(config.delay)));
     }
-    out.line(&format!(" On failure:\t{}", config.failure_action.map_or("", |action| action.as_str())));
+    out.line(&format!(
+        " On failure:\t{}",
+        config.failure_action.map_or("", |action| action.as_str())
+    ));
     if let Some(monitor) = config.monitor.filter(|monitor| *monitor > 0) {
         out.line(&format!(" Monitoring Period: {}", duration::format(monitor)));
     }
@@ -132,12 +138,18 @@ fn container_part(out: &mut LineWriter, container: &ContainerSpec) {
         out.non_empty(" Drop: ", &container.capability_drop.join(", "));
     }
     out.pairs("SysCtls:", " ", ": ", &container.sysctls);
-    let ulimits = container.ulimits.iter().map(|u| (u.name.clone(), format!("{}:{}", u.soft, u.hard))).collect();
+    let ulimits = container
+        .ulimits
+        .iter()
+        .map(|u| (u.name.clone(), format!("{}:{}", u.soft, u.hard)))
+        .collect();
     out.pairs("Ulimits:", " ", ": ", &ulimits);
     mounts(out, &container.mounts);
-    let configs = container.configs.iter().map(|config| (config.file.as_ref(), &config.config_name));
+    let configs =
+        container.configs.iter().map(|config| (config.file.as_ref(), &config.config_name));
     files(out, "Configs:", configs.collect());
-    let secrets = container.secrets.iter().map(|secret| (secret.file.as_ref(), &secret.secret_name));
+    let secrets =
+        container.secrets.iter().map(|secret| (secret.file.as_ref(), &secret.secret_name));
     files(out, "Secrets:", secrets.collect());
 }
 
@@ -154,7 +166,11 @@ fn mounts(out: &mut LineWriter, mounts: &[Mount]) {
     }
 }
 
-fn files(out: &mut LineWriter, title: &str, files: Vec<(Option<&swarm_types::FileTarget>, &String)>) {
+fn files(
+    out: &mut LineWriter,
+    title: &str,
+    files: Vec<(Option<&swarm_types::FileTarget>, &String)>,
+) {
     if files.is_empty() {
         return;
     }
@@ -252,8 +268,10 @@ mod tests {
 
     #[test]
     fn renders_a_minimal_global_service() {
-        let text = render(json!({"Spec": {"Name": "agent", "TaskTemplate": {"ContainerSpec": {"Image": "nginx"}},
-            "Mode": {"Global": {}}, "EndpointSpec": {"Mode": "vip"}}}));
+        let text = render(
+            json!({"Spec": {"Name": "agent", "TaskTemplate": {"ContainerSpec": {"Image": "nginx"}},
+            "Mode": {"Global": {}}, "EndpointSpec": {"Mode": "vip"}}}),
+        );
         assert_eq!(
             text,
             "\nID:\t\taaaaaaaaaaaaaaaaaaaaaaaaa\nName:\t\tagent\nService Mode:\tGlobal\nPlacement:\nContainerSpec:\n Image:\t\tnginx\nEndpoint Mode:\tvip\n"

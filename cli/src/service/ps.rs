@@ -16,8 +16,11 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
     }
     let by_id = by_id.url("/services", &[]);
     let by_name = by_name.url("/services", &[]);
-    let (by_id, by_name) =
-        futures_util::future::try_join(cli.api.get::<Vec<Service>>(&by_id), cli.api.get::<Vec<Service>>(&by_name)).await?;
+    let (by_id, by_name) = futures_util::future::try_join(
+        cli.api.get::<Vec<Service>>(&by_id),
+        cli.api.get::<Vec<Service>>(&by_name),
+    )
+    .await?;
     let mut filters = Filters::from_flags(&flags.filter);
     let mut missing = Vec::new();
     let mut found = false;
@@ -57,7 +60,9 @@ fn find(name_or_id: &str, by_id: &[Service], by_name: &[Service]) -> CliResult<O
     }
     let mut starting = by_id.iter().filter(|service| service.id.as_str().starts_with(name_or_id));
     match (starting.next(), starting.next()) {
-        (Some(_), Some(_)) => Err(CliError::new(format!("multiple services found with provided prefix: {name_or_id}"))),
+        (Some(_), Some(_)) => Err(CliError::new(format!(
+            "multiple services found with provided prefix: {name_or_id}"
+        ))),
         (only, _) => Ok(only.map(|service| service.id.to_string())),
     }
 }

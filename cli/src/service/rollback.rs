@@ -8,8 +8,8 @@ use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use swarm_client::paths;
 
-/// Restores the previous spec, which the cluster stores, and waits for convergence unless detached. A second rollback undoes the first,
-/// unless that has rejected a canary.
+/// Restores the previous spec, which the cluster stores, and waits for convergence unless detached.
+/// A second rollback undoes the first, unless that has rejected a canary.
 pub(super) async fn rollback(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {
     for warning in StoredService::read(service, cli).await?.roll_back(cli).await? {
         warn(&warning);
@@ -18,8 +18,15 @@ pub(super) async fn rollback(wait: WaitFlags, service: &str, cli: &Cli) -> CliRe
     progress::wait(service, wait, cli).await
 }
 
-pub(super) async fn restore_revision(wait: WaitFlags, service: &str, revision: u64, cli: &Cli) -> CliResult {
-    cli.api.post_and_warn(&format!("{}?to={revision}", paths::roll_back_service(service)), &()).await?;
+pub(super) async fn restore_revision(
+    wait: WaitFlags,
+    service: &str,
+    revision: u64,
+    cli: &Cli,
+) -> CliResult {
+    cli.api
+        .post_and_warn(&format!("{}?to={revision}", paths::roll_back_service(service)), &())
+        .await?;
     print_line(service)?;
     progress::wait(service, wait, cli).await
 }

@@ -17,7 +17,9 @@ use crate::{
 use std::time::{Duration, Instant, SystemTime};
 use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
-use swarm_types::schedule::{RunState, RunStatus, RunTask, ScheduleStatus, StartedRun, format_duration};
+use swarm_types::schedule::{
+    RunState, RunStatus, RunTask, ScheduleStatus, StartedRun, format_duration,
+};
 use swarm_types::{Service, Task, TaskState, Timestamp};
 
 const FORMATS: Formats = Formats {
@@ -51,7 +53,12 @@ pub(crate) struct RunsArgs {
 }
 
 /// Suspends or resumes the jobs.
-pub(super) async fn switch(path_of: fn(&str) -> String, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn switch(
+    path_of: fn(&str) -> String,
+    args: &PositionalArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     invocation.at_least_one_arg(&args.args)?;
     let mut failures = Vec::new();
     for name in &args.args {
@@ -65,7 +72,8 @@ pub(super) async fn switch(path_of: fn(&str) -> String, args: &PositionalArgs, i
 
 /// Prints the number of the new run. A failed run ends the command with the exit code of its task.
 pub(super) async fn run(args: &RunArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let service: Service = cli.api.get(&format!("/services/{}", escape(invocation.one_arg(&args.services)?))).await?;
+    let service: Service =
+        cli.api.get(&format!("/services/{}", escape(invocation.one_arg(&args.services)?))).await?;
     let name = &service.spec.name;
     let StartedRun { number } = cli.api.post(&paths::start_run(service.id.as_str()), &()).await?;
     print_line(&number.to_string())?;
@@ -93,20 +101,31 @@ async fn wait_for_end(service: &Service, number: u64, cli: &Cli) -> CliResult<Ru
     let mut reported = String::new();
     loop {
         match cli.api.find::<ScheduleStatus>(&paths::list_runs(service.id.as_str())).await {
-            Ok(None) => return Err(CliError::new(format!("service {} was removed during run {number}", service.spec.name))),
+            Ok(None) => {
+                return Err(CliError::new(format!(
+                    "service {} was removed during run {number}",
+                    service.spec.name
+                )));
+            }
             Ok(Some(status)) => {
                 answered_at = Instant::now();
                 let entry = find_run(status, &service.spec.name, number)?;
                 if entry.run.state != RunState::Running {
                     return Ok(entry);
                 }
-                if let Some(task) = last_error(&entry.tasks).filter(|task| task.state == TaskState::Pending && task.error != reported) {
+                if let Some(task) = last_error(&entry.tasks)
+                    .filter(|task| task.state == TaskState::Pending && task.error != reported)
+                {
                     warn(&format!("run {number} waits: {}", task.error));
                     reported.clone_from(&task.error);
                 }
             }
             Err(_) if answered_at.elapsed() < OUTAGE_MAX => {}
-            Err(error) => return Err(error.context(&format!("could not follow run {number}, which may continue"))),
+            Err(error) => {
+                return Err(
+                    error.context(&format!("could not follow run {number}, which may continue"))
+                );
+            }
         }
         tokio::time::sleep((start.elapsed() / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
     }
@@ -114,7 +133,11 @@ async fn wait_for_end(service: &Service, number: u64, cli: &Cli) -> CliResult<Ru
 
 fn find_run(status: ScheduleStatus, name: &str, number: u64) -> CliResult<RunStatus> {
     let found = status.runs.into_iter().find(|entry| entry.run.number == Some(number));
-    found.ok_or_else(|| CliError::new(format!("the history of {name} has no run {number}: see `swarm service runs {name}`")))
+    found.ok_or_else(|| {
+        CliError::new(format!(
+            "the history of {name} has no run {number}: see `swarm service runs {name}`"
+        ))
+    })
 }
 
 fn last_error(tasks: &[RunTask]) -> Option<&RunTask> {
@@ -140,7 +163,13 @@ pub(super) async fn runs(args: &RunsArgs, invocation: &Invocation, cli: &Cli) ->
         ("ExitCodes", "EXIT CODES"),
         ("Message", "MESSAGE"),
     ]);
-    print_rows(&FORMATS, choose_format(args.format.as_deref(), "", false), false, &header, status.runs.iter().map(|entry| row(entry, now)))
+    print_rows(
+        &FORMATS,
+        choose_format(args.format.as_deref(), "", false),
+        false,
+        &header,
+        status.runs.iter().map(|entry| row(entry, now)),
+    )
 }
 
 /// Prints one task after the other. A node that is down does not hide the logs on the others.
@@ -158,20 +187,32 @@ async fn print_logs(tasks: &[RunTask], cli: &Cli) -> CliResult {
 fn row(RunStatus { run, tasks }: &RunStatus, now: Timestamp) -> Row {
     let seconds = run.ended_at.unwrap_or(now).since(run.started_at).as_secs();
     let duration = format_duration(Duration::from_secs(seconds));
-    let [number, started, duration] =
-        run.number.map(|number| [number.to_string(), to_seconds_text(run.started_at), duration]).unwrap_or_default();
+    let [number, started, duration] = run
+        .number
+        .map(|number| [number.to_string(), to_seconds_text(run.started_at), duration])
+        .unwrap_or_default();
     let codes: Vec<i64> = tasks.iter().filter_map(|task| task.exit_code).collect();
-    let codes: Vec<String> = codes.chunk_by(i64::eq).map(|same| with_count(same[0].to_string(), same.len() as u64)).collect();
-    let error = last_error(tasks).filter(|task| run.state != RunState::Succeeded && task.exit_code.is_none());
+    let codes: Vec<String> = codes
+        .chunk_by(i64::eq)
+        .map(|same| with_count(same[0].to_string(), same.len() as u64))
+        .collect();
+    let error = last_error(tasks)
+        .filter(|task| run.state != RunState::Succeeded && task.exit_code.is_none());
     let messages = [run.message.as_str(), error.map_or("", |task| &task.error)];
     Row::new("formatter.runContext")
         .column("Run", number)
         .column("Scheduled", run.scheduled_at.map_or_else(|| "by hand".to_owned(), to_seconds_text))
         .column("Started", started)
         .column("Duration", duration)
-        .column("State", with_count(capitalized(&run.state.as_str().replace('-', " ")), run.skipped))
+        .column(
+            "State",
+            with_count(capitalized(&run.state.as_str().replace('-', " ")), run.skipped),
+        )
         .column("ExitCodes", codes.join(", "))
-        .column("Message", messages.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": "))
+        .column(
+            "Message",
+            messages.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": "),
+        )
 }
 
 fn with_count(text: String, count: u64) -> String {

@@ -9,7 +9,12 @@ use crate::output::{print_line, warn};
 use swarm_types::autoscale::{AutoscalePolicy, explain_ignored_count};
 
 /// Scales every service even if some fail, then waits for each unless `detach`.
-pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn scale(
+    detach: bool,
+    args: &[String],
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     let pairs = args.iter().map(|arg| specifier(arg, invocation)).collect::<CliResult<Vec<_>>>()?;
     let mut failures = Vec::new();
     let mut scaled = Vec::new();
@@ -22,7 +27,10 @@ pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation
             Err(failure) => failures.push(failure.context(service)),
         }
     }
-    if !detach && let Err(failure) = progress::wait_for_all(progress::WaitGoal::Convergence, &scaled, false, cli).await {
+    if !detach
+        && let Err(failure) =
+            progress::wait_for_all(progress::WaitGoal::Convergence, &scaled, false, cli).await
+    {
         failures.push(failure);
     }
     CliError::join(failures)
@@ -36,16 +44,20 @@ fn specifier<'a>(arg: &'a str, invocation: &Invocation) -> CliResult<(&'a str, &
 }
 
 async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
-    let mut replicas = values::decimal(replicas).map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
+    let mut replicas = values::decimal(replicas)
+        .map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
     let stored = StoredService::read(service, cli).await?;
     let before = stored.spec()?;
     if let Some(primary) = swarm_types::sidecar::primary_name(&before.labels) {
-        return Err(CliError::new(format!("a sidecar has one task for each task of its primary; scale {primary} instead")));
+        return Err(CliError::new(format!(
+            "a sidecar has one task for each task of its primary; scale {primary} instead"
+        )));
     }
     let mut after = before.clone();
     if let Some(replicated) = &mut after.mode.replicated {
         if let Some(policy) = AutoscalePolicy::of(&before).filter(|_| replicas > 0) {
-            if let Some(count) = replicated.replicas.filter(|count| ![0, replicas].contains(count)) {
+            if let Some(count) = replicated.replicas.filter(|count| ![0, replicas].contains(count))
+            {
                 return Err(explain_ignored_count(count).into());
             }
             replicas = replicas.clamp(policy.min, policy.max);

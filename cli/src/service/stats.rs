@@ -1,4 +1,5 @@
-//! `service stats`: shows the resource usage of the running tasks of services, computed as in `docker stats`.
+//! `service stats`: shows the resource usage of the running tasks of services, computed as in
+//! `docker stats`.
 
 use super::containers::{CONCURRENT_TASKS_MAX, TaskContainer, find_all};
 use crate::cli::Cli;
@@ -41,7 +42,8 @@ pub(crate) struct StatsFlags {
     no_stream: Option<bool>,
 }
 
-/// Looks the tasks up again for each table, so that the command follows an update. Only the first table needs a running task.
+/// Looks the tasks up again for each table, so that the command follows an update. Only the first
+/// table needs a running task.
 pub(super) async fn stats(flags: &StatsFlags, targets: &[String], cli: &Cli) -> CliResult {
     let mut refresh = tokio::time::interval(REFRESH_INTERVAL);
     let mut is_first = true;
@@ -60,8 +62,15 @@ pub(super) async fn stats(flags: &StatsFlags, targets: &[String], cli: &Cli) -> 
         if std::mem::take(&mut is_first) && containers.is_empty() {
             return CliError::join(failures);
         }
-        let sample = async |container: TaskContainer| (cli.api.get(&format!("{}/stats?stream=false", container.path)).await, container);
-        for (sample, container) in stream::iter(containers).map(sample).buffered(CONCURRENT_TASKS_MAX).collect::<Vec<_>>().await {
+        let sample = async |container: TaskContainer| {
+            (cli.api.get(&format!("{}/stats?stream=false", container.path)).await, container)
+        };
+        for (sample, container) in stream::iter(containers)
+            .map(sample)
+            .buffered(CONCURRENT_TASKS_MAX)
+            .collect::<Vec<_>>()
+            .await
+        {
             match sample {
                 Ok(sample) => rows.push(row(&container, &sample)),
                 Err(error) => failures.push(error.context(&container.name)),
@@ -71,7 +80,13 @@ pub(super) async fn stats(flags: &StatsFlags, targets: &[String], cli: &Cli) -> 
         if is_stream && terminal_width().is_some() {
             print_raw(CLEAR_SCREEN)?;
         }
-        print_rows(&FORMATS, choose_format(flags.format.as_deref(), "", false), false, &Header::new(COLUMNS), rows)?;
+        print_rows(
+            &FORMATS,
+            choose_format(flags.format.as_deref(), "", false),
+            false,
+            &Header::new(COLUMNS),
+            rows,
+        )?;
         if !is_stream {
             return CliError::join(failures);
         }
@@ -80,31 +95,61 @@ pub(super) async fn stats(flags: &StatsFlags, targets: &[String], cli: &Cli) -> 
 }
 
 fn row(container: &TaskContainer, sample: &Value) -> Row {
-    let cells = [container.name.clone(), container.hostname.clone()].into_iter().chain(usage_cells(sample));
-    COLUMNS.iter().zip(cells).fold(Row::new("formatter.statsContext"), |row, ((name, _), cell)| row.column(name, cell))
+    let cells =
+        [container.name.clone(), container.hostname.clone()].into_iter().chain(usage_cells(sample));
+    COLUMNS
+        .iter()
+        .zip(cells)
+        .fold(Row::new("formatter.statsContext"), |row, ((name, _), cell)| row.column(name, cell))
 }
 
 fn usage_cells(sample: &Value) -> [String; 6] {
-    let number = |pointer: &str| sample.pointer(pointer).and_then(Value::as_f64).unwrap_or_default();
-    let growth = |field: &str| (number(&format!("/cpu_stats/{field}")) - number(&format!("/precpu_stats/{field}"))).max(0.0);
-    let percent = |part: f64, whole: f64| format!("{:.2}%", if whole > 0.0 { part / whole * 100.0 } else { 0.0 });
+    let number =
+        |pointer: &str| sample.pointer(pointer).and_then(Value::as_f64).unwrap_or_default();
+    let growth = |field: &str| {
+        (number(&format!("/cpu_stats/{field}")) - number(&format!("/precpu_stats/{field}")))
+            .max(0.0)
+    };
+    let percent = |part: f64, whole: f64| {
+        format!("{:.2}%", if whole > 0.0 { part / whole * 100.0 } else { 0.0 })
+    };
     // The first field exists only with cgroup v1, and includes the second.
-    let cache = number("/memory_stats/stats/total_inactive_file").max(number("/memory_stats/stats/inactive_file"));
+    let cache = number("/memory_stats/stats/total_inactive_file")
+        .max(number("/memory_stats/stats/inactive_file"));
     let memory = (number("/memory_stats/usage") - cache).max(0.0);
     let limit = number("/memory_stats/limit");
-    let total = |values: Vec<&Value>| decimal_bytes(values.into_iter().filter_map(Value::as_f64).fold(0.0, |sum, value| sum + value));
-    let network = |field: &str| total(sample["networks"].as_object().into_iter().flatten().map(|(_, counters)| &counters[field]).collect());
+    let total = |values: Vec<&Value>| {
+        decimal_bytes(
+            values.into_iter().filter_map(Value::as_f64).fold(0.0, |sum, value| sum + value),
+        )
+    };
+    let network = |field: &str| {
+        total(
+            sample["networks"]
+                .as_object()
+                .into_iter()
+                .flatten()
+                .map(|(_, counters)| &counters[field])
+                .collect(),
+        )
+    };
     let block = |operation: &str| {
-        let entries = sample["blkio_stats"]["io_service_bytes_recursive"].as_array().into_iter().flatten();
+        let entries =
+            sample["blkio_stats"]["io_service_bytes_recursive"].as_array().into_iter().flatten();
         total(
             entries
-                .filter(|entry| entry["op"].as_str().is_some_and(|op| op.eq_ignore_ascii_case(operation)))
+                .filter(|entry| {
+                    entry["op"].as_str().is_some_and(|op| op.eq_ignore_ascii_case(operation))
+                })
                 .map(|entry| &entry["value"])
                 .collect(),
         )
     };
     [
-        percent(growth("cpu_usage/total_usage") * number("/cpu_stats/online_cpus"), growth("system_cpu_usage")),
+        percent(
+            growth("cpu_usage/total_usage") * number("/cpu_stats/online_cpus"),
+            growth("system_cpu_usage"),
+        ),
         format!("{} / {}", bytes(memory), bytes(limit)),
         percent(memory, limit),
         format!("{} / {}", network("rx_bytes"), network("tx_bytes")),
@@ -125,6 +170,9 @@ mod tests {
             "blkio_stats": {"io_service_bytes_recursive": [{"op": "Read", "value": 7}, {"op": "Total", "value": 7}]},
             "pids_stats": {"current": 3},
         });
-        assert_eq!(super::usage_cells(&sample), ["40.00%", "2KiB / 8KiB", "25.00%", "1.5kB / 3B", "7B / 0B", "3"]);
+        assert_eq!(
+            super::usage_cells(&sample),
+            ["40.00%", "2KiB / 8KiB", "25.00%", "1.5kB / 3B", "7B / 0B", "3"]
+        );
     }
 }

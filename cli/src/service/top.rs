@@ -18,8 +18,12 @@ struct ProcessTable {
 /// Tasks that fail are reported after the table.
 pub(super) async fn top(target: &str, ps_options: &[String], cli: &Cli) -> CliResult {
     let containers = find_all(target, cli).await?;
-    let paths = containers.iter().map(|container| format!("{}/top?ps_args={}", container.path, escape(&ps_options.join(" "))));
-    let tables = stream::iter(paths).map(async |path| cli.api.get::<ProcessTable>(&path).await).buffered(CONCURRENT_TASKS_MAX);
+    let paths = containers.iter().map(|container| {
+        format!("{}/top?ps_args={}", container.path, escape(&ps_options.join(" ")))
+    });
+    let tables = stream::iter(paths)
+        .map(async |path| cli.api.get::<ProcessTable>(&path).await)
+        .buffered(CONCURRENT_TASKS_MAX);
     let mut lines = Vec::new();
     let mut failures = Vec::new();
     for (container, table) in containers.iter().zip(tables.collect::<Vec<_>>().await) {
@@ -28,14 +32,21 @@ pub(super) async fn top(target: &str, ps_options: &[String], cli: &Cli) -> CliRe
                 if lines.is_empty() {
                     lines.push(format!("TASK\tNODE\t{}", titles.join("\t")));
                 }
-                lines.extend(processes.iter().map(|cells| format!("{}\t{}\t{}", container.name, container.hostname, cells.join("\t"))));
+                lines.extend(processes.iter().map(|cells| {
+                    format!("{}\t{}\t{}", container.name, container.hostname, cells.join("\t"))
+                }));
             }
             Err(error) => failures.push(error.context(&container.name)),
         }
     }
     if let Some((titles, lines)) = lines.split_first() {
-        let rows = lines.iter().map(|line| Row::new("formatter.topContext").column("Cells", line.as_str()));
-        print(&render_rows("table {{.Cells}}", &Header::new([("Cells", titles.as_str())]), rows).map_err(|e| e.to_string())?)?;
+        let rows = lines
+            .iter()
+            .map(|line| Row::new("formatter.topContext").column("Cells", line.as_str()));
+        print(
+            &render_rows("table {{.Cells}}", &Header::new([("Cells", titles.as_str())]), rows)
+                .map_err(|e| e.to_string())?,
+        )?;
     }
     CliError::join(failures)
 }

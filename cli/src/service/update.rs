@@ -1,4 +1,5 @@
-//! `service update` merges the flags into the stored spec, and `service promote` continues an update after its canary.
+//! `service update` merges the flags into the stored spec, and `service promote` continues an
+//! update after its canary.
 
 use super::environment::process_variable;
 use super::flags::{UpdateFlags, WaitFlags};
@@ -14,9 +15,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_client::paths;
 use swarm_engine_api::decode_value;
-use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version, access::stack_of, distribution::keep_pin};
+use swarm_types::{
+    RegistryAuth, ServiceId, ServiceSpec, Version, access::stack_of, distribution::keep_pin,
+};
 
-/// The fields of a service that an update needs. Writes fail if the service changed after it was read.
+/// The fields of a service that an update needs. Writes fail if the service changed after it was
+/// read.
 #[derive(Debug, Deserialize)]
 pub(crate) struct StoredService {
     #[serde(rename = "ID")]
@@ -41,10 +45,12 @@ impl StoredService {
     }
 
     pub(crate) fn spec(&self) -> CliResult<ServiceSpec> {
-        decode_value(self.raw.clone()).map_err(|e| CliError::new(format!("cannot read the service's spec: {e}")))
+        decode_value(self.raw.clone())
+            .map_err(|e| CliError::new(format!("cannot read the service's spec: {e}")))
     }
 
-    /// Applies the difference between `before` and `after` to the stored spec. Returns the daemon's warnings.
+    /// Applies the difference between `before` and `after` to the stored spec. Returns the daemon's
+    /// warnings.
     pub(super) async fn store(
         self,
         before: &ServiceSpec,
@@ -56,15 +62,26 @@ impl StoredService {
     }
 
     /// Replaces the whole spec. Returns the daemon's warnings.
-    pub(crate) async fn replace(&self, spec: &impl Serialize, auth: Option<&RegistryAuth>, cli: &Cli) -> CliResult<Vec<String>> {
-        let path = format!("/services/{}/update?registryAuthFrom=spec&version={}", self.id, self.version.index);
+    pub(crate) async fn replace(
+        &self,
+        spec: &impl Serialize,
+        auth: Option<&RegistryAuth>,
+        cli: &Cli,
+    ) -> CliResult<Vec<String>> {
+        let path = format!(
+            "/services/{}/update?registryAuthFrom=spec&version={}",
+            self.id, self.version.index
+        );
         let updated: UpdateResponse = cli.api.post_with_auth(&path, spec, auth).await?;
         Ok(updated.warnings.unwrap_or_default())
     }
 
     /// Restores the previous spec. Returns the daemon's warnings.
     pub(super) async fn roll_back(self, cli: &Cli) -> CliResult<Vec<String>> {
-        let path = format!("/services/{}/update?rollback=previous&version={}", self.id, self.version.index);
+        let path = format!(
+            "/services/{}/update?rollback=previous&version={}",
+            self.id, self.version.index
+        );
         let updated: UpdateResponse = cli.api.post(&path, &self.raw).await?;
         Ok(updated.warnings.unwrap_or_default())
     }
@@ -83,8 +100,18 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
     spec::merge(flags, &mut after, &process_variable)?;
     spec::merge_networks(flags, &mut after, cli).await?;
     let container = after.task_template.container_spec.get_or_insert_default();
-    payloads::secrets(ReferenceChanges { add: &flags.secret_add, remove: &flags.secret_rm }, container, cli).await?;
-    payloads::configs(ReferenceChanges { add: &flags.config_add, remove: &flags.config_rm }, container, cli).await?;
+    payloads::secrets(
+        ReferenceChanges { add: &flags.secret_add, remove: &flags.secret_rm },
+        container,
+        cli,
+    )
+    .await?;
+    payloads::configs(
+        ReferenceChanges { add: &flags.config_add, remove: &flags.config_rm },
+        container,
+        cli,
+    )
+    .await?;
     payloads::credential(flags.container.credential_spec.as_ref(), container, cli).await?;
     let auth = match flags.service.with_registry_auth {
         Some(true) => credentials::for_image(&container.image, cli)?,
@@ -94,11 +121,15 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         let resolve = !flags.service.no_resolve_image.unwrap_or_default();
         let access = pin::RegistryAccess { auth: auth.as_ref(), stack: stack_of(&before.labels) };
         let failure = pin::pin(&mut after.task_template, resolve, access, cli).await;
-        failure.map(|unpinned| keep_pin(&before.task_template, &mut after.task_template).unwrap_or(unpinned))
+        failure.map(|unpinned| {
+            keep_pin(&before.task_template, &mut after.task_template).unwrap_or(unpinned)
+        })
     } else {
         None
     };
-    for warning in stored.store(&before, &after, auth.as_ref(), cli).await?.into_iter().chain(warning) {
+    for warning in
+        stored.store(&before, &after, auth.as_ref(), cli).await?.into_iter().chain(warning)
+    {
         warn(&warning);
     }
     print_line(service)?;

@@ -10,23 +10,42 @@ use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
 use swarm_client::paths;
 use swarm_compose::Stack;
-use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation, format_violations};
+use swarm_types::access::{
+    Grant, GrantKind, Grants, StackCheck, StackStatus, Violation, format_violations,
+};
 use swarm_types::host_access::{HostOption, StackHostAccess};
 use swarm_types::validate::ImageReference;
 use swarm_types::{PayloadSpec, ServiceSpec};
 
 pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
-    let mut violations: Vec<Violation> = endpoint::post(&paths::check_stack(name), &to_request(stack), cli).await?;
+    let mut violations: Vec<Violation> =
+        endpoint::post(&paths::check_stack(name), &to_request(stack), cli).await?;
     let status: Option<StackStatus> = cli.api.find(&paths::inspect_stack(name)).await?;
-    let grants = status.and_then(|status| status.policy).map(|policy| policy.grants).unwrap_or_default();
+    let grants =
+        status.and_then(|status| status.policy).map(|policy| policy.grants).unwrap_or_default();
     // The manager would refuse to ask a registry without a grant.
-    let is_refused =
-        |spec: &ServiceSpec| violations.iter().any(|found| found.field == "Image" && found.object == format!("service {}", spec.name));
-    let mut specs: Vec<_> = stack.spec.services.iter().map(|service| &service.spec).filter(|spec| !is_refused(spec)).collect();
+    let is_refused = |spec: &ServiceSpec| {
+        violations
+            .iter()
+            .any(|found| found.field == "Image" && found.object == format!("service {}", spec.name))
+    };
+    let mut specs: Vec<_> = stack
+        .spec
+        .services
+        .iter()
+        .map(|service| &service.spec)
+        .filter(|spec| !is_refused(spec))
+        .collect();
     let mut seen = BTreeSet::new();
-    specs.retain(|spec| seen.insert(spec.task_template.container_spec.as_ref().map(|container| container.image.clone())));
+    specs.retain(|spec| {
+        seen.insert(
+            spec.task_template.container_spec.as_ref().map(|container| container.image.clone()),
+        )
+    });
     let images = stream::iter(specs).map(|spec| check_image(spec, name, &grants, cli));
-    violations.extend(images.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten());
+    violations.extend(
+        images.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten(),
+    );
     if violations.is_empty() {
         return print_line(&format!("Stack {name} needs no further grant."));
     }
@@ -40,11 +59,21 @@ pub(super) fn grantable_options(access: StackHostAccess) -> Vec<HostOption> {
 }
 
 fn to_request(stack: &Stack) -> StackCheck {
-    let without_data = |spec: &PayloadSpec| PayloadSpec { data: Default::default(), ..spec.clone() };
-    let mut services: Vec<_> = stack.spec.services.iter().map(|service| service.spec.clone()).collect();
+    let without_data =
+        |spec: &PayloadSpec| PayloadSpec { data: Default::default(), ..spec.clone() };
+    let mut services: Vec<_> =
+        stack.spec.services.iter().map(|service| service.spec.clone()).collect();
     // Without a grant, a relative bind of a project becomes configs or a volume.
-    let is_relative = |source: &str| stack.spec.project.as_ref().is_some_and(|project| project.relative_binds.contains_key(source));
-    for container in services.iter_mut().filter_map(|spec| spec.task_template.container_spec.as_mut()) {
+    let is_relative = |source: &str| {
+        stack
+            .spec
+            .project
+            .as_ref()
+            .is_some_and(|project| project.relative_binds.contains_key(source))
+    };
+    for container in
+        services.iter_mut().filter_map(|spec| spec.task_template.container_spec.as_mut())
+    {
         container.mounts.retain(|mount| !is_relative(&mount.source));
     }
     StackCheck {
@@ -55,20 +84,38 @@ fn to_request(stack: &Stack) -> StackCheck {
     }
 }
 
-/// Admission does not know where an image is. A node refuses to start a task from its own copy without a grant.
-async fn check_image(spec: &ServiceSpec, stack: &str, grants: &Grants, cli: &Cli) -> Option<Violation> {
-    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?.with_default_tag();
+/// Admission does not know where an image is. A node refuses to start a task from its own copy
+/// without a grant.
+async fn check_image(
+    spec: &ServiceSpec,
+    stack: &str,
+    grants: &Grants,
+    cli: &Cli,
+) -> Option<Violation> {
+    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image)
+        .ok()?
+        .with_default_tag();
     let repository = repository_of(image.clone());
-    let mut granted = grants.values(GrantKind::Image).filter_map(|value| ImageReference::parse(value).ok());
-    if repository.split(['/', '_']).next() == Some(stack) || granted.any(|granted| repository_of(granted) == repository) {
+    let mut granted =
+        grants.values(GrantKind::Image).filter_map(|value| ImageReference::parse(value).ok());
+    if repository.split(['/', '_']).next() == Some(stack)
+        || granted.any(|granted| repository_of(granted) == repository)
+    {
         return None;
     }
     let name = image.familiar();
     let grant = Grant::new(GrantKind::Image, repository);
     // Only an admin learns which foreign images the nodes have.
-    let Some(distribution) = query_distribution::<serde_json::Value>(&image, RegistryAccess { auth: None, stack: Some(stack) }, cli).await
+    let Some(distribution) = query_distribution::<serde_json::Value>(
+        &image,
+        RegistryAccess { auth: None, stack: Some(stack) },
+        cli,
+    )
+    .await
     else {
-        warn(&format!("WARNING: no registry offers image {name} without a login; if only nodes have it, the stack needs {grant}"));
+        warn(&format!(
+            "WARNING: no registry offers image {name} without a login; if only nodes have it, the stack needs {grant}"
+        ));
         return None;
     };
     // A registry describes a manifest, and a node the config of its image.

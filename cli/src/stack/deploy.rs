@@ -9,7 +9,9 @@ use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::service::flags::parse;
 use swarm_client::paths;
-use swarm_types::deploy::{DeployRequest, DeployStarted, ObjectAction, ObjectChange, RollbackScope};
+use swarm_types::deploy::{
+    DeployRequest, DeployStarted, ObjectAction, ObjectChange, RollbackScope,
+};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DeployArgs {
@@ -66,20 +68,36 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
         Some(path) => SavedPlan::read(path, name)?.into_request(&args.request, cli).await?,
         None => args.request.prepare(name, args.wait.quiet.unwrap_or_default(), cli).await?.request,
     };
-    let request =
-        DeployRequest { rollback: args.rollback.unwrap_or_default(), timeout_seconds: args.timeout.unwrap_or_default(), ..request };
-    report(endpoint::post(&paths::deploy_stack(name), &request, cli).await?, &args.wait, name, cli).await
+    let request = DeployRequest {
+        rollback: args.rollback.unwrap_or_default(),
+        timeout_seconds: args.timeout.unwrap_or_default(),
+        ..request
+    };
+    report(endpoint::post(&paths::deploy_stack(name), &request, cli).await?, &args.wait, name, cli)
+        .await
 }
 
 pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> CliResult {
     let query = args.to.map(|number| format!("?to={number}")).unwrap_or_default();
-    report(endpoint::post(&(paths::roll_back_stack(name) + &query), &(), cli).await?, &args.wait, name, cli).await
+    report(
+        endpoint::post(&(paths::roll_back_stack(name) + &query), &(), cli).await?,
+        &args.wait,
+        name,
+        cli,
+    )
+    .await
 }
 
-async fn report(started: DeployStarted, flags: &StackWaitFlags, name: &str, cli: &Cli) -> CliResult {
+async fn report(
+    started: DeployStarted,
+    flags: &StackWaitFlags,
+    name: &str,
+    cli: &Cli,
+) -> CliResult {
     started.warnings.iter().for_each(|warning| warn(warning));
     // The leader prunes last, and only after a success.
-    let (removals, others): (Vec<_>, Vec<_>) = started.changes.into_iter().partition(|change| change.action == ObjectAction::Remove);
+    let (removals, others): (Vec<_>, Vec<_>) =
+        started.changes.into_iter().partition(|change| change.action == ObjectAction::Remove);
     print_actions(&others)?;
     if !flags.detach.unwrap_or_default() {
         wait::wait(name, started.number, flags.quiet.unwrap_or_default(), cli).await?;

@@ -11,7 +11,10 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use swarm_client::paths;
-use swarm_compose::{ComposeError, Dialect, LoadOptions, NAMESPACE_LABEL, Project, Source, Stack, decode_text, find_files, load_from};
+use swarm_compose::{
+    ComposeError, Dialect, LoadOptions, NAMESPACE_LABEL, Project, Source, Stack, decode_text,
+    find_files, load_from,
+};
 use swarm_files::beneath::read_input;
 use swarm_types::access::StackStatus;
 use swarm_types::deploy::StackSource;
@@ -37,16 +40,23 @@ pub(super) struct FileFlags {
 impl FileFlags {
     /// Returns the merged files, and prints their warnings.
     pub(super) fn render(&self, interpolate: bool) -> CliResult<String> {
-        let options = LoadOptions { interpolate, ..load_options(Dialect::from_flag(self.compose.unwrap_or_default())) };
+        let options = LoadOptions {
+            interpolate,
+            ..load_options(Dialect::from_flag(self.compose.unwrap_or_default()))
+        };
         let project = self.merge(&self.read_sources(&options)?, &options)?;
         let to_cli_error = |error: ComposeError| fail_with_warnings(&error, &project.warnings());
         let text = project.to_yaml(&options).map_err(to_cli_error)?;
-        project.ignored_option_warnings(&options).map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));
+        project
+            .ignored_option_warnings(&options)
+            .map_err(to_cli_error)?
+            .iter()
+            .for_each(|warning| warn(warning));
         Ok(text)
     }
 
-    /// Returns the objects of the stack, and the text for the editor of the web UI. Prints the warnings of the files.
-    /// `select_options` chooses the keys for host access that apply.
+    /// Returns the objects of the stack, and the text for the editor of the web UI. Prints the
+    /// warnings of the files. `select_options` chooses the keys for host access that apply.
     pub(super) async fn load_stack(
         &self,
         name: &str,
@@ -57,16 +67,25 @@ impl FileFlags {
         let sources = self.read_sources(&load_options(dialect))?;
         let mut project = self.merge(&sources, &load_options(dialect))?;
         if project.has_host_keys() {
-            project.host_options = select_options(cli.api.find(&paths::inspect_stack_host_access(name)).await?.unwrap_or_default());
+            project.host_options = select_options(
+                cli.api.find(&paths::inspect_stack_host_access(name)).await?.unwrap_or_default(),
+            );
         }
-        let stack = project.stack(name, &load_options(dialect)).map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
+        let stack = project
+            .stack(name, &load_options(dialect))
+            .map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
         if stack.has_host_addresses() {
             let deployed = list_deployed_specs(name, cli).await?;
-            stack.check_host_addresses(|name| deployed.get(name)).map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
+            stack
+                .check_host_addresses(|name| deployed.get(name))
+                .map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
         }
         stack.warnings.iter().for_each(|warning| warn(warning));
         let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !stack.has_inline_secret);
-        Ok((stack, single.map(|[Source { text, .. }]| StackSource { text, ..StackSource::default() })))
+        Ok((
+            stack,
+            single.map(|[Source { text, .. }]| StackSource { text, ..StackSource::default() }),
+        ))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -77,7 +96,11 @@ impl FileFlags {
         if let Some(flag) = self.compose {
             return Ok(Dialect::from_flag(flag));
         }
-        let is_compose = cli.api.find::<StackStatus>(&paths::inspect_stack(name)).await?.is_some_and(|stack| stack.compose);
+        let is_compose = cli
+            .api
+            .find::<StackStatus>(&paths::inspect_stack(name))
+            .await?
+            .is_some_and(|stack| stack.compose);
         if is_compose {
             warn(&format!("Stack {name} uses --compose, until a deployment has --compose=false."));
         }
@@ -86,7 +109,8 @@ impl FileFlags {
 
     fn read_sources(&self, options: &LoadOptions<'_>) -> CliResult<Vec<Source>> {
         let is_searched = self.compose_file.is_empty() && options.dialect == Dialect::Compose;
-        let files = if is_searched { find_project_files(options)? } else { self.compose_file.clone() };
+        let files =
+            if is_searched { find_project_files(options)? } else { self.compose_file.clone() };
         if files.iter().all(|file| file.is_empty()) {
             return Err("specify a Compose file (with --compose-file)".into());
         }
@@ -103,15 +127,19 @@ impl FileFlags {
 
     /// For Compose the flag replaces the variable, which the loader reads.
     fn profiles(&self, dialect: Dialect) -> Vec<String> {
-        let of_environment = process_variable(PROFILES).filter(|_| dialect == Dialect::Stack).unwrap_or_default();
-        let named = of_environment.split(',').filter(|profile| !profile.is_empty()).map(str::to_owned);
+        let of_environment =
+            process_variable(PROFILES).filter(|_| dialect == Dialect::Stack).unwrap_or_default();
+        let named =
+            of_environment.split(',').filter(|profile| !profile.is_empty()).map(str::to_owned);
         self.profile.iter().cloned().chain(named).collect()
     }
 }
 
-/// Prints the paths, because an override for development or a file of a parent folder may surprise the operator.
+/// Prints the paths, because an override for development or a file of a parent folder may surprise
+/// the operator.
 fn find_project_files(options: &LoadOptions<'_>) -> CliResult<Vec<String>> {
-    let paths = find_files(&std::env::current_dir()?, options).map_err(|error| error.to_string())?;
+    let paths =
+        find_files(&std::env::current_dir()?, options).map_err(|error| error.to_string())?;
     let files = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
     if files.is_empty() {
         return Err("found no compose.yaml or docker-compose.yml in this folder or above it; name a file with --compose-file".into());
@@ -120,14 +148,18 @@ fn find_project_files(options: &LoadOptions<'_>) -> CliResult<Vec<String>> {
     Ok(files)
 }
 
-/// Prints the warnings, because an unset variable or an ignored `.env` may be the cause of the error.
+/// Prints the warnings, because an unset variable or an ignored `.env` may be the cause of the
+/// error.
 fn fail_with_warnings(error: &ComposeError, warnings: &[String]) -> CliError {
     warnings.iter().for_each(|warning| warn(warning));
     CliError::new(error.to_string())
 }
 
 /// Returns the services of the stack by their names.
-pub(super) async fn list_deployed_specs(stack: &str, cli: &Cli) -> CliResult<BTreeMap<String, ServiceSpec>> {
+pub(super) async fn list_deployed_specs(
+    stack: &str,
+    cli: &Cli,
+) -> CliResult<BTreeMap<String, ServiceSpec>> {
     let filters = Filters::from_flags(&[format!("label={NAMESPACE_LABEL}={stack}")]);
     let services: Vec<Service> = cli.api.get(&filters.url("/services", &[])).await?;
     Ok(services.into_iter().map(|service| (service.spec.name.clone(), service.spec)).collect())
@@ -145,11 +177,16 @@ pub(crate) fn load_options(dialect: Dialect) -> LoadOptions<'static> {
     }
 }
 
-/// The loader may ask for a file several times, and a pipe such as `/dev/stdin` yields its content only once.
+/// The loader may ask for a file several times, and a pipe such as `/dev/stdin` yields its content
+/// only once.
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    static CONTENTS: Mutex<BTreeMap<PathBuf, Result<Vec<u8>, String>>> = Mutex::new(BTreeMap::new());
+    static CONTENTS: Mutex<BTreeMap<PathBuf, Result<Vec<u8>, String>>> =
+        Mutex::new(BTreeMap::new());
     let mut contents = CONTENTS.lock().expect("reading a file does not panic");
-    contents.entry(path.to_owned()).or_insert_with(|| read_input(path).map_err(|error| swarm_client::go_reason(&error))).clone()
+    contents
+        .entry(path.to_owned())
+        .or_insert_with(|| read_input(path).map_err(|error| swarm_client::go_reason(&error)))
+        .clone()
 }
 
 /// Reads a file. `-` means standard input, but only as the first file.
@@ -158,11 +195,13 @@ fn source(file: &str, first: bool) -> CliResult<Source> {
     if file == "-" && first {
         let mut bytes = Vec::new();
         std::io::stdin().read_to_end(&mut bytes)?;
-        let text = decode_text(bytes).map_err(|error| CliError::new(format!("failed to parse stdin: {error}")))?;
+        let text = decode_text(bytes)
+            .map_err(|error| CliError::new(format!("failed to parse stdin: {error}")))?;
         return Ok(Source { name: "stdin".into(), dir: here, text });
     }
     let bytes = read_input(file).map_err(|error| CliError::new(open_error(file, &error)))?;
-    let text = decode_text(bytes).map_err(|error| CliError::new(format!("failed to parse {file}: {error}")))?;
+    let text = decode_text(bytes)
+        .map_err(|error| CliError::new(format!("failed to parse {file}: {error}")))?;
     let dir = here.join(Path::new(file).parent().unwrap_or(Path::new("")));
     Ok(Source { name: file.to_owned(), dir: dir.components().collect::<PathBuf>(), text })
 }

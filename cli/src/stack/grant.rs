@@ -25,7 +25,9 @@ fn describe_flag(kind: GrantKind) -> (&'static str, &'static str) {
         GrantKind::Host => ("name", "Route this host name, or those of *.NAME"),
         GrantKind::ForwardAuth => ("address", "Let the proxy ask this address for authentication"),
         GrantKind::Middleware => ("name", "Use a middleware outside of the stack"),
-        GrantKind::Port => ("range", "Publish the ports N[-M][/udp]; 0 for a port that the cluster chooses"),
+        GrantKind::Port => {
+            ("range", "Publish the ports N[-M][/udp]; 0 for a port that the cluster chooses")
+        }
         GrantKind::HostPort => ("range", "Publish the ports N[-M][/udp] in host mode"),
         GrantKind::Registry => ("host", "Pull images from HOST[/PREFIX]"),
         GrantKind::Image => ("repository", "Run a node's copy of an image, without a registry"),
@@ -37,7 +39,9 @@ fn describe_flag(kind: GrantKind) -> (&'static str, &'static str) {
         GrantKind::Label => ("key", "Set a reserved label"),
         GrantKind::Api => ("role", "Give tasks the service account ROLE[:cluster]"),
         GrantKind::Field => ("name", "Lift the rule of the field that a refusal names"),
-        GrantKind::HostOption => ("name", "Use an option of \"docker run\", such as gpus, device or privileged"),
+        GrantKind::HostOption => {
+            ("name", "Use an option of \"docker run\", such as gpus, device or privileged")
+        }
         GrantKind::Global => ("", "Run global services and global jobs"),
         GrantKind::Managers => ("", "Run tasks on managers"),
         GrantKind::HostAccess => ("", "Reach the ports of hosts and the metadata of the cloud"),
@@ -49,7 +53,11 @@ impl clap::Args for GrantFlags {
         command.args(GrantKind::ALL.iter().map(|kind| {
             let (value_name, help) = describe_flag(*kind);
             let flag = Arg::new(kind.as_str()).long(kind.as_str()).help(help);
-            if kind.has_value() { flag.value_name(value_name).action(ArgAction::Append) } else { flag.action(ArgAction::SetTrue) }
+            if kind.has_value() {
+                flag.value_name(value_name).action(ArgAction::Append)
+            } else {
+                flag.action(ArgAction::SetTrue)
+            }
         }))
     }
 
@@ -69,7 +77,13 @@ impl clap::FromArgMatches for GrantFlags {
         let Self(Grants(grants)) = self;
         for &kind in GrantKind::ALL {
             if kind.has_value() {
-                grants.extend(matches.get_many::<String>(kind.as_str()).into_iter().flatten().map(|value| Grant::new(kind, value)));
+                grants.extend(
+                    matches
+                        .get_many::<String>(kind.as_str())
+                        .into_iter()
+                        .flatten()
+                        .map(|value| Grant::new(kind, value)),
+                );
             } else if matches.get_flag(kind.as_str()) {
                 grants.insert(Grant::new(kind, ""));
             }

@@ -44,7 +44,11 @@ impl Credentials {
         for image in specs.clone().map(image_of).collect::<BTreeSet<_>>() {
             by_image.insert(image, credentials::for_image(image, cli)?);
         }
-        Ok(Self(specs.filter_map(|spec| Some((spec.name.clone(), by_image[image_of(spec)].clone()?))).collect()))
+        Ok(Self(
+            specs
+                .filter_map(|spec| Some((spec.name.clone(), by_image[image_of(spec)].clone()?)))
+                .collect(),
+        ))
     }
 
     pub(super) fn into_headers(self) -> BTreeMap<String, String> {
@@ -52,7 +56,8 @@ impl Credentials {
     }
 }
 
-/// Queries each distinct image once. An unchanged image keeps its deployed digest, unless `mode` is `always` and its look-up succeeds.
+/// Queries each distinct image once. An unchanged image keeps its deployed digest, unless `mode` is
+/// `always` and its look-up succeeds.
 pub(super) async fn pin_all(
     specs: impl Iterator<Item = &mut ServiceSpec>,
     stack: &str,
@@ -60,34 +65,57 @@ pub(super) async fn pin_all(
     credentials: &Credentials,
     cli: &Cli,
 ) -> CliResult {
-    let deployed = if mode == ResolveImage::Always { BTreeMap::new() } else { read_deployed(stack, cli).await? };
+    let deployed = if mode == ResolveImage::Always {
+        BTreeMap::new()
+    } else {
+        read_deployed(stack, cli).await?
+    };
     let mut by_image: BTreeMap<String, Vec<&mut ServiceSpec>> = BTreeMap::new();
     for spec in specs {
-        match deployed.get(&spec.name).filter(|before| before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL)) {
+        match deployed
+            .get(&spec.name)
+            .filter(|before| before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL))
+        {
             Some(before) => copy_image(&before.task_template, &mut spec.task_template),
             None => by_image.entry(image_of(spec).to_owned()).or_default().push(spec),
         }
     }
     let queries = stream::iter(by_image).map(async |(image, mut specs)| {
-        let mut pinned = TaskSpec { container_spec: Some(ContainerSpec { image, ..ContainerSpec::default() }), ..TaskSpec::default() };
-        let access = pin::RegistryAccess { auth: credentials.0.get(&specs[0].name), stack: Some(stack) };
+        let mut pinned = TaskSpec {
+            container_spec: Some(ContainerSpec { image, ..ContainerSpec::default() }),
+            ..TaskSpec::default()
+        };
+        let access =
+            pin::RegistryAccess { auth: credentials.0.get(&specs[0].name), stack: Some(stack) };
         let warning = pin::pin(&mut pinned, mode != ResolveImage::Never, access, cli).await;
         specs.iter_mut().for_each(|spec| copy_image(&pinned, &mut spec.task_template));
         warning.map(|warning| (warning, specs))
     });
-    let failures: Vec<_> = queries.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten().collect();
-    let deployed = if mode == ResolveImage::Always && !failures.is_empty() { read_deployed(stack, cli).await? } else { deployed };
+    let failures: Vec<_> = queries
+        .buffered(CONCURRENT_QUERIES_MAX)
+        .collect::<Vec<_>>()
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
+    let deployed = if mode == ResolveImage::Always && !failures.is_empty() {
+        read_deployed(stack, cli).await?
+    } else {
+        deployed
+    };
     for (unpinned, specs) in failures {
         // The manager would keep the digests too, but Docker's warning would then be wrong.
         let keep = |spec: &mut ServiceSpec| keep_stack_pin(deployed.get(&spec.name)?, spec);
-        let warnings: BTreeSet<_> = specs.into_iter().map(|spec| keep(spec).unwrap_or_else(|| unpinned.clone())).collect();
+        let warnings: BTreeSet<_> =
+            specs.into_iter().map(|spec| keep(spec).unwrap_or_else(|| unpinned.clone())).collect();
         warnings.iter().for_each(|warning| warn(warning));
     }
     Ok(())
 }
 
 async fn read_deployed(stack: &str, cli: &Cli) -> CliResult<BTreeMap<String, ServiceSpec>> {
-    let services: Vec<Service> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/services", &[])).await?;
+    let services: Vec<Service> =
+        cli.api.get(&with_stack_filter(Filters::default(), stack).url("/services", &[])).await?;
     Ok(services.into_iter().map(|service| (service.spec.name.clone(), service.spec)).collect())
 }
 

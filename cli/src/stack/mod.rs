@@ -1,4 +1,5 @@
-//! The `stack` commands. A stack is the set of services, networks, secrets and configs that share a namespace label.
+//! The `stack` commands. A stack is the set of services, networks, secrets and configs that share a
+//! namespace label.
 
 mod build;
 mod check;
@@ -42,7 +43,8 @@ const PLAN_EXAMPLES: &str = "swarm stack plan -c shop.yml --out shop.plan shop
 swarm stack deploy --plan shop.plan shop";
 const GRANT_EXAMPLES: &str = "swarm stack grant shop --network edge --host shop.example.com
 swarm stack grant shop --bind /srv/shop:ro --port 8080-8089";
-const QUOTA_EXAMPLES: &str = "swarm stack quota shop --replicas 20 --memory 8G --default-memory 256M
+const QUOTA_EXAMPLES: &str =
+    "swarm stack quota shop --replicas 20 --memory 8G --default-memory 256M
 swarm stack quota shop --replicas unlimited";
 
 #[derive(clap::Subcommand, Debug)]
@@ -69,7 +71,10 @@ pub(crate) enum StackCommand {
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(LsArgs),
     /// Fetch the logs of a stack, including those of its removed tasks and services
-    #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack logs --since 1h --grep 'error|panic' shop")]
+    #[command(
+        override_usage = "[OPTIONS] STACK",
+        after_help = "swarm stack logs --since 1h --grep 'error|panic' shop"
+    )]
     Logs(service::LogsArgs),
     /// List the tasks in the stack
     #[command(override_usage = "[OPTIONS] STACK")]
@@ -81,13 +86,19 @@ pub(crate) enum StackCommand {
     #[command(override_usage = "[OPTIONS] STACK")]
     Services(ListArgs),
     /// Show the grants that a deployer lacks for a Compose file
-    #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack check -c shop.yml shop")]
+    #[command(
+        override_usage = "[OPTIONS] STACK",
+        after_help = "swarm stack check -c shop.yml shop"
+    )]
     Check(CheckArgs),
     /// Allow the deployers of a stack what admission refuses
     #[command(override_usage = "[OPTIONS] STACK", after_help = GRANT_EXAMPLES)]
     Grant(GrantArgs),
     /// Remove grants of a stack
-    #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack revoke shop --network edge")]
+    #[command(
+        override_usage = "[OPTIONS] STACK",
+        after_help = "swarm stack revoke shop --network edge"
+    )]
     Revoke(GrantArgs),
     /// Limit the resources of a stack
     #[command(override_usage = "[OPTIONS] STACK", after_help = QUOTA_EXAMPLES)]
@@ -145,16 +156,24 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             invocation.no_args(&args.args)?;
             print(&args.files.render(!args.skip_interpolation.unwrap_or_default())?)
         }
-        StackCommand::Deploy(args) => deploy::deploy(&args, one_stack(&args.stacks, invocation)?, cli).await,
-        StackCommand::Plan(args) => plan::plan(&args, one_stack(&args.stacks, invocation)?, cli).await,
+        StackCommand::Deploy(args) => {
+            deploy::deploy(&args, one_stack(&args.stacks, invocation)?, cli).await
+        }
+        StackCommand::Plan(args) => {
+            plan::plan(&args, one_stack(&args.stacks, invocation)?, cli).await
+        }
         StackCommand::History(args) => revisions::history("stack", &args, invocation, cli).await,
         StackCommand::Diff(args) => revisions::diff("stack", &args, invocation, cli).await,
-        StackCommand::Rollback(args) => deploy::roll_back(&args, one_stack(&args.stacks, invocation)?, cli).await,
+        StackCommand::Rollback(args) => {
+            deploy::roll_back(&args, one_stack(&args.stacks, invocation)?, cli).await
+        }
         StackCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
             ls::ls(args.format.as_deref(), args.all.unwrap_or_default(), cli).await
         }
-        StackCommand::Logs(args) => service::logs::stack_logs(&args.flags, one_stack(&args.target, invocation)?, cli).await,
+        StackCommand::Logs(args) => {
+            service::logs::stack_logs(&args.flags, one_stack(&args.target, invocation)?, cli).await
+        }
         StackCommand::Ps(args) => {
             let stack = one_stack(&args.args, invocation)?;
             ps(&args.tasks, stack, cli).await
@@ -170,18 +189,43 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         }
         StackCommand::Check(args) => {
             let stack = one_stack(&args.stacks, invocation)?;
-            check::check(&args.files.load_stack(stack, check::grantable_options, cli).await?.0, stack, cli).await
+            check::check(
+                &args.files.load_stack(stack, check::grantable_options, cli).await?.0,
+                stack,
+                cli,
+            )
+            .await
         }
         StackCommand::Grant(args) => {
-            update_policy(&args.stacks, StackPolicyUpdate { grant: args.flags.0, ..Default::default() }, invocation, cli).await
+            update_policy(
+                &args.stacks,
+                StackPolicyUpdate { grant: args.flags.0, ..Default::default() },
+                invocation,
+                cli,
+            )
+            .await
         }
         StackCommand::Revoke(args) => {
-            update_policy(&args.stacks, StackPolicyUpdate { revoke: args.flags.0, ..Default::default() }, invocation, cli).await
+            update_policy(
+                &args.stacks,
+                StackPolicyUpdate { revoke: args.flags.0, ..Default::default() },
+                invocation,
+                cli,
+            )
+            .await
         }
-        StackCommand::Quota(args) => update_policy(&args.stacks, args.to_update(), invocation, cli).await,
+        StackCommand::Quota(args) => {
+            update_policy(&args.stacks, args.to_update(), invocation, cli).await
+        }
         StackCommand::Inspect(args) => {
             invocation.at_least_one_arg(&args.args)?;
-            print_objects(&args.inspect, args.args.iter().map(|stack| paths::inspect_stack(stack)), pretty::pretty, cli).await
+            print_objects(
+                &args.inspect,
+                args.args.iter().map(|stack| paths::inspect_stack(stack)),
+                pretty::pretty,
+                cli,
+            )
+            .await
         }
         StackCommand::Reset(PositionalArgs { args }) => {
             invocation.at_least_one_arg(&args)?;
@@ -190,10 +234,17 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
     }
 }
 
-async fn update_policy(args: &[String], update: StackPolicyUpdate, invocation: &Invocation, cli: &Cli) -> CliResult {
+async fn update_policy(
+    args: &[String],
+    update: StackPolicyUpdate,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     let stack = one_stack(args, invocation)?;
     if !invocation.has_flags {
-        return Err(invocation.flag_error(&format!("specify a flag; 'swarm stack inspect --pretty {stack}' shows the current values")));
+        return Err(invocation.flag_error(&format!(
+            "specify a flag; 'swarm stack inspect --pretty {stack}' shows the current values"
+        )));
     }
     cli.api.post_and_warn(&paths::update_stack(stack), &update).await?;
     print_line(stack)
@@ -224,7 +275,12 @@ async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
 }
 
 async fn services(flags: &crate::render::list::ListFlags, stack: &str, cli: &Cli) -> CliResult {
-    let services = service::ls::fetch_services(flags, &with_stack_filter(Filters::from_flags(&flags.filter), stack), cli).await?;
+    let services = service::ls::fetch_services(
+        flags,
+        &with_stack_filter(Filters::from_flags(&flags.filter), stack),
+        cli,
+    )
+    .await?;
     if services.is_empty() {
         warn(&nothing_found(stack));
         return Ok(());
@@ -244,7 +300,10 @@ mod tests {
     fn blank_names_are_rejected() {
         assert!(check_name("web").is_ok());
         for text in ["", "  ", "''", "\"\""] {
-            assert_eq!(check_name(text).map_err(|e| e.to_string()), Err(format!("invalid stack name: {text:?}")));
+            assert_eq!(
+                check_name(text).map_err(|e| e.to_string()),
+                Err(format!("invalid stack name: {text:?}"))
+            );
         }
     }
 }

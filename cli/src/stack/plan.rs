@@ -47,22 +47,34 @@ pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
     let plan: StackPlan = endpoint::post(&paths::plan_stack(name), &prepared.request, cli).await?;
     match args.format.unwrap_or(PlanFormat::Text) {
         PlanFormat::Text => print_text(&plan, name)?,
-        PlanFormat::Json => print_line(&serde_json::to_string(&plan).map_err(|error| error.to_string())?)?,
+        PlanFormat::Json => {
+            print_line(&serde_json::to_string(&plan).map_err(|error| error.to_string())?)?
+        }
     }
     plan.warnings.iter().for_each(|warning| warn(warning));
     CliError::join(plan.errors.iter().map(CliError::new).collect())?;
     if let Some(path) = &args.out {
-        SavedPlan::new(name, prepared, &plan)?.write(path).map_err(|error| format!("could not write {}: {error}", path.display()))?;
+        SavedPlan::new(name, prepared, &plan)?
+            .write(path)
+            .map_err(|error| format!("could not write {}: {error}", path.display()))?;
     }
     if plan.changes.is_empty() { Ok(()) } else { Err(CliError::silent(HAS_CHANGES)) }
 }
 
 fn print_text(plan: &StackPlan, name: &str) -> CliResult {
     if plan.changes.is_empty() {
-        return if plan.errors.is_empty() { print_line(&format!("Stack {name} is up to date.")) } else { Ok(()) };
+        return if plan.errors.is_empty() {
+            print_line(&format!("Stack {name} is up to date."))
+        } else {
+            Ok(())
+        };
     }
     print_changes(&plan.changes)?;
-    let counts = [ObjectAction::Create, ObjectAction::Update, ObjectAction::Remove]
-        .map(|action| format!("{} to {action}", plan.changes.iter().filter(|change| change.action == action).count()));
+    let counts = [ObjectAction::Create, ObjectAction::Update, ObjectAction::Remove].map(|action| {
+        format!(
+            "{} to {action}",
+            plan.changes.iter().filter(|change| change.action == action).count()
+        )
+    });
     print_line(&format!("\nPlan: {}.", counts.join(", ")))
 }

@@ -1,4 +1,5 @@
-//! Renders the progress of all services of a deployment: in place on a terminal, otherwise as one line per change.
+//! Renders the progress of all services of a deployment: in place on a terminal, otherwise as one
+//! line per change.
 
 use crate::color;
 use crate::output::{TerminalSize, escape_control, stdout_has_colors};
@@ -19,9 +20,14 @@ impl DeploymentScreen {
         Self { has_colors: stdout_has_colors(), lines: Vec::new() }
     }
 
-    pub(super) fn draw(&mut self, deployment: &Deployment, terminal: Option<TerminalSize>) -> String {
+    pub(super) fn draw(
+        &mut self,
+        deployment: &Deployment,
+        terminal: Option<TerminalSize>,
+    ) -> String {
         // The cursor needs a row, and cannot return to a row that has left the window.
-        let rows = layout(deployment, terminal.map_or(usize::MAX, |size| size.rows.saturating_sub(1)));
+        let rows =
+            layout(deployment, terminal.map_or(usize::MAX, |size| size.rows.saturating_sub(1)));
         let lines = Vec::from_iter(rows.into_iter().map(|(style, text)| {
             let text = escape_control(&text.trim_end().replace(['\n', '\t'], " ")).into_owned();
             let text = ellipsis(&text, terminal.map_or(usize::MAX, |size| size.columns));
@@ -47,12 +53,23 @@ fn layout(deployment: &Deployment, rows_max: usize) -> Vec<(Style, String)> {
     if services.len() > rows_max - notes.len() {
         services.sort_by_key(|service| rank_and_style(service.phase).0);
         let hidden = services.split_off((rows_max - notes.len()).saturating_sub(1));
-        let done = hidden.iter().filter(|service| matches!(service.phase, ServicePhase::Done | ServicePhase::Unchanged)).count();
+        let done = hidden
+            .iter()
+            .filter(|service| matches!(service.phase, ServicePhase::Done | ServicePhase::Unchanged))
+            .count();
         notes.insert(0, format!("{} more services, {done} done", hidden.len()));
     }
-    let rows = services.into_iter().map(|ServiceProgress { name, phase, ready, desired, message, .. }| {
-        (rank_and_style(*phase).1, format!("{name:name_width$}   {:11}   {ready}/{desired}   {message}", phase.to_string()))
-    });
+    let rows = services.into_iter().map(
+        |ServiceProgress { name, phase, ready, desired, message, .. }| {
+            (
+                rank_and_style(*phase).1,
+                format!(
+                    "{name:name_width$}   {:11}   {ready}/{desired}   {message}",
+                    phase.to_string()
+                ),
+            )
+        },
+    );
     rows.chain(notes.into_iter().map(|note| (Style::new(), note))).collect()
 }
 
@@ -61,8 +78,11 @@ fn notes(deployment: &Deployment) -> Vec<String> {
     if deployment.outcome.is_final() {
         return Vec::new();
     }
-    let mut notes = Vec::from_iter((!deployment.message.is_empty()).then(|| deployment.message.clone()));
-    for ServiceProgress { name, .. } in deployment.services.iter().filter(|service| service.phase == ServicePhase::Canary) {
+    let mut notes =
+        Vec::from_iter((!deployment.message.is_empty()).then(|| deployment.message.clone()));
+    for ServiceProgress { name, .. } in
+        deployment.services.iter().filter(|service| service.phase == ServicePhase::Canary)
+    {
         notes.push(format!("To accept the canary: swarm service promote {name}"));
         notes.push(format!("To reject the canary: swarm service rollback {name}"));
     }
@@ -85,16 +105,28 @@ mod tests {
     use ServicePhase::{Canary, Done, Updating, Waiting};
 
     fn deployment(phases: &[ServicePhase]) -> Deployment {
-        let service = |(&phase, name): (_, char)| ServiceProgress { name: name.into(), phase, ..ServiceProgress::default() };
-        Deployment { services: phases.iter().zip('a'..).map(service).collect(), ..Deployment::default() }
+        let service = |(&phase, name): (_, char)| ServiceProgress {
+            name: name.into(),
+            phase,
+            ..ServiceProgress::default()
+        };
+        Deployment {
+            services: phases.iter().zip('a'..).map(service).collect(),
+            ..Deployment::default()
+        }
     }
 
     #[test]
     fn a_pipe_gets_one_line_per_change() {
         let mut screen = DeploymentScreen::default();
-        assert_eq!(screen.draw(&deployment(&[Updating, Waiting]), None), "a   updating      0/0\nb   waiting       0/0\n");
+        assert_eq!(
+            screen.draw(&deployment(&[Updating, Waiting]), None),
+            "a   updating      0/0\nb   waiting       0/0\n"
+        );
         assert_eq!(screen.draw(&deployment(&[Done, Waiting]), None), "a   done          0/0\n");
-        assert!(screen.draw(&deployment(&[Done, Canary]), None).contains("swarm service promote b\n"));
+        assert!(
+            screen.draw(&deployment(&[Done, Canary]), None).contains("swarm service promote b\n")
+        );
         assert_eq!(screen.draw(&deployment(&[Done, Canary]), None), "");
     }
 
@@ -104,7 +136,13 @@ mod tests {
         let size = Some(TerminalSize { rows: 3, columns: 33 });
         let mut large = deployment(&[Done, Waiting, Updating]);
         large.services[2].message = "\x1b\nfrom a node".into();
-        assert_eq!(screen.draw(&large, size), "c   updating      0/0   \\u{1b} f…\n2 more services, 1 done\n");
-        assert_eq!(screen.draw(&deployment(&[Done]), size), "\r\x1b[2A\x1b[Ja   done          0/0\n");
+        assert_eq!(
+            screen.draw(&large, size),
+            "c   updating      0/0   \\u{1b} f…\n2 more services, 1 done\n"
+        );
+        assert_eq!(
+            screen.draw(&deployment(&[Done]), size),
+            "\r\x1b[2A\x1b[Ja   done          0/0\n"
+        );
     }
 }

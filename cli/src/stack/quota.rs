@@ -63,9 +63,20 @@ impl QuotaArgs {
             (QuotaResource::BackupBytes, self.backup_bytes),
         ];
         StackPolicyUpdate {
-            quota: limits.into_iter().filter_map(|(resource, limit)| Some((resource, limit?.0?))).collect(),
-            unlimited: limits.into_iter().filter(|(_, limit)| matches!(limit, Some(Limit(None)))).map(|(resource, _)| resource).collect(),
-            default_limits: DefaultLimits { nano_cpus: self.default_cpu, memory_bytes: self.default_memory, pids: self.default_pids },
+            quota: limits
+                .into_iter()
+                .filter_map(|(resource, limit)| Some((resource, limit?.0?)))
+                .collect(),
+            unlimited: limits
+                .into_iter()
+                .filter(|(_, limit)| matches!(limit, Some(Limit(None))))
+                .map(|(resource, _)| resource)
+                .collect(),
+            default_limits: DefaultLimits {
+                nano_cpus: self.default_cpu,
+                memory_bytes: self.default_memory,
+                pids: self.default_pids,
+            },
             add_constraints: self.constraint_add.iter().cloned().collect(),
             remove_constraints: self.constraint_rm.iter().cloned().collect(),
             ..StackPolicyUpdate::default()
@@ -77,7 +88,9 @@ impl QuotaArgs {
 #[derive(Debug, Clone, Copy)]
 struct Limit(Option<u64>);
 
-fn limit_of(parse_amount: fn(&str) -> Result<u64, String>) -> impl Fn(&str) -> Result<Limit, String> + Clone {
+fn limit_of(
+    parse_amount: fn(&str) -> Result<u64, String>,
+) -> impl Fn(&str) -> Result<Limit, String> + Clone {
     move |text| (text != "unlimited").then(|| parse_amount(text)).transpose().map(Limit)
 }
 
@@ -95,10 +108,13 @@ fn reject_negative(amount: i64) -> Result<u64, String> {
 
 pub(super) fn format_amount(resource: QuotaResource, amount: u64) -> String {
     match resource {
-        QuotaResource::Replicas | QuotaResource::Ports | QuotaResource::Networks => amount.to_string(),
-        QuotaResource::Cpu => (amount as f64 / 1e9).to_string(),
-        QuotaResource::Memory | QuotaResource::SecretBytes | QuotaResource::ConfigBytes | QuotaResource::BackupBytes => {
-            human::bytes(amount as f64)
+        QuotaResource::Replicas | QuotaResource::Ports | QuotaResource::Networks => {
+            amount.to_string()
         }
+        QuotaResource::Cpu => (amount as f64 / 1e9).to_string(),
+        QuotaResource::Memory
+        | QuotaResource::SecretBytes
+        | QuotaResource::ConfigBytes
+        | QuotaResource::BackupBytes => human::bytes(amount as f64),
     }
 }

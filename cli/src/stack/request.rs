@@ -20,7 +20,8 @@ pub(super) struct RequestFlags {
     /// Prune services that are no longer referenced
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     prune: Option<bool>,
-    /// Query the registry to resolve image digest and supported platforms ("always", "changed", "never") (default "always")
+    /// Query the registry to resolve image digest and supported platforms ("always", "changed",
+    /// "never") (default "always")
     #[arg(long, value_name = "string", value_parser = images::resolve_mode)]
     resolve_image: Option<ResolveImage>,
     /// Send registry authentication details to Swarm agents
@@ -35,7 +36,12 @@ pub(super) struct PreparedRequest {
 
 impl RequestFlags {
     /// Loads the files, and builds or pins the images.
-    pub(super) async fn prepare(&self, name: &str, is_quiet: bool, cli: &Cli) -> CliResult<PreparedRequest> {
+    pub(super) async fn prepare(
+        &self,
+        name: &str,
+        is_quiet: bool,
+        cli: &Cli,
+    ) -> CliResult<PreparedRequest> {
         let (mut stack, source) = self.files.load_stack(name, |access| access.options, cli).await?;
         stack.spec.project.as_mut().map_or(Ok(()), super::project_files::read_project_files)?;
         if self.build.unwrap_or_default() {
@@ -44,8 +50,20 @@ impl RequestFlags {
             build::keep_deployed_images(&mut stack, name, cli).await?;
         }
         let credentials = self.read_credentials(&stack.spec, cli)?;
-        let specs = stack.spec.services.iter_mut().map(|service| &mut service.spec).filter(|spec| !spec.labels.contains_key(BUILT_LABEL));
-        images::pin_all(specs, name, self.resolve_image.unwrap_or(ResolveImage::Always), &credentials, cli).await?;
+        let specs = stack
+            .spec
+            .services
+            .iter_mut()
+            .map(|service| &mut service.spec)
+            .filter(|spec| !spec.labels.contains_key(BUILT_LABEL));
+        images::pin_all(
+            specs,
+            name,
+            self.resolve_image.unwrap_or(ResolveImage::Always),
+            &credentials,
+            cli,
+        )
+        .await?;
         let request = DeployRequest {
             stack: stack.spec,
             prune: self.prune.unwrap_or_default(),
@@ -57,11 +75,18 @@ impl RequestFlags {
     }
 
     pub(super) fn read_credentials(&self, stack: &StackSpec, cli: &Cli) -> CliResult<Credentials> {
-        if self.with_registry_auth.unwrap_or_default() { Credentials::read(stack, cli) } else { Ok(Credentials::default()) }
+        if self.with_registry_auth.unwrap_or_default() {
+            Credentials::read(stack, cli)
+        } else {
+            Ok(Credentials::default())
+        }
     }
 
     /// Whether a flag sets something that a saved plan holds.
     pub(super) fn conflicts_with_plan(&self) -> bool {
-        !self.files.is_empty() || self.build.is_some() || self.prune.is_some() || self.resolve_image.is_some()
+        !self.files.is_empty()
+            || self.build.is_some()
+            || self.prune.is_some()
+            || self.resolve_image.is_some()
     }
 }

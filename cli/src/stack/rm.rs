@@ -35,7 +35,8 @@ async fn remove(stack: &str, detach: bool, cli: &Cli) -> CliResult {
 /// Waits until all tasks of the stack have stopped.
 async fn wait_for_tasks(stack: &str, cli: &Cli) -> CliResult {
     loop {
-        let tasks: Vec<Task> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/tasks", &[])).await?;
+        let tasks: Vec<Task> =
+            cli.api.get(&with_stack_filter(Filters::default(), stack).url("/tasks", &[])).await?;
         if tasks.iter().all(|task| task.status.state > TaskState::Running) {
             return Ok(());
         }

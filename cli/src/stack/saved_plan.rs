@@ -1,4 +1,5 @@
-//! Writes and reads the file of `stack plan --out`. It holds no registry credentials, and neither the value nor a digest of a secret.
+//! Writes and reads the file of `stack plan --out`. It holds no registry credentials, and neither
+//! the value nor a digest of a secret.
 
 use super::endpoint;
 use super::files::load_options;
@@ -37,7 +38,13 @@ impl SavedPlan {
         let needs_registry_auth = !request.registry_auth.is_empty();
         request.registry_auth.clear();
         request.base = Some(plan.base.clone());
-        Ok(Self { stack: stack.to_owned(), changes: plan.changes.clone(), request, secret_sources, needs_registry_auth })
+        Ok(Self {
+            stack: stack.to_owned(),
+            changes: plan.changes.clone(),
+            request,
+            secret_sources,
+            needs_registry_auth,
+        })
     }
 
     /// Replaces the file. Only its owner can read it, because the specs hold environment variables.
@@ -49,9 +56,12 @@ impl SavedPlan {
 
     pub(super) fn read(path: &str, stack: &str) -> CliResult<Self> {
         let bytes = read_input(path).map_err(|error| open_error(path, &error))?;
-        let saved: Self = serde_json::from_slice(&bytes).map_err(|error| format!("{path} is not a file of 'stack plan --out': {error}"))?;
+        let saved: Self = serde_json::from_slice(&bytes)
+            .map_err(|error| format!("{path} is not a file of 'stack plan --out': {error}"))?;
         if saved.stack != stack {
-            return Err(format!("{path} is a plan for stack {}, not for {stack}", saved.stack).into());
+            return Err(
+                format!("{path} is a plan for stack {}, not for {stack}", saved.stack).into()
+            );
         }
         Ok(saved)
     }
@@ -59,25 +69,43 @@ impl SavedPlan {
     /// Reads the secrets again, and checks that the request still makes the planned changes.
     ///
     /// The manager compares the base once more when it accepts the request.
-    pub(super) async fn into_request(self, flags: &RequestFlags, cli: &Cli) -> CliResult<DeployRequest> {
+    pub(super) async fn into_request(
+        self,
+        flags: &RequestFlags,
+        cli: &Cli,
+    ) -> CliResult<DeployRequest> {
         let Self { stack, changes, mut request, secret_sources, needs_registry_auth } = self;
         for secret in &mut request.stack.secrets {
             if let Some(source) = secret_sources.get(&secret.name) {
-                secret.data = read_secret(source).map_err(|error| error.context(&format!("secret {}", secret.name)))?.into();
+                secret.data = read_secret(source)
+                    .map_err(|error| error.context(&format!("secret {}", secret.name)))?
+                    .into();
             }
         }
         request.registry_auth = flags.read_credentials(&request.stack, cli)?.into_headers();
         if needs_registry_auth && request.registry_auth.is_empty() {
-            return Err("the plan was made with registry credentials: log in, and add --with-registry-auth".into());
+            return Err(
+                "the plan was made with registry credentials: log in, and add --with-registry-auth"
+                    .into(),
+            );
         }
         let base = request.base.take();
         let current: StackPlan = endpoint::post(&paths::plan_stack(&stack), &request, cli).await?;
         if base != Some(current.base) {
-            return Err(format!("stack {stack} has changed since the plan was made: run 'swarm stack plan' again").into());
+            return Err(format!(
+                "stack {stack} has changed since the plan was made: run 'swarm stack plan' again"
+            )
+            .into());
         }
         CliError::join(current.errors.into_iter().map(CliError::new).collect())?;
-        if let Some(change) = find_unmatched(&current.changes, &changes).or_else(|| find_unmatched(&changes, &current.changes)) {
-            return Err(format!("{} {} differs from the plan: run 'swarm stack plan' again", change.kind, change.name).into());
+        if let Some(change) = find_unmatched(&current.changes, &changes)
+            .or_else(|| find_unmatched(&changes, &current.changes))
+        {
+            return Err(format!(
+                "{} {} differs from the plan: run 'swarm stack plan' again",
+                change.kind, change.name
+            )
+            .into());
         }
         Ok(DeployRequest { base, ..request })
     }
@@ -85,22 +113,36 @@ impl SavedPlan {
 
 fn read_secret(source: &SecretSource) -> CliResult<Vec<u8>> {
     Ok(match source {
-        SecretSource::File(path) => read_input(path).map_err(|error| open_error(&path.to_string_lossy(), &error))?,
+        SecretSource::File(path) => {
+            read_input(path).map_err(|error| open_error(&path.to_string_lossy(), &error))?
+        }
         SecretSource::DotEnv { name, dir } => {
-            let value = read_variable(name, dir, &load_options(Dialect::Compose)).map_err(|error| error.to_string())?;
-            value.ok_or_else(|| format!("variable {name:?} is set neither in the shell nor in {}/.env", dir.display()))?.into_bytes()
+            let value = read_variable(name, dir, &load_options(Dialect::Compose))
+                .map_err(|error| error.to_string())?;
+            value
+                .ok_or_else(|| {
+                    format!(
+                        "variable {name:?} is set neither in the shell nor in {}/.env",
+                        dir.display()
+                    )
+                })?
+                .into_bytes()
         }
-        SecretSource::Variable(name) => {
-            process_variable(name).ok_or_else(|| format!("environment variable {name:?} is not set"))?.into_bytes()
-        }
+        SecretSource::Variable(name) => process_variable(name)
+            .ok_or_else(|| format!("environment variable {name:?} is not set"))?
+            .into_bytes(),
     })
 }
 
 /// Ignores the effects, because they count the tasks of the moment.
-fn find_unmatched<'a>(changes: &'a [ObjectChange], others: &[ObjectChange]) -> Option<&'a ObjectChange> {
+fn find_unmatched<'a>(
+    changes: &'a [ObjectChange],
+    others: &[ObjectChange],
+) -> Option<&'a ObjectChange> {
     changes.iter().find(|change| {
         !others.iter().any(|other| {
-            (other.kind, &other.name, other.action, &other.fields) == (change.kind, &change.name, change.action, &change.fields)
+            (other.kind, &other.name, other.action, &other.fields)
+                == (change.kind, &change.name, change.action, &change.fields)
         })
     })
 }

@@ -1,4 +1,5 @@
-//! Follows a deployment until it ends. The leader decides the outcome, and does not depend on this client.
+//! Follows a deployment until it ends. The leader decides the outcome, and does not depend on this
+//! client.
 
 use super::progress::DeploymentScreen;
 use crate::cli::Cli;
@@ -25,7 +26,14 @@ const INTERRUPTED: u8 = 130;
 pub(super) async fn wait(stack: &str, number: u64, is_quiet: bool, cli: &Cli) -> CliResult {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let screen = (!is_quiet).then(DeploymentScreen::for_stdout);
-    let wait = DeploymentWait { stack, number, cli, screen, deployment: Deployment::default(), failure_reports: BTreeMap::new() };
+    let wait = DeploymentWait {
+        stack,
+        number,
+        cli,
+        screen,
+        deployment: Deployment::default(),
+        failure_reports: BTreeMap::new(),
+    };
     tokio::select! {
         verdict = wait.run() => verdict,
         _ = interrupt.recv() => {
@@ -72,21 +80,34 @@ impl DeploymentWait<'_> {
         let path = format!("{}?number={}", paths::inspect_deployment(self.stack), self.number);
         let start = Instant::now();
         loop {
-            let failure = match tokio::time::timeout(REQUEST_TIMEOUT, self.cli.api.client().get(&path).unversioned().fetch()).await {
+            let failure = match tokio::time::timeout(
+                REQUEST_TIMEOUT,
+                self.cli.api.client().get(&path).unversioned().fetch(),
+            )
+            .await
+            {
                 Ok(Ok(deployment)) => return Ok(deployment),
                 Ok(Err(error)) if error.is_not_found() => {
-                    return Err(format!("stack {} was removed during its deployment", self.stack).into());
+                    return Err(
+                        format!("stack {} was removed during its deployment", self.stack).into()
+                    );
                 }
-                Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error() && status != 429) => {
+                Ok(Err(error))
+                    if error
+                        .status()
+                        .is_some_and(|status| status.is_client_error() && status != 429) =>
+                {
                     return Err(error.into());
                 }
                 Ok(Err(error)) => CliError::from(error),
                 Err(_) => CliError::new("the manager does not respond"),
             };
             if start.elapsed() > OUTAGE_MAX {
-                return Err(
-                    format!("{failure}\nThe deployment continues when the cluster has a leader. {}", history_hint(self.stack)).into()
-                );
+                return Err(format!(
+                    "{failure}\nThe deployment continues when the cluster has a leader. {}",
+                    history_hint(self.stack)
+                )
+                .into());
             }
             self.deployment.message = format!("waiting for the managers: {failure}");
             self.draw()?;
@@ -95,18 +116,30 @@ impl DeploymentWait<'_> {
     }
 
     fn draw(&mut self) -> CliResult {
-        self.screen.as_mut().map_or(Ok(()), |screen| print_raw(&screen.draw(&self.deployment, terminal_size())))
+        self.screen
+            .as_mut()
+            .map_or(Ok(()), |screen| print_raw(&screen.draw(&self.deployment, terminal_size())))
     }
 
     /// Reads each log as soon as its task has failed, because a rollback may remove the task.
     async fn fetch_failure_reports(&mut self) {
-        let failures = self.deployment.services.iter().filter_map(|service| Some((&service.name, service.failed_task?)));
+        let failures = self
+            .deployment
+            .services
+            .iter()
+            .filter_map(|service| Some((&service.name, service.failed_task?)));
         for (service, id) in failures.take(FAILURE_REPORTS_MAX) {
             if self.failure_reports.get(service).is_some_and(|report| report.task == id) {
                 continue;
             }
-            // If the task history no longer has the task, the message of the deployment still gives the reason.
-            if let Ok(Ok(task)) = tokio::time::timeout(REQUEST_TIMEOUT, self.cli.api.get::<Task>(&format!("/tasks/{id}"))).await {
+            // If the task history no longer has the task, the message of the deployment still gives
+            // the reason.
+            if let Ok(Ok(task)) = tokio::time::timeout(
+                REQUEST_TIMEOUT,
+                self.cli.api.get::<Task>(&format!("/tasks/{id}")),
+            )
+            .await
+            {
                 let text = fetch_failure_report(service, &task, self.cli).await;
                 self.failure_reports.insert(service.clone(), FailureReport { task: id, text });
             }
@@ -114,8 +147,16 @@ impl DeploymentWait<'_> {
     }
 
     fn report_verdict(self) -> CliResult {
-        let Self { stack, deployment: Deployment { revision, outcome, message, services, .. }, mut failure_reports, .. } = self;
-        for service in services.iter().filter(|service| service.phase == ServicePhase::Done && service.failed_task.is_none()) {
+        let Self {
+            stack,
+            deployment: Deployment { revision, outcome, message, services, .. },
+            mut failure_reports,
+            ..
+        } = self;
+        for service in services
+            .iter()
+            .filter(|service| service.phase == ServicePhase::Done && service.failed_task.is_none())
+        {
             failure_reports.remove(&service.name);
         }
         let reports = failure_reports.into_values().map(|report| report.text);
@@ -123,7 +164,9 @@ impl DeploymentWait<'_> {
             Outcome::Succeeded => {
                 // A dependency with `required: false` may have failed.
                 reports.for_each(|report| warn(&report));
-                return self.screen.map_or(Ok(()), |_| print_line(&format!("Stack {stack} runs revision {revision}.")));
+                return self.screen.map_or(Ok(()), |_| {
+                    print_line(&format!("Stack {stack} runs revision {revision}."))
+                });
             }
             Outcome::RolledBack => "was rolled back",
             Outcome::Superseded => "was superseded",
@@ -131,7 +174,11 @@ impl DeploymentWait<'_> {
         };
         let reason = if message.is_empty() { message } else { format!(": {message}") };
         CliError::join(
-            [format!("the deployment of stack {stack} {verdict}{reason}")].into_iter().chain(reports).map(CliError::new).collect(),
+            [format!("the deployment of stack {stack} {verdict}{reason}")]
+                .into_iter()
+                .chain(reports)
+                .map(CliError::new)
+                .collect(),
         )
     }
 }

@@ -1,4 +1,5 @@
-//! `ca`: prints and rotates the cluster's root certificate, and permits the renewal of expired certificates.
+//! `ca`: prints and rotates the cluster's root certificate, and permits the renewal of expired
+//! certificates.
 
 use super::{external_ca::external_ca, stored_spec::stored_spec};
 use crate::cli::Cli;
@@ -47,14 +48,20 @@ pub(crate) struct CaArgs {
 
 fn pem_file(path: &str) -> Result<String, String> {
     let text = read_input_text(path).map_err(|error| format!("open {path}: {error}"))?;
-    if text.contains("-----BEGIN ") { Ok(text) } else { Err("file contents must be in PEM format".to_owned()) }
+    if text.contains("-----BEGIN ") {
+        Ok(text)
+    } else {
+        Err("file contents must be in PEM format".to_owned())
+    }
 }
 
 pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     if args.renew_expired {
         cli.api.post_empty(paths::RENEW_EXPIRED, None::<&()>).await?;
-        return print_line("This manager renews the expired certificates of the swarm's nodes for one hour. They return by themselves.");
+        return print_line(
+            "This manager renews the expired certificates of the swarm's nodes for one hour. They return by themselves.",
+        );
     }
     let swarm: Swarm = cli.api.get("/swarm").await?;
     if !args.rotate.unwrap_or_default() {
@@ -65,7 +72,9 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
             ("external-ca", !args.external_ca.is_empty()),
         ];
         if let Some((name, _)) = given.iter().find(|(_, is_set)| *is_set) {
-            return Err(CliError::new(format!("`--{name}` flag requires the `--rotate` flag to update the CA")));
+            return Err(CliError::new(format!(
+                "`--{name}` flag requires the `--rotate` flag to update the CA"
+            )));
         }
         return show(&swarm);
     }
@@ -74,7 +83,11 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
             let message = "the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well";
             return Err(CliError::new(message));
         }
-        (None, Some(_)) => return Err(CliError::new("the --ca-key flag requires that a --ca-cert flag be provided as well")),
+        (None, Some(_)) => {
+            return Err(CliError::new(
+                "the --ca-key flag requires that a --ca-cert flag be provided as well",
+            ));
+        }
         _ => {}
     }
     let (version, raw) = stored_spec(cli).await?;
@@ -111,7 +124,8 @@ fn show(swarm: &Swarm) -> CliResult {
     print_line(root)
 }
 
-/// Waits for the rotation to finish. Returns `None` on SIGINT; the rotation then continues in the cluster.
+/// Waits for the rotation to finish. Returns `None` on SIGINT; the rotation then continues in the
+/// cluster.
 async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
@@ -119,10 +133,13 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
         let swarm: Swarm = cli.api.get("/swarm").await?;
         let nodes: Vec<Node> = cli.api.get("/nodes").await?;
         if !quiet {
-            let text: String = progress(&swarm, &nodes).iter().map(|message| screen.draw(message)).collect();
+            let text: String =
+                progress(&swarm, &nodes).iter().map(|message| screen.draw(message)).collect();
             print_raw(&text)?;
         }
-        if !swarm.root_rotation_in_progress && nodes.iter().all(|node| trusts(&swarm.tls_info, node)) {
+        if !swarm.root_rotation_in_progress
+            && nodes.iter().all(|node| trusts(&swarm.tls_info, node))
+        {
             return Ok(Some(swarm));
         }
         tokio::select! {
@@ -140,7 +157,8 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
 /// Whether the node's certificate has the desired issuer.
 fn has_issuer(desired: &TlsInfo, node: &Node) -> bool {
     let observed = &node.description.tls_info;
-    observed.cert_issuer_public_key == desired.cert_issuer_public_key && observed.cert_issuer_subject == desired.cert_issuer_subject
+    observed.cert_issuer_public_key == desired.cert_issuer_public_key
+        && observed.cert_issuer_subject == desired.cert_issuer_subject
 }
 
 fn trusts(desired: &TlsInfo, node: &Node) -> bool {
@@ -150,9 +168,15 @@ fn trusts(desired: &TlsInfo, node: &Node) -> bool {
 fn progress(swarm: &Swarm, nodes: &[Node]) -> Vec<ProgressMessage> {
     let desired = &swarm.tls_info;
     let all = nodes.len();
-    let count = |is_done: fn(&TlsInfo, &Node) -> bool| nodes.iter().filter(|node| is_done(desired, node)).count();
-    let line = |id: &str, text: String| ProgressMessage::Line { id: id.to_owned(), text, bar: None };
-    let mut messages = vec![line("  rotated TLS certificates", format!("{} out of {all} nodes", count(has_issuer)))];
+    let count = |is_done: fn(&TlsInfo, &Node) -> bool| {
+        nodes.iter().filter(|node| is_done(desired, node)).count()
+    };
+    let line =
+        |id: &str, text: String| ProgressMessage::Line { id: id.to_owned(), text, bar: None };
+    let mut messages = vec![line(
+        "  rotated TLS certificates",
+        format!("{} out of {all} nodes", count(has_issuer)),
+    )];
     // The trust root stays the old one until all nodes have new certificates.
     let trusting = if swarm.root_rotation_in_progress { 0 } else { count(trusts) };
     messages.push(line("  rotated CA certificates", format!("{trusting} out of {all} nodes")));
@@ -165,7 +189,8 @@ mod tests {
     use serde_json::json;
 
     fn node(issuer: &str, root: &str) -> Node {
-        let info = json!({"TrustRoot": root, "CertIssuerSubject": "", "CertIssuerPublicKey": issuer});
+        let info =
+            json!({"TrustRoot": root, "CertIssuerSubject": "", "CertIssuerPublicKey": issuer});
         let node = json!({
             "ID": "1111111111111111111111111", "Version": {"Index": 1}, "CreatedAt": "2026-01-01T00:00:00Z",
             "UpdatedAt": "2026-01-01T00:00:00Z", "Spec": {"Role": "worker", "Availability": "active"},
@@ -182,7 +207,10 @@ mod tests {
             ..TlsInfo::default()
         };
         let desired = info("new", "root");
-        assert!(has_issuer(&desired, &node("new", "old")) && !has_issuer(&desired, &node("old", "root")));
+        assert!(
+            has_issuer(&desired, &node("new", "old"))
+                && !has_issuer(&desired, &node("old", "root"))
+        );
         assert!(trusts(&desired, &node("new", "root")) && !trusts(&desired, &node("new", "old")));
     }
 }

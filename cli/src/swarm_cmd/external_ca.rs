@@ -11,11 +11,15 @@ pub(crate) fn external_ca(text: &str) -> Result<ExternalCa, String> {
             return Err(format!("invalid field '{field}' must be a key=value pair"));
         };
         match key {
-            "protocol" if value.eq_ignore_ascii_case("cfssl") => ca.protocol = value.to_ascii_lowercase(),
+            "protocol" if value.eq_ignore_ascii_case("cfssl") => {
+                ca.protocol = value.to_ascii_lowercase()
+            }
             "protocol" => return Err(format!("unrecognized external CA protocol {value}")),
             "url" => value.clone_into(&mut ca.url),
             "cacert" => {
-                let pem = read_input_text(value).map_err(|e| format!("unable to read CA cert for external CA: open {value}: {e}"))?;
+                let pem = read_input_text(value).map_err(|e| {
+                    format!("unable to read CA cert for external CA: open {value}: {e}")
+                })?;
                 if !pem.contains("-----BEGIN ") {
                     return Err("CA cert for external CA must be in PEM format".into());
                 }
@@ -40,10 +44,25 @@ mod tests {
     #[test]
     fn protocol_and_url_are_needed() {
         let ca = external_ca("protocol=CFSSL,url=https://ca,a=b").expect("the input is valid");
-        assert_eq!((ca.protocol.as_str(), ca.url.as_str(), ca.options["a"].as_str()), ("cfssl", "https://ca", "b"));
-        assert_eq!(external_ca("url=x").expect_err("a parameter is missing"), "the external-ca option needs a protocol= parameter");
-        assert_eq!(external_ca("protocol=cfssl").expect_err("a parameter is missing"), "the external-ca option needs a url= parameter");
-        assert_eq!(external_ca("protocol=x").expect_err("is unknown"), "unrecognized external CA protocol x");
-        assert_eq!(external_ca("x").expect_err("the field has no value"), "invalid field 'x' must be a key=value pair");
+        assert_eq!(
+            (ca.protocol.as_str(), ca.url.as_str(), ca.options["a"].as_str()),
+            ("cfssl", "https://ca", "b")
+        );
+        assert_eq!(
+            external_ca("url=x").expect_err("a parameter is missing"),
+            "the external-ca option needs a protocol= parameter"
+        );
+        assert_eq!(
+            external_ca("protocol=cfssl").expect_err("a parameter is missing"),
+            "the external-ca option needs a url= parameter"
+        );
+        assert_eq!(
+            external_ca("protocol=x").expect_err("is unknown"),
+            "unrecognized external CA protocol x"
+        );
+        assert_eq!(
+            external_ca("x").expect_err("the field has no value"),
+            "invalid field 'x' must be a key=value pair"
+        );
     }
 }

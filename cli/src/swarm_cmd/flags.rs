@@ -17,25 +17,31 @@ pub(crate) struct SpecFlags {
     /// Dispatcher heartbeat period (ns|us|ms|s|m|h) (default 5s)
     #[arg(long, value_name = "duration", value_parser = duration)]
     pub(crate) dispatcher_heartbeat: Option<Nanos>,
-    /// Time after which a node that joined but never registered is removed, 0 for never (ns|us|ms|s|m|h) (default 24h)
+    /// Time after which a node that joined but never registered is removed, 0 for never
+    /// (ns|us|ms|s|m|h) (default 24h)
     #[arg(long, value_name = "duration", value_parser = duration)]
     pub(crate) join_timeout: Option<Nanos>,
     /// Let the clients of managers reach the containers of other nodes ("on", "off") (default "on")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) remote_access: Option<bool>,
-    /// Let services have devices, GPUs, privileged mode and namespaces of their hosts ("on", "off") (default "off")
+    /// Let services have devices, GPUs, privileged mode and namespaces of their hosts ("on", "off")
+    /// (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) host_access: Option<bool>,
-    /// Encrypt overlay networks, published ports and routes between all hosts ("on", "off") (default "off")
+    /// Encrypt overlay networks, published ports and routes between all hosts ("on", "off")
+    /// (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) encrypt: Option<bool>,
-    /// Let nodes fetch missing images from each other; with "on" the tags of workers count too ("on", "managers", "off") (default "managers")
+    /// Let nodes fetch missing images from each other; with "on" the tags of workers count too
+    /// ("on", "managers", "off") (default "managers")
     #[arg(long, value_name = "string", value_parser = image_sharing)]
     pub(crate) image_sharing: Option<ImageSharing>,
-    /// Let a manager pull an image with a digest, and the others fetch it from that node ("on", "off") (default "off")
+    /// Let a manager pull an image with a digest, and the others fetch it from that node ("on",
+    /// "off") (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) share_pulled_images: Option<bool>,
-    /// Keep the tasks of all services on the nodes that have their local volumes ("on", "off") (default "off")
+    /// Keep the tasks of all services on the nodes that have their local volumes ("on", "off")
+    /// (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) sticky_volumes: Option<bool>,
     /// Number of additional Raft snapshots to retain
@@ -56,10 +62,12 @@ pub(crate) struct SpecFlags {
     /// TCP port of the API for users (default 2376)
     #[arg(long, value_name = "port", value_parser = parse_port)]
     pub(crate) api_port: Option<u16>,
-    /// Further names and addresses under which users reach the managers, separated by commas; replaces the list, "" clears it
+    /// Further names and addresses under which users reach the managers, separated by commas;
+    /// replaces the list, "" clears it
     #[arg(long, value_name = "list", value_delimiter = ',')]
     pub(crate) api_host: Vec<String>,
-    /// DNS name under which the proxy serves the web UI; needs --api=on and --proxy=on, "" clears it
+    /// DNS name under which the proxy serves the web UI; needs --api=on and --proxy=on, "" clears
+    /// it
     #[arg(long, value_name = "string")]
     pub(crate) ui_host: Option<String>,
     /// Write the audit log ("on", "off") (default "on" from the first use of --api)
@@ -87,9 +95,14 @@ impl SpecFlags {
         spec.sticky_volumes = self.sticky_volumes.or(spec.sticky_volumes);
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
-        spec.ca_config.node_cert_expiry = self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
+        spec.ca_config.node_cert_expiry =
+            self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
         spec.audit = self.audit.or(spec.audit);
-        if self.api.is_some() || self.api_port.is_some() || !self.api_host.is_empty() || self.ui_host.is_some() {
+        if self.api.is_some()
+            || self.api_port.is_some()
+            || !self.api_host.is_empty()
+            || self.ui_host.is_some()
+        {
             let api = spec.api.get_or_insert_default();
             api.enabled = self.api.unwrap_or(api.enabled);
             api.port = self.api_port.unwrap_or(api.port);
@@ -156,7 +169,9 @@ impl NodeFlags {
         let Some(word) = self.availability.as_deref() else {
             return Ok(Availability::default());
         };
-        word.parse().map_err(|_| format!("invalid availability {word:?}, only active, pause and drain are supported"))
+        word.parse().map_err(|_| {
+            format!("invalid availability {word:?}, only active, pause and drain are supported")
+        })
     }
 }
 
@@ -183,7 +198,11 @@ pub(crate) fn listen_addr(text: &str) -> Result<String, String> {
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let port = if port.is_empty() { LISTEN_PORT } else { port };
     if port.parse::<u16>().is_err() {
-        return Err(format!("parse {:?}: invalid port {:?} after host", format!("tcp://{address}"), format!(":{port}")));
+        return Err(format!(
+            "parse {:?}: invalid port {:?} after host",
+            format!("tcp://{address}"),
+            format!(":{port}")
+        ));
     }
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
@@ -191,7 +210,10 @@ pub(crate) fn listen_addr(text: &str) -> Result<String, String> {
 /// Parses comma-separated CIDR subnets.
 pub(crate) fn pools(text: &str) -> Result<Pools, String> {
     text.split(',')
-        .map(|pool| cidr(pool.trim()).ok_or_else(|| format!("invalid string being converted to CIDR: {}", pool.trim())))
+        .map(|pool| {
+            cidr(pool.trim())
+                .ok_or_else(|| format!("invalid string being converted to CIDR: {}", pool.trim()))
+        })
         .collect::<Result<_, _>>()
         .map(Pools)
 }
@@ -219,17 +241,26 @@ mod tests {
         assert_eq!(listen_addr(":4000"), Ok("0.0.0.0:4000".into()));
         assert_eq!(listen_addr("tcp://[::1]:4000"), Ok("[::1]:4000".into()));
         assert_eq!(listen_addr("[::1]"), Ok("[::1]:2377".into()));
-        assert_eq!(listen_addr("10.0.0.1:http"), Err("parse \"tcp://10.0.0.1:http\": invalid port \":http\" after host".into()));
+        assert_eq!(
+            listen_addr("10.0.0.1:http"),
+            Err("parse \"tcp://10.0.0.1:http\": invalid port \":http\" after host".into())
+        );
         assert_eq!(listen_addr("::1"), Err("invalid bind address format: ::1".into()));
         assert_eq!(listen_addr("udp://a"), Err("invalid proto, expected tcp: udp://a".into()));
     }
 
     #[test]
     fn pools_are_networks() {
-        assert_eq!(pools("10.1.2.3/16, fd00::1/64"), Ok(Pools(vec!["10.1.0.0/16".into(), "fd00::/64".into()])));
+        assert_eq!(
+            pools("10.1.2.3/16, fd00::1/64"),
+            Ok(Pools(vec!["10.1.0.0/16".into(), "fd00::/64".into()]))
+        );
         assert_eq!(pools("10.0.0.0/0"), Ok(Pools(vec!["0.0.0.0/0".into()])));
         for wrong in ["10.0.0.0", "10.0.0.0/33", "x/8", "10.0.0.0/+8"] {
-            assert_eq!(pools(wrong), Err(format!("invalid string being converted to CIDR: {wrong}")));
+            assert_eq!(
+                pools(wrong),
+                Err(format!("invalid string being converted to CIDR: {wrong}"))
+            );
         }
     }
 
@@ -237,7 +268,8 @@ mod tests {
     fn only_given_settings_are_changed() {
         let mut spec = SwarmSpec::default();
         spec.raft.snapshot_interval = 7;
-        SpecFlags { task_history_limit: Some(-1), cert_expiry: Some(5), ..SpecFlags::default() }.merge(&mut spec, "");
+        SpecFlags { task_history_limit: Some(-1), cert_expiry: Some(5), ..SpecFlags::default() }
+            .merge(&mut spec, "");
         assert_eq!(spec.orchestration.task_history_retention_limit, Some(-1));
         assert_eq!((spec.raft.snapshot_interval, spec.ca_config.node_cert_expiry), (7, 5));
     }

@@ -1,4 +1,5 @@
-//! The cluster commands: `init`, `join`, `join-token`, `leave`, `update`, `ca`, `unlock`, `unlock-key`, `restore` and `reconnect`.
+//! The cluster commands: `init`, `join`, `join-token`, `leave`, `update`, `ca`, `unlock`,
+//! `unlock-key`, `restore` and `reconnect`.
 
 mod ca;
 mod external_ca;
@@ -29,7 +30,8 @@ use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Role, Swarm, SwarmSpec
 use unlock::{UnlockKeyArgs, print_unlock_instructions};
 
 const API_HINT: &str = "The API port is on. Run 'swarm ui' for the web UI, or 'swarm user create' to give a user access.";
-const PROXY_HINT: &str = "The proxy is on. Run 'swarm route ls' to see its routes and certificates.";
+const PROXY_HINT: &str =
+    "The proxy is on. Run 'swarm route ls' to see its routes and certificates.";
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SwarmCommand {
@@ -63,7 +65,8 @@ pub(crate) enum SwarmCommand {
 pub(crate) struct InitArgs {
     #[command(flatten)]
     node: NodeFlags,
-    /// Port number to use for data path traffic (1024 - 49151). If no value is set or is set to 0, the default port (4789) is used
+    /// Port number to use for data path traffic (1024 - 49151). If no value is set or is set to 0,
+    /// the default port (4789) is used
     #[arg(long, value_name = "uint32", value_parser = values::uint32)]
     data_path_port: Option<u32>,
     /// Default address pool in CIDR format
@@ -153,7 +156,11 @@ fn init_request(args: &InitArgs) -> CliResult<InitRequest> {
         advertise_addr: args.node.advertise_addr.clone().unwrap_or_default(),
         data_path_addr: args.node.data_path_addr.clone().unwrap_or_default(),
         data_path_port: args.data_path_port.unwrap_or_default(),
-        default_addr_pool: args.default_addr_pool.iter().flat_map(|pools| pools.0.iter().cloned()).collect(),
+        default_addr_pool: args
+            .default_addr_pool
+            .iter()
+            .flat_map(|pools| pools.0.iter().cloned())
+            .collect(),
         subnet_size: args.default_addr_pool_mask_length.unwrap_or(24),
         force_new_cluster: args.force_new_cluster.unwrap_or_default(),
         auto_lock_managers: args.spec.autolock.unwrap_or_default(),
@@ -165,14 +172,20 @@ fn init_request(args: &InitArgs) -> CliResult<InitRequest> {
 async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let request = init_request(args)?;
-    let has_network_flags =
-        args.data_path_port.is_some() || !args.default_addr_pool.is_empty() || args.default_addr_pool_mask_length.is_some();
-    if request.force_new_cluster && (has_network_flags || args.node.availability.is_some() || request.spec != SwarmSpec::default()) {
+    let has_network_flags = args.data_path_port.is_some()
+        || !args.default_addr_pool.is_empty()
+        || args.default_addr_pool_mask_length.is_some();
+    if request.force_new_cluster
+        && (has_network_flags
+            || args.node.availability.is_some()
+            || request.spec != SwarmSpec::default())
+    {
         crate::output::warn(
             "WARNING: --force-new-cluster keeps the settings of the swarm, and ignores all flags except the addresses of this node",
         );
     }
-    let node: NodeId = cli.api.post("/swarm/init", &request).await.map_err(suggest_advertise_addr)?;
+    let node: NodeId =
+        cli.api.post("/swarm/init", &request).await.map_err(suggest_advertise_addr)?;
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;
     if !request.force_new_cluster {
@@ -182,12 +195,19 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
         print_unlock_instructions(cli).await?;
     }
     warn_of_setup_problems(cli).await;
-    if request.force_new_cluster { restore::warn_of_lost_revocations(cli).await } else { confirm_encryption(&args.spec, cli).await }
+    if request.force_new_cluster {
+        restore::warn_of_lost_revocations(cli).await
+    } else {
+        confirm_encryption(&args.spec, cli).await
+    }
 }
 
-/// An older manager ignores `--encrypt` and applies the other flags. Call this last, so that the operator still gets a new unlock key.
+/// An older manager ignores `--encrypt` and applies the other flags. Call this last, so that the
+/// operator still gets a new unlock key.
 async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
-    if flags.encrypt == Some(true) && cli.api.get::<Swarm>("/swarm").await?.spec.encrypt_data_path != Some(true) {
+    if flags.encrypt == Some(true)
+        && cli.api.get::<Swarm>("/swarm").await?.spec.encrypt_data_path != Some(true)
+    {
         return Err("encryption stays off; upgrade all nodes to release 0.2 or later, and run `swarm update --encrypt=on`".into());
     }
     Ok(())
@@ -195,13 +215,17 @@ async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
 
 /// Names the next step for each feature that the flags turn on.
 fn print_hints(flags: &SpecFlags) -> CliResult {
-    let hints = [flags.proxy.enables_proxy().then_some(PROXY_HINT), (flags.api == Some(true)).then_some(API_HINT)];
+    let hints = [
+        flags.proxy.enables_proxy().then_some(PROXY_HINT),
+        (flags.api == Some(true)).then_some(API_HINT),
+    ];
     hints.into_iter().flatten().try_for_each(print_line)
 }
 
 fn suggest_advertise_addr(error: CliError) -> CliError {
     let text = error.to_string();
-    let causes = ["could not choose an IP address to advertise", "could not find the system's IP address"];
+    let causes =
+        ["could not choose an IP address to advertise", "could not find the system's IP address"];
     if causes.iter().any(|cause| text.contains(cause)) {
         CliError::new(format!("{text} - specify one with --advertise-addr"))
     } else {
@@ -212,7 +236,9 @@ fn suggest_advertise_addr(error: CliError) -> CliError {
 /// Prints how to add workers and managers to a swarm whose only manager is `node`.
 async fn print_first_manager_instructions(cli: &Cli, node: &NodeId) -> CliResult {
     print_join_instructions(cli, node.as_str(), Role::Worker).await?;
-    print_line("To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.")
+    print_line(
+        "To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.",
+    )
 }
 
 async fn join(args: JoinArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -271,7 +297,10 @@ async fn print_join_instructions(cli: &Cli, node: &str, role: Role) -> CliResult
 }
 
 fn join_instructions(role: Role, token: &str, address: &str) -> String {
-    format!("To add a {} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n", role.as_str())
+    format!(
+        "To add a {} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n",
+        role.as_str()
+    )
 }
 
 async fn leave(args: &LeaveArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -291,15 +320,30 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     let mut spec = swarm.spec.clone();
     args.spec.merge(&mut spec, &swarm.tls_info.trust_root);
     for name in &args.proxy_import_rm {
-        if !spec.proxy.as_mut().is_some_and(|proxy| proxy.remove_definition(&name.to_ascii_lowercase())) {
-            return Err(format!("the proxy has not imported {name}; a name ends with @file or @swarm").into());
+        if !spec
+            .proxy
+            .as_mut()
+            .is_some_and(|proxy| proxy.remove_definition(&name.to_ascii_lowercase()))
+        {
+            return Err(format!(
+                "the proxy has not imported {name}; a name ends with @file or @swarm"
+            )
+            .into());
         }
     }
     let body = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&body)).await?;
-    let has_entry_points = |spec: &swarm_types::SwarmSpec| spec.proxy.as_ref().is_some_and(|proxy| proxy.entry_points.is_some());
-    if has_entry_points(&spec) && !has_entry_points(&swarm.spec) && !has_entry_points(&cli.api.get::<Swarm>("/swarm").await?.spec) {
-        return Err("the leader has ignored the settings of the entry points; upgrade all managers first".into());
+    let has_entry_points = |spec: &swarm_types::SwarmSpec| {
+        spec.proxy.as_ref().is_some_and(|proxy| proxy.entry_points.is_some())
+    };
+    if has_entry_points(&spec)
+        && !has_entry_points(&swarm.spec)
+        && !has_entry_points(&cli.api.get::<Swarm>("/swarm").await?.spec)
+    {
+        return Err(
+            "the leader has ignored the settings of the entry points; upgrade all managers first"
+                .into(),
+        );
     }
     print_line("Swarm updated.")?;
     print_hints(&args.spec)?;

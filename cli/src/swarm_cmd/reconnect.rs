@@ -23,7 +23,11 @@ pub(crate) struct ReconnectArgs {
     args: Vec<String>,
 }
 
-pub(crate) async fn reconnect(args: ReconnectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(crate) async fn reconnect(
+    args: ReconnectArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     if args.args.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }

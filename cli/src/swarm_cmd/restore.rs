@@ -43,8 +43,10 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
     let node = match &request {
         Some(request) => cli.api.post_with_query(paths::RESTORE_FROM_TARGET, &query, request).await,
         None => {
-            // The request starts after the whole file is verified, so a damaged file changes nothing on the host.
-            let stream = backup::load_file(path, &args.decryption).map_err(|error| error.context(path))?;
+            // The request starts after the whole file is verified, so a damaged file changes
+            // nothing on the host.
+            let stream =
+                backup::load_file(path, &args.decryption).map_err(|error| error.context(path))?;
             cli.api.post_bytes(paths::RESTORE, &query, stream).await
         }
     };
@@ -56,8 +58,14 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         print_unlock_instructions(cli).await?;
     }
     if args.rehearsal {
-        let stacks = if args.stack.is_empty() { "no stack, because --stack names none".to_owned() } else { args.stack.join(", ") };
-        return print(&format!("This swarm is a rehearsal, and starts {stacks}. `swarm doctor` shows what waits or is left out.\n"));
+        let stacks = if args.stack.is_empty() {
+            "no stack, because --stack names none".to_owned()
+        } else {
+            args.stack.join(", ")
+        };
+        return print(&format!(
+            "This swarm is a rehearsal, and starts {stacks}. `swarm doctor` shows what waits or is left out.\n"
+        ));
     }
     if request.is_some() {
         print_recovery_instructions(cli, node).await?;
@@ -72,9 +80,14 @@ fn target_request(args: &RestoreArgs, source: &str) -> CliResult<Option<ClusterR
     }
     if !backup::is_target_url(source) {
         let needs_url = args.rehearsal || args.key_file.is_some();
-        return if needs_url { Err("--key-file and --rehearsal need an s3:// or file:// URL".into()) } else { Ok(None) };
+        return if needs_url {
+            Err("--key-file and --rehearsal need an s3:// or file:// URL".into())
+        } else {
+            Ok(None)
+        };
     }
-    let key = backup::read_key(args.key_file.as_deref().ok_or("a restore from a URL needs --key-file")?)?;
+    let key =
+        backup::read_key(args.key_file.as_deref().ok_or("a restore from a URL needs --key-file")?)?;
     let rehearsal = args.rehearsal.then(|| args.stack.iter().cloned().collect());
     Ok(Some(ClusterRestore { target: backup::resolve_target(source)?, key, rehearsal }))
 }
@@ -82,7 +95,9 @@ fn target_request(args: &RestoreArgs, source: &str) -> CliResult<Option<ClusterR
 /// Names the nodes by their ids, because a new host may have the name of a former one.
 async fn print_recovery_instructions(cli: &Cli, own: NodeId) -> CliResult {
     let nodes: Vec<Node> = cli.api.get("/nodes").await?;
-    let former = Vec::from_iter(nodes.iter().filter(|node| node.id != own).map(|node| node.id.as_str())).join(" ");
+    let former =
+        Vec::from_iter(nodes.iter().filter(|node| node.id != own).map(|node| node.id.as_str()))
+            .join(" ");
     print(&format!(
         "The former nodes have at least two minutes to return with their data.\n\
          The other volumes then come from the backup, and their tasks start.\n\
@@ -90,11 +105,15 @@ async fn print_recovery_instructions(cli: &Cli, own: NodeId) -> CliResult {
     ))
 }
 
-/// A restored or forced state may lack the latest writes. Docker Swarm has no users, and gets no warning.
+/// A restored or forced state may lack the latest writes. Docker Swarm has no users, and gets no
+/// warning.
 pub(super) async fn warn_of_lost_revocations(cli: &Cli) -> CliResult {
     let Some(users) = cli.api.find::<Vec<User>>(paths::LIST_USERS).await? else { return Ok(()) };
-    warn("WARNING: this state may lack later revocations. Repeat each `swarm join-token --rotate`, `node rm` and `stack revoke` since.");
-    let suspended = users.iter().filter(|user| user.credentials.iter().any(|credential| credential.suspended));
+    warn(
+        "WARNING: this state may lack later revocations. Repeat each `swarm join-token --rotate`, `node rm` and `stack revoke` since.",
+    );
+    let suspended =
+        users.iter().filter(|user| user.credentials.iter().any(|credential| credential.suspended));
     let names: Vec<_> = suspended.map(|user| user.name.as_str()).collect();
     if !names.is_empty() {
         warn(

@@ -1,4 +1,5 @@
-//! Reads the cluster's spec as raw JSON, so that an update keeps the fields that this CLI does not know.
+//! Reads the cluster's spec as raw JSON, so that an update keeps the fields that this CLI does not
+//! know.
 
 use crate::cli::Cli;
 use crate::error::CliResult;

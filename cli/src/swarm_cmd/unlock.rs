@@ -32,7 +32,9 @@ struct UnlockKeyBody {
 pub(super) async fn unlock(args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     match cli.api.swarm_info().await?.local_node_state {
-        LocalNodeState::Inactive => return Err(CliError::new("error: this node is not part of a swarm")),
+        LocalNodeState::Inactive => {
+            return Err(CliError::new("error: this node is not part of a swarm"));
+        }
         LocalNodeState::Locked => {}
         LocalNodeState::Pending | LocalNodeState::Active | LocalNodeState::Error => {
             return Err(CliError::new("error: swarm is not locked"));
@@ -53,7 +55,11 @@ fn read_key() -> CliResult<String> {
     Ok(line.map_err(|error| format!("could not read the unlock key: {error}"))?.trim().to_owned())
 }
 
-pub(super) async fn unlock_key(args: &UnlockKeyArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn unlock_key(
+    args: &UnlockKeyArgs,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     invocation.no_args(&args.args)?;
     let quiet = args.quiet.unwrap_or_default();
     if args.rotate.unwrap_or_default() {

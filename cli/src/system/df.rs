@@ -7,9 +7,16 @@ use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
 use serde_json::Value;
 use swarm_template::{Formats, Header, Row, human::decimal_bytes};
 
-const SUMMARY: Formats =
-    Formats { table: "table {{.Type}}\t{{.TotalCount}}\t{{.Active}}\t{{.Size}}\t{{.Reclaimable}}", raw: None, raw_quiet: None, quiet: "" };
-const DETAILS: Formats = Formats { table: "table {{.Type}}\t{{.Name}}\t{{.Active}}\t{{.Size}}\t{{.SharedSize}}", ..SUMMARY };
+const SUMMARY: Formats = Formats {
+    table: "table {{.Type}}\t{{.TotalCount}}\t{{.Active}}\t{{.Size}}\t{{.Reclaimable}}",
+    raw: None,
+    raw_quiet: None,
+    quiet: "",
+};
+const DETAILS: Formats = Formats {
+    table: "table {{.Type}}\t{{.Name}}\t{{.Active}}\t{{.Size}}\t{{.SharedSize}}",
+    ..SUMMARY
+};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DfArgs {
@@ -35,14 +42,27 @@ pub(super) async fn df(args: &DfArgs, invocation: &Invocation, cli: &Cli) -> Cli
     let usage: Value = cli.api.get("/system/df").await?;
     let verbose = args.verbose.unwrap_or_default();
     let mut rows = Vec::new();
-    for (title, field) in [("Images", "Images"), ("Containers", "Containers"), ("Local Volumes", "Volumes"), ("Build Cache", "BuildCache")]
-    {
-        let objects: Vec<ObjectUsage<'_>> = usage[field].as_array().into_iter().flatten().map(|json| read_object(field, json)).collect();
+    for (title, field) in [
+        ("Images", "Images"),
+        ("Containers", "Containers"),
+        ("Local Volumes", "Volumes"),
+        ("Build Cache", "BuildCache"),
+    ] {
+        let objects: Vec<ObjectUsage<'_>> = usage[field]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|json| read_object(field, json))
+            .collect();
         let row = Row::new("system.diskUsageContext").column("Type", title);
         if verbose {
             rows.extend(objects.iter().map(|object| add_details(row.clone(), object)));
         } else {
-            rows.push(add_summary(row, &objects, usage["LayersSize"].as_f64().filter(|_| field == "Images")));
+            rows.push(add_summary(
+                row,
+                &objects,
+                usage["LayersSize"].as_f64().filter(|_| field == "Images"),
+            ));
         }
     }
     let header = Header::new([
@@ -54,20 +74,38 @@ pub(super) async fn df(args: &DfArgs, invocation: &Invocation, cli: &Cli) -> Cli
         ("SharedSize", "SHARED SIZE"),
         ("Reclaimable", "RECLAIMABLE"),
     ]);
-    print_rows(if verbose { &DETAILS } else { &SUMMARY }, choose_format(args.format.as_deref(), "", false), false, &header, rows)
+    print_rows(
+        if verbose { &DETAILS } else { &SUMMARY },
+        choose_format(args.format.as_deref(), "", false),
+        false,
+        &header,
+        rows,
+    )
 }
 
 fn read_object<'a>(field: &str, json: &'a Value) -> ObjectUsage<'a> {
     // The engine reports an unknown number as -1.
-    let number = |pointer: &str| json.pointer(pointer).and_then(Value::as_f64).unwrap_or_default().max(0.0);
+    let number =
+        |pointer: &str| json.pointer(pointer).and_then(Value::as_f64).unwrap_or_default().max(0.0);
     let (is_active, bytes, shared_bytes) = match field {
         "Images" => (number("/Containers") > 0.0, number("/Size"), number("/SharedSize")),
-        "Containers" => (matches!(json["State"].as_str(), Some("running" | "paused" | "restarting")), number("/SizeRw"), 0.0),
+        "Containers" => (
+            matches!(json["State"].as_str(), Some("running" | "paused" | "restarting")),
+            number("/SizeRw"),
+            0.0,
+        ),
         "Volumes" => (number("/UsageData/RefCount") > 0.0, number("/UsageData/Size"), 0.0),
-        _ => (json["InUse"] == true, number("/Size"), if json["Shared"] == true { number("/Size") } else { 0.0 }),
+        _ => (
+            json["InUse"] == true,
+            number("/Size"),
+            if json["Shared"] == true { number("/Size") } else { 0.0 },
+        ),
     };
-    let mut names = ["/RepoTags/0", "/Names/0", "/Name", "/Id", "/ID"].into_iter().filter_map(|pointer| json.pointer(pointer)?.as_str());
-    let name = names.find(|name| !name.starts_with("<none>")).unwrap_or_default().trim_start_matches('/');
+    let mut names = ["/RepoTags/0", "/Names/0", "/Name", "/Id", "/ID"]
+        .into_iter()
+        .filter_map(|pointer| json.pointer(pointer)?.as_str());
+    let name =
+        names.find(|name| !name.starts_with("<none>")).unwrap_or_default().trim_start_matches('/');
     ObjectUsage { name, is_active, bytes, shared_bytes }
 }
 
@@ -80,11 +118,16 @@ fn add_details(row: Row, object: &ObjectUsage<'_>) -> Row {
 
 /// `total_bytes` replaces the sum for images, which share their layers with each other.
 fn add_summary(row: Row, objects: &[ObjectUsage<'_>], total_bytes: Option<f64>) -> Row {
-    let add_own_bytes = |sum: f64, object: &ObjectUsage<'_>| sum + object.bytes - object.shared_bytes;
+    let add_own_bytes =
+        |sum: f64, object: &ObjectUsage<'_>| sum + object.bytes - object.shared_bytes;
     let active = || objects.iter().filter(|object| object.is_active);
     let total = total_bytes.unwrap_or_else(|| objects.iter().fold(0.0, add_own_bytes));
     let reclaimable = (total - active().fold(0.0, add_own_bytes)).max(0.0);
-    let percent = if total > 0.0 { format!(" ({}%)", (reclaimable * 100.0 / total).floor()) } else { String::new() };
+    let percent = if total > 0.0 {
+        format!(" ({}%)", (reclaimable * 100.0 / total).floor())
+    } else {
+        String::new()
+    };
     row.column("TotalCount", objects.len().to_string())
         .column("Active", active().count().to_string())
         .column("Size", decimal_bytes(total))

@@ -38,8 +38,13 @@ pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, cli: &Cli
             bounds.push((name, times::unix_seconds(name, text, now)?));
         }
     }
-    let bounds: Vec<(&str, &str)> = bounds.iter().map(|(name, text)| (*name, text.as_str())).collect();
-    cli.api.for_each_line(&Filters::from_flags(&args.filter).url("/events", &bounds), |line| print_line(&form.render(line)?)).await
+    let bounds: Vec<(&str, &str)> =
+        bounds.iter().map(|(name, text)| (*name, text.as_str())).collect();
+    cli.api
+        .for_each_line(&Filters::from_flags(&args.filter).url("/events", &bounds), |line| {
+            print_line(&form.render(line)?)
+        })
+        .await
 }
 
 enum EventFormat {
@@ -88,24 +93,44 @@ impl EventFormat {
         let unreadable = |error: String| CliError::new(format!("Error reading JSON: {error}"));
         match self {
             Self::Json => Ok(json.to_owned()),
-            Self::Line => Ok(line(&serde_json::from_str(json).map_err(|error| unreadable(error.to_string()))?)),
+            Self::Line => Ok(line(
+                &serde_json::from_str(json).map_err(|error| unreadable(error.to_string()))?,
+            )),
             Self::Template(template) => {
-                let event = ObjectKind::Event.typed(json).ok_or_else(|| unreadable(format!("not an event: {json}")))?;
+                let event = ObjectKind::Event
+                    .typed(json)
+                    .ok_or_else(|| unreadable(format!("not an event: {json}")))?;
                 template.render(&event).map_err(|error| CliError::template(error.to_string()))
             }
         }
     }
 }
 
-/// Formats an event like Docker: local time with nanoseconds, type, action, id and sorted attributes.
+/// Formats an event like Docker: local time with nanoseconds, type, action, id and sorted
+/// attributes.
 fn line(event: &Event) -> String {
-    let nanos = if event.nanos == 0 { event.seconds.saturating_mul(1_000_000_000) } else { event.nanos };
+    let nanos =
+        if event.nanos == 0 { event.seconds.saturating_mul(1_000_000_000) } else { event.nanos };
     let time = jiff::Timestamp::from_nanosecond(i128::from(nanos)).unwrap_or_default();
     let time = time.to_zoned(jiff::tz::TimeZone::system());
-    let zone = if time.offset().is_zero() { "Z".to_owned() } else { time.strftime("%:z").to_string() };
-    let attributes: Vec<String> = event.actor.attributes.iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
-    let attributes = if attributes.is_empty() { String::new() } else { format!(" ({})", attributes.join(", ")) };
-    format!("{}{zone} {} {} {}{attributes}", time.strftime("%Y-%m-%dT%H:%M:%S.%9f"), event.kind, event.action, event.actor.id)
+    let zone =
+        if time.offset().is_zero() { "Z".to_owned() } else { time.strftime("%:z").to_string() };
+    let attributes: Vec<String> = event
+        .actor
+        .attributes
+        .iter()
+        .flatten()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    let attributes =
+        if attributes.is_empty() { String::new() } else { format!(" ({})", attributes.join(", ")) };
+    format!(
+        "{}{zone} {} {} {}{attributes}",
+        time.strftime("%Y-%m-%dT%H:%M:%S.%9f"),
+        event.kind,
+        event.action,
+        event.actor.id
+    )
 }
 
 #[cfg(test)]
@@ -118,7 +143,11 @@ mod tests {
     fn events_are_lines_json_or_templates() {
         let show = |format| EventFormat::parse(format).and_then(|form| form.render(JSON));
         let shown = show("").expect("the event renders");
-        assert!(shown.contains(".000000034") && shown.ends_with(" service update abc (name=web, replicas.new=2)"), "{shown}");
+        assert!(
+            shown.contains(".000000034")
+                && shown.ends_with(" service update abc (name=web, replicas.new=2)"),
+            "{shown}"
+        );
         assert_eq!(show("json").as_deref(), Ok(JSON));
         assert_eq!(
             show("{{.Type}}/{{.Action}} {{.Actor.ID}} {{index .Actor.Attributes \"name\"}} {{.TimeNano}}").as_deref(),

@@ -12,13 +12,19 @@ use std::path::Path;
 use swarm_files::beneath::{Directory, LinkPolicy};
 use swarm_files::ignore_not_found;
 
-pub(crate) fn completion(args: &PositionalArgs, invocation: &Invocation, tree: &mut Command) -> CliResult {
+pub(crate) fn completion(
+    args: &PositionalArgs,
+    invocation: &Invocation,
+    tree: &mut Command,
+) -> CliResult {
     let shell = match invocation.one_arg(&args.args)? {
         "bash" => Shell::Bash,
         "zsh" => Shell::Zsh,
         "fish" => Shell::Fish,
         other => {
-            return Err(CliError::new(format!("unsupported shell {other:?}: use bash, zsh or fish")));
+            return Err(CliError::new(format!(
+                "unsupported shell {other:?}: use bash, zsh or fish"
+            )));
         }
     };
     print(&script(shell, tree))
@@ -32,7 +38,8 @@ pub(crate) fn man(args: &PositionalArgs, invocation: &Invocation, tree: Command)
 
     let mut tree = with_full_usage(tree, "swarm").disable_help_subcommand(true);
     tree.build();
-    write_pages(&tree, &directory).map_err(|error| CliError::new(format!("could not write to {dir}: {error}")))
+    write_pages(&tree, &directory)
+        .map_err(|error| CliError::new(format!("could not write to {dir}: {error}")))
 }
 
 /// `clap_mangen::generate_to` would write through a link that has the name of a page.
@@ -49,10 +56,14 @@ fn write_pages(command: &Command, directory: &Directory) -> io::Result<()> {
 /// Adds the possible values that a flag's help lists, such as `("active", "pause", "drain")`.
 fn with_possible_values(command: Command) -> Command {
     let words = |help: &str| -> Vec<String> {
-        let listed = help.split_once("(\"").and_then(|(_, rest)| rest.split_once("\")")).map(|(listed, _)| listed);
+        let listed = help
+            .split_once("(\"")
+            .and_then(|(_, rest)| rest.split_once("\")"))
+            .map(|(listed, _)| listed);
         listed.into_iter().flat_map(|listed| listed.split("\", \"")).map(str::to_owned).collect()
     };
-    let with_possible_values = |arg: Arg| match arg.get_help().map(|help| words(&help.to_string())) {
+    let with_possible_values = |arg: Arg| match arg.get_help().map(|help| words(&help.to_string()))
+    {
         Some(words) if words.len() > 1 => arg.value_parser(PossibleValuesParser::new(words)),
         _ => arg,
     };
@@ -71,10 +82,14 @@ fn with_full_usage(command: Command, path: &str) -> Command {
     })
 }
 
-/// Gives a command the flags of its subcommands. For fish, `clap_complete` 4.6 omits the flags of the third level.
+/// Gives a command the flags of its subcommands. For fish, `clap_complete` 4.6 omits the flags of
+/// the third level.
 fn with_nested_flags(mut command: Command) -> Command {
-    for flag in Vec::from_iter(command.get_subcommands().flat_map(Command::get_arguments).cloned()) {
-        let is_present = command.get_arguments().any(|own| own.get_id() == flag.get_id() || own.get_long() == flag.get_long());
+    for flag in Vec::from_iter(command.get_subcommands().flat_map(Command::get_arguments).cloned())
+    {
+        let is_present = command
+            .get_arguments()
+            .any(|own| own.get_id() == flag.get_id() || own.get_long() == flag.get_long());
         if flag.get_long().is_some() && !is_present {
             command = command.arg(flag.short(None));
         }
@@ -98,7 +113,10 @@ mod tests {
 
     /// Collects the path and the flags of every visible command.
     fn commands(command: &Command, path: &str, found: &mut Vec<(String, Vec<String>)>) {
-        let flags = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(|arg| arg.get_long().map(str::to_owned));
+        let flags = command
+            .get_arguments()
+            .filter(|arg| !arg.is_hide_set())
+            .filter_map(|arg| arg.get_long().map(str::to_owned));
         found.push((path.to_owned(), flags.collect()));
         for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
             commands(sub, &format!("{path} {}", sub.get_name()), found);
@@ -108,17 +126,25 @@ mod tests {
     fn visible_commands() -> Vec<(String, Vec<String>)> {
         let mut found = Vec::new();
         commands(&crate::command::tree(), "swarm", &mut found);
-        assert!(found.iter().any(|(path, flags)| path == "swarm service create" && flags.iter().any(|flag| flag == "replicas")));
+        assert!(found.iter().any(|(path, flags)| path == "swarm service create"
+            && flags.iter().any(|flag| flag == "replicas")));
         found
     }
 
     #[test]
     fn every_command_has_a_manual_page_with_all_its_flags() {
         let dir = tempfile::tempdir().unwrap();
-        clap_mangen::generate_to(with_full_usage(crate::command::tree(), "swarm"), dir.path()).unwrap();
+        clap_mangen::generate_to(with_full_usage(crate::command::tree(), "swarm"), dir.path())
+            .unwrap();
         for (path, flags) in visible_commands() {
-            let page = std::fs::read_to_string(dir.path().join(format!("{}.1", path.replace(' ', "-")))).expect(&path);
-            let synopsis = page.split(".SH SYNOPSIS\n").nth(1).and_then(|rest| rest.lines().next()).expect(&path);
+            let page =
+                std::fs::read_to_string(dir.path().join(format!("{}.1", path.replace(' ', "-"))))
+                    .expect(&path);
+            let synopsis = page
+                .split(".SH SYNOPSIS\n")
+                .nth(1)
+                .and_then(|rest| rest.lines().next())
+                .expect(&path);
             assert!(synopsis.replace('\\', "").contains(&path), "{path}: {synopsis}");
             for flag in flags {
                 let flag = format!("\\-\\-{}", flag.replace('-', "\\-"));
@@ -129,14 +155,20 @@ mod tests {
 
     #[test]
     fn every_shell_completes_every_command_and_flag() {
-        assert!(script(Shell::Bash, &mut crate::command::tree()).contains("\"active pause drain\""));
+        assert!(
+            script(Shell::Bash, &mut crate::command::tree()).contains("\"active pause drain\"")
+        );
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             let script = script(shell, &mut crate::command::tree());
             for (path, flags) in visible_commands() {
                 let word = path.rsplit(' ').next().unwrap();
                 assert!(script.contains(word), "{shell}: {path}");
                 for flag in flags {
-                    let written = if shell == Shell::Fish { format!("-l {flag}") } else { format!("--{flag}") };
+                    let written = if shell == Shell::Fish {
+                        format!("-l {flag}")
+                    } else {
+                        format!("--{flag}")
+                    };
                     assert!(script.contains(&written), "{shell}: {path} --{flag}");
                 }
             }

@@ -16,7 +16,10 @@ pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, cli: &Cli) 
     invocation.no_args(&args.args)?;
     match args.format.as_deref().filter(|format| !format.is_empty()) {
         None => {
-            print(&format!("Client:\n Version:    {VERSION}\n Context:    {}\n Debug Mode: false\n\nServer:\n", cli.context))?;
+            print(&format!(
+                "Client:\n Version:    {VERSION}\n Context:    {}\n Debug Mode: false\n\nServer:\n",
+                cli.context
+            ))?;
             let json = cli.api.get_text("/info").await?;
             let info = Info::parse(&json)?;
             print(&info.pretty())?;
@@ -25,10 +28,12 @@ pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, cli: &Cli) 
         }
         Some(format) => {
             let format = if format == "json" { "{{json .}}" } else { format };
-            let inspector = Inspector::parse(format).map_err(|e| CliError::template(format!("template parsing error: {e}")))?;
+            let inspector = Inspector::parse(format)
+                .map_err(|e| CliError::template(format!("template parsing error: {e}")))?;
             let json = cli.api.get_text("/info").await?;
             let typed = Info::parse(&json)?.typed(cli);
-            let text = inspector.render(Some(&typed), &json).map_err(|e| CliError::new(e.to_string()))?;
+            let text =
+                inspector.render(Some(&typed), &json).map_err(|e| CliError::new(e.to_string()))?;
             print(&(text + "\n"))
         }
     }
@@ -42,7 +47,8 @@ struct Info {
 
 impl Info {
     fn parse(json: &str) -> CliResult<Self> {
-        let wrong = |e: DecodeError| CliError::new(format!("cannot read the daemon's response: {e}"));
+        let wrong =
+            |e: DecodeError| CliError::new(format!("cannot read the daemon's response: {e}"));
         let part: SwarmSection = decode_response(json.as_bytes()).map_err(wrong)?;
         Ok(Self { json: decode_response(json.as_bytes()).map_err(wrong)?, swarm: part.swarm })
     }
@@ -146,7 +152,9 @@ impl Info {
     }
 
     fn runtimes(&self, out: &mut LineWriter<'_>) {
-        if let Some(runtimes) = self.json.get("Runtimes").and_then(Json::as_object).filter(|names| !names.is_empty()) {
+        if let Some(runtimes) =
+            self.json.get("Runtimes").and_then(Json::as_object).filter(|names| !names.is_empty())
+        {
             let names: Vec<&str> = runtimes.keys().map(String::as_str).collect();
             out.line(&format!(" Runtimes: {}", names.join(" ")));
             out.field(" Default Runtime", "DefaultRuntime");
@@ -155,13 +163,19 @@ impl Info {
             return;
         }
         out.field(" Init Binary", "InitBinary");
-        for (label, pointer) in
-            [(" containerd version", "/ContainerdCommit/ID"), (" runc version", "/RuncCommit/ID"), (" init version", "/InitCommit/ID")]
-        {
+        for (label, pointer) in [
+            (" containerd version", "/ContainerdCommit/ID"),
+            (" runc version", "/RuncCommit/ID"),
+            (" init version", "/InitCommit/ID"),
+        ] {
             let text = self.json.pointer(pointer).map(json_text).unwrap_or_default();
             out.line(format!("{label}: {text}").trim_end());
         }
-        let options = self.json.get("SecurityOptions").and_then(Json::as_array).filter(|options| !options.is_empty());
+        let options = self
+            .json
+            .get("SecurityOptions")
+            .and_then(Json::as_array)
+            .filter(|options| !options.is_empty());
         let Some(options) = options else { return };
         out.line(" Security Options:");
         for option in options.iter().filter_map(Json::as_str) {
@@ -179,10 +193,19 @@ impl Info {
     fn registries(&self, out: &mut LineWriter<'_>) {
         let part = |key: &str| self.json.pointer(&format!("/RegistryConfig/{key}"));
         let insecure = part("IndexConfigs").and_then(Json::as_object).into_iter().flatten();
-        let insecure = insecure.filter(|(_, index)| index.get("Secure") == Some(&Json::Bool(false))).map(|(name, _)| name.clone());
-        let networks = part("InsecureRegistryCIDRs").and_then(Json::as_array).into_iter().flatten().map(json_text);
+        let insecure = insecure
+            .filter(|(_, index)| index.get("Secure") == Some(&Json::Bool(false)))
+            .map(|(name, _)| name.clone());
+        let networks = part("InsecureRegistryCIDRs")
+            .and_then(Json::as_array)
+            .into_iter()
+            .flatten()
+            .map(json_text);
         out.items(" Insecure Registries:", insecure.chain(networks).collect());
-        out.items(" Registry Mirrors:", part("Mirrors").and_then(Json::as_array).into_iter().flatten().map(json_text).collect());
+        out.items(
+            " Registry Mirrors:",
+            part("Mirrors").and_then(Json::as_array).into_iter().flatten().map(json_text).collect(),
+        );
     }
 }
 
@@ -211,7 +234,16 @@ impl LineWriter<'_> {
     }
 
     fn list(&mut self, title: &str, key: &str) {
-        self.items(title, self.json.get(key).and_then(Json::as_array).into_iter().flatten().map(json_text).collect());
+        self.items(
+            title,
+            self.json
+                .get(key)
+                .and_then(Json::as_array)
+                .into_iter()
+                .flatten()
+                .map(json_text)
+                .collect(),
+        );
     }
 
     fn items(&mut self, title: &str, items: Vec<String>) {
@@ -240,14 +272,21 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
         let _ = writeln!(out, "  Error: {}", reword_error(&info.error));
     }
     let _ = writeln!(out, "  Is Manager: {}", info.control_available);
-    let works = info.control_available && info.error.is_empty() && info.local_node_state != LocalNodeState::Error;
+    let works = info.control_available
+        && info.error.is_empty()
+        && info.local_node_state != LocalNodeState::Error;
     if let Some(cluster) = info.cluster.as_ref().filter(|_| works) {
         cluster_part(out, info, cluster);
         if let Some(proxy) = cluster.spec.proxy.as_ref().filter(|proxy| proxy.enabled) {
             proxy_part(out, proxy);
         }
         if let Some(api) = cluster.spec.api.as_ref().filter(|api| api.enabled) {
-            let _ = writeln!(out, "  API:\n   Port: {}\n   Audit Log: {}", api.port, cluster.spec.audit.unwrap_or(true));
+            let _ = writeln!(
+                out,
+                "  API:\n   Port: {}\n   Audit Log: {}",
+                api.port,
+                cluster.spec.audit.unwrap_or(true)
+            );
             if !api.ui_host.is_empty() {
                 let _ = writeln!(out, "   UI Host: {}", api.ui_host);
             }
@@ -259,7 +298,8 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
     if !info.node_addr.is_empty() || !works {
         let _ = writeln!(out, "  Node Address: {}", info.node_addr);
     }
-    let mut managers: Vec<&str> = info.remote_managers.iter().flatten().map(|manager| manager.addr.as_str()).collect();
+    let mut managers: Vec<&str> =
+        info.remote_managers.iter().flatten().map(|manager| manager.addr.as_str()).collect();
     managers.sort_unstable();
     if !managers.is_empty() {
         let _ = writeln!(out, "  Manager Addresses:");
@@ -283,7 +323,10 @@ pub(crate) fn list_proxy_settings(proxy: &ProxySpec) -> Vec<(&'static str, Strin
         ("Max Connections Per Client", proxy.max_connections_per_client.to_string()),
         ("ACME Email", proxy.acme.email.clone()),
         ("ACME Directory", proxy.acme.directory.clone()),
-        ("Default Entry Point", entry_points.default.map(|default| default.to_string()).unwrap_or_default()),
+        (
+            "Default Entry Point",
+            entry_points.default.map(|default| default.to_string()).unwrap_or_default(),
+        ),
         ("Redirect", entry_points.redirect.to_string()),
         ("HTTP Names", entry_points.http.names.join(", ")),
         ("HTTPS Names", entry_points.https.names.join(", ")),
@@ -310,7 +353,8 @@ fn cluster_part(out: &mut String, info: &SwarmInfo, cluster: &Swarm) {
     line(format!("  Managers: {}", info.managers));
     line(format!("  Nodes: {}", info.nodes));
     if !cluster.default_addr_pool.is_empty() {
-        let pools: String = cluster.default_addr_pool.iter().map(|pool| format!("{pool}  ")).collect();
+        let pools: String =
+            cluster.default_addr_pool.iter().map(|pool| format!("{pool}  ")).collect();
         line(format!("  Default Address Pool: {pools}"));
         line(format!("  SubnetSize: {}", cluster.subnet_size));
     }
@@ -337,7 +381,10 @@ fn cluster_part(out: &mut String, info: &SwarmInfo, cluster: &Swarm) {
     }
     if !spec.ca_config.external_cas.is_empty() {
         line("   External CAs:".to_owned());
-        spec.ca_config.external_cas.iter().for_each(|ca| line(format!("     {}: {}", ca.protocol, ca.url)));
+        spec.ca_config
+            .external_cas
+            .iter()
+            .for_each(|ca| line(format!("     {}: {}", ca.protocol, ca.url)));
     }
     line(format!("  Autolock Managers: {}", spec.encryption_config.auto_lock_managers));
     line(format!("  Root Rotation In Progress: {}", cluster.root_rotation_in_progress));
@@ -405,9 +452,14 @@ mod tests {
 
     #[test]
     fn workers_and_inactive_nodes_omit_cluster_details() {
-        let text = render_swarm(json!({"NodeID": "n".repeat(25), "NodeAddr": "10.0.0.3", "LocalNodeState": "error",
-            "Error": "no managers", "RemoteManagers": null}));
-        assert_eq!(text, "  NodeID: nnnnnnnnnnnnnnnnnnnnnnnnn\n  Error: no managers\n  Is Manager: false\n  Node Address: 10.0.0.3\n");
+        let text = render_swarm(
+            json!({"NodeID": "n".repeat(25), "NodeAddr": "10.0.0.3", "LocalNodeState": "error",
+            "Error": "no managers", "RemoteManagers": null}),
+        );
+        assert_eq!(
+            text,
+            "  NodeID: nnnnnnnnnnnnnnnnnnnnnnnnn\n  Error: no managers\n  Is Manager: false\n  Node Address: 10.0.0.3\n"
+        );
         assert_eq!(render_swarm(json!({"LocalNodeState": "inactive"})), "");
     }
 }

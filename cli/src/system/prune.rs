@@ -1,4 +1,5 @@
-//! `system prune`: removes the unused objects of this host's engine, and on a manager also the unused networks of the cluster.
+//! `system prune`: removes the unused objects of this host's engine, and on a manager also the
+//! unused networks of the cluster.
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
@@ -28,10 +29,17 @@ pub(super) async fn prune(args: &PruneArgs, invocation: &Invocation, cli: &Cli) 
         if !Filters::from_flags(&args.flags.filter).remove("until").is_empty() {
             return Err("the \"until\" filter is not supported with --volumes".into());
         }
-        targets.push((PruneTarget::select_volumes(false, cli).await?, "all unused anonymous volumes"));
+        targets
+            .push((PruneTarget::select_volumes(false, cli).await?, "all unused anonymous volumes"));
     }
-    targets.push((PruneTarget::Images { all }, if all { "all images without a container" } else { "all dangling images" }));
-    targets.push((PruneTarget::BuildCache { all }, if all { "the whole build cache" } else { "the unused build cache" }));
+    targets.push((
+        PruneTarget::Images { all },
+        if all { "all images without a container" } else { "all dangling images" },
+    ));
+    targets.push((
+        PruneTarget::BuildCache { all },
+        if all { "the whole build cache" } else { "the unused build cache" },
+    ));
     let list: Vec<&str> = targets.iter().map(|(_, description)| *description).collect();
     args.flags.confirm(&format!("from this host:\n  - {}\n", list.join("\n  - ")), invocation)?;
     let mut reclaimed = 0.0;

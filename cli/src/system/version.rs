@@ -27,7 +27,10 @@ pub(crate) async fn version(args: &FormatArgs, invocation: &Invocation, cli: &Cl
             let data = Struct::new("system.versionInfo")
                 .field("Client", client(&cli.context, &api_version))
                 .field("Server", server.as_ref().map_or_else(|_| nil_server(), self::server));
-            template.render(&data.into()).map_err(|e| CliError::new(format!("template parsing error: {e}")))? + "\n"
+            template
+                .render(&data.into())
+                .map_err(|e| CliError::new(format!("template parsing error: {e}")))?
+                + "\n"
         }
     };
     print(&text)?;
@@ -85,12 +88,18 @@ fn server(json: &Json) -> Value {
     for (name, member) in SERVER_TEXTS {
         server = server.optional_field(name, text(json, member)).json_name(member);
     }
-    server.optional_field("Experimental", json.get("Experimental").and_then(Json::as_bool).unwrap_or_default()).into()
+    server
+        .optional_field(
+            "Experimental",
+            json.get("Experimental").and_then(Json::as_bool).unwrap_or_default(),
+        )
+        .into()
 }
 
 /// Reformats build times like the docker CLI.
 fn with_readable_times(mut server: Json) -> Json {
-    for component in server.get_mut("Components").and_then(Json::as_array_mut).into_iter().flatten() {
+    for component in server.get_mut("Components").and_then(Json::as_array_mut).into_iter().flatten()
+    {
         if let Some(Json::String(built)) = component.pointer_mut("/Details/BuildTime")
             && let Ok(time) = built.parse::<jiff::Timestamp>()
         {
@@ -144,7 +153,11 @@ fn pretty(context: &str, api_version: &str, server: Option<&Json>) -> String {
 }
 
 fn engine(out: &mut String, details: &Json) {
-    let api = format!("{} (minimum version {})", text(details, "ApiVersion"), text(details, "MinAPIVersion"));
+    let api = format!(
+        "{} (minimum version {})",
+        text(details, "ApiVersion"),
+        text(details, "MinAPIVersion")
+    );
     row(out, 2, "API version", &api);
     row(out, 2, "Go version", text(details, "GoVersion"));
     row(out, 2, "Git commit", text(details, "GitCommit"));

@@ -19,7 +19,11 @@ impl ContextFile {
     /// Proves that `target` can take an archive, because the manager sends a credential only once.
     pub(super) fn reserve(target: &str) -> io::Result<Self> {
         if target == "-" {
-            return if io::stdout().is_terminal() { Err(io::Error::other("standard output is a terminal")) } else { Ok(Self::Stdout) };
+            return if io::stdout().is_terminal() {
+                Err(io::Error::other("standard output is a terminal"))
+            } else {
+                Ok(Self::Stdout)
+            };
         }
 
         let output = OutputFile::create(Path::new(target))?;

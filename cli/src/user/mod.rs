@@ -36,16 +36,25 @@ pub(crate) enum UserCommand {
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(LsArgs),
     /// Accept the credentials that a restore or a forced cluster has suspended
-    #[command(override_usage = "USER [USER...]", after_help = "swarm user resume $(swarm user ls --quiet)")]
+    #[command(
+        override_usage = "USER [USER...]",
+        after_help = "swarm user resume $(swarm user ls --quiet)"
+    )]
     Resume(PositionalArgs),
     /// Remove one or more users, with the credentials that they have issued
     #[command(override_usage = "USER [USER...]", alias = "remove")]
     Rm(PositionalArgs),
     /// Issue a new credential, and revoke the earlier ones
-    #[command(override_usage = "[OPTIONS] USER", after_help = "swarm user rotate ci --output ci.tar")]
+    #[command(
+        override_usage = "[OPTIONS] USER",
+        after_help = "swarm user rotate ci --output ci.tar"
+    )]
     Rotate(RotateArgs),
     /// Change the rights of a user
-    #[command(override_usage = "[OPTIONS] USER", after_help = "swarm user update ada --role operator --stack-add blog")]
+    #[command(
+        override_usage = "[OPTIONS] USER",
+        after_help = "swarm user update ada --role operator --stack-add blog"
+    )]
     Update(UpdateArgs),
 }
 
@@ -124,7 +133,10 @@ fn parse_role(text: &str) -> Result<UserRole, &'static str> {
 }
 
 fn parse_right(text: &str) -> Result<Right, &'static str> {
-    text.parse().ok().filter(|right| Right::OPTIONAL.contains(right)).ok_or(r#"expected "env", "configs" or "logs""#)
+    text.parse()
+        .ok()
+        .filter(|right| Right::OPTIONAL.contains(right))
+        .ok_or(r#"expected "env", "configs" or "logs""#)
 }
 
 pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -132,7 +144,13 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
         UserCommand::Create(args) => create(args, invocation, cli).await,
         UserCommand::Inspect(args) => {
             invocation.at_least_one_arg(&args.args)?;
-            print_objects(&args.inspect, args.args.iter().map(|name| paths::inspect_user(name)), show::pretty, cli).await
+            print_objects(
+                &args.inspect,
+                args.args.iter().map(|name| paths::inspect_user(name)),
+                show::pretty,
+                cli,
+            )
+            .await
         }
         UserCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
@@ -143,7 +161,13 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
             invocation.at_least_one_arg(&args)?;
             let mut failures = Vec::new();
             for name in &args {
-                failures.extend(cli.api.post_empty(&paths::resume_user(name), None::<&()>).await.and_then(|()| print_line(name)).err());
+                failures.extend(
+                    cli.api
+                        .post_empty(&paths::resume_user(name), None::<&()>)
+                        .await
+                        .and_then(|()| print_line(name))
+                        .err(),
+                );
             }
             CliError::join(failures)
         }
@@ -153,7 +177,10 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
         }
         UserCommand::Rotate(args) => {
             let path = paths::rotate_user(invocation.one_arg(&args.users)?);
-            let request = CredentialRequest { keep: args.keep.unwrap_or_default(), ..args.credential.to_request() };
+            let request = CredentialRequest {
+                keep: args.keep.unwrap_or_default(),
+                ..args.credential.to_request()
+            };
             args.credential.issue(&path, &request, invocation, cli).await
         }
         UserCommand::Update(args) => update(&args, invocation, cli).await,
@@ -162,14 +189,28 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
 
 async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.users)?.to_owned();
-    let role = args.role.ok_or_else(|| invocation.flag_error("specify --role: viewer, operator, deployer or admin"))?;
+    let role = args.role.ok_or_else(|| {
+        invocation.flag_error("specify --role: viewer, operator, deployer or admin")
+    })?;
     let cluster = args.cluster.unwrap_or_default();
     if cluster != args.stack.is_empty() {
         return Err(invocation.flag_error("specify either --stack or --cluster"));
     }
-    let rights = Rights { role, cluster, stacks: args.stack.into_iter().collect(), allow: args.allow.into_iter().collect() };
+    let rights = Rights {
+        role,
+        cluster,
+        stacks: args.stack.into_iter().collect(),
+        allow: args.allow.into_iter().collect(),
+    };
     let request = UserCreate { name, rights, credential: args.credential.to_request() };
-    args.credential.issue(&format!("{}?force={}", paths::CREATE_USER, args.force.unwrap_or_default()), &request, invocation, cli).await
+    args.credential
+        .issue(
+            &format!("{}?force={}", paths::CREATE_USER, args.force.unwrap_or_default()),
+            &request,
+            invocation,
+            cli,
+        )
+        .await
 }
 
 async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -178,8 +219,14 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
         return print(&invocation.help);
     }
     let user: User = cli.api.get(&paths::inspect_user(name)).await?;
-    let rights = merge_rights(user.rights, args).map_err(|error| error.context(&format!("user {name}")))?;
-    let path = format!("{}?version={}&force={}", paths::update_user(user.id.as_str()), user.version.index, args.force.unwrap_or_default());
+    let rights =
+        merge_rights(user.rights, args).map_err(|error| error.context(&format!("user {name}")))?;
+    let path = format!(
+        "{}?version={}&force={}",
+        paths::update_user(user.id.as_str()),
+        user.version.index,
+        args.force.unwrap_or_default()
+    );
     cli.api.post_and_warn(&path, &rights).await?;
     print_line(name)
 }
@@ -187,9 +234,13 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
 async fn remove(names: &[String], cli: &Cli) -> CliResult {
     let users: Vec<User> = cli.api.get(paths::LIST_USERS).await?;
     let now = Timestamp::from_system(std::time::SystemTime::now());
-    let (removed, kept): (Vec<_>, Vec<_>) =
-        users.into_iter().partition(|user| names.contains(&user.name) || names.contains(&user.id.to_string()));
-    for warning in removed.iter().filter_map(|user| user.describe_dependents(&kept, "end with its removal", now)) {
+    let (removed, kept): (Vec<_>, Vec<_>) = users
+        .into_iter()
+        .partition(|user| names.contains(&user.name) || names.contains(&user.id.to_string()));
+    for warning in removed
+        .iter()
+        .filter_map(|user| user.describe_dependents(&kept, "end with its removal", now))
+    {
         warn(&format!("WARNING: {warning}"));
     }
     cli.api.delete_each(names, paths::remove_user).await
@@ -209,7 +260,11 @@ fn merge_rights(mut rights: Rights, args: &UpdateArgs) -> CliResult<Rights> {
         return Err(format!("the role does not apply to stack {stack}").into());
     }
     if let Some(right) = args.allow_rm.iter().find(|right| rights.role >= right.role()) {
-        return Err(format!("the role {} includes the right '{right}'; choose a lower --role", rights.role).into());
+        return Err(format!(
+            "the role {} includes the right '{right}'; choose a lower --role",
+            rights.role
+        )
+        .into());
     }
     rights.stacks.extend(args.stack_add.iter().cloned());
     rights.stacks.retain(|stack| !args.stack_rm.contains(stack));

@@ -48,13 +48,20 @@ pub(super) fn pretty(user: &User) -> String {
     out.line(&format!("Name:\t\t{}", user.name));
     out.line(&format!("Role:\t\t{}", user.rights.role));
     out.line(&format!("Stacks:\t\t{}", describe_scope(&user.rights)));
-    out.line(&format!("Rights:\t\t{}", join(Right::ALL.iter().filter(|right| user.rights.has(**right)))));
+    out.line(&format!(
+        "Rights:\t\t{}",
+        join(Right::ALL.iter().filter(|right| user.rights.has(**right)))
+    ));
     out.line(&format!("Created at:\t{}", to_seconds_text(user.created_at)));
     out.line(&format!("Updated at:\t{}", to_seconds_text(user.updated_at)));
     out.line("Credentials:");
     for credential in &user.credentials {
         let start = to_seconds_text(credential.created_at);
-        let mut parts = vec![format!(" {} from {start} until {}", credential.kind, describe_expiry(credential.expires_at))];
+        let mut parts = vec![format!(
+            " {} from {start} until {}",
+            credential.kind,
+            describe_expiry(credential.expires_at)
+        )];
         let known = credential.origin.issuers.iter().map(|issuer| issuer.name.as_str());
         let issuers = join(known.chain((!credential.origin.complete).then_some("(unknown)")));
         parts.extend((!issuers.is_empty()).then(|| format!("issued by {issuers}")));

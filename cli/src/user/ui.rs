@@ -1,4 +1,5 @@
-//! `ui`: prints a login link for the web UI. Only the link goes to the standard output, so a script can open it.
+//! `ui`: prints a login link for the web UI. Only the link goes to the standard output, so a script
+//! can open it.
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
@@ -33,20 +34,30 @@ pub(crate) async fn run(args: &UiArgs, invocation: &Invocation, cli: &Cli) -> Cl
     let user = args.user.clone().unwrap_or_default();
     if args.logout.unwrap_or_default() {
         cli.api.delete(&Filters::default().url(paths::REMOVE_SESSIONS, &[("user", &user)])).await?;
-        let owner = args.user.as_ref().map_or("your browsers".to_owned(), |name| format!("browsers of {name}"));
+        let owner = args
+            .user
+            .as_ref()
+            .map_or("your browsers".to_owned(), |name| format!("browsers of {name}"));
         return print_line(&format!("Logged out all {owner}."));
     }
-    let link: LoginLink = cli.api.post(paths::CREATE_LOGIN_LINK, &LoginLinkRequest { user }).await?;
-    let url = link.urls.first().ok_or("the manager knows no address of the API port; set one with `swarm update --api-host`")?;
+    let link: LoginLink =
+        cli.api.post(paths::CREATE_LOGIN_LINK, &LoginLinkRequest { user }).await?;
+    let url = link.urls.first().ok_or(
+        "the manager knows no address of the API port; set one with `swarm update --api-host`",
+    )?;
     match (&cli.tls_address, url.rsplit_once("/ui/")) {
         (Some(address), Some((_, rest))) if !link.uses_proxy && is_api_port(cli).await? => {
             print_line(&format!("https://{address}/ui/{rest}"))?
         }
         _ => print_line(url)?,
     }
-    print_to_stderr(Style::new(), &format!("The link logs one browser in as {}. It works once, within 5 minutes.", link.user));
+    print_to_stderr(
+        Style::new(),
+        &format!("The link logs one browser in as {}. It works once, within 5 minutes.", link.user),
+    );
     if !link.uses_proxy {
-        let hint = "The browser will warn about the certificate. Continue if its SHA-256 fingerprint is";
+        let hint =
+            "The browser will warn about the certificate. Continue if its SHA-256 fingerprint is";
         print_to_stderr(Style::new(), &format!("{hint}\n  {}", link.fingerprint));
     }
     Ok(())

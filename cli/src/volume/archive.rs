@@ -50,7 +50,9 @@ struct ImportResponse {
 }
 
 pub(super) async fn export(args: &ExportArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let [volume] = &args.volumes[..] else { return Err(invocation.wrong_args("requires 1 argument")) };
+    let [volume] = &args.volumes[..] else {
+        return Err(invocation.wrong_args("requires 1 argument"));
+    };
     let request = new_request(&paths::export_volume(volume), args.node.as_deref(), cli).await?;
     let Some(path) = args.output.as_deref().filter(|path| *path != "-") else {
         if io::stdout().is_terminal() {
@@ -58,7 +60,8 @@ pub(super) async fn export(args: &ExportArgs, invocation: &Invocation, cli: &Cli
         }
         return download(request, |part| write_bytes(false, part)).await;
     };
-    let failed = |error: io::Error| CliError::new(format!("could not write {}: {error}", path.display()));
+    let failed =
+        |error: io::Error| CliError::new(format!("could not write {}: {error}", path.display()));
     let output = OutputFile::create(path).map_err(failed)?;
     download(request, |part| output.file().write_all(part).map_err(failed)).await?;
     output.finish().map_err(failed)
@@ -67,23 +70,36 @@ pub(super) async fn export(args: &ExportArgs, invocation: &Invocation, cli: &Cli
 async fn download(request: RequestBuilder, mut write: impl FnMut(&[u8]) -> CliResult) -> CliResult {
     let response = request.send().await?;
     if response.headers().get("swarm-volume-in-use").is_some_and(|value| value == "true") {
-        warn("WARNING: a container runs with the volume, so the files in the archive may not be consistent");
+        warn(
+            "WARNING: a container runs with the volume, so the files in the archive may not be consistent",
+        );
     }
     let mut parts = response.stream();
     while let Some(part) = parts.next().await {
-        write(&part.map_err(|error| CliError::new(format!("the archive is incomplete: {error}; see the log of the manager")))?)?;
+        write(&part.map_err(|error| {
+            CliError::new(format!("the archive is incomplete: {error}; see the log of the manager"))
+        })?)?;
     }
     Ok(())
 }
 
 pub(super) async fn import(args: &ImportArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let [volume] = &args.volumes[..] else { return Err(invocation.wrong_args("requires 1 argument")) };
+    let [volume] = &args.volumes[..] else {
+        return Err(invocation.wrong_args("requires 1 argument"));
+    };
     let input: Box<dyn Read + Send> = match args.input.as_deref().filter(|path| *path != "-") {
         Some(path) if input_status(path).is_ok_and(|status| status.is_dir()) => {
-            return Err(CliError::new(format!("{} is a directory, not a tar archive", path.display())));
+            return Err(CliError::new(format!(
+                "{} is a directory, not a tar archive",
+                path.display()
+            )));
         }
-        Some(path) => Box::new(open_input(path).map_err(|error| CliError::new(format!("could not read {}: {error}", path.display())))?),
-        None if io::stdin().is_terminal() => return Err("the archive is missing; use -i or redirect the input".into()),
+        Some(path) => Box::new(open_input(path).map_err(|error| {
+            CliError::new(format!("could not read {}: {error}", path.display()))
+        })?),
+        None if io::stdin().is_terminal() => {
+            return Err("the archive is missing; use -i or redirect the input".into());
+        }
         None => Box::new(io::stdin()),
     };
     let request = new_request(&paths::import_volume(volume), args.node.as_deref(), cli).await?;
@@ -102,7 +118,8 @@ fn read_in_background(mut input: Box<dyn Read + Send>) -> mpsc::Receiver<io::Res
         loop {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             let read = input.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
-            if matches!(read, Ok(0)) || chunks_tx.blocking_send(read.map(|_| chunk.into())).is_err() {
+            if matches!(read, Ok(0)) || chunks_tx.blocking_send(read.map(|_| chunk.into())).is_err()
+            {
                 return;
             }
         }

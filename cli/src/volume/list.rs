@@ -18,8 +18,10 @@ const HOST_FORMATS: Formats = Formats {
     raw_quiet: Some("name: {{.Name}}"),
     quiet: "{{.Name}}",
 };
-const CLUSTER_FORMATS: Formats =
-    Formats { table: "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Services}}\t{{.State}}", ..HOST_FORMATS };
+const CLUSTER_FORMATS: Formats = Formats {
+    table: "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Services}}\t{{.State}}",
+    ..HOST_FORMATS
+};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
@@ -55,8 +57,12 @@ pub(super) async fn ls(LsArgs { flags, local }: &LsArgs, cli: &Cli) -> CliResult
     let filters = Filters::from_flags(&flags.filter);
     let mut of_cluster = None;
     if *local != Some(true) && cli.api.is_manager().await? {
-        let path = filters.url(paths::LIST_CLUSTER_VOLUMES, &[("size", if flags.is_quiet() { "false" } else { "true" })]);
-        let add_hint = |error| CliError::new(format!("{error}\n--local lists the volumes of this host."));
+        let path = filters.url(
+            paths::LIST_CLUSTER_VOLUMES,
+            &[("size", if flags.is_quiet() { "false" } else { "true" })],
+        );
+        let add_hint =
+            |error| CliError::new(format!("{error}\n--local lists the volumes of this host."));
         // A manager of Docker Swarm lacks the endpoint.
         of_cluster = cli.api.find::<VolumeList>(&path).await.map_err(add_hint)?;
     }
@@ -80,7 +86,13 @@ pub(super) async fn ls(LsArgs { flags, local }: &LsArgs, cli: &Cli) -> CliResult
         ("Services", "USED BY"),
         ("State", "STATE"),
     ]);
-    print_rows(formats, flags.format(&cli.config.volumes_format), flags.is_quiet(), &header, volumes.into_iter().map(to_row))
+    print_rows(
+        formats,
+        flags.format(&cli.config.volumes_format),
+        flags.is_quiet(),
+        &header,
+        volumes.into_iter().map(to_row),
+    )
 }
 
 fn to_row(volume: Volume) -> Row {

@@ -99,7 +99,8 @@ pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &C
         VolumeCommand::Create(args) => create(&args, invocation, cli).await,
         VolumeCommand::Inspect { format, volumes } => {
             invocation.at_least_one_arg(&volumes)?;
-            let mut output = InspectOutput::new(InspectFormat::parse(format.as_deref().unwrap_or_default())?);
+            let mut output =
+                InspectOutput::new(InspectFormat::parse(format.as_deref().unwrap_or_default())?);
             for name in &volumes {
                 output.add(None, cli.api.get_text(&format!("/volumes/{}", escape(name))).await);
             }
@@ -111,20 +112,33 @@ pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &C
         VolumeCommand::Prune { all, flags } => {
             let all = all.unwrap_or_default();
             let target = PruneTarget::select_volumes(all, cli).await?;
-            flags.confirm(&format!("all unused {}anonymous volumes of this host.", if all { "named and " } else { "" }), invocation)?;
+            flags.confirm(
+                &format!(
+                    "all unused {}anonymous volumes of this host.",
+                    if all { "named and " } else { "" }
+                ),
+                invocation,
+            )?;
             print_reclaimed(prune_objects(target, &flags, cli).await?)
         }
         VolumeCommand::Rm { force, node, volumes } => {
             invocation.at_least_one_arg(&volumes)?;
-            if let Some((node, path)) = node.as_ref().zip(volumes.iter().find(|name| is_bind_path(name))) {
+            if let Some((node, path)) =
+                node.as_ref().zip(volumes.iter().find(|name| is_bind_path(name)))
+            {
                 return Err(format!("{path} is a path of its host: drop its record with `swarm volume forget --node {node} {path}`").into());
             }
             let (path_of, query): (fn(&str) -> String, _) = match node {
-                Some(node) => (paths::remove_volume_copy, format!("&node={}", escape(&cli.api.resolve_self(&node).await?))),
+                Some(node) => (
+                    paths::remove_volume_copy,
+                    format!("&node={}", escape(&cli.api.resolve_self(&node).await?)),
+                ),
                 None => (|name| format!("/volumes/{}", escape(name)), String::new()),
             };
             let force = force.unwrap_or_default();
-            cli.api.delete_each(&volumes, |name| format!("{}?force={force}{query}", path_of(name))).await
+            cli.api
+                .delete_each(&volumes, |name| format!("{}?force={force}{query}", path_of(name)))
+                .await
         }
     }
 }

@@ -35,41 +35,73 @@ pub(super) async fn run(args: &MoveArgs, invocation: &Invocation, cli: &Cli) -> 
     if args.cancel.unwrap_or_default() {
         let path = paths::cancel_volume_move(invocation.one_arg(&args.names)?);
         let status = wait_for_end(cli.api.post(&path, &()).await?, |_| Ok(()), cli).await?;
-        return print_line(&format!("Cancelled the move of {}. The data stays on {}.", status.volumes.join(", "), status.source));
+        return print_line(&format!(
+            "Cancelled the move of {}. The data stays on {}.",
+            status.volumes.join(", "),
+            status.source
+        ));
     }
-    let [volume, node] = &args.names[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
+    let [volume, node] = &args.names[..] else {
+        return Err(invocation.wrong_args("requires 2 arguments"));
+    };
     let started = start_move(volume, args.from.as_deref().unwrap_or_default(), node, cli).await?;
     if args.detach.unwrap_or_default() { Ok(()) } else { follow_move(started, cli).await }
 }
 
 /// The scheduler chooses the target if `to` is empty.
-pub(crate) async fn start_move(volume: &str, from: &str, to: &str, cli: &Cli) -> CliResult<StartedVolumeMove> {
+pub(crate) async fn start_move(
+    volume: &str,
+    from: &str,
+    to: &str,
+    cli: &Cli,
+) -> CliResult<StartedVolumeMove> {
     let path = format!("{}?from={}&to={}", paths::move_volume(volume), escape(from), escape(to));
     let started: StartedVolumeMove = cli.api.post(&path, &()).await?;
     let status = &started.status;
-    print_line(&format!("Moving {} from {} to {}", status.volumes.join(", "), status.source, status.target))?;
+    print_line(&format!(
+        "Moving {} from {} to {}",
+        status.volumes.join(", "),
+        status.source,
+        status.target
+    ))?;
     started.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
     Ok(started)
 }
 
-/// Fails unless the move completes and its tasks run. SIGINT keeps its default action, and the move continues.
-pub(crate) async fn follow_move(StartedVolumeMove { status, uses, .. }: StartedVolumeMove, cli: &Cli) -> CliResult {
+/// Fails unless the move completes and its tasks run. SIGINT keeps its default action, and the move
+/// continues.
+pub(crate) async fn follow_move(
+    StartedVolumeMove { status, uses, .. }: StartedVolumeMove,
+    cli: &Cli,
+) -> CliResult {
     let volumes = status.volumes.join(", ");
     let mut screen = Screen::for_stdout();
     let draw = |status: &VolumeMoveStatus| {
-        print_raw(&screen.draw(&ProgressMessage::Line { id: volumes.clone(), text: describe(status), bar: None }))
+        print_raw(&screen.draw(&ProgressMessage::Line {
+            id: volumes.clone(),
+            text: describe(status),
+            bar: None,
+        }))
     };
-    let VolumeMoveStatus { phase, error, source, target, .. } = wait_for_end(status, draw, cli).await?;
+    let VolumeMoveStatus { phase, error, source, target, .. } =
+        wait_for_end(status, draw, cli).await?;
     if phase == MovePhase::Failed {
-        return Err(CliError::new(format!("the move failed, and the data stays on {source}: {error}")));
+        return Err(CliError::new(format!(
+            "the move failed, and the data stays on {source}: {error}"
+        )));
     }
     if let Err(error) = wait_for_tasks(uses, cli).await {
-        return Err(CliError::new(format!("the data of {volumes} has moved to {target}, but not all of its tasks run: {error}")));
+        return Err(CliError::new(format!(
+            "the data of {volumes} has moved to {target}, but not all of its tasks run: {error}"
+        )));
     }
-    print_line(&format!("Moved {volumes} to {target}. The old copy stays on {source} until 'swarm volume rm --node {source}' removes it."))
+    print_line(&format!(
+        "Moved {volumes} to {target}. The old copy stays on {source} until 'swarm volume rm --node {source}' removes it."
+    ))
 }
 
-/// All earlier tasks have stopped before the last pass, and the move binds the slots. So a task that runs is on the target.
+/// All earlier tasks have stopped before the last pass, and the move binds the slots. So a task
+/// that runs is on the target.
 pub(super) async fn wait_for_tasks(uses: Vec<VolumeUse>, cli: &Cli) -> CliResult {
     let mut slots = Slots::new();
     for used in uses.into_iter().filter(|used| used.slot > 0) {
@@ -89,12 +121,17 @@ pub(super) async fn wait_for_end(
         match cli.api.get::<Vec<VolumeMoveStatus>>(paths::LIST_VOLUME_MOVES).await {
             Ok(moves) => {
                 responded_at = Instant::now();
-                status = moves.into_iter().find(|other| other.id == status.id).ok_or("the swarm no longer lists the move")?;
+                status = moves
+                    .into_iter()
+                    .find(|other| other.id == status.id)
+                    .ok_or("the swarm no longer lists the move")?;
                 draw(&status)?;
             }
             Err(_) if responded_at.elapsed() < OUTAGE_MAX => {}
             Err(error) => {
-                warn("The move continues in the cluster. Run 'swarm volume ls' to see its outcome.");
+                warn(
+                    "The move continues in the cluster. Run 'swarm volume ls' to see its outcome.",
+                );
                 return Err(error);
             }
         }

@@ -8,19 +8,31 @@ fn the_commands_send_their_requests_and_list_the_failures() {
     let daemon = FakeDaemon::new(|request| {
         let time = "2030-01-02T03:04:05.5Z";
         let silence = json!({"Subject": "shop", "Until": time});
-        let channel =
-            json!({"ID": "a".repeat(25), "Name": "ops", "Kind": "ntfy", "Host": "ntfy.sh", "Stacks": [], "After": 60_000_000_000_u64});
-        let channels = json!([{"Channel": channel, "Failure": {"Since": time, "Error": "refused"}}]);
+        let channel = json!({"ID": "a".repeat(25), "Name": "ops", "Kind": "ntfy", "Host": "ntfy.sh", "Stacks": [], "After": 60_000_000_000_u64});
+        let channels =
+            json!([{"Channel": channel, "Failure": {"Since": time, "Error": "refused"}}]);
         match request.route.as_str() {
-            "GET /swarm/alerts" => Some((200, json!({"Channels": channels, "Silences": [silence], "Alerts": []}).to_string())),
+            "GET /swarm/alerts" => Some((
+                200,
+                json!({"Channels": channels, "Silences": [silence], "Alerts": []}).to_string(),
+            )),
             "POST /swarm/alert-silences" => Some((200, silence.to_string())),
-            "POST /swarm/alerts/ops" | "POST /swarm/alerts/ops/test" | "DELETE /swarm/alerts/ops" => Some((200, String::new())),
+            "POST /swarm/alerts/ops"
+            | "POST /swarm/alerts/ops/test"
+            | "DELETE /swarm/alerts/ops" => Some((200, String::new())),
             _ => None,
         }
     });
-    for (line, error) in [("add ops", "2 arguments"), ("add ops http://a --after soon", "duration"), ("silence shop", "specify --for")] {
+    for (line, error) in [
+        ("add ops", "2 arguments"),
+        ("add ops http://a --after soon", "duration"),
+        ("silence shop", "specify --for"),
+    ] {
         let run = daemon.run(&format!("alert {line}"));
-        assert!(run.code != 0 && run.err.contains(error) && daemon.writes().is_empty(), "{line}: {run:?}");
+        assert!(
+            run.code != 0 && run.err.contains(error) && daemon.writes().is_empty(),
+            "{line}: {run:?}"
+        );
     }
     for (line, output) in [
         ("add ops https://ntfy.sh/a --after 1s --stack shop,blog", "ops"),
@@ -30,6 +42,9 @@ fn the_commands_send_their_requests_and_list_the_failures() {
         ("rm ops", "ops"),
     ] {
         let run = daemon.run(&format!("alert {line}"));
-        assert!(run.code == 0 && Vec::from_iter(run.out.split_whitespace()).join(" ").contains(output), "{line}: {run:?}");
+        assert!(
+            run.code == 0 && Vec::from_iter(run.out.split_whitespace()).join(" ").contains(output),
+            "{line}: {run:?}"
+        );
     }
 }

@@ -15,7 +15,8 @@ use tempfile::TempDir;
 
 const DAMAGED: &str = "damaged or incomplete";
 
-/// A fake daemon, and a working directory with `identity`, `recipients` and the empty directory `out`.
+/// A fake daemon, and a working directory with `identity`, `recipients` and the empty directory
+/// `out`.
 struct Fixture {
     daemon: FakeDaemon,
     dir: TempDir,
@@ -32,7 +33,9 @@ impl Fixture {
     fn with_responses(responses: Vec<Response>) -> Self {
         let count = AtomicUsize::new(0);
         Self::new(FakeDaemon::new(move |request| match request.route.as_str() {
-            "POST /swarm/backup" => Some(responses[count.fetch_add(1, Ordering::SeqCst) % responses.len()].clone()),
+            "POST /swarm/backup" => {
+                Some(responses[count.fetch_add(1, Ordering::SeqCst) % responses.len()].clone())
+            }
             "POST /swarm/backup/saved" => Some((200, String::new())),
             _ => None,
         }))
@@ -47,7 +50,9 @@ impl Fixture {
     }
 
     fn run_shell(&self, script: &str) -> String {
-        let output = CliOutput::from_process(&Command::new("sh").args(["-c", script]).current_dir(&self.dir).output().unwrap());
+        let output = CliOutput::from_process(
+            &Command::new("sh").args(["-c", script]).current_dir(&self.dir).output().unwrap(),
+        );
         assert_eq!(output.code, 0, "{script}: {}", output.err);
         output.out
     }
@@ -62,7 +67,13 @@ impl Fixture {
     #[track_caller]
     fn assert_error(&self, line: &str, text: &str) {
         let run = self.run(line);
-        assert!(run.code == 1 && run.out.is_empty() && run.err.lines().count() == 1 && run.err.contains(text), "{line}: {run:?}");
+        assert!(
+            run.code == 1
+                && run.out.is_empty()
+                && run.err.lines().count() == 1
+                && run.err.contains(text),
+            "{line}: {run:?}"
+        );
     }
 }
 
@@ -70,7 +81,8 @@ impl Fixture {
 fn build_stream(words: u64) -> String {
     let header = json!({"Format": 1, "Version": "0.1.0", "CreatedAt": "2024-01-01T00:00:00Z", "ClusterID": id('k'), "Index": 9,
         "Nodes": 1, "Services": 2, "Tasks": 3, "Networks": 4, "Secrets": 5, "Configs": 6});
-    let state: Vec<String> = (0..words).map(|word| word.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string()).collect();
+    let state: Vec<String> =
+        (0..words).map(|word| word.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string()).collect();
     format!("{header}\n{}{}", state.concat(), String::from_utf8_lossy(TRAILER))
 }
 
@@ -81,23 +93,42 @@ fn age_and_zstd_open_a_backup_with_each_key() {
     let fixture = Fixture::with_responses(vec![(200, stream.clone())]);
     let first = fixture.run_shell("age-keygen -y identity");
     let second = fixture.run_shell("age-keygen -o second && age-keygen -y second");
-    assert_eq!(fixture.run(&format!("backup --recipient {first} --recipient {second} file")), CliOutput::ok("Saved the swarm to file.\n"));
+    assert_eq!(
+        fixture.run(&format!("backup --recipient {first} --recipient {second} file")),
+        CliOutput::ok("Saved the swarm to file.\n")
+    );
     for identity in ["identity", "second"] {
         assert!(fixture.run_shell(&format!("age -d -i {identity} file | zstd -d")) == stream);
     }
-    assert!(fixture.run_shell("age -d -i identity file >file.zst && zstd -l file.zst").contains("XXH64"));
+    assert!(
+        fixture
+            .run_shell("age -d -i identity file >file.zst && zstd -l file.zst")
+            .contains("XXH64")
+    );
     assert_eq!(fixture.run_shell("stat -c %a file"), "600\n");
 }
 
 #[test]
 #[ignore = "needs age and zstd"]
 fn only_a_saved_backup_is_recorded_and_a_failure_to_record_is_a_warning() {
-    let is_recorded = |fixture: &Fixture| fixture.daemon.writes().iter().any(|request| request.route == "POST /swarm/backup/saved");
+    let is_recorded = |fixture: &Fixture| {
+        fixture.daemon.writes().iter().any(|request| request.route == "POST /swarm/backup/saved")
+    };
     let truncated = Fixture::with_responses(vec![(200, build_stream(9)[..200].to_owned())]);
-    assert_eq!((truncated.run("backup --recipients-file recipients file").code, is_recorded(&truncated)), (1, false));
-    let older = Fixture::new(FakeDaemon::new(|request| (request.route == "POST /swarm/backup").then(|| (200, build_stream(1)))));
+    assert_eq!(
+        (truncated.run("backup --recipients-file recipients file").code, is_recorded(&truncated)),
+        (1, false)
+    );
+    let older = Fixture::new(FakeDaemon::new(|request| {
+        (request.route == "POST /swarm/backup").then(|| (200, build_stream(1)))
+    }));
     let run = older.run("backup --recipients-file recipients file");
-    assert!(run.code == 0 && run.err.starts_with("WARNING: The backup is complete") && is_recorded(&older), "{run:?}");
+    assert!(
+        run.code == 0
+            && run.err.starts_with("WARNING: The backup is complete")
+            && is_recorded(&older),
+        "{run:?}"
+    );
 }
 
 #[test]
@@ -107,7 +138,10 @@ fn a_passphrase_has_a_fixed_work_factor() {
     fixture.run_shell("echo secret >line && printf secret >bare && echo other >wrong");
     assert_eq!(fixture.run("backup --passphrase-file line file").err, "");
     assert!(fixture.run_shell("head -n 2 file").ends_with(" 18\n"));
-    assert_eq!(fixture.run("backup inspect --passphrase-file bare --format {{.Services}} file"), CliOutput::ok("2\n"));
+    assert_eq!(
+        fixture.run("backup inspect --passphrase-file bare --format {{.Services}} file"),
+        CliOutput::ok("2\n")
+    );
     fixture.assert_error("restore --passphrase-file wrong file", "wrong passphrase");
     fixture.assert_error("restore file", "use --passphrase-file");
 }
@@ -121,14 +155,24 @@ fn invalid_arguments_send_no_request() {
     fixture.assert_error("backup --passphrase-file empty file", "the passphrase is empty");
     fixture.assert_error("backup --recipients-file empty file", "no public key");
     fixture.assert_error("backup --recipients-file identity file", "not an age public key");
-    fixture.assert_error("backup --recipients-file recipients --keep 1 file", "requires a directory");
+    fixture
+        .assert_error("backup --recipients-file recipients --keep 1 file", "requires a directory");
     fixture.assert_error("backup --recipients-file recipients pipe", "not a regular file");
     fixture.assert_error("backup --recipients-file recipients prod.key", "holds a key");
     fixture.assert_error("backup --recipients-file recipients identity", "holds a key");
     for flags in ["--keep 0", "--every 0s", "--passphrase-file empty"] {
-        assert_eq!(fixture.run(&format!("backup --recipients-file recipients {flags} out")).code, 125, "{flags}");
+        assert_eq!(
+            fixture.run(&format!("backup --recipients-file recipients {flags} out")).code,
+            125,
+            "{flags}"
+        );
     }
-    assert!(fixture.run("backup --help").out.starts_with("Usage:  swarm backup [OPTIONS] FILE|DIRECTORY\n"));
+    assert!(
+        fixture
+            .run("backup --help")
+            .out
+            .starts_with("Usage:  swarm backup [OPTIONS] FILE|DIRECTORY\n")
+    );
     assert!(fixture.daemon.requests().is_empty());
 }
 
@@ -136,7 +180,10 @@ fn invalid_arguments_send_no_request() {
 #[ignore = "needs age and zstd"]
 fn a_failed_backup_changes_no_file() {
     let truncated = (200, build_stream(1).trim_end().to_owned());
-    let fixture = Fixture::with_responses(vec![truncated, (503, json!({"message": "no leader"}).to_string())]);
+    let fixture = Fixture::with_responses(vec![
+        truncated,
+        (503, json!({"message": "no leader"}).to_string()),
+    ]);
     let name = format!("swarm-{}-20200101T000000.000000Z.backup", id('k'));
     fixture.run_shell(&format!("echo old >out/{name}"));
     for target in [&format!("out/{name}"), "--keep 1 out"] {
@@ -157,12 +204,19 @@ fn keep_removes_only_older_backups_of_the_cluster_and_stale_partial_files() {
         format!("swarm-{}-1-before-upgrade.backup", id('k')),
         format!("swarm-{}-29990101T000000.000000Z.backup", id('k')),
     ];
-    fixture.run_shell(&format!("cd out && touch .swarm-backup-stale.partial {}", expected.join(" ")));
+    fixture
+        .run_shell(&format!("cd out && touch .swarm-backup-stale.partial {}", expected.join(" ")));
     let active = File::open(fixture.path("out").join(&expected[0])).unwrap();
     rustix::fs::flock(&active, rustix::fs::FlockOperation::LockExclusive).unwrap();
     let runs = [(); 4].map(|()| fixture.run("backup --recipients-file recipients --keep 2 out"));
     for run in &runs[2..] {
-        expected.push(run.out.strip_prefix("Saved the swarm to out/").expect(&run.err).trim_end_matches(".\n").to_owned());
+        expected.push(
+            run.out
+                .strip_prefix("Saved the swarm to out/")
+                .expect(&run.err)
+                .trim_end_matches(".\n")
+                .to_owned(),
+        );
     }
     expected.sort();
     assert_eq!(fixture.run_shell("LC_ALL=C ls -A out").lines().collect::<Vec<_>>(), expected);
@@ -171,17 +225,35 @@ fn keep_removes_only_older_backups_of_the_cluster_and_stale_partial_files() {
 #[test]
 #[ignore = "needs age and zstd"]
 fn periodic_backups_continue_after_a_failure_at_low_priority() {
-    let fixture = Fixture::with_responses(vec![(503, json!({"message": "no leader"}).to_string()), (200, build_stream(1))]);
-    let mut command = fixture.daemon.command("backup --recipients-file recipients --every 10ms file");
+    let fixture = Fixture::with_responses(vec![
+        (503, json!({"message": "no leader"}).to_string()),
+        (200, build_stream(1)),
+    ]);
+    let mut command =
+        fixture.daemon.command("backup --recipients-file recipients --every 10ms file");
     let (reader, writer) = std::io::pipe().unwrap();
-    let mut child =
-        command.current_dir(&fixture.dir).stdin(Stdio::null()).stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
+    let mut child = command
+        .current_dir(&fixture.dir)
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone().unwrap())
+        .stderr(writer)
+        .spawn()
+        .unwrap();
     drop(command);
-    let lines: Vec<String> = BufReader::new(&reader).lines().take(4).map_while(Result::ok).collect();
-    let niceness = rustix::process::getpriority_process(Some(rustix::process::Pid::from_child(&child)));
+    let lines: Vec<String> =
+        BufReader::new(&reader).lines().take(4).map_while(Result::ok).collect();
+    let niceness =
+        rustix::process::getpriority_process(Some(rustix::process::Pid::from_child(&child)));
     child.kill().unwrap();
     child.wait().unwrap();
-    assert_eq!(lines, ["could not save the swarm to file: Error response from daemon: no leader", "Saved the swarm to file."].repeat(2));
+    assert_eq!(
+        lines,
+        [
+            "could not save the swarm to file: Error response from daemon: no leader",
+            "Saved the swarm to file."
+        ]
+        .repeat(2)
+    );
     assert!(niceness.unwrap() >= 10);
 }
 
@@ -205,10 +277,14 @@ fn restore_sends_the_stream_and_prints_the_instructions_of_init() {
     let fixture = Fixture::new(cluster::daemon());
     let stream = build_stream(20_000);
     fixture.encode_file(&stream);
-    let run = fixture.run("restore --identity identity --advertise-addr 10.0.0.1 --availability drain file");
+    let run = fixture
+        .run("restore --identity identity --advertise-addr 10.0.0.1 --availability drain file");
     assert_eq!(run, CliOutput::ok(&fixture.run("init").out.replace("initialized", "restored")));
     let request = &fixture.daemon.writes()[0];
-    assert_eq!(request.query, "ListenAddr=0.0.0.0%3A2377&AdvertiseAddr=10.0.0.1&DataPathAddr=&Availability=drain");
+    assert_eq!(
+        request.query,
+        "ListenAddr=0.0.0.0%3A2377&AdvertiseAddr=10.0.0.1&DataPathAddr=&Availability=drain"
+    );
     assert!(request.raw_body == stream.as_bytes());
 }
 
@@ -216,7 +292,10 @@ fn restore_sends_the_stream_and_prints_the_instructions_of_init() {
 fn a_mistyped_rehearsal_restores_nothing() {
     let fixture = Fixture { daemon: cluster::daemon(), dir: tempfile::tempdir().unwrap() };
     fixture.assert_error("restore --rehearsal file", "need an s3:// or file:// URL");
-    fixture.assert_error("restore --key-file key --stack shop s3://bucket", "--stack needs --rehearsal");
+    fixture.assert_error(
+        "restore --key-file key --stack shop s3://bucket",
+        "--stack needs --rehearsal",
+    );
     fixture.assert_error("restore --rehearsal s3://bucket", "needs --key-file");
     assert!(fixture.daemon.writes().is_empty());
 }
@@ -250,7 +329,8 @@ fn an_invalid_file_gives_one_error_and_sends_no_request() {
         fixture.assert_error("backup inspect --identity identity file", text);
     };
     let valid = fixture.encode_file(&build_stream(20_000));
-    // The offsets hit the magic, the key share, the file key, the MAC, the nonce, and the first, second and last chunk of age.
+    // The offsets hit the magic, the key share, the file key, the MAC, the nonce, and the first,
+    // second and last chunk of age.
     for offset in [0, 40, 90, 140, 175, 184, 184 + 65_552, valid.len() - 1] {
         assert_rejected(&valid[..offset], DAMAGED);
         let mut changed = valid.clone();
@@ -259,7 +339,10 @@ fn an_invalid_file_gives_one_error_and_sends_no_request() {
     }
     assert_rejected(&[&valid[..], b"x"].concat(), DAMAGED);
     assert_rejected(&fixture.encode_file(build_stream(1).trim_end()), DAMAGED);
-    assert_rejected(&fixture.encode_file(&build_stream(1).replace("0.1.0", "999.0.0")), "newer version");
+    assert_rejected(
+        &fixture.encode_file(&build_stream(1).replace("0.1.0", "999.0.0")),
+        "newer version",
+    );
     assert_rejected(&fixture.encode_file("text\n"), "not a backup");
     assert_rejected(b"text\n", "not a backup");
     fixture.run_shell("age-keygen >identity");
@@ -272,12 +355,15 @@ fn an_invalid_file_gives_one_error_and_sends_no_request() {
 fn reconnect_sends_only_the_given_addresses() {
     let daemon = cluster::daemon();
     assert_eq!((daemon.run("reconnect").code, daemon.run("reconnect a b").code), (1, 1));
-    for line in ["reconnect m1:2377", "reconnect --advertise-addr a --listen-addr b --data-path-addr c"] {
+    for line in
+        ["reconnect m1:2377", "reconnect --advertise-addr a --listen-addr b --data-path-addr c"]
+    {
         assert_eq!(daemon.run(line), CliOutput::ok("This node is reconnecting to its swarm.\n"));
     }
     let writes = daemon.writes();
     assert_eq!(writes[0].route, "POST /swarm/reconnect");
     let fields = ["AdvertiseAddr", "ListenAddr", "DataPathAddr", "RemoteAddrs"];
-    let addresses: Vec<Value> = writes.iter().map(|request| json!(fields.map(|field| &request.body[field]))).collect();
+    let addresses: Vec<Value> =
+        writes.iter().map(|request| json!(fields.map(|field| &request.body[field]))).collect();
     assert_eq!(addresses, [json!(["", "", "", ["m1:2377"]]), json!(["a", "b:2377", "c", []])]);
 }

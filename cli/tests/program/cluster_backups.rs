@@ -23,7 +23,8 @@ sqs =
   endpoint_url = http://other
 [profile sso]
 sso_session = work";
-const AWS_CREDENTIALS: &str = "[garage]\naws_access_key_id = id\naws_secret_access_key = se=cret\naws_session_token = token";
+const AWS_CREDENTIALS: &str =
+    "[garage]\naws_access_key_id = id\naws_secret_access_key = se=cret\naws_session_token = token";
 
 fn start_daemon() -> FakeDaemon {
     FakeDaemon::new(|request| {
@@ -35,9 +36,13 @@ fn start_daemon() -> FakeDaemon {
         let steps = [step("db", "succeeded", ""), step("files", "failed", "the disk is full")];
         let body = match request.route.as_str() {
             "GET /swarm/backups" => json!({"Sources": []}),
-            "POST /swarm/backups/enable" => json!({"URL": "s3://b", "Schedule": "", "Timezone": "", "Keep": "last=1", "NextRunAt": TIME}),
+            "POST /swarm/backups/enable" => {
+                json!({"URL": "s3://b", "Schedule": "", "Timezone": "", "Keep": "last=1", "NextRunAt": TIME})
+            }
             "POST /swarm/backups/run" => json!({"ID": id}),
-            _ => json!([{"ID": id, "IsVerification": false, "StartedAt": TIME, "EndedAt": TIME, "Steps": steps, "Warnings": []}]),
+            _ => {
+                json!([{"ID": id, "IsVerification": false, "StartedAt": TIME, "EndedAt": TIME, "Steps": steps, "Warnings": []}])
+            }
         };
         Some((200, body.to_string()))
     })
@@ -47,7 +52,14 @@ fn start_daemon() -> FakeDaemon {
 fn enable(home: &Path, variables: &[(&str, &str)]) -> Result<Value, String> {
     let daemon = start_daemon();
     let mut command = daemon.command("backup enable s3://b --key-file key");
-    let run = CliOutput::from_process(&command.current_dir(home).env("HOME", home).envs(variables.iter().copied()).output().unwrap());
+    let run = CliOutput::from_process(
+        &command
+            .current_dir(home)
+            .env("HOME", home)
+            .envs(variables.iter().copied())
+            .output()
+            .unwrap(),
+    );
     assert_eq!(run.code == 0, !daemon.writes().is_empty(), "{run:?}");
     daemon.writes().pop().map(|request| request.body).ok_or(run.err)
 }
@@ -71,19 +83,32 @@ fn the_environment_overrides_the_aws_profile() {
     fs::create_dir(home.path().join(".aws")).unwrap();
     fs::write(home.path().join(".aws/config"), AWS_CONFIG).unwrap();
     fs::write(home.path().join(".aws/credentials"), AWS_CREDENTIALS).unwrap();
-    for (variable, error) in
-        [(("AWS_PROFILE", "sso"), "cannot renew"), (("AWS_PROFILE", "x"), "not exist"), (("AWS_ACCESS_KEY_ID", "a"), "both")]
-    {
-        assert!(enable(home.path(), &[variable]).unwrap_err().contains(error) && !home.path().join("key").exists());
+    for (variable, error) in [
+        (("AWS_PROFILE", "sso"), "cannot renew"),
+        (("AWS_PROFILE", "x"), "not exist"),
+        (("AWS_ACCESS_KEY_ID", "a"), "both"),
+    ] {
+        assert!(
+            enable(home.path(), &[variable]).unwrap_err().contains(error)
+                && !home.path().join("key").exists()
+        );
     }
     let resolve = |variables: &[(&str, &str)]| {
         let request = enable(home.path(), variables).unwrap();
-        ["Endpoint", "Region", "AccessKeyID", "SecretAccessKey", "SessionToken"].map(|name| request["Target"][name].clone())
+        ["Endpoint", "Region", "AccessKeyID", "SecretAccessKey", "SessionToken"]
+            .map(|name| request["Target"][name].clone())
     };
     assert_eq!(resolve(&[]), ["", "eu-north-1", "", "", ""]);
-    let variables =
-        [("AWS_PROFILE", "garage"), ("AWS_ENDPOINT_URL", "https://s3"), ("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
-    assert_eq!(resolve(&variables[..1]), ["http://garage:3900", "garage", "id", "se=cret", "token"]);
+    let variables = [
+        ("AWS_PROFILE", "garage"),
+        ("AWS_ENDPOINT_URL", "https://s3"),
+        ("AWS_ACCESS_KEY_ID", "a"),
+        ("AWS_SECRET_ACCESS_KEY", "b"),
+    ];
+    assert_eq!(
+        resolve(&variables[..1]),
+        ["http://garage:3900", "garage", "id", "se=cret", "token"]
+    );
     assert_eq!(resolve(&variables), ["https://s3", "garage", "a", "b", ""]);
 }
 
@@ -92,15 +117,24 @@ fn one_failed_source_fails_the_run() {
     let out = "db on h2: saved 5kB (20B new)\nfiles on h2: failed\n".to_owned();
     assert_eq!(
         start_daemon().run("backup run"),
-        CliOutput { out, ..CliOutput::failed(1, "the backup of files on h2 failed: the disk is full") }
+        CliOutput {
+            out,
+            ..CliOutput::failed(1, "the backup of files on h2 failed: the disk is full")
+        }
     );
 }
 
 #[test]
 fn neither_a_subcommand_nor_a_url_is_taken_for_a_file() {
     let daemon = start_daemon();
-    for (line, error) in [("backup --passphrase-file p ls", "./NAME"), ("backup s3://b", "swarm backup enable s3://b")] {
+    for (line, error) in [
+        ("backup --passphrase-file p ls", "./NAME"),
+        ("backup s3://b", "swarm backup enable s3://b"),
+    ] {
         let run = daemon.run(line);
-        assert!(run.code != 0 && run.err.contains(error) && daemon.requests().is_empty(), "{run:?}");
+        assert!(
+            run.code != 0 && run.err.contains(error) && daemon.requests().is_empty(),
+            "{run:?}"
+        );
     }
 }

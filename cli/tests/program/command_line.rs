@@ -8,12 +8,18 @@ use serde_json::json;
 fn filters_and_the_users_formats_are_used() {
     let daemon = daemon();
     daemon.configure(r#"{"servicesFormat": "{{.Name}}", "nodesFormat": "{{.Hostname}}", "tasksFormat": "{{.ID}}"}"#);
-    assert_eq!(daemon.run("service ls -f name=web --filter label=a"), CliOutput::ok("agent\nweb\n"));
+    assert_eq!(
+        daemon.run("service ls -f name=web --filter label=a"),
+        CliOutput::ok("agent\nweb\n")
+    );
     assert_eq!(daemon.run("service ls -q").out, "bbbbbbbbbbbb\naaaaaaaaaaaa\n");
     assert_eq!(daemon.run("node ls --format table").out.lines().count(), 3);
     assert_eq!(daemon.run("node ps").out, "tttttttttttt\nuuuuuuuuuuuu\n");
     let queries: Vec<String> = daemon.requests().into_iter().map(|request| request.query).collect();
-    assert_eq!(queries[0], "filters=%7B%22label%22%3A%7B%22a%22%3Atrue%7D%2C%22name%22%3A%7B%22web%22%3Atrue%7D%7D&status=true");
+    assert_eq!(
+        queries[0],
+        "filters=%7B%22label%22%3A%7B%22a%22%3Atrue%7D%2C%22name%22%3A%7B%22web%22%3Atrue%7D%7D&status=true"
+    );
 }
 
 #[test]
@@ -28,8 +34,15 @@ fn an_invalid_config_file_is_only_a_warning() {
 #[test]
 fn usage_errors_match_docker() {
     let daemon = daemon();
-    let usage = |text: &str, path: &str, rest: &str| format!("{text}\n\nUsage:  {path}{rest}\n\nRun '{path} --help' for more information");
-    let create = |text: &str| CliOutput::failed(125, &usage(text, "swarm service create", " [OPTIONS] IMAGE [COMMAND] [ARG...]"));
+    let usage = |text: &str, path: &str, rest: &str| {
+        format!("{text}\n\nUsage:  {path}{rest}\n\nRun '{path} --help' for more information")
+    };
+    let create = |text: &str| {
+        CliOutput::failed(
+            125,
+            &usage(text, "swarm service create", " [OPTIONS] IMAGE [COMMAND] [ARG...]"),
+        )
+    };
     for (line, expected) in [
         ("service create --foo", "unknown flag: --foo"),
         ("service create --foo=bar x", "unknown flag: --foo"),
@@ -40,9 +53,18 @@ fn usage_errors_match_docker() {
             "service create --replicas x y",
             "invalid argument \"x\" for \"--replicas\" flag: strconv.ParseUint: parsing \"x\": invalid syntax",
         ),
-        ("service create -l =x y", "invalid argument \"=x\" for \"-l, --label\" flag: invalid label '=x': empty name"),
-        ("service create -t=x y", "invalid argument \"x\" for \"-t, --tty\" flag: strconv.ParseBool: parsing \"x\": invalid syntax"),
-        ("service create --limit-cpu 0.1234567891 y", "invalid argument \"0.1234567891\" for \"--limit-cpu\" flag: value is too precise"),
+        (
+            "service create -l =x y",
+            "invalid argument \"=x\" for \"-l, --label\" flag: invalid label '=x': empty name",
+        ),
+        (
+            "service create -t=x y",
+            "invalid argument \"x\" for \"-t, --tty\" flag: strconv.ParseBool: parsing \"x\": invalid syntax",
+        ),
+        (
+            "service create --limit-cpu 0.1234567891 y",
+            "invalid argument \"0.1234567891\" for \"--limit-cpu\" flag: value is too precise",
+        ),
     ] {
         assert_eq!(daemon.run(line), create(expected), "{line}");
     }
@@ -53,10 +75,30 @@ fn usage_errors_match_docker() {
             "swarm service create",
             " [OPTIONS] IMAGE [COMMAND] [ARG...]",
         ),
-        ("service update", "swarm: 'swarm service update' requires 1 argument", "swarm service update", " [OPTIONS] SERVICE"),
-        ("service update a b", "swarm: 'swarm service update' requires 1 argument", "swarm service update", " [OPTIONS] SERVICE"),
-        ("service ls x", "swarm: 'swarm service ls' accepts no arguments", "swarm service ls", " [OPTIONS]"),
-        ("service rm", "swarm: 'swarm service rm' requires at least 1 argument", "swarm service rm", " SERVICE [SERVICE...]"),
+        (
+            "service update",
+            "swarm: 'swarm service update' requires 1 argument",
+            "swarm service update",
+            " [OPTIONS] SERVICE",
+        ),
+        (
+            "service update a b",
+            "swarm: 'swarm service update' requires 1 argument",
+            "swarm service update",
+            " [OPTIONS] SERVICE",
+        ),
+        (
+            "service ls x",
+            "swarm: 'swarm service ls' accepts no arguments",
+            "swarm service ls",
+            " [OPTIONS]",
+        ),
+        (
+            "service rm",
+            "swarm: 'swarm service rm' requires at least 1 argument",
+            "swarm service rm",
+            " SERVICE [SERVICE...]",
+        ),
         ("join", "swarm: 'swarm join' requires 1 argument", "swarm join", " [OPTIONS] HOST:PORT"),
         ("service foo", "swarm: unknown command: swarm service foo", "swarm service", ""),
     ] {
@@ -64,7 +106,13 @@ fn usage_errors_match_docker() {
     }
     let unknown = "swarm: unknown command: swarm image\n\nRun 'swarm --help' for more information";
     assert_eq!(daemon.run("image ls"), CliOutput::failed(1, unknown));
-    assert_eq!(daemon.run("--foo"), CliOutput::failed(125, &usage("unknown flag: --foo", "swarm", " [OPTIONS] COMMAND [ARG...]")));
+    assert_eq!(
+        daemon.run("--foo"),
+        CliOutput::failed(
+            125,
+            &usage("unknown flag: --foo", "swarm", " [OPTIONS] COMMAND [ARG...]")
+        )
+    );
     assert_eq!(daemon.run("service ls --format '{{.X'").code, 1);
     assert_eq!(daemon.run("service inspect --format '{{.X' web").code, 64);
     assert!(daemon.writes().is_empty());
@@ -94,7 +142,8 @@ fn rollback_rejects_other_flags() {
 #[test]
 fn words_after_the_image_belong_to_the_container() {
     let daemon = daemon();
-    let run = daemon.run("service create -d --no-resolve-image -e A=1 img sh -c --detach --name x -- y");
+    let run =
+        daemon.run("service create -d --no-resolve-image -e A=1 img sh -c --detach --name x -- y");
     assert_eq!(run, CliOutput { out: format!("{}\n", id('n')), err: "careful\n".into(), code: 0 });
     let container = &daemon.writes()[0].body["TaskTemplate"]["ContainerSpec"];
     assert_eq!(container["Image"], "img:latest");
@@ -105,7 +154,12 @@ fn words_after_the_image_belong_to_the_container() {
 fn without_a_daemon_there_is_one_clear_error() {
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_swarm"));
-    command.env_clear().env("DOCKER_CONFIG", dir.path()).args(["-H", "unix:///nowhere.sock", "service", "ls"]);
+    command.env_clear().env("DOCKER_CONFIG", dir.path()).args([
+        "-H",
+        "unix:///nowhere.sock",
+        "service",
+        "ls",
+    ]);
     let run = CliOutput::from_process(&command.output().expect("the CLI starts"));
     assert_eq!(
         run,
@@ -119,7 +173,10 @@ fn without_a_daemon_there_is_one_clear_error() {
 #[test]
 fn help_version_and_completion_need_no_daemon() {
     let daemon = daemon();
-    assert_eq!(daemon.run("-v"), CliOutput::ok(&format!("Swarm version {}\n", env!("CARGO_PKG_VERSION"))));
+    assert_eq!(
+        daemon.run("-v"),
+        CliOutput::ok(&format!("Swarm version {}\n", env!("CARGO_PKG_VERSION")))
+    );
     assert_eq!(
         daemon.run("service rm --help"),
         CliOutput::ok(

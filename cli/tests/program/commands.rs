@@ -16,7 +16,10 @@ fn lists_print_dockers_tables() {
         )
     );
     assert_eq!(daemon.run("service ls -q"), CliOutput::ok("bbbbbbbbbbbb\naaaaaaaaaaaa\n"));
-    assert_eq!(daemon.run("service list --format '{{.Name}} {{.Mode}}'"), CliOutput::ok("agent global\nweb replicated\n"));
+    assert_eq!(
+        daemon.run("service list --format '{{.Name}} {{.Mode}}'"),
+        CliOutput::ok("agent global\nweb replicated\n")
+    );
     assert_eq!(
         daemon.run("node ls"),
         CliOutput::ok(
@@ -29,7 +32,10 @@ fn lists_print_dockers_tables() {
         daemon.run("service ps --format '{{.Name}} {{.Node}} {{.DesiredState}}' web"),
         CliOutput::ok("web.1 host-1 Running\nweb.2 host-1 Running\n")
     );
-    assert_eq!(daemon.run("service ps -q web"), CliOutput::ok(&format!("{}\n{}\n", id('t'), id('u'))));
+    assert_eq!(
+        daemon.run("service ps -q web"),
+        CliOutput::ok(&format!("{}\n{}\n", id('t'), id('u')))
+    );
     assert_eq!(daemon.run("node ps -q"), CliOutput::ok("tttttttttttt\nuuuuuuuuuuuu\n"));
 }
 
@@ -58,7 +64,10 @@ fn an_update_sends_the_version_and_keeps_unknown_fields() {
     assert_eq!(request.route, format!("POST /services/{}/update", id('a')));
     assert_eq!(request.query, "registryAuthFrom=spec&version=12");
     assert_eq!(request.body["TaskTemplate"]["Newer"], json!({"Kept": [1, 2.5]}));
-    assert_eq!(request.body["TaskTemplate"]["ContainerSpec"], json!({"Image": "nginx:1", "Init": false, "Env": ["A=1"]}));
+    assert_eq!(
+        request.body["TaskTemplate"]["ContainerSpec"],
+        json!({"Image": "nginx:1", "Init": false, "Env": ["A=1"]})
+    );
 }
 
 #[test]
@@ -81,7 +90,10 @@ fn commands_with_several_targets_continue_after_errors() {
          web: invalid replicas value x: strconv.ParseUint: parsing \"x\": invalid syntax\n"
     );
     let run = daemon.run("service ps --format '{{.Name}}' web nope");
-    assert_eq!((run.out.as_str(), run.err.as_str(), run.code), ("web.1\nweb.2\n", "no such service: nope\n", 1));
+    assert_eq!(
+        (run.out.as_str(), run.err.as_str(), run.code),
+        ("web.1\nweb.2\n", "no such service: nope\n", 1)
+    );
     let run = daemon.run("node ps --format '{{.Name}}' nope host-1");
     assert_eq!((run.out.as_str(), run.code), ("web.1\nweb.2\n", 1));
     let invalid = "invalid scale specifier 'web'.\nSee 'swarm service scale --help'.\n\nUsage:  swarm service scale \
@@ -124,17 +136,35 @@ fn inspect_preserves_the_daemon_json() {
 #[test]
 fn nodes_are_changed_and_removed() {
     let daemon = daemon();
-    assert_eq!(daemon.run("node update --availability drain --label-add a=b --label-rm rack host-2"), CliOutput::ok("host-2\n"));
-    assert_eq!(daemon.run("node update --label-rm nope host-2"), CliOutput::failed(1, "key nope doesn't exist in node's labels"));
-    assert_eq!(daemon.run("node promote host-2").out, "Node host-2 promoted to a manager in the swarm.\n");
-    assert_eq!(daemon.run("node demote host-2").out, format!("Node {} is already a worker.\n", id('y')));
+    assert_eq!(
+        daemon.run("node update --availability drain --label-add a=b --label-rm rack host-2"),
+        CliOutput::ok("host-2\n")
+    );
+    assert_eq!(
+        daemon.run("node update --label-rm nope host-2"),
+        CliOutput::failed(1, "key nope doesn't exist in node's labels")
+    );
+    assert_eq!(
+        daemon.run("node promote host-2").out,
+        "Node host-2 promoted to a manager in the swarm.\n"
+    );
+    assert_eq!(
+        daemon.run("node demote host-2").out,
+        format!("Node {} is already a worker.\n", id('y'))
+    );
     assert_eq!(daemon.run("node rm --force host-2"), CliOutput::ok("host-2\n"));
     let writes = daemon.writes();
     assert_eq!(writes[0].route, format!("POST /nodes/{}/update", id('y')));
     assert_eq!(writes[0].query, "version=5");
-    assert_eq!(writes[0].body, json!({"Labels": {"a": "b"}, "Role": "worker", "Availability": "drain"}));
+    assert_eq!(
+        writes[0].body,
+        json!({"Labels": {"a": "b"}, "Role": "worker", "Availability": "drain"})
+    );
     assert_eq!(writes[1].body["Role"], "manager");
-    assert_eq!((writes[2].route.as_str(), writes[2].query.as_str()), ("DELETE /nodes/host-2", "force=1"));
+    assert_eq!(
+        (writes[2].route.as_str(), writes[2].query.as_str()),
+        ("DELETE /nodes/host-2", "force=1")
+    );
 }
 
 #[test]
@@ -143,7 +173,9 @@ fn the_cluster_is_created_joined_and_left() {
     let join = "To add a worker to this swarm, run the following command:\n\n    swarm join --token SWMTKN-1-w 10.0.0.1:2377\n\n";
     let node = id('x');
     assert_eq!(
-        daemon.run("init --advertise-addr 10.0.0.1 --task-history-limit 3 --default-addr-pool 10.1.2.3/16"),
+        daemon.run(
+            "init --advertise-addr 10.0.0.1 --task-history-limit 3 --default-addr-pool 10.1.2.3/16"
+        ),
         CliOutput::ok(&format!(
             "Swarm initialized: current node ({node}) is now a manager.\n\n{join}\
              To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.\n"
@@ -162,10 +194,16 @@ fn the_cluster_is_created_joined_and_left() {
          swarm join --token SWMTKN-1-m 10.0.0.1:2377\n\n"
     );
     assert_eq!(daemon.run("join-token boss"), CliOutput::failed(1, "unknown role boss"));
-    assert_eq!(daemon.run("join --token T 10.0.0.1:2377"), CliOutput::ok("This node joined a swarm as a manager.\n"));
+    assert_eq!(
+        daemon.run("join --token T 10.0.0.1:2377"),
+        CliOutput::ok("This node joined a swarm as a manager.\n")
+    );
     assert_eq!(
         daemon.run("join --availability x 10.0.0.1:2377"),
-        CliOutput::failed(1, "invalid availability \"x\", only active, pause and drain are supported")
+        CliOutput::failed(
+            1,
+            "invalid availability \"x\", only active, pause and drain are supported"
+        )
     );
     assert_eq!(daemon.run("leave --force"), CliOutput::ok("Node left the swarm.\n"));
     assert_eq!(daemon.run("update --task-history-limit 9"), CliOutput::ok("Swarm updated.\n"));
@@ -217,20 +255,35 @@ fn networks_are_created_listed_and_removed() {
     let run = daemon.run("network create -d overlay --attachable --subnet 10.1.0.0/24 --opt encrypted --label a=1 green");
     assert_eq!(run, CliOutput::ok(&format!("{}\n", id('n'))));
     let body = &daemon.writes()[0].body;
-    assert_eq!((&body["Name"], &body["Driver"], &body["Attachable"]), (&json!("green"), &json!("overlay"), &json!(true)));
-    assert_eq!((&body["Options"], &body["Labels"]), (&json!({"encrypted": ""}), &json!({"a": "1"})));
+    assert_eq!(
+        (&body["Name"], &body["Driver"], &body["Attachable"]),
+        (&json!("green"), &json!("overlay"), &json!(true))
+    );
+    assert_eq!(
+        (&body["Options"], &body["Labels"]),
+        (&json!({"encrypted": ""}), &json!({"a": "1"}))
+    );
     assert_eq!(body["IPAM"]["Config"], json!([{"Subnet": "10.1.0.0/24"}]));
     assert_eq!(daemon.run("network prune -f"), CliOutput::ok("Deleted Networks:\nblue\ngreen\n\n"));
     assert_eq!(daemon.run("network rm blue"), CliOutput::ok("blue\n"));
-    assert_eq!(daemon.run("network rm nope"), CliOutput::failed(1, "Error response from daemon: network nope not found"));
+    assert_eq!(
+        daemon.run("network rm nope"),
+        CliOutput::failed(1, "Error response from daemon: network nope not found")
+    );
     assert_eq!(daemon.run("network rm -f nope"), CliOutput::ok(""));
 }
 
 #[test]
 fn a_service_joins_and_leaves_networks_by_their_ids() {
     let daemon = daemon();
-    assert_eq!(daemon.run("service update -d --network-add name=blue,alias=db web"), CliOutput::ok("web\n"));
-    assert_eq!(daemon.writes()[0].body["TaskTemplate"]["Networks"], json!([{"Target": id('j'), "Aliases": ["db"]}]));
+    assert_eq!(
+        daemon.run("service update -d --network-add name=blue,alias=db web"),
+        CliOutput::ok("web\n")
+    );
+    assert_eq!(
+        daemon.writes()[0].body["TaskTemplate"]["Networks"],
+        json!([{"Target": id('j'), "Aliases": ["db"]}])
+    );
     let twice = daemon.run("service update -d --network-add blue --network-add blue web");
     assert_eq!(twice, CliOutput::failed(1, "service is already attached to network blue"));
 }

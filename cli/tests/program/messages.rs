@@ -7,7 +7,10 @@ use serde_json::json;
 #[test]
 fn errors_name_our_commands_and_no_rpc_codes() {
     for (message, expected) in [
-        ("Use \"docker swarm init\" or \"docker swarm join\".", "Use \"swarm init\" or \"swarm join\"."),
+        (
+            "Use \"docker swarm init\" or \"docker swarm join\".",
+            "Use \"swarm init\" or \"swarm join\".",
+        ),
         ("Use the \"docker info\" command.", "Use the \"swarm info\" command."),
         ("a: rpc error: code = Unknown desc = b: rpc error: code = NotFound desc = c", "a: b: c"),
         (
@@ -16,10 +19,16 @@ fn errors_name_our_commands_and_no_rpc_codes() {
         ),
     ] {
         let daemon = FakeDaemon::new(move |request| match request.route.as_str() {
-            "GET /info" => Some((200, json!({"Swarm": {"LocalNodeState": "error", "Error": message}}).to_string())),
+            "GET /info" => Some((
+                200,
+                json!({"Swarm": {"LocalNodeState": "error", "Error": message}}).to_string(),
+            )),
             _ => Some((503, json!({"message": message}).to_string())),
         });
-        assert_eq!(daemon.run("node ls"), CliOutput::failed(1, &format!("Error response from daemon: {expected}")));
+        assert_eq!(
+            daemon.run("node ls"),
+            CliOutput::failed(1, &format!("Error response from daemon: {expected}"))
+        );
         assert!(daemon.run("info").out.contains(&format!("  Error: {expected}\n")));
     }
 }
@@ -42,16 +51,24 @@ fn typos_get_a_suggestion() {
         ("node promote host1", "host-1"),
     ] {
         let run = daemon.run(line);
-        assert!(run.code != 0 && run.err.contains(&format!("\nDid you mean '{expected}'?\n")), "{line}: {run:?}");
+        assert!(
+            run.code != 0 && run.err.contains(&format!("\nDid you mean '{expected}'?\n")),
+            "{line}: {run:?}"
+        );
     }
 }
 
 /// Runs the CLI on a pseudo-terminal, and returns both of its streams.
 fn run_on_terminal(daemon: &FakeDaemon, variables: &str, line: &str) -> String {
-    let cli = format!("'{}' -H 'unix://{}'", env!("CARGO_BIN_EXE_swarm"), daemon.socket().display());
+    let cli =
+        format!("'{}' -H 'unix://{}'", env!("CARGO_BIN_EXE_swarm"), daemon.socket().display());
     let mut script = std::process::Command::new("script");
     script
-        .args(["-qc", &format!("env -i DOCKER_CONFIG=/nowhere TERM=xterm {variables} {cli} {line}"), "/dev/null"])
+        .args([
+            "-qc",
+            &format!("env -i DOCKER_CONFIG=/nowhere TERM=xterm {variables} {cli} {line}"),
+            "/dev/null",
+        ])
         .env("SHELL", "/bin/sh");
     CliOutput::from_process(&script.output().expect("util-linux is installed")).out
 }
@@ -75,7 +92,14 @@ fn a_terminal_gets_colors_unless_they_are_disabled() {
 
 #[test]
 fn the_command_reference_is_current() {
-    let stored = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md")).expect("the file exists");
+    let stored = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/commands.md"
+    ))
+    .expect("the file exists");
     assert!(stored.contains("\n### swarm service create\n") && stored.contains("--replicas uint"));
-    assert!(daemon().run("reference") == CliOutput::ok(&stored), "docs/reference/commands.md is outdated: run `make reference`");
+    assert!(
+        daemon().run("reference") == CliOutput::ok(&stored),
+        "docs/reference/commands.md is outdated: run `make reference`"
+    );
 }

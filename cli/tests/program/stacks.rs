@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-const FILE: &str = "services: {web: {image: web:1, depends_on: [db]}, worker: {image: web:1}, db: {image: db:1}}";
+const FILE: &str =
+    "services: {web: {image: web:1, depends_on: [db]}, worker: {image: web:1}, db: {image: db:1}}";
 
 fn daemon() -> FakeDaemon {
     daemon_with_outcome("succeeded")
@@ -21,13 +22,17 @@ fn daemon_with_outcome(outcome: &'static str) -> FakeDaemon {
             "POST full/plan" => json!({"Changes": changes("create"), "Errors": ["over the quota"]}),
             "POST s/deploy" => json!({"Number": 4, "Changes": changes("create")}),
             "POST s/remove" => changes("remove"),
-            "GET s/deployment" if request.query == "number=4" => match polls.fetch_add(1, Ordering::SeqCst) {
+            "GET s/deployment" if request.query == "number=4" => match polls
+                .fetch_add(1, Ordering::SeqCst)
+            {
                 0 => json!({"Services": [{"Name": "s_web", "Phase": "updating", "Desired": 1}]}),
                 1 => return Some((503, json!({"message": "no leader"}).to_string())),
                 _ => json!({"Revision": 3, "Outcome": outcome, "Message": "the reason"}),
             },
             "POST empty/remove" | "GET /services" | "GET /tasks" => json!([]),
-            route if route.starts_with("GET /distribution/") => json!({"Descriptor": {"digest": format!("sha256:{}", "a".repeat(64))}}),
+            route if route.starts_with("GET /distribution/") => {
+                json!({"Descriptor": {"digest": format!("sha256:{}", "a".repeat(64))}})
+            }
             _ => return None,
         };
         Some((200, response.to_string()))
@@ -48,11 +53,17 @@ fn file(dir: &tempfile::TempDir, text: &str) -> String {
 fn a_deployment_is_one_request_and_queries_each_image_once() {
     let daemon = daemon();
     let dir = tempfile::tempdir().expect("the temp directory is writable");
-    let run = daemon.run(&format!("stack deploy -d --prune --rollback=stack --timeout 2m -c {} s", file(&dir, FILE)));
+    let run = daemon.run(&format!(
+        "stack deploy -d --prune --rollback=stack --timeout 2m -c {} s",
+        file(&dir, FILE)
+    ));
     assert_eq!(run, CliOutput::ok("Creating service s_web\n"));
     assert_eq!(daemon.requests().len(), 4);
     let body = last_body(&daemon);
-    assert_eq!(json!([body["Prune"], body["Rollback"], body["TimeoutSeconds"], body["Source"]["Text"]]), json!([true, "stack", 120, FILE]));
+    assert_eq!(
+        json!([body["Prune"], body["Rollback"], body["TimeoutSeconds"], body["Source"]["Text"]]),
+        json!([true, "stack", 120, FILE])
+    );
     assert_eq!(body["Stack"].to_string().matches(":1@sha256:aaa").count(), 3);
 }
 
@@ -61,10 +72,18 @@ fn the_wait_survives_an_election_and_ends_with_the_verdict() {
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let line = format!("stack deploy -c {} s", file(&dir, FILE));
     let progress = "Creating service s_web\ns_web   updating      0/1\nwaiting for the managers: Error response from daemon: no leader\n";
-    assert_eq!(daemon().run(&line), CliOutput::ok(&format!("{progress}Stack s runs revision 3.\n")));
-    for (outcome, verdict) in [("failed", "failed"), ("rolled back", "was rolled back"), ("superseded", "was superseded")] {
+    assert_eq!(
+        daemon().run(&line),
+        CliOutput::ok(&format!("{progress}Stack s runs revision 3.\n"))
+    );
+    for (outcome, verdict) in
+        [("failed", "failed"), ("rolled back", "was rolled back"), ("superseded", "was superseded")]
+    {
         let err = format!("the deployment of stack s {verdict}: the reason\n");
-        assert_eq!(daemon_with_outcome(outcome).run(&line), CliOutput { out: progress.into(), err, code: 1 });
+        assert_eq!(
+            daemon_with_outcome(outcome).run(&line),
+            CliOutput { out: progress.into(), err, code: 1 }
+        );
     }
 }
 
@@ -73,23 +92,47 @@ fn a_saved_plan_has_pinned_images_and_no_secret() {
     let daemon = daemon();
     daemon.configure(r#"{"auths": {"registry.test": {"auth": "bWU6cDp3"}}}"#);
     let dir = tempfile::tempdir().expect("the temp directory is writable");
-    let path = file(&dir, "services: {web: {image: registry.test/web}}\nsecrets: {key: {file: key}, home: {environment: HOME}}");
+    let path = file(
+        &dir,
+        "services: {web: {image: registry.test/web}}\nsecrets: {key: {file: key}, home: {environment: HOME}}",
+    );
     std::fs::write(dir.path().join("key"), "hush").expect("writing succeeds");
     let plan = format!("{path}.plan");
-    assert_eq!(daemon.run(&format!("stack plan --with-registry-auth --out {plan} -c {path} s")).code, 2);
+    assert_eq!(
+        daemon.run(&format!("stack plan --with-registry-auth --out {plan} -c {path} s")).code,
+        2
+    );
     let mut planned = last_body(&daemon);
     let saved = std::fs::read_to_string(&plan).expect("the plan exists");
     for pointer in ["/Stack/Secrets/0/Data", "/Stack/Secrets/1/Data", "/RegistryAuth/s_web"] {
-        assert!(!saved.contains(planned.pointer(pointer).and_then(Value::as_str).expect("the request has it")), "{saved}");
+        assert!(
+            !saved.contains(
+                planned.pointer(pointer).and_then(Value::as_str).expect("the request has it")
+            ),
+            "{saved}"
+        );
     }
     assert!(saved.contains("web:latest@sha256:"), "{saved}");
-    assert_eq!(std::fs::metadata(&plan).expect("the plan exists").permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        std::fs::metadata(&plan).expect("the plan exists").permissions().mode() & 0o777,
+        0o600
+    );
 
-    for (rest, refusal) in [("other", "is a plan for stack s"), ("--prune s", "cannot be combined"), ("s", "add --with-registry-auth")] {
-        assert!(daemon.run(&format!("stack deploy --plan {plan} {rest}")).err.contains(refusal), "{rest}");
+    for (rest, refusal) in [
+        ("other", "is a plan for stack s"),
+        ("--prune s", "cannot be combined"),
+        ("s", "add --with-registry-auth"),
+    ] {
+        assert!(
+            daemon.run(&format!("stack deploy --plan {plan} {rest}")).err.contains(refusal),
+            "{rest}"
+        );
     }
     file(&dir, FILE);
-    assert_eq!(daemon.run(&format!("stack deploy -d --with-registry-auth --plan {plan} s")).code, 0);
+    assert_eq!(
+        daemon.run(&format!("stack deploy -d --with-registry-auth --plan {plan} s")).code,
+        0
+    );
     planned["Base"] = json!("7");
     assert_eq!(last_body(&daemon), planned);
 }
@@ -99,7 +142,9 @@ fn a_plan_with_an_error_or_an_inline_secret_is_not_saved() {
     let daemon = daemon();
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let path = file(&dir, "services: {web: {image: web}}\nsecrets: {key: {content: hush}}");
-    for (stack, error) in [("full", "over the quota"), ("s", "cannot hold the content of secret s_key")] {
+    for (stack, error) in
+        [("full", "over the quota"), ("s", "cannot hold the content of secret s_key")]
+    {
         let run = daemon.run(&format!("stack plan --out {path}.plan -c {path} {stack}"));
         assert!(run.code == 1 && run.err.contains(error), "{run:?}");
     }
@@ -111,12 +156,21 @@ fn a_plan_with_an_error_or_an_inline_secret_is_not_saved() {
 fn an_empty_stack_and_a_docker_engine_are_reported() {
     let daemon = daemon();
     let err = "Nothing found in stack: empty\n";
-    assert_eq!(daemon.run("stack rm empty s"), CliOutput { out: "Removing service s_web\n".into(), err: err.into(), code: 0 });
-    assert_eq!(daemon.run("stack services empty"), CliOutput { out: String::new(), err: err.into(), code: 0 });
+    assert_eq!(
+        daemon.run("stack rm empty s"),
+        CliOutput { out: "Removing service s_web\n".into(), err: err.into(), code: 0 }
+    );
+    assert_eq!(
+        daemon.run("stack services empty"),
+        CliOutput { out: String::new(), err: err.into(), code: 0 }
+    );
     assert_eq!(daemon.run("stack ps empty"), CliOutput::failed(1, "nothing found in stack: empty"));
     assert_eq!(daemon.run("stack ls"), CliOutput::ok("NAME      SERVICES\n"));
     for line in ["stack rm s", "stack history s"] {
-        assert!(FakeDaemon::new(|_| None).run(line).err.contains("the daemon is a Docker engine"), "{line}");
+        assert!(
+            FakeDaemon::new(|_| None).run(line).err.contains("the daemon is a Docker engine"),
+            "{line}"
+        );
     }
 }
 
@@ -124,13 +178,22 @@ fn an_empty_stack_and_a_docker_engine_are_reported() {
 fn invalid_input_fails_before_any_write() {
     let daemon = daemon();
     let dir = tempfile::tempdir().expect("the temp directory is writable");
-    assert_eq!(daemon.run("stack deploy s"), CliOutput::failed(1, "specify a Compose file (with --compose-file)"));
+    assert_eq!(
+        daemon.run("stack deploy s"),
+        CliOutput::failed(1, "specify a Compose file (with --compose-file)")
+    );
     let run = daemon.run("stack deploy -c none.yml s");
     assert_eq!(run.err, "open none.yml: no such file or directory\n");
     let path = file(&dir, FILE);
-    assert_eq!(daemon.run(&format!("stack deploy -c {path} ''")), CliOutput::failed(1, "invalid stack name: \"\""));
+    assert_eq!(
+        daemon.run(&format!("stack deploy -c {path} ''")),
+        CliOutput::failed(1, "invalid stack name: \"\"")
+    );
     let path = file(&dir, "services: {a: {image: x, foo: 1}}");
-    assert_eq!(daemon.run(&format!("stack deploy -c {path} s")), CliOutput::failed(1, "services.a Additional property foo is not allowed"));
+    assert_eq!(
+        daemon.run(&format!("stack deploy -c {path} s")),
+        CliOutput::failed(1, "services.a Additional property foo is not allowed")
+    );
     assert!(daemon.writes().is_empty());
 }
 
@@ -140,14 +203,29 @@ fn stack_config_output_deploys_from_any_directory() {
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let path = file(&dir, "services: {a: {image: 'x:$HOME', ports: ['${P:-80}:80']}}");
     let run = daemon.run(&format!("stack config --skip-interpolation -c {path}"));
-    assert_eq!(run, CliOutput::ok("version: \"3.13\"\nservices:\n  a:\n    image: x:$HOME\n    ports:\n      - ${P:-80}:80\n"));
+    assert_eq!(
+        run,
+        CliOutput::ok(
+            "version: \"3.13\"\nservices:\n  a:\n    image: x:$HOME\n    ports:\n      - ${P:-80}:80\n"
+        )
+    );
 
-    let path = file(&dir, "services: {a: {image: x, ports: ['80:81'], command: 'a $$b', volumes: ['./d:/d']}}");
+    let path = file(
+        &dir,
+        "services: {a: {image: x, ports: ['80:81'], command: 'a $$b', volumes: ['./d:/d']}}",
+    );
     let run = daemon.run(&format!("stack config -c {path}"));
     let elsewhere = tempfile::tempdir().expect("the temp directory is writable");
-    let run = daemon.run(&format!("stack deploy --detach=true --resolve-image never -c {} s", file(&elsewhere, &run.out)));
-    assert!(run.code == 0 && run.err.ends_with("would differ: the nodes of volumes and binds\n"), "{run:?}");
-    let container = &last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"];
+    let run = daemon.run(&format!(
+        "stack deploy --detach=true --resolve-image never -c {} s",
+        file(&elsewhere, &run.out)
+    ));
+    assert!(
+        run.code == 0 && run.err.ends_with("would differ: the nodes of volumes and binds\n"),
+        "{run:?}"
+    );
+    let container =
+        &last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"];
     assert_eq!(container["Args"], json!(["a", "$b"]));
     assert_eq!(container["Mounts"][0]["Source"], json!(dir.path().join("d")));
 }
@@ -158,17 +236,25 @@ fn a_port_with_a_host_address_is_an_error_unless_it_is_published() {
         let spec = json!({"Name": "s_db", "EndpointSpec": {"Ports": [{"PublishedPort": 80, "TargetPort": 81}]}});
         let time = "2026-01-01T00:00:00Z";
         let services = json!([{"ID": "a".repeat(25), "Version": {"Index": 1}, "CreatedAt": time, "UpdatedAt": time, "Spec": spec}]);
-        let response = if request.route == "GET /services" { services } else { json!({"Number": 1}) };
+        let response =
+            if request.route == "GET /services" { services } else { json!({"Number": 1}) };
         (request.route != "GET /swarm/stacks/s").then(|| (200, response.to_string()))
     });
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let run = |command: &str, service: &str| {
-        let path = file(&dir, &format!("services: {{{service}: {{image: x, ports: ['127.0.0.1:80:81']}}}}"));
+        let path = file(
+            &dir,
+            &format!("services: {{{service}: {{image: x, ports: ['127.0.0.1:80:81']}}}}"),
+        );
         daemon.run(&format!("stack {command} --resolve-image never -c {path} s")).err
     };
     for command in ["plan", "deploy --detach"] {
         let error = run(command, "new");
-        assert!(error.contains("port 127.0.0.1:80:81/tcp would be open to other hosts") && daemon.writes().is_empty(), "{error}");
+        assert!(
+            error.contains("port 127.0.0.1:80:81/tcp would be open to other hosts")
+                && daemon.writes().is_empty(),
+            "{error}"
+        );
     }
     let expected = "ignoring IP-address (127.0.0.1:80:81/tcp) service will listen on '0.0.0.0'\n\
         Reading the file as `docker stack` does. With --compose, these would differ: ports with an address\n";
@@ -184,26 +270,42 @@ fn an_ignored_dot_env_is_named_also_before_an_error() {
     for tag in ["${SHOP_TAG:-1}", "${SHOP_TAG:?}", "$SHOP_TAG"] {
         let path = file(&dir, &format!("services: {{a: {{image: 'x:{tag}'}}}}"));
         let error = daemon.run(&format!("stack plan -c {path} s")).err;
-        assert!(error.contains("With --compose, these would differ: SHOP_TAG from") && !error.contains("hidden"), "{error}");
+        assert!(
+            error.contains("With --compose, these would differ: SHOP_TAG from")
+                && !error.contains("hidden"),
+            "{error}"
+        );
     }
 }
 
 #[test]
 fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
     let daemon = FakeDaemon::new(|request: &Request| match request.route.as_str() {
-        "GET /swarm/stacks/old" => Some((200, json!({"Name": "old", "Services": 1, "Usage": {}, "Compose": true}).to_string())),
+        "GET /swarm/stacks/old" => Some((
+            200,
+            json!({"Name": "old", "Services": 1, "Usage": {}, "Compose": true}).to_string(),
+        )),
         "GET /services" => Some((200, "[]".to_owned())),
         route => route.starts_with("POST ").then(|| (200, "{}".to_owned())),
     });
     let dir = tempfile::tempdir().expect("the temp directory is writable");
-    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("writing succeeds");
+    let write = |name: &str, text: &str| {
+        std::fs::write(dir.path().join(name), text).expect("writing succeeds")
+    };
     write("compose.yaml", "services: {a: {image: x, environment: ['PW=${PW:-changeme}']}}");
-    write("compose.override.yml", "{services: {a: {environment: [B=b]}}, secrets: {key: {environment: PW}}}");
+    write(
+        "compose.override.yml",
+        "{services: {a: {environment: [B=b]}}, secrets: {key: {environment: PW}}}",
+    );
     write(".env", "PW=secret");
     std::fs::create_dir(dir.path().join("below")).expect("writing succeeds");
     let run = |line: &str| {
         CliOutput::from_process(
-            &daemon.command(&format!("stack {line}")).current_dir(dir.path().join("below")).output().expect("it starts"),
+            &daemon
+                .command(&format!("stack {line}"))
+                .current_dir(dir.path().join("below"))
+                .output()
+                .expect("it starts"),
         )
     };
     for (line, expected) in [
@@ -216,7 +318,11 @@ fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
     ] {
         let output = run(line);
         assert_eq!(output.code, 0, "{line}: {output:?}");
-        assert_eq!(last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"], expected, "{line}");
+        assert_eq!(
+            last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"],
+            expected,
+            "{line}"
+        );
     }
     assert_eq!(last_body(&daemon)["Stack"]["Secrets"][0]["Data"], "c2VjcmV0");
     assert!(run("config --compose").out.contains("PW: secret"));

@@ -56,13 +56,17 @@ fn create_waits_for_convergence() {
              verify: Service {service} converged\n"
         )
     );
-    assert_eq!(daemon.run("service create --no-resolve-image -q img"), CliOutput::ok(&format!("{service}\n")));
+    assert_eq!(
+        daemon.run("service create --no-resolve-image -q img"),
+        CliOutput::ok(&format!("{service}\n"))
+    );
 }
 
 /// Runs the CLI and sends SIGINT while it waits.
 fn interrupted(daemon: &FakeDaemon, line: &str) -> CliOutput {
     let mut command = daemon.command(line);
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the CLI starts");
+    let child =
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the CLI starts");
     let started = Instant::now();
     // By the second poll, the CLI has printed the result of the first.
     let polls = || daemon.requests().iter().filter(|request| request.route == "GET /tasks").count();
@@ -107,14 +111,23 @@ fn sigint_stops_the_wait_for_all_services() {
 fn dial_stdio_forwards_both_directions() {
     let daemon = FakeDaemon::new(|_| Some((200, "\"answer\"".to_owned())));
     let mut command = daemon.command("system dial-stdio");
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the CLI starts");
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the CLI starts");
     let mut stdin = child.stdin.take().expect("the stream is piped");
     stdin.write_all(b"GET /v1.50/info HTTP/1.1\r\nHost: x\r\n\r\n").expect("the pipe is open");
     // EOF reaches the daemon, which closes the connection after its response.
     drop(stdin);
     let mut response = String::new();
-    child.stdout.take().expect("the stream is piped").read_to_string(&mut response).expect("is text");
-    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("\r\n\r\n\"answer\""), "{response}");
+    child
+        .stdout
+        .take()
+        .expect("the stream is piped")
+        .read_to_string(&mut response)
+        .expect("is text");
+    assert!(
+        response.starts_with("HTTP/1.1 200") && response.ends_with("\r\n\r\n\"answer\""),
+        "{response}"
+    );
     assert!(child.wait().expect("the CLI exits").success());
     assert_eq!(daemon.requests()[0].route, "GET /info");
 }
@@ -129,8 +142,15 @@ fn a_hanging_registry_times_out() {
     });
     let started = Instant::now();
     let mut command = daemon.command("service create -d registry.test/img");
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the CLI starts");
+    let child =
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the CLI starts");
     let warned = CliOutput::from_process(&child.wait_with_output().expect("the CLI exits"));
-    assert!(warned.err.starts_with("image registry.test/img:latest could not be accessed on a registry"), "{}", warned.err);
+    assert!(
+        warned
+            .err
+            .starts_with("image registry.test/img:latest could not be accessed on a registry"),
+        "{}",
+        warned.err
+    );
     assert!(started.elapsed() < Duration::from_secs(300), "it took {:?}", started.elapsed());
 }

@@ -40,7 +40,10 @@ fn a_mistake_changes_no_user() {
         ("update ada --allow-rm logs", "the role operator includes"),
     ] {
         let run = daemon.run(&format!("user {line}"));
-        assert!(run.code != 0 && run.err.contains(error) && daemon.writes().is_empty(), "{line}: {run:?}");
+        assert!(
+            run.code != 0 && run.err.contains(error) && daemon.writes().is_empty(),
+            "{line}: {run:?}"
+        );
     }
 }
 
@@ -59,17 +62,33 @@ fn only_a_new_credential_replaces_the_file() -> std::io::Result<()> {
 
 #[test]
 fn the_context_has_the_chosen_host() {
-    for (host, address) in
-        [("a.example", "a.example:2376"), ("tcp://a:443", "a:443"), ("fd00::1", "[fd00::1]:2376"), ("[::1]:1", "[::1]:1")]
-    {
-        assert!(daemon().run(&format!("user rotate ada -o - --host {host}")).out.contains(&format!("\"tcp://{address}\"")), "{host}");
+    for (host, address) in [
+        ("a.example", "a.example:2376"),
+        ("tcp://a:443", "a:443"),
+        ("fd00::1", "[fd00::1]:2376"),
+        ("[::1]:1", "[::1]:1"),
+    ] {
+        assert!(
+            daemon()
+                .run(&format!("user rotate ada -o - --host {host}"))
+                .out
+                .contains(&format!("\"tcp://{address}\"")),
+            "{host}"
+        );
     }
 }
 
 #[test]
 fn a_token_is_not_sent_without_tls() -> std::io::Result<()> {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_swarm"));
-    command.env_clear().env("DOCKER_CUSTOM_HEADERS", "Authorization=Bearer text").args(["-H", "tcp://127.0.0.1:1", "stack", "ls"]);
-    assert!(String::from_utf8_lossy(&command.output()?.stderr).contains("a token needs verified TLS"));
+    command.env_clear().env("DOCKER_CUSTOM_HEADERS", "Authorization=Bearer text").args([
+        "-H",
+        "tcp://127.0.0.1:1",
+        "stack",
+        "ls",
+    ]);
+    assert!(
+        String::from_utf8_lossy(&command.output()?.stderr).contains("a token needs verified TLS")
+    );
     Ok(())
 }

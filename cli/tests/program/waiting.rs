@@ -14,9 +14,14 @@ fn task(number: u32, state: &str, desired: &str) -> Value {
         "ServiceID": id('s'), "Slot": 1, "NodeID": id('x'), "DesiredState": desired, "Status": {"State": state}})
 }
 
-/// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the poll number to the tasks. The fiftieth
-/// poll fails, so that no test hangs. The first reads of the tasks meet an election and a slow manager.
-fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static) -> FakeDaemon {
+/// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the
+/// poll number to the tasks. The fiftieth poll fails, so that no test hangs. The first reads of the
+/// tasks meet an election and a slow manager.
+fn daemon(
+    node_state: &str,
+    availability: &str,
+    tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static,
+) -> FakeDaemon {
     daemon_with(&[], node_state, availability, tasks)
 }
 
@@ -42,12 +47,18 @@ fn daemon_with(
         }
         let response = match request.route.as_str() {
             "GET /tasks" if !has_leader.swap(true, Ordering::SeqCst) => {
-                return Some((500, json!({"message": "The swarm does not have a leader."}).to_string()));
+                return Some((
+                    500,
+                    json!({"message": "The swarm does not have a leader."}).to_string(),
+                ));
             }
             "GET /tasks" if !has_manager.swap(true, Ordering::SeqCst) => {
                 return Some((503, json!({"message": "This node is not a swarm manager. Manager is being prepared."}).to_string()));
             }
-            "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst)).filter(|poll| *poll < 50).map(&tasks)?.into(),
+            "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst))
+                .filter(|poll| *poll < 50)
+                .map(&tasks)?
+                .into(),
             "GET /nodes" => json!([node]),
             "GET /services" => json!([service]),
             "GET /swarm/volume-uses" => json!([]),
@@ -66,17 +77,28 @@ fn old_tasks_need_no_verification_and_old_failures_do_not_count() {
         (1..5).map(|number| task(number, "failed", "shutdown")).chain([current]).collect()
     });
     let run = daemon.run("service scale web=1");
-    assert!(run.out.ends_with("1 out of 1 tasks\nverify: Service web converged\n") && run.code == 0, "{run:?}");
+    assert!(
+        run.out.ends_with("1 out of 1 tasks\nverify: Service web converged\n") && run.code == 0,
+        "{run:?}"
+    );
 }
 
 #[test]
 fn three_failures_end_the_wait_even_without_a_task_history() {
     let rejected = daemon("ready", "active", |poll| vec![task(11 + poll, "rejected", "ready")]);
     let deleted = daemon("ready", "active", |poll| vec![task(11 + poll, "ready", "ready")]);
-    for (daemon, report) in [(rejected, "web.1 on h1: rejected"), (deleted, "--task-history-limit")] {
+    for (daemon, report) in [(rejected, "web.1 on h1: rejected"), (deleted, "--task-history-limit")]
+    {
         let run = daemon.run("service scale web=1");
-        assert!(run.code == 1 && run.err.contains("a task failed 3 times") && run.err.contains(report), "{run:?}");
-        assert_eq!(run.out.contains("\nweb.1 on h1: rejected\n"), report.starts_with("web"), "the progress shows a known failure: {run:?}");
+        assert!(
+            run.code == 1 && run.err.contains("a task failed 3 times") && run.err.contains(report),
+            "{run:?}"
+        );
+        assert_eq!(
+            run.out.contains("\nweb.1 on h1: rejected\n"),
+            report.starts_with("web"),
+            "the progress shows a known failure: {run:?}"
+        );
     }
 }
 
@@ -84,10 +106,16 @@ fn three_failures_end_the_wait_even_without_a_task_history() {
 fn the_wait_for_a_drain_fails_if_the_node_cannot_become_empty() {
     for (state, availability, flags, error) in [
         ("down", "drain", "", "node h1 is down and cannot confirm that its tasks have stopped\n"),
-        ("ready", "active", "--availability drain", "the availability of node h1 changed to active\n"),
+        (
+            "ready",
+            "active",
+            "--availability drain",
+            "the availability of node h1 changed to active\n",
+        ),
         ("ready", "active", "", "--wait requires --availability drain\n"),
     ] {
-        let run = daemon(state, availability, |_| vec![task(1, "running", "shutdown")]).run(&format!("node update --wait {flags} h1"));
+        let run = daemon(state, availability, |_| vec![task(1, "running", "shutdown")])
+            .run(&format!("node update --wait {flags} h1"));
         assert_eq!((run.err.as_str(), run.code), (error, 1));
     }
 }
@@ -102,7 +130,8 @@ fn a_drain_succeeds_only_if_the_replacement_works() {
         let daemon = daemon("ready", "drain", move |poll| {
             let mut new = task(2, state, "running");
             new["NodeID"] = id('y').into();
-            new["Status"] = json!({"State": state, "Err": error, "ContainerStatus": {"Healthy": true}});
+            new["Status"] =
+                json!({"State": state, "Err": error, "ContainerStatus": {"Healthy": true}});
             match poll {
                 0 => vec![task(1, "running", "running")],
                 1 => vec![task(1, "shutdown", "shutdown")],
@@ -118,26 +147,39 @@ fn a_drain_succeeds_only_if_the_replacement_works() {
 fn an_update_that_is_rolled_back_fails() {
     let service = json!({"ID": id('s'), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
         "Spec": {"Name": "web"}, "UpdateStatus": {"State": "rollback_completed", "Message": "rollback completed"}});
-    let run = FakeDaemon::new(move |_| Some((200, service.to_string()))).run("service update --env-add A=1 web");
-    assert_eq!((run.err.as_str(), run.code), ("service web was not updated: rollback completed\n", 1));
+    let run = FakeDaemon::new(move |_| Some((200, service.to_string())))
+        .run("service update --env-add A=1 web");
+    assert_eq!(
+        (run.err.as_str(), run.code),
+        ("service web was not updated: rollback completed\n", 1)
+    );
 }
 
 #[test]
 fn a_repeated_drain_fails_while_a_moved_slot_is_down() {
     let mut failed = task(7, "failed", "shutdown");
     failed["NodeID"] = id('y').into();
-    let daemon = daemon_with(&[("/drain", json!({"MovedSlots": {"web": [1]}}))], "ready", "drain", move |_| vec![failed.clone()]);
+    let daemon = daemon_with(
+        &[("/drain", json!({"MovedSlots": {"web": [1]}}))],
+        "ready",
+        "drain",
+        move |_| vec![failed.clone()],
+    );
     let run = daemon.run("node drain h1");
     assert!(run.code == 1 && run.err.contains("web.1 does not run"), "{run:?}");
 }
 
 #[test]
 fn each_command_fails_beside_a_stopped_dependency() {
-    let obstacles = json!({"Dependencies": [{"Message": "web depends on db", "IsStarting": false}]});
+    let obstacles =
+        json!({"Dependencies": [{"Message": "web depends on db", "IsStarting": false}]});
     let mut running = task(9, "running", "running");
     running["Status"]["ContainerStatus"] = json!({"Healthy": true});
-    let daemon = daemon_with(&[("/obstacles", obstacles)], "ready", "active", move |_| vec![running.clone()]);
-    for line in ["service update --env-add A=1 web", "service scale web=1", "service rollback web"] {
+    let daemon = daemon_with(&[("/obstacles", obstacles)], "ready", "active", move |_| {
+        vec![running.clone()]
+    });
+    for line in ["service update --env-add A=1 web", "service scale web=1", "service rollback web"]
+    {
         let run = daemon.run(line);
         assert_eq!((run.err.as_str(), run.code), ("web depends on db\n", 1), "{line}");
     }
@@ -146,10 +188,16 @@ fn each_command_fails_beside_a_stopped_dependency() {
 #[test]
 fn a_dead_slot_ends_the_wait() {
     let dead = task(9, "orphaned", "shutdown");
-    let obstacles = json!({"DeadSlots": [{"Service": "web", "LastTask": dead["ID"], "IsCanary": false}]});
+    let obstacles =
+        json!({"DeadSlots": [{"Service": "web", "LastTask": dead["ID"], "IsCanary": false}]});
     let extra = [("/obstacles", obstacles), ("009", dead.clone())];
-    let run = daemon_with(&extra, "ready", "active", move |_| vec![dead.clone()]).run("service scale web=1");
-    assert!(run.code == 1 && run.err.ends_with("--force web` starts it again.\nweb.1 on h1: orphaned\n"), "{run:?}");
+    let run = daemon_with(&extra, "ready", "active", move |_| vec![dead.clone()])
+        .run("service scale web=1");
+    assert!(
+        run.code == 1
+            && run.err.ends_with("--force web` starts it again.\nweb.1 on h1: orphaned\n"),
+        "{run:?}"
+    );
 }
 
 #[test]
@@ -158,21 +206,31 @@ fn a_global_service_needs_no_task_on_a_node_that_it_has_left() {
         "Spec": {"Name": "web", "Mode": {"Global": {}}, "UpdateConfig": {"Monitor": 1}}});
     let mut left = task(8, "shutdown", "shutdown");
     left["NodeID"] = id('y').into();
-    let daemon = daemon_with(&[("/web", service)], "ready", "active", move |_| vec![left.clone(), task(9, "running", "running")]);
+    let daemon = daemon_with(&[("/web", service)], "ready", "active", move |_| {
+        vec![left.clone(), task(9, "running", "running")]
+    });
     assert_eq!(daemon.run("service update --label-add a=1 web").code, 0);
 }
 
 #[test]
 fn the_same_secret_fails_after_its_rejection() {
-    let object =
-        |letter, spec| json!({"ID": id(letter), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT, "Spec": spec});
-    let service = object('s', json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Secrets": [{"SecretID": id('k')}]}}}));
+    let object = |letter, spec| json!({"ID": id(letter), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT, "Spec": spec});
+    let service = object(
+        's',
+        json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Secrets": [{"SecretID": id('k')}]}}}),
+    );
     let extra = [
         ("/key", object('k', json!({"Name": "key"}))),
         ("versions", json!([{"ID": id('k'), "Current": 2, "Services": {"web": [1]}}])),
         ("/services", json!([service])),
         ("/obstacles", json!({"RejectedPayloads": [id('k')]})),
     ];
-    let run = daemon_with(&extra, "ready", "active", |_| Vec::new()).run("secret update key /proc/version");
-    assert!(run.code == 1 && run.err.starts_with("service web keeps an older version") && !run.out.contains("converged"), "{run:?}");
+    let run = daemon_with(&extra, "ready", "active", |_| Vec::new())
+        .run("secret update key /proc/version");
+    assert!(
+        run.code == 1
+            && run.err.starts_with("service web keeps an older version")
+            && !run.out.contains("converged"),
+        "{run:?}"
+    );
 }

@@ -7,8 +7,8 @@ use swarm_types::access::{AuditRecord, stack_of};
 
 /// The key of every limit that protects clients from each other.
 ///
-/// Invariant: only an admin of the cluster adds a group. The admin of a stack can multiply users, a deployer service accounts, and a
-/// deployer of the cluster stacks.
+/// Invariant: only an admin of the cluster adds a group. The admin of a stack can multiply users, a
+/// deployer service accounts, and a deployer of the cluster stacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClientGroup {
     ClusterAdmins,
@@ -16,7 +16,8 @@ pub enum ClientGroup {
     ClusterUser(String),
     /// The users whose first stack this is.
     StackUsers(String),
-    /// The service accounts that run in this stack, whatever their scope. Empty for the services without a stack.
+    /// The service accounts that run in this stack, whatever their scope. Empty for the services
+    /// without a stack.
     StackTasks(String),
     /// The service accounts of the restricted stacks that have no user, grant or quota.
     OtherTasks,
@@ -27,18 +28,22 @@ impl ClientGroup {
     pub fn of(state: &State, principal: &Principal) -> Self {
         match (&principal.name, principal.rights.stacks.first()) {
             _ if principal.is_cluster_admin() => Self::ClusterAdmins,
-            (PrincipalName::ServiceAccount(service), _) => Self::of_service(state, service).unwrap_or(Self::OtherTasks),
+            (PrincipalName::ServiceAccount(service), _) => {
+                Self::of_service(state, service).unwrap_or(Self::OtherTasks)
+            }
             (_, Some(stack)) => Self::StackUsers(stack.clone()),
             (name, None) => Self::ClusterUser(name.to_string()),
         }
     }
 
-    /// Returns the group that the work of a stack counts for, such as its backups. The services without a stack have the empty name.
+    /// Returns the group that the work of a stack counts for, such as its backups. The services
+    /// without a stack have the empty name.
     #[must_use]
     pub fn of_stack(state: &State, stack: &str) -> Self {
         let is_named_by_admin = match state.access().policy(stack) {
             Some(policy) if policy.restricted => {
-                let has_user = state.access().users().any(|user| user.api.rights.stacks.contains(stack));
+                let has_user =
+                    state.access().users().any(|user| user.api.rights.stacks.contains(stack));
                 has_user || !policy.grants.0.is_empty() || !policy.quota.is_empty()
             }
             _ => true,

@@ -1,6 +1,8 @@
-//! Records the issuers of a credential, and suspends the credentials of a state that may be outdated.
+//! Records the issuers of a credential, and suspends the credentials of a state that may be
+//! outdated.
 //!
-//! An issuer sees the credential and may keep a copy. So may the issuer of the issuer's own credential, who can act in its name.
+//! An issuer sees the credential and may keep a copy. So may the issuer of the issuer's own
+//! credential, who can act in its name.
 
 use crate::{Denial, View, principal::session_issuer};
 use std::sync::Arc;
@@ -17,7 +19,11 @@ const ISSUERS_MAX: usize = 8;
 /// Returns the origin of a credential that the client issues to `holder`.
 ///
 /// An admin of the cluster starts a new chain, because it can also use the socket of a manager.
-pub fn plan_origin(View { state, principal }: &View, subject: Subject, holder: UserId) -> Result<CredentialOrigin, Denial> {
+pub fn plan_origin(
+    View { state, principal }: &View,
+    subject: Subject,
+    holder: UserId,
+) -> Result<CredentialOrigin, Denial> {
     let mut origin = CredentialOrigin { issuers: Vec::new(), complete: true };
     for (user, credential) in credentials_behind(state, subject) {
         let mut issuers = vec![Issuer { id: user.id, name: user.name.clone() }];
@@ -39,7 +45,9 @@ pub fn plan_origin(View { state, principal }: &View, subject: Subject, holder: U
 /// Returns the users on whose rights those of a client depend.
 pub fn users_behind(state: &State, subject: Subject) -> impl Iterator<Item = UserId> {
     let credentials = credentials_behind(state, subject).into_iter();
-    credentials.flat_map(|(user, credential)| credential.origin.issuers.iter().map(|issuer| issuer.id).chain([user.id]))
+    credentials.flat_map(|(user, credential)| {
+        credential.origin.issuers.iter().map(|issuer| issuer.id).chain([user.id])
+    })
 }
 
 /// A session also rests on the client that has requested its link.
@@ -47,20 +55,29 @@ fn credentials_behind(state: &State, subject: Subject) -> Vec<(&User, &Credentia
     match subject {
         Subject::User(user, id) => {
             let user = state.access().user(user).map(|user| &user.api);
-            Vec::from_iter(user.and_then(|user| Some((user, user.credentials.iter().find(|credential| credential.id == id)?))))
+            Vec::from_iter(user.and_then(|user| {
+                Some((user, user.credentials.iter().find(|credential| credential.id == id)?))
+            }))
         }
         Subject::Browser(id) => {
             let Some(session) = state.access().session(id) else { return Vec::new() };
-            let own = session.user.map_or(Subject::Local, |(user, credential)| Subject::User(user, credential));
-            [own, session_issuer(session)].into_iter().flat_map(|subject| credentials_behind(state, subject)).collect()
+            let own = session
+                .user
+                .map_or(Subject::Local, |(user, credential)| Subject::User(user, credential));
+            [own, session_issuer(session)]
+                .into_iter()
+                .flat_map(|subject| credentials_behind(state, subject))
+                .collect()
         }
         Subject::Local | Subject::Task(_) | Subject::Anonymous => Vec::new(),
     }
 }
 
-/// Refuses the rights that the unknown issuer of a credential may lack. That issuer was at least an admin of the user's stacks.
+/// Refuses the rights that the unknown issuer of a credential may lack. That issuer was at least an
+/// admin of the user's stacks.
 pub fn check_promotion(user: &User, rights: &Rights, now: Timestamp) -> Result<(), Denial> {
-    let may_exceed = !user.rights.includes(rights) && (rights.cluster || !rights.stacks.is_subset(&user.rights.stacks));
+    let may_exceed = !user.rights.includes(rights)
+        && (rights.cluster || !rights.stacks.is_subset(&user.rights.stacks));
     if may_exceed && user.unexpired_credentials(now).any(|credential| !credential.origin.complete) {
         let name = &user.name;
         return Err(Denial(format!(
@@ -71,13 +88,28 @@ pub fn check_promotion(user: &User, rights: &Rights, now: Timestamp) -> Result<(
     Ok(())
 }
 
-/// Suspends all credentials, and ends all login links and sessions. A restored or forced state may lack their revocation.
+/// Suspends all credentials, and ends all login links and sessions. A restored or forced state may
+/// lack their revocation.
 #[must_use]
 pub fn plan_suspension(state: &State) -> Vec<Change> {
-    let active = state.access().users().filter(|user| user.api.credentials.iter().any(|credential| !credential.suspended));
+    let active = state
+        .access()
+        .users()
+        .filter(|user| user.api.credentials.iter().any(|credential| !credential.suspended));
     let users = active.cloned().map(|mut user| {
-        Arc::make_mut(&mut user).api.credentials.iter_mut().for_each(|credential| credential.suspended = true);
+        Arc::make_mut(&mut user)
+            .api
+            .credentials
+            .iter_mut()
+            .for_each(|credential| credential.suspended = true);
         Change::update(Object::User(user))
     });
-    users.chain(state.access().sessions().map(|session| Change::delete(&Object::BrowserSession(Arc::clone(session))))).collect()
+    users
+        .chain(
+            state
+                .access()
+                .sessions()
+                .map(|session| Change::delete(&Object::BrowserSession(Arc::clone(session)))),
+        )
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! Parses the values of grants. A policy stores them in a normal form, so most checks compare them literally.
+//! Parses the values of grants. A policy stores them in a normal form, so most checks compare them
+//! literally.
 
 use std::{fmt, net::IpAddr, ops::RangeInclusive, path::Path};
 use swarm_protocol::restriction::SYSTEM_DIRS;
@@ -13,10 +14,10 @@ use swarm_types::{
 
 const VALUE_BYTES_MAX: usize = 512;
 /// The paths beside [`SYSTEM_DIRS`] that hold sockets, devices, keys or programs of the host.
-const PRIVATE_DIRS: [&str; 6] = ["/proc", "/root", "/var/spool", "/var/lib/containerd", "/var/lib/docker", "/var/lib/swarm"];
+const PRIVATE_DIRS: [&str; 6] =
+    ["/proc", "/root", "/var/spool", "/var/lib/containerd", "/var/lib/docker", "/var/lib/swarm"];
 const HARMLESS_BINDS: [&str; 3] = ["/etc/localtime:ro", "/etc/timezone:ro", "/etc/ssl/certs:ro"];
-const ROOT_CAPABILITIES: &str =
-    "ALL BPF DAC_READ_SEARCH MAC_ADMIN MAC_OVERRIDE PERFMON SYS_ADMIN SYS_BOOT SYS_MODULE SYS_PTRACE SYS_RAWIO SYS_TIME";
+const ROOT_CAPABILITIES: &str = "ALL BPF DAC_READ_SEARCH MAC_ADMIN MAC_OVERRIDE PERFMON SYS_ADMIN SYS_BOOT SYS_MODULE SYS_PTRACE SYS_RAWIO SYS_TIME";
 
 /// A rule of admission that the grant `field NAME` lifts.
 #[derive(Clone, Copy)]
@@ -71,40 +72,82 @@ pub struct InvalidGrant {
 pub(crate) fn normalize_grant(grant: &Grant) -> Result<Grant, InvalidGrant> {
     let value = grant.value.as_str();
     let word = |others: &str| {
-        (!value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))).then(|| value.to_owned())
+        (!value.is_empty()
+            && value.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c)))
+        .then(|| value.to_owned())
     };
     let field_names = || Field::ALL.iter().map(|field| field.name);
     let (normal, expected) = match grant.kind {
-        GrantKind::Network | GrantKind::Secret | GrantKind::Config | GrantKind::Volume => (word("-_."), "a name"),
-        GrantKind::Sysctl | GrantKind::LogDriver | GrantKind::GenericResource => (word("-_./:"), "a name"),
-        GrantKind::Bind => (Bind::parse(value).map(|bind| bind.to_string()), "an absolute path without `..`, optionally followed by :ro"),
+        GrantKind::Network | GrantKind::Secret | GrantKind::Config | GrantKind::Volume => {
+            (word("-_."), "a name")
+        }
+        GrantKind::Sysctl | GrantKind::LogDriver | GrantKind::GenericResource => {
+            (word("-_./:"), "a name")
+        }
+        GrantKind::Bind => (
+            Bind::parse(value).map(|bind| bind.to_string()),
+            "an absolute path without `..`, optionally followed by :ro",
+        ),
         GrantKind::Host => (parse_host(value), "a host name or *.NAME"),
-        GrantKind::ForwardAuth => (parse_address(value).ok(), "a URL such as http://auth:9091/verify"),
-        GrantKind::Middleware => (word("-_@").map(|name| defined_name(&name).unwrap_or_else(|| name.to_ascii_lowercase())), "a name"),
-        GrantKind::Port | GrantKind::HostPort => (PortRange::parse(value).map(|range| range.to_string()), "PORT[-PORT][/udp]"),
+        GrantKind::ForwardAuth => {
+            (parse_address(value).ok(), "a URL such as http://auth:9091/verify")
+        }
+        GrantKind::Middleware => (
+            word("-_@")
+                .map(|name| defined_name(&name).unwrap_or_else(|| name.to_ascii_lowercase())),
+            "a name",
+        ),
+        GrantKind::Port | GrantKind::HostPort => {
+            (PortRange::parse(value).map(|range| range.to_string()), "PORT[-PORT][/udp]")
+        }
         GrantKind::Registry => (parse_registry(value), "HOST[:PORT][/PREFIX]"),
         GrantKind::Image => {
-            let image = ImageReference::parse(value).ok().filter(|image| image.tag.is_none() && image.digest.is_none());
+            let image = ImageReference::parse(value)
+                .ok()
+                .filter(|image| image.tag.is_none() && image.digest.is_none());
             (image.map(|image| image.familiar()), "a repository without a tag")
         }
-        GrantKind::Capability => (word("_").map(|name| capability_name(&name)), "a capability such as NET_ADMIN"),
-        GrantKind::Dns => (value.parse::<IpAddr>().ok().map(|address| address.to_string()), "an IP address"),
-        GrantKind::Label => (word("-_./@[]*").map(|key| key.to_ascii_lowercase()), "the key of a label, or its start and *"),
-        GrantKind::Api => {
-            (ServiceAccount::parse(value).map(|account| account.to_string()), "viewer, operator or deployer, optionally with :cluster")
+        GrantKind::Capability => {
+            (word("_").map(|name| capability_name(&name)), "a capability such as NET_ADMIN")
         }
-        GrantKind::Field => (field_names().find(|name| name.eq_ignore_ascii_case(value)).map(str::to_owned), "one of "),
-        GrantKind::HostOption => (value.parse::<HostOption>().ok().map(|option| option.to_string()), "one of "),
-        GrantKind::Global | GrantKind::Managers | GrantKind::HostAccess => (value.is_empty().then(String::new), "no value"),
+        GrantKind::Dns => {
+            (value.parse::<IpAddr>().ok().map(|address| address.to_string()), "an IP address")
+        }
+        GrantKind::Label => (
+            word("-_./@[]*").map(|key| key.to_ascii_lowercase()),
+            "the key of a label, or its start and *",
+        ),
+        GrantKind::Api => (
+            ServiceAccount::parse(value).map(|account| account.to_string()),
+            "viewer, operator or deployer, optionally with :cluster",
+        ),
+        GrantKind::Field => (
+            field_names().find(|name| name.eq_ignore_ascii_case(value)).map(str::to_owned),
+            "one of ",
+        ),
+        GrantKind::HostOption => {
+            (value.parse::<HostOption>().ok().map(|option| option.to_string()), "one of ")
+        }
+        GrantKind::Global | GrantKind::Managers | GrantKind::HostAccess => {
+            (value.is_empty().then(String::new), "no value")
+        }
     };
-    normal.filter(|value| value.len() <= VALUE_BYTES_MAX).map(|value| Grant::new(grant.kind, value)).ok_or_else(|| {
-        let choices = match grant.kind {
-            GrantKind::Field => field_names().collect(),
-            GrantKind::HostOption => HostOption::ALL.iter().map(|option| option.as_str()).collect(),
-            _ => Vec::new(),
-        };
-        InvalidGrant { grant: grant.clone(), expected: format!("{expected}{}", choices.join(", ")) }
-    })
+    normal
+        .filter(|value| value.len() <= VALUE_BYTES_MAX)
+        .map(|value| Grant::new(grant.kind, value))
+        .ok_or_else(|| {
+            let choices = match grant.kind {
+                GrantKind::Field => field_names().collect(),
+                GrantKind::HostOption => {
+                    HostOption::ALL.iter().map(|option| option.as_str()).collect()
+                }
+                _ => Vec::new(),
+            };
+            InvalidGrant {
+                grant: grant.clone(),
+                expected: format!("{expected}{}", choices.join(", ")),
+            }
+        })
 }
 
 /// Recognizes the usual grants with which a deployer can become root on a host.
@@ -113,7 +156,10 @@ pub(crate) fn equals_root(Grant { kind, value }: &Grant) -> bool {
         GrantKind::Bind if !HARMLESS_BINDS.contains(&value.as_str()) => {
             let path = Path::new(value.trim_end_matches(":ro"));
             value.contains("docker.sock")
-                || SYSTEM_DIRS.iter().chain(&PRIVATE_DIRS).any(|system| path.starts_with(system) || Path::new(system).starts_with(path))
+                || SYSTEM_DIRS
+                    .iter()
+                    .chain(&PRIVATE_DIRS)
+                    .any(|system| path.starts_with(system) || Path::new(system).starts_with(path))
         }
         GrantKind::Capability => ROOT_CAPABILITIES.split(' ').any(|name| name == value),
         GrantKind::Field => Field::ALL.iter().any(|field| field.equals_root && field.name == value),
@@ -123,10 +169,13 @@ pub(crate) fn equals_root(Grant { kind, value }: &Grant) -> bool {
     }
 }
 
-/// Whether a stack of this name can have a policy. The state compares the names of policies without case.
+/// Whether a stack of this name can have a policy. The state compares the names of policies without
+/// case.
 pub(crate) fn is_stack_name(name: &str) -> bool {
     let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    name.len() <= NAME_CHARS_MAX && name.starts_with(is_word) && name.chars().all(|c| is_word(c) || "-_.".contains(c))
+    name.len() <= NAME_CHARS_MAX
+        && name.starts_with(is_word)
+        && name.chars().all(|c| is_word(c) || "-_.".contains(c))
 }
 
 pub(crate) fn capability_name(text: &str) -> String {
@@ -144,15 +193,19 @@ fn parse_registry(text: &str) -> Option<String> {
 #[must_use]
 pub fn missing_registry_grant(grants: &Grants, image: &ImageReference) -> Option<Grant> {
     let is_default_registry = image.familiar() != image.to_string();
-    (!is_default_registry && !grants_repository(grants, image)).then(|| Grant::new(GrantKind::Registry, &image.domain))
+    (!is_default_registry && !grants_repository(grants, image))
+        .then(|| Grant::new(GrantKind::Registry, &image.domain))
 }
 
 /// Whether a grant names the repository of the image, or a prefix of it.
 pub(crate) fn grants_repository(grants: &Grants, image: &ImageReference) -> bool {
     let repository = ImageReference { tag: None, digest: None, ..image.clone() };
     let name = repository.to_string();
-    let covers = |prefix: &str| name.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    grants.values(GrantKind::Registry).any(covers) || grants.has(GrantKind::Image, &repository.familiar())
+    let covers = |prefix: &str| {
+        name.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    grants.values(GrantKind::Registry).any(covers)
+        || grants.has(GrantKind::Image, &repository.familiar())
 }
 
 /// `PATH[:ro]`.
@@ -164,7 +217,10 @@ pub(crate) struct Bind {
 impl Bind {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let read_only = text.strip_suffix(":ro");
-        Some(Self { path: normalize_path(read_only.unwrap_or(text))?, is_writable: read_only.is_none() })
+        Some(Self {
+            path: normalize_path(read_only.unwrap_or(text))?,
+            is_writable: read_only.is_none(),
+        })
     }
 }
 
@@ -176,8 +232,11 @@ impl fmt::Display for Bind {
 
 /// Returns `None` unless the text alone determines an absolute path.
 pub(crate) fn normalize_path(text: &str) -> Option<String> {
-    let parts: Vec<_> = text.strip_prefix('/')?.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    let is_literal = !parts.contains(&"..") && !text.contains("{{") && !text.contains(|c: char| c == ':' || c.is_control());
+    let parts: Vec<_> =
+        text.strip_prefix('/')?.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let is_literal = !parts.contains(&"..")
+        && !text.contains("{{")
+        && !text.contains(|c: char| c == ':' || c.is_control());
     is_literal.then(|| format!("/{}", parts.join("/")))
 }
 
@@ -192,7 +251,8 @@ impl PortRange {
         let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let [first, last] = [first, last].map(|port| port.parse::<u16>().ok().map(u32::from));
-        Some(Self { ports: first?..=last?, protocol: protocol.parse().ok()? }).filter(|range| !range.ports.is_empty())
+        Some(Self { ports: first?..=last?, protocol: protocol.parse().ok()? })
+            .filter(|range| !range.ports.is_empty())
     }
 }
 

@@ -3,13 +3,18 @@
 //! Invariants:
 //! - A credential only names a user. The state decides the rights on each request.
 //! - A credential has only the rights that its user and all its issuers have now.
-//! - A limit counts a [`ClientGroup`], so further users, tasks and stacks give a client no further share.
+//! - A limit counts a [`ClientGroup`], so further users, tasks and stacks give a client no further
+//!   share.
 //! - An object of another stack is absent from a [`View`], so no list, lookup or error reveals it.
 //! - Admission names every field of a spec, so a new field does not compile until it has a rule.
-//! - The session of a browser lasts only while its issuer could request it again, so it gains neither time nor rights.
-//! - A write that grows under a quota renews the stack's policy in its own batch, so two writers cannot pass together.
-//! - A deployer changes or enters a primary or a sidecar only while all of them stay within the grants, because they share namespaces.
-//! - The manager enters or pauses a task, and reads or writes a mount, only with one of the [`proofs`].
+//! - The session of a browser lasts only while its issuer could request it again, so it gains
+//!   neither time nor rights.
+//! - A write that grows under a quota renews the stack's policy in its own batch, so two writers
+//!   cannot pass together.
+//! - A deployer changes or enters a primary or a sidecar only while all of them stay within the
+//!   grants, because they share namespaces.
+//! - The manager enters or pauses a task, and reads or writes a mount, only with one of the
+//!   [`proofs`].
 //!
 //! The crate has no clock, randomness or I/O.
 
@@ -32,18 +37,22 @@ mod scaling;
 pub mod user_data;
 
 pub use admission::{
-    Admission, ProxyCompiler, check_restriction, check_sidecar_group, check_stack, check_task_access, complete_admin_limits,
-    stack_host_access,
+    Admission, ProxyCompiler, check_restriction, check_sidecar_group, check_stack,
+    check_task_access, complete_admin_limits, stack_host_access,
 };
 pub use budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use client_group::ClientGroup;
 pub use credentials::{check_promotion, plan_origin, plan_suspension, users_behind};
 pub use grants::{InvalidGrant, missing_registry_grant};
 pub use names::{NameOverlap, StackNames, check_stack_names};
-pub use payloads::{check_new_payload_data, check_payload_canaries, check_version_space, payload_usage};
+pub use payloads::{
+    check_new_payload_data, check_payload_canaries, check_version_space, payload_usage,
+};
 pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName, credential_rights};
 pub use quota::{check_quota, stack_usage};
-pub use registry_logins::{check_login_scope, login_for_lookup, login_for_service, login_for_template};
+pub use registry_logins::{
+    check_login_scope, login_for_lookup, login_for_service, login_for_template,
+};
 pub use scaling::scaled_spec;
 pub use view::{REDACTED, RESTORE_FAILURE, View};

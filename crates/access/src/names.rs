@@ -1,7 +1,9 @@
-//! Decides which stack owns a name: `shop_eu_web` belongs to the stack `shop_eu` if that exists, and otherwise to `shop`.
+//! Decides which stack owns a name: `shop_eu_web` belongs to the stack `shop_eu` if that exists,
+//! and otherwise to `shop`.
 //!
-//! The name of a deployer's stack has no `_`, so only an admin creates such a *nested* stack. Case is ignored, as in the names of objects
-//! and of builds. A policy *reserves* the names of a nested stack, because its images and volumes outlast its objects.
+//! The name of a deployer's stack has no `_`, so only an admin creates such a *nested* stack. Case
+//! is ignored, as in the names of objects and of builds. A policy *reserves* the names of a nested
+//! stack, because its images and volumes outlast its objects.
 
 use crate::Denial;
 use std::{cell::OnceCell, collections::BTreeSet};
@@ -39,15 +41,21 @@ impl<'a> StackNames<'a> {
     pub(crate) fn is_of_nested_stack(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
         let template = name.split_once("{{");
-        if !has_stack_prefix(&self.stack, &name) || template.is_none() && !name[self.stack.len() + 1..].contains('_') {
+        if !has_stack_prefix(&self.stack, &name)
+            || template.is_none() && !name[self.stack.len() + 1..].contains('_')
+        {
             return false;
         }
-        let find =
-            || known_stacks(self.state).into_iter().map(str::to_ascii_lowercase).filter(|it| has_stack_prefix(&self.stack, it)).collect();
-        self.nested
-            .get_or_init(find)
-            .iter()
-            .any(|other| has_stack_prefix(other, &name) || template.is_some_and(|it| may_expand_to(it, other)))
+        let find = || {
+            known_stacks(self.state)
+                .into_iter()
+                .map(str::to_ascii_lowercase)
+                .filter(|it| has_stack_prefix(&self.stack, it))
+                .collect()
+        };
+        self.nested.get_or_init(find).iter().any(|other| {
+            has_stack_prefix(other, &name) || template.is_some_and(|it| may_expand_to(it, other))
+        })
     }
 
     /// Whether the stack may run or inspect a node's copy of the image.
@@ -60,25 +68,50 @@ impl<'a> StackNames<'a> {
     pub(crate) fn takes_nested_image(&self, grants: &Grants, image: &ImageName) -> bool {
         let repository = image.repository();
         let first = repository.split('/').next().unwrap_or_default();
-        !image.has_registry() && !grants.has(GrantKind::Image, repository) && self.is_of_nested_stack(&format!("{first}_"))
+        !image.has_registry()
+            && !grants.has(GrantKind::Image, repository)
+            && self.is_of_nested_stack(&format!("{first}_"))
     }
 
     /// Lists the volumes, the image and the aliases of a service that belong to a nested stack.
     fn nested_uses(&self, grants: &Grants, spec: &ServiceSpec) -> Vec<String> {
         let Some(container) = &spec.task_template.container_spec else { return Vec::new() };
-        let volumes = container.mounts.iter().filter(|it| it.kind == MountType::Volume && !grants.has(GrantKind::Volume, &it.source));
-        let aliases = spec.task_template.networks.iter().flat_map(|config| &config.aliases).chain([&container.hostname]);
-        let names = volumes.map(|mount| ("volume", &mount.source)).chain(aliases.map(|alias| ("alias", alias)));
-        let has_image = ImageName::parse(&container.image).is_some_and(|image| self.takes_nested_image(grants, &image));
-        let names = names.filter(|(_, name)| self.is_of_nested_stack(name)).chain(has_image.then_some(("image", &container.image)));
-        names.map(|(kind, name)| format!("the {kind} \"{:.100}\" of service {}", name.escape_debug().to_string(), spec.name)).collect()
+        let volumes = container.mounts.iter().filter(|it| {
+            it.kind == MountType::Volume && !grants.has(GrantKind::Volume, &it.source)
+        });
+        let aliases = spec
+            .task_template
+            .networks
+            .iter()
+            .flat_map(|config| &config.aliases)
+            .chain([&container.hostname]);
+        let names = volumes
+            .map(|mount| ("volume", &mount.source))
+            .chain(aliases.map(|alias| ("alias", alias)));
+        let has_image = ImageName::parse(&container.image)
+            .is_some_and(|image| self.takes_nested_image(grants, &image));
+        let names = names
+            .filter(|(_, name)| self.is_of_nested_stack(name))
+            .chain(has_image.then_some(("image", &container.image)));
+        names
+            .map(|(kind, name)| {
+                format!(
+                    "the {kind} \"{:.100}\" of service {}",
+                    name.escape_debug().to_string(),
+                    spec.name
+                )
+            })
+            .collect()
     }
 }
 
-/// Takes a name in lower case, split at its first `{{`. A slot is a number or the id of a node, so a client cannot choose its text.
+/// Takes a name in lower case, split at its first `{{`. A slot is a number or the id of a node, so
+/// a client cannot choose its text.
 fn may_expand_to((literal, action): (&str, &str), stack: &str) -> bool {
     let is_slot = action.split("}}").next().is_some_and(|field| field.trim() == ".task.slot");
-    stack.strip_prefix(literal.trim_end()).is_some_and(|rest| !is_slot || rest.starts_with(|c: char| c.is_ascii_digit()))
+    stack
+        .strip_prefix(literal.trim_end())
+        .is_some_and(|rest| !is_slot || rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 /// A stack whose names start like those of a restricted stack.
@@ -97,8 +130,12 @@ impl<'a> NameOverlap<'a> {
     }
 
     fn of(state: &'a State, other: &'a str) -> Option<Self> {
-        let first = Some(other.split('_').next()?.to_ascii_lowercase()).filter(|first| first != other)?;
-        Some(Self { restricted: state.access().policy(&first).filter(|policy| policy.restricted)?, other })
+        let first =
+            Some(other.split('_').next()?.to_ascii_lowercase()).filter(|first| first != other)?;
+        Some(Self {
+            restricted: state.access().policy(&first).filter(|policy| policy.restricted)?,
+            other,
+        })
     }
 
     /// No rule can keep the names of such stacks apart.
@@ -107,7 +144,8 @@ impl<'a> NameOverlap<'a> {
         self.other.eq_ignore_ascii_case(&self.restricted.name)
     }
 
-    /// Returns the name of the policy that would reserve the names of the other stack, unless it exists.
+    /// Returns the name of the policy that would reserve the names of the other stack, unless it
+    /// exists.
     #[must_use]
     pub fn missing_reservation(&self, state: &State) -> Option<String> {
         Some(self.other.to_ascii_lowercase()).filter(|name| state.access().policy(name).is_none())
@@ -117,10 +155,16 @@ impl<'a> NameOverlap<'a> {
     #[must_use]
     pub fn find_taken_name(&self, state: &State) -> Option<String> {
         let StackPolicy { name: stack, grants, .. } = self.restricted;
-        let names = StackNames { nested: BTreeSet::from([self.other.to_ascii_lowercase()]).into(), ..StackNames::new(state, stack) };
-        let describe = |kind: &str, name: &str| names.is_of_nested_stack(name).then(|| format!("the {kind} {name}"));
+        let names = StackNames {
+            nested: BTreeSet::from([self.other.to_ascii_lowercase()]).into(),
+            ..StackNames::new(state, stack)
+        };
+        let describe = |kind: &str, name: &str| {
+            names.is_of_nested_stack(name).then(|| format!("the {kind} {name}"))
+        };
         state.stack_objects(stack).find_map(|object| match object {
-            Object::Service(it) => describe("service", &it.current.spec.name).or_else(|| names.nested_uses(grants, &it.current.spec).pop()),
+            Object::Service(it) => describe("service", &it.current.spec.name)
+                .or_else(|| names.nested_uses(grants, &it.current.spec).pop()),
             Object::Network(it) if !it.is_removed() => describe("network", &it.spec.name),
             Object::Secret(it) => describe("secret", &it.spec.name),
             Object::Config(it) => describe("config", &it.spec.name),
@@ -129,7 +173,8 @@ impl<'a> NameOverlap<'a> {
     }
 }
 
-/// Refuses a write after which two stacks newly share names. Returns the nested stack whose names the batch must reserve.
+/// Refuses a write after which two stacks newly share names. Returns the nested stack whose names
+/// the batch must reserve.
 pub fn check_stack_names(state: &State, changes: &[Change]) -> Result<Option<String>, Denial> {
     let mut stacks = BTreeSet::new();
     for change in changes {
@@ -137,14 +182,24 @@ pub fn check_stack_names(state: &State, changes: &[Change]) -> Result<Option<Str
         if let Some(Object::StackPolicy(policy)) = new
             && policy.restricted
             && state.access().policy(&policy.name).is_none_or(|old| !old.restricted)
-            && known_stacks(state).iter().any(|other| *other != policy.name && other.eq_ignore_ascii_case(&policy.name))
+            && known_stacks(state)
+                .iter()
+                .any(|other| *other != policy.name && other.eq_ignore_ascii_case(&policy.name))
         {
             return Err(refuse_case(&policy.name));
         }
-        stacks.extend(new.cloned().or_else(|| state.get(change.key())).as_ref().and_then(Object::stack).map(str::to_owned));
+        stacks.extend(
+            new.cloned()
+                .or_else(|| state.get(change.key()))
+                .as_ref()
+                .and_then(Object::stack)
+                .map(str::to_owned),
+        );
     }
     // A request changes the objects of one stack.
-    let Some(overlap) = stacks.iter().find_map(|stack| NameOverlap::of(state, stack)) else { return Ok(None) };
+    let Some(overlap) = stacks.iter().find_map(|stack| NameOverlap::of(state, stack)) else {
+        return Ok(None);
+    };
     let NameOverlap { restricted, other } = overlap;
     let reservation = overlap.missing_reservation(state);
     if state.stack_objects(other).next().is_some() || known_stacks(state).contains(other) {
@@ -164,13 +219,24 @@ pub fn check_stack_names(state: &State, changes: &[Change]) -> Result<Option<Str
 }
 
 fn refuse_case(stack: &str) -> Denial {
-    Denial(format!("the name of stack {stack} differs only in case from another, so a deployer would get the names of both; rename one"))
+    Denial(format!(
+        "the name of stack {stack} differs only in case from another, so a deployer would get the names of both; rename one"
+    ))
 }
 
 /// Returns the stacks that have an object, a policy or a recorded volume.
 fn known_stacks(state: &State) -> BTreeSet<&str> {
-    let labels = state.services().map(|it| &it.current.spec.labels).chain(state.networks().map(|it| &it.spec.labels));
-    let labels = labels.chain(state.secrets().map(|it| &it.spec.labels)).chain(state.configs().map(|it| &it.spec.labels));
+    let labels = state
+        .services()
+        .map(|it| &it.current.spec.labels)
+        .chain(state.networks().map(|it| &it.spec.labels));
+    let labels = labels
+        .chain(state.secrets().map(|it| &it.spec.labels))
+        .chain(state.configs().map(|it| &it.spec.labels));
     let policies = state.access().policies().map(|policy| policy.name.as_str());
-    labels.filter_map(stack_of).chain(policies).chain(state.volumes().iter().map(|volume| volume.stack.as_str())).collect()
+    labels
+        .filter_map(stack_of)
+        .chain(policies)
+        .chain(state.volumes().iter().map(|volume| volume.stack.as_str()))
+        .collect()
 }

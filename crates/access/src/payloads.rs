@@ -1,4 +1,5 @@
-//! Decides whether a client may change the data of a secret or config, and lists the versions that the visible services run.
+//! Decides whether a client may change the data of a secret or config, and lists the versions that
+//! the visible services run.
 
 use crate::{
     Admission, Denial, View,
@@ -13,15 +14,19 @@ use swarm_types::{
     deploy::{PayloadUsage, ServicePhase},
 };
 
-/// Bounds the versions that a deployer's stack keeps beside the current ones. The quota omits them, so a full stack can change a password.
+/// Bounds the versions that a deployer's stack keeps beside the current ones. The quota omits them,
+/// so a full stack can change a password.
 const STORED_BYTES_MAX: usize = 128 << 20;
 
-/// Checks that the client could deploy every service that uses the secret or config, because new data changes what that service does.
+/// Checks that the client could deploy every service that uses the secret or config, because new
+/// data changes what that service does.
 ///
 /// This only refuses early. [`user_data`](crate::user_data) checks each later use.
 pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> {
     let View { state, principal } = view;
-    let Some(payload) = state.payload(id).filter(|_| !principal.is_cluster_admin()) else { return Ok(()) };
+    let Some(payload) = state.payload(id).filter(|_| !principal.is_cluster_admin()) else {
+        return Ok(());
+    };
     Admission::of(view, &payload.labels, None)?;
     let refuse = |user: &str, reason: &str| {
         let name = &payload.name;
@@ -30,12 +35,20 @@ pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> 
         ))
     };
     let uses = |spec: &ServiceSpec| spec.task_template.payload_ids().any(|used| used == id);
-    for spec in state.services().flat_map(|service| possible_specs(service)).chain(waiting_specs(state)).filter(|spec| uses(spec)) {
+    for spec in state
+        .services()
+        .flat_map(|service| possible_specs(service))
+        .chain(waiting_specs(state))
+        .filter(|spec| uses(spec))
+    {
         if Admission::of(view, &spec.labels, None).is_err() {
             return Err(refuse("a service outside its stacks", ""));
         }
         if let Some(excess) = describe_excess(state, &principal.name.to_string(), spec) {
-            return Err(refuse(&format!("service {}, which it may not deploy,", spec.name), &format!(": {excess}")));
+            return Err(refuse(
+                &format!("service {}, which it may not deploy,", spec.name),
+                &format!(": {excess}"),
+            ));
         }
     }
     Ok(())
@@ -43,7 +56,10 @@ pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> 
 
 /// Checks that the quota has room for each canary that a further version would start.
 pub fn check_payload_canaries(View { state, .. }: &View, id: PayloadId) -> Result<(), Denial> {
-    let follows = |spec: &ServiceSpec| !spec.labels.contains_key(PIN_LABEL) && spec.task_template.payload_ids().any(|used| used == id);
+    let follows = |spec: &ServiceSpec| {
+        !spec.labels.contains_key(PIN_LABEL)
+            && spec.task_template.payload_ids().any(|used| used == id)
+    };
     state.services().filter(|service| follows(&service.current.spec)).try_for_each(|service| {
         let mut versions = service.current.payload_versions.clone();
         versions.insert(id.to_string(), u64::MAX);
@@ -53,25 +69,36 @@ pub fn check_payload_canaries(View { state, .. }: &View, id: PayloadId) -> Resul
 
 /// Returns the specs that the running deployments have yet to write.
 fn waiting_specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
-    let running = state.stacks().iter().map(|stack| &stack.deployment).filter(|deployment| !deployment.outcome.is_final());
+    let running = state
+        .stacks()
+        .iter()
+        .map(|stack| &stack.deployment)
+        .filter(|deployment| !deployment.outcome.is_final());
     running.flat_map(move |deployment| {
         let waiting = deployment.steps.iter().filter(|step| step.phase == ServicePhase::Waiting);
-        waiting.filter_map(move |step| Some(&*state.stacks().revision(deployment.target)?.service(&step.name)?.spec))
+        waiting.filter_map(move |step| {
+            Some(&*state.stacks().revision(deployment.target)?.service(&step.name)?.spec)
+        })
     })
 }
 
 /// A running update or a canary may return to the previous spec by itself.
 fn possible_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
-    let previous = service.previous.iter().filter(|_| service.rollout.is_some() || service.canary.is_some());
+    let previous =
+        service.previous.iter().filter(|_| service.rollout.is_some() || service.canary.is_some());
     previous.chain([&service.current]).map(|stored| &*stored.spec)
 }
 
 /// Checks that the stack of a secret or config may keep another version.
 pub fn check_version_space(View { state, principal }: &View, id: PayloadId) -> Result<(), Denial> {
     let stack_of_payload = |id| stack_of(&state.payload(id)?.labels);
-    let Some(stack) = stack_of_payload(id).filter(|_| !principal.is_cluster_admin()) else { return Ok(()) };
+    let Some(stack) = stack_of_payload(id).filter(|_| !principal.is_cluster_admin()) else {
+        return Ok(());
+    };
     let sizes = state.payload_versions().map(|stored| match &stored.content {
-        VersionContent::Stored(data) if stack_of_payload(stored.id.payload) == Some(stack) => data.bytes().len(),
+        VersionContent::Stored(data) if stack_of_payload(stored.id.payload) == Some(stack) => {
+            data.bytes().len()
+        }
         _ => 0,
     });
     if sizes.sum::<usize>() < STORED_BYTES_MAX {
@@ -83,18 +110,32 @@ pub fn check_version_space(View { state, principal }: &View, id: PayloadId) -> R
     )))
 }
 
-/// Lists the visible secrets or configs that a visible service uses, or whose data has changed. All others are at version 1.
+/// Lists the visible secrets or configs that a visible service uses, or whose data has changed. All
+/// others are at version 1.
 #[must_use]
 pub fn payload_usage(view: &View, kind: GrantKind) -> Vec<PayloadUsage> {
     let state = &view.state;
-    let mut users: BTreeMap<PayloadId, BTreeMap<String, Vec<u64>>> =
-        state.payload_versions().filter(|stored| stored.id.number > 1).map(|stored| (stored.id.payload, BTreeMap::new())).collect();
+    let mut users: BTreeMap<PayloadId, BTreeMap<String, Vec<u64>>> = state
+        .payload_versions()
+        .filter(|stored| stored.id.number > 1)
+        .map(|stored| (stored.id.payload, BTreeMap::new()))
+        .collect();
     for service in view.services() {
-        let live = state.tasks_of_service(service.id).filter(|task| is_desired(task) && !task.status.state.is_terminal());
-        let templates: BTreeSet<_> = live.map(|task| task.spec).chain([service.current.template]).collect();
+        let live = state
+            .tasks_of_service(service.id)
+            .filter(|task| is_desired(task) && !task.status.state.is_terminal());
+        let templates: BTreeSet<_> =
+            live.map(|task| task.spec).chain([service.current.template]).collect();
         let templates = templates.into_iter().filter_map(|id| state.spec(id));
-        for id in BTreeSet::from_iter(templates.flat_map(|spec| spec.template.payloads(&spec.payload_versions))) {
-            users.entry(id.payload).or_default().entry(service.current.spec.name.clone()).or_default().push(id.number);
+        for id in BTreeSet::from_iter(
+            templates.flat_map(|spec| spec.template.payloads(&spec.payload_versions)),
+        ) {
+            users
+                .entry(id.payload)
+                .or_default()
+                .entry(service.current.spec.name.clone())
+                .or_default()
+                .push(id.number);
         }
     }
     users.retain(|&id, _| {
@@ -103,6 +144,10 @@ pub fn payload_usage(view: &View, kind: GrantKind) -> Vec<PayloadUsage> {
     });
     users
         .into_iter()
-        .map(|(id, services)| PayloadUsage { id: id.to_string(), current: state.current_payload_version(id), services })
+        .map(|(id, services)| PayloadUsage {
+            id: id.to_string(),
+            current: state.current_payload_version(id),
+            services,
+        })
         .collect()
 }

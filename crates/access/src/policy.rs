@@ -13,12 +13,15 @@ use swarm_types::{
     validate::{CPU_NANOS_MIN, MEMORY_BYTES_MIN},
 };
 
-/// Limits the grants and the constraints of a stack together, because a write under a quota stores the whole policy.
+/// Limits the grants and the constraints of a stack together, because a write under a quota stores
+/// the whole policy.
 const ENTRIES_MAX: usize = 1000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
-    #[error("a stack with grants or a quota needs a name of up to 63 lower-case letters, digits, `-`, `_` and `.`")]
+    #[error(
+        "a stack with grants or a quota needs a name of up to 63 lower-case letters, digits, `-`, `_` and `.`"
+    )]
     Name,
     #[error(transparent)]
     Grant(#[from] InvalidGrant),
@@ -35,24 +38,45 @@ pub enum PolicyError {
     DefaultLimit,
     #[error("a stack has at most {ENTRIES_MAX} grants and constraints")]
     TooLarge,
-    #[error("user {user} may deploy stack {stack}; first run `swarm user update {user} --stack-rm {stack}` or `swarm user rm {user}`")]
+    #[error(
+        "user {user} may deploy stack {stack}; first run `swarm user update {user} --stack-rm {stack}` or `swarm user rm {user}`"
+    )]
     HasDeployer { stack: String, user: String },
 }
 
-/// Changes `policy`, and returns the warnings for the admin. The result for a new bind depends on all policies in `state`.
-pub fn update_policy(state: &State, policy: &mut StackPolicy, update: &StackPolicyUpdate) -> Result<Vec<String>, PolicyError> {
-    let StackPolicyUpdate { grant, revoke, quota, unlimited, default_limits, add_constraints, remove_constraints } = update;
+/// Changes `policy`, and returns the warnings for the admin. The result for a new bind depends on
+/// all policies in `state`.
+pub fn update_policy(
+    state: &State,
+    policy: &mut StackPolicy,
+    update: &StackPolicyUpdate,
+) -> Result<Vec<String>, PolicyError> {
+    let StackPolicyUpdate {
+        grant,
+        revoke,
+        quota,
+        unlimited,
+        default_limits,
+        add_constraints,
+        remove_constraints,
+    } = update;
     if !is_stack_name(&policy.name) {
         return Err(PolicyError::Name);
     }
     // A typing error in a revocation must not look like a success.
     for grant in &revoke.0 {
         if !policy.grants.0.remove(&normalize_grant(grant)?) {
-            return Err(PolicyError::Absent { stack: policy.name.clone(), entry: format!("the grant {grant}") });
+            return Err(PolicyError::Absent {
+                stack: policy.name.clone(),
+                entry: format!("the grant {grant}"),
+            });
         }
     }
     if let Some(absent) = remove_constraints.iter().find(|text| !policy.constraints.remove(*text)) {
-        return Err(PolicyError::Absent { stack: policy.name.clone(), entry: format!("the constraint {absent}") });
+        return Err(PolicyError::Absent {
+            stack: policy.name.clone(),
+            entry: format!("the constraint {absent}"),
+        });
     }
     add_constraints.iter().try_for_each(|text| Constraint::parse(text).map(drop))?;
     policy.constraints.extend(add_constraints.iter().cloned());
@@ -81,7 +105,8 @@ pub fn update_policy(state: &State, policy: &mut StackPolicy, update: &StackPoli
             return Err(PolicyError::DefaultLimit);
         }
     }
-    let mut warnings: Vec<_> = added.0.iter().filter_map(|grant| warn_of_grant(state, &policy.name, grant)).collect();
+    let mut warnings: Vec<_> =
+        added.0.iter().filter_map(|grant| warn_of_grant(state, &policy.name, grant)).collect();
     for (resource, used) in stack_usage(state, &policy.name, Some(policy)) {
         if quota.get(&resource).is_some_and(|limit| used > *limit) {
             warnings.push(format!(
@@ -94,7 +119,10 @@ pub fn update_policy(state: &State, policy: &mut StackPolicy, update: &StackPoli
     if let Some(limit) = quota.get(&QuotaResource::BackupBytes)
         && share_of(state, &policy.name).used_bytes >= *limit
     {
-        warnings.push(format!("the backups of stack {} already fill this quota, so its next backups fail", policy.name));
+        warnings.push(format!(
+            "the backups of stack {} already fill this quota, so its next backups fail",
+            policy.name
+        ));
     }
     Ok(warnings)
 }
@@ -103,13 +131,24 @@ fn binds(grants: &Grants) -> impl Iterator<Item = Bind> {
     grants.values(GrantKind::Bind).filter_map(Bind::parse)
 }
 
-/// A node checks a path for symbolic links before the engine mounts it. A task that writes to a parent could swap it in between.
+/// A node checks a path for symbolic links before the engine mounts it. A task that writes to a
+/// parent could swap it in between.
 fn check_nesting(state: &State, policy: &StackPolicy, new: &Bind) -> Result<(), PolicyError> {
-    let others = state.access().policies().map(|other| &**other).filter(|other| other.name != policy.name);
-    for (owner, old) in others.chain([policy]).flat_map(|owner| binds(&owner.grants).map(move |bind| (owner, bind))) {
+    let others =
+        state.access().policies().map(|other| &**other).filter(|other| other.name != policy.name);
+    for (owner, old) in
+        others.chain([policy]).flat_map(|owner| binds(&owner.grants).map(move |bind| (owner, bind)))
+    {
         for (inner, outer, writer) in [(new, &old, owner), (&old, new, policy)] {
-            if outer.is_writable && inner.path != outer.path && Path::new(&inner.path).starts_with(&outer.path) {
-                return Err(PolicyError::NestedBind { inner: inner.path.clone(), outer: outer.path.clone(), writer: writer.name.clone() });
+            if outer.is_writable
+                && inner.path != outer.path
+                && Path::new(&inner.path).starts_with(&outer.path)
+            {
+                return Err(PolicyError::NestedBind {
+                    inner: inner.path.clone(),
+                    outer: outer.path.clone(),
+                    writer: writer.name.clone(),
+                });
             }
         }
     }
@@ -119,13 +158,26 @@ fn check_nesting(state: &State, policy: &StackPolicy, new: &Bind) -> Result<(), 
 fn warn_of_grant(state: &State, stack: &str, grant: &Grant) -> Option<String> {
     let effect = match (grant.kind, grant.value.as_str()) {
         _ if equals_root(grant) => "can become root on a host".to_owned(),
-        (GrantKind::Api, "operator:cluster" | "deployer:cluster") => "can enter the tasks of all stacks".to_owned(),
-        (GrantKind::Capability, "NET_RAW" | "NET_ADMIN") => "can forge the packets of other stacks on a shared network".to_owned(),
+        (GrantKind::Api, "operator:cluster" | "deployer:cluster") => {
+            "can enter the tasks of all stacks".to_owned()
+        }
+        (GrantKind::Capability, "NET_RAW" | "NET_ADMIN") => {
+            "can forge the packets of other stacks on a shared network".to_owned()
+        }
         (GrantKind::Host, host) => {
             let new = Grants([grant.clone()].into());
-            let overlaps = |old: &Grants| is_host_granted(old, host) || old.values(GrantKind::Host).any(|old| is_host_granted(&new, old));
-            let other = state.access().policies().find(|other| other.name != stack && overlaps(&other.grants))?;
-            format!("shares a host with stack {}, and each can take the requests of the other", other.name)
+            let overlaps = |old: &Grants| {
+                is_host_granted(old, host)
+                    || old.values(GrantKind::Host).any(|old| is_host_granted(&new, old))
+            };
+            let other = state
+                .access()
+                .policies()
+                .find(|other| other.name != stack && overlaps(&other.grants))?;
+            format!(
+                "shares a host with stack {}, and each can take the requests of the other",
+                other.name
+            )
         }
         _ => return None,
     };
@@ -135,16 +187,38 @@ fn warn_of_grant(state: &State, stack: &str, grant: &Grant) -> Option<String> {
 /// Writes an update as the flags of `swarm stack grant`, `revoke` and `quota`.
 #[must_use]
 pub fn describe_update(update: &StackPolicyUpdate) -> String {
-    let StackPolicyUpdate { grant, revoke, quota, unlimited, default_limits, add_constraints, remove_constraints } = update;
-    let mut limits: Vec<_> = quota.iter().map(|(resource, limit)| format!("--{resource} {}", format_amount(*resource, *limit))).collect();
+    let StackPolicyUpdate {
+        grant,
+        revoke,
+        quota,
+        unlimited,
+        default_limits,
+        add_constraints,
+        remove_constraints,
+    } = update;
+    let mut limits: Vec<_> = quota
+        .iter()
+        .map(|(resource, limit)| format!("--{resource} {}", format_amount(*resource, *limit)))
+        .collect();
     limits.extend(unlimited.iter().map(|resource| format!("--{resource} unlimited")));
-    for (resource, limit) in [(QuotaResource::Cpu, default_limits.nano_cpus), (QuotaResource::Memory, default_limits.memory_bytes)] {
-        limits.extend(limit.map(|limit| format!("--default-{resource} {}", format_amount(resource, limit))));
+    for (resource, limit) in [
+        (QuotaResource::Cpu, default_limits.nano_cpus),
+        (QuotaResource::Memory, default_limits.memory_bytes),
+    ] {
+        limits.extend(
+            limit.map(|limit| format!("--default-{resource} {}", format_amount(resource, limit))),
+        );
     }
     limits.extend(default_limits.pids.map(|pids| format!("--default-pids {pids}")));
     limits.extend(add_constraints.iter().map(|text| format!("--constraint-add {text}")));
     limits.extend(remove_constraints.iter().map(|text| format!("--constraint-rm {text}")));
-    let [grant, revoke] = [grant, revoke].map(|grants| grants.0.iter().map(Grant::to_string).collect());
-    let commands = [("grant", grant), ("revoke", revoke), ("quota", limits)].into_iter().filter(|(_, flags)| !flags.is_empty());
-    commands.map(|(verb, flags)| format!("{verb} {}", flags.join(" "))).collect::<Vec<_>>().join(", ")
+    let [grant, revoke] =
+        [grant, revoke].map(|grants| grants.0.iter().map(Grant::to_string).collect());
+    let commands = [("grant", grant), ("revoke", revoke), ("quota", limits)]
+        .into_iter()
+        .filter(|(_, flags)| !flags.is_empty());
+    commands
+        .map(|(verb, flags)| format!("{verb} {}", flags.join(" ")))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

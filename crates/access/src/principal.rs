@@ -5,7 +5,9 @@ use swarm_protocol::Subject;
 use swarm_state::{BrowserSession, SessionIssuer, SessionStage, State};
 use swarm_types::{
     TaskId, TaskState, Timestamp,
-    access::{API_LABEL, CLUSTER_ADMIN_WARNING, Credential, Right, Rights, ServiceAccount, User, UserRole},
+    access::{
+        API_LABEL, CLUSTER_ADMIN_WARNING, Credential, Right, Rights, ServiceAccount, User, UserRole,
+    },
 };
 
 /// A client with its rights in one state.
@@ -30,11 +32,17 @@ pub enum PrincipalName {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCredential {
-    #[error("this port needs a client certificate or a token; an admin issues one with `swarm user create`")]
+    #[error(
+        "this port needs a client certificate or a token; an admin issues one with `swarm user create`"
+    )]
     Missing,
-    #[error("the credential is unknown or revoked; an admin issues one with `swarm user create` or `swarm user rotate`")]
+    #[error(
+        "the credential is unknown or revoked; an admin issues one with `swarm user create` or `swarm user rotate`"
+    )]
     Unknown,
-    #[error("the credential of user {user} expired at {at}; an admin issues a new one with `swarm user rotate {user}`")]
+    #[error(
+        "the credential of user {user} expired at {at}; an admin issues a new one with `swarm user rotate {user}`"
+    )]
     Expired { user: String, at: Timestamp },
     #[error(
         "the credential of user {user} has ended with the rights of its issuer {issuer}; \
@@ -54,8 +62,8 @@ pub enum InvalidCredential {
     LoginLink,
 }
 
-/// A refusal for the client and for the audit log. It names the right or the field, and the command that grants it. It never has the value
-/// of an environment variable.
+/// A refusal for the client and for the audit log. It names the right or the field, and the command
+/// that grants it. It never has the value of an environment variable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Denial(pub String);
@@ -64,11 +72,19 @@ impl Principal {
     /// Returns the client of a local socket, which may do everything.
     #[must_use]
     pub fn local() -> Self {
-        Self { name: PrincipalName::Local, rights: Rights { role: UserRole::Admin, cluster: true, ..Rights::default() }, is_limited: false }
+        Self {
+            name: PrincipalName::Local,
+            rights: Rights { role: UserRole::Admin, cluster: true, ..Rights::default() },
+            is_limited: false,
+        }
     }
 
     pub(crate) fn deployer(name: &str, stack: &str) -> Self {
-        let rights = Rights { role: UserRole::Deployer, stacks: [stack.to_owned()].into(), ..Rights::default() };
+        let rights = Rights {
+            role: UserRole::Deployer,
+            stacks: [stack.to_owned()].into(),
+            ..Rights::default()
+        };
         Self { name: PrincipalName::User(name.to_owned()), rights, is_limited: false }
     }
 
@@ -85,42 +101,73 @@ impl Principal {
             Subject::Anonymous => Err(InvalidCredential::Missing),
             Subject::Task(id) => Self::of_task(state, id).ok_or(InvalidCredential::ServiceAccount),
             Subject::Browser(id) => {
-                let session = state.access().session(id).filter(|session| session.stage == SessionStage::LoggedIn);
-                session.and_then(|session| Self::of_session(state, session, now)).ok_or(InvalidCredential::Session)
+                let session = state
+                    .access()
+                    .session(id)
+                    .filter(|session| session.stage == SessionStage::LoggedIn);
+                session
+                    .and_then(|session| Self::of_session(state, session, now))
+                    .ok_or(InvalidCredential::Session)
             }
             Subject::User(user, credential) => {
                 let user = &state.access().user(user).ok_or(InvalidCredential::Unknown)?.api;
-                let credential = user.credentials.iter().find(|stored| stored.id == credential).ok_or(InvalidCredential::Unknown)?;
+                let credential = user
+                    .credentials
+                    .iter()
+                    .find(|stored| stored.id == credential)
+                    .ok_or(InvalidCredential::Unknown)?;
                 if credential.expires_at <= now {
-                    return Err(InvalidCredential::Expired { user: user.name.clone(), at: credential.expires_at });
+                    return Err(InvalidCredential::Expired {
+                        user: user.name.clone(),
+                        at: credential.expires_at,
+                    });
                 }
                 let rights = credential_rights(state, user, credential)?;
-                Ok(Self { name: PrincipalName::User(user.name.clone()), is_limited: rights != user.rights, rights })
+                Ok(Self {
+                    name: PrincipalName::User(user.name.clone()),
+                    is_limited: rights != user.rights,
+                    rights,
+                })
             }
         }
     }
 
-    /// Returns `None` if the link or the session has ended. It lasts only while its issuer could request it again.
+    /// Returns `None` if the link or the session has ended. It lasts only while its issuer could
+    /// request it again.
     #[must_use]
     pub fn of_session(state: &State, session: &BrowserSession, now: Timestamp) -> Option<Self> {
         let own = match session.user {
-            Some((user, credential)) => Self::of(state, Subject::User(user, credential), now).ok()?,
+            Some((user, credential)) => {
+                Self::of(state, Subject::User(user, credential), now).ok()?
+            }
             None => Self { name: PrincipalName::LocalBrowser, ..Self::local() },
         };
         let issuer = Self::of(state, session_issuer(session), now).ok()?;
-        let may_issue = issuer == own || (issuer.rights.has(Right::Users) && issuer.rights.includes(&own.rights));
+        let may_issue = issuer == own
+            || (issuer.rights.has(Right::Users) && issuer.rights.includes(&own.rights));
         (may_issue && now < session.expires_at).then_some(own)
     }
 
-    /// A task loses rights with its service. It never gains any, because a user may have entered it under the earlier ones.
+    /// A task loses rights with its service. It never gains any, because a user may have entered it
+    /// under the earlier ones.
     fn of_task(state: &State, id: TaskId) -> Option<Self> {
         // The desired state counts too, because a node may never report the end of a task.
-        let task = state.task(id).filter(|task| task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete)?;
+        let task = state.task(id).filter(|task| {
+            task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete
+        })?;
         let service = &state.service(task.service_id?)?.current.spec;
         let at_start = ServiceAccount::rights(&state.spec(task.spec)?.service_labels)?;
         let current = ServiceAccount::rights(&service.labels)?;
-        let rights = if current.includes(&at_start) { at_start } else { Some(current).filter(|current| at_start.includes(current))? };
-        Some(Self { name: PrincipalName::ServiceAccount(service.name.clone()), rights, is_limited: false })
+        let rights = if current.includes(&at_start) {
+            at_start
+        } else {
+            Some(current).filter(|current| at_start.includes(current))?
+        };
+        Some(Self {
+            name: PrincipalName::ServiceAccount(service.name.clone()),
+            rights,
+            is_limited: false,
+        })
     }
 
     /// Whether admission lets every spec of this client pass.
@@ -136,7 +183,9 @@ impl Principal {
         let role = right.role();
         let advice = match &self.name {
             PrincipalName::ServiceAccount(_) if role == UserRole::Admin => {
-                return Err(Denial(format!("{self} lacks the right '{right}', which no service account can have")));
+                return Err(Denial(format!(
+                    "{self} lacks the right '{right}', which no service account can have"
+                )));
             }
             PrincipalName::ServiceAccount(service) => {
                 format!(
@@ -149,7 +198,9 @@ impl Principal {
                     "{self} lacks the right '{right}'; an admin issues a new credential with `swarm user rotate {user}`"
                 )));
             }
-            user if Right::OPTIONAL.contains(&right) => format!("`swarm user update {user} --allow-add {right}`"),
+            user if Right::OPTIONAL.contains(&right) => {
+                format!("`swarm user update {user} --allow-add {right}`")
+            }
             _ => self.advise_role(role, right == Right::Cluster),
         };
         Err(Denial(format!("{self} lacks the right '{right}'; an admin grants it with {advice}")))
@@ -157,25 +208,40 @@ impl Principal {
 
     /// Returns the command that gives this user a role, and says if the result is root.
     pub(crate) fn advise_role(&self, role: UserRole, adds_cluster: bool) -> String {
-        let command = format!("`swarm user update {} --role {role}{}`", self.name, if adds_cluster { " --cluster" } else { "" });
+        let command = format!(
+            "`swarm user update {} --role {role}{}`",
+            self.name,
+            if adds_cluster { " --cluster" } else { "" }
+        );
         let is_root = role == UserRole::Admin && (adds_cluster || self.rights.cluster);
         if is_root { format!("{command}, but {CLUSTER_ADMIN_WARNING}") } else { command }
     }
 }
 
 /// Returns the rights that the user and all issuers of its credential have now. Ignores the expiry.
-pub fn credential_rights(state: &State, user: &User, credential: &Credential) -> Result<Rights, InvalidCredential> {
+pub fn credential_rights(
+    state: &State,
+    user: &User,
+    credential: &Credential,
+) -> Result<Rights, InvalidCredential> {
     if credential.suspended {
         return Err(InvalidCredential::Suspended(user.name.clone()));
     }
     credential.origin.issuers.iter().try_fold(user.rights.clone(), |rights, issuer| {
         let issuing_user = state.access().user(issuer.id).map(|issuer| &issuer.api);
-        if issuing_user.is_some_and(|issuer| issuer.credentials.iter().any(|credential| credential.suspended)) {
+        if issuing_user
+            .is_some_and(|issuer| issuer.credentials.iter().any(|credential| credential.suspended))
+        {
             return Err(InvalidCredential::Suspended(issuer.name.clone()));
         }
         let limit = issuing_user.map(|issuer| &issuer.rights);
-        let shared = limit.and_then(|limit| if limit.includes(&rights) { Some(rights) } else { rights.intersect(limit) });
-        shared.ok_or_else(|| InvalidCredential::Issuer { user: user.name.clone(), issuer: issuer.name.clone() })
+        let shared = limit.and_then(|limit| {
+            if limit.includes(&rights) { Some(rights) } else { rights.intersect(limit) }
+        });
+        shared.ok_or_else(|| InvalidCredential::Issuer {
+            user: user.name.clone(),
+            issuer: issuer.name.clone(),
+        })
     })
 }
 
@@ -192,7 +258,9 @@ impl fmt::Display for Principal {
         match &self.name {
             PrincipalName::Local => f.write_str("the local client"),
             PrincipalName::LocalBrowser => f.write_str("the browser of a local client"),
-            PrincipalName::User(name) if self.is_limited => write!(f, "user {name} (limited by the issuer of this credential)"),
+            PrincipalName::User(name) if self.is_limited => {
+                write!(f, "user {name} (limited by the issuer of this credential)")
+            }
             PrincipalName::User(name) => write!(f, "user {name}"),
             PrincipalName::ServiceAccount(name) => write!(f, "the service account of {name}"),
         }

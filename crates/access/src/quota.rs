@@ -1,5 +1,5 @@
-//! Counts what the specs of a stack use, and compares it with the quota. The extra tasks of an update are free, except for those of a
-//! canary.
+//! Counts what the specs of a stack use, and compares it with the quota. The extra tasks of an
+//! update are free, except for those of a canary.
 
 use crate::{
     Denial, View,
@@ -18,8 +18,8 @@ use swarm_types::{
     sidecar::{SIDECAR_LABEL, primary_name},
 };
 
-/// The limits for a client that is no admin of the cluster, where the stack has no quota. They protect the memory of the managers, and the
-/// pools of ports and addresses.
+/// The limits for a client that is no admin of the cluster, where the stack has no quota. They
+/// protect the memory of the managers, and the pools of ports and addresses.
 const CEILINGS: [(QuotaResource, u64); 5] = [
     (QuotaResource::Replicas, COUNT_CEILING),
     (QuotaResource::Ports, 1000),
@@ -29,7 +29,8 @@ const CEILINGS: [(QuotaResource, u64); 5] = [
 ];
 pub(crate) const COUNT_CEILING: u64 = 1000;
 pub(crate) const NETWORKS_CEILING: u64 = 100;
-/// The planner resolves all rules between services after a change of one, and each name may imply dozens of rules.
+/// The planner resolves all rules between services after a change of one, and each name may imply
+/// dozens of rules.
 const AFFINITY_NAMES_CEILING: usize = 256;
 
 /// Has an entry for every resource that specs take.
@@ -38,11 +39,17 @@ pub fn stack_usage(state: &State, stack: &str, policy: Option<&StackPolicy>) -> 
     sum_amounts(state.stack_objects(stack).map(|object| stored_usage(state, policy, &object)))
 }
 
-/// Checks the new or changed objects of one batch for the policy's stack. Only a resource of which one of them takes more can refuse them.
-/// For that resource, each other object counts as it is in `others`.
+/// Checks the new or changed objects of one batch for the policy's stack. Only a resource of which
+/// one of them takes more can refuse them. For that resource, each other object counts as it is in
+/// `others`.
 ///
 /// Returns whether the batch must renew the policy, so that two such batches conflict.
-pub fn check_quota(View { state, principal }: &View, others: &State, policy: &StackPolicy, written: &[&Object]) -> Result<bool, Denial> {
+pub fn check_quota(
+    View { state, principal }: &View,
+    others: &State,
+    policy: &StackPolicy,
+    written: &[&Object],
+) -> Result<bool, Denial> {
     let stack = policy.name.as_str();
     let mut limits = Amounts::new();
     if !principal.is_cluster_admin() {
@@ -54,20 +61,33 @@ pub fn check_quota(View { state, principal }: &View, others: &State, policy: &St
     let mut grown = BTreeMap::new();
     let mut steps = Vec::new();
     let sidecars = scaled_sidecars(state, written);
-    for new in written.iter().copied().filter(|object| !sidecars.contains_key(&object.key())).chain(sidecars.values()) {
+    for new in written
+        .iter()
+        .copied()
+        .filter(|object| !sidecars.contains_key(&object.key()))
+        .chain(sidecars.values())
+    {
         let old = replaced_object(state, new);
         // Old tasks earn no credit here, or each stalled update could take more than the last.
         let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
         let mut amounts = object_usage(state, Some(policy), new);
-        if let Some(spec) = new.as_service().and_then(|new| autoscaled_rollback_target(state, new)) {
+        if let Some(spec) = new.as_service().and_then(|new| autoscaled_rollback_target(state, new))
+        {
             raise_amounts(&mut amounts, spec_usage(state, Some(policy), &spec));
         }
-        amounts.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
+        amounts
+            .retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
         if let Some((old, new)) = old.as_ref().and_then(Object::as_service).zip(new.as_service()) {
-            let growth = growth_beside_old_tasks(state, policy, old, new).filter(|(resource, amount)| *amount > before[resource]);
+            let growth = growth_beside_old_tasks(state, policy, old, new)
+                .filter(|(resource, amount)| *amount > before[resource]);
             raise_amounts(&mut amounts, growth.collect());
         }
-        steps.push(amounts.iter().map(|(resource, amount)| (*resource, amount - before[resource])).collect());
+        steps.push(
+            amounts
+                .iter()
+                .map(|(resource, amount)| (*resource, amount - before[resource]))
+                .collect(),
+        );
         grown.insert(new.key(), amounts);
     }
     let mut steps = sum_amounts(steps.into_iter());
@@ -75,33 +95,52 @@ pub fn check_quota(View { state, principal }: &View, others: &State, policy: &St
     if steps.is_empty() {
         return Ok(false);
     }
-    let mut usage: BTreeMap<_, _> =
-        others.stack_objects(stack).map(|other| (other.key(), stored_usage(others, Some(policy), &other))).collect();
+    let mut usage: BTreeMap<_, _> = others
+        .stack_objects(stack)
+        .map(|other| (other.key(), stored_usage(others, Some(policy), &other)))
+        .collect();
     grown.into_iter().for_each(|(key, amounts)| usage.entry(key).or_default().extend(amounts));
-    let totals = sum_amounts(usage.into_values()).into_iter().filter(|(resource, _)| steps.contains_key(resource));
+    let totals = sum_amounts(usage.into_values())
+        .into_iter()
+        .filter(|(resource, _)| steps.contains_key(resource));
     let describe = |(resource, total)| {
-        let [limit, total] = [limits[&resource], total].map(|amount| format_amount(resource, amount));
-        (format!("{resource} {limit}, and this change needs {total}"), format!(" --{resource} {total}"))
+        let [limit, total] =
+            [limits[&resource], total].map(|amount| format_amount(resource, amount));
+        (
+            format!("{resource} {limit}, and this change needs {total}"),
+            format!(" --{resource} {total}"),
+        )
     };
-    let (excesses, flags): (Vec<_>, String) = totals.filter(|(resource, total)| *total > limits[resource]).map(describe).unzip();
+    let (excesses, flags): (Vec<_>, String) =
+        totals.filter(|(resource, total)| *total > limits[resource]).map(describe).unzip();
     if !excesses.is_empty() {
         return Err(refuse(stack, &excesses.join("; it allows "), &flags));
     }
     // A ceiling need not be exact, so steps of up to one percent do not wait for each other.
-    Ok(steps.iter().any(|(resource, step)| policy.quota.contains_key(resource) || *step > limits[resource] / 100))
+    Ok(steps.iter().any(|(resource, step)| {
+        policy.quota.contains_key(resource) || *step > limits[resource] / 100
+    }))
 }
 
-/// Returns the sidecars of the written primaries, as plain services with the count that the batch gives them.
+/// Returns the sidecars of the written primaries, as plain services with the count that the batch
+/// gives them.
 fn scaled_sidecars(state: &State, written: &[&Object]) -> BTreeMap<Key, Object> {
     let services = || written.iter().filter_map(|object| object.as_service());
-    let new = Vec::from_iter(services().filter_map(|service| Some((primary_name(&service.current.spec.labels)?, service))));
+    let new = Vec::from_iter(
+        services()
+            .filter_map(|service| Some((primary_name(&service.current.spec.labels)?, service))),
+    );
     let mut scaled = BTreeMap::new();
     for primary in services() {
-        let new = new.iter().filter(|(name, _)| *name == primary.current.spec.name).map(|(_, sidecar)| *sidecar);
+        let new = new
+            .iter()
+            .filter(|(name, _)| *name == primary.current.spec.name)
+            .map(|(_, sidecar)| *sidecar);
         for mut sidecar in state.sidecars_of(&primary.current.spec).chain(new).cloned() {
             let spec = Arc::make_mut(&mut Arc::make_mut(&mut sidecar).current.spec);
             spec.labels.remove(SIDECAR_LABEL);
-            spec.mode.replicated.get_or_insert_default().replicas = Some(service_usage(state, None, primary)[&QuotaResource::Replicas]);
+            spec.mode.replicated.get_or_insert_default().replicas =
+                Some(service_usage(state, None, primary)[&QuotaResource::Replicas]);
             scaled.insert(Key::Service(sidecar.id), Object::Service(sidecar));
         }
     }
@@ -112,7 +151,8 @@ fn replaced_object(state: &State, new: &Object) -> Option<Object> {
     state.get(new.key()).filter(|old| old.stack() == new.stack())
 }
 
-/// One update may trade large tasks for more small ones. While the large ones still run, they count for each further change.
+/// One update may trade large tasks for more small ones. While the large ones still run, they count
+/// for each further change.
 fn growth_beside_old_tasks(
     state: &State,
     policy: &StackPolicy,
@@ -121,37 +161,71 @@ fn growth_beside_old_tasks(
 ) -> impl Iterator<Item = (QuotaResource, u64)> {
     let declared = service_usage(state, Some(policy), old);
     let running = running_usage(state, policy, old);
-    running_usage(state, policy, new)
-        .into_iter()
-        .filter(move |(resource, amount)| declared[resource] < running[resource] && running[resource] < *amount)
+    running_usage(state, policy, new).into_iter().filter(move |(resource, amount)| {
+        declared[resource] < running[resource] && running[resource] < *amount
+    })
 }
 
 /// Bounds what no resource counts: the number of objects, and the completed tasks that a job keeps.
 fn check_counts(state: &State, policy: &StackPolicy, written: &[&Object]) -> Result<(), Denial> {
-    let limit = policy.quota.get(&QuotaResource::Replicas).map_or(COUNT_CEILING, |replicas| COUNT_CEILING.max(*replicas));
-    let completions = |object: &Object| Some(job_size(object.as_service()?.current.spec.mode.replicated_job.as_ref()?).1);
-    let created = written.iter().filter(|new| new.stack().is_some() && replaced_object(state, new).is_none()).count();
-    let objects = (created > 0).then(|| (state.stack_objects(&policy.name).count() + created) as u64);
-    let raised = |new: &&Object| completions(new).filter(|total| Some(*total) > replaced_object(state, new).as_ref().and_then(completions));
+    let limit = policy
+        .quota
+        .get(&QuotaResource::Replicas)
+        .map_or(COUNT_CEILING, |replicas| COUNT_CEILING.max(*replicas));
+    let completions = |object: &Object| {
+        Some(job_size(object.as_service()?.current.spec.mode.replicated_job.as_ref()?).1)
+    };
+    let created = written
+        .iter()
+        .filter(|new| new.stack().is_some() && replaced_object(state, new).is_none())
+        .count();
+    let objects =
+        (created > 0).then(|| (state.stack_objects(&policy.name).count() + created) as u64);
+    let raised = |new: &&Object| {
+        completions(new).filter(|total| {
+            Some(*total) > replaced_object(state, new).as_ref().and_then(completions)
+        })
+    };
     let more_completions = written.iter().filter_map(raised).max();
-    for (count, noun) in [(objects, "services, networks, secrets and configs"), (more_completions, "completions of a job")] {
+    for (count, noun) in [
+        (objects, "services, networks, secrets and configs"),
+        (more_completions, "completions of a job"),
+    ] {
         if let Some(count) = count.filter(|count| *count > limit) {
-            return Err(refuse(&policy.name, &format!("{limit} {noun}"), &format!(" --replicas {count}")));
+            return Err(refuse(
+                &policy.name,
+                &format!("{limit} {noun}"),
+                &format!(" --replicas {count}"),
+            ));
         }
     }
     Ok(())
 }
 
-fn check_affinity_names(state: &State, others: &State, stack: &str, written: &[&Object]) -> Result<(), Denial> {
+fn check_affinity_names(
+    state: &State,
+    others: &State,
+    stack: &str,
+    written: &[&Object],
+) -> Result<(), Denial> {
     let count = |object: &Object| {
         let service = object.as_service()?;
-        let specs = service.active_specs().map(|stored| &*stored.spec).chain(rollback_target(state, service));
-        specs.map(|spec| Affinity::of(&spec.labels)).map(|names| names.with.len() + names.never_with.len()).max().filter(|names| *names > 0)
+        let specs = service
+            .active_specs()
+            .map(|stored| &*stored.spec)
+            .chain(rollback_target(state, service));
+        specs
+            .map(|spec| Affinity::of(&spec.labels))
+            .map(|names| names.with.len() + names.never_with.len())
+            .max()
+            .filter(|names| *names > 0)
     };
-    if written.iter().all(|new| count(new) <= replaced_object(state, new).as_ref().and_then(count)) {
+    if written.iter().all(|new| count(new) <= replaced_object(state, new).as_ref().and_then(count))
+    {
         return Ok(());
     }
-    let mut counts: BTreeMap<_, _> = others.stack_objects(stack).map(|other| (other.key(), count(&other))).collect();
+    let mut counts: BTreeMap<_, _> =
+        others.stack_objects(stack).map(|other| (other.key(), count(&other))).collect();
     counts.extend(written.iter().map(|new| (new.key(), count(new))));
     if counts.into_values().flatten().sum::<usize>() <= AFFINITY_NAMES_CEILING {
         return Ok(());
@@ -163,8 +237,12 @@ fn check_affinity_names(state: &State, others: &State, stack: &str, written: &[&
 
 fn refuse(stack: &str, allowed: &str, flags: &str) -> Denial {
     Denial(match is_stack_name(stack) {
-        true => format!("the quota of stack {stack} allows {allowed}; an admin raises it with `swarm stack quota {stack}{flags}`"),
-        false => format!("the built-in quota allows {allowed}; only an admin of the cluster may exceed it"),
+        true => format!(
+            "the quota of stack {stack} allows {allowed}; an admin raises it with `swarm stack quota {stack}{flags}`"
+        ),
+        false => format!(
+            "the built-in quota allows {allowed}; only an admin of the cluster may exceed it"
+        ),
     })
 }
 
@@ -178,7 +256,8 @@ fn stored_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) ->
 
 /// Has an entry for every resource that specs take.
 fn sum_amounts(parts: impl Iterator<Item = Amounts>) -> Amounts {
-    let mut totals: Amounts = QuotaResource::OF_SPECS.iter().map(|resource| (*resource, 0)).collect();
+    let mut totals: Amounts =
+        QuotaResource::OF_SPECS.iter().map(|resource| (*resource, 0)).collect();
     for (resource, amount) in parts.flatten() {
         totals.entry(resource).and_modify(|total| *total = total.saturating_add(amount));
     }
@@ -187,7 +266,10 @@ fn sum_amounts(parts: impl Iterator<Item = Amounts>) -> Amounts {
 
 fn raise_amounts(amounts: &mut Amounts, minimums: Amounts) {
     for (resource, minimum) in minimums {
-        amounts.entry(resource).and_modify(|amount| *amount = minimum.max(*amount)).or_insert(minimum);
+        amounts
+            .entry(resource)
+            .and_modify(|amount| *amount = minimum.max(*amount))
+            .or_insert(minimum);
     }
 }
 
@@ -201,49 +283,77 @@ fn held_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> A
     if let Some(service) = stored.as_service()
         && let Some(spec) = rollback_target(state, service)
     {
-        raise_amounts(&mut usage, spec_usage(state, policy, autoscaled_rollback_target(state, service).as_ref().unwrap_or(spec)));
+        raise_amounts(
+            &mut usage,
+            spec_usage(
+                state,
+                policy,
+                autoscaled_rollback_target(state, service).as_ref().unwrap_or(spec),
+            ),
+        );
     }
     usage
 }
 
-/// Counts a replica with the higher limit of its old task, because a deployer can stall an update for ever. Omits resources without a quota.
+/// Counts a replica with the higher limit of its old task, because a deployer can stall an update
+/// for ever. Omits resources without a quota.
 fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amounts {
     let spec = &service.current.spec;
     let total = |resource| {
         let replicas = count_tasks(state, spec).saturating_add(extra_run_tasks(state, service));
         let current = task_usage(Some(policy), &spec.task_template, resource);
-        let live =
-            state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal());
-        let old = live.filter(|task| task.spec != service.current.template).filter_map(|task| state.spec(task.spec));
-        let mut excesses: Vec<_> = old.map(|old| task_usage(Some(policy), &old.template, resource).saturating_sub(current)).collect();
+        let live = state.tasks_of_service(service.id).filter(|task| {
+            task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal()
+        });
+        let old = live
+            .filter(|task| task.spec != service.current.template)
+            .filter_map(|task| state.spec(task.spec));
+        let mut excesses: Vec<_> = old
+            .map(|old| task_usage(Some(policy), &old.template, resource).saturating_sub(current))
+            .collect();
         excesses.sort_unstable();
-        let largest = excesses.into_iter().rev().take(usize::try_from(replicas).unwrap_or(usize::MAX));
+        let largest =
+            excesses.into_iter().rev().take(usize::try_from(replicas).unwrap_or(usize::MAX));
         let tasks = replicas.saturating_add(held_canaries(state, service));
         (resource, largest.fold(current.saturating_mul(tasks), u64::saturating_add))
     };
-    [QuotaResource::Cpu, QuotaResource::Memory].into_iter().filter(|resource| policy.quota.contains_key(resource)).map(total).collect()
+    [QuotaResource::Cpu, QuotaResource::Memory]
+        .into_iter()
+        .filter(|resource| policy.quota.contains_key(resource))
+        .map(total)
+        .collect()
 }
 
-/// Returns the spec to which the planner may still roll back by itself. The service holds its resources until then.
+/// Returns the spec to which the planner may still roll back by itself. The service holds its
+/// resources until then.
 pub(crate) fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
     let action = service.current.spec.update_config.as_ref()?.failure_action?;
     let previous = service.previous.as_ref().filter(|_| action == FailureAction::Rollback)?;
-    let mut tasks = state.tasks_of_service(service.id).filter(|task| !task.replaced && task.desired_state <= TaskState::Shutdown);
+    let mut tasks = state
+        .tasks_of_service(service.id)
+        .filter(|task| !task.replaced && task.desired_state <= TaskState::Shutdown);
     let is_possible = match service.update.as_ref().map(|update| update.state) {
         Some(UpdateState::Updating) => true,
-        Some(UpdateState::Paused | UpdateState::RollbackStarted | UpdateState::RollbackPaused) => false,
-        None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => tasks.any(|task| !is_up_to_date(state, task)),
+        Some(UpdateState::Paused | UpdateState::RollbackStarted | UpdateState::RollbackPaused) => {
+            false
+        }
+        None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
+            tasks.any(|task| !is_up_to_date(state, task))
+        }
     };
     is_possible.then_some(&previous.spec)
 }
 
-/// The rollback of an autoscaled service keeps the count, so each new replica also takes the resources of the previous spec.
+/// The rollback of an autoscaled service keeps the count, so each new replica also takes the
+/// resources of the previous spec.
 fn autoscaled_rollback_target(state: &State, service: &Service) -> Option<ServiceSpec> {
     let previous = &service.previous.as_ref()?.spec;
     let count = restored_count(previous, service)?;
     let starts_update = state.service(service.id)?.current.template != service.current.template
-        && service.current.spec.update_config.as_ref()?.failure_action == Some(FailureAction::Rollback);
-    let mut spec = (starts_update || rollback_target(state, service).is_some()).then(|| ServiceSpec::clone(previous))?;
+        && service.current.spec.update_config.as_ref()?.failure_action
+            == Some(FailureAction::Rollback);
+    let mut spec = (starts_update || rollback_target(state, service).is_some())
+        .then(|| ServiceSpec::clone(previous))?;
     spec.mode.replicated.as_mut()?.replicas = Some(count);
     Some(spec)
 }
@@ -252,49 +362,75 @@ fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) ->
     match object {
         Object::Service(service) => service_usage(state, policy, service),
         Object::Network(network) if !network.is_removed() => [(QuotaResource::Networks, 1)].into(),
-        Object::Secret(secret) => [(QuotaResource::SecretBytes, secret.spec.data.bytes().len() as u64)].into(),
-        Object::Config(config) => [(QuotaResource::ConfigBytes, config.spec.data.bytes().len() as u64)].into(),
+        Object::Secret(secret) => {
+            [(QuotaResource::SecretBytes, secret.spec.data.bytes().len() as u64)].into()
+        }
+        Object::Config(config) => {
+            [(QuotaResource::ConfigBytes, config.spec.data.bytes().len() as u64)].into()
+        }
         _ => Amounts::new(),
     }
 }
 
-/// During a canary the replicas count with the larger of both specs, so neither a promotion nor a rollback needs more.
+/// During a canary the replicas count with the larger of both specs, so neither a promotion nor a
+/// rollback needs more.
 fn service_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -> Amounts {
     let mut usage = Amounts::new();
-    service.active_specs().for_each(|stored| raise_amounts(&mut usage, spec_usage(state, policy, &stored.spec)));
+    service
+        .active_specs()
+        .for_each(|stored| raise_amounts(&mut usage, spec_usage(state, policy, &stored.spec)));
     sum_amounts([usage, extra_usage(state, policy, service)].into_iter())
 }
 
-/// Returns the tasks of a job on a schedule beyond those of one run. An update stops no run, so the tasks that remain from it count.
+/// Returns the tasks of a job on a schedule beyond those of one run. An update stops no run, so the
+/// tasks that remain from it count.
 fn extra_run_tasks(state: &State, service: &Service) -> u64 {
     if service.schedule.is_none() {
         return 0;
     }
     let spec = &service.current.spec;
     let of_run = count_tasks(state, spec);
-    let open =
-        state.task_counts(service.id).filter(|(class, _)| class.desired <= TaskState::Complete && class.observed != TaskState::Complete);
-    of_run.saturating_mul(SchedulePolicy::of(spec).runs_max()).max(open.map(|(_, count)| count).sum()) - of_run
+    let open = state.task_counts(service.id).filter(|(class, _)| {
+        class.desired <= TaskState::Complete && class.observed != TaskState::Complete
+    });
+    of_run
+        .saturating_mul(SchedulePolicy::of(spec).runs_max())
+        .max(open.map(|(_, count)| count).sum())
+        - of_run
 }
 
-/// After a promotion only the remaining tasks count. The update status must not decide: each write resets it, and the planner sets it again
-/// without a check, so the next write could trade an unchecked canary for a replica.
+/// After a promotion only the remaining tasks count. The update status must not decide: each write
+/// resets it, and the planner sets it again without a check, so the next write could trade an
+/// unchecked canary for a replica.
 fn held_canaries(state: &State, service: &Service) -> u64 {
     if service.canary.is_some() {
         return canary_count(service);
     }
-    let count_max = usize::try_from(CanaryPolicy::of(&service.current.spec).count).unwrap_or(usize::MAX);
-    let tasks = state.tasks_of_service(service.id).filter(|task| task.canary && !task.replaced && task.desired_state < TaskState::Remove);
+    let count_max =
+        usize::try_from(CanaryPolicy::of(&service.current.spec).count).unwrap_or(usize::MAX);
+    let tasks = state
+        .tasks_of_service(service.id)
+        .filter(|task| task.canary && !task.replaced && task.desired_state < TaskState::Remove);
     tasks.filter(|task| task.spec == service.current.template).take(count_max).count() as u64
 }
 
 fn extra_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -> Amounts {
     let tasks = held_canaries(state, service).saturating_add(extra_run_tasks(state, service));
-    let total = |resource| (resource, task_usage(policy, &service.current.spec.task_template, resource).saturating_mul(tasks));
-    Amounts::from([(QuotaResource::Replicas, tasks), total(QuotaResource::Cpu), total(QuotaResource::Memory)])
+    let total = |resource| {
+        (
+            resource,
+            task_usage(policy, &service.current.spec.task_template, resource).saturating_mul(tasks),
+        )
+    };
+    Amounts::from([
+        (QuotaResource::Replicas, tasks),
+        total(QuotaResource::Cpu),
+        total(QuotaResource::Memory),
+    ])
 }
 
-/// Returns the CPU or the memory of one task. A template that is older than the quota may lack a limit, and counts with the default.
+/// Returns the CPU or the memory of one task. A template that is older than the quota may lack a
+/// limit, and counts with the default.
 fn task_usage(policy: Option<&StackPolicy>, template: &TaskSpec, resource: QuotaResource) -> u64 {
     let resources = template.resources.clone().unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
@@ -310,7 +446,9 @@ fn task_usage(policy: Option<&StackPolicy>, template: &TaskSpec, resource: Quota
 
 fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -> Amounts {
     let tasks = count_tasks(state, spec);
-    let total = |resource| (resource, task_usage(policy, &spec.task_template, resource).saturating_mul(tasks));
+    let total = |resource| {
+        (resource, task_usage(policy, &spec.task_template, resource).saturating_mul(tasks))
+    };
     Amounts::from([
         (QuotaResource::Replicas, tasks),
         total(QuotaResource::Cpu),
@@ -319,7 +457,8 @@ fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -
     ])
 }
 
-/// Returns the number of tasks that run at once. A global service counts every node that satisfies its constraints.
+/// Returns the number of tasks that run at once. A global service counts every node that satisfies
+/// its constraints.
 fn count_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     if let Some(primary) = state.primary_of(spec) {
         return held_replicas(state, primary);
@@ -329,21 +468,39 @@ fn count_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     } else if let Some((concurrent, total)) = spec.mode.replicated_job.as_ref().map(job_size) {
         if concurrent == 0 { total } else { concurrent.min(total) }
     } else {
-        let constraints = spec.task_template.placement.as_ref().and_then(|placement| parse_constraints(&placement.constraints).ok());
-        state.nodes().filter(|node| constraints.iter().flatten().all(|constraint| constraint.matches(node))).count() as u64
+        let constraints = spec
+            .task_template
+            .placement
+            .as_ref()
+            .and_then(|placement| parse_constraints(&placement.constraints).ok());
+        state
+            .nodes()
+            .filter(|node| constraints.iter().flatten().all(|constraint| constraint.matches(node)))
+            .count() as u64
     }
 }
 
 /// Writes an amount exactly, as `swarm stack quota` reads it.
 pub(crate) fn format_amount(resource: QuotaResource, amount: u64) -> String {
     match resource {
-        QuotaResource::Replicas | QuotaResource::Ports | QuotaResource::Networks => amount.to_string(),
-        QuotaResource::Cpu => {
-            format!("{}.{:09}", amount / 1_000_000_000, amount % 1_000_000_000).trim_end_matches('0').trim_end_matches('.').to_owned()
+        QuotaResource::Replicas | QuotaResource::Ports | QuotaResource::Networks => {
+            amount.to_string()
         }
-        QuotaResource::Memory | QuotaResource::SecretBytes | QuotaResource::ConfigBytes | QuotaResource::BackupBytes => {
-            let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| amount > 0 && amount.trailing_zeros() >= *bits);
-            unit.map_or_else(|| amount.to_string(), |(bits, unit)| format!("{}{unit}", amount >> bits))
+        QuotaResource::Cpu => format!("{}.{:09}", amount / 1_000_000_000, amount % 1_000_000_000)
+            .trim_end_matches('0')
+            .trim_end_matches('.')
+            .to_owned(),
+        QuotaResource::Memory
+        | QuotaResource::SecretBytes
+        | QuotaResource::ConfigBytes
+        | QuotaResource::BackupBytes => {
+            let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")]
+                .into_iter()
+                .find(|(bits, _)| amount > 0 && amount.trailing_zeros() >= *bits);
+            unit.map_or_else(
+                || amount.to_string(),
+                |(bits, unit)| format!("{}{unit}", amount >> bits),
+            )
         }
     }
 }

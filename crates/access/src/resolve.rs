@@ -1,4 +1,5 @@
-//! Resolves user input to an object: by id, then by name, then by id prefix. An object outside of the view does not exist.
+//! Resolves user input to an object: by id, then by name, then by id prefix. An object outside of
+//! the view does not exist.
 
 use crate::View;
 use std::sync::Arc;
@@ -21,7 +22,11 @@ pub fn service<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Service>, Reso
     let is_shown = |object: &&Arc<_>| view.shows_service(object);
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(service) => Ok(service),
-        None => single_match("service", input, state.services().filter(|s| s.id.as_str().starts_with(input)).filter(is_shown)),
+        None => single_match(
+            "service",
+            input,
+            state.services().filter(|s| s.id.as_str().starts_with(input)).filter(is_shown),
+        ),
     }
 }
 
@@ -34,7 +39,11 @@ pub fn node<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Node>, ResolveErr
     let mut named = state.nodes().filter(|n| n.api.description.hostname == input).peekable();
     match named.peek() {
         Some(_) => single_match("node", input, named),
-        None => single_match("node", input, state.nodes().filter(|n| n.id().as_str().starts_with(input))),
+        None => single_match(
+            "node",
+            input,
+            state.nodes().filter(|n| n.id().as_str().starts_with(input)),
+        ),
     }
 }
 
@@ -49,7 +58,11 @@ pub fn task<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Task>, ResolveErr
     let is_shown = |object: &&Arc<_>| view.shows_task(object);
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(task) => Ok(task),
-        None => single_match("task", input, state.tasks().filter(|t| t.id.as_str().starts_with(input)).filter(is_shown)),
+        None => single_match(
+            "task",
+            input,
+            state.tasks().filter(|t| t.id.as_str().starts_with(input)).filter(is_shown),
+        ),
     }
 }
 
@@ -60,15 +73,24 @@ pub fn network<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Network>, Reso
     let is_shown = |object: &&Arc<_>| view.shows_network(object);
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(network) => Ok(network),
-        None => single_match("network", input, state.live_networks().filter(|n| n.id.as_str().starts_with(input)).filter(is_shown)),
+        None => single_match(
+            "network",
+            input,
+            state.live_networks().filter(|n| n.id.as_str().starts_with(input)).filter(is_shown),
+        ),
     }
 }
 
 /// A prefix of an id does not count, so a mistyped name removes no other user.
 pub fn user<'a>(view: &'a View, input: &str) -> Result<&'a Arc<User>, ResolveError> {
     let users = view.state.access();
-    let candidates = input.parse().ok().and_then(|id| users.user(id)).into_iter().chain(users.user_named(input));
-    single_match("user", input, candidates.filter(|user| view.principal.rights.includes(&user.api.rights)).take(1))
+    let candidates =
+        input.parse().ok().and_then(|id| users.user(id)).into_iter().chain(users.user_named(input));
+    single_match(
+        "user",
+        input,
+        candidates.filter(|user| view.principal.rights.includes(&user.api.rights)).take(1),
+    )
 }
 
 pub fn single_match<'a, T>(

@@ -1,14 +1,20 @@
-//! Recognizes the updates that only scale or restart a service. The API has no endpoint for them: a client sends back the whole spec.
+//! Recognizes the updates that only scale or restart a service. The API has no endpoint for them: a
+//! client sends back the whole spec.
 
 use crate::View;
 use swarm_planner::canonical_spec;
 use swarm_types::ServiceSpec;
 
-/// Returns `stored` with the counts and the `ForceUpdate` of `requested`, or `None` if the request changes more. Both have the same mode.
+/// Returns `stored` with the counts and the `ForceUpdate` of `requested`, or `None` if the request
+/// changes more. Both have the same mode.
 ///
 /// The comparison uses the spec as the principal reads it, so its result reveals no hidden value.
 #[must_use]
-pub fn scaled_spec(view: &View, stored: &ServiceSpec, requested: &ServiceSpec) -> Option<ServiceSpec> {
+pub fn scaled_spec(
+    view: &View,
+    stored: &ServiceSpec,
+    requested: &ServiceSpec,
+) -> Option<ServiceSpec> {
     if stored.labels != requested.labels {
         return None;
     }

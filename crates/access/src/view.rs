@@ -11,9 +11,11 @@ use swarm_types::{
 
 /// Replaces the value of an environment variable.
 pub const REDACTED: &str = "<redacted>";
-/// Starts the error of a restore, also within that of a task. It may quote the target of the backups.
+/// Starts the error of a restore, also within that of a task. It may quote the target of the
+/// backups.
 pub const RESTORE_FAILURE: &str = "could not restore";
-/// A shorter access key ID is the name of a user, such as `backup`, which also occurs in plain sentences.
+/// A shorter access key ID is the name of a user, such as `backup`, which also occurs in plain
+/// sentences.
 const CREDENTIAL_CHARS_MIN: usize = 16;
 /// After these words, the error of a task or a backup quotes a value that needs the right.
 /// They are those of the agent, the engine and the runtime.
@@ -37,7 +39,8 @@ pub struct View {
 }
 
 impl View {
-    /// Returns the view in which the leader changes the service with these labels. In a restricted stack the built-in quota binds it.
+    /// Returns the view in which the leader changes the service with these labels. In a restricted
+    /// stack the built-in quota binds it.
     #[must_use]
     pub fn of_controller(state: State, labels: &Labels) -> Self {
         let mut principal = Principal::local();
@@ -47,7 +50,8 @@ impl View {
         Self { state, principal }
     }
 
-    /// Whether the principal's role applies to the object with these labels. A granted object is visible, but not covered.
+    /// Whether the principal's role applies to the object with these labels. A granted object is
+    /// visible, but not covered.
     #[must_use]
     pub fn covers(&self, labels: &Labels) -> bool {
         let rights = &self.principal.rights;
@@ -60,9 +64,13 @@ impl View {
         if self.principal.rights.cluster {
             return self.state.services().collect();
         }
-        let objects = self.principal.rights.stacks.iter().flat_map(|stack| self.state.stack_objects(stack));
-        let mut services: Vec<_> =
-            objects.filter_map(|object| if let Key::Service(id) = object.key() { self.state.service(id) } else { None }).collect();
+        let objects =
+            self.principal.rights.stacks.iter().flat_map(|stack| self.state.stack_objects(stack));
+        let mut services: Vec<_> = objects
+            .filter_map(|object| {
+                if let Key::Service(id) = object.key() { self.state.service(id) } else { None }
+            })
+            .collect();
         services.sort_by_key(|service| service.id);
         services
     }
@@ -74,13 +82,16 @@ impl View {
 
     #[must_use]
     pub fn shows_task(&self, task: &Task) -> bool {
-        self.principal.rights.cluster || self.state.task_owner_labels(task).is_some_and(|labels| self.covers(labels))
+        self.principal.rights.cluster
+            || self.state.task_owner_labels(task).is_some_and(|labels| self.covers(labels))
     }
 
     /// The ingress network is visible, because the tasks of every stack refer to it.
     #[must_use]
     pub fn shows_network(&self, network: &Network) -> bool {
-        self.covers(&network.spec.labels) || network.spec.ingress || self.is_granted(GrantKind::Network, &network.spec.name)
+        self.covers(&network.spec.labels)
+            || network.spec.ingress
+            || self.is_granted(GrantKind::Network, &network.spec.name)
     }
 
     /// `kind` tells a secret from a config.
@@ -90,11 +101,17 @@ impl View {
     }
 
     fn is_granted(&self, kind: GrantKind, name: &str) -> bool {
-        let mut policies = self.principal.rights.stacks.iter().filter_map(|stack| self.state.access().policy(stack));
+        let mut policies = self
+            .principal
+            .rights
+            .stacks
+            .iter()
+            .filter_map(|stack| self.state.access().policy(stack));
         policies.any(|policy| policy.grants.has(kind, name))
     }
 
-    /// Hides the values of the environment and of drivers' options, which often hold passwords, unless the principal may read them.
+    /// Hides the values of the environment and of drivers' options, which often hold passwords,
+    /// unless the principal may read them.
     pub fn redact(&self, template: &mut TaskSpec) {
         if self.principal.rights.has(Right::Env) {
             return;
@@ -106,27 +123,39 @@ impl View {
                     variable.replace_range(at + 1.., REDACTED);
                 }
             }
-            drivers.extend(container.mounts.iter_mut().filter_map(|mount| mount.volume_options.as_mut()?.driver_config.as_mut()));
+            drivers.extend(
+                container
+                    .mounts
+                    .iter_mut()
+                    .filter_map(|mount| mount.volume_options.as_mut()?.driver_config.as_mut()),
+            );
         }
-        drivers.into_iter().flat_map(|driver| driver.options.values_mut()).for_each(|value| REDACTED.clone_into(value));
+        drivers
+            .into_iter()
+            .flat_map(|driver| driver.options.values_mut())
+            .for_each(|value| REDACTED.clone_into(value));
     }
 
     /// Hides what the error quotes, and the output of a health check, which is as private as a log.
     pub fn redact_status(&self, status: &mut TaskStatus) {
         self.redact_error(&mut status.err);
-        if let Some(cause) =
-            status.cause.as_mut().filter(|cause| !cause.health_output.is_empty() && !self.principal.rights.has(Right::Logs))
-        {
+        if let Some(cause) = status.cause.as_mut().filter(|cause| {
+            !cause.health_output.is_empty() && !self.principal.rights.has(Right::Logs)
+        }) {
             REDACTED.clone_into(&mut cause.health_output);
         }
     }
 
-    /// Cuts the error of a task or of an update where it quotes a hidden value, or names the service that holds a port.
+    /// Cuts the error of a task or of an update where it quotes a hidden value, or names the
+    /// service that holds a port.
     pub fn redact_error(&self, error: &mut String) {
         let rights = &self.principal.rights;
-        let quotes = QUOTING_ERRORS.iter().filter(|(_, right)| !rights.has(*right)).map(|(words, _)| *words);
+        let quotes =
+            QUOTING_ERRORS.iter().filter(|(_, right)| !rights.has(*right)).map(|(words, _)| *words);
         let holder = (!rights.cluster).then_some("is already in use by service");
-        if let Some(end) = quotes.chain(holder).filter_map(|words| Some(error.find(words)? + words.len())).min() {
+        if let Some(end) =
+            quotes.chain(holder).filter_map(|words| Some(error.find(words)? + words.len())).min()
+        {
             error.replace_range(end.., &format!(" {REDACTED}"));
         }
         if let Some(start) = error.find(RESTORE_FAILURE) {
@@ -138,7 +167,9 @@ impl View {
     /// Hides the credentials of the backups, and their target from a client of named stacks.
     #[must_use]
     pub fn redact_backup_target(&self, error: String) -> String {
-        let Some(target) = self.state.backups().settings().map(|settings| &settings.target) else { return error };
+        let Some(target) = self.state.backups().settings().map(|settings| &settings.target) else {
+            return error;
+        };
         if !self.principal.rights.cluster {
             let address = match target.location() {
                 Ok(BackupLocation::Directory(path)) => path,
@@ -155,7 +186,8 @@ impl View {
             .fold(error, |error, credential| error.replace(credential.as_str(), REDACTED))
     }
 
-    /// Whether the error quotes a private value. It must then keep the words by which [`Self::redact_error`] finds it.
+    /// Whether the error quotes a private value. It must then keep the words by which
+    /// [`Self::redact_error`] finds it.
     #[must_use]
     pub fn is_private_error(error: &str) -> bool {
         QUOTING_ERRORS.iter().any(|(words, _)| error.contains(words))
@@ -173,8 +205,16 @@ impl View {
             version: node.version,
             created_at: node.created_at,
             updated_at: node.updated_at,
-            spec: NodeSpec { role: node.spec.role, availability: node.spec.availability, ..NodeSpec::default() },
-            description: NodeDescription { hostname: hostname.clone(), platform: platform.clone(), ..NodeDescription::default() },
+            spec: NodeSpec {
+                role: node.spec.role,
+                availability: node.spec.availability,
+                ..NodeSpec::default()
+            },
+            description: NodeDescription {
+                hostname: hostname.clone(),
+                platform: platform.clone(),
+                ..NodeDescription::default()
+            },
             status: NodeStatus { state: node.status.state, ..NodeStatus::default() },
             manager_status: None,
         })

@@ -26,11 +26,22 @@ impl<'a> DockerConstraint<'a> {
             "node.platform.os" => &description.platform.os,
             "node.platform.arch" => &description.platform.architecture,
             "node.ip" => {
-                let subnet = self.value.parse().ok().or_else(|| self.value.parse::<IpAddr>().ok().map(ipnet::IpNet::from))?;
-                return Some(node.status.addr.parse().is_ok_and(|address: IpAddr| subnet.contains(&address)) != self.is_negated);
+                let subnet = self
+                    .value
+                    .parse()
+                    .ok()
+                    .or_else(|| self.value.parse::<IpAddr>().ok().map(ipnet::IpNet::from))?;
+                return Some(
+                    node.status.addr.parse().is_ok_and(|address: IpAddr| subnet.contains(&address))
+                        != self.is_negated,
+                );
             }
-            key if key.starts_with("node.labels.") => node.spec.labels.get(label?).map_or("", String::as_str),
-            key if key.starts_with("engine.labels.") => description.engine.labels.get(label?).map_or("", String::as_str),
+            key if key.starts_with("node.labels.") => {
+                node.spec.labels.get(label?).map_or("", String::as_str)
+            }
+            key if key.starts_with("engine.labels.") => {
+                description.engine.labels.get(label?).map_or("", String::as_str)
+            }
             _ => return None,
         };
         Some(actual.eq_ignore_ascii_case(self.value) != self.is_negated)

@@ -36,10 +36,15 @@ impl IdMap {
                 config.config_id = find(&self.configs, "config", &config.config_name)?;
             }
         }
-        for text in spec.task_template.placement.iter_mut().flat_map(|placement| &mut placement.constraints) {
+        for text in
+            spec.task_template.placement.iter_mut().flat_map(|placement| &mut placement.constraints)
+        {
             // The id of a removed node matches no node in either swarm.
-            if let Some(constraint) = DockerConstraint::parse(text).filter(|constraint| constraint.key.eq_ignore_ascii_case("node.id"))
-                && let Some(ours) = NodeId::parse(&constraint.value.to_ascii_lowercase()).ok().and_then(|id| self.nodes.get(&id))
+            if let Some(constraint) = DockerConstraint::parse(text)
+                .filter(|constraint| constraint.key.eq_ignore_ascii_case("node.id"))
+                && let Some(ours) = NodeId::parse(&constraint.value.to_ascii_lowercase())
+                    .ok()
+                    .and_then(|id| self.nodes.get(&id))
             {
                 *text = text.replace(constraint.value, ours.as_str());
             }
@@ -48,6 +53,9 @@ impl IdMap {
     }
 
     pub fn node(&self, docker_id: NodeId) -> Result<NodeId, MissingObject> {
-        self.nodes.get(&docker_id).copied().ok_or_else(|| MissingObject { kind: "node in the place of", name: docker_id.to_string() })
+        self.nodes.get(&docker_id).copied().ok_or_else(|| MissingObject {
+            kind: "node in the place of",
+            name: docker_id.to_string(),
+        })
     }
 }

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{
-    ClusterId, Config, Labels, Network, Node, NodeId, Secret, ServiceId, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    ClusterId, Config, Labels, Network, Node, NodeId, Secret, ServiceId, TaskId, TaskSpec,
+    TaskState, TaskStatus, Timestamp, Version,
 };
 
 /// Marks the services and containers that the adoption itself creates in Docker. A plan skips them.
@@ -25,7 +26,8 @@ pub struct Inventory {
     pub secrets: Vec<Secret>,
     pub configs: Vec<Config>,
     pub engines: BTreeMap<NodeId, EngineInventory>,
-    /// The digests that a registry has confirmed, by the name of an unpinned image and the id of the image that runs.
+    /// The digests that a registry has confirmed, by the name of an unpinned image and the id of
+    /// the image that runs.
     pub registry_digests: BTreeMap<(String, String), String>,
     /// The images for whose registry the operator has a login.
     pub images_with_login: BTreeSet<String>,
@@ -111,19 +113,27 @@ pub struct Choices {
 
 impl Inventory {
     pub(crate) fn hostname(&self, id: NodeId) -> String {
-        self.nodes.iter().find(|node| node.id == id).map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
+        self.nodes
+            .iter()
+            .find(|node| node.id == id)
+            .map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
     }
 
     pub(crate) fn hostnames<'a>(&self, ids: impl IntoIterator<Item = &'a NodeId>) -> String {
-        Vec::from_iter(ids.into_iter().map(|id| self.hostname(*id)).collect::<BTreeSet<_>>()).join(", ")
+        Vec::from_iter(ids.into_iter().map(|id| self.hostname(*id)).collect::<BTreeSet<_>>())
+            .join(", ")
     }
 
     pub(crate) fn copies_of(&self, name: &str) -> impl Iterator<Item = (NodeId, &EngineVolume)> {
-        self.engines.iter().filter_map(move |(node, engine)| Some((*node, engine.volumes.get(name)?)))
+        self.engines
+            .iter()
+            .filter_map(move |(node, engine)| Some((*node, engine.volumes.get(name)?)))
     }
 
     pub(crate) fn containers(&self) -> impl Iterator<Item = (NodeId, &EngineContainer)> {
-        self.engines.iter().flat_map(|(node, engine)| engine.containers.iter().map(|container| (*node, container)))
+        self.engines
+            .iter()
+            .flat_map(|(node, engine)| engine.containers.iter().map(|container| (*node, container)))
     }
 
     #[must_use]
@@ -148,12 +158,18 @@ impl DockerTask {
 impl EngineContainer {
     /// The other names belong to legacy links.
     pub(crate) fn name(&self) -> &str {
-        self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/')).unwrap_or(&self.id)
+        self.names
+            .iter()
+            .map(|name| name.trim_start_matches('/'))
+            .find(|name| !name.contains('/'))
+            .unwrap_or(&self.id)
     }
 
     /// The labels alone prove nothing, because a committed image passes them on.
     pub(crate) fn is_standalone(&self) -> bool {
-        self.labels.get("com.docker.swarm.task.id").is_none_or(|task| task.is_empty() || !self.name().ends_with(task))
+        self.labels
+            .get("com.docker.swarm.task.id")
+            .is_none_or(|task| task.is_empty() || !self.name().ends_with(task))
             && !self.labels.contains_key(HELPER_LABEL)
     }
 

@@ -1,4 +1,5 @@
-//! Says what the adoption does with each object. All ids are Docker's. A plan holds no token, and no data of a secret or config.
+//! Says what the adoption does with each object. All ids are Docker's. A plan holds no token, and
+//! no data of a secret or config.
 
 use crate::inventory::DockerTask;
 use serde::{Deserialize, Serialize};
@@ -6,12 +7,16 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
 };
-use swarm_types::{ClusterId, Mount, NetworkCreate, Node, NodeId, PayloadSpec, ServiceId, ServiceSpec, TaskId, Timestamp, Version};
+use swarm_types::{
+    ClusterId, Mount, NetworkCreate, Node, NodeId, PayloadSpec, ServiceId, ServiceSpec, TaskId,
+    Timestamp, Version,
+};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Plan {
     pub docker_cluster: ClusterId,
-    /// The local manager comes first, then the other managers, then the workers. Host names are unique.
+    /// The local manager comes first, then the other managers, then the workers. Host names are
+    /// unique.
     pub nodes: Vec<Node>,
     /// The ingress network is the last, because it may need a free subnet.
     pub networks: Vec<NetworkCreate>,
@@ -35,7 +40,10 @@ impl Plan {
     /// Falls back to the id.
     #[must_use]
     pub fn hostname(&self, id: NodeId) -> String {
-        self.nodes.iter().find(|node| node.id == id).map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
+        self.nodes
+            .iter()
+            .find(|node| node.id == id)
+            .map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
     }
 }
 
@@ -68,7 +76,8 @@ pub struct ServicePlan {
     /// The services of the group that this one names in its settings, or routes to.
     pub calls: BTreeSet<String>,
     pub volumes: Vec<SlotVolume>,
-    /// Mounts the anonymous volumes by name. `spec` has them. On a return they replace Docker's mounts with the same targets.
+    /// Mounts the anonymous volumes by name. `spec` has them. On a return they replace Docker's
+    /// mounts with the same targets.
     pub anonymous_mounts: Vec<Mount>,
     /// The task that has these anonymous volumes. Its successor in Docker would get new ones.
     pub anonymous_task: Option<TaskId>,
@@ -80,10 +89,14 @@ impl ServicePlan {
     pub fn has_same_data(&self, tasks: &[DockerTask]) -> bool {
         let is_in_place = |task: &DockerTask| match self.slots.get(&task.slot) {
             Some(node) => task.node_id == Some(*node),
-            None => task.slot == 0 || task.node_id.is_some_and(|node| self.data_nodes.contains(&node)),
+            None => {
+                task.slot == 0 || task.node_id.is_some_and(|node| self.data_nodes.contains(&node))
+            }
         };
         let mut running = tasks.iter().filter(|task| task.is_running());
-        self.data_nodes.is_empty() || running.all(|task| is_in_place(task) && self.anonymous_task.is_none_or(|id| id == task.id))
+        self.data_nodes.is_empty()
+            || running
+                .all(|task| is_in_place(task) && self.anonymous_task.is_none_or(|id| id == task.id))
     }
 }
 
@@ -93,7 +106,8 @@ pub enum Handover {
     Overlap,
     /// The service must not run twice.
     StopFirst { reason: String },
-    /// The service is scaled to 0 or has finished, and our spec starts no task. An update of Docker's service could run it again.
+    /// The service is scaled to 0 or has finished, and our spec starts no task. An update of
+    /// Docker's service could run it again.
     Idle,
 }
 
@@ -135,7 +149,8 @@ pub struct VolumePlan {
     pub users: BTreeSet<String>,
 }
 
-/// What needs the operator. Each text starts with its object, and may contain control characters from a worker.
+/// What needs the operator. Each text starts with its object, and may contain control characters
+/// from a worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remarks {
     /// The adoption changes nothing while there is one. Each names the way out.

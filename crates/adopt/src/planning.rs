@@ -8,13 +8,22 @@ use swarm_types::ServiceId;
 
 /// The services in `moved` have begun their move. They stay in their groups and cause no remark.
 #[must_use]
-pub fn plan_adoption(inventory: &Inventory, choices: &Choices, moved: &BTreeSet<ServiceId>) -> Plan {
+pub fn plan_adoption(
+    inventory: &Inventory,
+    choices: &Choices,
+    moved: &BTreeSet<ServiceId>,
+) -> Plan {
     let mut remarks = Remarks::default();
     let mut services = Vec::new();
     for json in &inventory.services {
         let is_moved = moved.iter().any(|id| json["ID"] == id.as_str());
         let mut ignored = Remarks::default();
-        services.extend(service::plan_service(inventory, choices, json, if is_moved { &mut ignored } else { &mut remarks }));
+        services.extend(service::plan_service(
+            inventory,
+            choices,
+            json,
+            if is_moved { &mut ignored } else { &mut remarks },
+        ));
     }
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     check_choices(inventory, choices, &services, &mut remarks);
@@ -25,7 +34,8 @@ pub fn plan_adoption(inventory: &Inventory, choices: &Choices, moved: &BTreeSet<
         remarks.note("cluster", "gets a root certificate of its own. Return to the external CA with `swarm ca --rotate` after `finish`.");
     }
     let containers = objects::plan_containers(inventory, &mut remarks);
-    let (containers, untouched_containers) = containers.into_iter().partition(|container| !container.networks.is_empty());
+    let (containers, untouched_containers) =
+        containers.into_iter().partition(|container| !container.networks.is_empty());
     Plan {
         docker_cluster: inventory.cluster,
         nodes: objects::plan_nodes(inventory, &mut remarks),
@@ -40,16 +50,33 @@ pub fn plan_adoption(inventory: &Inventory, choices: &Choices, moved: &BTreeSet<
     }
 }
 
-fn check_choices(inventory: &Inventory, choices: &Choices, services: &[ServicePlan], remarks: &mut Remarks) {
-    for name in choices.secret_files.keys().filter(|name| !inventory.secrets.iter().any(|secret| secret.spec.name == **name)) {
+fn check_choices(
+    inventory: &Inventory,
+    choices: &Choices,
+    services: &[ServicePlan],
+    remarks: &mut Remarks,
+) {
+    for name in choices
+        .secret_files
+        .keys()
+        .filter(|name| !inventory.secrets.iter().any(|secret| secret.spec.name == **name))
+    {
         remarks.block("--secret-file", format!("Docker has no secret {name}."));
     }
-    for name in choices.renew_anonymous_volumes.iter().filter(|name| !services.iter().any(|service| service.spec.name == **name)) {
+    for name in choices
+        .renew_anonymous_volumes
+        .iter()
+        .filter(|name| !services.iter().any(|service| service.spec.name == **name))
+    {
         remarks.block("--renew-anonymous-volumes", format!("Docker has no service {name}."));
     }
     for (volume, host) in &choices.volume_nodes {
         let is_chosen = |node| inventory.hostname(node) == *host;
-        let mut uses = services.iter().flat_map(|service| &service.volumes).filter(|used| used.volume == *volume).peekable();
+        let mut uses = services
+            .iter()
+            .flat_map(|service| &service.volumes)
+            .filter(|used| used.volume == *volume)
+            .peekable();
         if !inventory.copies_of(volume).any(|(node, _)| is_chosen(node)) {
             remarks.block("--volume-node", format!("no node {host} has a volume {volume}."));
         } else if uses.peek().is_some() && !uses.any(|used| is_chosen(used.node)) {

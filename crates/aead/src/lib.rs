@@ -1,7 +1,8 @@
 //! Authenticated encryption with XChaCha20-Poly1305 for data at rest.
 //!
-//! The cipher is generic code, which is compiled as part of the crate that uses it. This crate is optimized in every profile, so
-//! that development builds seal a megabyte in milliseconds and the crates that call it need no optimization of their own.
+//! The cipher is generic code, which is compiled as part of the crate that uses it. This crate is
+//! optimized in every profile, so that development builds seal a megabyte in milliseconds and the
+//! crates that call it need no optimization of their own.
 //!
 //! **Invariant:** no bytes of a message that fails authentication are returned.
 
@@ -23,20 +24,32 @@ impl Cipher {
         Self(XChaCha20Poly1305::new(key.into()))
     }
 
-    /// Appends nonce, ciphertext and tag to `sealed`. A nonce must never be used twice with the same key.
-    pub fn seal(&self, nonce: [u8; NONCE_BYTES], associated_data: &[u8], plaintext: &[u8], sealed: &mut Vec<u8>) {
+    /// Appends nonce, ciphertext and tag to `sealed`. A nonce must never be used twice with the
+    /// same key.
+    pub fn seal(
+        &self,
+        nonce: [u8; NONCE_BYTES],
+        associated_data: &[u8],
+        plaintext: &[u8],
+        sealed: &mut Vec<u8>,
+    ) {
         sealed.reserve(OVERHEAD_BYTES + plaintext.len());
         sealed.extend_from_slice(&nonce);
         let start = sealed.len();
         sealed.extend_from_slice(plaintext);
         let tag = self
             .0
-            .encrypt_inout_detached(&XNonce::from(nonce), associated_data, (&mut sealed[start..]).into())
+            .encrypt_inout_detached(
+                &XNonce::from(nonce),
+                associated_data,
+                (&mut sealed[start..]).into(),
+            )
             .expect("a message in memory is shorter than the 256 GiB limit of the cipher");
         sealed.extend_from_slice(&tag);
     }
 
-    /// Returns the plaintext, or `None` if the message was altered or sealed with another key or other associated data.
+    /// Returns the plaintext, or `None` if the message was altered or sealed with another key or
+    /// other associated data.
     #[must_use]
     pub fn open(&self, associated_data: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = sealed.split_first_chunk::<NONCE_BYTES>()?;
@@ -44,7 +57,9 @@ impl Cipher {
         let mut plaintext = ciphertext.to_vec();
         let nonce = XNonce::from(*nonce);
         let tag = Tag::from(*tag);
-        self.0.decrypt_inout_detached(&nonce, associated_data, plaintext.as_mut_slice().into(), &tag).ok()?;
+        self.0
+            .decrypt_inout_detached(&nonce, associated_data, plaintext.as_mut_slice().into(), &tag)
+            .ok()?;
         Some(plaintext)
     }
 }

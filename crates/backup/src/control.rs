@@ -21,11 +21,15 @@ const STACK_BYTES: usize = 32 << 20;
 pub fn run(control: UnixStream, peer: UnixStream) -> io::Result<()> {
     let job = read_frame(&control)?;
     let (events_tx, events_rx) = sync_channel(2);
-    let input = InputStream { control: control.try_clone()?, unread: Cursor::default(), has_ended: false };
-    let streams = Streams { input: Box::new(input), output: Box::new(OutputStream(events_tx.clone())) };
+    let input =
+        InputStream { control: control.try_clone()?, unread: Cursor::default(), has_ended: false };
+    let streams =
+        Streams { input: Box::new(input), output: Box::new(OutputStream(events_tx.clone())) };
     thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         // The daemon reads no event while it writes a stream, so progress must not wait for it.
-        let outcome = run_job(job, peer, streams, &|progress| _ = events_tx.try_send(Event::Progress(progress)));
+        let outcome = run_job(job, peer, streams, &|progress| {
+            _ = events_tx.try_send(Event::Progress(progress))
+        });
         events_tx.send(Event::Outcome(outcome)).is_ok()
     })?;
     let mut progress = Progress::default();
@@ -51,7 +55,11 @@ pub fn run(control: UnixStream, peer: UnixStream) -> io::Result<()> {
 
 /// A write to a closed socket does not block.
 fn would_block(socket: &UnixStream) -> bool {
-    let mut request = libc::pollfd { fd: std::os::fd::AsRawFd::as_raw_fd(socket), events: libc::POLLOUT, revents: 0 };
+    let mut request = libc::pollfd {
+        fd: std::os::fd::AsRawFd::as_raw_fd(socket),
+        events: libc::POLLOUT,
+        revents: 0,
+    };
     // SAFETY: the pointer leads to one initialized request.
     unsafe { libc::poll(&raw mut request, 1, 0) <= 0 }
 }
@@ -80,7 +88,10 @@ struct OutputStream(SyncSender<Event>);
 
 impl Write for OutputStream {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.0.send(Event::Output(data.to_vec().into())).map(|()| data.len()).map_err(io::Error::other)
+        self.0
+            .send(Event::Output(data.to_vec().into()))
+            .map(|()| data.len())
+            .map_err(io::Error::other)
     }
 
     fn flush(&mut self) -> io::Result<()> {

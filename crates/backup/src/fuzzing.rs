@@ -1,12 +1,14 @@
 //! The entry points of the fuzz targets for this crate. Each panics if a reader breaks its promise.
 //!
-//! A mutation cannot forge an encryption or a hash, but a node has the key. So each function seals and names its input as a node would.
+//! A mutation cannot forge an encryption or a hash, but a node has the key. So each function seals
+//! and names its input as a node would.
 
 use crate::{
     error::Result,
     messages::{Request, Response},
     repository::{
-        Blob, Folder, Index, IndexWriter, OpenRepository, PackBuilder, TreeReader, TreeScan, check_pack, entry_of, hash, visit_packed_nodes,
+        Blob, Folder, Index, IndexWriter, OpenRepository, PackBuilder, TreeReader, TreeScan,
+        check_pack, entry_of, hash, visit_packed_nodes,
     },
     server::verify_repository,
     store::Store,
@@ -19,7 +21,8 @@ use swarm_volumes::backup::{Event, Repository, read_frame};
 
 /// The contents of the chunk that `@chunk` names.
 const CHUNK: &[u8] = b"chunk";
-/// A few bytes of zstd can expand to gigabytes, which a reader hashes in constant memory. That would only slow the fuzzer down.
+/// A few bytes of zstd can expand to gigabytes, which a reader hashes in constant memory. That
+/// would only slow the fuzzer down.
 const EXPANDED_BYTES_MAX: usize = 9 << 20;
 
 /// Reads the input as the frames between two processes, and between a process and its daemon.
@@ -38,19 +41,30 @@ pub fn read_pack(input: &[u8]) {
     let header = cipher.seal(input);
     let pack = [&body[..], &header, &(header.len() as u32).to_le_bytes()].concat();
     if let Some(blobs) = check_pack(&cipher, &pack) {
-        assert_eq!(blobs.iter().map(|blob| blob.length as usize).sum::<usize>(), body.len(), "the blobs do not fill the pack");
+        assert_eq!(
+            blobs.iter().map(|blob| blob.length as usize).sum::<usize>(),
+            body.len(),
+            "the blobs do not fill the pack"
+        );
     }
 
     if let Ok(plain) = zstd::bulk::decompress(input, EXPANDED_BYTES_MAX) {
         let uncompressed_length = NonZeroU32::new(plain.len() as u32);
-        let blob = Blob { id: hash(&plain), kind: BlobType::Tree, offset: 0, length: 0, uncompressed_length };
+        let blob = Blob {
+            id: hash(&plain),
+            kind: BlobType::Tree,
+            offset: 0,
+            length: 0,
+            uncompressed_length,
+        };
         let mut builder = PackBuilder::default();
         builder.add_sealed(&blob, &cipher.seal(input));
         drop(visit_packed_nodes(&cipher, &builder.finish(&cipher), &mut |_| Ok(())));
     }
 }
 
-/// Reads each line as the listing of a directory, and the last one as the root. `@previous` is the ID of the line before.
+/// Reads each line as the listing of a directory, and the last one as the root. `@previous` is the
+/// ID of the line before.
 pub fn read_trees(text: &str) {
     let repository = empty_repository();
     let mut chunks = PackBuilder::default();
@@ -63,7 +77,10 @@ pub fn read_trees(text: &str) {
     }
 
     let mut writer = IndexWriter::new(&repository);
-    let stored = writer.store_built_pack(chunks).and_then(|()| writer.store_built_pack(listings)).and_then(|()| writer.flush());
+    let stored = writer
+        .store_built_pack(chunks)
+        .and_then(|()| writer.store_built_pack(listings))
+        .and_then(|()| writer.flush());
     stored.expect("the packs are valid");
 
     let index = Index::load(&repository).expect("the index is valid");
@@ -81,31 +98,44 @@ pub fn read_trees(text: &str) {
     visited.expect("a restore reads what the scan accepts");
 }
 
-/// Reads the first line as an index file and the rest as a snapshot. The pack `@pack` has the listing `@tree`, which is empty.
+/// Reads the first line as an index file and the rest as a snapshot. The pack `@pack` has the
+/// listing `@tree`, which is empty.
 pub fn read_index_and_snapshot(text: &str) {
     let repository = empty_repository();
     let mut builder = PackBuilder::default();
     let tree = builder.add_plain(&repository.cipher, BlobType::Tree, br#"{"nodes":[]}"#);
-    let pack = repository.add(Folder::Packs, builder.finish(&repository.cipher)).expect("the memory is writable");
+    let pack = repository
+        .add(Folder::Packs, builder.finish(&repository.cipher))
+        .expect("the memory is writable");
 
     let text = text.replace("@pack", &pack.to_hex()).replace("@tree", &tree.to_hex());
     let (index_file, snapshot_file) = text.split_once('\n').unwrap_or((&text, ""));
     for (folder, file) in [(Folder::Indexes, index_file), (Folder::Snapshots, snapshot_file)] {
-        repository.add(folder, repository.cipher.seal(file.as_bytes())).expect("the memory is writable");
+        repository
+            .add(folder, repository.cipher.seal(file.as_bytes()))
+            .expect("the memory is writable");
     }
 
     let index = Index::load(&repository).expect("the packs replace a damaged index file");
     for pack in &index.packs {
         // A restore reads neighbouring blobs with one request.
         let blobs = &index.blobs[pack.blobs.clone()];
-        assert!(blobs.windows(2).all(|pair| pair[0].range().end <= pair[1].range().start), "two blobs overlap");
+        assert!(
+            blobs.windows(2).all(|pair| pair[0].range().end <= pair[1].range().start),
+            "two blobs overlap"
+        );
     }
     drop(verify_repository(&repository, None, &|_| {}));
 }
 
 fn empty_repository() -> OpenRepository {
     let key = BackupKey::from_random([7; 32]);
-    let location = Repository { target: BackupTarget::default(), key, path: "fuzz".to_owned(), is_read_only: false };
+    let location = Repository {
+        target: BackupTarget::default(),
+        key,
+        path: "fuzz".to_owned(),
+        is_read_only: false,
+    };
     OpenRepository::in_store(&location, Box::new(MemoryStore::default()))
 }
 
@@ -124,7 +154,9 @@ impl Store for MemoryStore {
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
         let mut objects = Vec::new();
         for (path, data) in self.0.borrow().iter() {
-            if let Some((_, name)) = path.strip_prefix(folder).and_then(|rest| rest.rsplit_once('/')) {
+            if let Some((_, name)) =
+                path.strip_prefix(folder).and_then(|rest| rest.rsplit_once('/'))
+            {
                 objects.push((name.to_owned(), data.len() as u64));
             }
         }

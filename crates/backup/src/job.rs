@@ -9,25 +9,41 @@ use crate::{
 use std::{os::unix::net::UnixStream, thread};
 use swarm_volumes::backup::{Job, Operation, Report};
 
-pub(crate) fn run_job(job: Job, peer: UnixStream, streams: Streams, report: ProgressReporter<'_>) -> Result<Report> {
+pub(crate) fn run_job(
+    job: Job,
+    peer: UnixStream,
+    streams: Streams,
+    report: ProgressReporter<'_>,
+) -> Result<Report> {
     let mut outcome = Report::default();
     let (location, operation) = match job {
-        Job::Node(transfer) => return Ok(Report { snapshots: vec![run_transfer(transfer, peer, streams)?], ..outcome }),
+        Job::Node(transfer) => {
+            return Ok(Report {
+                snapshots: vec![run_transfer(transfer, peer, streams)?],
+                ..outcome
+            });
+        }
         Job::Manager(location, operation) => (location, operation),
     };
 
     let open = || OpenRepository::open(&location);
     match *operation {
         Operation::Prepare => OpenRepository::prepare(&location)?,
-        Operation::Serve(access) => outcome.snapshots.push(serve_node(&location, &access, peer, report)?),
+        Operation::Serve(access) => {
+            outcome.snapshots.push(serve_node(&location, &access, peer, report)?)
+        }
         Operation::Local(access, transfer) => {
             let (server_end, node_end) = UnixStream::pair()?;
             // The server gets the outcome of this thread over the socket.
             thread::spawn(move || run_transfer(transfer, node_end, streams));
             outcome.snapshots.push(serve_node(&location, &access, server_end, report)?);
         }
-        Operation::List => outcome.snapshots.extend(open()?.list_snapshots()?.into_iter().map(|stored| stored.snapshot)),
-        Operation::Forget(ids) => outcome.has_retired_data = forget_snapshots(&open()?, &ids, jiff::Timestamp::now())?,
+        Operation::List => outcome
+            .snapshots
+            .extend(open()?.list_snapshots()?.into_iter().map(|stored| stored.snapshot)),
+        Operation::Forget(ids) => {
+            outcome.has_retired_data = forget_snapshots(&open()?, &ids, jiff::Timestamp::now())?
+        }
         Operation::Measure => outcome.stored_bytes = OpenRepository::measure(&location)?,
         Operation::RemoveIfEmpty => open()?.remove_if_empty()?,
         Operation::Verify(part) => verify_repository(&open()?, part, report)?,

@@ -1,16 +1,25 @@
-//! Saves and restores data in restic repositories. An agent or a manager starts this program for one operation.
+//! Saves and restores data in restic repositories. An agent or a manager starts this program for
+//! one operation.
 //!
-//! `node` turns files into packs with `rustic_core`. `server` runs on the leader, and alone reaches the target.
+//! `node` turns files into packs with `rustic_core`. `server` runs on the leader, and alone reaches
+//! the target.
 //!
 //! Invariants:
-//! - A node adds only verified blobs that the repository lacks. The server writes each index and each snapshot (`server/append.rs`).
-//! - A pack is written before its index, and an index before its snapshot. So the process may end at any point, and takes no lock.
-//! - A pack is deleted a day after backups stopped using it, and only if no snapshot needs it then (`server/prune.rs`).
-//! - The server compares each pack with the limit of its stack before it stores the pack (`server/append.rs`).
+//! - A node adds only verified blobs that the repository lacks. The server writes each index and
+//!   each snapshot (`server/append.rs`).
+//! - A pack is written before its index, and an index before its snapshot. So the process may end
+//!   at any point, and takes no lock.
+//! - A pack is deleted a day after backups stopped using it, and only if no snapshot needs it then
+//!   (`server/prune.rs`).
+//! - The server compares each pack with the limit of its stack before it stores the pack
+//!   (`server/append.rs`).
 //! - Each blob that is read is compared with its ID (`repository/pack.rs`).
 //! - Each reader of a node's or the target's bytes has a size limit. `docs/security.md` lists them.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests work in their own directories"))]
+#![cfg_attr(
+    test,
+    allow(clippy::disallowed_methods, reason = "tests work in their own directories")
+)]
 
 mod error;
 mod repository;

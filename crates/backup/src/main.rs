@@ -9,8 +9,12 @@ const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
 const IOPRIO_WHO_PROCESS: libc::c_int = 1;
 
 fn main() -> ExitCode {
-    let about = "Saves and restores backups. The agent and the manager start it; use `swarm backup`.";
-    clap::Command::new("swarm-backup").version(env!("CARGO_PKG_VERSION")).about(about).get_matches();
+    let about =
+        "Saves and restores backups. The agent and the manager start it; use `swarm backup`.";
+    clap::Command::new("swarm-backup")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about(about)
+        .get_matches();
     // `rustic_core` writes times in the local zone, so a listing would differ between two hosts.
     // SAFETY: no other thread exists yet.
     unsafe { std::env::set_var("TZ", "UTC0") };
@@ -26,21 +30,31 @@ fn main() -> ExitCode {
         Ok(()) => return ExitCode::SUCCESS,
         // The daemon has cancelled the job.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
-        Err(error) => eprintln!("swarm-backup: the socket to the agent or the manager failed: {error}"),
+        Err(error) => {
+            eprintln!("swarm-backup: the socket to the agent or the manager failed: {error}")
+        }
     }
     ExitCode::FAILURE
 }
 
 fn serve_daemon() -> io::Result<()> {
-    swarm_backup::serve_job(io::stdin().as_fd().try_clone_to_owned()?.into(), io::stdout().as_fd().try_clone_to_owned()?.into())
+    swarm_backup::serve_job(
+        io::stdin().as_fd().try_clone_to_owned()?.into(),
+        io::stdout().as_fd().try_clone_to_owned()?.into(),
+    )
 }
 
-/// Later threads inherit the priorities. The kernel also ends this process first when memory runs out.
+/// Later threads inherit the priorities. The kernel also ends this process first when memory runs
+/// out.
 #[expect(clippy::disallowed_methods, reason = "only the kernel names this file")]
 fn lower_priority() -> io::Result<()> {
     // SAFETY: these calls take only integers.
     let is_lowered = unsafe {
-        libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS.max(libc::getpriority(libc::PRIO_PROCESS, 0))) == 0
+        libc::setpriority(
+            libc::PRIO_PROCESS,
+            0,
+            NICENESS.max(libc::getpriority(libc::PRIO_PROCESS, 0)),
+        ) == 0
             && libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IO_PRIORITY) == 0
     };
     let outcome = if is_lowered { Ok(()) } else { Err(io::Error::last_os_error()) };

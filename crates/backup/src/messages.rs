@@ -1,4 +1,5 @@
-//! The messages between the process of a node and the server. The server responds with a `Result<Response>`.
+//! The messages between the process of a node and the server. The server responds with a
+//! `Result<Response>`.
 //!
 //! The two may belong to different releases.
 
@@ -33,7 +34,8 @@ pub(crate) enum Request {
     },
     /// The range selects a part of a stream.
     BeginRestore(Option<Range<u64>>),
-    /// It has no response, and precedes the first `ReadItems`. The node sends it only to a server that offers holes.
+    /// It has no response, and precedes the first `ReadItems`. The node sends it only to a server
+    /// that offers holes.
     AcceptHoles,
     ReadItems,
     Describe,
@@ -64,7 +66,11 @@ pub(crate) enum Response {
 
 impl Response {
     pub(crate) fn into_snapshot(self) -> Result<Snapshot> {
-        if let Self::Snapshot(snapshot) = self { Ok(snapshot) } else { Err(VolumeError::unexpected_message()) }
+        if let Self::Snapshot(snapshot) = self {
+            Ok(snapshot)
+        } else {
+            Err(VolumeError::unexpected_message())
+        }
     }
 }
 
@@ -92,7 +98,9 @@ pub(crate) enum RestoreItem {
 
 pub(crate) fn broken_stream(error: io::Error) -> VolumeError {
     VolumeError::Interrupted(match error.kind() {
-        io::ErrorKind::UnexpectedEof => "the stream between the node and the leader ended early".to_owned(),
+        io::ErrorKind::UnexpectedEof => {
+            "the stream between the node and the leader ended early".to_owned()
+        }
         _ => format!("the stream between the node and the leader broke: {error}"),
     })
 }

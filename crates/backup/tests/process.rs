@@ -12,7 +12,10 @@ use swarm_types::{
 };
 use swarm_volumes::{
     VolumeError,
-    backup::{Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Report, Repository, STATE_REPOSITORY, Transfer},
+    backup::{
+        Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Report, Repository,
+        STATE_REPOSITORY, Transfer,
+    },
 };
 use tempfile::TempDir;
 
@@ -25,17 +28,27 @@ fn wait(process: BackupProcess) -> Result<Report, VolumeError> {
 }
 
 fn manager_job(dir: &TempDir, operation: Operation) -> Job {
-    let target = BackupTarget { url: format!("file://{}", dir.path().display()), ..BackupTarget::default() };
-    let repository = Repository { target, key: BackupKey::from_random([7; 32]), path: STATE_REPOSITORY.to_owned(), is_read_only: false };
+    let target =
+        BackupTarget { url: format!("file://{}", dir.path().display()), ..BackupTarget::default() };
+    let repository = Repository {
+        target,
+        key: BackupKey::from_random([7; 32]),
+        path: STATE_REPOSITORY.to_owned(),
+        is_read_only: false,
+    };
     Job::Manager(repository.into(), operation.into())
 }
 
 /// Returns the processes of the leader and of the node.
 fn start_backup(dir: &TempDir) -> [BackupProcess; 2] {
     let (server_end, node_end) = UnixStream::pair().unwrap();
-    let access = Access::Append { time: Timestamp::from_nanos(1), hostname: "h1".to_owned(), limit: None };
+    let access =
+        Access::Append { time: Timestamp::from_nanos(1), hostname: "h1".to_owned(), limit: None };
     let transfer = Transfer::SaveStream { name: "dump".to_owned(), labels: Labels::new() };
-    [start(&manager_job(dir, Operation::Serve(access)), Some(server_end)), start(&Job::Node(transfer), Some(node_end))]
+    [
+        start(&manager_job(dir, Operation::Serve(access)), Some(server_end)),
+        start(&Job::Node(transfer), Some(node_end)),
+    ]
 }
 
 #[test]
@@ -51,8 +64,14 @@ fn only_a_complete_stream_becomes_a_snapshot() {
     node.write_all(b"whole").unwrap();
     let snapshots = wait(node).unwrap().snapshots;
     assert_eq!(wait(server).unwrap().snapshots, snapshots);
-    assert_eq!(wait(start(&manager_job(&dir, Operation::List), None)).unwrap().snapshots, snapshots);
-    let restore = Operation::Local(Access::Read { snapshot: LATEST_SNAPSHOT.to_owned() }, Transfer::RestoreStream);
+    assert_eq!(
+        wait(start(&manager_job(&dir, Operation::List), None)).unwrap().snapshots,
+        snapshots
+    );
+    let restore = Operation::Local(
+        Access::Read { snapshot: LATEST_SNAPSHOT.to_owned() },
+        Transfer::RestoreStream,
+    );
     let mut output = Vec::new();
     start(&manager_job(&dir, restore), None).wait(&mut output, &mut |_| {}).unwrap();
     assert_eq!(output, b"whole");

@@ -52,7 +52,8 @@ type Connector = BoxCloneSyncService<Uri, TokioIo<Connection>, ConnectError>;
 pub struct Ping {
     /// The newest API version that the daemon supports.
     pub api_version: Option<ApiVersion>,
-    /// `inactive`, `pending`, `error`, `locked`, `active/manager` or `active/worker`. Empty if the header is absent.
+    /// `inactive`, `pending`, `error`, `locked`, `active/manager` or `active/worker`. Empty if the
+    /// header is absent.
     pub swarm: String,
 }
 
@@ -72,7 +73,11 @@ impl Client {
     }
 
     /// Creates a client whose requests use the connections that `dial` opens.
-    pub fn with_dialer<F>(endpoint: Endpoint, options: ClientOptions, dial: impl Fn() -> F + Clone + Send + Sync + 'static) -> Client
+    pub fn with_dialer<F>(
+        endpoint: Endpoint,
+        options: ClientOptions,
+        dial: impl Fn() -> F + Clone + Send + Sync + 'static,
+    ) -> Client
     where
         F: Future<Output = Result<Connection, ConnectError>> + Send + 'static,
     {
@@ -85,16 +90,29 @@ impl Client {
                 Some((name, HeaderValue::from_str(value).ok()?))
             })
             .collect();
-        headers.insert(USER_AGENT, HeaderValue::from_static(concat!("swarm/", env!("CARGO_PKG_VERSION"))));
-        let pool = PoolClient::builder(TokioExecutor::new()).build(BoxCloneSyncService::new(connector));
-        Client { inner: Arc::new(Inner { endpoint, headers, pinned: options.version, negotiated: OnceCell::new(), pool }) }
+        headers.insert(
+            USER_AGENT,
+            HeaderValue::from_static(concat!("swarm/", env!("CARGO_PKG_VERSION"))),
+        );
+        let pool =
+            PoolClient::builder(TokioExecutor::new()).build(BoxCloneSyncService::new(connector));
+        Client {
+            inner: Arc::new(Inner {
+                endpoint,
+                headers,
+                pinned: options.version,
+                negotiated: OnceCell::new(),
+                pool,
+            }),
+        }
     }
 
     pub fn endpoint(&self) -> &Endpoint {
         &self.inner.endpoint
     }
 
-    /// Returns the pinned API version, or else the newest that both sides support. A successful negotiation is cached.
+    /// Returns the pinned API version, or else the newest that both sides support. A successful
+    /// negotiation is cached.
     pub async fn version(&self) -> Result<ApiVersion, ClientError> {
         if let Some(pinned) = self.inner.pinned {
             return Ok(pinned);
@@ -108,7 +126,8 @@ impl Client {
 
     /// Pings the daemon. A response with an error status still counts as success.
     pub async fn ping(&self) -> Result<Ping, ClientError> {
-        let ping = |method| self.exchange(method, "/_ping", HeaderMap::new(), RequestBody::default());
+        let ping =
+            |method| self.exchange(method, "/_ping", HeaderMap::new(), RequestBody::default());
         let head = ping(Method::HEAD).await?;
         if head.status().is_success() {
             return Ok(Ping::from_headers(head.headers()));
@@ -156,7 +175,8 @@ impl Client {
         body: RequestBody,
     ) -> Result<Response, ClientError> {
         let endpoint = &self.inner.endpoint;
-        let url = format!("{}://{}{}{path}", endpoint.scheme(), endpoint.authority(), endpoint.base_path);
+        let url =
+            format!("{}://{}{}{path}", endpoint.scheme(), endpoint.authority(), endpoint.base_path);
         let mut request = Request::builder().method(&method).uri(&url).body(body)?;
         *request.headers_mut() = self.inner.headers.clone();
         // The request's own headers override the configured ones.
@@ -221,7 +241,10 @@ impl fmt::Debug for Client {
 impl Ping {
     fn from_headers(headers: &HeaderMap) -> Ping {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        Ping { api_version: text("Api-Version").and_then(|version| version.parse().ok()), swarm: text("Swarm").unwrap_or_default().into() }
+        Ping {
+            api_version: text("Api-Version").and_then(|version| version.parse().ok()),
+            swarm: text("Swarm").unwrap_or_default().into(),
+        }
     }
 }
 

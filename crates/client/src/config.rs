@@ -71,7 +71,8 @@ impl ConfigFile {
     }
 }
 
-/// Returns the directory of `config.json` and the contexts: `flag`, else `DOCKER_CONFIG`, else `~/.docker`.
+/// Returns the directory of `config.json` and the contexts: `flag`, else `DOCKER_CONFIG`, else
+/// `~/.docker`.
 pub fn config_dir(flag: Option<&Path>, environment: &Environment) -> PathBuf {
     if let Some(dir) = flag {
         return dir.into();

@@ -17,7 +17,8 @@ use crate::error::ConnectError;
 use crate::ssh;
 use crate::tls::TlsMaterial;
 
-/// Applies to connecting and to the TLS handshake. Docker uses the same value, and even a distant daemon needs less than a second.
+/// Applies to connecting and to the TLS handshake. Docker uses the same value, and even a distant
+/// daemon needs less than a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The transport of a [`Connection`]: a socket, a TLS session or an ssh process.
@@ -35,40 +36,59 @@ pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
         Transport::Unix { path } => unix(path, name).await,
         Transport::Tcp { host, port, tls } => tcp(host, *port, tls.as_ref(), name).await,
         Transport::Ssh(target) => {
-            Ok(Box::new(ssh::connect(target).map_err(|source| ConnectError::Ssh { endpoint: name, source: Arc::new(source) })?))
+            Ok(Box::new(ssh::connect(target).map_err(|source| ConnectError::Ssh {
+                endpoint: name,
+                source: Arc::new(source),
+            })?))
         }
     }
 }
 
 async fn unix(path: &Path, endpoint: String) -> Result<Connection, ConnectError> {
-    with_connect_timeout(UnixStream::connect(path)).await.map(|stream| Box::new(stream) as Connection).map_err(|source| {
-        let source = Arc::new(source);
-        match source.kind() {
-            io::ErrorKind::PermissionDenied => ConnectError::Permission { endpoint, source },
-            _ => ConnectError::Unreachable { endpoint, source },
-        }
-    })
+    with_connect_timeout(UnixStream::connect(path))
+        .await
+        .map(|stream| Box::new(stream) as Connection)
+        .map_err(|source| {
+            let source = Arc::new(source);
+            match source.kind() {
+                io::ErrorKind::PermissionDenied => ConnectError::Permission { endpoint, source },
+                _ => ConnectError::Unreachable { endpoint, source },
+            }
+        })
 }
 
-async fn tcp(host: &str, port: u16, tls: Option<&TlsMaterial>, endpoint: String) -> Result<Connection, ConnectError> {
-    let config =
-        tls.map(|material| material.client_config().map(Arc::new)).transpose().map_err(|error| ConnectError::Tls(Arc::new(error)))?;
-    let stream = with_connect_timeout(TcpStream::connect((host, port))).await.map_err(|source| {
-        let endpoint = endpoint.clone();
-        let source = Arc::new(source);
-        match source.kind() {
-            io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => ConnectError::Unreachable { endpoint, source },
-            _ => ConnectError::Dial { endpoint, source },
-        }
-    })?;
+async fn tcp(
+    host: &str,
+    port: u16,
+    tls: Option<&TlsMaterial>,
+    endpoint: String,
+) -> Result<Connection, ConnectError> {
+    let config = tls
+        .map(|material| material.client_config().map(Arc::new))
+        .transpose()
+        .map_err(|error| ConnectError::Tls(Arc::new(error)))?;
+    let stream =
+        with_connect_timeout(TcpStream::connect((host, port))).await.map_err(|source| {
+            let endpoint = endpoint.clone();
+            let source = Arc::new(source);
+            match source.kind() {
+                io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => {
+                    ConnectError::Unreachable { endpoint, source }
+                }
+                _ => ConnectError::Dial { endpoint, source },
+            }
+        })?;
     // Requests are small, so Nagle's algorithm would delay them.
-    let dial_error = |source| ConnectError::Dial { endpoint: endpoint.clone(), source: Arc::new(source) };
+    let dial_error =
+        |source| ConnectError::Dial { endpoint: endpoint.clone(), source: Arc::new(source) };
     stream.set_nodelay(true).map_err(dial_error)?;
     let Some(config) = config else {
         return Ok(Box::new(stream));
     };
-    let handshake_error = |reason: String| ConnectError::Handshake { endpoint: endpoint.clone(), reason };
-    let name = ServerName::try_from(host.to_string()).map_err(|error| handshake_error(error.to_string()))?;
+    let handshake_error =
+        |reason: String| ConnectError::Handshake { endpoint: endpoint.clone(), reason };
+    let name = ServerName::try_from(host.to_string())
+        .map_err(|error| handshake_error(error.to_string()))?;
     let stream = with_connect_timeout(TlsConnector::from(config).connect(name, stream))
         .await
         .map_err(|error| handshake_error(tls_reason(&error)))?;
@@ -76,7 +96,9 @@ async fn tcp(host: &str, port: u16, tls: Option<&TlsMaterial>, endpoint: String)
 }
 
 async fn with_connect_timeout<T>(connecting: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
+    timeout(CONNECT_TIMEOUT, connecting)
+        .await
+        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
 }
 
 /// Describes a TLS error with Docker's messages.
@@ -85,14 +107,20 @@ pub(crate) fn tls_reason(error: &(dyn std::error::Error + 'static)) -> String {
         return error.to_string();
     };
     match tls {
-        rustls::Error::InvalidMessage(_) => "http: server gave HTTP response to HTTPS client".into(),
+        rustls::Error::InvalidMessage(_) => {
+            "http: server gave HTTP response to HTTPS client".into()
+        }
         rustls::Error::InvalidCertificate(reason) => {
             let reason = match reason {
-                CertificateError::UnknownIssuer | CertificateError::BadSignature => "certificate signed by unknown authority".to_string(),
+                CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                    "certificate signed by unknown authority".to_string()
+                }
                 CertificateError::Expired
                 | CertificateError::ExpiredContext { .. }
                 | CertificateError::NotValidYet
-                | CertificateError::NotValidYetContext { .. } => "certificate has expired or is not yet valid".to_string(),
+                | CertificateError::NotValidYetContext { .. } => {
+                    "certificate has expired or is not yet valid".to_string()
+                }
                 other => other.to_string(),
             };
             format!("tls: failed to verify certificate: x509: {reason}")
@@ -106,7 +134,9 @@ pub(crate) fn tls_reason(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 /// Searches the source chain for a TLS error.
-pub(crate) fn find_tls_error<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e rustls::Error> {
+pub(crate) fn find_tls_error<'e>(
+    error: &'e (dyn std::error::Error + 'static),
+) -> Option<&'e rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(tls) = error.downcast_ref::<rustls::Error>() {

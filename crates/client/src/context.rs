@@ -58,9 +58,15 @@ pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, C
     let root = config_dir.join("contexts");
     let id = context_dir(name);
     let path = context_metadata_path(config_dir, name);
-    let text = fs::read(&path).map_err(|source| ContextError::NotFound { name: name.into(), path: path.clone(), source })?;
-    let metadata: Metadata = serde_json::from_slice(&text).map_err(|source| ContextError::Parse { name: name.into(), path, source })?;
-    let docker = metadata.endpoints.docker.ok_or_else(|| ContextError::NoEndpoint { name: name.into() })?;
+    let text = fs::read(&path).map_err(|source| ContextError::NotFound {
+        name: name.into(),
+        path: path.clone(),
+        source,
+    })?;
+    let metadata: Metadata = serde_json::from_slice(&text)
+        .map_err(|source| ContextError::Parse { name: name.into(), path, source })?;
+    let docker =
+        metadata.endpoints.docker.ok_or_else(|| ContextError::NoEndpoint { name: name.into() })?;
 
     let files = root.join("tls").join(&id).join("docker");
     let file = |file: &str| Some(files.join(file)).filter(|path| path.exists());

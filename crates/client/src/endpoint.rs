@@ -35,7 +35,8 @@ pub enum Transport {
     Ssh(SshTarget),
 }
 
-/// `ssh://[USER@]HOST[:PORT][/SOCKET]`. Absent parts use the defaults of ssh and of the remote command.
+/// `ssh://[USER@]HOST[:PORT][/SOCKET]`. Absent parts use the defaults of ssh and of the remote
+/// command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SshTarget {
     pub user: Option<String>,
@@ -67,8 +68,8 @@ impl Endpoint {
         Endpoint { transport: Transport::Unix { path: path.into() }, base_path: String::new() }
     }
 
-    /// Parses `unix://PATH`, `tcp://HOST[:PORT][/BASE]`, `http://…`, `https://…` or `ssh://…`. The default scheme is `tcp`, and other
-    /// absent parts take Docker's defaults.
+    /// Parses `unix://PATH`, `tcp://HOST[:PORT][/BASE]`, `http://…`, `https://…` or `ssh://…`. The
+    /// default scheme is `tcp`, and other absent parts take Docker's defaults.
     ///
     /// `tls` applies only to TCP. `https` always uses TLS, and `http` never does.
     pub fn parse(address: &str, tls: Option<TlsMaterial>) -> Result<Endpoint, EndpointError> {
@@ -137,18 +138,30 @@ fn unix(path: &str) -> Result<Endpoint, EndpointError> {
     Ok(Endpoint::unix(if path.is_empty() { DEFAULT_SOCKET } else { path }))
 }
 
-fn tcp(address: &str, rest: &str, tls: Option<TlsMaterial>, default_port: u16) -> Result<Endpoint, EndpointError> {
+fn tcp(
+    address: &str,
+    rest: &str,
+    tls: Option<TlsMaterial>,
+    default_port: u16,
+) -> Result<Endpoint, EndpointError> {
     if rest.contains("://") {
         return Err(EndpointError::Scheme { expected: "tcp", address: rest.into() });
     }
     let (authority, base_path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let (host, port) = split_port(authority).ok_or_else(|| EndpointError::Format { address: address.into() })?;
+    let (host, port) =
+        split_port(authority).ok_or_else(|| EndpointError::Format { address: address.into() })?;
     let port = match port {
         "" => default_port,
-        port => port.parse().map_err(|_| EndpointError::Port { address: address.into(), port: format!(":{port}") })?,
+        port => port.parse().map_err(|_| EndpointError::Port {
+            address: address.into(),
+            port: format!(":{port}"),
+        })?,
     };
     let host = if host.is_empty() { "localhost" } else { host };
-    Ok(Endpoint { transport: Transport::Tcp { host: host.into(), port, tls }, base_path: base_path.trim_end_matches('/').into() })
+    Ok(Endpoint {
+        transport: Transport::Tcp { host: host.into(), port, tls },
+        base_path: base_path.trim_end_matches('/').into(),
+    })
 }
 
 /// Returns the host without brackets, and the port, which may be empty.
@@ -183,7 +196,8 @@ fn ssh(rest: &str) -> Result<Endpoint, EndpointError> {
     if user.is_some_and(|user| user.contains(':')) {
         return Err(invalid("plain-text password is not supported".into()));
     }
-    let (host, port) = split_port(authority).ok_or_else(|| invalid(format!("{authority:?} is not a host and port")))?;
+    let (host, port) = split_port(authority)
+        .ok_or_else(|| invalid(format!("{authority:?} is not a host and port")))?;
     if host.is_empty() {
         return Err(invalid("hostname is empty".into()));
     }

@@ -22,7 +22,9 @@ pub enum ClientError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// An error status with an empty body. Most likely the daemon does not know the path.
-    #[error("request returned {status} for API route and version {url}, check if the server supports the requested API version")]
+    #[error(
+        "request returned {status} for API route and version {url}, check if the server supports the requested API version"
+    )]
     NoMessage { status: StatusCode, url: String },
     /// The connection failed before the response head arrived.
     #[error("error during connect: {method} \"{url}\": {reason}")]
@@ -47,7 +49,9 @@ impl ClientError {
     pub fn status(&self) -> Option<StatusCode> {
         match self {
             ClientError::Api(error) => Some(error.status),
-            ClientError::NoMessage { status, .. } | ClientError::NotUpgraded { status, .. } => Some(*status),
+            ClientError::NoMessage { status, .. } | ClientError::NotUpgraded { status, .. } => {
+                Some(*status)
+            }
             ClientError::Connect(_)
             | ClientError::Transport { .. }
             | ClientError::Truncated

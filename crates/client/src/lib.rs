@@ -1,9 +1,11 @@
 //! HTTP client for the Docker Engine API, served by a local agent, a remote agent or dockerd.
 //!
-//! [`resolve`] selects the endpoint from flags, environment variables and Docker contexts, with Docker's precedence. [`Client`] connects
-//! over a Unix socket, TCP, TLS or ssh, and negotiates the API version. Error messages follow Docker's.
+//! [`resolve`] selects the endpoint from flags, environment variables and Docker contexts, with
+//! Docker's precedence. [`Client`] connects over a Unix socket, TCP, TLS or ssh, and negotiates the
+//! API version. Error messages follow Docker's.
 //!
-//! Only connecting has a timeout, because log and event streams may stay idle for a long time. Dropping a future cancels its request.
+//! Only connecting has a timeout, because log and event streams may stay idle for a long time.
+//! Dropping a future cancels its request.
 
 mod client;
 mod config;

@@ -60,13 +60,16 @@ impl RequestBuilder {
         N: AsRef<str>,
         V: AsRef<str>,
     {
-        parameters.into_iter().fold(self, |request, (name, value)| request.query(name.as_ref(), value))
+        parameters
+            .into_iter()
+            .fold(self, |request, (name, value)| request.query(name.as_ref(), value))
     }
 
     /// Sets a header, such as `X-Registry-Auth`.
     pub fn header(mut self, name: &str, value: &str) -> RequestBuilder {
-        let parsed =
-            HeaderName::from_bytes(name.as_bytes()).map_err(http::Error::from).and_then(|name| Ok((name, HeaderValue::from_str(value)?)));
+        let parsed = HeaderName::from_bytes(name.as_bytes())
+            .map_err(http::Error::from)
+            .and_then(|name| Ok((name, HeaderValue::from_str(value)?)));
         match parsed {
             Ok((name, value)) => {
                 self.headers.insert(name, value);
@@ -110,7 +113,8 @@ impl RequestBuilder {
         self
     }
 
-    /// Sends the request and waits for the response head. An error response becomes [`ClientError::Api`].
+    /// Sends the request and waits for the response head. An error response becomes
+    /// [`ClientError::Api`].
     pub async fn send(mut self) -> Result<Response, ClientError> {
         if let Some(build_error) = self.build_error.take() {
             return Err(build_error);
@@ -129,7 +133,11 @@ impl RequestBuilder {
             // The docker CLI sends this type for an empty body.
             self.headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         }
-        self.client.exchange(self.method, &path, self.headers, self.body).await?.error_for_status().await
+        self.client
+            .exchange(self.method, &path, self.headers, self.body)
+            .await?
+            .error_for_status()
+            .await
     }
 
     /// Sends the request and decodes the JSON response.
@@ -142,12 +150,17 @@ impl RequestBuilder {
         self.send().await?.bytes().await.map(|_| ())
     }
 
-    /// Upgrades the connection to `protocol`, such as `tcp`. Fails with [`ClientError::NotUpgraded`] if the daemon does not switch.
+    /// Upgrades the connection to `protocol`, such as `tcp`. Fails with
+    /// [`ClientError::NotUpgraded`] if the daemon does not switch.
     pub async fn upgrade(self, protocol: &str) -> Result<Upgraded, ClientError> {
-        let request = self.header(CONNECTION.as_str(), "Upgrade").header(UPGRADE.as_str(), protocol);
+        let request =
+            self.header(CONNECTION.as_str(), "Upgrade").header(UPGRADE.as_str(), protocol);
         let response = request.send().await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(ClientError::NotUpgraded { protocol: protocol.into(), status: response.status() });
+            return Err(ClientError::NotUpgraded {
+                protocol: protocol.into(),
+                status: response.status(),
+            });
         }
         response.into_upgraded().await
     }

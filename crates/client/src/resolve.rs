@@ -15,7 +15,13 @@ pub struct Environment(BTreeMap<String, String>);
 impl Environment {
     /// Captures the variables of this process that are valid UTF-8.
     pub fn from_process() -> Environment {
-        Environment(std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect())
+        Environment(
+            std::env::vars_os()
+                .filter_map(|(name, value)| {
+                    Some((name.into_string().ok()?, value.into_string().ok()?))
+                })
+                .collect(),
+        )
     }
 
     /// Returns `None` if the variable is unset or empty.
@@ -66,11 +72,16 @@ pub enum ResolveError {
 /// The context that takes its endpoint from flags and environment variables.
 const DEFAULT_CONTEXT: &str = "default";
 
-/// Selects the endpoint. The precedence is `--host` or `--context`, `SWARM_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the current context of
-/// `config`, and the local socket.
+/// Selects the endpoint. The precedence is `--host` or `--context`, `SWARM_HOST`, `DOCKER_HOST`,
+/// `DOCKER_CONTEXT`, the current context of `config`, and the local socket.
 ///
 /// `config_dir` holds the contexts and the default certificates.
-pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigFile, config_dir: &Path) -> Result<Endpoint, ResolveError> {
+pub fn resolve(
+    flags: &ConnectFlags,
+    environment: &Environment,
+    config: &ConfigFile,
+    config_dir: &Path,
+) -> Result<Endpoint, ResolveError> {
     if flags.context.is_some() && !flags.hosts.is_empty() {
         return Err(ResolveError::Conflict);
     }
@@ -91,7 +102,11 @@ pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigF
 }
 
 /// Returns the name of the context that [`resolve`] selects.
-pub fn context_name<'a>(flags: &'a ConnectFlags, environment: &'a Environment, config: &'a ConfigFile) -> &'a str {
+pub fn context_name<'a>(
+    flags: &'a ConnectFlags,
+    environment: &'a Environment,
+    config: &'a ConfigFile,
+) -> &'a str {
     let current = Some(config.current_context.as_str()).filter(|name| !name.is_empty());
     match &flags.context {
         Some(name) => name,
@@ -105,9 +120,14 @@ fn host_variable(environment: &Environment) -> Option<&str> {
 }
 
 /// Loads the certificates if a flag, `DOCKER_TLS_VERIFY` or `DOCKER_TLS` enables TLS.
-fn tls_material(flags: &ConnectFlags, environment: &Environment, config_dir: &Path) -> Result<Option<TlsMaterial>, TlsError> {
+fn tls_material(
+    flags: &ConnectFlags,
+    environment: &Environment,
+    config_dir: &Path,
+) -> Result<Option<TlsMaterial>, TlsError> {
     let verify = flags.tls_verify.unwrap_or(environment.get("DOCKER_TLS_VERIFY").is_some());
-    let enabled = flags.tls || flags.tls_verify.is_some() || environment.get("DOCKER_TLS").is_some();
+    let enabled =
+        flags.tls || flags.tls_verify.is_some() || environment.get("DOCKER_TLS").is_some();
     if !enabled && !verify {
         return Ok(None);
     }
@@ -115,7 +135,9 @@ fn tls_material(flags: &ConnectFlags, environment: &Environment, config_dir: &Pa
     let default = |file: &str| dir.join(file);
     let ca = flags.tls_ca_cert.clone().unwrap_or_else(|| default("ca.pem"));
     // A client certificate must exist only if a flag names it.
-    let optional = |flag: &Option<PathBuf>, file: &str| flag.clone().or_else(|| Some(default(file)).filter(|path| path.exists()));
+    let optional = |flag: &Option<PathBuf>, file: &str| {
+        flag.clone().or_else(|| Some(default(file)).filter(|path| path.exists()))
+    };
     let cert = optional(&flags.tls_cert, "cert.pem");
     let key = optional(&flags.tls_key, "key.pem");
     let mut material = TlsMaterial::read(Some(&ca), cert.as_deref(), key.as_deref())?;

@@ -115,7 +115,9 @@ impl Response {
 fn body_error(error: &hyper::Error) -> ClientError {
     let source = std::error::Error::source(error);
     let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
-    if error.is_incomplete_message() || source.and_then(|source| source.downcast_ref::<io::Error>()).is_some_and(is_end) {
+    if error.is_incomplete_message()
+        || source.and_then(|source| source.downcast_ref::<io::Error>()).is_some_and(is_end)
+    {
         return ClientError::Truncated;
     }
     ClientError::Body { reason: source.map_or_else(|| error.to_string(), ToString::to_string) }

@@ -20,16 +20,20 @@ pub(crate) fn connect(target: &SshTarget) -> io::Result<CommandStream> {
 
 fn start(program: &str, arguments: &[String]) -> io::Result<CommandStream> {
     let command = format!("{program} {}", arguments.join(" "));
-    CommandStream::spawn(Command::new(program).args(arguments).kill_on_drop(true), move |status, stderr| {
-        let how = status.code().map_or("a signal".into(), |code| format!("exit status {code}"));
-        format!(
-            "command [{command}] has exited with {how}, make sure the URL is valid, and swarm or \
+    CommandStream::spawn(
+        Command::new(program).args(arguments).kill_on_drop(true),
+        move |status, stderr| {
+            let how = status.code().map_or("a signal".into(), |code| format!("exit status {code}"));
+            format!(
+                "command [{command}] has exited with {how}, make sure the URL is valid, and swarm or \
              Docker 18.09 or later is installed on the remote host: stderr={stderr}"
-        )
-    })
+            )
+        },
+    )
 }
 
-/// The standard input and output of a process such as ssh. The end of the stream is an error if the process failed.
+/// The standard input and output of a process such as ssh. The end of the stream is an error if the
+/// process failed.
 pub struct CommandStream {
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
@@ -38,9 +42,14 @@ pub struct CommandStream {
 }
 
 impl CommandStream {
-    /// `describe_failure` builds the error message from the exit status and the end of standard error.
-    pub fn spawn(command: &mut Command, describe_failure: impl FnOnce(ExitStatus, &str) -> String + Send + 'static) -> io::Result<Self> {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    /// `describe_failure` builds the error message from the exit status and the end of standard
+    /// error.
+    pub fn spawn(
+        command: &mut Command,
+        describe_failure: impl FnOnce(ExitStatus, &str) -> String + Send + 'static,
+    ) -> io::Result<Self> {
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let missing = || io::Error::other("the process has no standard streams");
         let stdin = child.stdin.take().ok_or_else(missing)?;
         let stdout = child.stdout.take().ok_or_else(missing)?;
@@ -89,7 +98,8 @@ fn arguments(target: &SshTarget) -> Vec<String> {
         Some(path) => format!(" {}", quote(&format!("--host=unix://{path}"))),
         None => String::new(),
     };
-    // The remote host may have only `docker`. Checking there saves a second connection, and `sh -c` avoids depending on the login shell.
+    // The remote host may have only `docker`. Checking there saves a second connection, and `sh -c`
+    // avoids depending on the login shell.
     let script = format!(
         "if command -v swarm >/dev/null 2>&1; then exec swarm{options} system dial-stdio; \
          else exec docker{options} system dial-stdio; fi"
@@ -104,7 +114,11 @@ pub fn quote(text: &str) -> String {
 }
 
 impl AsyncRead for CommandStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stdout).poll_read(cx, buf))?;
         if buf.filled().len() > before || buf.remaining() == 0 {
@@ -115,7 +129,11 @@ impl AsyncRead for CommandStream {
 }
 
 impl AsyncWrite for CommandStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let Some(stdin) = &mut self.stdin else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
@@ -151,7 +169,12 @@ mod tests {
     use super::*;
 
     fn target(socket: Option<&str>) -> SshTarget {
-        SshTarget { user: Some("me".into()), host: "far".into(), port: Some(2222), socket: socket.map(str::to_string) }
+        SshTarget {
+            user: Some("me".into()),
+            host: "far".into(),
+            port: Some(2222),
+            socket: socket.map(str::to_string),
+        }
     }
 
     fn shell(script: &str) -> CommandStream {
@@ -161,7 +184,8 @@ mod tests {
     #[test]
     fn remote_command_prefers_swarm() {
         let all = arguments(&target(None));
-        let fixed = ["-o", "ConnectTimeout=30", "-T", "-l", "me", "-p", "2222", "--", "far", "sh", "-c"];
+        let fixed =
+            ["-o", "ConnectTimeout=30", "-T", "-l", "me", "-p", "2222", "--", "far", "sh", "-c"];
         assert_eq!(all[..fixed.len()], fixed);
         assert_eq!(
             all[fixed.len()..],
@@ -197,7 +221,9 @@ mod tests {
     async fn error_includes_command_and_stderr() {
         let mut stream = shell("echo no way >&2; exit 255");
         let error = stream.read_to_end(&mut Vec::new()).await.unwrap_err().to_string();
-        assert!(error.starts_with("command [sh -c echo no way >&2; exit 255] has exited with exit status 255"));
+        assert!(error.starts_with(
+            "command [sh -c echo no way >&2; exit 255] has exited with exit status 255"
+        ));
         assert!(error.ends_with("stderr=no way\n"), "{error}");
     }
 }

@@ -50,30 +50,46 @@ pub fn go_reason(error: &io::Error) -> String {
 }
 
 /// The CA bundles of common Linux distributions.
-const SYSTEM_ROOTS: [&str; 4] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
+const SYSTEM_ROOTS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
 
 impl TlsMaterial {
-    pub fn read(ca: Option<&Path>, cert: Option<&Path>, key: Option<&Path>) -> Result<TlsMaterial, TlsError> {
+    pub fn read(
+        ca: Option<&Path>,
+        cert: Option<&Path>,
+        key: Option<&Path>,
+    ) -> Result<TlsMaterial, TlsError> {
         let read = |path: Option<&Path>| {
-            path.map(|path| fs::read(path).map_err(|source| TlsError::Read { path: path.into(), source })).transpose()
+            path.map(|path| {
+                fs::read(path).map_err(|source| TlsError::Read { path: path.into(), source })
+            })
+            .transpose()
         };
         Ok(TlsMaterial { ca: read(ca)?, cert: read(cert)?, key: read(key)?, skip_verify: false })
     }
 
     pub(crate) fn client_config(&self) -> Result<ClientConfig, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()?;
         let builder = if self.skip_verify {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate { provider }))
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate { provider }))
         } else {
             builder.with_root_certificates(self.roots()?)
         };
         let mut config = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => {
                 let chain = certificates("the client certificate", cert)?;
-                let key = PrivateKeyDer::from_pem_slice(key)
-                    .map_err(|error| TlsError::Pem { what: "the client key", reason: error.to_string() })?;
+                let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| TlsError::Pem {
+                    what: "the client key",
+                    reason: error.to_string(),
+                })?;
                 builder.with_client_auth_cert(chain, key)?
             }
             (None, None) => builder.with_no_client_auth(),
@@ -116,7 +132,9 @@ impl fmt::Debug for TlsMaterial {
 
 fn certificates(what: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let wrong = |reason: String| TlsError::Pem { what, reason };
-    let all = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>().map_err(|error| wrong(error.to_string()))?;
+    let all = CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| wrong(error.to_string()))?;
     if all.is_empty() { Err(wrong("no certificates found".into())) } else { Ok(all) }
 }
 

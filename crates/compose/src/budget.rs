@@ -1,4 +1,5 @@
-//! Bounds the work for an untrusted file. Each step that can multiply its input pays before it does so.
+//! Bounds the work for an untrusted file. Each step that can multiply its input pays before it does
+//! so.
 //!
 //! The unit is roughly a byte of memory.
 
@@ -19,7 +20,11 @@ pub struct Budget<'a> {
 
 impl Budget<'_> {
     pub(crate) fn charge(self, cost: impl FnOnce() -> usize) -> Result<()> {
-        if self.spend.is_none_or(|spend| spend(cost())) { Ok(()) } else { Err(ComposeError::TooComplex) }
+        if self.spend.is_none_or(|spend| spend(cost())) {
+            Ok(())
+        } else {
+            Err(ComposeError::TooComplex)
+        }
     }
 }
 
@@ -28,9 +33,13 @@ pub(crate) fn text_cost(text: &str) -> usize {
     text.len() + text.split_whitespace().skip(1).count() * VALUE_COST
 }
 
-/// Pays for the worst nesting that the brackets allow. No stack file needs a tag directive, whose expansion has no bound.
+/// Pays for the worst nesting that the brackets allow. No stack file needs a tag directive, whose
+/// expansion has no bound.
 pub(crate) fn scan_cost(text: &str) -> usize {
-    if text.split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}', '\u{feff}']).any(|line| line.starts_with("%TAG")) {
+    if text
+        .split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}', '\u{feff}'])
+        .any(|line| line.starts_with("%TAG"))
+    {
         return usize::MAX;
     }
     let brackets = text.matches(['[', '{']).count() - text.matches("${").count();
@@ -50,7 +59,9 @@ pub(crate) fn copy_cost(value: &Value) -> usize {
 
 /// A merge compares all pairs of items in the lists of these values.
 pub(crate) fn merge_cost<'a>(values: impl Iterator<Item = &'a Value>) -> usize {
-    let (cost, items) = values.fold((0, 0), |(cost, items), value| (cost + copy_cost(value), longest_list(value).max(items)));
+    let (cost, items) = values.fold((0, 0), |(cost, items), value| {
+        (cost + copy_cost(value), longest_list(value).max(items))
+    });
     (cost / 64).saturating_mul(items)
 }
 
@@ -63,9 +74,14 @@ fn longest_list(value: &Value) -> usize {
 pub(crate) fn port_ranges_cost(services: &Value) -> usize {
     let cost = |port: &Value| {
         let text = port.get("published").unwrap_or(port).as_str()?;
-        let copies = text.split([':', '/']).filter_map(range).map(|ports| ports.count() - 1).max()?;
+        let copies =
+            text.split([':', '/']).filter_map(range).map(|ports| ports.count() - 1).max()?;
         Some(copies.saturating_mul(copy_cost(port).max(4 * VALUE_COST)))
     };
-    let lists = services.as_mapping().into_iter().flatten().filter_map(|(_, service)| service.get("ports")?.as_sequence());
+    let lists = services
+        .as_mapping()
+        .into_iter()
+        .flatten()
+        .filter_map(|(_, service)| service.get("ports")?.as_sequence());
     lists.flatten().filter_map(cost).fold(0, usize::saturating_add)
 }

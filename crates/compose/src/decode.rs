@@ -1,4 +1,5 @@
-//! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its aliases.
+//! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its
+//! aliases.
 
 use crate::budget::{Budget, VALUE_COST, text_cost};
 use crate::lenient_syntax::{new_parser, to_strict_yaml};
@@ -23,8 +24,12 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
         [0xfe, 0xff, ..] => u16::from_be_bytes,
         _ => return String::from_utf8(bytes).map_err(|error| error.to_string()),
     };
-    let (pairs, []) = bytes.as_chunks::<2>() else { return Err("incomplete UTF-16 character".to_owned()) };
-    char::decode_utf16(pairs.iter().copied().map(to_unit)).collect::<Result<_, _>>().map_err(|error| error.to_string())
+    let (pairs, []) = bytes.as_chunks::<2>() else {
+        return Err("incomplete UTF-16 character".to_owned());
+    };
+    char::decode_utf16(pairs.iter().copied().map(to_unit))
+        .collect::<Result<_, _>>()
+        .map_err(|error| error.to_string())
 }
 
 /// Returns the first document, and whether a later one has content.
@@ -47,7 +52,8 @@ pub(crate) fn split_mark(value: &Value) -> Option<(&str, usize)> {
     Some((text, line.parse().ok()?))
 }
 
-/// Builds values from the parser's events. An alias replays the events of its anchor, so each copy pays and is read for its own key.
+/// Builds values from the parser's events. An alias replays the events of its anchor, so each copy
+/// pays and is read for its own key.
 struct ValueDecoder<'a> {
     parser: Parser<'a, StrInput<'a>>,
     events: Vec<(Event<'a>, Marker)>,
@@ -82,19 +88,30 @@ impl<'a> ValueDecoder<'a> {
         if depth > DEPTH_MAX {
             return Err(ScanError::new(mark, "recursion limit exceeded"));
         }
-        self.budget.charge(|| self.event_cost(&event)).map_err(|error| ScanError::new(mark, error.to_string()))?;
+        self.budget
+            .charge(|| self.event_cost(&event))
+            .map_err(|error| ScanError::new(mark, error.to_string()))?;
         let (value, anchor_id) = match &event {
             Event::Alias { anchor_id, .. } => return self.replay_anchor(*anchor_id, mark, depth),
-            Event::Scalar { value, style, anchor_id, tag, .. } => (self.decode_scalar(value, style, tag.as_deref(), mark)?, anchor_id),
-            Event::SequenceStart { anchor_id, .. } => {
-                (std::iter::from_fn(|| self.next_value(depth + 1).transpose()).collect::<Result<_, _>>()?, anchor_id)
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (self.decode_scalar(value, style, tag.as_deref(), mark)?, anchor_id)
             }
-            Event::MappingStart { anchor_id, .. } => (self.decode_map(depth + 1)?.into(), anchor_id),
+            Event::SequenceStart { anchor_id, .. } => (
+                std::iter::from_fn(|| self.next_value(depth + 1).transpose())
+                    .collect::<Result<_, _>>()?,
+                anchor_id,
+            ),
+            Event::MappingStart { anchor_id, .. } => {
+                (self.decode_map(depth + 1)?.into(), anchor_id)
+            }
             _ => return Ok(None),
         };
         self.anchors.insert(*anchor_id, first_index);
         Ok(Some(match event.tag().filter(|tag| tag.handle() == "!") {
-            Some(tag) => Value::Tagged(Box::new(TaggedValue { tag: serde_norway::value::Tag::new(tag.to_string()), value })),
+            Some(tag) => Value::Tagged(Box::new(TaggedValue {
+                tag: serde_norway::value::Tag::new(tag.to_string()),
+                value,
+            })),
             None => value,
         }))
     }
@@ -103,7 +120,9 @@ impl<'a> ValueDecoder<'a> {
         self.replayed_count += usize::from(self.event_index < self.events.len());
         while self.event_index == self.events.len() {
             let Some((event, span)) = self.parser.next().transpose()? else { return Ok(None) };
-            if event.is_node() || matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. }) {
+            if event.is_node()
+                || matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. })
+            {
                 self.events.push((event, span.start));
             }
         }
@@ -115,31 +134,50 @@ impl<'a> ValueDecoder<'a> {
         if self.path.iter().map(String::len).sum::<usize>() > PATH_BYTES_MAX {
             return usize::MAX;
         }
-        let texts = event.scalar().map_or(0, |(text, _)| text_cost(text)) + event.tag().map_or(0, |tag| tag.to_string().len());
+        let texts = event.scalar().map_or(0, |(text, _)| text_cost(text))
+            + event.tag().map_or(0, |tag| tag.to_string().len());
         if event.is_node() { VALUE_COST + texts } else { 0 }
     }
 
-    fn replay_anchor(&mut self, anchor_id: usize, mark: Marker, depth: usize) -> Result<Option<Value>, ScanError> {
+    fn replay_anchor(
+        &mut self,
+        anchor_id: usize,
+        mark: Marker,
+        depth: usize,
+    ) -> Result<Option<Value>, ScanError> {
         if self.replayed_count > self.events.len().saturating_mul(REPLAYS_PER_EVENT_MAX) {
             return Err(ScanError::new(mark, "repetition limit exceeded"));
         }
-        let first_index = *self.anchors.get(&anchor_id).ok_or_else(|| ScanError::new(mark, "an anchor contains its own alias"))?;
+        let first_index = *self
+            .anchors
+            .get(&anchor_id)
+            .ok_or_else(|| ScanError::new(mark, "an anchor contains its own alias"))?;
         let next_index = std::mem::replace(&mut self.event_index, first_index);
         let value = self.next_value(depth);
         self.event_index = next_index;
         value
     }
 
-    fn decode_scalar(&self, text: &str, style: &ScalarStyle, tag: Option<&Tag>, mark: Marker) -> Result<Value, ScanError> {
+    fn decode_scalar(
+        &self,
+        text: &str,
+        style: &ScalarStyle,
+        tag: Option<&Tag>,
+        mark: Marker,
+    ) -> Result<Value, ScanError> {
         if self.marks_lines {
             return Ok(format!("{text}\0{}", mark.line()).into());
         }
-        let is_string = match tag.and_then(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:")).as_deref() {
-            Some("binary") => return Err(ScanError::new(mark, "the tag !!binary is not supported")),
-            Some(name) => name == "str",
-            None => !matches!(style, ScalarStyle::Plain { .. }),
-        };
-        let text = if matches!(style, ScalarStyle::Plain { implicit: true, .. }) { "" } else { text };
+        let is_string =
+            match tag.and_then(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:")).as_deref() {
+                Some("binary") => {
+                    return Err(ScanError::new(mark, "the tag !!binary is not supported"));
+                }
+                Some(name) => name == "str",
+                None => !matches!(style, ScalarStyle::Plain { .. }),
+            };
+        let text =
+            if matches!(style, ScalarStyle::Plain { implicit: true, .. }) { "" } else { text };
         Ok(if is_string { text.into() } else { plain_scalar::resolve(&self.path, text) })
     }
 
@@ -149,7 +187,10 @@ impl<'a> ValueDecoder<'a> {
         while let Some(key) = self.next_value(depth)? {
             let name = scalar(&key).unwrap_or_default();
             if map.contains_key(&key) {
-                return Err(ScanError::new(self.events[self.event_index - 1].1, format!("duplicate entry with key {name:?}")));
+                return Err(ScanError::new(
+                    self.events[self.event_index - 1].1,
+                    format!("duplicate entry with key {name:?}"),
+                ));
             }
             self.path.extend((name != "<<").then_some(name));
             map.insert(key, self.next_value(depth)?.unwrap_or_default());

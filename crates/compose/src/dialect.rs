@@ -1,4 +1,5 @@
-//! Decides whether a file means what it means for `docker stack` or for Compose, and reports where that matters.
+//! Decides whether a file means what it means for `docker stack` or for Compose, and reports where
+//! that matters.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

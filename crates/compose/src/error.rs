@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 pub(crate) type Result<T> = std::result::Result<T, ComposeError>;
 
-/// The messages match Docker's where Docker has the same error. A `path: String` is a dotted key path, or `(root)`.
+/// The messages match Docker's where Docker has the same error. A `path: String` is a dotted key
+/// path, or `(root)`.
 #[derive(Debug, thiserror::Error)]
 pub enum ComposeError {
     #[error("open {}: {reason}", path.display())]
@@ -17,7 +18,9 @@ pub enum ComposeError {
     Version { version: String },
     #[error("version mismatched between two composefiles : {first} and {second}")]
     VersionMismatch { first: String, second: String },
-    #[error("invalid interpolation format for {path}: \"{text}\"; you may need to escape any $ with another $")]
+    #[error(
+        "invalid interpolation format for {path}: \"{text}\"; you may need to escape any $ with another $"
+    )]
     Interpolation { path: String, text: String },
     #[error("required variable {name} is missing a value: {reason}")]
     Required { path: String, name: String, reason: String },
@@ -25,7 +28,8 @@ pub enum ComposeError {
     UnknownKey { path: String, key: String },
     #[error("{path} {reason}")]
     Invalid { path: String, reason: String },
-    /// Options that a cluster cannot honour and that are unsafe to ignore. Each entry is `key: reason`.
+    /// Options that a cluster cannot honour and that are unsafe to ignore. Each entry is
+    /// `key: reason`.
     #[error("compose file contains unsupported options:\n\n{}", keys.join("\n"))]
     Forbidden { keys: Vec<String> },
     #[error("service {service}: {reason}")]
@@ -39,7 +43,9 @@ pub enum ComposeError {
     Image { service: String, reason: String },
     #[error("service {service} extends itself through {through}")]
     Circular { service: String, through: String },
-    #[error("the stack file is too large or too complex for a manager to convert; deploy it with `swarm stack deploy`")]
+    #[error(
+        "the stack file is too large or too complex for a manager to convert; deploy it with `swarm stack deploy`"
+    )]
     TooComplex,
 }
 

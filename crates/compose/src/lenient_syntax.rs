@@ -1,4 +1,5 @@
-//! Accepts three spellings that YAML 1.2 forbids and Docker reads: `"a"# comment`, `[cat, -]`, and tabs that indent inside brackets.
+//! Accepts three spellings that YAML 1.2 forbids and Docker reads: `"a"# comment`, `[cat, -]`, and
+//! tabs that indent inside brackets.
 
 use crate::budget::Budget;
 use granit_parser::{ErrorKind, Parser, ScanError, StrInput};
@@ -27,12 +28,18 @@ fn correct_first_error(text: &str) -> Option<String> {
     let error = first_error(text)?;
     let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
     match error.kind() {
-        ErrorKind::CommentNotSeparated if after.starts_with('#') && !before.ends_with(' ') => Some(format!("{before} {after}")),
-        ErrorKind::PlainScalarStartsWithDashFlowIndicator => Some(format!("{before}'-'{}", after.strip_prefix('-')?)),
+        ErrorKind::CommentNotSeparated if after.starts_with('#') && !before.ends_with(' ') => {
+            Some(format!("{before} {after}"))
+        }
+        ErrorKind::PlainScalarStartsWithDashFlowIndicator => {
+            Some(format!("{before}'-'{}", after.strip_prefix('-')?))
+        }
         ErrorKind::TabInBlockIndentation => {
             let (lines, indent) = before.split_at(before.trim_end_matches([' ', '\t']).len());
-            let is_in_brackets = matches!(first_error(lines)?.kind(), ErrorKind::UnclosedFlowCollection { .. });
-            (is_in_brackets && indent.contains('\t')).then(|| format!("{lines}{}{after}", indent.replace('\t', " ")))
+            let is_in_brackets =
+                matches!(first_error(lines)?.kind(), ErrorKind::UnclosedFlowCollection { .. });
+            (is_in_brackets && indent.contains('\t'))
+                .then(|| format!("{lines}{}{after}", indent.replace('\t', " ")))
         }
         _ => None,
     }

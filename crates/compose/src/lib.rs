@@ -1,16 +1,21 @@
 //! Converts compose files into the specs of a stack.
 //!
-//! The crate supports the v3 schema of `docker stack deploy` and the parts of the Compose Specification that apply to a cluster. No option
-//! is ignored silently: an option without effect causes a warning, and an option that is unsafe to ignore causes an error. The caller
-//! provides all access to files and environment variables.
+//! The crate supports the v3 schema of `docker stack deploy` and the parts of the Compose
+//! Specification that apply to a cluster. No option is ignored silently: an option without effect
+//! causes a warning, and an option that is unsafe to ignore causes an error. The caller provides
+//! all access to files and environment variables.
 //!
-//! A file that `docker stack deploy` accepts yields the same tasks here, so that both clients can deploy it in turn. An option that Docker
-//! ignores is therefore ignored here too, even if services support it. The exceptions are `depends_on`, `build`, the keys of sidecars,
-//! and the keys that host access allows. Where `docker stack` loses a value, the crate follows Compose and warns (`load/docker_stack.rs`).
+//! A file that `docker stack deploy` accepts yields the same tasks here, so that both clients can
+//! deploy it in turn. An option that Docker ignores is therefore ignored here too, even if services
+//! support it. The exceptions are `depends_on`, `build`, the keys of sidecars, and the keys that
+//! host access allows. Where `docker stack` loses a value, the crate follows Compose and warns
+//! (`load/docker_stack.rs`).
 //!
-//! With [`Dialect::Compose`] a file means what it means for Compose instead. Without it, one warning names all that would differ.
+//! With [`Dialect::Compose`] a file means what it means for Compose instead. Without it, one
+//! warning names all that would differ.
 //!
-//! On a manager the crate reads only the request (`upload/`). Each step that can multiply its input first pays from a budget.
+//! On a manager the crate reads only the request (`upload/`). Each step that can multiply its input
+//! first pays from a budget.
 
 mod budget;
 mod decode;
@@ -37,6 +42,8 @@ pub use error::ComposeError;
 pub use load::{LoadError, Source, find_files, load, load_from, parse_yaml, read_variable};
 pub use options::{LoadOptions, Lookup, ReadFile};
 pub use project::{Project, clean_path};
-pub use stack::{Build, Dockerfile, IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, ServiceBuild, Stack};
+pub use stack::{
+    Build, Dockerfile, IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, ServiceBuild, Stack,
+};
 pub use upload::Upload;
 pub use words::split_words;

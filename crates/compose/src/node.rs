@@ -44,7 +44,8 @@ impl<'a> Node<'a> {
         };
         map.iter()
             .map(|(key, value)| {
-                let key = scalar(key).ok_or_else(|| self.invalid("must have keys that are strings"))?;
+                let key =
+                    scalar(key).ok_or_else(|| self.invalid("must have keys that are strings"))?;
                 let node = Node::new(format!("{}.{key}", self.path), value);
                 Ok((key, node))
             })
@@ -53,7 +54,11 @@ impl<'a> Node<'a> {
 
     /// Checks that this is a map whose keys are in `known` or start with `x-`.
     pub(crate) fn check_keys(&self, known: &[&str]) -> Result<()> {
-        match self.entries()?.into_keys().find(|key| !known.contains(&key.as_str()) && !key.starts_with("x-")) {
+        match self
+            .entries()?
+            .into_keys()
+            .find(|key| !known.contains(&key.as_str()) && !key.starts_with("x-"))
+        {
             Some(key) => Err(ComposeError::UnknownKey { path: self.path.clone(), key }),
             None => Ok(()),
         }
@@ -61,16 +66,21 @@ impl<'a> Node<'a> {
 
     /// Returns those of `keys` that are set in this map, as `prefix.key`.
     pub(crate) fn present_keys(&self, prefix: &str, keys: &[&str]) -> Vec<String> {
-        keys.iter().filter(|key| self.get(key).is_some()).map(|key| format!("{prefix}.{key}")).collect()
+        keys.iter()
+            .filter(|key| self.get(key).is_some())
+            .map(|key| format!("{prefix}.{key}"))
+            .collect()
     }
 
     /// Returns the items of a list. Null counts as an empty list.
     pub(crate) fn items(&self) -> Result<Vec<Node<'a>>> {
         match self.value {
             Value::Null => Ok(Vec::new()),
-            Value::Sequence(items) => {
-                Ok(items.iter().enumerate().map(|(at, item)| Node::new(format!("{}.{at}", self.path), item)).collect())
-            }
+            Value::Sequence(items) => Ok(items
+                .iter()
+                .enumerate()
+                .map(|(at, item)| Node::new(format!("{}.{at}", self.path), item))
+                .collect()),
             _ => Err(self.must_be("a list")),
         }
     }
@@ -91,7 +101,9 @@ impl<'a> Node<'a> {
     /// Also accepts a numeric string.
     pub(crate) fn integer<T: TryFrom<i128>>(&self) -> Result<T> {
         let number = match self.value {
-            Value::Number(number) => number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from)),
+            Value::Number(number) => {
+                number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from))
+            }
             Value::String(text) => text.trim().parse().ok(),
             _ => None,
         };
@@ -134,15 +146,18 @@ impl<'a> Node<'a> {
 
     /// Parses a size, such as `64m` or `1024`.
     pub(crate) fn bytes(&self) -> Result<i64> {
-        swarm_template::size::memory_bytes(&self.text()?).map_err(|error| self.invalid(error.to_string()))
+        swarm_template::size::memory_bytes(&self.text()?)
+            .map_err(|error| self.invalid(error.to_string()))
     }
 
-    /// Parses a file mode. `0440` and every string are octal. The number `440` is decimal, as in Docker.
+    /// Parses a file mode. `0440` and every string are octal. The number `440` is decimal, as in
+    /// Docker.
     pub(crate) fn mode(&self) -> Result<u32> {
         match self.value {
             Value::String(text) => {
                 let text = text.trim();
-                u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8).map_err(|_| self.must_be("an octal file mode"))
+                u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8)
+                    .map_err(|_| self.must_be("an octal file mode"))
             }
             _ => self.integer(),
         }
@@ -157,7 +172,10 @@ impl<'a> Node<'a> {
             };
             return Ok(self.texts()?.into_iter().map(split).collect());
         }
-        self.entries()?.into_iter().map(|(key, node)| Ok((key, if node.is_null() { None } else { Some(node.text()?) }))).collect()
+        self.entries()?
+            .into_iter()
+            .map(|(key, node)| Ok((key, if node.is_null() { None } else { Some(node.text()?) })))
+            .collect()
     }
 
     /// Like [`Node::pairs`], but a bare key maps to an empty string.
@@ -194,7 +212,10 @@ mod tests {
         assert_eq!(read("rw"), Err("a must be an octal file mode".into()));
         assert!(Node::new("a", &value("yes")).boolean().expect("a boolean"));
         assert_eq!(Node::new("a", &value("\"3\"")).integer::<u64>().expect("a number"), 3);
-        assert_eq!(Node::new("a", &value("-3")).integer::<u64>().expect_err("below zero").to_string(), "a must be an integer");
+        assert_eq!(
+            Node::new("a", &value("-3")).integer::<u64>().expect_err("below zero").to_string(),
+            "a must be an integer"
+        );
         assert_eq!(Node::new("a", &value("1m30s")).duration().expect("a time"), 90_000_000_000);
         assert_eq!(Node::new("a", &value("64m")).bytes().expect("a size"), 64 << 20);
     }

@@ -25,7 +25,10 @@ pub struct LoadOptions<'a> {
 /// The error of an upload for a missing file.
 pub(crate) const FILE_NOT_SENT: &str = "the file was not sent with the stack file";
 
-/// Classifies an error of [`ReadFile`]. A folder counts as missing, because some projects keep Python's packages in `.env`.
+/// Classifies an error of [`ReadFile`]. A folder counts as missing, because some projects keep
+/// Python's packages in `.env`.
 pub(crate) fn is_missing_file(reason: &str) -> bool {
-    ["no such file", "is a directory", FILE_NOT_SENT].iter().any(|start| reason.to_lowercase().starts_with(start))
+    ["no such file", "is a directory", FILE_NOT_SENT]
+        .iter()
+        .any(|start| reason.to_lowercase().starts_with(start))
 }

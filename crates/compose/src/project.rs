@@ -11,11 +11,13 @@ use std::path::{Component, Path, PathBuf};
 /// Merged and normalized compose files.
 #[derive(Debug, Clone, Default)]
 pub struct Project {
-    /// The name that Compose gives the project. `None` without `--compose`, and for an upload that declares none.
+    /// The name that Compose gives the project. `None` without `--compose`, and for an upload that
+    /// declares none.
     pub name: Option<String>,
     /// False for the name of the folder.
     pub(crate) is_name_declared: bool,
-    /// With `--compose`, the values of secrets and configs, by the key path of their `environment` and the name of the variable.
+    /// With `--compose`, the values of secrets and configs, by the key path of their `environment`
+    /// and the name of the variable.
     pub(crate) payload_variables: BTreeMap<(String, String), String>,
     /// Those of its keys whose value comes from the `.env` of another folder.
     pub(crate) foreign_variables: BTreeSet<(String, String)>,
@@ -33,14 +35,19 @@ pub struct Project {
 }
 
 impl Project {
-    /// Returns the warnings so far, which may explain why a conversion has failed. The warnings of a stack include them.
+    /// Returns the warnings so far, which may explain why a conversion has failed. The warnings of
+    /// a stack include them.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.iter().cloned().chain(self.dialect_differences.warning()).collect()
     }
 
     /// Returns the value for the `environment` of a secret or config.
-    pub(crate) fn payload_variable(&self, variable: &Node<'_>, load_options: &LoadOptions<'_>) -> Result<Option<String>> {
+    pub(crate) fn payload_variable(
+        &self,
+        variable: &Node<'_>,
+        load_options: &LoadOptions<'_>,
+    ) -> Result<Option<String>> {
         let name = variable.text()?;
         let Some(value) = self.payload_variables.get(&(variable.path.clone(), name.clone())) else {
             return Ok((load_options.variables)(&name));
@@ -54,15 +61,21 @@ impl Project {
         resolve_path(&self.dir, text)
     }
 
-    /// Resolves a bind mount source. Expands `~` and resolves relative paths against the project directory.
+    /// Resolves a bind mount source. Expands `~` and resolves relative paths against the project
+    /// directory.
     pub(crate) fn host_path(&self, text: &str, load_options: &LoadOptions<'_>) -> String {
         let home = || (load_options.variables)("HOME").unwrap_or_default();
         let full = match text.strip_prefix('~') {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => home() + rest,
             _ => text.to_owned(),
         };
-        // An absolute path stays as written. A different spelling would change the spec and restart the tasks.
-        if full.starts_with('/') { full } else { clean_path(&self.dir.join(full)).display().to_string() }
+        // An absolute path stays as written. A different spelling would change the spec and restart
+        // the tasks.
+        if full.starts_with('/') {
+            full
+        } else {
+            clean_path(&self.dir.join(full)).display().to_string()
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Renders a project for `stack config`. Variables and paths are resolved, so the output is valid in any directory.
+//! Renders a project for `stack config`. Variables and paths are resolved, so the output is valid
+//! in any directory.
 
 use crate::error::Result;
 use crate::node::{Node, scalar};
@@ -10,7 +11,8 @@ use crate::{Dialect, LoadOptions, Project, yaml};
 use serde_norway::{Mapping, Value};
 
 impl Project {
-    /// Renders one compose file in the layout of `docker stack config`. The file yields the same stack from any directory.
+    /// Renders one compose file in the layout of `docker stack config`. The file yields the same
+    /// stack from any directory.
     pub fn to_yaml(&self, load_options: &LoadOptions<'_>) -> Result<String> {
         let mut root = Mapping::new();
         match &self.name {
@@ -22,8 +24,9 @@ impl Project {
     }
 }
 
-/// Returns the sections with resolved variables, absolute paths and external names. After interpolation, each remaining `$` is doubled,
-/// because deploying the output interpolates it again.
+/// Returns the sections with resolved variables, absolute paths and external names. After
+/// interpolation, each remaining `$` is doubled, because deploying the output interpolates it
+/// again.
 fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result<Mapping> {
     let mut root = project.tree.clone();
     for (section, part) in root.iter_mut() {
@@ -56,15 +59,25 @@ fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result
     Ok(root)
 }
 
-fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str, value: &mut Value) -> Result<()> {
+fn resolve_service(
+    project: &Project,
+    load_options: &LoadOptions<'_>,
+    path: &str,
+    value: &mut Value,
+) -> Result<()> {
     let node = Node::new(path, value);
     unsupported::check_service_keys(&node)?;
-    let variables = load_options.interpolate.then(|| environment::variables(&project.dir, load_options, &node)).transpose()?;
+    let variables = load_options
+        .interpolate
+        .then(|| environment::variables(&project.dir, load_options, &node))
+        .transpose()?;
     let Value::Mapping(service) = value else { return Ok(()) };
     if let Some(variables) = variables {
         service.remove("env_file");
         service.remove("environment");
-        let pairs = variables.into_iter().map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from)));
+        let pairs = variables
+            .into_iter()
+            .map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from)));
         let pairs: Mapping = pairs.collect();
         if !pairs.is_empty() {
             service.insert("environment".into(), pairs.into());
@@ -86,8 +99,11 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
         full_path(project, file, "path");
     }
     for mount in items(service, "volumes") {
-        let source = mount.get("source").and_then(Value::as_str).filter(|source| !source.starts_with('$'));
-        if let Some(source) = source.filter(|_| mount.get("type").and_then(Value::as_str) == Some("bind")) {
+        let source =
+            mount.get("source").and_then(Value::as_str).filter(|source| !source.starts_with('$'));
+        if let Some(source) =
+            source.filter(|_| mount.get("type").and_then(Value::as_str) == Some("bind"))
+        {
             let source = project.host_path(source, load_options);
             mount.insert("source".into(), source.into());
         }
@@ -104,9 +120,15 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
         }
     }
     for port in service.get_mut("ports").and_then(Value::as_sequence_mut).into_iter().flatten() {
-        // The output keeps a host address, so that its deployment is checked too. `docker stack` accepts one only in the short form.
+        // The output keeps a host address, so that its deployment is checked too. `docker stack`
+        // accepts one only in the short form.
         match ports::short_form_with_address(&Node::new(format!("{path}.ports"), port))? {
-            Some(text) if port["name"].is_null() && (port["mode"].is_null() || port["mode"] == "ingress") => *port = text.into(),
+            Some(text)
+                if port["name"].is_null()
+                    && (port["mode"].is_null() || port["mode"] == "ingress") =>
+            {
+                *port = text.into()
+            }
             Some(_) => {}
             None => drop(port.as_mapping_mut().and_then(|port| port.remove("host_ip"))),
         }
@@ -114,7 +136,11 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
     for section in ["secrets", "configs"] {
         for reference in items(service, section) {
             // Older parsers accept only decimal numbers.
-            if let Some(mode) = reference.get("mode").map(|mode| Node::new(format!("{path}.{section}.mode"), mode).mode()).transpose()? {
+            if let Some(mode) = reference
+                .get("mode")
+                .map(|mode| Node::new(format!("{path}.{section}.mode"), mode).mode())
+                .transpose()?
+            {
                 reference.insert("mode".into(), mode.into());
             }
         }
@@ -124,13 +150,20 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
 
 /// `docker stack deploy` accepts `depends_on` only as a list.
 fn restore_short_form(dependencies: &mut Value) {
-    if let Some(entries) = dependencies.as_mapping().filter(|entries| entries.values().all(Value::is_null)) {
+    if let Some(entries) =
+        dependencies.as_mapping().filter(|entries| entries.values().all(Value::is_null))
+    {
         *dependencies = entries.keys().cloned().collect();
     }
 }
 
 fn items<'a>(service: &'a mut Mapping, key: &str) -> impl Iterator<Item = &'a mut Mapping> {
-    service.get_mut(key).and_then(Value::as_sequence_mut).into_iter().flatten().filter_map(Value::as_mapping_mut)
+    service
+        .get_mut(key)
+        .and_then(Value::as_sequence_mut)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_mapping_mut)
 }
 
 /// Resolves a network, volume, secret or config.
@@ -149,7 +182,12 @@ fn resolve_object(project: &Project, path: &str, key: &str, value: &mut Value) -
     for section in ["labels", "driver_opts"] {
         if let Some(pairs) = object.get(section).filter(|pairs| !pairs.is_null()) {
             let pairs = Node::new(format!("{path}.{section}"), pairs).labels()?;
-            object.insert(section.into(), Value::Mapping(pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect()));
+            object.insert(
+                section.into(),
+                Value::Mapping(
+                    pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
+                ),
+            );
         }
     }
     full_path(project, object, "file");
@@ -158,7 +196,9 @@ fn resolve_object(project: &Project, path: &str, key: &str, value: &mut Value) -
 
 /// Makes the path under `key` absolute, unless it starts with a variable.
 fn full_path(project: &Project, object: &mut Mapping, key: &str) {
-    if let Some(path) = object.get(key).and_then(Value::as_str).filter(|path| !path.starts_with('$')) {
+    if let Some(path) =
+        object.get(key).and_then(Value::as_str).filter(|path| !path.starts_with('$'))
+    {
         let path = crate::project::clean_path(&project.path(path)).display().to_string();
         object.insert(key.into(), path.into());
     }

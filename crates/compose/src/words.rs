@@ -1,6 +1,7 @@
 //! Splits a command line into words as the docker CLI or Compose does.
 //!
-//! Unlike a shell, it also drops a backslash between double quotes. Other words would change the spec and restart the tasks.
+//! Unlike a shell, it also drops a backslash between double quotes. Other words would change the
+//! spec and restart the tasks.
 
 use crate::Dialect;
 
@@ -10,7 +11,8 @@ pub fn split_words(text: &str) -> Option<Vec<String>> {
     split_words_as(Dialect::Stack, text)
 }
 
-/// Compose has no comments, knows `\n` and `\t`, keeps a command substitution in one word, and stops at an operator of the shell.
+/// Compose has no comments, knows `\n` and `\t`, keeps a command substitution in one word, and
+/// stops at an operator of the shell.
 pub(crate) fn split_words_as(dialect: Dialect, text: &str) -> Option<Vec<String>> {
     let is_compose = dialect == Dialect::Compose;
     let mut is_in_substitution = false;
@@ -60,7 +62,11 @@ mod tests {
             ("a 'b", None),
             (r"a \", None),
         ] {
-            assert_eq!(split_words(text).map(|words| words.join("|")).as_deref(), expected, "{text}");
+            assert_eq!(
+                split_words(text).map(|words| words.join("|")).as_deref(),
+                expected,
+                "{text}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Writes YAML like `docker stack config`: indented lists, a fixed key order, and quotes around ambiguous strings.
+//! Writes YAML like `docker stack config`: indented lists, a fixed key order, and quotes around
+//! ambiguous strings.
 
 use crate::node::scalar;
 use crate::plain_scalar;
@@ -16,18 +17,29 @@ pub(crate) fn text(root: &Mapping) -> String {
 fn leading_keys(path: &[&str]) -> &'static [&'static str] {
     match path {
         [] => &["name", "version", "services", "networks", "volumes", "secrets", "configs"],
-        ["services", _, "deploy"] => {
-            &["mode", "replicas", "labels", "update_config", "rollback_config", "resources", "restart_policy", "placement"]
-        }
+        ["services", _, "deploy"] => &[
+            "mode",
+            "replicas",
+            "labels",
+            "update_config",
+            "rollback_config",
+            "resources",
+            "restart_policy",
+            "placement",
+        ],
         ["services", _, "deploy", "update_config" | "rollback_config"] => {
             &["parallelism", "delay", "failure_action", "monitor", "max_failure_ratio"]
         }
-        ["services", _, "healthcheck"] => &["test", "timeout", "interval", "retries", "start_period", "start_interval"],
+        ["services", _, "healthcheck"] => {
+            &["test", "timeout", "interval", "retries", "start_period", "start_interval"]
+        }
         ["services", _, "ports", ..] => &["mode", "target", "published", "protocol"],
         ["services", _, "volumes", ..] => &["type", "source", "target", "read_only", "consistency"],
         ["services", _, "secrets" | "configs", ..] => &["source", "target", "uid", "gid", "mode"],
         ["services", _, "ulimits", _] => &["soft", "hard"],
-        ["networks" | "volumes", _] => &["name", "driver", "driver_opts", "ipam", "external", "internal", "attachable"],
+        ["networks" | "volumes", _] => {
+            &["name", "driver", "driver_opts", "ipam", "external", "internal", "attachable"]
+        }
         ["secrets" | "configs", _] => &["name", "file", "external", "labels", "driver"],
         ["networks", _, "ipam"] => &["driver"],
         _ => &[],
@@ -36,17 +48,28 @@ fn leading_keys(path: &[&str]) -> &'static [&'static str] {
 
 fn map(out: &mut String, indent: usize, path: &[&str], map: &Mapping) {
     let leading_keys = leading_keys(path);
-    let mut entries: Vec<(String, &Value)> = map.iter().map(|(key, value)| (scalar(key).unwrap_or_default(), value)).collect();
+    let mut entries: Vec<(String, &Value)> =
+        map.iter().map(|(key, value)| (scalar(key).unwrap_or_default(), value)).collect();
     // Docker sorts an underscore before all letters, and `healthcheck` after `hostname`.
-    let sort_key = |key: &str| if key == "healthcheck" { "hostname ".to_owned() } else { key.replace('_', " ") };
-    entries
-        .sort_by_cached_key(|(key, _)| (leading_keys.iter().position(|known| known == key).unwrap_or(leading_keys.len()), sort_key(key)));
+    let sort_key = |key: &str| {
+        if key == "healthcheck" { "hostname ".to_owned() } else { key.replace('_', " ") }
+    };
+    entries.sort_by_cached_key(|(key, _)| {
+        (
+            leading_keys.iter().position(|known| known == key).unwrap_or(leading_keys.len()),
+            sort_key(key),
+        )
+    });
     for (at, (name, inner)) in entries.iter().enumerate() {
         // The first key of a list item follows the dash.
         if at > 0 || !out.ends_with("- ") {
             out.extend(std::iter::repeat_n(' ', indent));
         }
-        out.push_str(&if name.contains('\n') { quoted(name) } else { format_scalar(&Value::from(name.as_str()), indent) });
+        out.push_str(&if name.contains('\n') {
+            quoted(name)
+        } else {
+            format_scalar(&Value::from(name.as_str()), indent)
+        });
         out.push(':');
         value(out, indent, &[path, &[name.as_str()]].concat(), inner);
     }
@@ -93,9 +116,11 @@ fn list(out: &mut String, indent: usize, path: &[&str], items: &[Value]) {
 fn format_scalar(value: &Value, indent: usize) -> String {
     let Value::String(text) = value else { return one_line(value) };
     if text.contains('\n') {
-        // A block scalar cannot represent leading whitespace or trailing blank lines without extra indicators.
-        let is_block =
-            !text.starts_with([' ', '\t', '\n']) && !text.ends_with("\n\n") && !text.chars().any(|c| c.is_control() && c != '\n');
+        // A block scalar cannot represent leading whitespace or trailing blank lines without extra
+        // indicators.
+        let is_block = !text.starts_with([' ', '\t', '\n'])
+            && !text.ends_with("\n\n")
+            && !text.chars().any(|c| c.is_control() && c != '\n');
         return if is_block { block(text, indent + INDENT) } else { quoted(text) };
     }
     if is_ambiguous(text) { quoted(text) } else { one_line(value) }
@@ -124,10 +149,14 @@ fn block(text: &str, indent: usize) -> String {
 /// Whether a YAML parser could read the unquoted text as a number, a boolean, a time or null.
 fn is_ambiguous(text: &str) -> bool {
     const BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:~".contains(&byte));
-    let is_sexagesimal = text.contains(':') && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._:".contains(&byte));
+    let is_plain =
+        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:~".contains(&byte));
+    let is_sexagesimal = text.contains(':')
+        && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._:".contains(&byte));
     let is_octal = text.bytes().all(|byte| byte.is_ascii_digit());
-    let is_date = text.split_once('-').is_some_and(|(year, rest)| year.len() == 4 && year.parse::<u16>().is_ok() && rest.contains('-'));
+    let is_date = text.split_once('-').is_some_and(|(year, rest)| {
+        year.len() == 4 && year.parse::<u16>().is_ok() && rest.contains('-')
+    });
     is_date
         || is_plain
             && (is_sexagesimal
@@ -198,12 +227,17 @@ volumes:
 
     fn any_value() -> impl Strategy<Value = Value> {
         let text = "[a-z0-9:#'\"\\\\\n \\-{}\\[\\],&*!|>%@`~?é.]{0,12}";
-        let leaf = prop_oneof![text.prop_map(Value::from), any::<bool>().prop_map(Value::from), any::<i64>().prop_map(Value::from)];
+        let leaf = prop_oneof![
+            text.prop_map(Value::from),
+            any::<bool>().prop_map(Value::from),
+            any::<i64>().prop_map(Value::from)
+        ];
         leaf.prop_recursive(4, 24, 4, move |inner| {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 0..4).prop_map(Value::Sequence),
-                prop::collection::btree_map(text, inner, 0..4)
-                    .prop_map(|map| Value::Mapping(map.into_iter().map(|(key, value)| (key.into(), value)).collect())),
+                prop::collection::btree_map(text, inner, 0..4).prop_map(|map| Value::Mapping(
+                    map.into_iter().map(|(key, value)| (key.into(), value)).collect()
+                )),
             ]
         })
     }

@@ -4,15 +4,30 @@ use swarm_compose::{Dialect, Stack, Upload};
 use swarm_types::deploy::{ConvertRequest, Diagnostic};
 
 /// The stack `shop` has the secret and the config `shop_stored`.
-fn convert(text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (Option<Stack>, Vec<Diagnostic>) {
+fn convert(
+    text: &str,
+    files: &[(&str, &str)],
+    variables: &[(&str, &str)],
+) -> (Option<Stack>, Vec<Diagnostic>) {
     convert_as(Dialect::Stack, text, files, variables)
 }
 
-fn convert_as(dialect: Dialect, text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (Option<Stack>, Vec<Diagnostic>) {
+fn convert_as(
+    dialect: Dialect,
+    text: &str,
+    files: &[(&str, &str)],
+    variables: &[(&str, &str)],
+) -> (Option<Stack>, Vec<Diagnostic>) {
     let request = ConvertRequest {
         text: text.to_owned(),
-        files: files.iter().map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec().into())).collect(),
-        variables: variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+        files: files
+            .iter()
+            .map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec().into()))
+            .collect(),
+        variables: variables
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect(),
     };
     Upload {
         host_options: swarm_types::host_access::HostOption::ALL,
@@ -28,7 +43,10 @@ fn convert_as(dialect: Dialect, text: &str, files: &[(&str, &str)], variables: &
 }
 
 fn error_of((stack, diagnostics): (Option<Stack>, Vec<Diagnostic>)) -> String {
-    assert!(stack.is_none() && diagnostics.len() == 1 && diagnostics[0].is_error, "{diagnostics:?}");
+    assert!(
+        stack.is_none() && diagnostics.len() == 1 && diagnostics[0].is_error,
+        "{diagnostics:?}"
+    );
     diagnostics[0].message.clone()
 }
 
@@ -74,8 +92,15 @@ fn each_error_and_warning_has_its_line() {
         let (stack, mut diagnostics) = convert(&text, &[], &[]);
         // This warning concerns the whole file.
         diagnostics.retain(|found| !found.message.contains("With --compose"));
-        assert_eq!((stack.is_none(), diagnostics.is_empty()), (is_error, false), "{text}{diagnostics:?}");
-        assert!(diagnostics.iter().all(|found| (found.is_error, found.line) == (is_error, line)), "{text}{diagnostics:?}");
+        assert_eq!(
+            (stack.is_none(), diagnostics.is_empty()),
+            (is_error, false),
+            "{text}{diagnostics:?}"
+        );
+        assert!(
+            diagnostics.iter().all(|found| (found.is_error, found.line) == (is_error, line)),
+            "{text}{diagnostics:?}"
+        );
     }
 }
 
@@ -83,28 +108,44 @@ fn each_error_and_warning_has_its_line() {
 fn sent_files_and_variables_are_read() {
     let text = "include: [sub/web.yml]\nsecrets: {new: {file: ../key}, stored: {file: key}}";
     let files = [
-        ("./sub/web.yml", "services: {web: {extends: {file: ../base.yml, service: base}, env_file: web.env}}"),
+        (
+            "./sub/web.yml",
+            "services: {web: {extends: {file: ../base.yml, service: base}, env_file: web.env}}",
+        ),
         ("base.yml", "services: {base: {image: 'web:$TAG'}}"),
         ("sub/web.env", "A=1\nTAG"),
         ("../key", "value"),
     ];
     let spec = convert(text, &files, &[("TAG", "2")]).0.expect("the file is valid").spec;
-    let container = spec.services[0].spec.task_template.container_spec.as_ref().expect("a container");
-    assert_eq!((container.image.as_str(), container.env.join(" ").as_str()), ("web:2", "A=1 TAG=2"));
-    assert_eq!(Vec::from_iter(spec.secrets.iter().map(|secret| secret.data.bytes())), [&b"value"[..], b""]);
+    let container =
+        spec.services[0].spec.task_template.container_spec.as_ref().expect("a container");
+    assert_eq!(
+        (container.image.as_str(), container.env.join(" ").as_str()),
+        ("web:2", "A=1 TAG=2")
+    );
+    assert_eq!(
+        Vec::from_iter(spec.secrets.iter().map(|secret| secret.data.bytes())),
+        [&b"value"[..], b""]
+    );
 }
 
 #[test]
 fn the_dot_env_of_an_included_file_is_named_without_its_values() {
-    let files = [("sub/web.yml", "services: {web: {image: 'web:${TAG:-1}'}}"), ("sub/.env", "TAG=hidden")];
+    let files =
+        [("sub/web.yml", "services: {web: {image: 'web:${TAG:-1}'}}"), ("sub/.env", "TAG=hidden")];
     let diagnostics = convert("include: [sub/web.yml]", &files, &[]).1;
-    assert_eq!(diagnostics[0].message, "Reading the file as `docker stack` does. With --compose, these would differ: TAG from sub/.env");
+    assert_eq!(
+        diagnostics[0].message,
+        "Reading the file as `docker stack` does. With --compose, these would differ: TAG from sub/.env"
+    );
     assert_eq!(convert("include: [sub/web.yml]", &files, &[("TAG", "2")]).1, []);
 }
 
 #[test]
 fn a_small_file_cannot_ask_for_much_work() {
-    let repeat = |count: usize, item: &dyn Fn(usize) -> String| Vec::from_iter((0..count).map(item)).join(", ");
+    let repeat = |count: usize, item: &dyn Fn(usize) -> String| {
+        Vec::from_iter((0..count).map(item)).join(", ")
+    };
     let list = |count: usize, item: &str| vec![item; count].join(", ");
     let words = "a ".repeat(5000);
     let lines = "A=1\n".repeat(5000);
@@ -113,31 +154,56 @@ fn a_small_file_cannot_ask_for_much_work() {
         format!("    command: [{}]", list(50, "$WORDS")),
         format!("    command: [{}]", list(50, "$IN_FILE")),
         format!("    env_file: [{}]", list(50, "{path: lines, required: false}")),
-        format!("    command: {words}\n{}", String::from_iter((0..50).map(|index| format!("  s{index}: {{extends: web}}\n")))),
+        format!(
+            "    command: {words}\n{}",
+            String::from_iter((0..50).map(|index| format!("  s{index}: {{extends: web}}\n")))
+        ),
         format!("  db: {{extends: web, dns: [{}]}}", repeat(5000, &|index| index.to_string())),
-        format!("    volumes: [{}]\nvolumes: {{v: {{labels: [{}]}}}}", list(100, "'v:/v'"), repeat(2500, &|index| format!("a{index}"))),
+        format!(
+            "    volumes: [{}]\nvolumes: {{v: {{labels: [{}]}}}}",
+            list(100, "'v:/v'"),
+            repeat(2500, &|index| format!("a{index}"))
+        ),
         "    ports: [1-65535]".to_owned(),
         "    ports: [{target: 1, published: 1-65535}]".to_owned(),
         format!("    labels: {{{}: a}}", "k".repeat(600)),
         format!("    command: [{}]\n{}", list(100, "-"), "#".repeat(1 << 18)),
         "#".repeat(1 << 20),
     ] {
-        let error =
-            error_of(convert(&format!("{WEB}{rest}"), &[("lines", &lines), (".env", &format!("IN_FILE={words}"))], &[("WORDS", &words)]));
+        let error = error_of(convert(
+            &format!("{WEB}{rest}"),
+            &[("lines", &lines), (".env", &format!("IN_FILE={words}"))],
+            &[("WORDS", &words)],
+        ));
         assert!(error.contains("too complex"), "{rest:.60}: {error}");
     }
     let nested = format!("{WEB}    user: {}{}", "${A:-".repeat(40), "}".repeat(40));
     assert!(error_of(convert(&nested, &[], &[])).starts_with("invalid interpolation format"));
-    let chain = format!("services: {{{}}}", repeat(70, &|index| format!("s{index}: {{extends: s{}}}", index + 1)));
-    assert_eq!(error_of(convert(&chain, &[], &[])), "service s0: extends a chain of more than 64 services");
+    let chain = format!(
+        "services: {{{}}}",
+        repeat(70, &|index| format!("s{index}: {{extends: s{}}}", index + 1))
+    );
+    assert_eq!(
+        error_of(convert(&chain, &[], &[])),
+        "service s0: extends a chain of more than 64 services"
+    );
 }
 
 #[test]
 fn hundreds_of_services_are_within_the_budget() {
-    let variables = String::from_iter((0..20).map(|index| format!("      VARIABLE_{index}: value\n")));
-    let service = |index| format!("  s{index}:\n    image: web\n    command: [serve, --all]\n    environment:\n{variables}");
-    let (stack, diagnostics) = convert(&format!("services:\n{}", String::from_iter((0..400).map(service))), &[], &[]);
-    assert_eq!((stack.map(|stack| stack.spec.services.len()), diagnostics), (Some(400), Vec::new()));
+    let variables =
+        String::from_iter((0..20).map(|index| format!("      VARIABLE_{index}: value\n")));
+    let service = |index| {
+        format!(
+            "  s{index}:\n    image: web\n    command: [serve, --all]\n    environment:\n{variables}"
+        )
+    };
+    let (stack, diagnostics) =
+        convert(&format!("services:\n{}", String::from_iter((0..400).map(service))), &[], &[]);
+    assert_eq!(
+        (stack.map(|stack| stack.spec.services.len()), diagnostics),
+        (Some(400), Vec::new())
+    );
 }
 
 #[test]
@@ -145,7 +211,10 @@ fn the_variables_of_an_env_file_cannot_multiply_without_a_limit() {
     let doubling = format!("A=a b\n{}", "A=$A$A\n".repeat(20));
     for (file, rest) in [(".env", "    user: $A"), ("a.env", "    env_file: a.env")] {
         for dialect in [Dialect::Stack, Dialect::Compose] {
-            assert!(error_of(convert_as(dialect, &format!("{WEB}{rest}"), &[(file, &doubling)], &[])).contains("too complex"));
+            assert!(
+                error_of(convert_as(dialect, &format!("{WEB}{rest}"), &[(file, &doubling)], &[]))
+                    .contains("too complex")
+            );
         }
     }
 }
@@ -154,7 +223,17 @@ fn the_variables_of_an_env_file_cannot_multiply_without_a_limit() {
 fn a_file_of_version_2_gets_its_limits_and_names_the_rest() {
     let text = "{version: '2.4', name: old, services: {a: {image: a, mem_limit: 1g, cpu_quota: 50000, cpu_shares: 73}}}";
     let (stack, diagnostics) = convert_as(Dialect::Compose, text, &[], &[]);
-    let limits = stack.unwrap().spec.services.remove(0).spec.task_template.resources.unwrap().limits.unwrap();
+    let limits = stack
+        .unwrap()
+        .spec
+        .services
+        .remove(0)
+        .spec
+        .task_template
+        .resources
+        .unwrap()
+        .limits
+        .unwrap();
     assert_eq!((limits.memory_bytes, limits.nano_cpus), (1 << 30, 500_000_000));
     assert_eq!(diagnostics[0].message, "Ignoring unsupported option cpu_shares");
     assert!(diagnostics[1].message.ends_with("not that of the project old"), "{diagnostics:?}");
@@ -171,12 +250,24 @@ fn each_secret_reads_the_dot_env_of_its_project_and_an_unused_one_needs_no_data(
     ];
     let secrets = convert_as(Dialect::Compose, text, &files, &[]).0.unwrap().spec.secrets;
     assert_eq!(Vec::from_iter(secrets.iter().map(|secret| secret.data.bytes())), [b"1", b"2"]);
-    assert!(error_of(convert_as(Dialect::Compose, text, &files[..3], &[])).contains("\"PW\" is not set"));
+    assert!(
+        error_of(convert_as(Dialect::Compose, text, &files[..3], &[]))
+            .contains("\"PW\" is not set")
+    );
 }
 
 #[test]
 fn a_compose_file_can_clear_the_entrypoint_and_disable_a_test() {
     let text = format!("{WEB}    entrypoint: []\n    healthcheck: {{test: a, disable: true}}");
-    let spec = convert_as(Dialect::Compose, &text, &[], &[]).0.unwrap().spec.services.remove(0).spec.task_template.container_spec.unwrap();
+    let spec = convert_as(Dialect::Compose, &text, &[], &[])
+        .0
+        .unwrap()
+        .spec
+        .services
+        .remove(0)
+        .spec
+        .task_template
+        .container_spec
+        .unwrap();
     assert_eq!([spec.command, spec.healthcheck.unwrap().test], [[""], ["NONE"]]);
 }

@@ -23,7 +23,8 @@ const RULES: &str = "nftables";
 /// Lists every kind, so that kinds without entries are reported too.
 const KINDS: [&str; 7] = [ADDRESSES, DEVICES, "forwarding", "neighbours", RULES, "marks", "routes"];
 
-/// The difference for one kind of entry. An entry with a wrong value appears in both `missing` and `unexpected`.
+/// The difference for one kind of entry. An entry with a wrong value appears in both `missing` and
+/// `unexpected`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EntryDiff {
     pub desired: usize,
@@ -36,7 +37,8 @@ pub struct EntryDiff {
 pub type Comparison = Result<BTreeMap<&'static str, EntryDiff>, String>;
 
 impl Dataplane {
-    /// Compares each desired network with the kernel. The next [`Self::ensure`] repairs the differences.
+    /// Compares each desired network with the kernel. The next [`Self::ensure`] repairs the
+    /// differences.
     #[must_use]
     pub fn compare(&self, desired: &DesiredState) -> BTreeMap<String, Comparison> {
         let compare = |(id, network): (&String, &Network)| {
@@ -46,8 +48,14 @@ impl Dataplane {
         desired.networks.iter().map(compare).collect()
     }
 
-    fn compare_network(&self, desired: &DesiredState, id: &str, network: &Network) -> Result<BTreeMap<&'static str, EntryDiff>, Error> {
-        let mut kinds: BTreeMap<_, _> = KINDS.iter().map(|kind| (*kind, EntryDiff::default())).collect();
+    fn compare_network(
+        &self,
+        desired: &DesiredState,
+        id: &str,
+        network: &Network,
+    ) -> Result<BTreeMap<&'static str, EntryDiff>, Error> {
+        let mut kinds: BTreeMap<_, _> =
+            KINDS.iter().map(|kind| (*kind, EntryDiff::default())).collect();
         let Some(namespace) = Netns::of_network(self.prefix, id)? else {
             let devices = kinds.entry(DEVICES).or_default();
             devices.desired += 1;
@@ -57,18 +65,28 @@ impl Dataplane {
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
         let uplinks = if is_ingress { self.uplinks() } else { Vec::new() };
         let families: Vec<_> = network.families().collect();
-        let generation = || nf_tables::generation().map_err(|source| Error::Run { program: "nftables over netlink", source });
+        let generation = || {
+            nf_tables::generation()
+                .map_err(|source| Error::Run { program: "nftables over netlink", source })
+        };
         let (links, actual, tables, own) = namespace.enter(|| {
             let (links, actual) = Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
-                let actual = observe_entries(kernel, Devices::of_network(&links), &families).await?;
+                let actual =
+                    observe_entries(kernel, Devices::of_network(&links), &families).await?;
                 Ok((links, actual))
             })?;
-            let tables: Result<Vec<_>, Error> = families.iter().map(|family| Ok((*family, nft::list(*family, TABLE)?))).collect();
+            let tables: Result<Vec<_>, Error> =
+                families.iter().map(|family| Ok((*family, nft::list(*family, TABLE)?))).collect();
             Ok((links, actual, tables?, generation()?))
         })?;
         let vxlan = Device::of_network(desired, network);
-        diff_entries(&mut kinds, (&links, VXLAN), &desired_entries::in_network(desired, network, &links, &uplinks), &actual);
+        diff_entries(
+            &mut kinds,
+            (&links, VXLAN),
+            &desired_entries::in_network(desired, network, &links, &uplinks),
+            &actual,
+        );
         diff_device(kinds.entry(DEVICES).or_default(), &vxlan, links.get(VXLAN));
         if !uplinks.is_empty() {
             self.compare_mesh_device(&mut kinds, desired, network)?;
@@ -79,13 +97,20 @@ impl Dataplane {
         }
         for family in self.uplinks.iter().filter(|_| is_ingress) {
             let name = self.prefix.to_string();
-            let (generation, table) = self.host.enter(|| Ok((generation()?, nft::list(*family, &name)?)))?;
+            let (generation, table) =
+                self.host.enter(|| Ok((generation()?, nft::list(*family, &name)?)))?;
             self.diff_table(rules, MESH, *family, &name, generation, table.as_ref());
-            if let Some(missing) = self.host.enter(|| firewall::observe_missing(self.prefix, *family))? {
+            if let Some(missing) =
+                self.host.enter(|| firewall::observe_missing(self.prefix, *family))?
+            {
                 // The chain and the jump to it.
                 rules.desired += 2;
                 rules.actual += 2 - missing.len();
-                rules.missing.extend(missing.iter().map(|subject| format!("{} {subject}", firewall::iptables(*family))));
+                rules.missing.extend(
+                    missing
+                        .iter()
+                        .map(|subject| format!("{} {subject}", firewall::iptables(*family))),
+                );
             }
         }
         Ok(kinds)
@@ -103,7 +128,9 @@ impl Dataplane {
             Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
                 let actual = match links.get(&own.name) {
-                    Some(link) => observe_entries(kernel, Devices::only(link.index), &families).await?,
+                    Some(link) => {
+                        observe_entries(kernel, Devices::only(link.index), &families).await?
+                    }
                     None => Entries::new(),
                 };
                 Ok((links, actual))
@@ -122,12 +149,23 @@ impl Dataplane {
         Ok(())
     }
 
-    /// Counts one entry per chain. Changes are detected only per table, so a table matches or differs as a whole.
-    fn diff_table(&self, diff: &mut EntryDiff, id: &str, family: Family, name: &str, generation: u32, listing: Option<&String>) {
+    /// Counts one entry per chain. Changes are detected only per table, so a table matches or
+    /// differs as a whole.
+    fn diff_table(
+        &self,
+        diff: &mut EntryDiff,
+        id: &str,
+        family: Family,
+        name: &str,
+        generation: u32,
+        listing: Option<&String>,
+    ) {
         let loaded = self.tables.get(&(id.to_owned(), family));
         let desired = loaded.map_or(1, |LoadedTable { table, .. }| table.chains());
         diff.desired += desired;
-        let is_intact = |loaded: &LoadedTable| loaded.is_intact(generation, || Ok(listing.cloned())).unwrap_or_default();
+        let is_intact = |loaded: &LoadedTable| {
+            loaded.is_intact(generation, || Ok(listing.cloned())).unwrap_or_default()
+        };
         if listing.is_some() && loaded.is_some_and(is_intact) {
             diff.actual += desired;
             return;
@@ -139,7 +177,12 @@ impl Dataplane {
     }
 }
 
-fn diff_entries(kinds: &mut BTreeMap<&'static str, EntryDiff>, context: DeviceContext<'_>, desired: &Entries, actual: &Entries) {
+fn diff_entries(
+    kinds: &mut BTreeMap<&'static str, EntryDiff>,
+    context: DeviceContext<'_>,
+    desired: &Entries,
+    actual: &Entries,
+) {
     for (key, value) in desired {
         let diff = kinds.entry(kind(*key)).or_default();
         diff.desired += 1;
@@ -160,10 +203,17 @@ fn diff_device(diff: &mut EntryDiff, spec: &Device, link: Option<&Link>) {
     let name = &spec.name;
     let describe = |vxlan: Vxlan, mtu: u32, mac: &[u8]| {
         let local = vxlan.local.map(|local| format!(" local {local}")).unwrap_or_default();
-        format!("{name} vxlan id {}{local} port {} mtu {mtu} address {}", vxlan.vni, vxlan.port, Mac(mac))
+        format!(
+            "{name} vxlan id {}{local} port {} mtu {mtu} address {}",
+            vxlan.vni,
+            vxlan.port,
+            Mac(mac)
+        )
     };
     let desired = describe(spec.vxlan, spec.mtu, &spec.mac);
-    let found = link.map(|link| link.vxlan.map_or_else(|| name.clone(), |vxlan| describe(vxlan, link.mtu, &link.mac)));
+    let found = link.map(|link| {
+        link.vxlan.map_or_else(|| name.clone(), |vxlan| describe(vxlan, link.mtu, &link.mac))
+    });
     diff.desired += 1;
     diff.actual += usize::from(found.is_some());
     if found.as_ref() != Some(&desired) {

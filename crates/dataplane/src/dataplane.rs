@@ -1,5 +1,5 @@
-//! Reconciles the kernel with the desired state: first the isolation and the tunnel, then each network, the forwarding, the routing mesh
-//! and the leftovers.
+//! Reconciles the kernel with the desired state: first the isolation and the tunnel, then each
+//! network, the forwarding, the routing mesh and the leftovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -56,9 +56,11 @@ pub struct Dataplane {
     /// The networks that the last pass did not complete, with their problems.
     unfinished: BTreeMap<String, Vec<String>>,
     pub(crate) tables: BTreeMap<(String, Family), LoadedTable>,
-    /// Keeps the namespaces of the networks alive, so that deleting their names interrupts no traffic.
+    /// Keeps the namespaces of the networks alive, so that deleting their names interrupts no
+    /// traffic.
     namespaces: BTreeMap<String, Netns>,
-    /// The address families for which iptables marks the packets to published ports; see `firewall`.
+    /// The address families for which iptables marks the packets to published ports; see
+    /// `firewall`.
     marked: BTreeSet<Family>,
     ports: PortReservations,
     isolation: Isolation,
@@ -76,7 +78,8 @@ pub struct Dataplane {
 }
 
 impl Dataplane {
-    /// Changes nothing yet. The first [`Self::ensure`] adopts the objects that a previous agent with the same `prefix` left.
+    /// Changes nothing yet. The first [`Self::ensure`] adopts the objects that a previous agent
+    /// with the same `prefix` left.
     #[must_use]
     pub fn new(prefix: Prefix, host: Netns, userspace_tunnel: UserspaceTunnel) -> Self {
         Self {
@@ -99,7 +102,8 @@ impl Dataplane {
         }
     }
 
-    /// Records this node's published ports in the file `path`, so that they stay its own across restarts.
+    /// Records this node's published ports in the file `path`, so that they stay its own across
+    /// restarts.
     #[must_use]
     pub fn with_port_record(self, path: PathBuf) -> Self {
         Self { ports: PortReservations::with_record(path), ..self }
@@ -125,21 +129,25 @@ impl Dataplane {
 
     /// Opens the namespace of a network. Fails if the network does not exist on this node.
     pub fn namespace(&self, network: &str) -> Result<Netns, Error> {
-        Netns::find(&self.prefix.namespace(network))?.ok_or_else(|| Error::NoNetwork(network.into()))
+        Netns::find(&self.prefix.namespace(network))?
+            .ok_or_else(|| Error::NoNetwork(network.into()))
     }
 
-    /// Runs a full pass: adds missing entries, replaces wrong ones and removes the rest. The next pass retries what failed.
+    /// Runs a full pass: adds missing entries, replaces wrong ones and removes the rest. The next
+    /// pass retries what failed.
     pub fn ensure(&mut self, desired: &DesiredState) -> Report {
         self.pass(desired, PassScope::Full)
     }
 
-    /// Like [`Self::ensure`], but skips the networks whose desired state is unchanged, and so misses external changes to them.
+    /// Like [`Self::ensure`], but skips the networks whose desired state is unchanged, and so
+    /// misses external changes to them.
     pub fn update(&mut self, desired: &DesiredState) -> Report {
         self.pass(desired, PassScope::Incremental)
     }
 
-    /// Checks what no notification reports reliably: restores the host's forwarding, and reserves the published ports that have become
-    /// free. Also returns whether a port needs a pass. Cheap enough for several calls per second.
+    /// Checks what no notification reports reliably: restores the host's forwarding, and reserves
+    /// the published ports that have become free. Also returns whether a port needs a pass. Cheap
+    /// enough for several calls per second.
     pub fn poll(&mut self) -> Result<(Report, bool), Error> {
         let mut report = Report::default();
         let mut has_stopped_forwarding = false;
@@ -162,8 +170,8 @@ impl Dataplane {
         Ok((report, needs_pass))
     }
 
-    /// Takes the place of a pass on a host without networks, and repairs the rules that keep it from routing. Returns `None` if the agent
-    /// has no part in the host's forwarding.
+    /// Takes the place of a pass on a host without networks, and repairs the rules that keep it
+    /// from routing. Returns `None` if the agent has no part in the host's forwarding.
     pub fn maintain_forwarding(&mut self) -> Option<Report> {
         if ![Family::V4, Family::V6].into_iter().any(|family| self.forwarding.is_watched(family)) {
             return None;
@@ -174,11 +182,13 @@ impl Dataplane {
         Some(report)
     }
 
-    /// Ensures the forwarding of the address families that have an uplink, and the drop of those that had one.
+    /// Ensures the forwarding of the address families that have an uplink, and the drop of those
+    /// that had one.
     fn ensure_forwarding(&mut self, vtep: Option<IpAddr>, report: &mut Report) {
         for family in [Family::V4, Family::V6] {
             let was_forwarded = self.forwarded.remove(&family);
-            let demand = if self.uplinks.contains(&family) { Demand::RoutingMesh } else { Demand::Nothing };
+            let demand =
+                if self.uplinks.contains(&family) { Demand::RoutingMesh } else { Demand::Nothing };
             if demand == Demand::Nothing && !self.forwarding.is_watched(family) {
                 continue;
             }
@@ -187,7 +197,8 @@ impl Dataplane {
             match self.host.enter(|| self.forwarding.ensure(family, demand, vtep, report)) {
                 Ok(()) if demand == Demand::RoutingMesh => drop(self.forwarded.insert(family)),
                 Ok(()) => {}
-                // Only a warning: the published ports may stay closed, but no traffic reaches a wrong task.
+                // Only a warning: the published ports may stay closed, but no traffic reaches a
+                // wrong task.
                 Err(error) => report.warnings.push(chain(&step, &error)),
             }
 
@@ -201,16 +212,23 @@ impl Dataplane {
         let mut unfinished = BTreeMap::new();
         let is_mesh_unchanged = self.is_mesh_unchanged(desired);
         let marked = self.marked.clone();
-        for namespace in self.namespaces.values().chain(self.tunnel.as_ref().map(Tunnel::namespace)) {
+        for namespace in self.namespaces.values().chain(self.tunnel.as_ref().map(Tunnel::namespace))
+        {
             let named = namespace.ensure_name(&mut report);
             report.errors.extend(named.err().map(|error| chain("cluster networks", &error)));
         }
         report.end_step("cluster networks", true);
         if scope == PassScope::Full || !self.isolation.is_current(desired) {
-            let isolated = self.host.enter(|| self.isolation.ensure(self.prefix, desired, &mut report));
-            report.warnings.extend(isolated.err().map(|error| chain("containers are not isolated from cluster networks", &error)));
+            let isolated =
+                self.host.enter(|| self.isolation.ensure(self.prefix, desired, &mut report));
+            report.warnings.extend(
+                isolated.err().map(|error| {
+                    chain("containers are not isolated from cluster networks", &error)
+                }),
+            );
         }
-        let is_tunnel_unchanged = self.tunnel.is_some() && desired.networks.keys().all(|id| self.has_same_settings(desired, id));
+        let is_tunnel_unchanged = self.tunnel.is_some()
+            && desired.networks.keys().all(|id| self.has_same_settings(desired, id));
         // A new tunnel removes the VXLAN devices of the encrypted networks.
         let scope = if self.ensure_tunnel(desired, &mut report) { PassScope::Full } else { scope };
         report.end_step("encrypted networks", is_tunnel_unchanged);
@@ -225,12 +243,19 @@ impl Dataplane {
             match self.ensure_network(desired, id, network, scope, &mut report) {
                 Ok(()) => {}
                 // Only a warning, because no task can be connected to this network.
-                Err(error @ Error::NoIpv6) => report.warnings.push(chain(&format!("network {id}"), &error)),
+                Err(error @ Error::NoIpv6) => {
+                    report.warnings.push(chain(&format!("network {id}"), &error))
+                }
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
             let mut problems = report.problems_since(before);
-            problems.extend((network.encrypted && self.tunnel.is_none()).then(|| "no tunnel".to_owned()));
-            report.end_step(&format!("network {id}"), self.has_same_settings(desired, id) && self.had_problems(id, &problems));
+            problems.extend(
+                (network.encrypted && self.tunnel.is_none()).then(|| "no tunnel".to_owned()),
+            );
+            report.end_step(
+                &format!("network {id}"),
+                self.has_same_settings(desired, id) && self.had_problems(id, &problems),
+            );
             unfinished.extend((!problems.is_empty()).then(|| (id.clone(), problems)));
         }
         if scope == PassScope::Full || self.forwarded != self.uplinks {
@@ -241,7 +266,10 @@ impl Dataplane {
             self.ensure_mesh(desired, &mut report);
         }
         let problems = report.problems_since(before);
-        let is_ingress_same = desired.mesh.as_ref().is_none_or(|mesh| unfinished.get(&mesh.network) == self.unfinished.get(&mesh.network));
+        let is_ingress_same = desired
+            .mesh
+            .as_ref()
+            .is_none_or(|mesh| unfinished.get(&mesh.network) == self.unfinished.get(&mesh.network));
         let is_same = self.has_same_mesh(desired) && is_ingress_same && marked == self.marked;
         report.end_step("routing mesh", is_same && self.had_problems(MESH, &problems));
         unfinished.extend((!problems.is_empty()).then(|| (MESH.to_owned(), problems)));
@@ -251,7 +279,8 @@ impl Dataplane {
         report
     }
 
-    /// Removes all objects with this agent's prefix. Continues after failures and returns all of them.
+    /// Removes all objects with this agent's prefix. Continues after failures and returns all of
+    /// them.
     ///
     /// The host's forwarding and its drop chain stay; see [`Self::maintain_forwarding`].
     pub fn clear(&mut self) -> Result<(), Vec<String>> {
@@ -262,12 +291,20 @@ impl Dataplane {
         self.tables.clear();
         self.namespaces.clear();
         match Netns::names(&format!("{}-", self.prefix)) {
-            Ok(names) => {
-                errors.extend(names.iter().filter_map(|name| remove_namespace(name).err()).map(|error| chain("leftovers", &error)))
-            }
+            Ok(names) => errors.extend(
+                names
+                    .iter()
+                    .filter_map(|name| remove_namespace(name).err())
+                    .map(|error| chain("leftovers", &error)),
+            ),
             Err(error) => errors.push(chain("leftovers", &error)),
         }
-        errors.extend(self.host.enter(|| self.isolation.remove(self.prefix)).err().map(|error| chain("isolation of containers", &error)));
+        errors.extend(
+            self.host
+                .enter(|| self.isolation.remove(self.prefix))
+                .err()
+                .map(|error| chain("isolation of containers", &error)),
+        );
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
@@ -295,42 +332,59 @@ impl Dataplane {
         self.has_same_settings(desired, id) && !self.unfinished.contains_key(id)
     }
 
-    /// Returns whether the last pass had exactly these problems. The changes that follow the end of a problem are no repairs.
+    /// Returns whether the last pass had exactly these problems. The changes that follow the end of
+    /// a problem are no repairs.
     fn had_problems(&self, id: &str, problems: &[String]) -> bool {
         self.unfinished.get(id).map_or(&[][..], Vec::as_slice) == problems
     }
 
     fn has_same_settings(&self, desired: &DesiredState, id: &str) -> bool {
-        let shared_settings = |of: &DesiredState| (of.node, of.vtep, of.data_port, of.mesh.as_ref().map(|mesh| mesh.network.clone()));
+        let shared_settings = |of: &DesiredState| {
+            (of.node, of.vtep, of.data_port, of.mesh.as_ref().map(|mesh| mesh.network.clone()))
+        };
         self.last.as_ref().is_some_and(|last| {
             let is_same = last.networks.get(id) == desired.networks.get(id)
                 && last.nodes == desired.nodes
                 && shared_settings(last) == shared_settings(desired);
-            is_same && last.tunnel == desired.tunnel && last.checks_ingress_sources == desired.checks_ingress_sources
+            is_same
+                && last.tunnel == desired.tunnel
+                && last.checks_ingress_sources == desired.checks_ingress_sources
         })
     }
 
     fn has_same_mesh(&self, desired: &DesiredState) -> bool {
         self.last.as_ref().is_some_and(|last| last.mesh == desired.mesh)
-            && desired.mesh.as_ref().is_none_or(|mesh| self.has_same_settings(desired, &mesh.network))
+            && desired
+                .mesh
+                .as_ref()
+                .is_none_or(|mesh| self.has_same_settings(desired, &mesh.network))
     }
 
     fn is_mesh_unchanged(&self, desired: &DesiredState) -> bool {
-        let is_same_network = desired.mesh.as_ref().is_none_or(|mesh| self.is_unchanged(desired, &mesh.network));
+        let is_same_network =
+            desired.mesh.as_ref().is_none_or(|mesh| self.is_unchanged(desired, &mesh.network));
         self.has_same_mesh(desired) && is_same_network && !self.unfinished.contains_key(MESH)
     }
 
     /// Returns whether the last pass configured the uplink with the same subnets and MTU.
     fn is_uplink_current(&self, desired: &DesiredState, id: &str) -> bool {
-        let network = |of: &DesiredState| of.networks.get(id).map(|network| (network.subnets.clone(), network.mtu));
-        let is_unchanged =
-            self.last.as_ref().is_some_and(|last| last.mesh.as_ref().is_some_and(|m| m.network == id) && network(last) == network(desired));
-        is_unchanged && !self.uplinks.is_empty() && !self.unfinished.contains_key(id) && !self.unfinished.contains_key(MESH)
+        let network = |of: &DesiredState| {
+            of.networks.get(id).map(|network| (network.subnets.clone(), network.mtu))
+        };
+        let is_unchanged = self.last.as_ref().is_some_and(|last| {
+            last.mesh.as_ref().is_some_and(|m| m.network == id) && network(last) == network(desired)
+        });
+        is_unchanged
+            && !self.uplinks.is_empty()
+            && !self.unfinished.contains_key(id)
+            && !self.unfinished.contains_key(MESH)
     }
 
-    /// Returns whether tracked flows may be stale. Dumping conntrack is slow on a busy host, so other changes skip it.
+    /// Returns whether tracked flows may be stale. Dumping conntrack is slow on a busy host, so
+    /// other changes skip it.
     fn needs_conntrack_purge(&self, desired: &DesiredState, id: &str) -> bool {
-        let networks = |id| Some((self.last.as_ref()?.networks.get(id)?, desired.networks.get(id)?));
+        let networks =
+            |id| Some((self.last.as_ref()?.networks.get(id)?, desired.networks.get(id)?));
         let Some((before, now)) = networks(id) else { return true };
         let is_periodic_pass = self.last.as_ref() == Some(desired);
         let mut previous = before.local.iter().chain(before.remote.keys());
@@ -338,7 +392,10 @@ impl Dataplane {
             || self.unfinished.contains_key(id)
             || self.unfinished.contains_key(MESH)
             || previous.any(|address| now.is_unassigned(*address))
-            || now.stale_flows.iter().any(|(task, flows)| before.stale_flows.get(task) != Some(flows))
+            || now
+                .stale_flows
+                .iter()
+                .any(|(task, flows)| before.stale_flows.get(task) != Some(flows))
     }
 
     /// Reconciles the tunnel. Without it, encrypted networks drop their traffic to other nodes.
@@ -352,7 +409,15 @@ impl Dataplane {
         };
         let namespace_id = |tunnel: &Option<Tunnel>| tunnel.as_ref()?.namespace().id().ok();
         let before = namespace_id(&self.tunnel);
-        match Tunnel::ensure(self.prefix, &self.userspace_tunnel, &self.host, self.tunnel.take(), desired, plan, report) {
+        match Tunnel::ensure(
+            self.prefix,
+            &self.userspace_tunnel,
+            &self.host,
+            self.tunnel.take(),
+            desired,
+            plan,
+            report,
+        ) {
             Ok(tunnel) => self.tunnel = Some(tunnel),
             Err(error) => {
                 let reason = chain("encrypted networks are unavailable", &error);
@@ -369,9 +434,15 @@ impl Dataplane {
         if self.userspace_tunnel.may_run() { self.userspace_tunnel.stop() } else { Ok(()) }
     }
 
-    /// Creates a VXLAN device and returns whether it did. Its UDP socket is in the host namespace or, for an encrypted network, in
-    /// the tunnel namespace.
-    fn add_vxlan(&self, device: &Device, network: &Network, namespace: &Netns, report: &mut Report) -> Result<bool, Error> {
+    /// Creates a VXLAN device and returns whether it did. Its UDP socket is in the host namespace
+    /// or, for an encrypted network, in the tunnel namespace.
+    fn add_vxlan(
+        &self,
+        device: &Device,
+        network: &Network,
+        namespace: &Netns,
+        report: &mut Report,
+    ) -> Result<bool, Error> {
         let from = match (network.encrypted, &self.tunnel) {
             (false, _) => &self.host,
             (true, Some(tunnel)) => tunnel.namespace(),
@@ -407,7 +478,9 @@ impl Dataplane {
             match self.add_vxlan(&device, network, &namespace, report) {
                 Ok(_) => {}
                 // Traffic within this node still works.
-                Err(error) if error.is_conflict() => report.warnings.push(chain(&format!("network {id}"), &error)),
+                Err(error) if error.is_conflict() => {
+                    report.warnings.push(chain(&format!("network {id}"), &error))
+                }
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
         }
@@ -416,17 +489,28 @@ impl Dataplane {
         }
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
         if is_ingress && created {
-            self.host.enter(|| network.families().try_for_each(|family| conntrack::mark_foreign(family, network)))?;
+            self.host.enter(|| {
+                network.families().try_for_each(|family| conntrack::mark_foreign(family, network))
+            })?;
         }
         // A new namespace or device needs its uplink configured again.
-        if is_ingress && (scope == PassScope::Full || created || needs_device || !self.is_uplink_current(desired, id)) {
+        if is_ingress
+            && (scope == PassScope::Full
+                || created
+                || needs_device
+                || !self.is_uplink_current(desired, id))
+        {
             self.ensure_uplink(network, &namespace, report);
         }
         let uplinks = if is_ingress { self.uplinks() } else { Vec::new() };
         let needs_conntrack_purge = self.needs_conntrack_purge(desired, id);
         let families: Vec<_> = network.families().collect();
-        let tables: Vec<_> = families.iter().map(|family| network_table(network, desired, is_ingress, *family)).collect();
-        let before: Vec<_> = families.iter().map(|family| self.tables.remove(&(id.to_owned(), *family))).collect();
+        let tables: Vec<_> = families
+            .iter()
+            .map(|family| network_table(network, desired, is_ingress, *family))
+            .collect();
+        let before: Vec<_> =
+            families.iter().map(|family| self.tables.remove(&(id.to_owned(), *family))).collect();
         let loaded = namespace.enter(|| {
             Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
@@ -436,7 +520,15 @@ impl Dataplane {
                     None => {}
                 }
                 let entries = desired_entries::in_network(desired, network, &links, &uplinks);
-                ensure_entries(kernel, Devices::of_network(&links), (&links, VXLAN), &families, &entries, report).await
+                ensure_entries(
+                    kernel,
+                    Devices::of_network(&links),
+                    (&links, VXLAN),
+                    &families,
+                    &entries,
+                    report,
+                )
+                .await
             })?;
             // No other software has rules in this namespace.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
@@ -445,7 +537,9 @@ impl Dataplane {
             }
             Ok(loaded)
         })?;
-        self.tables.extend(loaded.into_iter().map(|loaded| ((id.to_owned(), loaded.table.family), loaded)));
+        self.tables.extend(
+            loaded.into_iter().map(|loaded| ((id.to_owned(), loaded.table.family), loaded)),
+        );
         Ok(())
     }
 
@@ -455,7 +549,9 @@ impl Dataplane {
         self.uplinks.clear();
         match self.host.enter(|| mesh::ensure_uplink(prefix, ingress, namespace, report)) {
             Ok(()) => drop(self.uplinks.insert(Family::V4)),
-            Err(error) if error.is_conflict() => return report.warnings.push(chain("routing mesh", &error)),
+            Err(error) if error.is_conflict() => {
+                return report.warnings.push(chain("routing mesh", &error));
+            }
             Err(error) => return report.errors.push(chain("routing mesh", &error)),
         }
         if ingress.has_ipv6() {
@@ -466,16 +562,25 @@ impl Dataplane {
             }
         }
         for &family in &self.uplinks {
-            match self.host.enter(|| firewall::ensure_rules(prefix, family, self.marked.contains(&family), report)) {
+            match self.host.enter(|| {
+                firewall::ensure_rules(prefix, family, self.marked.contains(&family), report)
+            }) {
                 Ok(true) => drop(self.marked.insert(family)),
                 Ok(false) => drop(self.marked.remove(&family)),
-                Err(error) => report.warnings.push(chain("routing mesh through the firewall", &error)),
+                Err(error) => {
+                    report.warnings.push(chain("routing mesh through the firewall", &error))
+                }
             }
         }
     }
 
     /// Creates the mesh device if necessary, but does not bring it up.
-    fn prepare_mesh_device(&self, desired: &DesiredState, ingress: &Network, report: &mut Report) -> Result<MeshDeviceState, Error> {
+    fn prepare_mesh_device(
+        &self,
+        desired: &DesiredState,
+        ingress: &Network,
+        report: &mut Report,
+    ) -> Result<MeshDeviceState, Error> {
         let device = Device::mesh_device(self.prefix, desired, ingress);
         let (needs_device, up) = self.host.enter(|| {
             Kernel::with_connection(async |kernel| {
@@ -512,22 +617,35 @@ impl Dataplane {
             }
             return;
         };
-        let mesh_device = self.prepare_mesh_device(desired, ingress, report).unwrap_or_else(|error| {
-            let to = if error.is_conflict() { &mut report.warnings } else { &mut report.errors };
-            to.push(chain("routing mesh to other nodes", &error));
-            MeshDeviceState::Missing
-        });
+        let mesh_device =
+            self.prepare_mesh_device(desired, ingress, report).unwrap_or_else(|error| {
+                let to =
+                    if error.is_conflict() { &mut report.warnings } else { &mut report.errors };
+                to.push(chain("routing mesh to other nodes", &error));
+                MeshDeviceState::Missing
+            });
         let ports = self.ensure_ports(mesh, report);
         let mut guarded = self.uplinks.clone();
         if mesh_device != MeshDeviceState::Up {
-            // Load the rules that guard the device before it comes up. Until then, only local tasks are backends.
-            guarded = self.load_mesh(desired, &mesh.filter_backends(|task| ingress.local.contains(task)), &ports, ingress, report);
+            // Load the rules that guard the device before it comes up. Until then, only local tasks
+            // are backends.
+            guarded = self.load_mesh(
+                desired,
+                &mesh.filter_backends(|task| ingress.local.contains(task)),
+                &ports,
+                ingress,
+                report,
+            );
         }
         if mesh_device != MeshDeviceState::Missing && guarded.contains(&Family::V4) {
             // Add the routes to new tasks before the load balancers use those tasks.
-            let brought_up = self.host.enter(|| mesh::ensure_mesh_device(self.prefix, desired, ingress, &guarded, report));
+            let brought_up = self.host.enter(|| {
+                mesh::ensure_mesh_device(self.prefix, desired, ingress, &guarded, report)
+            });
             let is_up = mesh_device == MeshDeviceState::Up || brought_up.is_ok();
-            report.errors.extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
+            report
+                .errors
+                .extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
             if is_up {
                 guarded = self.load_mesh(desired, mesh, &ports, ingress, report);
             }
@@ -540,7 +658,8 @@ impl Dataplane {
         }
     }
 
-    /// Reserves the published ports, and releases them for the address families that have no uplink.
+    /// Reserves the published ports, and releases them for the address families that have no
+    /// uplink.
     fn ensure_ports(&mut self, mesh: &Mesh, report: &mut Report) -> OpenPortsByFamily {
         let mut open = OpenPortsByFamily::new();
         for family in [Family::V4, Family::V6] {
@@ -552,14 +671,19 @@ impl Dataplane {
                     return Ok(());
                 }
                 ports.close(family);
-                if self.tables.remove(&(MESH.to_owned(), family)).is_some() { nft::delete(family, &name) } else { Ok(()) }
+                if self.tables.remove(&(MESH.to_owned(), family)).is_some() {
+                    nft::delete(family, &name)
+                } else {
+                    Ok(())
+                }
             });
             report.errors.extend(done.err().map(|error| chain("routing mesh", &error)));
         }
         open
     }
 
-    /// Loads the host's rules for published ports and returns the address families for which that succeeded.
+    /// Loads the host's rules for published ports and returns the address families for which that
+    /// succeeded.
     fn load_mesh(
         &mut self,
         desired: &DesiredState,
@@ -573,7 +697,14 @@ impl Dataplane {
         for (&family, open) in ports {
             let before = self.tables.remove(&(MESH.to_owned(), family));
             let loaded = self.host.enter(|| {
-                let mut table = mesh_table(self.prefix, desired.data_port, &mesh::without_host_addresses(mesh)?, ingress, open, family);
+                let mut table = mesh_table(
+                    self.prefix,
+                    desired.data_port,
+                    &mesh::without_host_addresses(mesh)?,
+                    ingress,
+                    open,
+                    family,
+                );
                 if self.marked.contains(&family) {
                     table.require_filtered_mark();
                 }
@@ -586,7 +717,9 @@ impl Dataplane {
             });
             match loaded {
                 Ok(loaded) => {
-                    self.tables.extend(loaded.into_iter().map(|loaded| ((MESH.to_owned(), family), loaded)));
+                    self.tables.extend(
+                        loaded.into_iter().map(|loaded| ((MESH.to_owned(), family), loaded)),
+                    );
                     guarded.insert(family);
                 }
                 Err(error) => report.errors.push(chain("routing mesh", &error)),
@@ -599,7 +732,8 @@ impl Dataplane {
     fn remove_leftovers(&mut self, desired: &DesiredState, report: &mut Report) {
         self.tables.retain(|(id, _), _| id == MESH || desired.networks.contains_key(id));
         self.namespaces.retain(|id, _| desired.networks.contains_key(id));
-        let mut kept: BTreeSet<_> = desired.networks.keys().map(|id| self.prefix.namespace(id)).collect();
+        let mut kept: BTreeSet<_> =
+            desired.networks.keys().map(|id| self.prefix.namespace(id)).collect();
         kept.extend(desired.tunnel.is_some().then(|| self.prefix.tunnel()));
         let names = match Netns::names(&format!("{}-", self.prefix)) {
             Ok(names) => names,

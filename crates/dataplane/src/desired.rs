@@ -12,7 +12,8 @@ use crate::private_key::PrivateKey;
 pub struct DesiredState {
     /// This node's unique data path index, from 1 to 32767.
     pub node: u16,
-    /// The local address at which this node receives VXLAN packets. Behind a NAT the other nodes send to another one.
+    /// The local address at which this node receives VXLAN packets. Behind a NAT the other nodes
+    /// send to another one.
     pub vtep: IpAddr,
     /// The UDP port of VXLAN.
     pub data_port: u16,
@@ -24,7 +25,8 @@ pub struct DesiredState {
     pub mesh: Option<Mesh>,
     /// Set if the node has an encrypted network.
     pub tunnel: Option<TunnelConfig>,
-    /// Drops the packets that a task sends to the ingress network with another address. The [`TaskFilter`](crate::TaskFilter) relies on it.
+    /// Drops the packets that a task sends to the ingress network with another address. The
+    /// [`TaskFilter`](crate::TaskFilter) relies on it.
     pub checks_ingress_sources: bool,
 }
 
@@ -45,7 +47,8 @@ pub struct TunnelPeer {
     pub public_key: [u8; 32],
     /// The source of the peer's authenticated packets replaces it.
     pub endpoint: SocketAddr,
-    /// `endpoint` is probably private, so a restarted agent keeps the one that the kernel has learned.
+    /// `endpoint` is probably private, so a restarted agent keeps the one that the kernel has
+    /// learned.
     pub is_behind_nat: bool,
     /// Holds this node's NAT open for the peer.
     pub needs_keepalive: bool,
@@ -71,7 +74,8 @@ pub struct Network {
     /// Contains at least one IPv4 subnet.
     pub subnets: Vec<Subnet>,
     pub mtu: u32,
-    /// The largest TCP packet that reaches all nodes. Set if running containers may have a higher MTU than that.
+    /// The largest TCP packet that reaches all nodes. Set if running containers may have a higher
+    /// MTU than that.
     pub tcp_mtu: Option<u32>,
     /// Packets between nodes use the tunnel or are dropped.
     pub encrypted: bool,
@@ -83,11 +87,13 @@ pub struct Network {
     pub services: BTreeMap<IpAddr, BTreeSet<IpAddr>>,
     /// Set by [`DesiredState::add_transit`].
     pub transit: TransitRole,
-    /// The tasks whose balanced flows are deleted although they keep their address. Set by [`DesiredState::avoid`].
+    /// The tasks whose balanced flows are deleted although they keep their address. Set by
+    /// [`DesiredState::avoid`].
     pub stale_flows: BTreeMap<IpAddr, StaleFlows>,
 }
 
-/// Selects tracked flows to a task. The next packet of a deleted flow passes the load balancer again.
+/// Selects tracked flows to a task. The next packet of a deleted flow passes the load balancer
+/// again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StaleFlows {
     /// UDP, and the connections that never got a reply. The others continue if the path recovers.
@@ -133,7 +139,11 @@ impl Network {
     }
 
     pub(crate) fn stale_flows_to(&self, address: IpAddr) -> Option<StaleFlows> {
-        if self.is_unassigned(address) { Some(StaleFlows::All) } else { self.stale_flows.get(&address).copied() }
+        if self.is_unassigned(address) {
+            Some(StaleFlows::All)
+        } else {
+            self.stale_flows.get(&address).copied()
+        }
     }
 
     /// Returns whether the address is in the network but belongs to neither a task nor a gateway.
@@ -149,7 +159,8 @@ pub struct Mesh {
     /// The id of the ingress network, a key of [`DesiredState::networks`].
     pub network: String,
     pub ports: BTreeMap<(Protocol, u16), PublishedPort>,
-    /// A host address that replaces the clients' source address. `None` preserves the source address.
+    /// A host address that replaces the clients' source address. `None` preserves the source
+    /// address.
     pub snat_address: Option<IpAddr>,
 }
 
@@ -169,7 +180,8 @@ pub struct PublishedPort {
     pub target: u16,
     /// The ingress addresses of the tasks on all nodes.
     pub backends: BTreeSet<IpAddr>,
-    /// Publishes the port without a reservation, so that dockerd can hold it too. Its rules apply only while `backends` is empty.
+    /// Publishes the port without a reservation, so that dockerd can hold it too. Its rules apply
+    /// only while `backends` is empty.
     pub overrides_docker: bool,
 }
 
@@ -180,7 +192,9 @@ impl PublishedPort {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub enum Protocol {
     Tcp,
     Udp,
@@ -216,7 +230,9 @@ pub struct Subnet {
 }
 
 /// An address family. It displays as in nftables.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub(crate) enum Family {
     V4,
     V6,

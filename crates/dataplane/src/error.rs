@@ -66,7 +66,9 @@ impl Error {
     pub(crate) fn is_conflict(&self) -> bool {
         match self {
             Self::MeshTaken(_) => true,
-            Self::Netlink { source: rtnetlink::Error::NetlinkError(error), .. } => error.raw_code().abs() == nix::libc::EEXIST,
+            Self::Netlink { source: rtnetlink::Error::NetlinkError(error), .. } => {
+                error.raw_code().abs() == nix::libc::EEXIST
+            }
             _ => false,
         }
     }

@@ -25,15 +25,27 @@ pub struct KernelFeatures {
 }
 
 impl KernelFeatures {
-    /// Blocks. Fails if the process cannot create a network namespace. The namespace has no name, so it ends with its thread.
+    /// Blocks. Fails if the process cannot create a network namespace. The namespace has no name,
+    /// so it ends with its thread.
     pub fn observe() -> Result<Self, Error> {
         Netns::current()?.enter(|| {
-            unshare(CloneFlags::CLONE_NEWNET).map_err(|errno| Error::Run { program: "unshare", source: errno.into() })?;
+            unshare(CloneFlags::CLONE_NEWNET)
+                .map_err(|errno| Error::Run { program: "unshare", source: errno.into() })?;
             let vxlan = Kernel::with_connection(async |kernel| {
                 let device = LinkVxlan::new(VXLAN, 1).build();
-                kernel.handle.link().add(device).execute().await.map_err(Error::netlink("create a VXLAN device"))
+                kernel
+                    .handle
+                    .link()
+                    .add(device)
+                    .execute()
+                    .await
+                    .map_err(Error::netlink("create a VXLAN device"))
             });
-            Ok(Self { nftables: nft::apply(SAMPLE_RULES), vxlan, conntrack: conntrack::check_support() })
+            Ok(Self {
+                nftables: nft::apply(SAMPLE_RULES),
+                vxlan,
+                conntrack: conntrack::check_support(),
+            })
         })
     }
 }

@@ -1,25 +1,36 @@
 //! Programs the kernel for the cluster networks of one node.
 //!
-//! [`Dataplane`] turns a [`DesiredState`] into namespaces, VXLAN devices, routes and nftables rules. The caller chooses all addresses,
-//! nodes and backends. Each network has one namespace per node, which routes between the tasks' veth links and a VXLAN device and
-//! load-balances the VIPs. IPv6 is disabled in the namespace of an IPv4-only network.
+//! [`Dataplane`] turns a [`DesiredState`] into namespaces, VXLAN devices, routes and nftables
+//! rules. The caller chooses all addresses, nodes and backends. Each network has one namespace per
+//! node, which routes between the tasks' veth links and a VXLAN device and load-balances the VIPs.
+//! IPv6 is disabled in the namespace of an IPv4-only network.
 //!
-//! `mesh` describes the routing mesh, `isolation` the rules for the host's containers, `tunnel` the encrypted networks, `transit` the paths
-//! of the reverse proxy, `reachability` the avoidance of failed nodes and [`dns`] the service discovery.
+//! `mesh` describes the routing mesh, `isolation` the rules for the host's containers, `tunnel` the
+//! encrypted networks, `transit` the paths of the reverse proxy, `reachability` the avoidance of
+//! failed nodes and [`dns`] the service discovery.
 //!
 //! Invariants:
 //! - Applying the same state twice changes nothing. External changes are repaired and reported.
-//! - Only devices, tables and namespaces with the agent's [`Prefix`] are changed. The routing mesh is the exception: it adds rules to
-//!   iptables (`firewall`), adds a routing table with two policy rules, and needs the host's forwarding.
-//! - The agent turns the host's forwarding on only behind a chain that drops what the host does not need (`forwarding`).
+//! - Only devices, tables and namespaces with the agent's [`Prefix`] are changed. The routing mesh
+//!   is the exception: it adds rules to iptables (`firewall`), adds a routing table with two policy
+//!   rules, and needs the host's forwarding.
+//! - The agent turns the host's forwarding on only behind a chain that drops what the host does not
+//!   need (`forwarding`).
 //! - No route of the host is replaced or shadowed (`mesh_routes`).
-//! - The VNIs of this node are open only to other nodes (`netfilter/data_path_filter.rs`), so it needs no firewall of the operator.
-//! - Beside firewalld, a flushed iptables closes the published ports, because the operator's rules are gone until the reload ends.
-//! - During an adoption a port has no reservation, and a rule only while it has a task, so either swarm can take it without a gap.
-//! - The other node's kernel answers a probe, and the detector counts ticks, so a slow agent on either side causes no avoidance.
-//! - An avoidance never enters the state and keeps the best tasks of each service, so a wrong one moves no task and closes no port.
-//! - The switch for encryption and a change of the path MTU replace no namespace and no link of a task, so connections survive.
-//! - The proxies reach a task on its own network, so a route needs no shared network and turning the proxy on restarts no task.
+//! - The VNIs of this node are open only to other nodes (`netfilter/data_path_filter.rs`), so it
+//!   needs no firewall of the operator.
+//! - Beside firewalld, a flushed iptables closes the published ports, because the operator's rules
+//!   are gone until the reload ends.
+//! - During an adoption a port has no reservation, and a rule only while it has a task, so either
+//!   swarm can take it without a gap.
+//! - The other node's kernel answers a probe, and the detector counts ticks, so a slow agent on
+//!   either side causes no avoidance.
+//! - An avoidance never enters the state and keeps the best tasks of each service, so a wrong one
+//!   moves no task and closes no port.
+//! - The switch for encryption and a change of the path MTU replace no namespace and no link of a
+//!   task, so connections survive.
+//! - The proxies reach a task on its own network, so a route needs no shared network and turning
+//!   the proxy on restarts no task.
 
 mod compare;
 mod dataplane;
@@ -47,7 +58,8 @@ mod watch;
 pub use compare::{Comparison, EntryDiff};
 pub use dataplane::Dataplane;
 pub use desired::{
-    DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, StaleFlows, Subnet, TransitRole, TransitTarget, TunnelConfig, TunnelPeer,
+    DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, StaleFlows, Subnet, TransitRole,
+    TransitTarget, TunnelConfig, TunnelPeer,
 };
 pub use devices::netns::Netns;
 pub use devices::reply_routes::ensure_reply_routes;
@@ -64,11 +76,17 @@ pub use netfilter::ipv6_egress::{EgressBridge, HostEgress};
 pub use netfilter::lost_masquerade::observe_lost_engine_rules;
 pub use netfilter::port_counters::PortCounters;
 pub use netfilter::port_hold::PortHold;
-pub use netfilter::task_filter::{BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig};
+pub use netfilter::task_filter::{
+    BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig,
+};
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
-pub use reachability::{AvoidedPaths, DataPath, PeerMonitor, PeerStatus, ProbeTarget, Reachability, most_reachable};
+pub use reachability::{
+    AvoidedPaths, DataPath, PeerMonitor, PeerStatus, ProbeTarget, Reachability, most_reachable,
+};
 pub use report::Report;
 pub use transit::{TRANSIT_VNI, Transit, count_transit_connections, transit_id};
-pub use tunnel::{TUNNEL_BYTES, TunnelPinger, UserspaceTunnel, check_tunnel_support, run_userspace_tunnel};
+pub use tunnel::{
+    TUNNEL_BYTES, TunnelPinger, UserspaceTunnel, check_tunnel_support, run_userspace_tunnel,
+};
 pub use watch::KernelWatch;

@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::names::task_mac;
 
 impl Dataplane {
-    /// Creates a task's veth pair and returns the name of the container's end, which is in the host namespace. `endpoint` distinguishes the
-    /// link from an earlier one with the same address.
+    /// Creates a task's veth pair and returns the name of the container's end, which is in the host
+    /// namespace. `endpoint` distinguishes the link from an earlier one with the same address.
     pub fn create_link(
         &self,
         network: &str,
@@ -42,12 +42,20 @@ impl Dataplane {
 
     /// Returns the addresses of the containers that have a link to the network.
     pub fn observe_links(&self, network: &str) -> Result<BTreeSet<Ipv4Addr>, Error> {
-        let links = self.namespace(network)?.enter(|| Kernel::with_connection(async |kernel| kernel.links().await))?;
+        let links = self
+            .namespace(network)?
+            .enter(|| Kernel::with_connection(async |kernel| kernel.links().await))?;
         Ok(task_links(&links).map(|(address, _)| address).collect())
     }
 
-    /// Connects a running container whose link was deleted. Returns `false` if the container's namespace no longer exists.
-    pub fn restore_link(&self, network: &str, task: TaskAddresses, interface: &ContainerInterface) -> Result<bool, Error> {
+    /// Connects a running container whose link was deleted. Returns `false` if the container's
+    /// namespace no longer exists.
+    pub fn restore_link(
+        &self,
+        network: &str,
+        task: TaskAddresses,
+        interface: &ContainerInterface,
+    ) -> Result<bool, Error> {
         if !is_pinned(&interface.namespace) {
             return Ok(false);
         }

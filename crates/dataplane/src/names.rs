@@ -1,4 +1,5 @@
-//! Derives the names, MAC addresses and internal IP addresses of kernel objects. Two agents on one host get different names.
+//! Derives the names, MAC addresses and internal IP addresses of kernel objects. Two agents on one
+//! host get different names.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,21 +14,26 @@ pub(crate) const VXLAN: &str = "vx0";
 pub(crate) const UPLINK: &str = "up0";
 /// The link to the transit network, in the namespace of a network with routed tasks.
 pub(crate) const TRANSIT_LINK: &str = "proxy0";
-/// The VNI of the plain transit network while it shares the tunnel with the other. It is never allocated.
+/// The VNI of the plain transit network while it shares the tunnel with the other. It is never
+/// allocated.
 pub(crate) const TUNNELLED_TRANSIT_VNI: u32 = 0;
-/// Device groups. Rules match on the group, because comparing a number is faster than comparing a name.
+/// Device groups. Rules match on the group, because comparing a number is faster than comparing a
+/// name.
 pub(crate) const VXLAN_GROUP: u32 = 1;
 pub(crate) const UPLINK_GROUP: u32 = 2;
 pub(crate) const TRANSIT_GROUP: u32 = 3;
-/// Consecutive, so that one range matches both. The unusual value avoids the groups of other software on the host.
+/// Consecutive, so that one range matches both. The unusual value avoids the groups of other
+/// software on the host.
 pub(crate) const HOST_UPLINK_GROUP: u32 = 0x7377_6d01;
 pub(crate) const MESH_GROUP: u32 = HOST_UPLINK_GROUP + 1;
 /// The bit of the packet mark that selects [`Prefix::mesh_table`].
 pub(crate) const TO_TASK_MARK: u32 = 0x0800_0000;
-/// The bits of the connection mark for a client and a server that have an address of the ingress subnet and are no tasks.
+/// The bits of the connection mark for a client and a server that have an address of the ingress
+/// subnet and are no tasks.
 pub(crate) const FOREIGN_CLIENT_MARK: u32 = 0x2000_0000;
 pub(crate) const FOREIGN_SERVER_MARK: u32 = 0x4000_0000;
-/// The tunnel device. It is not `wg0`, because kernels before 6.15 reject a name that also exists in the host namespace.
+/// The tunnel device. It is not `wg0`, because kernels before 6.15 reject a name that also exists
+/// in the host namespace.
 pub(crate) const TUNNEL: &str = "sealed0";
 /// MAC of every task's router, the same on all nodes so that a neighbour entry never goes stale.
 pub(crate) const ROUTER_MAC: [u8; 6] = [0x02, 0xfd, 0, 0, 0, 1];
@@ -48,7 +54,8 @@ impl Prefix {
         format!("{self}-{}", network.get(..12).unwrap_or(network))
     }
 
-    /// The name of the tunnel's namespace. It cannot collide with a network's, because network ids are longer than `tunnel`.
+    /// The name of the tunnel's namespace. It cannot collide with a network's, because network ids
+    /// are longer than `tunnel`.
     pub(crate) fn tunnel(self) -> String {
         format!("{self}-tunnel")
     }
@@ -68,7 +75,8 @@ impl Prefix {
         0x7300_0000 | self.0
     }
 
-    /// The name of the host's nftables table that confines containers. The table of the routing mesh is named after the prefix alone.
+    /// The name of the host's nftables table that confines containers. The table of the routing
+    /// mesh is named after the prefix alone.
     pub(crate) fn isolation_table(self) -> String {
         format!("{self}-isolation")
     }
@@ -81,7 +89,9 @@ impl Prefix {
     /// Returns whether the device is the uplink of any agent.
     pub(crate) fn is_uplink(device: &str) -> bool {
         let digits = device.strip_prefix("sw").and_then(|rest| rest.strip_suffix("up"));
-        digits.is_some_and(|digits| digits.len() == 6 && digits.bytes().all(|b| b.is_ascii_hexdigit()))
+        digits.is_some_and(|digits| {
+            digits.len() == 6 && digits.bytes().all(|b| b.is_ascii_hexdigit())
+        })
     }
 
     /// The name of a container's veth end until dockerd renames it. It has at most 15 bytes.
@@ -91,8 +101,8 @@ impl Prefix {
 
     /// Returns the addresses of the uplink's two ends, the host's first.
     ///
-    /// IPv4 uses the top quarter of 169.254.0.0/16: nodes use the lower half, and clouds use 169.254.169.254. IPv6 uses unique local
-    /// addresses, because link-local ones are not routable.
+    /// IPv4 uses the top quarter of 169.254.0.0/16: nodes use the lower half, and clouds use
+    /// 169.254.169.254. IPv6 uses unique local addresses, because link-local ones are not routable.
     pub(crate) fn uplink_addresses(self, family: Family) -> (IpAddr, IpAddr) {
         match family {
             Family::V4 => {
@@ -149,7 +159,8 @@ pub(crate) fn node_mac(node: u16) -> [u8; 6] {
     [0x02, 0xfe, 0, 0, high, low]
 }
 
-/// The next hop for a node: an address in 169.254.0.0/17, or the IPv6 link-local address that derives from [`node_mac`].
+/// The next hop for a node: an address in 169.254.0.0/17, or the IPv6 link-local address that
+/// derives from [`node_mac`].
 pub(crate) fn node_hop(node: u16, family: Family) -> IpAddr {
     match family {
         Family::V4 => tunnel_address(node).into(),
@@ -162,7 +173,8 @@ pub(crate) fn mesh_mac(node: u16) -> [u8; 6] {
     [0x02, 0xff, 0, 0, high, low]
 }
 
-/// The next hop for a node's mesh device. It never appears in a packet. IPv4 uses the benchmarking range (RFC 2544).
+/// The next hop for a node's mesh device. It never appears in a packet. IPv4 uses the benchmarking
+/// range (RFC 2544).
 pub(crate) fn mesh_hop(node: u16, family: Family) -> IpAddr {
     match family {
         Family::V4 => Ipv4Addr::from(0xc612_0000 | u32::from(node & 0x7fff)).into(),
@@ -178,7 +190,8 @@ pub(crate) fn node_address(node: u16, family: Family) -> IpAddr {
     }
 }
 
-/// The addresses of the nodes on a transit network. The range follows that of [`mesh_hop`], and no host or container sees it.
+/// The addresses of the nodes on a transit network. The range follows that of [`mesh_hop`], and no
+/// host or container sees it.
 pub(crate) const TRANSIT_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 128, 0), 17);
 
 pub(crate) fn transit_address(node: u16) -> Ipv4Addr {
@@ -193,7 +206,8 @@ pub(crate) fn target_link(vni: u32) -> String {
 /// The prefix length of the addresses inside the tunnel.
 pub(crate) const TUNNEL_BITS: u8 = 17;
 
-/// A node's address inside the tunnel. No other namespace sees it, so it can equal the node's next hop.
+/// A node's address inside the tunnel. No other namespace sees it, so it can equal the node's next
+/// hop.
 pub(crate) fn tunnel_address(node: u16) -> Ipv4Addr {
     Ipv4Addr::from(0xa9fe_0000 | u32::from(node & 0x7fff))
 }
@@ -226,7 +240,9 @@ mod tests {
         assert!(one.container_link("e").len() <= 15);
         for family in [Family::V4, Family::V6] {
             let range: ipnet::IpNet = uplinks(family).parse().expect("a range");
-            assert!([one, two].iter().all(|prefix| range.contains(&prefix.uplink_addresses(family).0)));
+            assert!(
+                [one, two].iter().all(|prefix| range.contains(&prefix.uplink_addresses(family).0))
+            );
         }
     }
 

@@ -1,10 +1,12 @@
-//! Reserves the published ports on the host, and decides what happens when a port is already in use.
+//! Reserves the published ports on the host, and decides what happens when a port is already in
+//! use.
 //!
-//! The first holder of a port keeps it. If another process listens there, this node reports a warning and publishes the port when it is
-//! free. A listener on loopback blocks only the loopback addresses, and an outgoing connection blocks nothing.
+//! The first holder of a port keeps it. If another process listens there, this node reports a
+//! warning and publishes the port when it is free. A listener on loopback blocks only the loopback
+//! addresses, and an outgoing connection blocks nothing.
 //!
-//! The reservations end with the agent's process, so a file records the ports that this node has. A process that binds one of them in the
-//! meantime receives no traffic.
+//! The reservations end with the agent's process, so a file records the ports that this node has. A
+//! process that binds one of them in the meantime receives no traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -13,7 +15,9 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::PathBuf;
 
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt};
+use nix::sys::socket::{
+    AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt,
+};
 use serde::{Deserialize, Serialize};
 use swarm_files::{Durability, FileMode, replace_file};
 
@@ -35,7 +39,8 @@ pub(crate) struct PortReservations {
 
 #[derive(Debug)]
 enum Reservation {
-    /// A bound socket keeps other processes from taking the port. An SCTP port has none, because SCTP is rare.
+    /// A bound socket keeps other processes from taking the port. An SCTP port has none, because
+    /// SCTP is rare.
     Held {
         _socket: Option<OwnedFd>,
     },
@@ -60,7 +65,9 @@ pub(crate) struct OpenPorts {
 impl PortReservations {
     /// Adopts the ports of the previous agent. An unreadable file counts as empty.
     pub(crate) fn with_record(path: PathBuf) -> Self {
-        let read = || -> io::Result<Vec<(PortKey, PortScope)>> { Ok(serde_json::from_slice(&fs::read(&path)?)?) };
+        let read = || -> io::Result<Vec<(PortKey, PortScope)>> {
+            Ok(serde_json::from_slice(&fs::read(&path)?)?)
+        };
         let owned = BTreeMap::from_iter(read().unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(%error, path = %path.display(), "could not read the list of this node's published ports");
@@ -70,10 +77,18 @@ impl PortReservations {
         Self { reservations: BTreeMap::new(), record: Some((path, owned.clone())), owned }
     }
 
-    /// Reserves exactly the published ports and returns the usable ones. Runs in the host namespace.
-    pub(crate) fn ensure(&mut self, prefix: Prefix, family: Family, mesh: &Mesh, report: &mut Report) -> OpenPorts {
+    /// Reserves exactly the published ports and returns the usable ones. Runs in the host
+    /// namespace.
+    pub(crate) fn ensure(
+        &mut self,
+        prefix: Prefix,
+        family: Family,
+        mesh: &Mesh,
+        report: &mut Report,
+    ) -> OpenPorts {
         let mut opened = OpenPorts::default();
-        self.reservations.retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
+        self.reservations
+            .retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
         self.owned.retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
         for (&(protocol, port), published) in &mesh.ports {
             let key = (family, protocol, port);
@@ -84,7 +99,10 @@ impl PortReservations {
                 opened.ports.insert((protocol, port));
                 continue;
             }
-            let held = self.reservations.remove(&key).filter(|reservation| reservation.other_owner().is_none());
+            let held = self
+                .reservations
+                .remove(&key)
+                .filter(|reservation| reservation.other_owner().is_none());
             let reservation = held.unwrap_or_else(|| Reservation::attempt(prefix, key));
             let scope = decide_scope(self.owned.get(&key).copied(), reservation.other_owner());
             report.warnings.extend(reservation.warning(key, scope));
@@ -93,14 +111,17 @@ impl PortReservations {
             if let Some(scope) = scope {
                 self.owned.insert(key, scope);
                 opened.ports.insert((protocol, port));
-                opened.not_on_loopback.extend((scope == PortScope::ExceptLoopback).then_some((protocol, port)));
+                opened
+                    .not_on_loopback
+                    .extend((scope == PortScope::ExceptLoopback).then_some((protocol, port)));
             }
         }
         report.warnings.extend(self.save().err());
         opened
     }
 
-    /// Tries to reserve the blocked ports, and returns whether any has another owner now. Runs in the host namespace.
+    /// Tries to reserve the blocked ports, and returns whether any has another owner now. Runs in
+    /// the host namespace.
     pub(crate) fn retry_blocked(&mut self, prefix: Prefix) -> bool {
         let mut has_changed = false;
         for (key, reservation) in &mut self.reservations {
@@ -112,7 +133,8 @@ impl PortReservations {
         has_changed
     }
 
-    /// Closes the sockets of a family whose uplink is unavailable. The ports still belong to this node.
+    /// Closes the sockets of a family whose uplink is unavailable. The ports still belong to this
+    /// node.
     pub(crate) fn close(&mut self, family: Family) {
         self.reservations.retain(|(of, ..), _| *of != family);
     }
@@ -124,14 +146,25 @@ impl PortReservations {
         self.save()
     }
 
-    /// Omits fsync. A lost update matters only if another process binds that port at the next boot before the agent does.
+    /// Omits fsync. A lost update matters only if another process binds that port at the next boot
+    /// before the agent does.
     fn save(&mut self) -> Result<(), String> {
-        let Some((path, saved)) = self.record.as_mut().filter(|(_, saved)| *saved != self.owned) else { return Ok(()) };
+        let Some((path, saved)) = self.record.as_mut().filter(|(_, saved)| *saved != self.owned)
+        else {
+            return Ok(());
+        };
         let write = || {
-            replace_file(path, &serde_json::to_vec(&Vec::from_iter(&self.owned))?, FileMode::Umask, Durability::Unsynced)?;
+            replace_file(
+                path,
+                &serde_json::to_vec(&Vec::from_iter(&self.owned))?,
+                FileMode::Umask,
+                Durability::Unsynced,
+            )?;
             if self.owned.is_empty() { fs::remove_file(&*path) } else { Ok(()) }
         };
-        write().map_err(|error: io::Error| format!("could not record the published ports in {}: {error}", path.display()))?;
+        write().map_err(|error: io::Error| {
+            format!("could not record the published ports in {}: {error}", path.display())
+        })?;
         saved.clone_from(&self.owned);
         Ok(())
     }
@@ -151,7 +184,9 @@ impl Reservation {
     fn attempt(prefix: Prefix, (family, protocol, port): PortKey) -> Self {
         match reserve(protocol, unspecified(family), port) {
             Ok(socket) => Self::Held { _socket: socket },
-            Err(error) => Self::Blocked(find_owner(protocol, prefix.uplink_addresses(family).0, port), error),
+            Err(error) => {
+                Self::Blocked(find_owner(protocol, prefix.uplink_addresses(family).0, port), error)
+            }
         }
     }
 
@@ -162,12 +197,18 @@ impl Reservation {
         }
     }
 
-    fn warning(&self, (family, protocol, port): PortKey, scope: Option<PortScope>) -> Option<String> {
+    fn warning(
+        &self,
+        (family, protocol, port): PortKey,
+        scope: Option<PortScope>,
+    ) -> Option<String> {
         let Self::Blocked(owner, error) = self else { return None };
         let problem = match (owner, scope) {
             (PortOwner::Connections, _) => return None,
             (_, None) => "cannot be opened",
-            (PortOwner::Loopback, Some(PortScope::ExceptLoopback)) => "is not open on loopback addresses",
+            (PortOwner::Loopback, Some(PortScope::ExceptLoopback)) => {
+                "is not open on loopback addresses"
+            }
             (_, Some(_)) => "is open, but another program has bound it too and receives no traffic",
         };
         let how = if family == Family::V6 { " over IPv6" } else { "" };
@@ -177,7 +218,8 @@ impl Reservation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PortOwner {
-    /// Only connections use it as their local port. They are in conntrack, so publishing the port does not affect them.
+    /// Only connections use it as their local port. They are in conntrack, so publishing the port
+    /// does not affect them.
     Connections,
     /// A process listens on loopback addresses only.
     Loopback,
@@ -185,7 +227,8 @@ enum PortOwner {
     Listener,
 }
 
-/// Binds a port without listening, so that clients are refused and do not hang while the port has no backend.
+/// Binds a port without listening, so that clients are refused and do not hang while the port has
+/// no backend.
 fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<OwnedFd>> {
     let kind = match protocol {
         Protocol::Tcp => SockType::Stream,
@@ -209,7 +252,8 @@ fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<
     }
 }
 
-/// Classifies the owner of a port that could not be reserved. `own` is a host address that only wildcard listeners cover.
+/// Classifies the owner of a port that could not be reserved. `own` is a host address that only
+/// wildcard listeners cover.
 fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
     if reserve(protocol, own, port).is_err() {
         return PortOwner::Listener;
@@ -229,7 +273,11 @@ fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
     // An IPv6 socket may be bound to an IPv4-mapped address.
     for table in [protocol.to_string(), format!("{protocol}6")] {
         // A kernel without IPv6 lacks the second table.
-        let Some(sockets) = swarm_files::ignore_not_found(File::open(format!("/proc/thread-self/net/{table}")))? else { continue };
+        let Some(sockets) =
+            swarm_files::ignore_not_found(File::open(format!("/proc/thread-self/net/{table}")))?
+        else {
+            continue;
+        };
         for line in BufReader::new(sockets).lines().skip(1) {
             match listener(protocol, &line?) {
                 Some(own) if own.port() == port => found.push(own.ip().to_canonical()),
@@ -243,7 +291,8 @@ fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
     Ok(found)
 }
 
-/// Parses a line of `/proc/net/{tcp,udp}[6]` and returns the local address if the socket is listening.
+/// Parses a line of `/proc/net/{tcp,udp}[6]` and returns the local address if the socket is
+/// listening.
 fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
     // `TCP_LISTEN`, or `TCP_CLOSE` for unconnected UDP sockets (net/tcp_states.h).
     let listens = if protocol == Protocol::Tcp { "0A" } else { "07" };
@@ -252,8 +301,10 @@ fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
     let state = words.nth(1)?;
     let (address, port) = own.split_once(':').filter(|_| state == listens)?;
     // The address consists of 32-bit words in host byte order.
-    let words: Vec<_> =
-        (0..address.len()).step_by(8).map(|at| u32::from_str_radix(address.get(at..at + 8)?, 16).ok()).collect::<Option<_>>()?;
+    let words: Vec<_> = (0..address.len())
+        .step_by(8)
+        .map(|at| u32::from_str_radix(address.get(at..at + 8)?, 16).ok())
+        .collect::<Option<_>>()?;
     let bytes: Vec<u8> = words.into_iter().flat_map(u32::to_ne_bytes).collect();
     let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
         Ok(octets) => IpAddr::from(octets),

@@ -67,12 +67,14 @@ mod tests {
     #[test]
     fn the_public_key_matches_a_reference_value() {
         // The expected value for the bytes 1 to 32 comes from an independent implementation.
-        let key = PrivateKey::from_bytes(std::array::from_fn(|at| u8::try_from(at + 1).expect("a small number")));
+        let key = PrivateKey::from_bytes(std::array::from_fn(|at| {
+            u8::try_from(at + 1).expect("a small number")
+        }));
         assert_eq!(
             key.public(),
             [
-                7, 163, 124, 188, 20, 32, 147, 200, 183, 85, 220, 27, 16, 232, 108, 180, 38, 55, 74, 209, 106, 168, 83, 237, 11, 223, 192,
-                178, 184, 109, 28, 124
+                7, 163, 124, 188, 20, 32, 147, 200, 183, 85, 220, 27, 16, 232, 108, 180, 38, 55,
+                74, 209, 106, 168, 83, 237, 11, 223, 192, 178, 184, 109, 28, 124
             ]
         );
     }

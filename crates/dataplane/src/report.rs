@@ -16,7 +16,8 @@ pub struct Report {
     pub tunnel_error: Option<String>,
     /// Failures after which traffic may still reach a task that is out of service.
     pub errors: Vec<String>,
-    /// Resources that are unavailable on this host, such as a port that is in use. They misdirect no traffic.
+    /// Resources that are unavailable on this host, such as a port that is in use. They misdirect
+    /// no traffic.
     pub warnings: Vec<String>,
     /// The changes of the current step. [`Self::end_step`] decides whether they are repairs.
     changes: Vec<String>,

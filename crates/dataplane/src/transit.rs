@@ -1,12 +1,16 @@
 //! Connects the reverse proxies to the tasks of any network, without a change to those tasks.
 //!
-//! A *transit network* is a network without containers, on which each node has one address. A proxy opens its sockets in that namespace.
-//! The subnets of a cluster never overlap, so the transit network routes by the task's own address: first to the task's node, and there
-//! over a veth pair into the namespace of the task's network. That namespace replaces the source with its gateway, so the task needs no route.
+//! A *transit network* is a network without containers, on which each node has one address. A proxy
+//! opens its sockets in that namespace. The subnets of a cluster never overlap, so the transit
+//! network routes by the task's own address: first to the task's node, and there over a veth pair
+//! into the namespace of the task's network. That namespace replaces the source with its gateway,
+//! so the task needs no route.
 //!
 //! Invariants:
-//! - An encrypted network is linked only to the encrypted transit network, so no failure sends its packets in plain text.
-//! - The task's node admits only the routed ports. A task sends nothing but replies to a transit network.
+//! - An encrypted network is linked only to the encrypted transit network, so no failure sends its
+//!   packets in plain text.
+//! - The task's node admits only the routed ports. A task sends nothing but replies to a transit
+//!   network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,11 +21,15 @@ use crate::desired::{DesiredState, Network, Subnet, TransitRole, TransitTarget};
 use crate::devices::kernel::{Kernel, VethEnd};
 use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::names::{Prefix, TRANSIT_GROUP, TRANSIT_LINK, TRANSIT_RANGE, TUNNELLED_TRANSIT_VNI, target_link, transit_address};
+use crate::names::{
+    Prefix, TRANSIT_GROUP, TRANSIT_LINK, TRANSIT_RANGE, TUNNELLED_TRANSIT_VNI, target_link,
+    transit_address,
+};
 use crate::netfilter::conntrack;
 use crate::report::Report;
 
-/// The VNI of both transit networks, whose sockets are in different namespaces. It is never allocated to a network.
+/// The VNI of both transit networks, whose sockets are in different namespaces. It is never
+/// allocated to a network.
 pub const TRANSIT_VNI: u32 = (1 << 24) - 2;
 
 /// Returns the key of a transit network in [`DesiredState::networks`].
@@ -31,7 +39,11 @@ pub fn transit_id(is_encrypted: bool) -> &'static str {
 }
 
 /// Counts the open connections from the proxies to a task of this node. Blocks on the kernel.
-pub fn count_transit_connections(prefix: Prefix, network: &str, task: Ipv4Addr) -> Result<usize, Error> {
+pub fn count_transit_connections(
+    prefix: Prefix,
+    network: &str,
+    task: Ipv4Addr,
+) -> Result<usize, Error> {
     let Some(namespace) = Netns::of_network(prefix, network)? else { return Ok(0) };
     namespace.enter(|| conntrack::count_open_tcp(TRANSIT_RANGE.into(), task.into()))
 }
@@ -50,14 +62,22 @@ pub struct Transit {
 }
 
 impl DesiredState {
-    /// Adds a transit network and its links. Omits the local tasks whose network this node does not provide.
-    pub fn add_transit(&mut self, Transit { is_encrypted, mtu, proxies, local, mut remote }: Transit) {
+    /// Adds a transit network and its links. Omits the local tasks whose network this node does not
+    /// provide.
+    pub fn add_transit(
+        &mut self,
+        Transit { is_encrypted, mtu, proxies, local, mut remote }: Transit,
+    ) {
         let mut targets = BTreeMap::new();
         for (address, (id, ports)) in local {
-            if let Some(network) = self.networks.get_mut(&id).filter(|network| network.encrypted == is_encrypted)
+            if let Some(network) =
+                self.networks.get_mut(&id).filter(|network| network.encrypted == is_encrypted)
                 && let Some(subnet) = network.subnet_of(address.into())
             {
-                targets.insert(address, TransitTarget { vni: network.vni, gateway: subnet.gateway, ports });
+                targets.insert(
+                    address,
+                    TransitTarget { vni: network.vni, gateway: subnet.gateway, ports },
+                );
                 network.transit = TransitRole::Target(transit_id(is_encrypted));
             }
         }
@@ -78,7 +98,8 @@ impl DesiredState {
         self.networks.insert(transit_id(is_encrypted).to_owned(), network);
     }
 
-    /// Moves all networks into the tunnel. Call it after [`Self::add_transit`]. Each keeps its namespace, and so its connections.
+    /// Moves all networks into the tunnel. Call it after [`Self::add_transit`]. Each keeps its
+    /// namespace, and so its connections.
     pub fn encrypt_all(&mut self) {
         self.networks.values_mut().for_each(|network| network.encrypted = true);
         if let Some(transit) = self.networks.get_mut(transit_id(false)) {
@@ -88,7 +109,13 @@ impl DesiredState {
 }
 
 /// Creates the veth pair between a target network and its transit network.
-pub(crate) fn ensure_link(prefix: Prefix, transit: &str, network: &Network, namespace: &Netns, report: &mut Report) -> Result<(), Error> {
+pub(crate) fn ensure_link(
+    prefix: Prefix,
+    transit: &str,
+    network: &Network,
+    namespace: &Netns,
+    report: &mut Report,
+) -> Result<(), Error> {
     let (transit, _) = Netns::ensure(&prefix.namespace(transit))?;
     let far = target_link(network.vni);
     let ends = [(namespace, TRANSIT_LINK), (&transit, far.as_str())];
@@ -97,12 +124,22 @@ pub(crate) fn ensure_link(prefix: Prefix, transit: &str, network: &Network, name
     }
     // A single end belongs to a pair whose other namespace was replaced.
     for (namespace, name) in ends {
-        namespace.enter(|| Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await))?;
+        namespace.enter(|| {
+            Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await)
+        })?;
     }
     let [here, there] = ends.map(|(_, name)| VethEnd { name, mac: None });
-    namespace.enter(|| Kernel::with_connection(async |kernel| kernel.add_veth_pair(here, there, transit.fd(), network.mtu).await))?;
+    namespace.enter(|| {
+        Kernel::with_connection(async |kernel| {
+            kernel.add_veth_pair(here, there, transit.fd(), network.mtu).await
+        })
+    })?;
     report.record_addition(format_args!("device {TRANSIT_LINK}"));
-    if ensure_ends(ends, network.mtu, &mut Report::default())? { Ok(()) } else { Err(Error::NoNetwork(far)) }
+    if ensure_ends(ends, network.mtu, &mut Report::default())? {
+        Ok(())
+    } else {
+        Err(Error::NoNetwork(far))
+    }
 }
 
 /// Configures both ends of a link. Returns `false` if one is missing.

@@ -1,9 +1,11 @@
 //! Detects external changes to this agent's kernel objects through netlink notifications.
 //!
-//! In a network's namespace almost every event is relevant. In the host namespace only events that contain the agent's names or addresses
-//! are. The watcher signals only that something changed; a full pass finds the difference.
+//! In a network's namespace almost every event is relevant. In the host namespace only events that
+//! contain the agent's names or addresses are. The watcher signals only that something changed; a
+//! full pass finds the difference.
 //!
-//! The agent discards the events that arrive during its own changes. It runs a full pass a few seconds later to cover that gap.
+//! The agent discards the events that arrive during its own changes. It runs a full pass a few
+//! seconds later to cover that gap.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,7 +28,8 @@ use crate::names::{Prefix, UPLINK, VXLAN, node_hop, node_mac};
 use crate::netfilter::firewall::DOCKER_USER;
 use crate::netlink::{messages, octets};
 
-/// The rtnetlink groups for links, neighbours, and IPv4 and IPv6 addresses, routes and rules (linux/rtnetlink.h).
+/// The rtnetlink groups for links, neighbours, and IPv4 and IPv6 addresses, routes and rules
+/// (linux/rtnetlink.h).
 const ROUTE_GROUPS: [u32; 8] = [1, 3, 5, 7, 8, 9, 11, 19];
 /// The group of nftables (linux/netfilter/nfnetlink.h).
 const NFTABLES_GROUP: u32 = 7;
@@ -40,7 +43,8 @@ const GENERATION: u16 = 0x0a0f;
 const BRIDGE: u8 = 7;
 /// `AF_INET6`, and the link-local and multicast prefixes.
 const INET6: u8 = 10;
-const LINK_SCOPE_PREFIXES: [&[u8]; 2] = [&[0xfe, 0x80, 0, 0, 0, 0, 0, 0], &[0xff, 0, 0, 0, 0, 0, 0, 0]];
+const LINK_SCOPE_PREFIXES: [&[u8]; 2] =
+    [&[0xfe, 0x80, 0, 0, 0, 0, 0, 0], &[0xff, 0, 0, 0, 0, 0, 0, 0]];
 /// `RTA_GATEWAY`.
 const GATEWAY: u16 = 5;
 /// firewalld's nftables table. A new firewalld process has forgotten the zone of the uplink.
@@ -85,18 +89,26 @@ impl KernelWatch {
         async move { changed.notified().await }
     }
 
-    /// Watches the namespaces of the host, the tunnel and `networks`, and closes all other sockets so that their namespaces can be freed.
-    /// Discards pending events, so call it after each pass. Needs a tokio runtime and blocks briefly.
+    /// Watches the namespaces of the host, the tunnel and `networks`, and closes all other sockets
+    /// so that their namespaces can be freed. Discards pending events, so call it after each pass.
+    /// Needs a tokio runtime and blocks briefly.
     ///
     /// # Errors
     /// Returns the first failure. Only the periodic pass detects changes in that namespace.
-    pub fn set_networks<'a>(&mut self, networks: impl Iterator<Item = &'a str>) -> Result<(), Error> {
-        let mut namespaces = vec![(self.host.clone(), EventFilter::Host(self.host_patterns().into()))];
+    pub fn set_networks<'a>(
+        &mut self,
+        networks: impl Iterator<Item = &'a str>,
+    ) -> Result<(), Error> {
+        let mut namespaces =
+            vec![(self.host.clone(), EventFilter::Host(self.host_patterns().into()))];
         let mut result = Ok(());
-        let names = networks.map(|network| self.prefix.namespace(network)).chain([self.prefix.tunnel()]);
+        let names =
+            networks.map(|network| self.prefix.namespace(network)).chain([self.prefix.tunnel()]);
         for name in names {
             match Netns::find(&name) {
-                Ok(namespace) => namespaces.extend(namespace.map(|namespace| (namespace, EventFilter::Network))),
+                Ok(namespace) => {
+                    namespaces.extend(namespace.map(|namespace| (namespace, EventFilter::Network)))
+                }
                 Err(error) => result = result.and(Err(error)),
             }
         }
@@ -151,7 +163,8 @@ impl KernelWatch {
             self.prefix.forward_chain().into_bytes(),
             DOCKER_USER.into(),
             DROP_CHAIN.into(),
-            // Another program may change the policy, or append a rule behind the jump to the drop chain.
+            // Another program may change the policy, or append a rule behind the jump to the drop
+            // chain.
             terminated("FORWARD"),
             terminated(FIREWALLD_TABLE),
         ];
@@ -161,7 +174,8 @@ impl KernelWatch {
             let length = u16::try_from(4 + hop.len()).unwrap_or_default();
             [&length.to_ne_bytes()[..], &GATEWAY.to_ne_bytes(), &hop[..hop.len() - 2]].concat()
         });
-        // FDB messages contain a node's MAC. Neighbour removals contain nothing distinctive, so only the periodic pass finds them.
+        // FDB messages contain a node's MAC. Neighbour removals contain nothing distinctive, so
+        // only the periodic pass finds them.
         let macs = [node_mac(0)[..4].to_vec()];
         let ends = ends.into_iter().flat_map(|(here, there)| [octets(here), octets(there)]);
         names.into_iter().chain(ends).chain(hops).chain(macs).collect()
@@ -172,15 +186,26 @@ fn terminated(name: &str) -> Vec<u8> {
     [name.as_bytes(), &[0]].concat()
 }
 
-fn open(namespace: &Netns, filter: &EventFilter, changed: &Arc<Notify>) -> Result<Subscription, Error> {
+fn open(
+    namespace: &Netns,
+    filter: &EventFilter,
+    changed: &Arc<Notify>,
+) -> Result<Subscription, Error> {
     let failed = |source| Error::Watch { source };
     let sockets = namespace.enter(|| {
-        let open = || io::Result::Ok([listen(NETLINK_ROUTE, &ROUTE_GROUPS)?, listen(NETLINK_NETFILTER, &[NFTABLES_GROUP])?]);
+        let open = || {
+            io::Result::Ok([
+                listen(NETLINK_ROUTE, &ROUTE_GROUPS)?,
+                listen(NETLINK_NETFILTER, &[NFTABLES_GROUP])?,
+            ])
+        };
         open().map_err(failed)
     })?;
-    let mut subscription = Subscription { filter: filter.clone(), sockets: Vec::new(), loops: JoinSet::new() };
+    let mut subscription =
+        Subscription { filter: filter.clone(), sockets: Vec::new(), loops: JoinSet::new() };
     for socket in sockets {
-        // SAFETY: the socket owns the same open descriptor for its whole lifetime and never gives it up.
+        // SAFETY: the socket owns the same open descriptor for its whole lifetime and never gives
+        // it up.
         let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) };
         let socket = Arc::new(socket.map_err(|error| failed(error.into()))?);
         subscription.sockets.push(Arc::clone(&socket));
@@ -217,7 +242,8 @@ async fn forward_events(socket: Arc<AsyncFd<Socket>>, filter: EventFilter, chang
 
 /// Returns the next packet, or `None` if it was truncated or the socket's buffer overflowed.
 fn receive(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
-    // Do not peek at the length first: the socket has two readers, so the next read may return another packet.
+    // Do not peek at the length first: the socket has two readers, so the next read may return
+    // another packet.
     let mut packet = Vec::with_capacity(PACKET_BYTES);
     match socket.recv(&mut packet, nix::libc::MSG_TRUNC) {
         Ok(length) => Ok((length == packet.len()).then_some(packet)),
@@ -229,7 +255,9 @@ fn receive(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
 impl EventFilter {
     /// `None` represents lost events and always matches.
     fn matches_packet(&self, packet: Option<&[u8]>) -> bool {
-        packet.is_none_or(|packet| messages(packet).any(|(kind, body)| self.matches_message(kind, body)))
+        packet.is_none_or(|packet| {
+            messages(packet).any(|(kind, body)| self.matches_message(kind, body))
+        })
     }
 
     fn matches_message(&self, kind: u16, body: &[u8]) -> bool {
@@ -240,10 +268,17 @@ impl EventFilter {
             Self::Host(_) if RULES.contains(&kind) => true,
             Self::Host(patterns) => patterns.iter().any(|pattern| contains(pattern)),
             // Ignore the links of containers and their dynamic neighbours.
-            Self::Network if LINKS.contains(&kind) => [VXLAN, UPLINK].iter().any(|name| contains(&terminated(name))),
-            Self::Network if NEIGHBOURS.contains(&kind) => body.first() == Some(&BRIDGE) || contains(&hop_attribute()),
+            Self::Network if LINKS.contains(&kind) => {
+                [VXLAN, UPLINK].iter().any(|name| contains(&terminated(name)))
+            }
+            Self::Network if NEIGHBOURS.contains(&kind) => {
+                body.first() == Some(&BRIDGE) || contains(&hop_attribute())
+            }
             // Ignore the link-local addresses and routes that the kernel adds for each link.
-            Self::Network => body.first() != Some(&INET6) || !LINK_SCOPE_PREFIXES.iter().any(|begin| contains(begin)),
+            Self::Network => {
+                body.first() != Some(&INET6)
+                    || !LINK_SCOPE_PREFIXES.iter().any(|begin| contains(begin))
+            }
         }
     }
 }

@@ -12,31 +12,43 @@ use swarm_types::{
 /// A spec, and the versions of its secrets and configs.
 type VersionedSpec<'a> = (&'a ServiceSpec, &'a PayloadVersions);
 
-/// Ignores how a client writes the same settings, and shows names instead of ids. Of a value that the view hides, it only names the field.
+/// Ignores how a client writes the same settings, and shows names instead of ids. Of a value that
+/// the view hides, it only names the field.
 #[must_use]
-pub fn diff_services(view: &View, old: VersionedSpec<'_>, new: VersionedSpec<'_>) -> Vec<FieldChange> {
+pub fn diff_services(
+    view: &View,
+    old: VersionedSpec<'_>,
+    new: VersionedSpec<'_>,
+) -> Vec<FieldChange> {
     let specs = [old.0, new.0].map(|spec| without_ids(&view.state, spec));
     let mut shown = specs.clone();
     shown.iter_mut().for_each(|spec| view.redact(&mut spec.task_template));
     let mut changes = diff_fields(&shown[0], &shown[1]);
     changes.iter_mut().for_each(add_units);
     if shown != specs {
-        let mut hidden: BTreeSet<_> = diff_fields(&specs[0], &specs[1]).into_iter().map(|change| change.path).collect();
+        let mut hidden: BTreeSet<_> =
+            diff_fields(&specs[0], &specs[1]).into_iter().map(|change| change.path).collect();
         for change in &changes {
             hidden.remove(&change.path);
         }
-        changes.extend(hidden.into_iter().map(|path| FieldChange { path, old: Some(REDACTED.to_owned()), new: Some(REDACTED.to_owned()) }));
+        changes.extend(hidden.into_iter().map(|path| FieldChange {
+            path,
+            old: Some(REDACTED.to_owned()),
+            new: Some(REDACTED.to_owned()),
+        }));
     }
     // This label only repeats the tag.
     if changes.iter().any(|change| change.path == "TaskTemplate.ContainerSpec.Image") {
         changes.retain(|change| change.path != "Labels.com.docker.stack.image");
     }
     let versions = diff_fields(&versions_by_path(old), &versions_by_path(new));
-    changes.extend(versions.into_iter().filter(|change| change.old.is_some() && change.new.is_some()));
+    changes
+        .extend(versions.into_iter().filter(|change| change.old.is_some() && change.new.is_some()));
     changes
 }
 
-/// The fields that give a task no access. A field that this list lacks is shown, so a new one cannot hide.
+/// The fields that give a task no access. A field that this list lacks is shown, so a new one
+/// cannot hide.
 const ROUTINE_FIELDS: [&str; 8] = [
     "Mode",
     "UpdateConfig",
@@ -48,40 +60,59 @@ const ROUTINE_FIELDS: [&str; 8] = [
     "TaskTemplate.Placement.Platforms",
 ];
 
-/// Lists what a new service runs and reaches. It hides the values of the environment, because a first plan would print all into a CI log.
+/// Lists what a new service runs and reaches. It hides the values of the environment, because a
+/// first plan would print all into a CI log.
 pub(crate) fn list_new_fields(view: &View, spec: &ServiceSpec) -> Vec<FieldChange> {
-    let labels = Labels::from_iter(spec.labels.get(STACK_LABEL).map(|stack| (STACK_LABEL.to_owned(), stack.clone())));
+    let labels = Labels::from_iter(
+        spec.labels.get(STACK_LABEL).map(|stack| (STACK_LABEL.to_owned(), stack.clone())),
+    );
     let mut empty = ServiceSpec::default();
     empty.task_template.container_spec.get_or_insert_default().labels = labels;
     let mut spec = spec.clone();
-    for variable in spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.env) {
+    for variable in
+        spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.env)
+    {
         if let Some(at) = variable.find('=') {
             variable.replace_range(at + 1.., REDACTED);
         }
     }
-    let fields = diff_services(view, (&empty, &PayloadVersions::new()), (&spec, &PayloadVersions::new()));
-    as_added(fields.into_iter().filter(|field| !ROUTINE_FIELDS.iter().any(|routine| field.path.starts_with(routine))).collect())
+    let fields =
+        diff_services(view, (&empty, &PayloadVersions::new()), (&spec, &PayloadVersions::new()));
+    as_added(
+        fields
+            .into_iter()
+            .filter(|field| !ROUTINE_FIELDS.iter().any(|routine| field.path.starts_with(routine)))
+            .collect(),
+    )
 }
 
 /// Turns the differences from an empty spec into the fields of a new object.
 #[must_use]
 pub fn as_added(fields: Vec<FieldChange>) -> Vec<FieldChange> {
-    let is_shown =
-        |field: &FieldChange| field.new.is_some() && field.path != "Name" && field.path.strip_prefix("Labels.") != Some(STACK_LABEL);
+    let is_shown = |field: &FieldChange| {
+        field.new.is_some()
+            && field.path != "Name"
+            && field.path.strip_prefix("Labels.") != Some(STACK_LABEL)
+    };
     fields.into_iter().filter(is_shown).map(|field| FieldChange { old: None, ..field }).collect()
 }
 
-/// Writes sizes, durations and cores as a stack file does. It never rounds, so different values stay different.
+/// Writes sizes, durations and cores as a stack file does. It never rounds, so different values
+/// stay different.
 fn add_units(FieldChange { path, old, new }: &mut FieldChange) {
-    let mut keys = path.trim_start_matches("TaskTemplate.").trim_start_matches("ContainerSpec.").split('.');
+    let mut keys =
+        path.trim_start_matches("TaskTemplate.").trim_start_matches("ContainerSpec.").split('.');
     let (base, units): (i64, _) = match (keys.next(), keys.next_back()) {
         (Some("Resources"), Some("MemoryBytes")) => (1024, ["B", "KiB", "MiB", "GiB"]),
-        (Some("Resources"), Some("NanoCPUs")) => (1000, [" nanocores", " microcores", " millicores", " cores"]),
+        (Some("Resources"), Some("NanoCPUs")) => {
+            (1000, [" nanocores", " microcores", " millicores", " cores"])
+        }
         (Some("StopGracePeriod"), None)
         | (Some("Healthcheck"), Some("Interval" | "Timeout" | "StartPeriod" | "StartInterval"))
-        | (Some("RestartPolicy" | "UpdateConfig" | "RollbackConfig"), Some("Delay" | "Monitor" | "Window")) => {
-            (1000, ["ns", "us", "ms", "s"])
-        }
+        | (
+            Some("RestartPolicy" | "UpdateConfig" | "RollbackConfig"),
+            Some("Delay" | "Monitor" | "Window"),
+        ) => (1000, ["ns", "us", "ms", "s"]),
         _ => return,
     };
     for text in old.iter_mut().chain(new) {
@@ -95,7 +126,9 @@ fn add_units(FieldChange { path, old, new }: &mut FieldChange) {
 #[must_use]
 pub fn with_network_names(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
     for config in &mut spec.task_template.networks {
-        if let Some(network) = NetworkId::parse(&config.target).ok().and_then(|id| state.network(id)) {
+        if let Some(network) =
+            NetworkId::parse(&config.target).ok().and_then(|id| state.network(id))
+        {
             config.target.clone_from(&network.spec.name);
         }
     }
@@ -113,7 +146,14 @@ fn without_ids(state: &State, spec: &ServiceSpec) -> ServiceSpec {
 
 fn versions_by_path((spec, versions): VersionedSpec<'_>) -> BTreeMap<String, u64> {
     let Some(container) = &spec.task_template.container_spec else { return BTreeMap::new() };
-    let secrets = container.secrets.iter().map(|secret| ("Secret", &secret.secret_name, &secret.secret_id));
-    let configs = container.configs.iter().map(|config| ("Config", &config.config_name, &config.config_id));
-    secrets.chain(configs).map(|(kind, name, id)| (format!("{kind}Versions.{name}"), versions.get(id).copied().unwrap_or(1))).collect()
+    let secrets =
+        container.secrets.iter().map(|secret| ("Secret", &secret.secret_name, &secret.secret_id));
+    let configs =
+        container.configs.iter().map(|config| ("Config", &config.config_name, &config.config_id));
+    secrets
+        .chain(configs)
+        .map(|(kind, name, id)| {
+            (format!("{kind}Versions.{name}"), versions.get(id).copied().unwrap_or(1))
+        })
+        .collect()
 }

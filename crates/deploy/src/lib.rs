@@ -1,9 +1,12 @@
-//! Decides how a stack is deployed: the order of its services, the next steps, the verdict and the history.
+//! Decides how a stack is deployed: the order of its services, the next steps, the verdict and the
+//! history.
 //!
 //! Invariants:
-//! - The state holds everything that a decision needs, so a new leader continues where the old one stopped.
+//! - The state holds everything that a decision needs, so a new leader continues where the old one
+//!   stopped.
 //! - A step and the record of it are in one batch, so no step runs twice.
-//! - Changed data becomes the current version of a secret only at the end, so a failed migration changes no other service.
+//! - Changed data becomes the current version of a secret only at the end, so a failed migration
+//!   changes no other service.
 //! - A plan and a revision name the versions of secrets, and hold neither their data nor a digest.
 //! - The change of another client fails a deployment, because the next step would undo that change.
 //!
@@ -20,8 +23,8 @@ mod service_history;
 pub use deployment::*;
 pub use diff::{as_added, diff_services, with_network_names};
 pub use history::{
-    RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, repository_of, stack_history,
-    stack_source,
+    RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed,
+    plan_rollback, repository_of, stack_history, stack_source,
 };
 pub use order::{OrderError, awaits_healthy_primary, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, plan_update};

@@ -1,6 +1,7 @@
 //! Orders the services of a stack by `depends_on`.
 //!
-//! A *migration* is a job that a service awaits with `service_completed_successfully`. The migrations and their dependencies go first.
+//! A *migration* is a job that a service awaits with `service_completed_successfully`. The
+//! migrations and their dependencies go first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{State, Task};
@@ -17,14 +18,17 @@ pub enum OrderError {
     Duplicate(String),
     #[error("service {service} depends on {dependency}, which the stack does not define")]
     UnknownDependency { service: String, dependency: String },
-    #[error("service {service} waits for {dependency} to complete, which needs the mode replicated-job or global-job, and no schedule")]
+    #[error(
+        "service {service} waits for {dependency} to complete, which needs the mode replicated-job or global-job, and no schedule"
+    )]
     NotAJob { service: String, dependency: String },
     /// The first service is also the last.
     #[error("depends_on has a cycle: {}", .0.join(" -> "))]
     Cycle(Vec<String>),
 }
 
-/// Returns the indexes of the services in the order of their deployment. An optional dependency may be missing.
+/// Returns the indexes of the services in the order of their deployment. An optional dependency may
+/// be missing.
 pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderError> {
     let dependencies = resolve_dependencies(services)?;
     let mut dependents = vec![Vec::new(); services.len()];
@@ -42,18 +46,24 @@ pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderEr
         }
     }
     if let Some(cycle) = find_cycle(&dependencies, &open) {
-        return Err(OrderError::Cycle(cycle.into_iter().map(|index| services[index].spec.name.clone()).collect()));
+        return Err(OrderError::Cycle(
+            cycle.into_iter().map(|index| services[index].spec.name.clone()).collect(),
+        ));
     }
-    let graph = DependencyGraph::new(services.iter().map(|service| (&service.spec, &service.depends_on[..])));
+    let graph = DependencyGraph::new(
+        services.iter().map(|service| (&service.spec, &service.depends_on[..])),
+    );
     order.sort_by_key(|index| !graph.goes_first(&services[*index].spec.name));
     Ok(order)
 }
 
-/// Whether the task is a sidecar that depends on the health of its primary. The agent then orders the two containers at each start.
+/// Whether the task is a sidecar that depends on the health of its primary. The agent then orders
+/// the two containers at each start.
 #[must_use]
 pub fn awaits_healthy_primary(state: &State, task: &Task) -> bool {
     let find_condition = || {
-        let spec = &task.primary().and(task.service_id).and_then(|id| state.service(id))?.current.spec;
+        let spec =
+            &task.primary().and(task.service_id).and_then(|id| state.service(id))?.current.spec;
         let primary = primary_name(&spec.labels)?;
         let stack = state.stacks().named(stack_of(&spec.labels)?)?;
         let deployed = state.stacks().revision(stack.deployment.target)?.service(&spec.name)?;
@@ -84,13 +94,27 @@ fn resolve_dependencies(services: &[StackServiceSpec]) -> Result<Vec<BTreeSet<us
     let resolve_primary = |service: &StackServiceSpec| {
         resolve(
             service,
-            &Dependency { service: primary_name(&service.spec.labels)?, condition: DependencyCondition::Started, optional: false },
+            &Dependency {
+                service: primary_name(&service.spec.labels)?,
+                condition: DependencyCondition::Started,
+                optional: false,
+            },
         )
     };
-    services.iter().map(|it| it.depends_on.iter().filter_map(|entry| resolve(it, entry)).chain(resolve_primary(it)).collect()).collect()
+    services
+        .iter()
+        .map(|it| {
+            it.depends_on
+                .iter()
+                .filter_map(|entry| resolve(it, entry))
+                .chain(resolve_primary(it))
+                .collect()
+        })
+        .collect()
 }
 
-/// Each service with an open dependency depends on another such service, so a walk along them returns to one.
+/// Each service with an open dependency depends on another such service, so a walk along them
+/// returns to one.
 fn find_cycle(dependencies: &[BTreeSet<usize>], open: &[usize]) -> Option<Vec<usize>> {
     let mut path = vec![open.iter().position(|count| *count > 0)?];
     loop {
@@ -127,38 +151,72 @@ impl<'a> DependencyGraph<'a> {
         let mut primaries = BTreeMap::new();
         for (spec, dependencies) in services {
             declared.insert(spec.name.as_str(), dependencies);
-            primaries.extend(primary_name(&spec.labels).map(|primary| (spec.name.as_str(), primary)));
+            primaries
+                .extend(primary_name(&spec.labels).map(|primary| (spec.name.as_str(), primary)));
         }
-        let primaries: BTreeMap<_, _> =
-            primaries.into_iter().filter_map(|(name, of)| Some((name, *declared.get_key_value(&*of)?.0))).collect();
+        let primaries: BTreeMap<_, _> = primaries
+            .into_iter()
+            .filter_map(|(name, of)| Some((name, *declared.get_key_value(&*of)?.0)))
+            .collect();
         let entries = || declared.values().copied().flatten();
-        let migrations: BTreeSet<_> = entries().filter(|entry| awaits_completion(entry)).map(|entry| entry.service.as_str()).collect();
+        let migrations: BTreeSet<_> = entries()
+            .filter(|entry| awaits_completion(entry))
+            .map(|entry| entry.service.as_str())
+            .collect();
         let mut first = BTreeSet::new();
         let mut unvisited = Vec::from_iter(migrations.iter().copied());
         while let Some(name) = unvisited.pop() {
             if first.insert(name) {
                 unvisited.extend(primaries.get(name));
-                unvisited.extend(declared.get(name).copied().into_iter().flatten().map(|entry| entry.service.as_str()));
+                unvisited.extend(
+                    declared
+                        .get(name)
+                        .copied()
+                        .into_iter()
+                        .flatten()
+                        .map(|entry| entry.service.as_str()),
+                );
             }
         }
         Self { declared, primaries, migrations, first }
     }
 
-    /// Returns what a service waits for: its dependencies, and every migration unless it goes first.
+    /// Returns what a service waits for: its dependencies, and every migration unless it goes
+    /// first.
     ///
-    /// A sidecar waits with its primary and never for it, because the new tasks of the primary wait for their sidecars. See
-    /// [`awaits_healthy_primary`].
-    pub(crate) fn prerequisites(&self, name: &str) -> impl Iterator<Item = (&'a str, DependencyCondition)> {
+    /// A sidecar waits with its primary and never for it, because the new tasks of the primary wait
+    /// for their sidecars. See [`awaits_healthy_primary`].
+    pub(crate) fn prerequisites(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = (&'a str, DependencyCondition)> {
         let primary = self.primaries.get(name).copied();
-        let declared = [Some(name), primary].map(|name| self.declared.get(name?).copied()).into_iter().flatten().flatten();
-        let declared = declared.map(|entry| (&*entry.service, entry.condition)).filter(move |(other, _)| Some(*other) != primary);
-        let migrations = (!self.goes_first(primary.unwrap_or(name))).then_some(&self.migrations).into_iter().flatten();
-        declared.chain(migrations.map(|migration| (*migration, DependencyCondition::CompletedSuccessfully)))
+        let declared = [Some(name), primary]
+            .map(|name| self.declared.get(name?).copied())
+            .into_iter()
+            .flatten()
+            .flatten();
+        let declared = declared
+            .map(|entry| (&*entry.service, entry.condition))
+            .filter(move |(other, _)| Some(*other) != primary);
+        let migrations = (!self.goes_first(primary.unwrap_or(name)))
+            .then_some(&self.migrations)
+            .into_iter()
+            .flatten();
+        declared.chain(
+            migrations.map(|migration| (*migration, DependencyCondition::CompletedSuccessfully)),
+        )
     }
 
     /// Whether services depend on this one, and none requires it.
     pub(crate) fn is_optional(&self, name: &str) -> bool {
-        let mut entries = self.declared.values().copied().flatten().filter(|entry| entry.service == name).peekable();
+        let mut entries = self
+            .declared
+            .values()
+            .copied()
+            .flatten()
+            .filter(|entry| entry.service == name)
+            .peekable();
         entries.peek().is_some() && entries.all(|entry| entry.optional)
     }
 

@@ -3,7 +3,10 @@
 use crate::{diff::list_new_fields, diff_services, needs_retry};
 use std::collections::BTreeSet;
 use swarm_access::View;
-use swarm_planner::{UpdateSettings, canary_policy, is_desired, is_suspended, is_up_to_date, replicas, runs_on_update, service_status};
+use swarm_planner::{
+    UpdateSettings, canary_policy, is_desired, is_suspended, is_up_to_date, replicas,
+    runs_on_update, service_status,
+};
 use swarm_state::{Service, State};
 use swarm_types::{
     Extensions, ROUTE_LABEL, ServiceId,
@@ -13,17 +16,25 @@ use swarm_types::{
     sidecar::{SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, is_sidecar, primary_name},
 };
 
-/// Describes a service of `after`, in which the planner has not run yet. Returns `None` if the deployment leaves it alone.
+/// Describes a service of `after`, in which the planner has not run yet. Returns `None` if the
+/// deployment leaves it alone.
 #[must_use]
 pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<ObjectChange> {
-    let change = ObjectChange { kind: ObjectKind::Service, name: new.current.spec.name.clone(), ..ObjectChange::default() };
+    let change = ObjectChange {
+        kind: ObjectKind::Service,
+        name: new.current.spec.name.clone(),
+        ..ObjectChange::default()
+    };
     let Some(old) = before.service(new.id) else {
         let fields = list_new_fields(after, &new.current.spec);
         let labels = &new.current.spec.labels;
         let effect = match new.current.spec.mode.replicated {
             _ if new.schedule.is_some() => describe_schedule(None, new),
             _ if new.job.is_some() => "runs the job".to_owned(),
-            _ if is_sidecar(labels) => format!("starts a task beside each task of {}", primary_name(labels).unwrap_or_default()),
+            _ if is_sidecar(labels) => format!(
+                "starts a task beside each task of {}",
+                primary_name(labels).unwrap_or_default()
+            ),
             Some(_) => format!("starts {}", count_tasks(replicas(new))),
             None => "starts a task on each matching node".to_owned(),
         };
@@ -31,12 +42,24 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
     };
     let change = ObjectChange { id: old.id.to_string(), action: ObjectAction::Update, ..change };
     if old.spec_version == new.spec_version {
-        let effect = if old.job.is_some() { "runs the job again, because it has failed" } else { "tries again, because tasks have failed" };
-        return needs_retry(before, old).then(|| ObjectChange { effect: effect.to_owned(), ..change });
+        let effect = if old.job.is_some() {
+            "runs the job again, because it has failed"
+        } else {
+            "tries again, because tasks have failed"
+        };
+        return needs_retry(before, old)
+            .then(|| ObjectChange { effect: effect.to_owned(), ..change });
     }
-    let fields =
-        diff_services(after, (&old.current.spec, &old.current.payload_versions), (&new.current.spec, &new.current.payload_versions));
-    Some(ObjectChange { effect: describe_update(&after.state, old, new, &fields), fields, ..change })
+    let fields = diff_services(
+        after,
+        (&old.current.spec, &old.current.payload_versions),
+        (&new.current.spec, &new.current.payload_versions),
+    );
+    Some(ObjectChange {
+        effect: describe_update(&after.state, old, new, &fields),
+        fields,
+        ..change
+    })
 }
 
 /// Describes the update of a single service, with its pace.
@@ -49,10 +72,21 @@ pub fn plan_update(before: &State, after: &View, id: ServiceId) -> StackPlan {
     if outdated > 0 && new.job.is_none() && new.canary.is_none() {
         let UpdateSettings { parallelism, start_first, .. } = UpdateSettings::of(new);
         let at_once = outdated.min(parallelism as u64);
-        let order = if start_first { "A new task starts before the old one stops" } else { "An old task stops before the new one starts" };
-        change.effect += &if outdated == 1 { format!(". {order}") } else { format!(". {order}, {at_once} at a time") };
-        let stops_all = !start_first && (1..=at_once).contains(&service_status(&after.state, new).running_tasks);
-        plan.warnings.extend(stops_all.then(|| "The service is unavailable until a new task runs.".to_owned()));
+        let order = if start_first {
+            "A new task starts before the old one stops"
+        } else {
+            "An old task stops before the new one starts"
+        };
+        change.effect += &if outdated == 1 {
+            format!(". {order}")
+        } else {
+            format!(". {order}, {at_once} at a time")
+        };
+        let stops_all = !start_first
+            && (1..=at_once).contains(&service_status(&after.state, new).running_tasks);
+        plan.warnings.extend(
+            stops_all.then(|| "The service is unavailable until a new task runs.".to_owned()),
+        );
     }
     StackPlan { changes: vec![change], ..plan }
 }
@@ -60,7 +94,10 @@ pub fn plan_update(before: &State, after: &View, id: ServiceId) -> StackPlan {
 /// Describes a service of `state` that is pruned.
 #[must_use]
 pub fn describe_removal(state: &State, service: &Service) -> ObjectChange {
-    let tasks = state.tasks_of_service(service.id).filter(|task| is_desired(task) && !task.status.state.is_terminal()).count();
+    let tasks = state
+        .tasks_of_service(service.id)
+        .filter(|task| is_desired(task) && !task.status.state.is_terminal())
+        .count();
     ObjectChange {
         kind: ObjectKind::Service,
         name: service.current.spec.name.clone(),
@@ -86,14 +123,23 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
         return describe_schedule(Some(old), new);
     }
     if new.job != old.job {
-        return format!("runs the job again, because {}", explain(fields).as_deref().unwrap_or("its spec changes"));
+        return format!(
+            "runs the job again, because {}",
+            explain(fields).as_deref().unwrap_or("its spec changes")
+        );
     }
     let mut outdated = count_outdated(state, new);
     let mut effects = Vec::new();
     if new.current.spec.mode.replicated.is_some() && !is_sidecar(&new.current.spec.labels) {
         let [from, to] = [old, new].map(replicas);
         outdated = outdated.min(to);
-        effects.extend((from != to).then(|| format!("{} {}", if from < to { "adds" } else { "stops" }, count_tasks(from.abs_diff(to)))));
+        effects.extend((from != to).then(|| {
+            format!(
+                "{} {}",
+                if from < to { "adds" } else { "stops" },
+                count_tasks(from.abs_diff(to))
+            )
+        }));
     }
     let reason = explain(fields).unwrap_or_else(|| "an earlier update is unfinished".to_owned());
     let reloads = old.current.payload_versions != new.current.payload_versions
@@ -102,19 +148,32 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
     effects.push(match (outdated, canary_policy(new)) {
         (0, _) if reloads => format!("reloads the files of its tasks in place, because {reason}"),
         (0, _) => "replaces no task".to_owned(),
-        (_, Some(canary)) => format!("runs a canary of {} and after its promotion {replacement}", count_tasks(canary.count)),
+        (_, Some(canary)) => format!(
+            "runs a canary of {} and after its promotion {replacement}",
+            count_tasks(canary.count)
+        ),
         (_, None) => replacement,
     });
     effects.join(" and ")
 }
 
 fn count_outdated(state: &State, new: &Service) -> u64 {
-    let tasks = state.tasks_of_service(new.id).filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
-    tasks.map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0))).collect::<BTreeSet<_>>().len() as u64
+    let tasks = state
+        .tasks_of_service(new.id)
+        .filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
+    tasks
+        .map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0)))
+        .collect::<BTreeSet<_>>()
+        .len() as u64
 }
 
 fn describe_schedule(old: Option<&Service>, new: &Service) -> String {
-    let suspended = |service: &Service| service.schedule.as_ref().is_some_and(|schedule| is_suspended(schedule, &service.current.spec));
+    let suspended = |service: &Service| {
+        service
+            .schedule
+            .as_ref()
+            .is_some_and(|schedule| is_suspended(schedule, &service.current.spec))
+    };
     let effect = match (old.is_some_and(suspended), suspended(new)) {
         _ if runs_on_update(new) => "removes the schedule",
         (true, true) => "leaves the schedule suspended",
@@ -134,10 +193,16 @@ fn explain(fields: &[FieldChange]) -> Option<String> {
             ("EndpointSpec", _) => "the endpoint".to_owned(),
             ("Labels", label @ (API_LABEL | ROUTE_LABEL)) => format!("the label {label}"),
             ("TaskTemplate", "ContainerSpec.Image") => "the image".to_owned(),
-            ("Labels", label @ (SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL)) => format!("the label {label}"),
-            ("Labels", label) if HostOption::ALL.iter().any(|option| option.label() == label) => format!("the label {label}"),
+            ("Labels", label @ (SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL)) => {
+                format!("the label {label}")
+            }
+            ("Labels", label) if HostOption::ALL.iter().any(|option| option.label() == label) => {
+                format!("the label {label}")
+            }
             ("TaskTemplate", "ContainerSpec.Env") => "the environment".to_owned(),
-            ("TaskTemplate", path) => format!("the field {}", path.split('.').find(|key| *key != "ContainerSpec")?),
+            ("TaskTemplate", path) => {
+                format!("the field {}", path.split('.').find(|key| *key != "ContainerSpec")?)
+            }
             _ => return None,
         })
     };
@@ -154,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_host_option_is_a_reason_and_a_plain_label_is_none() {
-        let fields = ["Labels.swarm.pid", "Labels.team"].map(|path| FieldChange { path: path.to_owned(), ..FieldChange::default() });
+        let fields = ["Labels.swarm.pid", "Labels.team"]
+            .map(|path| FieldChange { path: path.to_owned(), ..FieldChange::default() });
         assert_eq!(explain(&fields).as_deref(), Some("the label swarm.pid changes"));
     }
 }

@@ -6,7 +6,10 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_access::View;
-use swarm_planner::{differs_only_in_rotations, has_just_rotated, is_same_revision, rollback_versions, runs_on_update, service_revisions};
+use swarm_planner::{
+    differs_only_in_rotations, has_just_rotated, is_same_revision, rollback_versions,
+    runs_on_update, service_revisions,
+};
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
 use swarm_types::deploy::{ObjectChange, Outcome};
 
@@ -19,23 +22,38 @@ pub fn diff_service_revisions(
 ) -> Result<Vec<ObjectChange>, RevisionError> {
     let revisions = service_revisions(&view.state, service);
     let to = find_revision(service, &revisions, to, |_| true)?;
-    let from = find_revision(service, &revisions, from, |revision| revision.api.number < to.api.number)?;
+    let from =
+        find_revision(service, &revisions, from, |revision| revision.api.number < to.api.number)?;
     let [old, new] = [from, to].map(|revision| with_current_count(service, revision));
-    let fields = diff_services(view, (&old.spec, &old.payload_versions), (&new.spec, &new.payload_versions));
-    let change = ObjectChange { name: new.spec.name.clone(), id: service.id.to_string(), fields, ..ObjectChange::default() };
+    let fields =
+        diff_services(view, (&old.spec, &old.payload_versions), (&new.spec, &new.payload_versions));
+    let change = ObjectChange {
+        name: new.spec.name.clone(),
+        id: service.id.to_string(),
+        fields,
+        ..ObjectChange::default()
+    };
     Ok(if change.fields.is_empty() { Vec::new() } else { vec![change] })
 }
 
-/// Returns the spec of a revision with the current count. The default is the last revision that succeeded and differs from the current one.
-pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> Result<StoredSpec, RevisionError> {
+/// Returns the spec of a revision with the current count. The default is the last revision that
+/// succeeded and differs from the current one.
+pub fn restored_spec(
+    state: &State,
+    service: &Service,
+    number: Option<u64>,
+) -> Result<StoredSpec, RevisionError> {
     if runs_on_update(service) {
         return Err(RevisionError::Job(service.current.spec.name.clone()));
     }
     let revisions = service_revisions(state, service);
     let is_settled = service.canary.is_none() && !service.is_paused();
     let is_default = |ServiceRevision { api, stored, .. }: &ServiceRevision| {
-        let undoes_rotation = is_settled && differs_only_in_rotations(state, service, &stored.spec, &stored.payload_versions);
-        api.outcome == Outcome::Succeeded && !is_same_revision(stored, &service.current) && !undoes_rotation
+        let undoes_rotation = is_settled
+            && differs_only_in_rotations(state, service, &stored.spec, &stored.payload_versions);
+        api.outcome == Outcome::Succeeded
+            && !is_same_revision(stored, &service.current)
+            && !undoes_rotation
     };
     let revision = find_revision(service, &revisions, number, is_default)?;
     let number = revision.api.number;
@@ -50,7 +68,8 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
     if is_rejected_canary(state, service, |other| is_same_revision(other, &stored)) {
         return Err(RevisionError::RejectedCanary { number, service: stored.spec.name.clone() });
     }
-    stored.payload_versions = rollback_versions(state, service, &stored.spec, &stored.payload_versions);
+    stored.payload_versions =
+        rollback_versions(state, service, &stored.spec, &stored.payload_versions);
     Ok(stored)
 }
 
@@ -61,21 +80,30 @@ pub struct RollbackTarget {
     pub warning: Option<String>,
 }
 
-/// Returns the previous spec with the rotations since then, if the service has one. After a rotation it returns the revision before that.
-pub fn rollback_target(state: &State, service: &Service) -> Result<Option<RollbackTarget>, RevisionError> {
+/// Returns the previous spec with the rotations since then, if the service has one. After a
+/// rotation it returns the revision before that.
+pub fn rollback_target(
+    state: &State,
+    service: &Service,
+) -> Result<Option<RollbackTarget>, RevisionError> {
     let Some(mut stored) = service.previous.clone() else { return Ok(None) };
     let mut warning = None;
     if !has_just_rotated(state, service) {
-        stored.payload_versions = rollback_versions(state, service, &stored.spec, &stored.payload_versions);
+        stored.payload_versions =
+            rollback_versions(state, service, &stored.spec, &stored.payload_versions);
     } else if stored.spec.mode != service.current.spec.mode || runs_on_update(service) {
         stored.payload_versions.clone_from(&service.current.payload_versions);
     } else {
-        let number =
-            find_revision(service, &service_revisions(state, service), None, |it| is_same_revision(&it.stored, &stored))?.api.number;
+        let number = find_revision(service, &service_revisions(state, service), None, |it| {
+            is_same_revision(&it.stored, &stored)
+        })?
+        .api
+        .number;
         let kept = RevisionError::KeptRotation { service: stored.spec.name.clone(), number };
         warning = Some("the last change rotated a secret; the service keeps it, and returns to its earlier spec".to_owned());
         stored = match restored_spec(state, service, None) {
-            // The client probably wants to stop this rotation, and would get an older release instead.
+            // The client probably wants to stop this rotation, and would get an older release
+            // instead.
             _ if service.is_updating() => return Err(kept),
             Err(RevisionError::NoEarlierRevision(_)) => return Err(kept),
             restored => restored?,
@@ -90,7 +118,9 @@ fn find_revision<'a>(
     number: Option<u64>,
     is_default: impl Fn(&ServiceRevision) -> bool,
 ) -> Result<&'a ServiceRevision, RevisionError> {
-    let found = revisions.iter().find(|revision| number.map_or_else(|| is_default(revision), |number| revision.api.number == number));
+    let found = revisions.iter().find(|revision| {
+        number.map_or_else(|| is_default(revision), |number| revision.api.number == number)
+    });
     let service = service.current.spec.name.clone();
     found.ok_or(match number {
         Some(number) => RevisionError::UnknownOfService { service, number },
@@ -100,6 +130,9 @@ fn find_revision<'a>(
 
 fn with_current_count(service: &Service, revision: &ServiceRevision) -> StoredSpec {
     let mut stored = revision.stored.clone();
-    Arc::make_mut(&mut stored.spec).mode.replicated.clone_from(&service.current.spec.mode.replicated);
+    Arc::make_mut(&mut stored.spec)
+        .mode
+        .replicated
+        .clone_from(&service.current.spec.mode.replicated);
     stored
 }

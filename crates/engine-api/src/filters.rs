@@ -19,8 +19,8 @@ pub enum FilterError {
     Value { key: &'static str, value: String },
 }
 
-/// Filter values by key. An object must match every key, and one value of each key. Of label filters it must match all values. An absent
-/// key matches everything.
+/// Filter values by key. An object must match every key, and one value of each key. Of label
+/// filters it must match all values. An absent key matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filters {
     values: BTreeMap<String, BTreeSet<String>>,
@@ -34,9 +34,12 @@ impl Filters {
         if text.is_empty() {
             return Ok(Self::default());
         }
-        let map = serde_json::from_str::<Option<Map<String, Value>>>(text).map_err(|_| FilterError::Malformed)?.unwrap_or_default();
+        let map = serde_json::from_str::<Option<Map<String, Value>>>(text)
+            .map_err(|_| FilterError::Malformed)?
+            .unwrap_or_default();
         let is_list_form = map.values().any(Value::is_array);
-        let values = map.into_iter().map(|(key, values)| Ok((key, values_of(values, is_list_form)?)));
+        let values =
+            map.into_iter().map(|(key, values)| Ok((key, values_of(values, is_list_form)?)));
         Ok(Self { values: values.collect::<Result<_, FilterError>>()?, is_list_form })
     }
 
@@ -62,14 +65,19 @@ impl Filters {
     /// Writes the form that was parsed, and otherwise the newer one.
     pub fn to_json(&self) -> String {
         let encode = |values: &BTreeSet<String>| -> Value {
-            if self.is_list_form { values.iter().cloned().collect() } else { values.iter().map(|value| (value, true)).collect() }
+            if self.is_list_form {
+                values.iter().cloned().collect()
+            } else {
+                values.iter().map(|value| (value, true)).collect()
+            }
         };
         self.values.iter().map(|(key, values)| (key, encode(values))).collect::<Value>().to_string()
     }
 
     /// Returns `path` with a query of these filters and the parameters in `more`.
     pub fn url(&self, path: &str, more: &[(&str, &str)]) -> String {
-        let mut parts: Vec<String> = more.iter().map(|(key, value)| format!("{key}={}", percent_encode(value))).collect();
+        let mut parts: Vec<String> =
+            more.iter().map(|(key, value)| format!("{key}={}", percent_encode(value))).collect();
         if !self.values.is_empty() {
             parts.insert(0, format!("filters={}", percent_encode(&self.to_json())));
         }
@@ -112,12 +120,16 @@ impl Filters {
     }
 
     pub fn matches_prefix(&self, key: &str, text: &str) -> bool {
-        self.get(key).is_none_or(|values| values.iter().any(|value| text.starts_with(value.as_str())))
+        self.get(key)
+            .is_none_or(|values| values.iter().any(|value| text.starts_with(value.as_str())))
     }
 
     /// The expressions are not anchored.
     pub fn matches_regex(&self, key: &str, text: &str) -> bool {
-        let is_match = |value: &String| value == text || regex_lite::Regex::new(value).is_ok_and(|pattern| pattern.is_match(text));
+        let is_match = |value: &String| {
+            value == text
+                || regex_lite::Regex::new(value).is_ok_and(|pattern| pattern.is_match(text))
+        };
         self.get(key).is_none_or(|values| values.iter().any(is_match))
     }
 
@@ -133,7 +145,11 @@ impl Filters {
     /// Parses the values of `key`, and skips empty ones.
     pub fn parse_values<T: FromStr>(&self, key: &'static str) -> Result<Vec<T>, FilterError> {
         let values = self.get(key).into_iter().flatten().filter(|v| !v.is_empty());
-        values.map(|value| value.parse().map_err(|_| FilterError::Value { key, value: value.clone() })).collect()
+        values
+            .map(|value| {
+                value.parse().map_err(|_| FilterError::Value { key, value: value.clone() })
+            })
+            .collect()
     }
 }
 
@@ -144,9 +160,17 @@ fn values_of(values: Value, is_list_form: bool) -> Result<BTreeSet<String>, Filt
         // The boolean's value is ignored.
         Value::Object(map) if !is_list_form => map
             .into_iter()
-            .map(|(value, set)| if set.is_boolean() || set.is_null() { Ok(value) } else { Err(FilterError::Malformed) })
+            .map(|(value, set)| {
+                if set.is_boolean() || set.is_null() {
+                    Ok(value)
+                } else {
+                    Err(FilterError::Malformed)
+                }
+            })
             .collect(),
-        Value::Array(list) if is_list_form => decode_value(Value::Array(list)).map_err(|_| FilterError::Malformed),
+        Value::Array(list) if is_list_form => {
+            decode_value(Value::Array(list)).map_err(|_| FilterError::Malformed)
+        }
         _ => Err(FilterError::Malformed),
     }
 }
@@ -165,7 +189,15 @@ mod tests {
         assert_eq!(parse(r#"{"a":["x"]}"#).unwrap().get("a").map(BTreeSet::len), Some(1));
         assert_eq!(parse("null"), Ok(Filters::default()));
         assert_eq!(parse(r#"{"c":{"x":true}}"#), Err(FilterError::Unknown("c".into())));
-        for bad in ["x", "[]", "1", r#"{"a":"x"}"#, r#"{"a":{"x":1}}"#, r#"{"a":[1]}"#, r#"{"a":["x"],"b":{"y":true}}"#] {
+        for bad in [
+            "x",
+            "[]",
+            "1",
+            r#"{"a":"x"}"#,
+            r#"{"a":{"x":1}}"#,
+            r#"{"a":[1]}"#,
+            r#"{"a":["x"],"b":{"y":true}}"#,
+        ] {
             assert_eq!(parse(bad), Err(FilterError::Malformed), "{bad}");
         }
     }
@@ -186,9 +218,17 @@ mod tests {
 
     #[test]
     fn flags_are_sent_as_docker_sends_them() {
-        let filters = Filters::from_flags(&["Name = web".into(), "label=a=b".into(), "name=api".into(), String::new()]);
+        let filters = Filters::from_flags(&[
+            "Name = web".into(),
+            "label=a=b".into(),
+            "name=api".into(),
+            String::new(),
+        ]);
         let json = "%7B%22label%22%3A%7B%22a%3Db%22%3Atrue%7D%2C%22name%22%3A%7B%22api%22%3Atrue%2C%22web%22%3Atrue%7D%7D";
-        assert_eq!(filters.url("/services", &[("status", "true")]), format!("/services?filters={json}&status=true"));
+        assert_eq!(
+            filters.url("/services", &[("status", "true")]),
+            format!("/services?filters={json}&status=true")
+        );
         assert_eq!(Filters::default().url("/nodes", &[]), "/nodes");
     }
 
@@ -199,14 +239,27 @@ mod tests {
             &["id", "label", "role"],
         )
         .unwrap();
-        assert!(filters.matches_prefix("id", "abc") && filters.matches_prefix("id", "cd") && !filters.matches_prefix("id", "xab"));
-        assert!(filters.matches_exactly("id", "ab") && !filters.matches_exactly("id", "abc") && filters.matches_exactly("other", "abc"));
-        let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<Labels>();
+        assert!(
+            filters.matches_prefix("id", "abc")
+                && filters.matches_prefix("id", "cd")
+                && !filters.matches_prefix("id", "xab")
+        );
+        assert!(
+            filters.matches_exactly("id", "ab")
+                && !filters.matches_exactly("id", "abc")
+                && filters.matches_exactly("other", "abc")
+        );
+        let labels = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<Labels>()
+        };
         assert!(filters.matches_labels("label", &labels(&[("x", "any"), ("y", "1")])));
         assert!(!filters.matches_labels("label", &labels(&[("x", "any"), ("y", "2")])));
         assert!(!filters.matches_labels("label", &labels(&[("y", "1")])));
         assert_eq!(filters.parse_values::<Role>("role"), Ok(vec![Role::Manager]));
         let bad = Filters::parse(r#"{"role":{"boss":true}}"#, &["role"]).unwrap();
-        assert_eq!(bad.parse_values::<Role>("role").unwrap_err().to_string(), "Invalid role filter: 'boss'");
+        assert_eq!(
+            bad.parse_values::<Role>("role").unwrap_err().to_string(),
+            "Invalid role filter: 'boss'"
+        );
     }
 }

@@ -1,12 +1,13 @@
 //! Decodes JSON like Go's `encoding/json`, which Docker's clients rely on.
 //!
-//! `null` decodes to the zero value. Field names are case-insensitive unless one matches exactly. Unknown fields are skipped. Unlike serde,
-//! the decoder never accepts an array for a struct. Errors name the field.
+//! `null` decodes to the zero value. Field names are case-insensitive unless one matches exactly.
+//! Unknown fields are skipped. Unlike serde, the decoder never accepts an array for a struct.
+//! Errors name the field.
 
 use crate::key_case::rename_fields;
 use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Expected, IntoDeserializer as _, MapAccess, SeqAccess, Unexpected,
-    VariantAccess, Visitor,
+    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Expected,
+    IntoDeserializer as _, MapAccess, SeqAccess, Unexpected, VariantAccess, Visitor,
 };
 use serde_json::{Map, Value};
 use std::fmt;
@@ -41,7 +42,11 @@ impl fmt::Display for DecodeError {
             }
             DecodeErrorKind::Type { got, expected } => {
                 let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
-                write!(f, "invalid JSON: cannot unmarshal {got} into field {} of type {expected}", path.join("."))
+                write!(
+                    f,
+                    "invalid JSON: cannot unmarshal {got} into field {} of type {expected}",
+                    path.join(".")
+                )
             }
         }
     }
@@ -99,18 +104,25 @@ pub fn decode_value<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError>
     T::deserialize(GoDeserializer(value))
 }
 
-/// Decodes a daemon's response, whose keys have the exact case. dockerd writes `null` for an empty list or map.
+/// Decodes a daemon's response, whose keys have the exact case. dockerd writes `null` for an empty
+/// list or map.
 pub fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     // Direct decoding is faster and almost always succeeds.
     serde_json::from_slice(bytes).or_else(|_| {
-        decode_value(serde_json::from_slice(bytes).map_err(|error| DecodeError::new(DecodeErrorKind::Syntax(error.to_string())))?)
+        decode_value(
+            serde_json::from_slice(bytes)
+                .map_err(|error| DecodeError::new(DecodeErrorKind::Syntax(error.to_string())))?,
+        )
     })
 }
 
 fn parse(bytes: &[u8]) -> Result<Value, DecodeError> {
     serde_json::from_slice(bytes).map_err(|error| {
-        let text =
-            if bytes.iter().all(u8::is_ascii_whitespace) { "got EOF while reading request body".to_owned() } else { error.to_string() };
+        let text = if bytes.iter().all(u8::is_ascii_whitespace) {
+            "got EOF while reading request body".to_owned()
+        } else {
+            error.to_string()
+        };
         DecodeError::new(DecodeErrorKind::Syntax(text))
     })
 }
@@ -158,7 +170,9 @@ impl<'de> Deserializer<'de> for GoDeserializer {
                 (None, None, n) => visitor.visit_f64(n.unwrap_or(f64::NAN)),
             },
             Value::String(s) => visitor.visit_string(s),
-            Value::Array(items) => visitor.visit_seq(ArrayAccess { items: items.into_iter(), index: 0 }),
+            Value::Array(items) => {
+                visitor.visit_seq(ArrayAccess { items: items.into_iter(), index: 0 })
+            }
             Value::Object(fields) => visitor.visit_map(ObjectAccess::new(fields, &[])),
         }
     }
@@ -198,7 +212,11 @@ impl<'de> Deserializer<'de> for GoDeserializer {
         if self.0.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _name: &'static str, visitor: V) -> Result<V::Value, DecodeError> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, DecodeError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -209,15 +227,21 @@ impl<'de> Deserializer<'de> for GoDeserializer {
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
         let fields = match self.0 {
-            Value::String(unit_variant) => return visitor.visit_enum(unit_variant.into_deserializer()),
+            Value::String(unit_variant) => {
+                return visitor.visit_enum(unit_variant.into_deserializer());
+            }
             Value::Object(fields) => fields,
             other => return mismatch(&other, &visitor),
         };
         // Go represents a tagged union as a struct of pointers with exactly one set.
-        let mut set = ObjectAccess::new(fields, variants).fields.filter(|(_, value)| !value.is_null());
+        let mut set =
+            ObjectAccess::new(fields, variants).fields.filter(|(_, value)| !value.is_null());
         match (set.next(), set.next()) {
             (Some((variant, value)), None) => visitor.visit_enum(Variant { variant, value }),
-            _ => Err(de::Error::custom(format!("exactly one of {} must be set", variants.join(" and ")))),
+            _ => Err(de::Error::custom(format!(
+                "exactly one of {} must be set",
+                variants.join(" and ")
+            ))),
         }
     }
 
@@ -232,7 +256,10 @@ struct ArrayAccess {
 impl<'de> SeqAccess<'de> for ArrayAccess {
     type Error = DecodeError;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, DecodeError> {
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, DecodeError> {
         let Some(item) = self.items.next() else { return Ok(None) };
         let index = self.index;
         self.index += 1;
@@ -259,15 +286,24 @@ impl ObjectAccess {
 impl<'de> MapAccess<'de> for ObjectAccess {
     type Error = DecodeError;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, DecodeError> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, DecodeError> {
         let Some((name, value)) = self.fields.next() else { return Ok(None) };
         let key = seed.deserialize(GoDeserializer(Value::String(name.clone())))?;
         self.value = Some((name, value));
         Ok(Some(key))
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, DecodeError> {
-        let (name, value) = self.value.take().ok_or_else(|| de::Error::custom("a value was requested before its name"))?;
+    fn next_value_seed<V: DeserializeSeed<'de>>(
+        &mut self,
+        seed: V,
+    ) -> Result<V::Value, DecodeError> {
+        let (name, value) = self
+            .value
+            .take()
+            .ok_or_else(|| de::Error::custom("a value was requested before its name"))?;
         seed.deserialize(GoDeserializer(value)).map_err(|e| e.in_field(&name))
     }
 }
@@ -281,7 +317,10 @@ impl<'de> EnumAccess<'de> for Variant {
     type Error = DecodeError;
     type Variant = GoDeserializer;
 
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, GoDeserializer), DecodeError> {
+    fn variant_seed<V: DeserializeSeed<'de>>(
+        self,
+        seed: V,
+    ) -> Result<(V::Value, GoDeserializer), DecodeError> {
         let variant = seed.deserialize(GoDeserializer(Value::String(self.variant)))?;
         Ok((variant, GoDeserializer(self.value)))
     }
@@ -294,15 +333,26 @@ impl<'de> VariantAccess<'de> for GoDeserializer {
         Ok(())
     }
 
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, DecodeError> {
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(
+        self,
+        seed: T,
+    ) -> Result<T::Value, DecodeError> {
         seed.deserialize(self)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _len: usize, visitor: V) -> Result<V::Value, DecodeError> {
+    fn tuple_variant<V: Visitor<'de>>(
+        self,
+        _len: usize,
+        visitor: V,
+    ) -> Result<V::Value, DecodeError> {
         self.deserialize_seq(visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, DecodeError> {
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, DecodeError> {
         self.deserialize_struct("", fields, visitor)
     }
 }
@@ -319,7 +369,12 @@ mod tests {
     #[test]
     fn null_is_the_zero_value_everywhere() {
         let zero = Ok(ServiceSpec::default());
-        for text in ["", "null", "{}", r#"{"Name":null,"Labels":null,"TaskTemplate":null,"Mode":null,"Networks":null}"#] {
+        for text in [
+            "",
+            "null",
+            "{}",
+            r#"{"Name":null,"Labels":null,"TaskTemplate":null,"Mode":null,"Networks":null}"#,
+        ] {
             assert_eq!(spec(text), zero, "{text}");
         }
         let nested = spec(r#"{"Mode":{"Replicated":{"Replicas":null}},"Labels":{"a":null},"TaskTemplate":{"ForceUpdate":null}}"#).unwrap();
@@ -334,7 +389,11 @@ mod tests {
         assert_eq!(spec(r#"{"name":"a"}"#).unwrap().name, "a");
         assert_eq!(spec(r#"{"NAME":"a","Name":"b","name":"c"}"#).unwrap().name, "b");
         assert_eq!(
-            spec(r#"{"tasktemplate":{"containerspec":{"tty":true}}}"#).unwrap().task_template.container_spec.map(|c| c.tty),
+            spec(r#"{"tasktemplate":{"containerspec":{"tty":true}}}"#)
+                .unwrap()
+                .task_template
+                .container_spec
+                .map(|c| c.tty),
             Some(true)
         );
         // Map keys stay case-sensitive.
@@ -344,10 +403,16 @@ mod tests {
     #[test]
     fn errors_name_the_field() {
         let cases = [
-            (r#"{"Name":1}"#, "invalid JSON: cannot unmarshal number 1 into field Name of type a string"),
+            (
+                r#"{"Name":1}"#,
+                "invalid JSON: cannot unmarshal number 1 into field Name of type a string",
+            ),
             (r#"[]"#, "invalid JSON: cannot unmarshal array into struct ServiceSpec"),
             (r#""x""#, "invalid JSON: cannot unmarshal string into struct ServiceSpec"),
-            (r#"{"TaskTemplate":[]}"#, "invalid JSON: cannot unmarshal array into field TaskTemplate of type struct TaskSpec"),
+            (
+                r#"{"TaskTemplate":[]}"#,
+                "invalid JSON: cannot unmarshal array into field TaskTemplate of type struct TaskSpec",
+            ),
             (
                 r#"{"TaskTemplate":{"ContainerSpec":{"Env":["A=1",2]}}}"#,
                 "invalid JSON: cannot unmarshal number 2 into field TaskTemplate.ContainerSpec.Env.1 of type a string",
@@ -361,14 +426,25 @@ mod tests {
                 "invalid JSON: cannot unmarshal number 1.5 into field Mode.Replicated.Replicas of type u64",
             ),
             (r#"{"EndpointSpec":{"Mode":"x"}}"#, "invalid resolution mode: \"x\""),
-            (r#"{"TaskTemplate":{"RestartPolicy":{"Condition":"x"}}}"#, "invalid RestartCondition: \"x\""),
+            (
+                r#"{"TaskTemplate":{"RestartPolicy":{"Condition":"x"}}}"#,
+                "invalid RestartCondition: \"x\"",
+            ),
             (" \n", "invalid JSON: got EOF while reading request body"),
         ];
         for (text, error) in cases {
             assert_eq!(spec(text), Err(error.to_owned()), "{text}");
         }
-        for broken in ["{", "{}}", "{} {}", "{\"a\":01}", "{'a':1}", "{\"Name\":\"\u{1}\"}", &"[".repeat(10_000), &"{\"a\":".repeat(10_000)]
-        {
+        for broken in [
+            "{",
+            "{}}",
+            "{} {}",
+            "{\"a\":01}",
+            "{'a':1}",
+            "{\"Name\":\"\u{1}\"}",
+            &"[".repeat(10_000),
+            &"{\"a\":".repeat(10_000),
+        ] {
             let error = spec(broken).expect_err("is no JSON");
             assert!(error.starts_with("invalid JSON: "), "{error}");
         }
@@ -377,8 +453,12 @@ mod tests {
 
     #[test]
     fn a_response_may_have_nulls_but_may_not_be_empty() {
-        let text = br#"{"Hostname": "h", "Engine": {"Plugins": null, "Labels": null}, "Resources": null}"#;
-        assert_eq!(decode_response(text), Ok(NodeDescription { hostname: "h".into(), ..NodeDescription::default() }));
+        let text =
+            br#"{"Hostname": "h", "Engine": {"Plugins": null, "Labels": null}, "Resources": null}"#;
+        assert_eq!(
+            decode_response(text),
+            Ok(NodeDescription { hostname: "h".into(), ..NodeDescription::default() })
+        );
         for bad in ["", r#"{"Hostname": 1}"#] {
             assert!(decode_response::<NodeDescription>(bad.as_bytes()).is_err(), "{bad}");
         }
@@ -396,9 +476,18 @@ mod tests {
 
     #[test]
     fn one_of_several_pointers_is_an_enum() {
-        let one: GenericResource = decode(br#"{"DiscreteResourceSpec":{"Kind":"SSD","Value":3},"NamedResourceSpec":null}"#).unwrap();
+        let one: GenericResource = decode(
+            br#"{"DiscreteResourceSpec":{"Kind":"SSD","Value":3},"NamedResourceSpec":null}"#,
+        )
+        .unwrap();
         assert_eq!(one, GenericResource::Discrete { kind: "SSD".into(), value: 3 });
-        for bad in ["{}", r#"{"DiscreteResourceSpec":{},"NamedResourceSpec":{}}"#, "3", r#""NamedResourceSpec""#, r#"{"Other":{}}"#] {
+        for bad in [
+            "{}",
+            r#"{"DiscreteResourceSpec":{},"NamedResourceSpec":{}}"#,
+            "3",
+            r#""NamedResourceSpec""#,
+            r#"{"Other":{}}"#,
+        ] {
             assert!(decode::<GenericResource>(bad.as_bytes()).is_err(), "{bad}");
         }
     }

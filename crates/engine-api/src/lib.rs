@@ -1,11 +1,14 @@
-//! Reads and writes the parts of an Engine API request as Docker does: JSON bodies, queries, filters and percent-encoded text.
+//! Reads and writes the parts of an Engine API request as Docker does: JSON bodies, queries,
+//! filters and percent-encoded text.
 //!
-//! The agent, the manager and the CLI share these rules, so they agree on what a request means. The crate has no I/O.
+//! The agent, the manager and the CLI share these rules, so they agree on what a request means. The
+//! crate has no I/O.
 //!
 //! Invariants:
-//! - The keys of a body match regardless of case, as in dockerd, so the gateway, the manager and the engine read the same request. If a
-//!   body has two spellings of one key, their objects merge and the exact spelling wins a scalar. dockerd takes the later scalar. For a
-//!   body that stays untyped, the gateway's `body.rs` lists the keys that handlers look up.
+//! - The keys of a body match regardless of case, as in dockerd, so the gateway, the manager and
+//!   the engine read the same request. If a body has two spellings of one key, their objects merge
+//!   and the exact spelling wins a scalar. dockerd takes the later scalar. For a body that stays
+//!   untyped, the gateway's `body.rs` lists the keys that handlers look up.
 
 mod filters;
 mod go_json;

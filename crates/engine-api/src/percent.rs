@@ -29,12 +29,15 @@ pub fn encode_path(path: &str) -> String {
 /// Decodes a path or one of its segments. Returns `None` for an invalid escape or invalid UTF-8.
 #[must_use]
 pub fn decode_path(path: &str) -> Option<String> {
-    let is_escape = |rest: &str| rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+    let is_escape = |rest: &str| {
+        rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
     let decoded = percent_decode_str(path).decode_utf8().ok()?;
     path.split('%').skip(1).all(is_escape).then(|| decoded.into_owned())
 }
 
-/// Decodes one name or value of a query. A plus sign is a space, and an invalid escape counts as plain text.
+/// Decodes one name or value of a query. A plus sign is a space, and an invalid escape counts as
+/// plain text.
 #[must_use]
 pub fn decode_query_component(text: &str) -> String {
     percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()

@@ -7,13 +7,17 @@ use swarm_types::Version;
 #[must_use]
 pub fn query_pairs(query: &str) -> Vec<(String, String)> {
     let pairs = encoded_pairs(query).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.map(|(name, value)| (decode_query_component(name), decode_query_component(value))).collect()
+    pairs
+        .map(|(name, value)| (decode_query_component(name), decode_query_component(value)))
+        .collect()
 }
 
-/// Returns `query` with a question mark, and with one parameter added or replaced. The others keep their encoding.
+/// Returns `query` with a question mark, and with one parameter added or replaced. The others keep
+/// their encoding.
 #[must_use]
 pub fn with_parameter(query: &str, name: &str, value: &str) -> String {
-    let others = encoded_pairs(query).filter(|pair| query_pairs(pair).iter().any(|(key, _)| key != name));
+    let others =
+        encoded_pairs(query).filter(|pair| query_pairs(pair).iter().any(|(key, _)| key != name));
     others.fold(format!("?{name}={}", percent_encode(value)), |query, pair| query + "&" + pair)
 }
 
@@ -31,7 +35,9 @@ pub enum QueryError {
     #[error("invalid value for {name}: {text}")]
     Bool { name: &'static str, text: String },
     /// For reads, Docker appends Go's parse error.
-    #[error("invalid value for {name}: {text}: strconv.ParseBool: parsing {text:?}: invalid syntax")]
+    #[error(
+        "invalid value for {name}: {text}: strconv.ParseBool: parsing {text:?}: invalid syntax"
+    )]
     StrictBool { name: &'static str, text: String },
 }
 
@@ -61,7 +67,9 @@ impl Query {
 
     /// Like [`Self::flag`], with the error message of reads and the default `false`.
     pub fn strict_flag(&self, name: &'static str) -> Result<bool, QueryError> {
-        self.flag(name).map(Option::unwrap_or_default).map_err(|_| QueryError::StrictBool { name, text: self.get(name).to_owned() })
+        self.flag(name)
+            .map(Option::unwrap_or_default)
+            .map_err(|_| QueryError::StrictBool { name, text: self.get(name).to_owned() })
     }
 
     /// Treats every value as true, except a few words for false.
@@ -75,7 +83,11 @@ impl Query {
         let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         let reason = if digits { "value out of range" } else { "invalid syntax" };
         let index = text.parse().ok().filter(|_| digits);
-        index.map(|index| Version { index }).ok_or_else(|| QueryError::Version { kind, text: text.to_owned(), reason })
+        index.map(|index| Version { index }).ok_or_else(|| QueryError::Version {
+            kind,
+            text: text.to_owned(),
+            reason,
+        })
     }
 }
 
@@ -90,25 +102,37 @@ mod tests {
     #[test]
     fn queries_are_read_as_forms() {
         let pairs = query_pairs("?a=b+c%2Bd&%66orce=1&x&y=%zz&");
-        let pairs: Vec<_> = pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        let pairs: Vec<_> =
+            pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
         assert_eq!(pairs, [("a", "b c+d"), ("force", "1"), ("x", ""), ("y", "%zz")]);
         assert_eq!(query_pairs(""), []);
     }
 
     #[test]
     fn a_parameter_replaces_each_spelling_of_its_name() {
-        for (query, expected) in [("", "?a=x%20y"), ("?b=c+d", "?a=x%20y&b=c+d"), ("?a=1&b&%61=2&", "?a=x%20y&b")] {
+        for (query, expected) in
+            [("", "?a=x%20y"), ("?b=c+d", "?a=x%20y&b=c+d"), ("?a=1&b&%61=2&", "?a=x%20y&b")]
+        {
             assert_eq!(with_parameter(query, "a", "x y"), expected);
         }
     }
 
     #[test]
     fn versions_are_numbers() {
-        assert_eq!(query("version=18446744073709551615").version("service"), Ok(Version { index: u64::MAX }));
+        assert_eq!(
+            query("version=18446744073709551615").version("service"),
+            Ok(Version { index: u64::MAX })
+        );
         let cases = [
             ("", "invalid service version '': strconv.ParseUint: parsing \"\": invalid syntax"),
-            ("version=%2B1", "invalid service version '+1': strconv.ParseUint: parsing \"+1\": invalid syntax"),
-            ("version=-1", "invalid service version '-1': strconv.ParseUint: parsing \"-1\": invalid syntax"),
+            (
+                "version=%2B1",
+                "invalid service version '+1': strconv.ParseUint: parsing \"+1\": invalid syntax",
+            ),
+            (
+                "version=-1",
+                "invalid service version '-1': strconv.ParseUint: parsing \"-1\": invalid syntax",
+            ),
             (
                 "version=18446744073709551616",
                 "invalid service version '18446744073709551616': strconv.ParseUint: parsing \"18446744073709551616\": value out of range",

@@ -1,10 +1,11 @@
 //! Works on files. All functions block on the disk.
 //!
-//! [`beneath`] works below descriptors, and serves every place that another party can write. The functions here take paths, so they suit
-//! only a private directory such as the state directory. They replace files atomically.
+//! [`beneath`] works below descriptors, and serves every place that another party can write. The
+//! functions here take paths, so they suit only a private directory such as the state directory.
+//! They replace files atomically.
 //!
-//! The temporary file has a fixed name ([`temp_path`]). With random names each crash would leave another file, which may hold a key that
-//! the operator has since encrypted or deleted.
+//! The temporary file has a fixed name ([`temp_path`]). With random names each crash would leave
+//! another file, which may hold a key that the operator has since encrypted or deleted.
 
 pub mod beneath;
 
@@ -36,12 +37,18 @@ pub enum Durability {
     Unsynced,
 }
 
-/// Creates or replaces a file, so that a reader finds either the old or the new content. The directory must exist. Calls for the same path
-/// must not overlap.
+/// Creates or replaces a file, so that a reader finds either the old or the new content. The
+/// directory must exist. Calls for the same path must not overlap.
 ///
 /// # Errors
-/// After an error the file has the old or the new content. The temporary file is removed, so it does not occupy a full disk.
-pub fn replace_file(path: &Path, content: &[u8], mode: FileMode, durability: Durability) -> io::Result<()> {
+/// After an error the file has the old or the new content. The temporary file is removed, so it
+/// does not occupy a full disk.
+pub fn replace_file(
+    path: &Path,
+    content: &[u8],
+    mode: FileMode,
+    durability: Durability,
+) -> io::Result<()> {
     let permissions = Permissions::from_mode(match mode {
         FileMode::Private => 0o600,
         FileMode::Public => 0o644,
@@ -49,8 +56,11 @@ pub fn replace_file(path: &Path, content: &[u8], mode: FileMode, durability: Dur
     });
     // The file of an interrupted call may have another mode.
     remove_temp_file(path)?;
-    let temp_file =
-        tempfile::Builder::new().prefix(&temp_name(path)).rand_bytes(0).permissions(permissions.clone()).tempfile_in(directory_of(path))?;
+    let temp_file = tempfile::Builder::new()
+        .prefix(&temp_name(path))
+        .rand_bytes(0)
+        .permissions(permissions.clone())
+        .tempfile_in(directory_of(path))?;
     let mut file = temp_file.as_file();
     if mode != FileMode::Umask {
         file.set_permissions(permissions)?;
@@ -85,7 +95,8 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Returns where [`replace_file`] prepares the content of `path`: `.NAME.new` in the same directory.
+/// Returns where [`replace_file`] prepares the content of `path`: `.NAME.new` in the same
+/// directory.
 #[must_use]
 pub fn temp_path(path: &Path) -> PathBuf {
     path.with_file_name(temp_name(path))
@@ -129,9 +140,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.json");
         File::create(&path).unwrap();
-        for (mode, bits) in [(FileMode::Umask, mode_of(&path)), (FileMode::Private, 0o600), (FileMode::Public, 0o644)] {
+        for (mode, bits) in [
+            (FileMode::Umask, mode_of(&path)),
+            (FileMode::Private, 0o600),
+            (FileMode::Public, 0o644),
+        ] {
             for durability in [Durability::Synced, Durability::Unsynced] {
-                fs::write(dir.path().join(".a.json.new"), "the longer content of an interrupted call").unwrap();
+                fs::write(
+                    dir.path().join(".a.json.new"),
+                    "the longer content of an interrupted call",
+                )
+                .unwrap();
                 fs::set_permissions(temp_path(&path), Permissions::from_mode(0o477)).unwrap();
                 let content = format!("{mode:?} {durability:?}");
                 replace_file(&path, content.as_bytes(), mode, durability).unwrap();
@@ -147,10 +166,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("directory");
         fs::create_dir(&path).unwrap();
-        assert_eq!(replace_file(&path, b"x", FileMode::Private, Durability::Synced).unwrap_err().kind(), ErrorKind::IsADirectory);
+        assert_eq!(
+            replace_file(&path, b"x", FileMode::Private, Durability::Synced).unwrap_err().kind(),
+            ErrorKind::IsADirectory
+        );
         assert_eq!(names_in(dir.path()), ["directory"]);
         let orphan = dir.path().join("missing/file");
-        assert_eq!(replace_file(&orphan, b"x", FileMode::Private, Durability::Synced).unwrap_err().kind(), ErrorKind::NotFound);
+        assert_eq!(
+            replace_file(&orphan, b"x", FileMode::Private, Durability::Synced).unwrap_err().kind(),
+            ErrorKind::NotFound
+        );
     }
 
     #[test]

@@ -1,10 +1,12 @@
-//! Answers what is wrong, for the doctor, the web UI, the metrics, the alerts and the verdict of a deployment.
+//! Answers what is wrong, for the doctor, the web UI, the metrics, the alerts and the verdict of a
+//! deployment.
 //!
 //! Invariants:
 //! - `rules/` is the only source of problems, so all clients agree.
 //! - A problem names only what its [`swarm_access::View`] shows.
 //! - A normal start, update or drain is no problem.
-//! - A task in a crash loop stays a problem until it has outlived its predecessor, so the list does not flicker.
+//! - A task in a crash loop stays a problem until it has outlived its predecessor, so the list does
+//!   not flicker.
 //!
 //! The crate has no clock, randomness or I/O.
 
@@ -23,9 +25,13 @@ mod rules;
 
 mod alerts;
 
-pub use alerts::{AlertTracker, ClockReading, Delivery, Message, NodeChecks, cut_text, describe_alerts, describe_missing_leader};
+pub use alerts::{
+    AlertTracker, ClockReading, Delivery, Message, NodeChecks, cut_text, describe_alerts,
+    describe_missing_leader,
+};
 pub use backups::{
-    check_missing_backups, describe_backup_run, describe_backup_settings, list_backups, redact_backup_error, shows_backup_source,
+    check_missing_backups, describe_backup_run, describe_backup_settings, list_backups,
+    redact_backup_error, shows_backup_source,
 };
 pub use observations::{LoginFailure, LoginOwner, Observations, SlowBackup};
 pub use problem::{Problem, StartTimes};
@@ -33,6 +39,9 @@ pub use reasons::{Reason, explain_cause, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
 pub use rules::{find_problems, nodes::merge_nodes};
 pub use servers::{awaited_conditions, is_stopped_by_client, must_keep_running};
-pub use slots::{Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_holders, slot_key, slot_rank};
+pub use slots::{
+    Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_holders,
+    slot_key, slot_rank,
+};
 pub use tally::{NodeTally, ServiceTally, Tally};
 pub use usage::{Usage, limits, reservations, to_usage};

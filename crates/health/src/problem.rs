@@ -8,7 +8,8 @@ use swarm_types::{Finding, NodeId, ServiceId, Severity, TaskId, Timestamp};
 
 /// Longer than the usual interval of a scrape. A problem that returns within this time has lasted.
 const RECURRENCE: Duration = Duration::from_secs(90);
-/// A failed update may stand for days. With the key of the tasks, its alert would hide the start and the end of an outage.
+/// A failed update may stand for days. With the key of the tasks, its alert would hide the start
+/// and the end of an outage.
 pub(crate) const UPDATE_KEY_SUFFIX: &str = "/update";
 
 #[derive(Debug, Clone, Default, Serialize, schemars::JsonSchema)]
@@ -19,12 +20,14 @@ pub struct Problem {
     /// The name of the check in `swarm doctor`.
     pub check: String,
     pub severity: Severity,
-    /// The start, as far as the state records it, which it does for every alert. Otherwise the time at which this manager first listed the problem.
+    /// The start, as far as the state records it, which it does for every alert. Otherwise the time
+    /// at which this manager first listed the problem.
     pub since: Timestamp,
     /// For example "shop_web runs 1 of 3 tasks".
     pub title: String,
     pub cause: String,
-    /// What a failed health check printed. It is as private as a log, so it must not leave the cluster with the cause.
+    /// What a failed health check printed. It is as private as a log, so it must not leave the
+    /// cluster with the cause.
     pub health_output: String,
     /// May be empty. Backticks enclose a command.
     pub advice: String,
@@ -54,29 +57,77 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn warning(object: Reference, since: Timestamp, title: String, cause: &str, advice: &str) -> Self {
+    pub(crate) fn warning(
+        object: Reference,
+        since: Timestamp,
+        title: String,
+        cause: &str,
+        advice: &str,
+    ) -> Self {
         let [cause, advice] = [cause, advice].map(to_sentence);
-        Self { severity: Severity::Warning, since, title, cause, advice, object: Some(object), ..Self::default() }
+        Self {
+            severity: Severity::Warning,
+            since,
+            title,
+            cause,
+            advice,
+            object: Some(object),
+            ..Self::default()
+        }
     }
 
-    pub(crate) fn of_service(service: &Service, since: Timestamp, title: String, cause: &str, advice: &str) -> Self {
-        Self { service: Some(service.id), ..Self::warning(Reference::service(service), since, title, cause, advice) }
+    pub(crate) fn of_service(
+        service: &Service,
+        since: Timestamp,
+        title: String,
+        cause: &str,
+        advice: &str,
+    ) -> Self {
+        Self {
+            service: Some(service.id),
+            ..Self::warning(Reference::service(service), since, title, cause, advice)
+        }
     }
 
-    pub(crate) fn of_finding(finding: &Finding, object: Option<Reference>, since: Timestamp, title: String) -> Self {
+    pub(crate) fn of_finding(
+        finding: &Finding,
+        object: Option<Reference>,
+        since: Timestamp,
+        title: String,
+    ) -> Self {
         let Finding { severity, check, message, node_id: node, .. } = finding.clone();
         let [cause, advice] = [&message, &finding.advice].map(|text| to_sentence(text));
-        Self { check, severity, since, title, cause, advice, object, node, message: Some(message), ..Self::default() }
+        Self {
+            check,
+            severity,
+            since,
+            title,
+            cause,
+            advice,
+            object,
+            node,
+            message: Some(message),
+            ..Self::default()
+        }
     }
 
-    /// Adds a further failure of the same check for the same object, such as a second disk of a node. The worse one gives the title.
+    /// Adds a further failure of the same check for the same object, such as a second disk of a
+    /// node. The worse one gives the title.
     pub(crate) fn merge(&mut self, mut other: Self) {
-        let mut parts = if self.parts.is_empty() { vec![self.clone().into_finding()] } else { std::mem::take(&mut self.parts) };
+        let mut parts = if self.parts.is_empty() {
+            vec![self.clone().into_finding()]
+        } else {
+            std::mem::take(&mut self.parts)
+        };
         parts.push(other.clone().into_finding());
         if other.severity > self.severity {
             std::mem::swap(self, &mut other);
         }
-        let cause = if other.title == self.title { other.cause } else { format!("{}. {}", other.title, other.cause) };
+        let cause = if other.title == self.title {
+            other.cause
+        } else {
+            format!("{}. {}", other.title, other.cause)
+        };
         for (text, addition) in [(&mut self.cause, cause), (&mut self.advice, other.advice)] {
             if !text.contains(&addition) {
                 *text = format!("{text} {addition}").trim_start().to_owned();
@@ -98,17 +149,29 @@ impl Problem {
     /// Returns one line for the whole problem.
     #[must_use]
     pub fn into_finding(self) -> Finding {
-        let title = self.title.strip_prefix("The ").map_or_else(|| self.title.clone(), |rest| format!("the {rest}"));
-        let mut message = self.message.unwrap_or_else(|| format!("{title}. {}", self.cause.trim_end_matches('.')));
+        let title = self
+            .title
+            .strip_prefix("The ")
+            .map_or_else(|| self.title.clone(), |rest| format!("the {rest}"));
+        let mut message = self
+            .message
+            .unwrap_or_else(|| format!("{title}. {}", self.cause.trim_end_matches('.')));
         if !self.health_output.is_empty() {
             message = format!("{message}. The health check printed: {}", self.health_output);
         }
         let finding = Finding::warning(&self.check, message, self.advice.trim_end_matches('.'));
-        Finding { severity: self.severity, node_id: self.node, key: self.key, since: Some(self.since), ..finding }
+        Finding {
+            severity: self.severity,
+            node_id: self.node,
+            key: self.key,
+            since: Some(self.since),
+            ..finding
+        }
     }
 }
 
-/// Keeps the start of a problem steady. The state forgets old failures, and a node's finding has no time.
+/// Keeps the start of a problem steady. The state forgets old failures, and a node's finding has no
+/// time.
 #[derive(Debug, Default)]
 pub struct StartTimes {
     /// The start and the last listing, by key.
@@ -119,7 +182,10 @@ impl StartTimes {
     pub fn backdate(&mut self, problems: &mut [Problem], now: Timestamp) {
         self.known.retain(|_, (_, listed_at)| now.since(*listed_at) < RECURRENCE);
         for problem in problems {
-            problem.since = self.known.get(&problem.key).map_or(problem.since, |(since, _)| problem.since.min(*since));
+            problem.since = self
+                .known
+                .get(&problem.key)
+                .map_or(problem.since, |(since, _)| problem.since.min(*since));
             self.known.insert(problem.key.clone(), (problem.since, now));
         }
     }

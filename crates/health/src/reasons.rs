@@ -5,7 +5,9 @@ use crate::{
     usage::limits,
 };
 use swarm_access::View;
-use swarm_planner::{Filter, SLOW_START, TaskError, is_slow_start, last_awaited_backup, waiting_reason};
+use swarm_planner::{
+    Filter, SLOW_START, TaskError, is_slow_start, last_awaited_backup, waiting_reason,
+};
 use swarm_state::{State, Task};
 use swarm_template::{ellipsis, human};
 use swarm_types::{GenericResource, Resources, TaskSpec, TaskState, Timestamp, access::Right};
@@ -43,38 +45,67 @@ impl Reason {
             _ if cause.is_some_and(|cause| cause.engine_stopped) => {
                 Self::new("the container ended because its engine or its host stopped", "")
             }
-            TaskError::Unhealthy if oom_killed => {
-                explain_oom_kill("the container failed its health check", "one of its processes", template)
-            }
+            TaskError::Unhealthy if oom_killed => explain_oom_kill(
+                "the container failed its health check",
+                "one of its processes",
+                template,
+            ),
             TaskError::Exit { code, .. } if oom_killed => {
                 let victim = if code == "137" { "it" } else { "one of its processes" };
-                explain_oom_kill(&format!("the container exited with code {code}"), victim, template)
+                explain_oom_kill(
+                    &format!("the container exited with code {code}"),
+                    victim,
+                    template,
+                )
             }
-            TaskError::Unhealthy => Self::new("the container failed its health check", CHECK_HEALTH),
+            TaskError::Unhealthy => {
+                Self::new("the container failed its health check", CHECK_HEALTH)
+            }
             TaskError::Exit { code, detail } => explain_exit(code, detail),
-            TaskError::MissingImage { cause: "", detail } => Self::new(format!("the image is not available: {detail}"), CHECK_IMAGE),
-            TaskError::MissingImage { cause, .. } => {
-                Self::new(format!("the image {} is not available: {cause}", template.map_or("", image_name)), CHECK_IMAGE)
+            TaskError::MissingImage { cause: "", detail } => {
+                Self::new(format!("the image is not available: {detail}"), CHECK_IMAGE)
             }
-            TaskError::UnusableImage { cause, remedy } => {
-                Self::new(format!("the image {} is not available: {cause}; {remedy}", template.map_or("", image_name)), "")
+            TaskError::MissingImage { cause, .. } => Self::new(
+                format!("the image {} is not available: {cause}", template.map_or("", image_name)),
+                CHECK_IMAGE,
+            ),
+            TaskError::UnusableImage { cause, remedy } => Self::new(
+                format!(
+                    "the image {} is not available: {cause}; {remedy}",
+                    template.map_or("", image_name)
+                ),
+                "",
+            ),
+            // The nodes that another filter has rejected may be more, but more resources would let
+            // the task run.
+            TaskError::NoNode(_) if !shortage.is_empty() => Self::new(
+                format!("there is {text}: the best node lacks {shortage}"),
+                placement_advice(Filter::Resource),
+            ),
+            TaskError::Volume if !shortage.is_empty() => Self::new(
+                format!("{text}: the node lacks {shortage}"),
+                "Lower the reservations of the service, or of others on that node.",
+            ),
+            TaskError::NoNode(filter) => {
+                Self::new(format!("there is {text}"), placement_advice(filter))
             }
-            // The nodes that another filter has rejected may be more, but more resources would let the task run.
-            TaskError::NoNode(_) if !shortage.is_empty() => {
-                Self::new(format!("there is {text}: the best node lacks {shortage}"), placement_advice(Filter::Resource))
+            TaskError::Command(cause) => {
+                Self::new(format!("the command could not start: {cause}"), CHECK_COMMAND)
             }
-            TaskError::Volume if !shortage.is_empty() => {
-                Self::new(format!("{text}: the node lacks {shortage}"), "Lower the reservations of the service, or of others on that node.")
-            }
-            TaskError::NoNode(filter) => Self::new(format!("there is {text}"), placement_advice(filter)),
-            TaskError::Command(cause) => Self::new(format!("the command could not start: {cause}"), CHECK_COMMAND),
             // The text has the advice.
             TaskError::Volume => match last_awaited_backup(state, task) {
-                Some(taken_at) => Self::new(format!("{text}; the last backup is {} old", describe_age(taken_at, now)), ""),
+                Some(taken_at) => Self::new(
+                    format!("{text}; the last backup is {} old", describe_age(taken_at, now)),
+                    "",
+                ),
                 None => Self::new(text, ""),
             },
-            TaskError::Network => Self::new(text, "Free an address or a port, or give the service another network."),
-            TaskError::Unknown => Self::new(text, "Remove this cause on the node, or correct the service."),
+            TaskError::Network => {
+                Self::new(text, "Free an address or a port, or give the service another network.")
+            }
+            TaskError::Unknown => {
+                Self::new(text, "Remove this cause on the node, or correct the service.")
+            }
         }
     }
 
@@ -82,9 +113,16 @@ impl Reason {
     #[must_use]
     pub fn of_fault(state: &State, task: &Task, now: Timestamp) -> Self {
         match task.status.state {
-            TaskState::Complete if crate::is_stopped_by_client(task) => Self::new("a client of the engine stopped the container", ""),
-            TaskState::Complete => Self::new("the container exited with code 0, but a service must keep running", RUN_IN_FOREGROUND),
-            TaskState::Shutdown if task.status.err.is_empty() => Self::new("the task was stopped", ""),
+            TaskState::Complete if crate::is_stopped_by_client(task) => {
+                Self::new("a client of the engine stopped the container", "")
+            }
+            TaskState::Complete => Self::new(
+                "the container exited with code 0, but a service must keep running",
+                RUN_IN_FOREGROUND,
+            ),
+            TaskState::Shutdown if task.status.err.is_empty() => {
+                Self::new("the task was stopped", "")
+            }
             _ => Self::of(state, task, now),
         }
     }
@@ -99,9 +137,11 @@ pub(crate) fn describe_age(time: Timestamp, now: Timestamp) -> String {
     human::duration(now.as_nanos().saturating_sub(time.as_nanos()).max(0)).to_lowercase()
 }
 
-/// Returns the start of what the task's failed health check printed, as one line. Empty for a principal that may not read logs.
+/// Returns the start of what the task's failed health check printed, as one line. Empty for a
+/// principal that may not read logs.
 ///
-/// A [`Reason`] never quotes it, because reasons are stored in deployments and leave the cluster in alerts.
+/// A [`Reason`] never quotes it, because reasons are stored in deployments and leave the cluster in
+/// alerts.
 #[must_use]
 pub fn health_output(view: &View, task: &Task) -> String {
     let cause = task.status.cause.as_ref().filter(|_| view.principal.rights.has(Right::Logs));
@@ -109,7 +149,8 @@ pub fn health_output(view: &View, task: &Task) -> String {
     ellipsis(&Vec::from_iter(words).join(" "), OUTPUT_WIDTH_MAX)
 }
 
-/// Returns what a task's status knows beyond Docker's error, in sentences. Empty if that is nothing.
+/// Returns what a task's status knows beyond Docker's error, in sentences. Empty if that is
+/// nothing.
 #[must_use]
 pub fn explain_cause(view: &View, task: &Task) -> String {
     if task.status.cause.is_none() || task.status.err.is_empty() {
@@ -137,8 +178,11 @@ fn explain_oom_kill(event: &str, victim: &str, template: Option<&TaskSpec>) -> R
 /// Returns a list such as `0.5 CPUs and 1GiB of memory`.
 fn describe_shortage(shortage: &Resources) -> String {
     let cpus = shortage.nano_cpus as f64 / 1e9;
-    let cpus = (shortage.nano_cpus > 0).then(|| format!("{cpus} {}", if shortage.nano_cpus == 1_000_000_000 { "CPU" } else { "CPUs" }));
-    let memory = (shortage.memory_bytes > 0).then(|| format!("{} of memory", human::bytes(shortage.memory_bytes as f64)));
+    let cpus = (shortage.nano_cpus > 0).then(|| {
+        format!("{cpus} {}", if shortage.nano_cpus == 1_000_000_000 { "CPU" } else { "CPUs" })
+    });
+    let memory = (shortage.memory_bytes > 0)
+        .then(|| format!("{} of memory", human::bytes(shortage.memory_bytes as f64)));
     let generic = shortage.generic_resources.iter().map(|resource| match resource {
         GenericResource::Discrete { kind, value } => format!("{value} of the resource {kind}"),
         GenericResource::Named { kind, value } => format!("the resource {kind}={value}"),
@@ -164,14 +208,22 @@ fn explain_exit(code: &str, detail: &str) -> Reason {
 fn placement_advice(filter: Filter) -> &'static str {
     match filter {
         Filter::Resource => "Lower the reservations of the service, or add a node.",
-        Filter::Constraint => "Change the constraints of the service, or provide a node that satisfies them.",
+        Filter::Constraint => {
+            "Change the constraints of the service, or provide a node that satisfies them."
+        }
         Filter::Platform => "Use an image for the platform of the nodes.",
         Filter::DiskFull => "Free some disk space on a node. `swarm doctor` names what takes it.",
         Filter::Plugin => "Install the plugin on a node.",
-        Filter::CdiEngine | Filter::MissingDevice | Filter::DeviceInUse => "Free the device, or add a node that has it.",
-        Filter::With | Filter::NeverWith => "Change the placement labels of the service, or make room on a node that satisfies them.",
+        Filter::CdiEngine | Filter::MissingDevice | Filter::DeviceInUse => {
+            "Free the device, or add a node that has it."
+        }
+        Filter::With | Filter::NeverWith => {
+            "Change the placement labels of the service, or make room on a node that satisfies them."
+        }
         Filter::OutdatedAgent => "Upgrade the nodes.",
-        Filter::HostAddress => "Change the address of the port, or make room on the node that has it.",
+        Filter::HostAddress => {
+            "Change the address of the port, or make room on the node that has it."
+        }
         Filter::HostPort | Filter::MaxReplicas => "Run fewer replicas, or add a node.",
         Filter::Ready => "Start or activate a node.",
     }
@@ -179,19 +231,33 @@ fn placement_advice(filter: Filter) -> &'static str {
 
 fn explain_phase(state: &State, task: &Task, now: Timestamp) -> Reason {
     match Phase::of(task, state) {
-        Phase::Failed => Reason::new(format!("the task ended in the state {} without an error", task.status.state), READ_LOG),
+        Phase::Failed => Reason::new(
+            format!("the task ended in the state {} without an error", task.status.state),
+            READ_LOG,
+        ),
         Phase::Lost => Reason::new("the node of the task is down or was removed", ""),
         Phase::Starting | Phase::Waiting if is_slow_start(task, now) => {
             let (activity, advice) = match task.status.state {
-                TaskState::Preparing => ("its image", "Check the path from the node to the registry, unless the image is large."),
+                TaskState::Preparing => (
+                    "its image",
+                    "Check the path from the node to the registry, unless the image is large.",
+                ),
                 TaskState::Starting => ("its start or its first health check", READ_LOG),
                 _ => ("its node", "Check the agent and the engine of the node."),
             };
-            Reason::new(format!("the task has waited more than {} seconds for {activity}", SLOW_START.as_secs()), advice)
+            Reason::new(
+                format!(
+                    "the task has waited more than {} seconds for {activity}",
+                    SLOW_START.as_secs()
+                ),
+                advice,
+            )
         }
         _ => match waiting_reason(task, now) {
             Some("restart_delay") => Reason::new("the task waits for its restart delay", ""),
-            Some("predecessor") if task.predecessor.is_some() => Reason::new("the task waits until the previous one has stopped", ""),
+            Some("predecessor") if task.predecessor.is_some() => {
+                Reason::new("the task waits until the previous one has stopped", "")
+            }
             _ => Reason::default(),
         },
     }
@@ -206,7 +272,11 @@ pub(crate) fn to_redacted_sentence(view: &View, error: &str) -> String {
 /// A first word that may be a name or a path keeps its case.
 pub(crate) fn to_sentence(text: &str) -> String {
     let mut sentence = text.trim_end_matches(['.', ' ', '\n']).to_owned();
-    if sentence.split(' ').next().is_some_and(|word| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase())) {
+    if sentence
+        .split(' ')
+        .next()
+        .is_some_and(|word| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase()))
+    {
         sentence[..1].make_ascii_uppercase();
     }
     if sentence.is_empty() { sentence } else { sentence + "." }

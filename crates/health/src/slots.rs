@@ -3,11 +3,14 @@
 use crate::servers::is_missed;
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
-use swarm_planner::{ended_by_itself, is_desired, is_on_node, is_slow_start, is_unschedulable, is_up_to_date};
+use swarm_planner::{
+    ended_by_itself, is_desired, is_on_node, is_slow_start, is_unschedulable, is_up_to_date,
+};
 use swarm_state::{IdMap, State, Task};
 use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskState, Timestamp};
 
-/// A task in a crash loop counts as running only after this time, so that its problem does not flicker.
+/// A task in a crash loop counts as running only after this time, so that its problem does not
+/// flicker.
 pub(crate) const PROBATION_MIN: Duration = Duration::from_secs(15);
 /// The planner forgets a failure after the same time.
 const PROBATION_MAX: Duration = Duration::from_secs(300);
@@ -21,7 +24,9 @@ const ERROR_GRACE: Duration = Duration::from_secs(10);
 const SUCCESSION: Duration = Duration::from_secs(1);
 
 /// From the worst to the best.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, schemars::JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, schemars::JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Down,
@@ -53,7 +58,11 @@ pub enum Phase {
 
 impl Phase {
     pub fn of(task: &Task, state: &State) -> Self {
-        let is_node_down = || task.node_id.and_then(|id| state.node(id)).is_none_or(|node| node.api.status.state == NodeState::Down);
+        let is_node_down = || {
+            task.node_id
+                .and_then(|id| state.node(id))
+                .is_none_or(|node| node.api.status.state == NodeState::Down)
+        };
         match task.status.state {
             TaskState::Failed | TaskState::Rejected => Self::Failed,
             TaskState::Complete => Self::Complete,
@@ -63,7 +72,11 @@ impl Phase {
             _ if !is_desired(task) && is_on_node(task) && is_node_down() => Self::Lost,
             _ if !is_desired(task) => Self::Stopping,
             TaskState::Running => Self::Running,
-            _ if !is_on_node(task) || (task.start_after.is_some() && task.desired_state < TaskState::Running) => Self::Waiting,
+            _ if !is_on_node(task)
+                || (task.start_after.is_some() && task.desired_state < TaskState::Running) =>
+            {
+                Self::Waiting
+            }
             _ => Self::Starting,
         }
     }
@@ -76,19 +89,27 @@ pub fn slot_key(task: &Task) -> SlotKey {
     (task.slot, task.node_id.filter(|_| task.slot == 0))
 }
 
-/// Returns the desired tasks, and the newest task of each slot whose restart policy allows no successor.
+/// Returns the desired tasks, and the newest task of each slot whose restart policy allows no
+/// successor.
 pub fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
     let is_final = |task: &Task| !task.replaced && task.desired_state == TaskState::Shutdown;
-    let mut newest: IdMap<_, _> = tasks.iter().filter(|task| is_final(task)).map(|task| (slot_key(task), *task)).collect();
+    let mut newest: IdMap<_, _> =
+        tasks.iter().filter(|task| is_final(task)).map(|task| (slot_key(task), *task)).collect();
     for task in tasks {
         if let Some(other) = newest.get_mut(&slot_key(task)) {
             *other = std::cmp::max_by_key(*other, task, |task| slot_rank(task));
         }
     }
-    tasks.iter().copied().filter(|task| is_desired(task)).chain(newest.into_values().filter(|task| is_final(task))).collect()
+    tasks
+        .iter()
+        .copied()
+        .filter(|task| is_desired(task))
+        .chain(newest.into_values().filter(|task| is_final(task)))
+        .collect()
 }
 
-/// The task with the highest rank represents its slot. A desired task goes before a newer one that an update has abandoned.
+/// The task with the highest rank represents its slot. A desired task goes before a newer one that
+/// an update has abandoned.
 pub fn slot_rank(task: &Task) -> impl Ord + use<> {
     (is_desired(task), task.created_at, task.id)
 }
@@ -105,17 +126,25 @@ pub(crate) enum FaultKind {
 #[derive(Debug, Clone)]
 pub(crate) struct Fault {
     pub(crate) kind: FaultKind,
-    /// The task whose status explains the fault. For a restart it is the one that ended, if the history still has it.
+    /// The task whose status explains the fault. For a restart it is the one that ended, if the
+    /// history still has it.
     pub(crate) task: Arc<Task>,
 }
 
 impl Fault {
     /// `task` holds its slot. `ended` is the newest task of that slot that ended by itself.
-    pub(crate) fn find(state: &State, task: &Arc<Task>, ended: Option<&Arc<Task>>, now: Timestamp) -> Option<Self> {
+    pub(crate) fn find(
+        state: &State,
+        task: &Arc<Task>,
+        ended: Option<&Arc<Task>>,
+        now: Timestamp,
+    ) -> Option<Self> {
         let (kind, task) = match task.status.state {
             // The end of a run in a loop keeps the fault until the successor exists.
             TaskState::Complete
-                if task.desired_state != TaskState::Running && !has_limited_restarts(state, task) && !is_missed(state, task) =>
+                if task.desired_state != TaskState::Running
+                    && !has_limited_restarts(state, task)
+                    && !is_missed(state, task) =>
             {
                 return None;
             }
@@ -132,8 +161,13 @@ impl Fault {
 
 /// Whether the task should restart even after the exit code 0, but may have used up its attempts.
 fn has_limited_restarts(state: &State, task: &Task) -> bool {
-    let policy = state.spec(task.spec).and_then(|spec| spec.template.restart_policy.as_ref()).filter(|_| task.job_iteration.is_none());
-    policy.is_some_and(|policy| policy.condition == RestartCondition::Any && policy.max_attempts > Some(0))
+    let policy = state
+        .spec(task.spec)
+        .and_then(|spec| spec.template.restart_policy.as_ref())
+        .filter(|_| task.job_iteration.is_none());
+    policy.is_some_and(|policy| {
+        policy.condition == RestartCondition::Any && policy.max_attempts > Some(0)
+    })
 }
 
 fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {
@@ -143,35 +177,55 @@ fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {
     // A stopping task may still hold the port or the memory that its successor needs.
     let predecessor = task.predecessor().and_then(|predecessor| state.task(predecessor.task));
     let is_certain = is_unschedulable(task) && !task.by_update && predecessor.is_none();
-    is_certain || (now.since(task.created_at) > ERROR_GRACE && predecessor.is_none_or(|old| Phase::of(old, state) != Phase::Stopping))
+    is_certain
+        || (now.since(task.created_at) > ERROR_GRACE
+            && predecessor.is_none_or(|old| Phase::of(old, state) != Phase::Stopping))
 }
 
-/// Whether the task repeats one that ended by itself, and has not yet run twice as long as that one.
+/// Whether the task repeats one that ended by itself, and has not yet run twice as long as that
+/// one.
 fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool {
     let ended_at = match ended {
-        Some(ended) if ended.status.state == TaskState::Complete && restart_delay(task, ended) >= PERIODIC_DELAY => None,
+        Some(ended)
+            if ended.status.state == TaskState::Complete
+                && restart_delay(task, ended) >= PERIODIC_DELAY =>
+        {
+            None
+        }
         Some(ended) => (ended.spec == task.spec).then_some(ended.updated_at),
         None => task.failures.last().map(|failure| failure.at),
     };
-    let Some(ended_at) = ended_at.filter(|at| task.created_at.since(*at) < SUCCESSION) else { return false };
+    let Some(ended_at) = ended_at.filter(|at| task.created_at.since(*at) < SUCCESSION) else {
+        return false;
+    };
     let Some(running_since) = task.running_since else { return true };
     // The stop of an engine or a host says nothing about the program.
-    if ended.is_some_and(|ended| ended.status.cause.as_ref().is_some_and(|cause| cause.engine_stopped)) {
+    if ended
+        .is_some_and(|ended| ended.status.cause.as_ref().is_some_and(|cause| cause.engine_stopped))
+    {
         return false;
     }
-    let last_run = ended.and_then(|ended| ended.running_since).map_or(Duration::ZERO, |start| ended_at.since(start));
-    (last_run < SHORT_RUN || task.failures.len() > 1) && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
+    let last_run = ended
+        .and_then(|ended| ended.running_since)
+        .map_or(Duration::ZERO, |start| ended_at.since(start));
+    (last_run < SHORT_RUN || task.failures.len() > 1)
+        && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
 }
 
 fn restart_delay(task: &Task, ended: &Task) -> Duration {
     task.start_after.or(task.running_since).unwrap_or(task.updated_at).since(ended.updated_at)
 }
 
-/// Returns the newest task of each slot that ended by itself and was replaced. The completion of a job's task does not count.
+/// Returns the newest task of each slot that ended by itself and was replaced. The completion of a
+/// job's task does not count.
 pub(crate) fn last_ended<'a>(tasks: &[&'a Arc<Task>]) -> IdMap<SlotKey, &'a Arc<Task>> {
     let mut newest = IdMap::<SlotKey, &Arc<Task>>::default();
-    let is_completed_job = |task: &Task| task.job_iteration.is_some() && task.status.state == TaskState::Complete;
-    for task in tasks.iter().filter(|task| ended_by_itself(task) && !is_desired(task) && !is_completed_job(task)) {
+    let is_completed_job =
+        |task: &Task| task.job_iteration.is_some() && task.status.state == TaskState::Complete;
+    for task in tasks
+        .iter()
+        .filter(|task| ended_by_itself(task) && !is_desired(task) && !is_completed_job(task))
+    {
         let entry = newest.entry(slot_key(task)).or_insert(task);
         if entry.created_at < task.created_at {
             *entry = task;
@@ -197,10 +251,16 @@ impl SpecComparisons {
             return is_up_to_date(state, task);
         }
         let depends_on_node = *self.depends_on_node.entry(task.spec).or_insert_with(|| {
-            let current = task.service_id.and_then(|id| state.service(id)).map(|service| &service.current.spec.task_template.placement);
+            let current = task
+                .service_id
+                .and_then(|id| state.service(id))
+                .map(|service| &service.current.spec.task_template.placement);
             current != state.spec(task.spec).map(|spec| &spec.template.placement)
         });
-        *self.results.entry((task.spec, task.node_id.filter(|_| depends_on_node))).or_insert_with(|| is_up_to_date(state, task))
+        *self
+            .results
+            .entry((task.spec, task.node_id.filter(|_| depends_on_node)))
+            .or_insert_with(|| is_up_to_date(state, task))
     }
 }
 
@@ -209,10 +269,16 @@ pub fn container_id(task: &Task) -> &str {
 }
 
 pub fn has_container(task: &Task) -> bool {
-    task.status.state >= TaskState::Starting && task.status.state != TaskState::Rejected && !container_id(task).is_empty()
+    task.status.state >= TaskState::Starting
+        && task.status.state != TaskState::Rejected
+        && !container_id(task).is_empty()
 }
 
 /// Returns the image without its digest.
 pub fn image_name(template: &TaskSpec) -> &str {
-    template.container_spec.as_ref().and_then(|container| container.image.split('@').next()).unwrap_or_default()
+    template
+        .container_spec
+        .as_ref()
+        .and_then(|container| container.image.split('@').next())
+        .unwrap_or_default()
 }

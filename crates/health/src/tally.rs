@@ -1,7 +1,11 @@
-//! Counts the tasks of a view by service and by node. This is the only pass over all tasks that most summaries need, so they share it.
+//! Counts the tasks of a view by service and by node. This is the only pass over all tasks that
+//! most summaries need, so they share it.
 
 use crate::{
-    slots::{Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders, slot_key},
+    slots::{
+        Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders,
+        slot_key,
+    },
     usage::{Usage, reservations},
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -69,47 +73,83 @@ impl Tally {
     }
 
     fn add_to_nodes(&mut self, state: &State, service: &Service, tasks: &[&Arc<Task>]) {
-        let mut reserved = (service.current.template, reservations(&service.current.spec.task_template));
+        let mut reserved =
+            (service.current.template, reservations(&service.current.spec.task_template));
         for task in tasks.iter().filter(|task| !task.status.state.is_terminal()) {
             let Some(node) = task.node_id else {
                 self.unplaced.push(Arc::clone(task));
                 continue;
             };
             if reserved.0 != task.spec {
-                reserved = (task.spec, state.spec(task.spec).map(|spec| reservations(&spec.template)).unwrap_or_default());
+                reserved = (
+                    task.spec,
+                    state
+                        .spec(task.spec)
+                        .map(|spec| reservations(&spec.template))
+                        .unwrap_or_default(),
+                );
             }
             let node = self.nodes.entry(node).or_default();
             let phase = Phase::of(task, state);
             node.running += u64::from(phase == Phase::Running);
-            node.is_changing |= phase != Phase::Running || (service.is_updating() && task.spec != service.current.template);
+            node.is_changing |= phase != Phase::Running
+                || (service.is_updating() && task.spec != service.current.template);
             if is_on_node(task) && phase != Phase::Lost {
                 node.reserved = node.reserved + reserved.1;
             }
         }
     }
 
-    fn add_service(&mut self, state: &State, service: &Service, tasks: &[&Arc<Task>], now: Timestamp) {
+    fn add_service(
+        &mut self,
+        state: &State,
+        service: &Service,
+        tasks: &[&Arc<Task>],
+        now: Timestamp,
+    ) {
         let holders = slot_holders(tasks);
-        let lost_node =
-            tasks.iter().filter(|task| is_on_node(task) && Phase::of(task, state) == Phase::Lost).filter_map(|task| task.node_id).max();
-        let mut counts = ServiceTally { desired: count_desired(state, service, &holders), lost_node, ..ServiceTally::default() };
+        let lost_node = tasks
+            .iter()
+            .filter(|task| is_on_node(task) && Phase::of(task, state) == Phase::Lost)
+            .filter_map(|task| task.node_id)
+            .max();
+        let mut counts = ServiceTally {
+            desired: count_desired(state, service, &holders),
+            lost_node,
+            ..ServiceTally::default()
+        };
         let mut comparisons = SpecComparisons::default();
         let ended = last_ended(tasks);
         for task in holders {
             let phase = Phase::of(task, state);
             let fault = Fault::find(state, task, ended.get(&slot_key(task)).copied(), now);
-            counts.completed += u64::from(phase == Phase::Complete && fault.is_none() && (service.job.is_some() || !is_desired(task)));
+            counts.completed += u64::from(
+                phase == Phase::Complete
+                    && fault.is_none()
+                    && (service.job.is_some() || !is_desired(task)),
+            );
             if phase == Phase::Running {
                 counts.running += 1;
-                counts.steady += u64::from(fault.is_none() || task.running_since.is_none_or(|since| now.since(since) >= PROBATION_MIN));
-                counts.updated += u64::from(task.spec == service.current.template || comparisons.is_up_to_date(state, task));
+                counts.steady += u64::from(
+                    fault.is_none()
+                        || task.running_since.is_none_or(|since| now.since(since) >= PROBATION_MIN),
+                );
+                counts.updated += u64::from(
+                    task.spec == service.current.template || comparisons.is_up_to_date(state, task),
+                );
             }
             let Some(fault) = fault else { continue };
-            if let Some(node) = fault.task.node_id.filter(|_| phase != Phase::Running && Phase::of(&fault.task, state) == Phase::Failed) {
+            if let Some(node) = fault.task.node_id.filter(|_| {
+                phase != Phase::Running && Phase::of(&fault.task, state) == Phase::Failed
+            }) {
                 self.open_failures.insert(fault.task.id);
                 self.nodes.entry(node).or_default().has_failure = true;
             }
-            counts.fault = counts.fault.into_iter().chain([fault]).min_by_key(|fault| (fault.kind, slot_key(&fault.task)));
+            counts.fault = counts
+                .fault
+                .into_iter()
+                .chain([fault])
+                .min_by_key(|fault| (fault.kind, slot_key(&fault.task)));
         }
         counts.health = counts.rate_health(service);
         self.services.insert(service.id, counts);
@@ -124,7 +164,11 @@ impl ServiceTally {
 
     /// Returns the number of tasks that should run now, for sums over services.
     pub fn expected(&self, service: &Service) -> u64 {
-        if service.job.is_some() { self.running } else { self.desired.saturating_sub(self.completed) }
+        if service.job.is_some() {
+            self.running
+        } else {
+            self.desired.saturating_sub(self.completed)
+        }
     }
 
     fn rate_health(&self, service: &Service) -> Health {
@@ -140,14 +184,21 @@ impl ServiceTally {
             _ if has_error => Health::Degraded,
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => Health::Degraded,
             _ if service.is_updating() => Health::Updating,
-            _ if self.running + self.completed >= self.desired || (service.job.is_some() && self.running > 0) => Health::Healthy,
+            _ if self.running + self.completed >= self.desired
+                || (service.job.is_some() && self.running > 0) =>
+            {
+                Health::Healthy
+            }
             _ => Health::Starting,
         }
     }
 }
 
 pub(crate) fn is_suspended(service: &Service) -> bool {
-    service.schedule.as_ref().is_some_and(|schedule| swarm_planner::is_suspended(schedule, &service.current.spec))
+    service
+        .schedule
+        .as_ref()
+        .is_some_and(|schedule| swarm_planner::is_suspended(schedule, &service.current.spec))
 }
 
 /// Returns the last run of a scheduled job, unless it succeeded.
@@ -158,7 +209,9 @@ pub(crate) fn failed_run(service: &Service) -> Option<&Run> {
 /// The runs of a scheduled job may overlap. A service that is no job has one endless run.
 fn is_of_current_run(service: &Service, task: &Task) -> bool {
     match &service.schedule {
-        Some(schedule) => task.job_iteration.is_some_and(|iteration| schedule.active.contains_key(&(iteration.index + 1))),
+        Some(schedule) => task
+            .job_iteration
+            .is_some_and(|iteration| schedule.active.contains_key(&(iteration.index + 1))),
         None => task.job_iteration == service.job.map(|job| job.job_iteration),
     }
 }

@@ -36,7 +36,8 @@ impl std::ops::Add for Usage {
 }
 
 pub fn reservations(template: &TaskSpec) -> Usage {
-    let reserved = template.resources.as_ref().and_then(|resources| resources.reservations.as_ref());
+    let reserved =
+        template.resources.as_ref().and_then(|resources| resources.reservations.as_ref());
     reserved.map(|reserved| to_usage(reserved.nano_cpus, reserved.memory_bytes)).unwrap_or_default()
 }
 
@@ -46,5 +47,8 @@ pub fn limits(template: &TaskSpec) -> Usage {
 }
 
 pub fn to_usage(nano_cpus: i64, memory_bytes: i64) -> Usage {
-    Usage { nano_cpus: nano_cpus.max(0).unsigned_abs(), memory_bytes: memory_bytes.max(0).unsigned_abs() }
+    Usage {
+        nano_cpus: nano_cpus.max(0).unsigned_abs(),
+        memory_bytes: memory_bytes.max(0).unsigned_abs(),
+    }
 }

@@ -1,11 +1,13 @@
-//! Packs programs and the files of `packaging/` like the `.tar.gz` of a release, without its documentation.
+//! Packs programs and the files of `packaging/` like the `.tar.gz` of a release, without its
+//! documentation.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::io;
 use std::path::Path;
 
-pub(crate) const PROGRAMS: [&str; 5] = ["swarm", "swarm-agent", "swarm-manager", "swarm-proxy", "swarm-backup"];
+pub(crate) const PROGRAMS: [&str; 5] =
+    ["swarm", "swarm-agent", "swarm-manager", "swarm-proxy", "swarm-backup"];
 
 macro_rules! packaging_file {
     ($path:literal) => {
@@ -21,9 +23,15 @@ const FILES: [(&str, &str); 12] = [
     ("usr/lib/swarm/lifecycle.sh", packaging_file!("lifecycle.sh")),
     ("usr/lib/systemd/system/swarm-agent.service", packaging_file!("systemd/swarm-agent.service")),
     ("usr/lib/systemd/system/swarm-agent.socket", packaging_file!("systemd/swarm-agent.socket")),
-    ("usr/lib/systemd/system/swarm-backup.service", packaging_file!("systemd/swarm-backup.service")),
+    (
+        "usr/lib/systemd/system/swarm-backup.service",
+        packaging_file!("systemd/swarm-backup.service"),
+    ),
     ("usr/lib/systemd/system/swarm-backup.timer", packaging_file!("systemd/swarm-backup.timer")),
-    ("usr/lib/systemd/system/swarm-manager.service", packaging_file!("systemd/swarm-manager.service")),
+    (
+        "usr/lib/systemd/system/swarm-manager.service",
+        packaging_file!("systemd/swarm-manager.service"),
+    ),
     ("usr/lib/systemd/system/swarm.slice", packaging_file!("systemd/swarm.slice")),
     ("usr/lib/sysusers.d/swarm.conf", packaging_file!("systemd/sysusers.conf")),
     ("usr/lib/tmpfiles.d/swarm.conf", packaging_file!("systemd/swarm.conf")),
@@ -52,7 +60,10 @@ mod tests {
 
     #[test]
     fn every_file_for_systemd_is_embedded() {
-        for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/systemd")).unwrap() {
+        for entry in
+            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/systemd"))
+                .unwrap()
+        {
             let path = entry.unwrap().path();
             let text = std::fs::read_to_string(&path).unwrap();
             assert!(FILES.iter().any(|(_, embedded)| *embedded == text), "{}", path.display());

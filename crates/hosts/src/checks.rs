@@ -62,27 +62,42 @@ pub struct CheckedHost {
 }
 
 /// Returns the hosts in their order, or all problems. It writes only to temporary directories.
-pub async fn check_hosts(candidates: Vec<Candidate>, options: &CheckOptions) -> Result<Vec<CheckedHost>, HostError> {
+pub async fn check_hosts(
+    candidates: Vec<Candidate>,
+    options: &CheckOptions,
+) -> Result<Vec<CheckedHost>, HostError> {
     let beside_docker_swarm = options.beside_docker_swarm;
     let mut errors = Vec::new();
     let mut distinct: Vec<Candidate> = Vec::new();
     for candidate in candidates {
-        if let Some(conflict) = distinct.iter().find_map(|other| find_conflict(&candidate, other, options)) {
+        if let Some(conflict) =
+            distinct.iter().find_map(|other| find_conflict(&candidate, other, options))
+        {
             errors.push(candidate.host.error(conflict));
             continue;
         }
-        errors.extend(find_problems(&candidate.facts, beside_docker_swarm).iter().map(|problem| candidate.host.error(problem)));
+        errors.extend(
+            find_problems(&candidate.facts, beside_docker_swarm)
+                .iter()
+                .map(|problem| candidate.host.error(problem)),
+        );
         distinct.push(candidate);
     }
-    distinct.retain(|Candidate { facts, .. }| facts.agent.is_some() || (facts.has_systemd && !facts.has_stored_membership));
-    let needs_package = options.package.is_some() || distinct.iter().any(|candidate| candidate.facts.agent.is_none());
-    let package = match needs_package.then(|| Package::locate(options.package.as_deref())).transpose() {
-        Ok(package) => package,
-        Err(error) => return collect_all(errors.into_iter().chain([error]).map(Err).collect()),
-    };
+    distinct.retain(|Candidate { facts, .. }| {
+        facts.agent.is_some() || (facts.has_systemd && !facts.has_stored_membership)
+    });
+    let needs_package = options.package.is_some()
+        || distinct.iter().any(|candidate| candidate.facts.agent.is_none());
+    let package =
+        match needs_package.then(|| Package::locate(options.package.as_deref())).transpose() {
+            Ok(package) => package,
+            Err(error) => return collect_all(errors.into_iter().chain([error]).map(Err).collect()),
+        };
     let mut results = for_each_host(distinct, async |candidate| {
         let package = match &package {
-            Some(package) if candidate.facts.agent.is_none() => Some(package.stage(&candidate.host, &candidate.facts).await?),
+            Some(package) if candidate.facts.agent.is_none() => {
+                Some(package.stage(&candidate.host, &candidate.facts).await?)
+            }
             _ => None,
         };
         Ok(CheckedHost { candidate, package, beside_docker_swarm })
@@ -96,17 +111,27 @@ pub async fn check_hosts(candidates: Vec<Candidate>, options: &CheckOptions) -> 
     collect_all(results)
 }
 
-fn find_conflict(candidate: &Candidate, other: &Candidate, options: &CheckOptions) -> Option<String> {
+fn find_conflict(
+    candidate: &Candidate,
+    other: &Candidate,
+    options: &CheckOptions,
+) -> Option<String> {
     let name = other.host.name();
     if candidate.facts.identity == other.facts.identity {
         Some(format!("it is the same host as {name}"))
-    } else if options.beside_docker_swarm || (candidate.facts.membership().is_some() && other.facts.membership().is_some()) {
+    } else if options.beside_docker_swarm
+        || (candidate.facts.membership().is_some() && other.facts.membership().is_some())
+    {
         // Existing nodes keep their names and addresses.
         None
     } else if candidate.facts.hostname == other.facts.hostname {
-        Some(format!("{name} also has the hostname {}; change one with `hostnamectl set-hostname`", other.facts.hostname))
+        Some(format!(
+            "{name} also has the hostname {}; change one with `hostnamectl set-hostname`",
+            other.facts.hostname
+        ))
     } else {
-        (candidate.address == other.address).then(|| format!("{name} also has the address {}; use --advertise-addr", other.address))
+        (candidate.address == other.address)
+            .then(|| format!("{name} also has the address {}; use --advertise-addr", other.address))
     }
 }
 
@@ -118,29 +143,49 @@ async fn check_ports(hosts: &[&CheckedHost], options: &CheckOptions) -> Result<(
         let busy = probe.request(&ProbeRequest::Listen(host.new_ports(options))).await?;
         Ok((probe, busy))
     });
-    let (mut probes, busy): (Vec<Probe>, Vec<Vec<Port>>) = collect_all(started.await)?.into_iter().unzip();
+    let (mut probes, busy): (Vec<Probe>, Vec<Vec<Port>>) =
+        collect_all(started.await)?.into_iter().unzip();
     let mut errors = Vec::new();
     let mut targets: Vec<Port> = options.managers.iter().copied().map(Port::Tcp).collect();
     for (host, busy) in hosts.iter().zip(&busy) {
-        // The tunnel also works if only the worker can open it. The final `swarm doctor` names the pairs that cannot meet.
+        // The tunnel also works if only the worker can open it. The final `swarm doctor` names the
+        // pairs that cannot meet.
         if !options.is_encrypted || host.candidate.role == Role::Manager {
             targets.extend(host.new_ports(options).into_iter().filter(|port| !busy.contains(port)));
         }
         // An agent that runs may have another port.
-        if options.is_encrypted && host.package.is_some() && busy.iter().any(|port| matches!(port, Port::Udp(_))) {
+        if options.is_encrypted
+            && host.package.is_some()
+            && busy.iter().any(|port| matches!(port, Port::Udp(_)))
+        {
             let advice = "install its agent with another --encrypted-port, or create a swarm with --encrypt=off";
-            errors.push(host.candidate.host.error(format!("another program uses UDP port {WIREGUARD_PORT}; {advice}")));
+            errors.push(
+                host.candidate
+                    .host
+                    .error(format!("another program uses UDP port {WIREGUARD_PORT}; {advice}")),
+            );
         }
-        let is_in_docker_swarm =
-            !options.beside_docker_swarm && host.candidate.facts.engine.as_ref().is_some_and(|engine| engine.is_in_swarm);
+        let is_in_docker_swarm = !options.beside_docker_swarm
+            && host.candidate.facts.engine.as_ref().is_some_and(|engine| engine.is_in_swarm);
         if busy.iter().any(|port| matches!(port, Port::Tcp(_))) && !is_in_docker_swarm {
-            errors.push(host.candidate.host.error(format!("another program listens on TCP port {}", options.manager_port)));
+            errors.push(
+                host.candidate
+                    .host
+                    .error(format!("another program listens on TCP port {}", options.manager_port)),
+            );
         }
     }
     let reached = for_each_host(hosts.iter().zip(&mut probes), async |(host, probe)| {
-        let others = targets.iter().copied().filter(|(Port::Tcp(to) | Port::Udp(to))| to.ip() != host.candidate.address);
+        let others = targets
+            .iter()
+            .copied()
+            .filter(|(Port::Tcp(to) | Port::Udp(to))| to.ip() != host.candidate.address);
         let blocked = probe.request(&ProbeRequest::Reach(others.collect())).await?;
-        if blocked.is_empty() { Ok(()) } else { Err(host.candidate.host.error(describe_blocked(&blocked))) }
+        if blocked.is_empty() {
+            Ok(())
+        } else {
+            Err(host.candidate.host.error(describe_blocked(&blocked)))
+        }
     });
     errors.extend(collect_all(reached.await).err());
     errors.extend(collect_all(for_each_host(probes, Probe::stop).await).err());
@@ -152,7 +197,10 @@ fn describe_blocked(ports: &[Port]) -> String {
         Port::Tcp(address) => format!("TCP {address}"),
         Port::Udp(address) => format!("UDP {address}"),
     });
-    format!("it cannot reach {}; check the firewalls and the addresses", names.collect::<Vec<_>>().join(", "))
+    format!(
+        "it cannot reach {}; check the firewalls and the addresses",
+        names.collect::<Vec<_>>().join(", ")
+    )
 }
 
 impl CheckedHost {
@@ -175,12 +223,19 @@ impl CheckedHost {
         let Candidate { host, facts, .. } = &self.candidate;
         if let Some(names) = self.missing_software() {
             report(&format!("installing {names}"));
-            package.run_step(&format!("install {names}"), &format!("install_programs {}", facts.missing_programs().join(" "))).await?;
+            package
+                .run_step(
+                    &format!("install {names}"),
+                    &format!("install_programs {}", facts.missing_programs().join(" ")),
+                )
+                .await?;
         }
         if facts.engine.is_none() {
             report("starting Docker");
             package.run_step("start Docker", "start_unit docker.service").await?;
-            if let Some(problem) = find_engine_problem(&observe_engine(host).await?, self.beside_docker_swarm) {
+            if let Some(problem) =
+                find_engine_problem(&observe_engine(host).await?, self.beside_docker_swarm)
+            {
                 return Err(host.error(problem));
             }
         }
@@ -192,7 +247,10 @@ impl CheckedHost {
 
     fn missing_software(&self) -> Option<String> {
         let mut names = self.candidate.facts.missing_programs();
-        names.iter_mut().filter(|name| name.starts_with("docker")).for_each(|name| *name = "Docker");
+        names
+            .iter_mut()
+            .filter(|name| name.starts_with("docker"))
+            .for_each(|name| *name = "Docker");
         names.dedup();
         (!names.is_empty()).then(|| names.join(", "))
     }
@@ -204,8 +262,12 @@ impl CheckedHost {
     /// The ports that the host opens when it joins.
     fn new_ports(&self, options: &CheckOptions) -> Vec<Port> {
         let at = |port| SocketAddr::new(self.candidate.address, port);
-        let manager = (self.candidate.role == Role::Manager).then(|| Port::Tcp(at(options.manager_port)));
-        let udp = (!options.is_encrypted).then_some(options.data_path_port).into_iter().chain([WIREGUARD_PORT]);
+        let manager =
+            (self.candidate.role == Role::Manager).then(|| Port::Tcp(at(options.manager_port)));
+        let udp = (!options.is_encrypted)
+            .then_some(options.data_path_port)
+            .into_iter()
+            .chain([WIREGUARD_PORT]);
         manager.into_iter().chain(udp.map(at).map(Port::Udp)).filter(|_| self.is_new()).collect()
     }
 }

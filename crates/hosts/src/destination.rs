@@ -5,10 +5,12 @@ use std::fmt;
 use std::str::FromStr;
 use swarm_client::{Endpoint, SshTarget, Transport};
 
-/// The node label that holds the [`Destination`] of the node's host. A node cannot write its own labels.
+/// The node label that holds the [`Destination`] of the node's host. A node cannot write its own
+/// labels.
 pub const SSH_LABEL: &str = "swarm.ssh";
 
-/// `[ssh://][USER@]HOST[:PORT]`. No part starts with a dash or has a character that a shell interprets.
+/// `[ssh://][USER@]HOST[:PORT]`. No part starts with a dash or has a character that a shell
+/// interprets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination(SshTarget);
 
@@ -29,15 +31,21 @@ impl FromStr for Destination {
     type Err = HostError;
 
     fn from_str(text: &str) -> Result<Self, HostError> {
-        let is_plain = |part: &str| part.chars().all(|c| c.is_ascii_alphanumeric() || "._-@:".contains(c));
+        let is_plain =
+            |part: &str| part.chars().all(|c| c.is_ascii_alphanumeric() || "._-@:".contains(c));
         let url = format!("ssh://{}", text.strip_prefix("ssh://").unwrap_or(text));
         match Endpoint::parse(&url, None).map(|endpoint| endpoint.transport) {
             Ok(Transport::Ssh(target))
-                if target.socket.is_none() && is_plain(&target.host) && target.user.as_deref().is_none_or(is_plain) =>
+                if target.socket.is_none()
+                    && is_plain(&target.host)
+                    && target.user.as_deref().is_none_or(is_plain) =>
             {
                 Ok(Self(target))
             }
-            _ => Err(HostError::new(format!("invalid ssh destination {text:?}"), "expected [USER@]HOST[:PORT]")),
+            _ => Err(HostError::new(
+                format!("invalid ssh destination {text:?}"),
+                "expected [USER@]HOST[:PORT]",
+            )),
         }
     }
 }
@@ -60,12 +68,17 @@ mod tests {
         for text in ["h1", "ops@h1.example.com", "ops@192.0.2.1:2222", "ops@[2001:db8::1]:22"] {
             assert_eq!(text.parse::<Destination>().unwrap().to_string(), text);
         }
-        assert_eq!("ssh://ops@h1:22".parse::<Destination>().unwrap().ssh_arguments(), ["-l", "ops", "-p", "22", "--", "h1"]);
+        assert_eq!(
+            "ssh://ops@h1:22".parse::<Destination>().unwrap().ssh_arguments(),
+            ["-l", "ops", "-p", "22", "--", "h1"]
+        );
     }
 
     #[test]
     fn options_paths_and_shell_characters_are_refused() {
-        for text in ["", "-v", "-v@h1", "ops@-v", "h1/path", "a b", "a;b", "$a@h1", "h1:port", "tcp://h1"] {
+        for text in
+            ["", "-v", "-v@h1", "ops@-v", "h1/path", "a b", "a;b", "$a@h1", "h1:port", "tcp://h1"]
+        {
             assert!(text.parse::<Destination>().is_err(), "{text}");
         }
     }

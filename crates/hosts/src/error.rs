@@ -12,7 +12,8 @@ pub struct HostError {
 impl HostError {
     /// Removes control characters, because a message may quote the output of a host.
     pub fn new(subject: impl Display, message: impl Display) -> Self {
-        let text = format!("{subject}: {message}").replace(|c: char| c.is_control() && c != '\n', "");
+        let text =
+            format!("{subject}: {message}").replace(|c: char| c.is_control() && c != '\n', "");
         Self { problems: vec![text.trim_end().replace('\n', "\n    ")] }
     }
 

@@ -75,16 +75,22 @@ impl HostFacts {
     /// The programs that an installation takes from the distribution.
     pub(crate) fn missing_programs(&self) -> Vec<&'static str> {
         let docker = ["dockerd", "docker"].into_iter().filter(|_| self.engine.is_none());
-        docker.chain(["nft", "iptables"]).filter(|program| !self.programs.contains(*program)).collect()
+        docker
+            .chain(["nft", "iptables"])
+            .filter(|program| !self.programs.contains(*program))
+            .collect()
     }
 }
 
 /// Waits for an init or a join that is in progress.
 pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
     let mut facts = observe_system(host).await?;
-    // A stopped daemon may leave its socket behind. The checks refuse a member whose agent does not respond.
-    let engine = async { if facts.has_engine_socket { observe_engine(host).await.ok() } else { None } };
-    let agent = async { if facts.has_agent_socket { read_settled_info(host).await.ok() } else { None } };
+    // A stopped daemon may leave its socket behind. The checks refuse a member whose agent does not
+    // respond.
+    let engine =
+        async { if facts.has_engine_socket { observe_engine(host).await.ok() } else { None } };
+    let agent =
+        async { if facts.has_agent_socket { read_settled_info(host).await.ok() } else { None } };
     let (engine, agent) = tokio::join!(engine, agent);
     facts.engine = engine;
     if let Some(info) = agent {
@@ -97,17 +103,25 @@ pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
     Ok(facts)
 }
 
-/// Like [`observe`], without the facts of the daemons. The socket unit accepts requests for an agent that never starts.
+/// Like [`observe`], without the facts of the daemons. The socket unit accepts requests for an
+/// agent that never starts.
 pub async fn observe_system(host: &Host) -> Result<HostFacts, HostError> {
-    let now = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs().cast_signed());
+    let now = || {
+        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs().cast_signed())
+    };
     let started = now();
     let output = host.run(include_str!("scripts/facts.sh")).await?;
     Ok(parse_facts(&output, started..=now()))
 }
 
 pub(crate) async fn observe_engine(host: &Host) -> Result<EngineFacts, HostError> {
-    let info = read_info(host.engine()).await.map_err(|error| host.error(format!("dockerd does not respond: {error}")))?;
-    Ok(EngineFacts { version: info.server_version, is_in_swarm: info.swarm.local_node_state != LocalNodeState::Inactive })
+    let info = read_info(host.engine())
+        .await
+        .map_err(|error| host.error(format!("dockerd does not respond: {error}")))?;
+    Ok(EngineFacts {
+        version: info.server_version,
+        is_in_swarm: info.swarm.local_node_state != LocalNodeState::Inactive,
+    })
 }
 
 /// The script ran within `client_time`, in Unix seconds.
@@ -117,7 +131,8 @@ pub(crate) fn parse_facts(output: &str, client_time: RangeInclusive<i64>) -> Hos
         match line {
             ("time", time) => {
                 let time: i64 = time.parse().unwrap_or_default();
-                facts.clock_offset_seconds = time.saturating_sub(time.max(*client_time.start()).min(*client_time.end()));
+                facts.clock_offset_seconds =
+                    time.saturating_sub(time.max(*client_time.start()).min(*client_time.end()));
             }
             ("hostname", name) => facts.hostname = name.into(),
             ("identity", identity) => facts.identity = identity.into(),
@@ -143,5 +158,8 @@ pub(crate) fn parse_facts(output: &str, client_time: RangeInclusive<i64>) -> Hos
 /// The address of a point-to-point link has no prefix length.
 fn parse_address(text: &str) -> Option<(String, IpNet)> {
     let (interface, address) = text.split_once(' ')?;
-    Some((interface.into(), address.parse().ok().or_else(|| address.parse::<IpAddr>().ok().map(IpNet::from))?))
+    Some((
+        interface.into(),
+        address.parse().ok().or_else(|| address.parse::<IpAddr>().ok().map(IpNet::from))?,
+    ))
 }

@@ -20,7 +20,8 @@ const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// `OPEN_MAX`. macOS has no hard limit, and may reject a higher soft one.
 const MACOS_OPEN_FILES_MAX: u64 = 10240;
 
-/// This machine or an ssh destination. The connection closes with the last clone of the host and of its clients.
+/// This machine or an ssh destination. The connection closes with the last clone of the host and of
+/// its clients.
 #[derive(Clone)]
 pub struct Host {
     name: String,
@@ -42,10 +43,15 @@ impl Host {
 
     /// Logs in to several hosts at once. The hosts that need a prompt follow one at a time.
     pub async fn connect_all(destinations: &[Destination]) -> Vec<Result<Self, HostError>> {
-        // Each host needs about twenty descriptors. If the limit stays, the error appears when a process starts.
+        // Each host needs about twenty descriptors. If the limit stays, the error appears when a
+        // process starts.
         let limit = getrlimit(Resource::Nofile);
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum.or(Some(MACOS_OPEN_FILES_MAX)), ..limit });
-        let attempts = for_each_host(destinations, |destination| Shell::connect(destination, false)).await;
+        let _ = setrlimit(
+            Resource::Nofile,
+            Rlimit { current: limit.maximum.or(Some(MACOS_OPEN_FILES_MAX)), ..limit },
+        );
+        let attempts =
+            for_each_host(destinations, |destination| Shell::connect(destination, false)).await;
         let mut hosts = Vec::new();
         for (destination, attempt) in destinations.iter().zip(attempts) {
             hosts.push(Self::finish_login(destination, attempt).await);
@@ -53,7 +59,10 @@ impl Host {
         hosts
     }
 
-    async fn finish_login(destination: &Destination, mut attempt: io::Result<Shell>) -> Result<Self, HostError> {
+    async fn finish_login(
+        destination: &Destination,
+        mut attempt: io::Result<Shell>,
+    ) -> Result<Self, HostError> {
         if let Err(error) = &attempt
             && let Some(problem) = explain_missing_prompt(&error.to_string())
         {
@@ -62,12 +71,20 @@ impl Host {
             }
             attempt = Shell::connect(destination, true).await;
         }
-        Ok(Self::new(destination.to_string(), attempt.map_err(|error| HostError::new(destination, error))?))
+        Ok(Self::new(
+            destination.to_string(),
+            attempt.map_err(|error| HostError::new(destination, error))?,
+        ))
     }
 
     fn new(name: String, shell: Shell) -> Self {
         let shell = Arc::new(shell);
-        Self { engine: open_client(&name, &shell, ENGINE_SOCKET), agent: open_client(&name, &shell, DEFAULT_SOCKET), name, shell }
+        Self {
+            engine: open_client(&name, &shell, ENGINE_SOCKET),
+            agent: open_client(&name, &shell, DEFAULT_SOCKET),
+            name,
+            shell,
+        }
     }
 
     /// Replaces the name in messages, which is the destination by default.
@@ -98,13 +115,19 @@ impl Host {
         HostError::new(&self.name, message)
     }
 
-    /// Runs a POSIX shell script as root with `set -eu` and an empty standard input, and returns its standard output.
+    /// Runs a POSIX shell script as root with `set -eu` and an empty standard input, and returns
+    /// its standard output.
     pub async fn run(&self, script: &str) -> Result<String, HostError> {
         Ok(String::from_utf8_lossy(&self.run_with(script, &[], SCRIPT_TIMEOUT).await?).into_owned())
     }
 
     /// Like [`Host::run`], with standard input. After a timeout the script may still run.
-    pub async fn run_with(&self, script: &str, input: &[u8], timeout: Duration) -> Result<Vec<u8>, HostError> {
+    pub async fn run_with(
+        &self,
+        script: &str,
+        input: &[u8],
+        timeout: Duration,
+    ) -> Result<Vec<u8>, HostError> {
         let exchange = async {
             let (reader, mut writer) = tokio::io::split(self.start(script).await?);
             let mut reader = reader.take(OUTPUT_BYTES_MAX);
@@ -114,7 +137,11 @@ impl Host {
                 writer.shutdown().await
             };
             tokio::try_join!(send, reader.read_to_end(&mut output))?;
-            if reader.limit() == 0 { Err(io::Error::other("a script printed too much")) } else { Ok(output) }
+            if reader.limit() == 0 {
+                Err(io::Error::other("a script printed too much"))
+            } else {
+                Ok(output)
+            }
         };
         with_timeout(timeout, exchange).await.map_err(|error| self.error(error))
     }
@@ -135,7 +162,9 @@ fn explain_missing_prompt(ssh_error: &str) -> Option<String> {
     if ssh_error.contains("Host key verification failed") && !ssh_error.contains("@@@") {
         return Some("its host key is unknown; run this command on a terminal, or add the key to known_hosts".into());
     }
-    let refusal = ssh_error.lines().find_map(|line| line.find("Permission denied (").map(|start| &line[start..]))?;
+    let refusal = ssh_error
+        .lines()
+        .find_map(|line| line.find("Permission denied (").map(|start| &line[start..]))?;
     Some(format!("{refusal} Load a key with ssh-add, or run this command on a terminal."))
 }
 
@@ -155,7 +184,10 @@ fn open_client(name: &str, shell: &Arc<Shell>, socket: &'static str) -> Client {
         let shell = shell.clone();
         let script = script.clone();
         async move {
-            let session = shell.start(&script).await.map_err(|source| ConnectError::Ssh { endpoint, source: source.into() })?;
+            let session = shell
+                .start(&script)
+                .await
+                .map_err(|source| ConnectError::Ssh { endpoint, source: source.into() })?;
             Ok(Box::new(session) as Connection)
         }
     })

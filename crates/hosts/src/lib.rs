@@ -1,12 +1,15 @@
 //! Reaches hosts through the system's `ssh`, checks them, and installs Swarm on them.
 //!
-//! Scripts and API requests travel on standard input, so a command line never contains a token. Each helper process and temporary
-//! directory ends when its standard input closes, so a killed client leaves none behind.
+//! Scripts and API requests travel on standard input, so a command line never contains a token.
+//! Each helper process and temporary directory ends when its standard input closes, so a killed
+//! client leaves none behind.
 //!
 //! Invariants:
 //! - Only a running installation outlives the client.
-//! - Only a `CheckedHost` gets a first installation, and `check_hosts` returns all hosts or all problems.
-//! - A reboot stores the boot id and the earlier availability in the write that drains the node, so any client can finish it.
+//! - Only a `CheckedHost` gets a first installation, and `check_hosts` returns all hosts or all
+//!   problems.
+//! - A reboot stores the boot id and the earlier availability in the write that drains the node, so
+//!   any client can finish it.
 
 mod addresses;
 mod archive;

@@ -26,14 +26,29 @@ pub(crate) struct DaemonInfo {
 }
 
 /// Returns the id of the new node.
-pub async fn init_swarm(host: &Host, address: IpAddr, is_encrypted: bool) -> Result<NodeId, HostError> {
-    let mut request = InitRequest { listen_addr: listen_addr(address), advertise_addr: advertise_addr(address), ..InitRequest::default() };
+pub async fn init_swarm(
+    host: &Host,
+    address: IpAddr,
+    is_encrypted: bool,
+) -> Result<NodeId, HostError> {
+    let mut request = InitRequest {
+        listen_addr: listen_addr(address),
+        advertise_addr: advertise_addr(address),
+        ..InitRequest::default()
+    };
     request.spec.encrypt_data_path = is_encrypted.then_some(true);
-    enter_swarm(host, "/swarm/init", &request).await.map_err(|error| host.error(format!("could not create the swarm: {error}")))
+    enter_swarm(host, "/swarm/init", &request)
+        .await
+        .map_err(|error| host.error(format!("could not create the swarm: {error}")))
 }
 
 /// Returns the id of the new node.
-pub async fn join_swarm(host: &Host, address: IpAddr, managers: &[SocketAddr], token: &str) -> Result<NodeId, HostError> {
+pub async fn join_swarm(
+    host: &Host,
+    address: IpAddr,
+    managers: &[SocketAddr],
+    token: &str,
+) -> Result<NodeId, HostError> {
     let request = JoinRequest {
         listen_addr: listen_addr(address),
         advertise_addr: advertise_addr(address),
@@ -41,7 +56,9 @@ pub async fn join_swarm(host: &Host, address: IpAddr, managers: &[SocketAddr], t
         join_token: token.into(),
         ..JoinRequest::default()
     };
-    enter_swarm(host, "/swarm/join", &request).await.map_err(|error| host.error(format!("could not join: {error}")))
+    enter_swarm(host, "/swarm/join", &request)
+        .await
+        .map_err(|error| host.error(format!("could not join: {error}")))
 }
 
 fn listen_addr(address: IpAddr) -> String {
@@ -55,7 +72,9 @@ fn advertise_addr(address: IpAddr) -> String {
 async fn enter_swarm(host: &Host, path: &str, request: &impl Serialize) -> io::Result<NodeId> {
     // A slow join returns an error and continues in the background.
     if let Err(error) = post(host.agent(), path, request).await
-        && !read_info(host.agent()).await.is_ok_and(|info| info.swarm.local_node_state == LocalNodeState::Pending)
+        && !read_info(host.agent())
+            .await
+            .is_ok_and(|info| info.swarm.local_node_state == LocalNodeState::Pending)
     {
         return Err(error);
     }
@@ -67,20 +86,31 @@ async fn enter_swarm(host: &Host, path: &str, request: &impl Serialize) -> io::R
 }
 
 /// Like [`ensure_ready_with_labels`], through the agent of `manager`.
-pub async fn ensure_node_labels(manager: &Host, node_id: NodeId, labels: &Labels) -> Result<(), HostError> {
+pub async fn ensure_node_labels(
+    manager: &Host,
+    node_id: NodeId,
+    labels: &Labels,
+) -> Result<(), HostError> {
     ensure_ready_with_labels(manager.agent(), node_id, labels).await
 }
 
 /// Waits until the node is ready in its role, and adds `labels` unless it has them.
-pub async fn ensure_ready_with_labels(manager: &Client, node_id: NodeId, labels: &Labels) -> Result<(), HostError> {
+pub async fn ensure_ready_with_labels(
+    manager: &Client,
+    node_id: NodeId,
+    labels: &Labels,
+) -> Result<(), HostError> {
     let path = format!("/nodes/{node_id}");
     let update = retry(async || {
         // An untyped spec keeps the fields of a newer manager.
         let node: Value = get(manager, &path).await?;
         let mut spec = node["Spec"].as_object().cloned().unwrap_or_default();
-        let has_role = node["Spec"]["Role"] != "manager" || node["ManagerStatus"]["Reachability"] == "reachable";
+        let has_role = node["Spec"]["Role"] != "manager"
+            || node["ManagerStatus"]["Reachability"] == "reachable";
         if node["Status"]["State"] != "ready" || !has_role {
-            return Err(io::Error::other("it is not ready; see `journalctl -u swarm-agent` on its host"));
+            return Err(io::Error::other(
+                "it is not ready; see `journalctl -u swarm-agent` on its host",
+            ));
         }
         let stored = node["Spec"]["Labels"].as_object().cloned().unwrap_or_default();
         let mut merged = stored.clone();
@@ -115,7 +145,9 @@ pub(crate) async fn retry<T>(attempt: impl AsyncFn() -> io::Result<T>) -> io::Re
     let started = Instant::now();
     loop {
         match attempt().await {
-            Err(_) if started.elapsed() < SCRIPT_TIMEOUT => sleep(POLL_INTERVAL + started.elapsed() / 20).await,
+            Err(_) if started.elapsed() < SCRIPT_TIMEOUT => {
+                sleep(POLL_INTERVAL + started.elapsed() / 20).await
+            }
             result => return result,
         }
     }
@@ -123,10 +155,14 @@ pub(crate) async fn retry<T>(attempt: impl AsyncFn() -> io::Result<T>) -> io::Re
 
 async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> io::Result<T> {
     let request = async { client.get(path).unversioned().send().await?.bytes().await };
-    let body = with_timeout(SCRIPT_TIMEOUT, async { request.await.map_err(io::Error::other) }).await?;
+    let body =
+        with_timeout(SCRIPT_TIMEOUT, async { request.await.map_err(io::Error::other) }).await?;
     decode_response(&body).map_err(io::Error::other)
 }
 
 async fn post(client: &Client, path: &str, body: &impl Serialize) -> io::Result<()> {
-    with_timeout(SCRIPT_TIMEOUT, async { client.post(path).unversioned().json(body).finish().await.map_err(io::Error::other) }).await
+    with_timeout(SCRIPT_TIMEOUT, async {
+        client.post(path).unversioned().json(body).finish().await.map_err(io::Error::other)
+    })
+    .await
 }

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use swarm_client::quote;
 
-/// Applies to an upload and to each step of an installation. It covers a slow link and ten minutes of waiting for dpkg's lock.
+/// Applies to an upload and to each step of an installation. It covers a slow link and ten minutes
+/// of waiting for dpkg's lock.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// One file for all hosts, or a folder with a file for each kind of host.
@@ -43,28 +44,41 @@ impl Package {
             return Self::from_folder(file);
         }
         let formats = [PackageFormat::Deb, PackageFormat::Rpm, PackageFormat::Archive];
-        let format = formats.into_iter().find(|format| file.to_string_lossy().ends_with(format.extension()));
         let format =
-            format.ok_or_else(|| HostError::new(file.display(), "a package must be a .deb, an .rpm or a .tar.gz, or a folder of them"))?;
+            formats.into_iter().find(|format| file.to_string_lossy().ends_with(format.extension()));
+        let format = format.ok_or_else(|| {
+            HostError::new(
+                file.display(),
+                "a package must be a .deb, an .rpm or a .tar.gz, or a folder of them",
+            )
+        })?;
         Ok(Self(PackageSource::File(format, read_file(file)?)))
     }
 
     fn from_folder(path: &Path) -> Result<Self, HostError> {
         let list_names = || -> std::io::Result<Vec<String>> {
-            path.read_dir()?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+            path.read_dir()?
+                .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+                .collect()
         };
         let names = list_names().map_err(|error| HostError::new(path.display(), error))?;
-        let folder = PackageFolder::from_names(&names).map_err(|problem| HostError::new(path.display(), problem))?;
+        let folder = PackageFolder::from_names(&names)
+            .map_err(|problem| HostError::new(path.display(), problem))?;
         Ok(Self(PackageSource::Folder(path.into(), folder)))
     }
 
     fn from_own_programs() -> Result<Self, HostError> {
-        let mut directory = std::env::current_exe().map_err(|error| HostError::new("could not find this program", error))?;
+        let mut directory = std::env::current_exe()
+            .map_err(|error| HostError::new("could not find this program", error))?;
         directory.pop();
         if let Some(missing) = PROGRAMS.iter().find(|program| !directory.join(program).is_file()) {
-            return Err(HostError::new(directory.display(), format!("{missing} is missing; name a folder of packages with --package")));
+            return Err(HostError::new(
+                directory.display(),
+                format!("{missing} is missing; name a folder of packages with --package"),
+            ));
         }
-        let bytes = pack_programs(&directory).map_err(|error| HostError::new(directory.display(), error))?;
+        let bytes = pack_programs(&directory)
+            .map_err(|error| HostError::new(directory.display(), error))?;
         Ok(Self(PackageSource::File(PackageFormat::Archive, bytes)))
     }
 
@@ -82,14 +96,29 @@ impl Package {
             let mut owner = host.start(include_str!("scripts/temporary_directory.sh")).await?;
             Ok((quote(&read_line(&mut owner).await?), owner))
         };
-        let (directory, owner) = with_timeout(SCRIPT_TIMEOUT, create_directory).await.map_err(|error| host.error(error))?;
+        let (directory, owner) = with_timeout(SCRIPT_TIMEOUT, create_directory)
+            .await
+            .map_err(|error| host.error(error))?;
         let file = format!("swarm{}", format.extension());
-        let script = format!("cd {directory}; exec 9<.; flock 9; file={file}\n{}", include_str!("scripts/unpack.sh"));
+        let script = format!(
+            "cd {directory}; exec 9<.; flock 9; file={file}\n{}",
+            include_str!("scripts/unpack.sh")
+        );
         let output = host.run_with(&script, &bytes, INSTALL_TIMEOUT).await?;
         let output = String::from_utf8_lossy(&output);
-        let (version, state) = output.trim().split_once(' ').ok_or_else(|| host.error("the package reports no version"))?;
+        let (version, state) = output
+            .trim()
+            .split_once(' ')
+            .ok_or_else(|| host.error("the package reports no version"))?;
         let is_installed = state == "installed";
-        Ok(StagedPackage { version: version.into(), is_installed, host: host.clone(), directory, file, _directory_owner: owner })
+        Ok(StagedPackage {
+            version: version.into(),
+            is_installed,
+            host: host.clone(),
+            directory,
+            file,
+            _directory_owner: owner,
+        })
     }
 }
 
@@ -113,12 +142,14 @@ fn check_format(format: PackageFormat, facts: &HostFacts) -> Result<(), String> 
 }
 
 impl StagedPackage {
-    /// Installs or upgrades Swarm, and waits for the agent. The installation continues if the connection is lost.
+    /// Installs or upgrades Swarm, and waits for the agent. The installation continues if the
+    /// connection is lost.
     pub async fn install(&self) -> Result<(), HostError> {
         self.install_and_run("").await
     }
 
-    /// Like [`StagedPackage::install`], and enables the agent. A package does not do that after an interrupted installation.
+    /// Like [`StagedPackage::install`], and enables the agent. A package does not do that after an
+    /// interrupted installation.
     pub(crate) async fn install_and_enable(&self) -> Result<(), HostError> {
         self.install_and_run("start_unit swarm-agent.service").await
     }
@@ -126,7 +157,11 @@ impl StagedPackage {
     async fn install_and_run(&self, command: &str) -> Result<(), HostError> {
         self.run_step("install Swarm", &format!("install_swarm {}\n{command}", self.file)).await?;
         let info = retry(async || read_info(self.host.agent()).await).await;
-        info.map(drop).map_err(|error| self.host.error(format!("the agent does not respond; see `journalctl -u swarm-agent`: {error}")))
+        info.map(drop).map_err(|error| {
+            self.host.error(format!(
+                "the agent does not respond; see `journalctl -u swarm-agent`: {error}"
+            ))
+        })
     }
 
     /// The shell word that runs the package's `swarm`.
@@ -134,8 +169,9 @@ impl StagedPackage {
         format!("{}/root/usr/bin/swarm", self.directory)
     }
 
-    /// Runs a function of `scripts/install.sh`. Its output goes to a file, because a closed pipe would kill a package manager. The first
-    /// lock keeps the directory. The second one waits for the step of an interrupted run.
+    /// Runs a function of `scripts/install.sh`. Its output goes to a file, because a closed pipe
+    /// would kill a package manager. The first lock keeps the directory. The second one waits for
+    /// the step of an interrupted run.
     pub(crate) async fn run_step(&self, action: &str, command: &str) -> Result<(), HostError> {
         let step = quote(&format!("{}\n{command}", include_str!("scripts/install.sh")));
         let script = format!(

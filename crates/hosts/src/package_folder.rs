@@ -1,4 +1,5 @@
-//! Chooses the package of each host from a folder, by the names that `scripts/packages.sh` gives the files.
+//! Chooses the package of each host from a folder, by the names that `scripts/packages.sh` gives
+//! the files.
 
 use crate::facts::{HostFacts, PackageFormat};
 use std::collections::BTreeSet;
@@ -22,25 +23,39 @@ impl PackageFolder {
     /// Ignores the names of other files.
     pub(crate) fn from_names(names: &[String]) -> Result<Self, String> {
         let files = Vec::from_iter(names.iter().filter_map(|name| parse_name(name)));
-        let versions = Vec::from_iter(BTreeSet::from_iter(files.iter().map(|file| file.version.clone())));
+        let versions =
+            Vec::from_iter(BTreeSet::from_iter(files.iter().map(|file| file.version.clone())));
         match versions.len() {
             0 => Err("the folder has no package of Swarm for Linux under its original name".into()),
             1 => Ok(Self(files)),
-            _ => Err(format!("the folder has the versions {}; keep only one", versions.join(" and "))),
+            _ => Err(format!(
+                "the folder has the versions {}; keep only one",
+                versions.join(" and ")
+            )),
         }
     }
 
-    /// Keeps the format of an installation. A new host gets that of its package manager, or else the archive.
+    /// Keeps the format of an installation. A new host gets that of its package manager, or else
+    /// the archive.
     pub(crate) fn choose_file(&self, facts: &HostFacts) -> Result<&PackageFile, String> {
         let formats = match facts.installation {
             Some(format) => vec![format],
-            None if facts.programs.contains("apt-get") => vec![PackageFormat::Deb, PackageFormat::Archive],
-            None if facts.programs.contains("dnf") => vec![PackageFormat::Rpm, PackageFormat::Archive],
+            None if facts.programs.contains("apt-get") => {
+                vec![PackageFormat::Deb, PackageFormat::Archive]
+            }
+            None if facts.programs.contains("dnf") => {
+                vec![PackageFormat::Rpm, PackageFormat::Archive]
+            }
             None => vec![PackageFormat::Archive],
         };
-        let find = |format: &PackageFormat| self.0.iter().find(|file| file.format == *format && file.architecture == facts.architecture);
+        let find = |format: &PackageFormat| {
+            self.0
+                .iter()
+                .find(|file| file.format == *format && file.architecture == facts.architecture)
+        };
         formats.iter().find_map(find).ok_or_else(|| {
-            let extensions = Vec::from_iter(formats.iter().map(|format| format.extension())).join(" or ");
+            let extensions =
+                Vec::from_iter(formats.iter().map(|format| format.extension())).join(" or ");
             format!("the folder of --package has no {extensions} for {}", facts.architecture)
         })
     }
@@ -54,7 +69,10 @@ fn parse_name(name: &str) -> Option<PackageFile> {
             (PackageFormat::Archive, "swarm-", format!("-linux-{architecture}")),
         ];
         patterns.into_iter().find_map(|(format, prefix, suffix)| {
-            let version = name.strip_prefix(prefix)?.strip_suffix(format.extension())?.strip_suffix(&suffix)?;
+            let version = name
+                .strip_prefix(prefix)?
+                .strip_suffix(format.extension())?
+                .strip_suffix(&suffix)?;
             Some(PackageFile { name: name.into(), format, version: version.into(), architecture })
         })
     })
@@ -81,7 +99,10 @@ mod tests {
             ("aarch64\nprogram=dnf", "swarm-1.0.0-linux-aarch64.tar.gz"),
             ("aarch64\nprogram=apt-get\ninstallation=archive", "swarm-1.0.0-linux-aarch64.tar.gz"),
             ("aarch64\ninstallation=rpm", "the folder of --package has no .rpm for aarch64"),
-            ("armv7l\nprogram=apt-get", "the folder of --package has no .deb or .tar.gz for armv7l"),
+            (
+                "armv7l\nprogram=apt-get",
+                "the folder of --package has no .deb or .tar.gz for armv7l",
+            ),
         ] {
             let choice = folder.choose_file(&parse_facts(&format!("architecture={facts}"), 0..=0));
             assert_eq!(choice.map_or_else(|problem| problem, |file| file.name.clone()), expected);
@@ -91,7 +112,8 @@ mod tests {
     #[test]
     fn a_folder_has_exactly_one_version() {
         assert!(read_folder("swarm-1.0.0-macos-arm64.tar.gz").unwrap_err().contains("no package"));
-        let problem = read_folder("swarm_1.0.0-1_amd64.deb swarm_1.1.0-dev-1_arm64.deb").unwrap_err();
+        let problem =
+            read_folder("swarm_1.0.0-1_amd64.deb swarm_1.1.0-dev-1_arm64.deb").unwrap_err();
         assert_eq!(problem, "the folder has the versions 1.0.0 and 1.1.0-dev; keep only one");
     }
 }

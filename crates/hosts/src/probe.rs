@@ -1,4 +1,5 @@
-//! Tests ports from a host. `swarm host probe` runs [`serve_probe`] there, and [`Probe`] controls it with lines of JSON.
+//! Tests ports from a host. `swarm host probe` runs [`serve_probe`] there, and [`Probe`] controls
+//! it with lines of JSON.
 
 use crate::error::HostError;
 use crate::host::Host;
@@ -43,7 +44,10 @@ pub(crate) struct Probe {
 
 impl Probe {
     pub(crate) async fn start(host: &Host, program: &str) -> Result<Self, HostError> {
-        let session = host.start(&format!("exec {program} --context default host probe")).await.map_err(|error| host.error(error))?;
+        let session = host
+            .start(&format!("exec {program} --context default host probe"))
+            .await
+            .map_err(|error| host.error(error))?;
         Ok(Self { host: host.clone(), session })
     }
 
@@ -52,7 +56,9 @@ impl Probe {
             self.session.write_all(&encode_line(request)?).await?;
             decode_line(&read_line(&mut self.session).await?)
         };
-        with_timeout(REQUEST_TIMEOUT, exchange).await.map_err(|error| self.host.error(format!("could not test the ports: {error}")))
+        with_timeout(REQUEST_TIMEOUT, exchange)
+            .await
+            .map_err(|error| self.host.error(format!("could not test the ports: {error}")))
     }
 
     /// Returns when the ports are free again.
@@ -79,10 +85,17 @@ pub async fn serve_probe() -> io::Result<()> {
     let mut listeners = JoinSet::new();
     while let Some(line) = lines.next_line().await? {
         let failed: Vec<Port> = match decode_line(&line)? {
-            ProbeRequest::Listen(ports) => ports.into_iter().filter(|port| listen(*port, &mut listeners).is_err()).collect(),
+            ProbeRequest::Listen(ports) => {
+                ports.into_iter().filter(|port| listen(*port, &mut listeners).is_err()).collect()
+            }
             ProbeRequest::Reach(ports) => {
-                let results = stream::iter(ports).map(async |port| reach(port).await.is_err().then_some(port));
-                results.buffered(CONCURRENT_PORTS_MAX).filter_map(std::future::ready).collect().await
+                let results = stream::iter(ports)
+                    .map(async |port| reach(port).await.is_err().then_some(port));
+                results
+                    .buffered(CONCURRENT_PORTS_MAX)
+                    .filter_map(std::future::ready)
+                    .collect()
+                    .await
             }
         };
         io::Write::write_all(&mut io::stdout(), &encode_line(&failed)?)?;
@@ -98,8 +111,10 @@ fn listen(port: Port, listeners: &mut JoinSet<io::Result<()>>) -> io::Result<()>
             listeners.spawn(accept_connections(TcpListener::from_std(listener)?));
         }
         Port::Udp(address) => {
-            // A reply must come from the advertised address. Behind NAT the host does not have that address.
-            let socket = std::net::UdpSocket::bind([address, wildcard(address, address.port())].as_slice())?;
+            // A reply must come from the advertised address. Behind NAT the host does not have that
+            // address.
+            let socket =
+                std::net::UdpSocket::bind([address, wildcard(address, address.port())].as_slice())?;
             socket.set_nonblocking(true)?;
             listeners.spawn(answer_pings(UdpSocket::from_std(socket)?));
         }
@@ -126,7 +141,11 @@ async fn answer_pings(socket: UdpSocket) -> io::Result<()> {
 
 async fn reach(port: Port) -> io::Result<()> {
     let address = match port {
-        Port::Tcp(address) => return with_timeout(ATTEMPT_TIMEOUT * ATTEMPTS, TcpStream::connect(address)).await.map(drop),
+        Port::Tcp(address) => {
+            return with_timeout(ATTEMPT_TIMEOUT * ATTEMPTS, TcpStream::connect(address))
+                .await
+                .map(drop);
+        }
         Port::Udp(address) => address,
     };
     let socket = UdpSocket::bind(wildcard(address, 0)).await?;
@@ -144,5 +163,9 @@ async fn reach(port: Port) -> io::Result<()> {
 }
 
 fn wildcard(family: SocketAddr, port: u16) -> SocketAddr {
-    if family.is_ipv4() { (Ipv4Addr::UNSPECIFIED, port).into() } else { (Ipv6Addr::UNSPECIFIED, port).into() }
+    if family.is_ipv4() {
+        (Ipv4Addr::UNSPECIFIED, port).into()
+    } else {
+        (Ipv6Addr::UNSPECIFIED, port).into()
+    }
 }

@@ -17,21 +17,30 @@ pub(crate) fn find_problems(facts: &HostFacts, beside_docker_swarm: bool) -> Vec
     let offset = facts.clock_offset_seconds.unsigned_abs();
     if offset > CLOCK_OFFSET_SECONDS_MAX {
         let direction = if facts.clock_offset_seconds > 0 { "ahead of" } else { "behind" };
-        problems.push(format!("its clock is {offset} s {direction} the clock of this machine; set the wrong one"));
+        problems.push(format!(
+            "its clock is {offset} s {direction} the clock of this machine; set the wrong one"
+        ));
     }
-    problems.extend(facts.engine.as_ref().and_then(|engine| find_engine_problem(engine, beside_docker_swarm)));
+    problems.extend(
+        facts.engine.as_ref().and_then(|engine| find_engine_problem(engine, beside_docker_swarm)),
+    );
     if facts.agent.is_none() {
         problems.extend(find_installation_problems(facts));
     }
     problems
 }
 
-pub(crate) fn find_engine_problem(engine: &EngineFacts, beside_docker_swarm: bool) -> Option<String> {
-    let version: Vec<u32> = engine.version.split('.').take(2).map_while(|part| part.parse().ok()).collect();
+pub(crate) fn find_engine_problem(
+    engine: &EngineFacts,
+    beside_docker_swarm: bool,
+) -> Option<String> {
+    let version: Vec<u32> =
+        engine.version.split('.').take(2).map_while(|part| part.parse().ok()).collect();
     if version.len() == 2 && version.as_slice() < OLDEST_ENGINE.as_slice() {
         return Some(format!("Docker {} is too old; upgrade it to 20.10 or later", engine.version));
     }
-    let problem = "it is a node of a Docker swarm; move that swarm with `swarm adopt` on one of its managers";
+    let problem =
+        "it is a node of a Docker swarm; move that swarm with `swarm adopt` on one of its managers";
     (engine.is_in_swarm && !beside_docker_swarm).then(|| problem.into())
 }
 
@@ -41,11 +50,17 @@ fn find_installation_problems(facts: &HostFacts) -> Vec<String> {
         problems.push("systemd does not run; install and start swarm-agent by hand first".into());
     }
     // RHEL and its rebuilds have no package of Docker.
-    let dnf_has = |program: &str| facts.programs.contains("dnf") && (facts.distribution == "fedora" || !program.starts_with("docker"));
+    let dnf_has = |program: &str| {
+        facts.programs.contains("dnf")
+            && (facts.distribution == "fedora" || !program.starts_with("docker"))
+    };
     let mut missing = facts.missing_programs();
     missing.retain(|program| !facts.programs.contains("apt-get") && !dnf_has(program));
     if !missing.is_empty() {
-        problems.push(format!("install {} first; this command does that only on Debian, Ubuntu and Fedora", missing.join(", ")));
+        problems.push(format!(
+            "install {} first; this command does that only on Debian, Ubuntu and Fedora",
+            missing.join(", ")
+        ));
     }
     problems
 }
@@ -63,26 +78,41 @@ mod tests {
     fn docker_comes_only_from_known_distributions() {
         assert_eq!(problems("systemd= program=apt-get"), "");
         assert_eq!(problems("systemd= program=dnf distribution=fedora"), "");
-        assert_eq!(problems("systemd= program=dnf distribution=rocky program=docker program=dockerd"), "");
-        assert!(problems("systemd= program=dnf distribution=rocky").starts_with("install dockerd, docker first"));
+        assert_eq!(
+            problems("systemd= program=dnf distribution=rocky program=docker program=dockerd"),
+            ""
+        );
+        assert!(
+            problems("systemd= program=dnf distribution=rocky")
+                .starts_with("install dockerd, docker first")
+        );
         assert_eq!(problems("distribution=alpine").lines().count(), 2);
     }
 
     #[test]
     fn a_slow_login_does_not_count_as_a_wrong_clock() {
         assert_eq!(problems("systemd= program=apt-get time=1130"), "");
-        assert!(problems("systemd= program=apt-get time=1131").starts_with("its clock is 31 s ahead"));
-        assert!(problems("systemd= program=apt-get time=900").starts_with("its clock is 100 s behind"));
+        assert!(
+            problems("systemd= program=apt-get time=1131").starts_with("its clock is 31 s ahead")
+        );
+        assert!(
+            problems("systemd= program=apt-get time=900").starts_with("its clock is 100 s behind")
+        );
     }
 
     #[test]
     fn a_member_with_a_stopped_agent_is_not_a_new_host() {
-        assert!(problems("systemd= program=apt-get membership=").starts_with("it is a member of a swarm"));
+        assert!(
+            problems("systemd= program=apt-get membership=")
+                .starts_with("it is a member of a swarm")
+        );
     }
 
     #[test]
     fn the_engine_must_be_recent_and_outside_swarm_mode() {
-        let check = |version: &str, is_in_swarm, beside| find_engine_problem(&EngineFacts { version: version.into(), is_in_swarm }, beside);
+        let check = |version: &str, is_in_swarm, beside| {
+            find_engine_problem(&EngineFacts { version: version.into(), is_in_swarm }, beside)
+        };
         assert!(check("19.03.15", false, false).unwrap().contains("too old"));
         assert!(check("28.5.2", true, false).unwrap().contains("swarm adopt"));
         assert_eq!(check("20.10.24+dfsg1", true, true), None);

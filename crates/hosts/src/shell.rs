@@ -8,7 +8,9 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 use swarm_client::{CommandStream, quote};
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{
+    AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
+};
 use tokio::process::Command;
 use tokio::sync::{Mutex, Semaphore};
 
@@ -16,18 +18,23 @@ use tokio::sync::{Mutex, Semaphore};
 const MARKER: &str = "swarm-script-starts";
 /// More output before the marker, or a longer line, is an error.
 const LINE_BYTES_MAX: u64 = 1 << 20;
-/// Runs the first line of standard input. It has no character that fish or csh interpret inside single quotes.
+/// Runs the first line of standard input. It has no character that fish or csh interpret inside
+/// single quotes.
 const BOOTSTRAP: &str = r#"IFS= read -r script && eval "$(printf %b "$script")""#;
 const PRELUDE: &str = "set -eu; umask 022; cd /; export LC_ALL=C PATH=\"$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin\"";
-/// Runs its arguments and then removes the directory `$0`, also after Ctrl-C. No shell could continue it after Ctrl-Z.
-const RUN_AND_REMOVE: &str = r#"trap '' TSTP; trap 'exit 130' INT; trap : HUP PIPE TERM; trap 'rm -rf "$0"' EXIT; "$@""#;
+/// Runs its arguments and then removes the directory `$0`, also after Ctrl-C. No shell could
+/// continue it after Ctrl-Z.
+const RUN_AND_REMOVE: &str =
+    r#"trap '' TSTP; trap 'exit 130' INT; trap : HUP PIPE TERM; trap 'rm -rf "$0"' EXIT; "$@""#;
 const INTERRUPTED: &str = "the login was interrupted";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Includes the time that the operator needs for a prompt.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Further sessions wait. Beyond sshd's `MaxSessions`, ssh opens a connection for each session, and `MaxStartups` limits those.
+/// Further sessions wait. Beyond sshd's `MaxSessions`, ssh opens a connection for each session, and
+/// `MaxStartups` limits those.
 const STARTING_SESSIONS_MAX: usize = 4;
-/// A dead connection fails after a minute. The last three disable settings that are meant for interactive logins.
+/// A dead connection fails after a minute. The last three disable settings that are meant for
+/// interactive logins.
 const SSH_OPTIONS: [&str; 6] = [
     "ConnectTimeout=20",
     "ServerAliveInterval=10",
@@ -65,14 +72,20 @@ impl Shell {
     pub(crate) async fn connect(destination: &Destination, may_prompt: bool) -> io::Result<Self> {
         // `TMPDIR` may be too long for the path of a socket.
         let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-        let mut directory = tempfile::Builder::new().prefix("swarm-ssh-").permissions(private).tempdir_in("/tmp")?;
+        let mut directory = tempfile::Builder::new()
+            .prefix("swarm-ssh-")
+            .permissions(private)
+            .tempdir_in("/tmp")?;
         let control_socket = directory.path().join("control");
         let mut command = Command::new("sh");
         command.args(["-c", RUN_AND_REMOVE]).arg(directory.path());
-        command.args(["ssh", "-oControlMaster=yes", "-oControlPersist=no", "-S"]).arg(&control_socket);
+        command
+            .args(["ssh", "-oControlMaster=yes", "-oControlPersist=no", "-S"])
+            .arg(&control_socket);
         if !may_prompt {
             command.arg("-oBatchMode=yes");
-            // `BatchMode` does not apply to a jump host. A process without a terminal cannot prompt.
+            // `BatchMode` does not apply to a jump host. A process without a terminal cannot
+            // prompt.
             // SAFETY: setsid is async-signal-safe and touches no memory of the parent.
             unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
         }
@@ -84,7 +97,8 @@ impl Shell {
             let mut master = send_script(stream, "id -u; read -r _").await?;
             Ok((read_line(&mut master).await?, master))
         };
-        let login = with_timeout(if may_prompt { PROMPT_TIMEOUT } else { START_TIMEOUT }, login).await;
+        let login =
+            with_timeout(if may_prompt { PROMPT_TIMEOUT } else { START_TIMEOUT }, login).await;
         match (loan, &login) {
             (Some(loan), Ok(_)) => loan.finish(),
             // Ctrl-C at a prompt has reached only ssh.
@@ -95,16 +109,30 @@ impl Shell {
             _ => {}
         }
         let (uid, master) = login?;
-        Ok(Self::new(Some(SshConnection { destination: destination.clone(), control_socket, _master: Mutex::new(master) }), uid != "0"))
+        Ok(Self::new(
+            Some(SshConnection {
+                destination: destination.clone(),
+                control_socket,
+                _master: Mutex::new(master),
+            }),
+            uid != "0",
+        ))
     }
 
-    /// Starts `script` as root. Dropping the session closes the script's streams, but does not end its children.
+    /// Starts `script` as root. Dropping the session closes the script's streams, but does not end
+    /// its children.
     pub(crate) async fn start(&self, script: &str) -> io::Result<Session> {
         let mut command;
         if let Some(connection) = &self.connection {
             command = Command::new("ssh");
-            command.args(["-oControlMaster=no", "-oBatchMode=yes", "-S"]).arg(&connection.control_socket);
-            add_remote_shell(&mut command, &connection.destination, if self.needs_sudo { "sudo -n " } else { "" });
+            command
+                .args(["-oControlMaster=no", "-oBatchMode=yes", "-S"])
+                .arg(&connection.control_socket);
+            add_remote_shell(
+                &mut command,
+                &connection.destination,
+                if self.needs_sudo { "sudo -n " } else { "" },
+            );
         } else if self.needs_sudo {
             command = Command::new("sudo");
             command.args(["-n", "sh", "-c", BOOTSTRAP]);
@@ -114,7 +142,8 @@ impl Shell {
         }
         let _slot = self.starting_sessions.acquire().await;
         // Ctrl-C reaches only the client, which may want to complete a step.
-        let stream = CommandStream::spawn(command.process_group(0).kill_on_drop(true), describe_failure)?;
+        let stream =
+            CommandStream::spawn(command.process_group(0).kill_on_drop(true), describe_failure)?;
         with_timeout(START_TIMEOUT, send_script(stream, script)).await
     }
 }
@@ -124,11 +153,14 @@ fn add_remote_shell(command: &mut Command, destination: &Destination, prefix: &s
     command.arg(format!("{prefix}sh -c {}", quote(BOOTSTRAP)));
 }
 
-/// The shell reads the whole script before it runs it. A child that reads standard input therefore cannot consume a part of the script.
+/// The shell reads the whole script before it runs it. A child that reads standard input therefore
+/// cannot consume a part of the script.
 async fn send_script(stream: CommandStream, script: &str) -> io::Result<Session> {
     let script = format!("{PRELUDE}; echo {MARKER} >&2; echo {MARKER}\n{script}");
     let mut session = BufReader::new(stream);
-    session.write_all(format!("{}\n", script.replace('\\', r"\\").replace('\n', r"\n")).as_bytes()).await?;
+    session
+        .write_all(format!("{}\n", script.replace('\\', r"\\").replace('\n', r"\n")).as_bytes())
+        .await?;
     let mut banner = session.take(LINE_BYTES_MAX);
     while !read_line(&mut banner).await?.ends_with(MARKER) {}
     Ok(banner.into_inner())
@@ -144,8 +176,16 @@ pub(crate) async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::R
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
-pub(crate) async fn with_timeout<T>(timeout: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let expired = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", timeout.as_secs()));
+pub(crate) async fn with_timeout<T>(
+    timeout: Duration,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let expired = |_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("no response within {} s", timeout.as_secs()),
+        )
+    };
     tokio::time::timeout(timeout, step).await.map_err(expired)?
 }
 
@@ -158,7 +198,9 @@ fn describe_failure(status: ExitStatus, stderr: &str) -> String {
         None if status.code() == Some(130) => INTERRUPTED.into(),
         None => match stderr.trim().lines().last() {
             Some(line) if !is_ssh_failure && line.contains("sudo") => {
-                format!("cannot become root ({line}); log in as root, or allow this user sudo without a password")
+                format!(
+                    "cannot become root ({line}); log in as root, or allow this user sudo without a password"
+                )
             }
             Some(_) => stderr.trim().into(),
             None => format!("the login does not provide a shell ({status})"),
@@ -171,7 +213,10 @@ mod tests {
     use super::*;
 
     async fn run_after(login: &str, script: &str, input: &[u8]) -> io::Result<Vec<u8>> {
-        let stream = CommandStream::spawn(Command::new("sh").args(["-c", &format!("{login}; {BOOTSTRAP}")]), describe_failure)?;
+        let stream = CommandStream::spawn(
+            Command::new("sh").args(["-c", &format!("{login}; {BOOTSTRAP}")]),
+            describe_failure,
+        )?;
         let mut session = send_script(stream, script).await?;
         session.write_all(input).await?;
         session.shutdown().await?;
@@ -188,9 +233,18 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_has_the_message_of_the_script_or_of_sudo() {
-        let error = run_after("echo Welcome >&2", "echo disk full >&2; false; true", b"").await.unwrap_err();
+        let error = run_after("echo Welcome >&2", "echo disk full >&2; false; true", b"")
+            .await
+            .unwrap_err();
         assert_eq!(error.to_string(), "disk full");
-        let error = run_after("echo 'sudo: a password is required' >&2; exit 1", "true", b"").await.unwrap_err();
-        assert!(error.to_string().starts_with("cannot become root (sudo: a password is required); log in as root"), "{error}");
+        let error = run_after("echo 'sudo: a password is required' >&2; exit 1", "true", b"")
+            .await
+            .unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .starts_with("cannot become root (sudo: a password is required); log in as root"),
+            "{error}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Lends the terminal to ssh for its prompts, as a shell does for a job. A later Ctrl-C reaches neither ssh nor its jump hosts.
+//! Lends the terminal to ssh for its prompts, as a shell does for a job. A later Ctrl-C reaches
+//! neither ssh nor its jump hosts.
 
 use rustix::process::{Signal, getpgrp, kill_process_group};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
@@ -34,7 +35,9 @@ impl TerminalLoan {
 impl Drop for TerminalLoan {
     /// The calls fail only if the command has exited or the terminal has closed.
     fn drop(&mut self) {
-        if let Some(group) = tcgetpgrp(&self.terminal).ok().filter(|group| self.may_prompt && *group != getpgrp()) {
+        if let Some(group) =
+            tcgetpgrp(&self.terminal).ok().filter(|group| self.may_prompt && *group != getpgrp())
+        {
             let _ = kill_process_group(group, Signal::TERM);
         }
         let _ = take_foreground(&self.terminal);
@@ -45,7 +48,8 @@ impl Drop for TerminalLoan {
 fn take_foreground(terminal: &File) -> io::Result<()> {
     let mut blocked = MaybeUninit::uninit();
     let mut previous = MaybeUninit::uninit();
-    // SAFETY: sigemptyset initializes `blocked`, and the first pthread_sigmask initializes `previous`.
+    // SAFETY: sigemptyset initializes `blocked`, and the first pthread_sigmask initializes
+    // `previous`.
     unsafe {
         libc::sigemptyset(blocked.as_mut_ptr());
         libc::sigaddset(blocked.as_mut_ptr(), libc::SIGTTOU);

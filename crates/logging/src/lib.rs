@@ -1,6 +1,7 @@
 //! Logs a repeated warning or error once per minute, with a count.
 //!
-//! It never hides the first occurrence of a line. It has no thread, so a count appears before the first line that follows its minute.
+//! It never hides the first occurrence of a line. It has no thread, so a count appears before the
+//! first line that follows its minute.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +37,8 @@ impl<S: Subscriber> Layer<S> for RepeatFilter {
             return true;
         }
         let text = format_fields(event);
-        // openraft puts request ids and times into its lines. The name of an event is its place in the source.
+        // openraft puts request ids and times into its lines. The name of an event is its place in
+        // the source.
         let key = if metadata.target().starts_with("openraft") { metadata.name() } else { &text };
         recent().admit(key, &text, now)
     }
@@ -46,7 +48,11 @@ fn format_fields(event: &Event<'_>) -> String {
     let mut text = format!("{}:", event.metadata().target());
     event.record(&mut |field: &Field, value: &dyn Debug| {
         // Writing to a string cannot fail.
-        let _ = if field.name() == "message" { write!(text, " {value:?}") } else { write!(text, " {field}={value:?}") };
+        let _ = if field.name() == "message" {
+            write!(text, " {value:?}")
+        } else {
+            write!(text, " {field}={value:?}")
+        };
     });
     text
 }
@@ -69,7 +75,10 @@ impl RecentLines {
             return false;
         }
         if self.0.len() < LINES_MAX && text.len() <= LINE_BYTES_MAX {
-            self.0.insert(key.to_owned(), RecentLine { text: text.to_owned(), logged_at: now, repeats: 0 });
+            self.0.insert(
+                key.to_owned(),
+                RecentLine { text: text.to_owned(), logged_at: now, repeats: 0 },
+            );
         }
         true
     }
@@ -77,7 +86,8 @@ impl RecentLines {
     /// Forgets the lines whose window has ended, and returns those that were repeated.
     fn take_ended(&mut self, now: Instant) -> Vec<RecentLine> {
         let has_ended = |line: &RecentLine| now >= line.logged_at + WINDOW;
-        let repeated = self.0.values().filter(|line| has_ended(line) && line.repeats > 0).cloned().collect();
+        let repeated =
+            self.0.values().filter(|line| has_ended(line) && line.repeats > 0).cloned().collect();
         self.0.retain(|_, line| !has_ended(line));
         repeated
     }
@@ -92,7 +102,11 @@ mod tests {
     #[test]
     fn a_repeated_error_is_logged_once_and_then_counted() {
         let (mut reader, writer) = std::io::pipe().unwrap();
-        let format = tracing_subscriber::fmt().without_time().with_target(false).with_level(false).with_ansi(false);
+        let format = tracing_subscriber::fmt()
+            .without_time()
+            .with_target(false)
+            .with_level(false)
+            .with_ansi(false);
         format.with_writer(Arc::new(writer)).finish().with(RepeatFilter::default()).init();
         for peer in [1, 1, 2, 1] {
             tracing::error!(peer, "no reply");

@@ -1,12 +1,15 @@
 //! Encodes the response to one Prometheus scrape, for the agent, the manager and the proxy.
 //!
-//! Each scrape builds a new [`Exposition`] from the current state. The series of a removed service or task therefore disappear with it.
+//! Each scrape builds a new [`Exposition`] from the current state. The series of a removed service
+//! or task therefore disappear with it.
 //!
 //! Invariants:
 //! - No label has the id of a task or a container, so restarts create no series.
 
 use prometheus_client::{
-    encoding::{EncodeCounterValue, EncodeGaugeValue, EncodeMetric, MetricEncoder, NoLabelSet, text},
+    encoding::{
+        EncodeCounterValue, EncodeGaugeValue, EncodeMetric, MetricEncoder, NoLabelSet, text,
+    },
     metrics::{MetricType, histogram::exponential_buckets},
     registry::Registry,
 };
@@ -28,11 +31,15 @@ impl LabelSet {
 }
 
 /// The value of a counter or a gauge: `u64`, `usize` or `f64`.
-pub trait Value: EncodeCounterValue + EncodeGaugeValue + fmt::Debug + Send + Sync + 'static {}
+pub trait Value:
+    EncodeCounterValue + EncodeGaugeValue + fmt::Debug + Send + Sync + 'static
+{
+}
 
 impl<T: EncodeCounterValue + EncodeGaugeValue + fmt::Debug + Send + Sync + 'static> Value for T {}
 
-/// The metrics of one scrape. Each name gets the prefix `swarm_`, a counter the suffix `_total`, and each help text a final period.
+/// The metrics of one scrape. Each name gets the prefix `swarm_`, a counter the suffix `_total`,
+/// and each help text a final period.
 #[derive(Debug)]
 pub struct Exposition(Registry);
 
@@ -52,13 +59,31 @@ impl Exposition {
     }
 
     /// The label sets must be distinct.
-    pub fn add_gauges(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (LabelSet, impl Value)>) {
-        self.0.register(name, help, MetricFamily { kind: MetricType::Gauge, series: series.into_iter().collect() });
+    pub fn add_gauges(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (LabelSet, impl Value)>,
+    ) {
+        self.0.register(
+            name,
+            help,
+            MetricFamily { kind: MetricType::Gauge, series: series.into_iter().collect() },
+        );
     }
 
     /// The label sets must be distinct.
-    pub fn add_counters(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (LabelSet, impl Value)>) {
-        self.0.register(name, help, MetricFamily { kind: MetricType::Counter, series: series.into_iter().collect() });
+    pub fn add_counters(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (LabelSet, impl Value)>,
+    ) {
+        self.0.register(
+            name,
+            help,
+            MetricFamily { kind: MetricType::Counter, series: series.into_iter().collect() },
+        );
     }
 
     pub fn add_histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
@@ -66,7 +91,12 @@ impl Exposition {
     }
 
     /// The label sets must be distinct.
-    pub fn add_histograms(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (LabelSet, Histogram)>) {
+    pub fn add_histograms(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (LabelSet, Histogram)>,
+    ) {
         self.0.register(name, help, HistogramFamily(series.into_iter().collect()));
     }
 
@@ -74,7 +104,8 @@ impl Exposition {
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        text::encode(&mut text, &self.0).expect("a string accepts every write, and no gauge exceeds 63 bits");
+        text::encode(&mut text, &self.0)
+            .expect("a string accepts every write, and no gauge exceeds 63 bits");
         text
     }
 }
@@ -114,7 +145,9 @@ struct HistogramFamily(Vec<(LabelSet, Histogram)>);
 
 impl EncodeMetric for HistogramFamily {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(labels, histogram)| histogram.encode(encoder.encode_family(&&*labels.0)?))
+        self.0.iter().try_for_each(|(labels, histogram)| {
+            histogram.encode(encoder.encode_family(&&*labels.0)?)
+        })
     }
 
     fn metric_type(&self) -> MetricType {

@@ -17,7 +17,8 @@ impl Peer {
     /// Identifies the peer from the verified chain (`peer_certificates()` of the connection).
     ///
     /// # Errors
-    /// The peer presented a certificate that is not a node certificate. The caller must reject it instead of treating it as anonymous.
+    /// The peer presented a certificate that is not a node certificate. The caller must reject it
+    /// instead of treating it as anonymous.
     pub fn from_chain(chain: Option<&[CertificateDer<'_>]>) -> Result<Self, IdentityError> {
         match chain {
             None | Some([]) => Ok(Self::Anonymous),
@@ -25,7 +26,8 @@ impl Peer {
         }
     }
 
-    /// Returns the node's identity. A node acts only for itself, so handlers compare node ids in a request with this one.
+    /// Returns the node's identity. A node acts only for itself, so handlers compare node ids in a
+    /// request with this one.
     pub fn identity(&self) -> Option<&NodeIdentity> {
         match self {
             Self::Anonymous => None,
@@ -50,8 +52,8 @@ pub enum Permission {
     Anyone,
     /// Workers and managers of the cluster.
     Node,
-    /// Nodes with a manager certificate, including demoted ones. A manager uses these routes to join, to leave and to learn of its removal.
-    /// The handler does any further checks.
+    /// Nodes with a manager certificate, including demoted ones. A manager uses these routes to
+    /// join, to leave and to learn of its removal. The handler does any further checks.
     ManagerCertificate,
     /// Nodes that are managers of the cluster now.
     ManagerOnly,
@@ -80,10 +82,12 @@ pub enum PermissionDenied {
     Demoted { node_id: String },
 }
 
-/// Checks that `peer` may call a route with the permission `permission` in the cluster `cluster_id`.
+/// Checks that `peer` may call a route with the permission `permission` in the cluster
+/// `cluster_id`.
 ///
-/// `role_in_state` looks the node up in the replicated state: a certificate is valid for months, and the operator may demote or remove its
-/// node at any time. [`Permission::Anyone`] checks nothing, so such a route must not trust the peer's certificate.
+/// `role_in_state` looks the node up in the replicated state: a certificate is valid for months,
+/// and the operator may demote or remove its node at any time. [`Permission::Anyone`] checks
+/// nothing, so such a route must not trust the peer's certificate.
 pub fn permits(
     permission: Permission,
     peer: &Peer,
@@ -100,8 +104,12 @@ pub fn permits(
     let node_id = || identity.node_id.clone();
     match (permission, identity.role, role_in_state(identity)) {
         (_, _, RoleInState::Removed) => Err(PermissionDenied::Removed { node_id: node_id() }),
-        (Permission::ManagerCertificate | Permission::ManagerOnly, Role::Worker, _) => Err(PermissionDenied::NotManager),
-        (Permission::ManagerOnly, Role::Manager, RoleInState::Worker) => Err(PermissionDenied::Demoted { node_id: node_id() }),
+        (Permission::ManagerCertificate | Permission::ManagerOnly, Role::Worker, _) => {
+            Err(PermissionDenied::NotManager)
+        }
+        (Permission::ManagerOnly, Role::Manager, RoleInState::Worker) => {
+            Err(PermissionDenied::Demoted { node_id: node_id() })
+        }
         _ => Ok(()),
     }
 }
@@ -139,7 +147,12 @@ mod tests {
             ("foreign manager", peer(Role::Manager, "c2"), Manager),
         ];
         let mut table = String::new();
-        for permission in [Permission::Anyone, Permission::Node, Permission::ManagerCertificate, Permission::ManagerOnly] {
+        for permission in [
+            Permission::Anyone,
+            Permission::Node,
+            Permission::ManagerCertificate,
+            Permission::ManagerOnly,
+        ] {
             for (name, peer, role_in_state) in &peers {
                 let decision = match permits(permission, peer, "c1", |_| *role_in_state) {
                     Ok(()) => "ok".to_owned(),

@@ -8,8 +8,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::string::Ia5String;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
+    SubjectPublicKeyInfo,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer};
@@ -35,7 +36,8 @@ pub const NODE_VALIDITY_MIN: Duration = Duration::from_secs(3600);
 /// The X.509 limit for a common name, organization or organizational unit.
 const NAME_CHARS_MAX: usize = 64;
 
-/// Returns the validity period for a cluster's `NodeCertExpiry`. Values below the minimum, including zero, select the default.
+/// Returns the validity period for a cluster's `NodeCertExpiry`. Values below the minimum,
+/// including zero, select the default.
 pub fn node_validity(node_cert_expiry: Duration) -> Duration {
     if node_cert_expiry < NODE_VALIDITY_MIN { NODE_VALIDITY_DEFAULT } else { node_cert_expiry }
 }
@@ -50,7 +52,9 @@ pub enum CaError {
     Time,
     #[error("could not use the root certificate")]
     Roots(#[from] RootsError),
-    #[error("the root key must be an unencrypted PEM key: ECDSA P-256, ECDSA P-384, or RSA with 2048 to 8192 bits")]
+    #[error(
+        "the root key must be an unencrypted PEM key: ECDSA P-256, ECDSA P-384, or RSA with 2048 to 8192 bits"
+    )]
     Key,
     #[error("the root key belongs to none of the root certificates")]
     KeyMismatch,
@@ -88,7 +92,9 @@ impl SignError {
     pub fn is_bad_request(&self) -> bool {
         match self {
             Self::Unreadable | Self::Signature | Self::NotP256 | Self::Name { .. } => true,
-            Self::Time | Self::RootExpired | Self::Random(_) | Self::Sign(_) | Self::IssuerName => false,
+            Self::Time | Self::RootExpired | Self::Random(_) | Self::Sign(_) | Self::IssuerName => {
+                false
+            }
         }
     }
 }
@@ -108,7 +114,8 @@ pub struct RootCa {
 }
 
 impl RootCa {
-    /// Creates a self-signed root: CN `swarm-ca`, ECDSA P-256, valid for [`ROOT_VALIDITY`] from an hour before `now`.
+    /// Creates a self-signed root: CN `swarm-ca`, ECDSA P-256, valid for [`ROOT_VALIDITY`] from an
+    /// hour before `now`.
     pub fn create(now: SystemTime) -> Result<Self, CaError> {
         let start = now.checked_sub(NODE_BACKDATE).ok_or(CaError::Time)?;
         let mut params = CertificateParams::default();
@@ -126,7 +133,8 @@ impl RootCa {
         Self::from_pem(&certificate.pem(), &key_pem)
     }
 
-    /// Loads a root bundle and the key of one of its certificates. That certificate becomes the issuer.
+    /// Loads a root bundle and the key of one of its certificates. That certificate becomes the
+    /// issuer.
     pub fn from_pem(bundle_pem: &str, key_pem: &str) -> Result<Self, CaError> {
         let roots = RootBundle::from_pem(bundle_pem)?;
         let pair = parse_root_key(key_pem).ok_or(CaError::Key)?;
@@ -161,9 +169,15 @@ impl RootCa {
 
     /// Signs a node certificate and returns its chain as PEM, leaf first.
     ///
-    /// The certificate is valid from [`NODE_BACKDATE`] before `now` until `validity` after it, but never longer than the root. Only the
-    /// public key of the request is used.
-    pub fn sign_csr(&self, csr_pem: &str, subject: NodeSubject<'_>, validity: Duration, now: SystemTime) -> Result<String, SignError> {
+    /// The certificate is valid from [`NODE_BACKDATE`] before `now` until `validity` after it, but
+    /// never longer than the root. Only the public key of the request is used.
+    pub fn sign_csr(
+        &self,
+        csr_pem: &str,
+        subject: NodeSubject<'_>,
+        validity: Duration,
+        now: SystemTime,
+    ) -> Result<String, SignError> {
         let public_key = verified_csr_key(csr_pem)?;
         if self.not_after <= now {
             return Err(SignError::RootExpired);
@@ -179,8 +193,8 @@ impl RootCa {
         Ok(certificate.pem())
     }
 
-    /// Checks that `der` names this root as its issuer. rcgen keeps one value per attribute type, so an imported root with several values
-    /// would issue certificates that chain to no root.
+    /// Checks that `der` names this root as its issuer. rcgen keeps one value per attribute type,
+    /// so an imported root with several values would issue certificates that chain to no root.
     pub(crate) fn check_issuer_name(&self, der: &CertificateDer<'_>) -> Result<(), SignError> {
         match x509::parse(der) {
             Ok(leaf) if leaf.issuer().as_raw() == self.subject => Ok(()),
@@ -206,17 +220,20 @@ fn node_params(subject: NodeSubject<'_>) -> Result<CertificateParams, SignError>
     params.distinguished_name.push(DnType::OrganizationName, subject.cluster_id);
     params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
     params.distinguished_name.push(DnType::CommonName, subject.node_id);
-    params.subject_alt_names =
-        names.into_iter().map(|name| Ia5String::try_from(name).map(SanType::DnsName).map_err(SignError::Sign)).collect::<Result<_, _>>()?;
+    params.subject_alt_names = names
+        .into_iter()
+        .map(|name| Ia5String::try_from(name).map(SanType::DnsName).map_err(SignError::Sign))
+        .collect::<Result<_, _>>()?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     Ok(params)
 }
 
-/// Checks a node id or cluster id. Ids also appear in DNS names, so the alphabet is narrow. An id has 25 base-36 characters, with the
-/// prefix `FIPS.` in a mandatory-FIPS cluster of Docker.
+/// Checks a node id or cluster id. Ids also appear in DNS names, so the alphabet is narrow. An id
+/// has 25 base-36 characters, with the prefix `FIPS.` in a mandatory-FIPS cluster of Docker.
 ///
 /// The prefix `swarm-` is reserved: a node called `swarm-ca` could impersonate the CA.
 fn check_name(name: &str) -> Result<(), SignError> {
@@ -233,16 +250,24 @@ pub fn csr_key_digest(csr_pem: &str) -> Result<String, SignError> {
 
 /// Verifies the signature of a CSR and returns its public key.
 pub(crate) fn verified_csr_key(csr_pem: &str) -> Result<SubjectPublicKeyInfo, SignError> {
-    let der = CertificateSigningRequestDer::from_pem_slice(csr_pem.as_bytes()).map_err(|_| SignError::Unreadable)?;
+    let der = CertificateSigningRequestDer::from_pem_slice(csr_pem.as_bytes())
+        .map_err(|_| SignError::Unreadable)?;
     let Ok(([], request)) = X509CertificationRequest::from_der(&der) else {
         return Err(SignError::Unreadable);
     };
     request.verify_signature().map_err(|_| SignError::Signature)?;
-    let public_key = SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw).map_err(|_| SignError::NotP256)?;
-    if public_key.algorithm() == &PKCS_ECDSA_P256_SHA256 { Ok(public_key) } else { Err(SignError::NotP256) }
+    let public_key =
+        SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)
+            .map_err(|_| SignError::NotP256)?;
+    if public_key.algorithm() == &PKCS_ECDSA_P256_SHA256 {
+        Ok(public_key)
+    } else {
+        Err(SignError::NotP256)
+    }
 }
 
-/// Returns a positive serial number with 126 random bits. Two certificates for the same key get different serial numbers.
+/// Returns a positive serial number with 126 random bits. Two certificates for the same key get
+/// different serial numbers.
 pub(crate) fn serial_number() -> Result<SerialNumber, RandomError> {
     let mut bytes = random_bytes::<16>()?;
     // The first bit is the sign; the second, always set, keeps the length fixed.

@@ -32,7 +32,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Pairs a PEM chain with the key of its leaf. Does not verify the chain: see [`crate::RootBundle::check_chain`].
+    /// Pairs a PEM chain with the key of its leaf. Does not verify the chain: see
+    /// [`crate::RootBundle::check_chain`].
     pub fn new(chain_pem: &str, key: NodeKey) -> Result<Self, CredentialsError> {
         let chain = x509::certificates(chain_pem)?;
         let identity = peer_identity(&chain)?;
@@ -40,7 +41,10 @@ impl Credentials {
         if leaf.public_key().raw != key.public_key() {
             return Err(CredentialsError::KeyMismatch);
         }
-        let signer = provider().key_provider.load_private_key(key.to_der()).map_err(CredentialsError::Key)?;
+        let signer = provider()
+            .key_provider
+            .load_private_key(key.to_der())
+            .map_err(CredentialsError::Key)?;
         let certified = Arc::new(CertifiedKey::new(chain, signer));
         Ok(Self { chain_pem: chain_pem.into(), key, identity, certified })
     }

@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+        LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
     Arc::clone(&PROVIDER)
 }
 
@@ -20,7 +21,8 @@ pub fn random_bytes<const N: usize>() -> Result<[u8; N], RandomError> {
     Ok(bytes)
 }
 
-/// Implements the methods of a certificate verifier with which the peer proves that it holds its key.
+/// Implements the methods of a certificate verifier with which the peer proves that it holds its
+/// key.
 macro_rules! verify_handshake_signatures {
     () => {
         $crate::crypto::verify_handshake_signatures!(verify_tls12_signature, verify_tls13_signature);

@@ -11,7 +11,8 @@ use crate::x509::{self, dns_names};
 /// The common name of the root certificate, and the TLS server name for certificate requests.
 pub const ROOT_NAME: &str = "swarm-ca";
 
-/// A node certificate becomes valid this long before it is signed, so that nodes with slow clocks accept it.
+/// A node certificate becomes valid this long before it is signed, so that nodes with slow clocks
+/// accept it.
 pub const NODE_BACKDATE: Duration = Duration::from_secs(3600);
 
 /// The prefix of the DNS name that carries the [`StateIndex`].
@@ -48,8 +49,8 @@ impl fmt::Display for Role {
 
 /// A version of the replicated state, ordered by epoch and then by log index.
 ///
-/// A certificate names the version that its role was read from. A manager that has applied this version uses the role in its own state. A
-/// manager that lags behind trusts the certificate.
+/// A certificate names the version that its role was read from. A manager that has applied this
+/// version uses the role in its own state. A manager that lags behind trusts the certificate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StateIndex {
     /// The cluster's epoch; zero until the first `--force-new-cluster`.
@@ -104,7 +105,8 @@ pub fn node_names(subject: NodeSubject<'_>) -> Vec<String> {
 
 /// The node attributes in a certificate.
 ///
-/// Parsing verifies nothing. The TLS handshake or [`crate::RootBundle::check_chain`] verifies the signature.
+/// Parsing verifies nothing. The TLS handshake or [`crate::RootBundle::check_chain`] verifies the
+/// signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeIdentity {
     /// The common name (CN).
@@ -134,7 +136,9 @@ impl NodeIdentity {
             not_before: x509::system_time(certificate.validity().not_before),
             not_after: x509::system_time(certificate.validity().not_after),
             issuer: certificate.issuer().as_raw().to_vec(),
-            issued_from: dns_names(&certificate).iter().find_map(|name| StateIndex::from_dns_name(name)),
+            issued_from: dns_names(&certificate)
+                .iter()
+                .find_map(|name| StateIndex::from_dns_name(name)),
         })
     }
 
@@ -155,10 +159,11 @@ impl NodeIdentity {
         if signed_at < self.not_after { signed_at } else { self.not_before }
     }
 
-    /// Returns the renewal time. `fraction` (0 to 1, clamped) selects a point between 50 and 80 % of the lifetime, so that nodes that
-    /// joined together do not renew together.
+    /// Returns the renewal time. `fraction` (0 to 1, clamped) selects a point between 50 and 80 %
+    /// of the lifetime, so that nodes that joined together do not renew together.
     ///
-    /// The lifetime excludes the backdated hour. Otherwise a short-lived certificate would be due as soon as it is issued.
+    /// The lifetime excludes the backdated hour. Otherwise a short-lived certificate would be due
+    /// as soon as it is issued.
     pub fn renew_at(&self, fraction: f64) -> SystemTime {
         let life = self.not_after.duration_since(self.signed_at()).unwrap_or_default();
         // NaN falls to the lower bound.
@@ -176,7 +181,10 @@ pub fn peer_identity(chain: &[CertificateDer<'_>]) -> Result<NodeIdentity, Ident
 }
 
 /// Returns the single value of a subject attribute. Several values are ambiguous and rejected.
-fn single_value<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>, part: &'static str) -> Result<String, IdentityError> {
+fn single_value<'a>(
+    mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>,
+    part: &'static str,
+) -> Result<String, IdentityError> {
     let only = values.next().filter(|_| values.next().is_none());
     let text = only.and_then(|value| value.as_str().ok()).filter(|text| !text.is_empty());
     text.map(str::to_owned).ok_or(IdentityError::Subject { part })
@@ -208,8 +216,10 @@ mod tests {
         let issued = UNIX_EPOCH + 1000 * DAY;
         let node = identity(issued, 90 * DAY);
         let hundredth_of_a_second = Duration::from_millis(10);
-        let near =
-            |a: SystemTime, b: SystemTime| a.duration_since(b).or_else(|e| Ok::<_, ()>(e.duration())).unwrap() < hundredth_of_a_second;
+        let near = |a: SystemTime, b: SystemTime| {
+            a.duration_since(b).or_else(|e| Ok::<_, ()>(e.duration())).unwrap()
+                < hundredth_of_a_second
+        };
         assert!(near(node.renew_at(0.0), issued + 45 * DAY));
         assert!(near(node.renew_at(1.0), issued + 72 * DAY));
         assert!(near(node.renew_at(f64::NAN), issued + 45 * DAY));

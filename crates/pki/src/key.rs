@@ -43,7 +43,8 @@ impl NodeKey {
     pub fn from_pem(text: &str) -> Result<Self, KeyError> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(KeyError::Pem)?;
         let der = Zeroizing::new(der);
-        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256).map_err(KeyError::NotP256)?;
+        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256)
+            .map_err(KeyError::NotP256)?;
         Ok(Self::from_pair(pair))
     }
 
@@ -62,11 +63,13 @@ impl NodeKey {
         key_digest(&self.public_key)
     }
 
-    /// Returns a PKCS#10 request for this key as PEM. The subject is empty, because the CA assigns the node's identity.
+    /// Returns a PKCS#10 request for this key as PEM. The subject is empty, because the CA assigns
+    /// the node's identity.
     pub fn csr_pem(&self) -> Result<String, KeyError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
-        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&self.pkcs8, &PKCS_ECDSA_P256_SHA256).map_err(KeyError::Request)?;
+        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&self.pkcs8, &PKCS_ECDSA_P256_SHA256)
+            .map_err(KeyError::Request)?;
         let pem = params.serialize_request(&pair).and_then(|request| request.pem());
         into_zeroizing(pair);
         pem.map_err(KeyError::Request)
@@ -77,13 +80,21 @@ impl NodeKey {
     }
 
     fn from_pair(pair: KeyPair) -> Self {
-        Self { pem: Zeroizing::new(pair.serialize_pem()), public_key: pair.subject_public_key_info(), pkcs8: into_zeroizing(pair) }
+        Self {
+            pem: Zeroizing::new(pair.serialize_pem()),
+            public_key: pair.subject_public_key_info(),
+            pkcs8: into_zeroizing(pair),
+        }
     }
 }
 
 impl Clone for NodeKey {
     fn clone(&self) -> Self {
-        Self { pkcs8: Zeroizing::new(self.pkcs8.clone_key()), pem: self.pem.clone(), public_key: self.public_key.clone() }
+        Self {
+            pkcs8: Zeroizing::new(self.pkcs8.clone_key()),
+            pem: self.pem.clone(),
+            public_key: self.public_key.clone(),
+        }
     }
 }
 
@@ -97,13 +108,16 @@ pub(crate) fn key_digest(public_key: &[u8]) -> String {
     Sha256::digest(public_key).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Parses the first private key in `text`: PKCS#8, SEC1 (`BEGIN EC PRIVATE KEY`) or PKCS#1 (`BEGIN RSA PRIVATE KEY`).
+/// Parses the first private key in `text`: PKCS#8, SEC1 (`BEGIN EC PRIVATE KEY`) or PKCS#1
+/// (`BEGIN RSA PRIVATE KEY`).
 pub(crate) fn parse_root_key(text: &str) -> Option<KeyPair> {
     let der = Zeroizing::new(PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?);
     let parse = |pkcs8: &[u8]| KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8)).ok();
     match &*der {
         PrivateKeyDer::Pkcs1(_) => parse(&wrap_in_pkcs8(der.secret_der(), OID_RSA, None)),
-        PrivateKeyDer::Sec1(_) => OID_CURVES.into_iter().find_map(|curve| parse(&wrap_in_pkcs8(der.secret_der(), OID_EC, Some(curve)))),
+        PrivateKeyDer::Sec1(_) => OID_CURVES
+            .into_iter()
+            .find_map(|curve| parse(&wrap_in_pkcs8(der.secret_der(), OID_EC, Some(curve)))),
         _ => parse(der.secret_der()),
     }
 }
@@ -116,7 +130,9 @@ fn wrap_in_pkcs8(key: &[u8], algorithm: &[u64], curve: Option<&[u64]>) -> Zeroiz
             info.next().write_sequence(|identifier| {
                 identifier.next().write_oid(&ObjectIdentifier::from_slice(algorithm));
                 match curve {
-                    Some(curve) => identifier.next().write_oid(&ObjectIdentifier::from_slice(curve)),
+                    Some(curve) => {
+                        identifier.next().write_oid(&ObjectIdentifier::from_slice(curve))
+                    }
                     None => identifier.next().write_null(),
                 }
             });

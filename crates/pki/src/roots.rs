@@ -1,4 +1,5 @@
-//! Parses the trusted root certificates, verifies chains against them, and computes the digest for join tokens.
+//! Parses the trusted root certificates, verifies chains against them, and computes the digest for
+//! join tokens.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use sha2::{Digest as _, Sha256};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::oid_registry::{
-    OID_PKCS1_SHA256WITHRSA, OID_PKCS1_SHA384WITHRSA, OID_PKCS1_SHA512WITHRSA, OID_SIG_ECDSA_WITH_SHA256, OID_SIG_ECDSA_WITH_SHA384,
+    OID_PKCS1_SHA256WITHRSA, OID_PKCS1_SHA384WITHRSA, OID_PKCS1_SHA512WITHRSA,
+    OID_SIG_ECDSA_WITH_SHA256, OID_SIG_ECDSA_WITH_SHA384,
 };
 use x509_parser::public_key::PublicKey;
 
@@ -78,7 +80,8 @@ pub enum RootsError {
     NotAuthority { index: usize },
     #[error("root certificate {index} is not self-signed")]
     NotSelfSigned { index: usize },
-    /// Supported keys are RSA with at least 2048 bits, P-256 and P-384. The hash must be SHA-256 or stronger.
+    /// Supported keys are RSA with at least 2048 bits, P-256 and P-384. The hash must be SHA-256 or
+    /// stronger.
     #[error("root certificate {index} has an unsupported key or signature algorithm")]
     Unsupported { index: usize },
 }
@@ -109,8 +112,8 @@ pub struct TlsInfo {
 
 /// The root certificates that a cluster trusts.
 ///
-/// A bundle holds at least one certificate. Each is a self-signed CA with a strong key. The PEM text is kept byte for byte, because the
-/// digest covers those bytes.
+/// A bundle holds at least one certificate. Each is a self-signed CA with a strong key. The PEM
+/// text is kept byte for byte, because the digest covers those bytes.
 #[derive(Debug, Clone)]
 pub struct RootBundle {
     pem: Arc<str>,
@@ -120,8 +123,8 @@ pub struct RootBundle {
 }
 
 impl RootBundle {
-    /// Parses and checks a PEM bundle. Validity periods are not checked: a cluster with an expired root must be able to start and replace
-    /// it.
+    /// Parses and checks a PEM bundle. Validity periods are not checked: a cluster with an expired
+    /// root must be able to start and replace it.
     pub fn from_pem(pem: &str) -> Result<Self, RootsError> {
         let certificates = x509::certificates(pem)?;
         let mut trust = RootCertStore::empty();
@@ -129,7 +132,12 @@ impl RootBundle {
             check_root(index, der)?;
             trust.add(der.clone()).map_err(|_| RootsError::Unsupported { index })?;
         }
-        Ok(Self { pem: pem.into(), certificates: certificates.into(), digest: RootDigest::of(pem.as_bytes()), trust: Arc::new(trust) })
+        Ok(Self {
+            pem: pem.into(),
+            certificates: certificates.into(),
+            digest: RootDigest::of(pem.as_bytes()),
+            trust: Arc::new(trust),
+        })
     }
 
     pub fn pem(&self) -> &str {
@@ -146,18 +154,28 @@ impl RootBundle {
 
     /// Returns the expiry of the first root, which signs the certificates.
     pub fn not_after(&self) -> SystemTime {
-        x509::system_time(x509::parse(&self.certificates[0]).expect("checked when the bundle was read").validity().not_after)
+        x509::system_time(
+            x509::parse(&self.certificates[0])
+                .expect("checked when the bundle was read")
+                .validity()
+                .not_after,
+        )
     }
 
     pub fn trust(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.trust)
     }
 
-    /// Verifies `chain` (leaf first) at `now` as a TLS client certificate. Like a handshake, it accepts a chain that is not yet valid.
+    /// Verifies `chain` (leaf first) at `now` as a TLS client certificate. Like a handshake, it
+    /// accepts a chain that is not yet valid.
     ///
     /// # Errors
     /// A newer bundle may resolve [`ChainError::UnknownAuthority`].
-    pub fn check_chain(&self, chain: &[CertificateDer<'_>], now: SystemTime) -> Result<(), ChainError> {
+    pub fn check_chain(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: SystemTime,
+    ) -> Result<(), ChainError> {
         let (leaf, intermediates) = chain.split_first().ok_or(ChainError::Empty)?;
         let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.client_verifier(ClientAuth::Required)
@@ -172,10 +190,13 @@ impl RootBundle {
         self.tls_info_with(&root)
     }
 
-    /// Returns the `TLSInfo` of a node with this chain (leaf first). The issuer is the intermediate or root that signed the leaf.
+    /// Returns the `TLSInfo` of a node with this chain (leaf first). The issuer is the intermediate
+    /// or root that signed the leaf.
     pub fn tls_info_of(&self, chain: &[CertificateDer<'_>]) -> Result<TlsInfo, ChainError> {
         let (leaf, intermediates) = chain.split_first().ok_or(ChainError::Empty)?;
-        let leaf = x509::parse(leaf).map_err(|_| ChainError::Refused(rustls::Error::InvalidCertificate(CertificateError::BadEncoding)))?;
+        let leaf = x509::parse(leaf).map_err(|_| {
+            ChainError::Refused(rustls::Error::InvalidCertificate(CertificateError::BadEncoding))
+        })?;
         intermediates
             .iter()
             .chain(self.certificates.iter())
@@ -191,7 +212,11 @@ impl RootBundle {
             ClientAuth::Optional => builder.allow_unauthenticated(),
             ClientAuth::Required => builder,
         };
-        Arc::new(NotBeforeIgnoringVerifier(verifier.build().expect("a bundle holds at least one root, and no revocation list is given")))
+        Arc::new(NotBeforeIgnoringVerifier(
+            verifier
+                .build()
+                .expect("a bundle holds at least one root, and no revocation list is given"),
+        ))
     }
 
     fn tls_info_with(&self, issuer: &X509Certificate<'_>) -> TlsInfo {
@@ -213,9 +238,13 @@ pub(crate) enum ClientAuth {
 impl ChainError {
     fn from_rustls(error: rustls::Error) -> Self {
         match error {
-            rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => Self::Expired,
+            rustls::Error::InvalidCertificate(
+                CertificateError::Expired | CertificateError::ExpiredContext { .. },
+            ) => Self::Expired,
             // A foreign root of the same name shows as a bad signature.
-            rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => Self::UnknownAuthority,
+            rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
+            ) => Self::UnknownAuthority,
             other => Self::Refused(other),
         }
     }
@@ -236,7 +265,8 @@ fn check_root(index: usize, der: &CertificateDer<'_>) -> Result<(), RootsError> 
 }
 
 pub(crate) fn signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
-    certificate.issuer().as_raw() == issuer.subject().as_raw() && certificate.verify_signature(Some(issuer.public_key())).is_ok()
+    certificate.issuer().as_raw() == issuer.subject().as_raw()
+        && certificate.verify_signature(Some(issuer.public_key())).is_ok()
 }
 
 fn has_strong_key(certificate: &X509Certificate<'_>) -> bool {
@@ -249,6 +279,12 @@ fn has_strong_key(certificate: &X509Certificate<'_>) -> bool {
 }
 
 fn has_strong_signature(certificate: &X509Certificate<'_>) -> bool {
-    [OID_SIG_ECDSA_WITH_SHA256, OID_SIG_ECDSA_WITH_SHA384, OID_PKCS1_SHA256WITHRSA, OID_PKCS1_SHA384WITHRSA, OID_PKCS1_SHA512WITHRSA]
-        .contains(&certificate.signature_algorithm.algorithm)
+    [
+        OID_SIG_ECDSA_WITH_SHA256,
+        OID_SIG_ECDSA_WITH_SHA384,
+        OID_PKCS1_SHA256WITHRSA,
+        OID_PKCS1_SHA384WITHRSA,
+        OID_PKCS1_SHA512WITHRSA,
+    ]
+    .contains(&certificate.signature_algorithm.algorithm)
 }

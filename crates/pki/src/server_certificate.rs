@@ -1,12 +1,13 @@
-//! Parses and creates the certificates that the reverse proxy serves. They are unrelated to the certificates of nodes.
+//! Parses and creates the certificates that the reverse proxy serves. They are unrelated to the
+//! certificates of nodes.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
@@ -33,7 +34,9 @@ pub enum InvalidServerCertificate {
     TooLarge,
     #[error("it has no readable PEM certificate")]
     Chain,
-    #[error("it has no unencrypted PEM key of the type ECDSA, Ed25519, or RSA with at least 2048 bits")]
+    #[error(
+        "it has no unencrypted PEM key of the type ECDSA, Ed25519, or RSA with at least 2048 bits"
+    )]
     Key,
     #[error("the key does not belong to the first certificate")]
     KeyMismatch,
@@ -68,17 +71,27 @@ pub struct ServerCertificate {
 }
 
 impl ServerCertificate {
-    /// Parses a chain, leaf first, and a key at any position. It checks neither the issuer nor the time.
+    /// Parses a chain, leaf first, and a key at any position. It checks neither the issuer nor the
+    /// time.
     pub fn from_pem(pem: &[u8]) -> Result<Self, InvalidServerCertificate> {
         use InvalidServerCertificate::{Chain, Key, KeyMismatch, NoNames, TooLarge};
         if pem.len() > PEM_BYTES_MAX {
             return Err(TooLarge);
         }
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| Chain)?;
-        let parsed: Vec<_> = chain.iter().map(|der| x509::parse(der)).collect::<Result<_, _>>().map_err(|_| Chain)?;
+        let chain: Vec<_> =
+            CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| Chain)?;
+        let parsed: Vec<_> = chain
+            .iter()
+            .map(|der| x509::parse(der))
+            .collect::<Result<_, _>>()
+            .map_err(|_| Chain)?;
         let leaf = parsed.first().ok_or(Chain)?;
         let extension = leaf.subject_alternative_name().map_err(|_| Chain)?;
-        let names: Vec<_> = extension.iter().flat_map(|extension| &extension.value.general_names).filter_map(format_name).collect();
+        let names: Vec<_> = extension
+            .iter()
+            .flat_map(|extension| &extension.value.general_names)
+            .filter_map(format_name)
+            .collect();
         if names.is_empty() {
             return Err(NoNames);
         }
@@ -103,12 +116,16 @@ impl ServerCertificate {
         })
     }
 
-    /// Creates the root of a cluster's CA for routes. The id in its name lets a client trust several clusters.
+    /// Creates the root of a cluster's CA for routes. The id in its name lets a client trust
+    /// several clusters.
     pub fn create_root(cluster_id: &str, now: SystemTime) -> Result<Self, IssueError> {
         Self::create_named_root(&format!("Swarm routes CA {cluster_id}"), now)
     }
 
-    pub(crate) fn create_named_root(common_name: &str, now: SystemTime) -> Result<Self, IssueError> {
+    pub(crate) fn create_named_root(
+        common_name: &str,
+        now: SystemTime,
+    ) -> Result<Self, IssueError> {
         let mut params = new_params(&[], common_name, now, ROOT_VALIDITY)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -116,9 +133,20 @@ impl ServerCertificate {
     }
 
     /// Issues a certificate for a host, a wildcard or an IP address. The root and its key are PEM.
-    pub fn issue(name: &str, root: &str, root_key: &str, now: SystemTime) -> Result<Self, IssueError> {
+    pub fn issue(
+        name: &str,
+        root: &str,
+        root_key: &str,
+        now: SystemTime,
+    ) -> Result<Self, IssueError> {
         let names = [name.to_owned()];
-        Self::sign_leaf(new_params(&names, "Swarm route", now, LEAF_VALIDITY)?, &names, ExtendedKeyUsagePurpose::ServerAuth, root, root_key)
+        Self::sign_leaf(
+            new_params(&names, "Swarm route", now, LEAF_VALIDITY)?,
+            &names,
+            ExtendedKeyUsagePurpose::ServerAuth,
+            root,
+            root_key,
+        )
     }
 
     pub(crate) fn sign_leaf(
@@ -132,30 +160,52 @@ impl ServerCertificate {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![purpose];
-        Self::sign(&params, names, Some(&Issuer::from_ca_cert_pem(root, KeyPair::from_pem(root_key)?)?))
+        Self::sign(
+            &params,
+            names,
+            Some(&Issuer::from_ca_cert_pem(root, KeyPair::from_pem(root_key)?)?),
+        )
     }
 
     /// Creates the response to a TLS-ALPN-01 challenge (RFC 8737).
-    pub fn for_challenge(name: &str, key_authorization: &str, now: SystemTime) -> Result<Self, IssueError> {
+    pub fn for_challenge(
+        name: &str,
+        key_authorization: &str,
+        now: SystemTime,
+    ) -> Result<Self, IssueError> {
         let names = [name.to_owned()];
         let mut params = new_params(&names, "ACME challenge", now, LEAF_VALIDITY)?;
-        params.custom_extensions = vec![CustomExtension::new_acme_identifier(&Sha256::digest(key_authorization))];
+        params.custom_extensions =
+            vec![CustomExtension::new_acme_identifier(&Sha256::digest(key_authorization))];
         Self::sign(&params, &names, None)
     }
 
-    /// Returns a signing request for `name` as DER. Its subject is empty, because Let's Encrypt takes a common name for a further host.
+    /// Returns a signing request for `name` as DER. Its subject is empty, because Let's Encrypt
+    /// takes a common name for a further host.
     pub fn signing_request(name: &str, key: &str) -> Result<Vec<u8>, IssueError> {
         let mut params = CertificateParams::new([name.to_owned()])?;
         params.distinguished_name = DistinguishedName::new();
         Ok(params.serialize_request(&KeyPair::from_pem(key)?)?.der().to_vec())
     }
 
-    fn sign(params: &CertificateParams, names: &[String], issuer: Option<&Issuer<'_, KeyPair>>) -> Result<Self, IssueError> {
+    fn sign(
+        params: &CertificateParams,
+        names: &[String],
+        issuer: Option<&Issuer<'_, KeyPair>>,
+    ) -> Result<Self, IssueError> {
         let pair = KeyPair::generate()?;
-        let chain = issuer.map_or_else(|| params.self_signed(&pair), |issuer| params.signed_by(&pair, issuer))?.pem();
+        let chain = issuer
+            .map_or_else(|| params.self_signed(&pair), |issuer| params.signed_by(&pair, issuer))?
+            .pem();
         let key = Zeroizing::new(pair.serialize_pem());
         into_zeroizing(pair);
-        Ok(Self { chain, key, names: names.to_vec(), not_before: params.not_before.into(), not_after: params.not_after.into() })
+        Ok(Self {
+            chain,
+            key,
+            names: names.to_vec(),
+            not_before: params.not_before.into(),
+            not_after: params.not_after.into(),
+        })
     }
 }
 
@@ -163,7 +213,9 @@ fn format_name(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(host) if !host.is_empty() => Some(host.to_ascii_lowercase()),
         GeneralName::IPAddress(bytes) => {
-            let address = <[u8; 4]>::try_from(*bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            let address = <[u8; 4]>::try_from(*bytes)
+                .map(IpAddr::from)
+                .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
             Some(address.ok()?.to_string())
         }
         _ => None,
@@ -182,8 +234,10 @@ pub(crate) fn new_params(
     validity: Duration,
 ) -> Result<CertificateParams, IssueError> {
     let mut params = CertificateParams::new(names)?;
-    params.not_before = now.checked_sub(NODE_BACKDATE).and_then(certificate_time).ok_or(IssueError::Time)?;
-    params.not_after = now.checked_add(validity).and_then(certificate_time).ok_or(IssueError::Time)?;
+    params.not_before =
+        now.checked_sub(NODE_BACKDATE).and_then(certificate_time).ok_or(IssueError::Time)?;
+    params.not_after =
+        now.checked_add(validity).and_then(certificate_time).ok_or(IssueError::Time)?;
     params.serial_number = Some(serial_number()?);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);

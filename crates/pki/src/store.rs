@@ -32,8 +32,8 @@ const DIR_MODE: u32 = 0o700;
 /// The possible first lines of the key, which follows the chain in the staged file.
 const KEY_HEADERS: [&str; 2] = ["-----BEGIN PRIVATE KEY-----", key_wrapping::BEGIN];
 
-/// A read is retried if it overlaps a replacement. A replacement takes milliseconds and happens once in weeks, so even a second overlap is
-/// unlikely.
+/// A read is retried if it overlaps a replacement. A replacement takes milliseconds and happens
+/// once in weeks, so even a second overlap is unlikely.
 const READ_ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
@@ -78,15 +78,16 @@ pub struct StoredIdentity {
 
 /// The directory `certificates/` with `swarm-root-ca.crt`, `swarm-node.crt` and `swarm-node.key`.
 ///
-/// Certificate and key change atomically: after a power loss, [`CertStore::load`] returns the old pair or the new one. A save first stages
-/// the new pair in one file, which takes precedence while it exists. It then installs the key and the certificate, and removes the staged
-/// file.
+/// Certificate and key change atomically: after a power loss, [`CertStore::load`] returns the old
+/// pair or the new one. A save first stages the new pair in one file, which takes precedence while
+/// it exists. It then installs the key and the certificate, and removes the staged file.
 ///
-/// Only the agent writes. Other processes may read at any time. Every write is durable when the call returns.
+/// Only the agent writes. Other processes may read at any time. Every write is durable when the
+/// call returns.
 ///
-/// With autolock, a manager's key is sealed in these files. The manager shares the wrapping keys through a tmpfs
-/// ([`CertStore::add_wrapping_keys`]), so they survive restarts of the agent and the manager, but no reboot. A worker's key is never
-/// sealed.
+/// With autolock, a manager's key is sealed in these files. The manager shares the wrapping keys
+/// through a tmpfs ([`CertStore::add_wrapping_keys`]), so they survive restarts of the agent and
+/// the manager, but no reboot. A worker's key is never sealed.
 #[derive(Debug, Clone)]
 pub struct CertStore {
     state_dir: PathBuf,
@@ -119,7 +120,8 @@ impl CertStore {
         &self.dir
     }
 
-    /// Completes a save or wipe that a crash interrupted. The writing process calls it at startup. Readers do not need it.
+    /// Completes a save or wipe that a crash interrupted. The writing process calls it at startup.
+    /// Readers do not need it.
     pub fn recover(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         if let Some(credentials) = self.read_staged()? {
@@ -130,7 +132,8 @@ impl CertStore {
         Ok(())
     }
 
-    /// Returns `None` if the node is in no swarm. Roots without a pair, left by an unfinished join, are ignored.
+    /// Returns `None` if the node is in no swarm. Roots without a pair, left by an unfinished join,
+    /// are ignored.
     ///
     /// # Errors
     /// [`StoreError::Missing`] and damaged files need the operator.
@@ -139,7 +142,8 @@ impl CertStore {
         let Some(credentials) = pair else {
             return Ok(None);
         };
-        let roots = self.load_roots()?.ok_or_else(|| StoreError::Missing { path: self.path(ROOTS) })?;
+        let roots =
+            self.load_roots()?.ok_or_else(|| StoreError::Missing { path: self.path(ROOTS) })?;
         Ok(Some(StoredIdentity { roots, credentials }))
     }
 
@@ -157,7 +161,8 @@ impl CertStore {
         write_atomically(&self.path(ROOTS), roots.pem(), FileMode::Public)
     }
 
-    /// Replaces certificate and key atomically. A joining node saves the roots first, because the pair marks it as a member.
+    /// Replaces certificate and key atomically. A joining node saves the roots first, because the
+    /// pair marks it as a member.
     ///
     /// # Errors
     /// After an error, either the old or the new pair is in effect.
@@ -169,11 +174,15 @@ impl CertStore {
         Ok(())
     }
 
-    /// Removes all certificates and the key. The directory is renamed first, so [`CertStore::load`] never sees a partial removal.
+    /// Removes all certificates and the key. The directory is renamed first, so [`CertStore::load`]
+    /// never sees a partial removal.
     pub fn wipe(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         self.remove_key_ring()?;
-        if ignore_not_found(fs::rename(&self.dir, self.state_dir.join(WIPED_DIR))).map_err(io_error("rename", &self.dir))?.is_none() {
+        if ignore_not_found(fs::rename(&self.dir, self.state_dir.join(WIPED_DIR)))
+            .map_err(io_error("rename", &self.dir))?
+            .is_none()
+        {
             return Ok(());
         }
         sync_dir(&self.state_dir)?;
@@ -188,10 +197,16 @@ impl CertStore {
         let chain = credentials.chain_pem();
         match step {
             SaveStep::Stage => {
-                let both = Zeroizing::new([chain, "\n", self.key_for_disk(credentials)?.as_str()].concat());
+                let both = Zeroizing::new(
+                    [chain, "\n", self.key_for_disk(credentials)?.as_str()].concat(),
+                );
                 write_atomically(&self.path(STAGED), &both, FileMode::Private)
             }
-            SaveStep::InstallKey => write_atomically(&self.path(KEY), &self.key_for_disk(credentials)?, FileMode::Private),
+            SaveStep::InstallKey => write_atomically(
+                &self.path(KEY),
+                &self.key_for_disk(credentials)?,
+                FileMode::Private,
+            ),
             SaveStep::InstallCert => write_atomically(&self.path(CERT), chain, FileMode::Public),
             SaveStep::Unstage => {
                 let path = self.path(STAGED);
@@ -218,7 +233,10 @@ impl CertStore {
         let key_path = self.path(KEY);
         match (read(&cert_path)?, read(&key_path)?) {
             (None, None) => Ok(None),
-            (Some(chain), Some(key)) => parse_pair(&chain, &self.unseal_key(&key, &key_path)?, &cert_path, &key_path).map(Some),
+            (Some(chain), Some(key)) => {
+                parse_pair(&chain, &self.unseal_key(&key, &key_path)?, &cert_path, &key_path)
+                    .map(Some)
+            }
             (None, Some(_)) => Err(StoreError::Missing { path: cert_path }),
             (Some(_), None) => Err(StoreError::Missing { path: key_path }),
         }
@@ -234,7 +252,8 @@ impl CertStore {
 
     fn remove_wiped(&self) -> Result<(), StoreError> {
         let wiped = self.state_dir.join(WIPED_DIR);
-        let removed = ignore_not_found(fs::remove_dir_all(&wiped)).map_err(io_error("remove", &wiped))?;
+        let removed =
+            ignore_not_found(fs::remove_dir_all(&wiped)).map_err(io_error("remove", &wiped))?;
         if removed.is_some() { sync_dir(&self.state_dir) } else { Ok(()) }
     }
 }
@@ -252,15 +271,23 @@ fn read_pair<T>(
         }
         match installed() {
             // The writer may be between the two files. Retry.
-            Err(StoreError::Missing { .. } | StoreError::Credentials { .. }) if attempts_left > 0 => {}
+            Err(StoreError::Missing { .. } | StoreError::Credentials { .. })
+                if attempts_left > 0 => {}
             other => return other,
         }
     }
 }
 
-fn parse_pair(chain: &str, key: &str, cert_path: &Path, key_path: &Path) -> Result<Credentials, StoreError> {
-    let key = NodeKey::from_pem(key).map_err(|source| StoreError::Key { path: key_path.to_owned(), source })?;
-    Credentials::new(chain, key).map_err(|source| StoreError::Credentials { path: cert_path.to_owned(), source })
+fn parse_pair(
+    chain: &str,
+    key: &str,
+    cert_path: &Path,
+    key_path: &Path,
+) -> Result<Credentials, StoreError> {
+    let key = NodeKey::from_pem(key)
+        .map_err(|source| StoreError::Key { path: key_path.to_owned(), source })?;
+    Credentials::new(chain, key)
+        .map_err(|source| StoreError::Credentials { path: cert_path.to_owned(), source })
 }
 
 /// The file's text; `None` if there is no such file.
@@ -269,7 +296,8 @@ fn read(path: &Path) -> Result<Option<Zeroizing<String>>, StoreError> {
 }
 
 fn write_atomically(path: &Path, content: &str, mode: FileMode) -> Result<(), StoreError> {
-    replace_file(path, content.as_bytes(), mode, Durability::Synced).map_err(io_error("write", path))
+    replace_file(path, content.as_bytes(), mode, Durability::Synced)
+        .map_err(io_error("write", path))
 }
 
 fn sync_dir(dir: &Path) -> Result<(), StoreError> {

@@ -1,7 +1,7 @@
 //! Builds the TLS configurations of the cluster port and its clients.
 //!
-//! They support TLS 1.2 and 1.3 with aws-lc-rs, and install nothing process-wide. Sessions are not resumed: a resumed session would keep its
-//! certificate past expiry and past a role change.
+//! They support TLS 1.2 and 1.3 with aws-lc-rs, and install nothing process-wide. Sessions are not
+//! resumed: a resumed session would keep its certificate past expiry and past a role change.
 
 pub(crate) mod live_identity;
 
@@ -37,8 +37,9 @@ pub fn ca_server_name() -> ServerName<'static> {
 
 /// Configures the cluster port to present `identity` and verify client certificates.
 ///
-/// A client certificate is optional, because a joining node has none. An expired or foreign certificate fails the handshake. A certificate
-/// that is not yet valid is accepted. [`crate::permits`] checks role and cluster afterwards.
+/// A client certificate is optional, because a joining node has none. An expired or foreign
+/// certificate fails the handshake. A certificate that is not yet valid is accepted.
+/// [`crate::permits`] checks role and cluster afterwards.
 pub fn server_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ServerConfig {
     let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -61,10 +62,15 @@ pub fn client_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ClientC
     finish(builder_with_roots(roots).with_client_cert_resolver(identity))
 }
 
-/// For calls to an external CA over HTTP/1.1: presents the identity of `node_config`, if any, and trusts `roots`.
-pub fn client_config_external_ca(node_config: Option<&ClientConfig>, roots: &RootBundle) -> ClientConfig {
+/// For calls to an external CA over HTTP/1.1: presents the identity of `node_config`, if any, and
+/// trusts `roots`.
+pub fn client_config_external_ca(
+    node_config: Option<&ClientConfig>,
+    roots: &RootBundle,
+) -> ClientConfig {
     let mut config = finish(match node_config {
-        Some(node_config) => builder_with_roots(roots).with_client_cert_resolver(Arc::clone(&node_config.client_auth_cert_resolver)),
+        Some(node_config) => builder_with_roots(roots)
+            .with_client_cert_resolver(Arc::clone(&node_config.client_auth_cert_resolver)),
         None => builder_with_roots(roots).with_no_client_auth(),
     });
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -79,20 +85,31 @@ pub fn client_config_ca(roots: &RootBundle) -> ClientConfig {
 
 /// For fetching the root bundle only: presents no certificate and accepts any server.
 ///
-/// The caller must send no secret over it, and must check the bundle against the join token ([`crate::JoinToken::root_digest`]).
+/// The caller must send no secret over it, and must check the bundle against the join token
+/// ([`crate::JoinToken::root_digest`]).
 pub fn client_config_unverified() -> ClientConfig {
-    finish(client_builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServerVerifier)).with_no_client_auth())
+    finish(
+        client_builder()
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AnyServerVerifier))
+            .with_no_client_auth(),
+    )
 }
 
 fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("aws-lc-rs supports TLS 1.2 and 1.3")
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("aws-lc-rs supports TLS 1.2 and 1.3")
 }
 
 fn builder_with_roots(roots: &RootBundle) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    let verifier: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder_with_provider(roots.trust(), provider())
-        .build()
-        .expect("a bundle holds at least one root, and no revocation list is given");
-    client_builder().dangerous().with_custom_certificate_verifier(Arc::new(NotBeforeIgnoringVerifier(verifier)))
+    let verifier: Arc<dyn ServerCertVerifier> =
+        WebPkiServerVerifier::builder_with_provider(roots.trust(), provider())
+            .build()
+            .expect("a bundle holds at least one root, and no revocation list is given");
+    client_builder()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(NotBeforeIgnoringVerifier(verifier)))
 }
 
 fn finish(mut config: ClientConfig) -> ClientConfig {

@@ -7,8 +7,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::{fs, io};
 
-/// Creates `dir` and mounts a tmpfs on it, with `noswap` where the kernel supports it. Returns `false` if one was already mounted. Requires
-/// root.
+/// Creates `dir` and mounts a tmpfs on it, with `noswap` where the kernel supports it. Returns
+/// `false` if one was already mounted. Requires root.
 pub fn ensure_mounted(dir: &Path) -> io::Result<bool> {
     fs::create_dir_all(dir)?;
     if is_mounted(dir)? {
@@ -40,5 +40,6 @@ pub fn unmount_and_remove(dir: &Path) -> io::Result<()> {
 /// Returns whether `dir` is the mount point of a tmpfs.
 pub fn is_mounted(dir: &Path) -> io::Result<bool> {
     let parent = dir.parent().unwrap_or(dir);
-    Ok(fs::metadata(dir)?.dev() != fs::metadata(parent)?.dev() && statfs(dir)?.filesystem_type() == TMPFS_MAGIC)
+    Ok(fs::metadata(dir)?.dev() != fs::metadata(parent)?.dev()
+        && statfs(dir)?.filesystem_type() == TMPFS_MAGIC)
 }

@@ -21,8 +21,9 @@ pub struct InvalidJoinToken;
 
 /// `SWMTKN-1-<digest of the root bundle>-<secret>`.
 ///
-/// The digest lets a joining node authenticate the cluster before it sends anything. The secret determines the node's role. `Display` shows
-/// the whole token, and `Debug` hides the secret. Compare tokens with [`JoinToken::matches`].
+/// The digest lets a joining node authenticate the cluster before it sends anything. The secret
+/// determines the node's role. `Display` shows the whole token, and `Debug` hides the secret.
+/// Compare tokens with [`JoinToken::matches`].
 #[derive(Clone)]
 pub struct JoinToken {
     digest: RootDigest,
@@ -56,7 +57,10 @@ impl FromStr for JoinToken {
     type Err = InvalidJoinToken;
 
     fn from_str(text: &str) -> Result<Self, InvalidJoinToken> {
-        let (digest, secret) = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-')).ok_or(InvalidJoinToken)?;
+        let (digest, secret) = text
+            .strip_prefix(PREFIX)
+            .and_then(|rest| rest.split_once('-'))
+            .ok_or(InvalidJoinToken)?;
         if secret.len() != SECRET_CHARS || !base36::is_base36(secret) {
             return Err(InvalidJoinToken);
         }
@@ -98,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_token_made_by_docker_is_read() {
-        let text = "SWMTKN-1-3pu6hszjas19xyp7ghgosyx9k8atbfcr8p2is99znpy26u2lkl-1awxwuwd3z9j1z3puu7rcgdbx";
+        let text =
+            "SWMTKN-1-3pu6hszjas19xyp7ghgosyx9k8atbfcr8p2is99znpy26u2lkl-1awxwuwd3z9j1z3puu7rcgdbx";
         assert_eq!(text.parse::<JoinToken>().unwrap().to_string(), text);
     }
 

@@ -13,7 +13,8 @@ const PREFIX: &str = "SWMKEY-1-";
 #[error("invalid key string")]
 pub struct InvalidUnlockKey;
 
-/// `SWMKEY-1-<base64 of 32 bytes, without padding>`, Docker's form. `Display` shows the key, `Debug` hides it.
+/// `SWMKEY-1-<base64 of 32 bytes, without padding>`, Docker's form. `Display` shows the key,
+/// `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct UnlockKey(Zeroizing<[u8; 32]>);
 
@@ -64,7 +65,15 @@ mod tests {
         assert_eq!((text.len(), &text[..9]), (52, "SWMKEY-1-"));
         assert_eq!(text.parse(), Ok(key.clone()));
         assert_eq!(format!("{key:?}"), "UnlockKey(<secret>)");
-        for wrong in ["", "SWMKEY-1-", "SWMKEY-2-AAAA", "SWMKEY-1-AAAA", &text[1..], &format!("{text}="), &format!("{text}AAAA")] {
+        for wrong in [
+            "",
+            "SWMKEY-1-",
+            "SWMKEY-2-AAAA",
+            "SWMKEY-1-AAAA",
+            &text[1..],
+            &format!("{text}="),
+            &format!("{text}AAAA"),
+        ] {
             assert_eq!(wrong.parse::<UnlockKey>(), Err(InvalidUnlockKey), "{wrong}");
         }
     }

@@ -1,4 +1,5 @@
-//! Issues the certificates of the API port and of its users. Their CA is unrelated to those of the nodes and of the routes.
+//! Issues the certificates of the API port and of its users. Their CA is unrelated to those of the
+//! nodes and of the routes.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -24,33 +25,58 @@ impl UserCa<'_> {
     }
 
     /// Returns a certificate that only a client can use, and its [`credential_digest`].
-    pub fn issue_client(&self, common_name: &str, now: SystemTime, validity: Duration) -> Result<(ServerCertificate, String), IssueError> {
-        let issued = ServerCertificate::sign_leaf(new_params(&[], common_name, now, validity)?, &[], ClientAuth, self.root, self.key)?;
+    pub fn issue_client(
+        &self,
+        common_name: &str,
+        now: SystemTime,
+        validity: Duration,
+    ) -> Result<(ServerCertificate, String), IssueError> {
+        let issued = ServerCertificate::sign_leaf(
+            new_params(&[], common_name, now, validity)?,
+            &[],
+            ClientAuth,
+            self.root,
+            self.key,
+        )?;
         let digest = credential_digest(&CertificateDer::from_pem_slice(issued.chain.as_bytes())?);
         Ok((issued, digest))
     }
 
     /// Returns a certificate of the API port for these hosts and addresses, and its SHA-256.
-    pub fn issue_server(&self, names: &[String], now: SystemTime) -> Result<(ServerCertificate, String), IssueError> {
+    pub fn issue_server(
+        &self,
+        names: &[String],
+        now: SystemTime,
+    ) -> Result<(ServerCertificate, String), IssueError> {
         let params = new_params(names, "Swarm API", now, LEAF_VALIDITY)?;
         let issued = ServerCertificate::sign_leaf(params, names, ServerAuth, self.root, self.key)?;
-        let fingerprint = credential_digest(&CertificateDer::from_pem_slice(issued.chain.as_bytes())?);
+        let fingerprint =
+            credential_digest(&CertificateDer::from_pem_slice(issued.chain.as_bytes())?);
         Ok((issued, fingerprint))
     }
 
     /// Configures the API port with a new certificate.
-    pub fn server_config(&self, names: &[String], now: SystemTime) -> Result<ServerConfig, IssueError> {
+    pub fn server_config(
+        &self,
+        names: &[String],
+        now: SystemTime,
+    ) -> Result<ServerConfig, IssueError> {
         let (issued, _) = self.issue_server(names, now)?;
         Self::server_config_with(&issued.chain, &issued.key)
     }
 
     /// Configures the API port with this certificate and key, both PEM.
     ///
-    /// The handshake only proves that a client has the key of its certificate. The caller must compare the [`credential_digest`] with a
-    /// stored one. It can then tell the client why it refuses a certificate, which a TLS alert cannot.
+    /// The handshake only proves that a client has the key of its certificate. The caller must
+    /// compare the [`credential_digest`] with a stored one. It can then tell the client why it
+    /// refuses a certificate, which a TLS alert cannot.
     pub fn server_config_with(chain: &str, key: &str) -> Result<ServerConfig, IssueError> {
         let leaf = CertificateDer::from_pem_slice(chain.as_bytes())?;
-        let issuer = x509::parse(&leaf).map_err(|_| rcgen::Error::CouldNotParseCertificate)?.issuer().as_raw().to_vec();
+        let issuer = x509::parse(&leaf)
+            .map_err(|_| rcgen::Error::CouldNotParseCertificate)?
+            .issuer()
+            .as_raw()
+            .to_vec();
         let config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(Arc::new(KeyPossessionVerifier { issuers: [issuer.into()] }))

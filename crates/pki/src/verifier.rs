@@ -12,13 +12,15 @@ use crate::x509;
 
 /// Wraps a verifier and also accepts certificates that are not yet valid.
 ///
-/// The CA never postdates a certificate. A `notBefore` in the future therefore shows a wrong clock on this host or on the signing manager.
-/// Rejecting the certificate would protect nothing, and would cut a host with a slow clock off from some nodes only. Expiry is still
-/// checked against this host's clock.
+/// The CA never postdates a certificate. A `notBefore` in the future therefore shows a wrong clock
+/// on this host or on the signing manager. Rejecting the certificate would protect nothing, and
+/// would cut a host with a slow clock off from some nodes only. Expiry is still checked against
+/// this host's clock.
 #[derive(Debug)]
 pub(crate) struct NotBeforeIgnoringVerifier<T: ?Sized>(pub(crate) Arc<T>);
 
-/// Verifies the chain at `now`. If it is not yet valid, verifies it again at its latest `notBefore`.
+/// Verifies the chain at `now`. If it is not yet valid, verifies it again at its latest
+/// `notBefore`.
 fn verify_ignoring_not_before<T>(
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
@@ -26,9 +28,15 @@ fn verify_ignoring_not_before<T>(
     verify: impl Fn(UnixTime) -> Result<T, rustls::Error>,
 ) -> Result<T, rustls::Error> {
     match verify(now) {
-        Err(rustls::Error::InvalidCertificate(CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. })) => {
-            let begins = std::iter::once(leaf).chain(intermediates).filter_map(|der| x509::parse(der).ok());
-            let begin = begins.map(|certificate| x509::system_time(certificate.validity().not_before)).max().unwrap_or(UNIX_EPOCH);
+        Err(rustls::Error::InvalidCertificate(
+            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. },
+        )) => {
+            let begins =
+                std::iter::once(leaf).chain(intermediates).filter_map(|der| x509::parse(der).ok());
+            let begin = begins
+                .map(|certificate| x509::system_time(certificate.validity().not_before))
+                .max()
+                .unwrap_or(UNIX_EPOCH);
             verify(UnixTime::since_unix_epoch(begin.duration_since(UNIX_EPOCH).unwrap_or_default()))
         }
         verified => verified,
@@ -44,7 +52,9 @@ impl ServerCertVerifier for NotBeforeIgnoringVerifier<dyn ServerCertVerifier> {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let verify = |at| self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at);
+        let verify = |at| {
+            self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at)
+        };
         verify_ignoring_not_before(end_entity, intermediates, now, verify)
     }
 
@@ -66,7 +76,9 @@ impl ClientCertVerifier for NotBeforeIgnoringVerifier<dyn ClientCertVerifier> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        verify_ignoring_not_before(end_entity, intermediates, now, |at| self.0.verify_client_cert(end_entity, intermediates, at))
+        verify_ignoring_not_before(end_entity, intermediates, now, |at| {
+            self.0.verify_client_cert(end_entity, intermediates, at)
+        })
     }
 
     crate::crypto::verify_handshake_signatures!();

@@ -23,8 +23,8 @@ pub enum PemError {
 #[error("not a readable X.509 certificate")]
 pub(crate) struct ParseError;
 
-/// Returns the certificates in `pem`, at least one. Rejects any other section, so that a private key pasted along with a certificate never
-/// reaches other nodes.
+/// Returns the certificates in `pem`, at least one. Rejects any other section, so that a private
+/// key pasted along with a certificate never reaches other nodes.
 pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let mut certificates = Vec::new();
     for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(pem.as_bytes()) {

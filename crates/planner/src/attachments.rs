@@ -1,7 +1,7 @@
 //! Attaches standalone containers to cluster networks, and detaches them.
 //!
-//! An attachment is a task without a service. It is created in the state `running` on the requesting node and is never replaced. It is
-//! deleted when its container or its node is gone.
+//! An attachment is a task without a service. It is created in the state `running` on the
+//! requesting node and is never replaced. It is deleted when its container or its node is gone.
 
 use crate::{
     allocator::addresses,
@@ -16,17 +16,18 @@ use std::{
 };
 use swarm_state::{Attachment, Change, Guard, Key, Network, Object, State, Task};
 use swarm_types::{
-    ContainerStatus, IdSource, NetworkAttachmentConfig, NetworkId, NodeId, SharedSpec, SpecId, TaskId, TaskSpec, TaskState, TaskStatus,
-    Timestamp,
+    ContainerStatus, IdSource, NetworkAttachmentConfig, NetworkId, NodeId, SharedSpec, SpecId,
+    TaskId, TaskSpec, TaskState, TaskStatus, Timestamp,
 };
 
 /// Docker's runtime name for such tasks.
 const RUNTIME: &str = "attachment";
 
-/// Limits the id, name and aliases of a container together. Every manager stores them, and a DNS name has at most 253 bytes.
+/// Limits the id, name and aliases of a container together. Every manager stores them, and a DNS
+/// name has at most 253 bytes.
 const NAMES_BYTES_MAX: usize = 16 << 10;
-/// Limits the attachments of one node to a few thousand containers. The nodes of a network receive all its names in one message, so without
-/// a limit one node could break their sessions.
+/// Limits the attachments of one node to a few thousand containers. The nodes of a network receive
+/// all its names in one message, so without a limit one node could break their sessions.
 const NODE_BYTES_MAX: usize = 2 << 20;
 /// The size that an attachment is charged in addition to its names.
 const OVERHEAD_BYTES: usize = 256;
@@ -54,9 +55,13 @@ pub enum AttachError {
     NotAttachable(String),
     #[error("node {0} not found")]
     NoNode(NodeId),
-    #[error("the names of the container take {0} bytes, and at most {NAMES_BYTES_MAX} can be stored")]
+    #[error(
+        "the names of the container take {0} bytes, and at most {NAMES_BYTES_MAX} can be stored"
+    )]
     LongNames(usize),
-    #[error("this node has too many containers on cluster networks, or their names are too long: remove some")]
+    #[error(
+        "this node has too many containers on cluster networks, or their names are too long: remove some"
+    )]
     NodeLimit,
     /// The network is exhausted, or the requested address is unavailable.
     #[error("{0}")]
@@ -75,7 +80,8 @@ pub struct AttachPlan {
     pub changes: Vec<Change>,
 }
 
-/// Plans the attachment of a container on `node`. A repeated request returns the existing attachment.
+/// Plans the attachment of a container on `node`. A repeated request returns the existing
+/// attachment.
 pub fn attach_container(
     state: &State,
     node: NodeId,
@@ -87,40 +93,68 @@ pub fn attach_container(
         return Err(AttachError::NoNode(node));
     }
     let network = attachable_network(state, &request.network).cloned()?;
-    if let Some(task) = attachments_of(state, node).find(|t| is_for(t, &request.container, network.id)) {
+    if let Some(task) =
+        attachments_of(state, node).find(|t| is_for(t, &request.container, network.id))
+    {
         let attachment = task.attachments[0].clone();
-        return Ok(AttachPlan { task: task.id, network, attachment, guards: Vec::new(), changes: Vec::new() });
+        return Ok(AttachPlan {
+            task: task.id,
+            network,
+            attachment,
+            guards: Vec::new(),
+            changes: Vec::new(),
+        });
     }
-    let names_bytes = request.aliases.iter().chain([&request.container, &request.name]).map(String::len).sum();
+    let names_bytes =
+        request.aliases.iter().chain([&request.container, &request.name]).map(String::len).sum();
     if names_bytes > NAMES_BYTES_MAX {
         return Err(AttachError::LongNames(names_bytes));
     }
-    if attachments_of(state, node).map(|task| stored_bytes(state, task)).sum::<usize>() + names_bytes > NODE_BYTES_MAX {
+    if attachments_of(state, node).map(|task| stored_bytes(state, task)).sum::<usize>()
+        + names_bytes
+        > NODE_BYTES_MAX
+    {
         return Err(AttachError::NodeLimit);
     }
-    let addresses = addresses::choose_for_container(state, &network, &request.addresses, now).map_err(AttachError::Address)?;
+    let addresses = addresses::choose_for_container(state, &network, &request.addresses, now)
+        .map_err(AttachError::Address)?;
     let spec = spec_of(request, network.id, ids);
     let attachment = Attachment { network: network.id, addresses };
     let task = task_of(request, spec.id, node, attachment.clone(), now, ids);
     let guards = vec![Guard::At(Key::Network(network.id), network.version)];
     let id = task.id;
-    let changes = vec![Change::create(Object::Spec(Arc::new(spec))), Change::create(Object::Task(Arc::new(task)))];
+    let changes = vec![
+        Change::create(Object::Spec(Arc::new(spec))),
+        Change::create(Object::Task(Arc::new(task))),
+    ];
     Ok(AttachPlan { task: id, network, attachment, guards, changes })
 }
 
 /// Finds a network by id, name or id prefix, and checks that it is attachable.
-pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Network>, AttachError> {
+pub fn attachable_network<'a>(
+    state: &'a State,
+    text: &str,
+) -> Result<&'a Arc<Network>, AttachError> {
     let not_found = || AttachError::NotFound(text.to_owned());
-    let exact = NetworkId::parse(text).ok().and_then(|id| state.live_network(id)).or_else(|| state.network_named(text));
+    let exact = NetworkId::parse(text)
+        .ok()
+        .and_then(|id| state.live_network(id))
+        .or_else(|| state.network_named(text));
     let network = match exact {
         Some(network) => network,
         None if text.is_empty() => return Err(not_found()),
         None => {
-            let mut matches = state.live_networks().filter(|network| network.id.as_str().starts_with(text));
+            let mut matches =
+                state.live_networks().filter(|network| network.id.as_str().starts_with(text));
             let first = matches.next().ok_or_else(not_found)?;
             match matches.count() {
                 0 => first,
-                more => return Err(AttachError::Ambiguous { network: text.to_owned(), found: more + 1 }),
+                more => {
+                    return Err(AttachError::Ambiguous {
+                        network: text.to_owned(),
+                        found: more + 1,
+                    });
+                }
             }
         }
     };
@@ -132,17 +166,32 @@ pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Ne
 
 /// Deletes the node's attachments that `should_detach` selects. Propose as `Actor::Planner`.
 #[must_use]
-pub fn detach_containers(state: &State, node: NodeId, should_detach: impl Fn(TaskId) -> bool) -> Vec<Change> {
-    attachments_of(state, node).filter(|t| should_detach(t.id)).map(|t| Change::delete(&Object::Task(Arc::clone(t)))).collect()
+pub fn detach_containers(
+    state: &State,
+    node: NodeId,
+    should_detach: impl Fn(TaskId) -> bool,
+) -> Vec<Change> {
+    attachments_of(state, node)
+        .filter(|t| should_detach(t.id))
+        .map(|t| Change::delete(&Object::Task(Arc::clone(t))))
+        .collect()
 }
 
 fn attachments_of(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-    let is_attachment = |t: &Task| state.spec(t.spec).is_some_and(|spec| spec.template.network_attachment_spec.is_some());
-    state.tasks_of_node(node).filter(move |t| is_attachment(t) && !t.attachments.is_empty() && !t.status.state.is_terminal())
+    let is_attachment = |t: &Task| {
+        state.spec(t.spec).is_some_and(|spec| spec.template.network_attachment_spec.is_some())
+    };
+    state.tasks_of_node(node).filter(move |t| {
+        is_attachment(t) && !t.attachments.is_empty() && !t.status.state.is_terminal()
+    })
 }
 
 fn stored_bytes(state: &State, task: &Task) -> usize {
-    let aliases = state.spec(task.spec).into_iter().flat_map(|spec| &spec.template.networks).flat_map(|network| &network.aliases);
+    let aliases = state
+        .spec(task.spec)
+        .into_iter()
+        .flat_map(|spec| &spec.template.networks)
+        .flat_map(|network| &network.aliases);
     let container = task.status.container_status.iter().map(|container| &container.container_id);
     OVERHEAD_BYTES + aliases.chain(container).map(String::len).sum::<usize>()
 }
@@ -152,9 +201,18 @@ fn is_for(task: &Task, container: &str, network: NetworkId) -> bool {
     id == Some(container) && task.attachments.iter().any(|a| a.network == network)
 }
 
-fn spec_of(request: &ContainerAttachment, network: NetworkId, ids: &mut dyn IdSource) -> SharedSpec {
-    let aliases: BTreeSet<String> = request.aliases.iter().chain([&request.name]).filter(|a| !a.is_empty()).cloned().collect();
-    let config = NetworkAttachmentConfig { target: network.to_string(), aliases: aliases.into_iter().collect(), ..Default::default() };
+fn spec_of(
+    request: &ContainerAttachment,
+    network: NetworkId,
+    ids: &mut dyn IdSource,
+) -> SharedSpec {
+    let aliases: BTreeSet<String> =
+        request.aliases.iter().chain([&request.name]).filter(|a| !a.is_empty()).cloned().collect();
+    let config = NetworkAttachmentConfig {
+        target: network.to_string(),
+        aliases: aliases.into_iter().collect(),
+        ..Default::default()
+    };
     let template = TaskSpec {
         network_attachment_spec: Some(serde_json::json!({ "ContainerID": request.container })),
         runtime: RUNTIME.to_owned(),
@@ -180,7 +238,8 @@ fn task_of(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Task {
-    let container = ContainerStatus { container_id: request.container.clone(), ..ContainerStatus::default() };
+    let container =
+        ContainerStatus { container_id: request.container.clone(), ..ContainerStatus::default() };
     Task {
         node_id: Some(node),
         status: TaskStatus {
@@ -196,7 +255,8 @@ fn task_of(
     }
 }
 
-/// Orphans the attachments of lost nodes and deletes orphaned attachments. Returns the time of the next check.
+/// Orphans the attachments of lost nodes and deletes orphaned attachments. Returns the time of the
+/// next check.
 pub(crate) fn reap_attachments(
     state: &State,
     tasks: &BTreeMap<TaskId, Arc<Task>>,
@@ -210,10 +270,16 @@ pub(crate) fn reap_attachments(
         } else if is_on_node(task) {
             match orphan_decision(task.node_id.and_then(|id| state.node(id)).map(|n| &**n), now) {
                 OrphanDecision::Orphan(message) => {
-                    let task = Task { status: orphaned_status(task, message, now), updated_at: now, ..(**task).clone() };
+                    let task = Task {
+                        status: orphaned_status(task, message, now),
+                        updated_at: now,
+                        ..(**task).clone()
+                    };
                     changes.push(Change::update(Object::Task(Arc::new(task))));
                 }
-                OrphanDecision::RecheckAt(at) => next_check = Some(next_check.map_or(at, |other: Timestamp| other.min(at))),
+                OrphanDecision::RecheckAt(at) => {
+                    next_check = Some(next_check.map_or(at, |other: Timestamp| other.min(at)))
+                }
                 OrphanDecision::Keep => {}
             }
         }

@@ -1,8 +1,9 @@
 //! Corrects stored timestamps that a leader with a fast clock wrote.
 //!
-//! The state holds delays as points in time. If a leader's clock was hours ahead, those points lie in the future once the clock is
-//! corrected or another manager leads. A restart delay of five seconds would then last hours. The planner therefore subtracts the skew from
-//! these timestamps before it plans anything else.
+//! The state holds delays as points in time. If a leader's clock was hours ahead, those points lie
+//! in the future once the clock is corrected or another manager leads. A restart delay of five
+//! seconds would then last hours. The planner therefore subtracts the skew from these timestamps
+//! before it plans anything else.
 //!
 //! The timestamps of nodes and networks are not corrected. Their skew only postpones a cleanup.
 
@@ -11,23 +12,40 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{Change, NodeFailure, Object, Predecessor, Rollout, Service, State, Task};
 use swarm_types::{ServiceId, TaskStatus, Timestamp};
 
-/// A skew up to this value is not corrected. It extends each running delay by at most the same time.
+/// A skew up to this value is not corrected. It extends each running delay by at most the same
+/// time.
 pub(crate) const SKEW_MAX: Duration = Duration::from_secs(60);
 
-/// Subtracts `skew` from future timestamps. Returns the changes for one pass, or none if no timestamp needs correction.
+/// Subtracts `skew` from future timestamps. Returns the changes for one pass, or none if no
+/// timestamp needs correction.
 ///
-/// The correction terminates: a corrected timestamp is no later than `now`, or than the start of an uncorrected update.
-pub(crate) fn correct_timestamps(state: &State, views: &BTreeMap<ServiceId, ServiceView>, now: Timestamp, skew: Duration) -> Vec<Change> {
+/// The correction terminates: a corrected timestamp is no later than `now`, or than the start of an
+/// uncorrected update.
+pub(crate) fn correct_timestamps(
+    state: &State,
+    views: &BTreeMap<ServiceId, ServiceView>,
+    now: Timestamp,
+    skew: Duration,
+) -> Vec<Change> {
     let is_ahead = |at: Timestamp| at.since(now) > SKEW_MAX;
     let correction = Correction { now, skew };
-    // Updates go first. Their tasks must stay newer than their start, even if a new leader continues with a smaller skew.
-    let rollouts = state.services().filter_map(|service| Some((service, service.rollout.as_ref()?)));
-    // The threshold is lower than for tasks, which may be a few nanoseconds newer than the start of their update.
-    let needs_correction = |rollout: &Rollout| is_ahead(rollout_written_at(rollout).after(Duration::from_secs(1)));
-    let rollouts = rollouts.filter(|(_, rollout)| needs_correction(rollout)).take(CHANGES_PER_PASS_MAX);
-    let mut changes: Vec<Change> = rollouts.map(|(service, rollout)| correction.correct_rollout(service, rollout)).collect();
-    let slots = views.iter().flat_map(|(id, view)| view.slots().map(|(_, slot)| (*id, slot.tasks())));
-    for (service, tasks) in slots.filter(|(_, tasks)| tasks.iter().any(|task| is_ahead(task_written_at(task)))) {
+    // Updates go first. Their tasks must stay newer than their start, even if a new leader
+    // continues with a smaller skew.
+    let rollouts =
+        state.services().filter_map(|service| Some((service, service.rollout.as_ref()?)));
+    // The threshold is lower than for tasks, which may be a few nanoseconds newer than the start of
+    // their update.
+    let needs_correction =
+        |rollout: &Rollout| is_ahead(rollout_written_at(rollout).after(Duration::from_secs(1)));
+    let rollouts =
+        rollouts.filter(|(_, rollout)| needs_correction(rollout)).take(CHANGES_PER_PASS_MAX);
+    let mut changes: Vec<Change> =
+        rollouts.map(|(service, rollout)| correction.correct_rollout(service, rollout)).collect();
+    let slots =
+        views.iter().flat_map(|(id, view)| view.slots().map(|(_, slot)| (*id, slot.tasks())));
+    for (service, tasks) in
+        slots.filter(|(_, tasks)| tasks.iter().any(|task| is_ahead(task_written_at(task))))
+    {
         if changes.len() >= CHANGES_PER_PASS_MAX {
             break;
         }
@@ -41,7 +59,8 @@ pub(crate) fn correct_timestamps(state: &State, views: &BTreeMap<ServiceId, Serv
     changes
 }
 
-/// Returns the latest reading of a leader's clock in the task. Ignores deadlines and the agent's clock.
+/// Returns the latest reading of a leader's clock in the task. Ignores deadlines and the agent's
+/// clock.
 pub(crate) fn task_written_at(task: &Task) -> Timestamp {
     task.created_at.max(task.updated_at).max(task.running_since.unwrap_or_default())
 }
@@ -71,38 +90,67 @@ impl Correction {
     }
 
     fn correct_rollout(self, service: &Arc<Service>, rollout: &Rollout) -> Change {
-        let rollout =
-            Rollout { started: self.correct(rollout.started), last_slot_done: self.correct(rollout.last_slot_done), ..rollout.clone() };
-        Change::update(Object::Service(Arc::new(Service { rollout: Some(rollout), ..(**service).clone() })))
+        let rollout = Rollout {
+            started: self.correct(rollout.started),
+            last_slot_done: self.correct(rollout.last_slot_done),
+            ..rollout.clone()
+        };
+        Change::update(Object::Service(Arc::new(Service {
+            rollout: Some(rollout),
+            ..(**service).clone()
+        })))
     }
 
-    /// Corrects a whole slot at once, so that its tasks keep their order and still belong to the running update.
-    fn correct_slot(self, tasks: &[Arc<Task>], start: Option<UpdateStart>, changes: &mut Vec<Change>) {
+    /// Corrects a whole slot at once, so that its tasks keep their order and still belong to the
+    /// running update.
+    fn correct_slot(
+        self,
+        tasks: &[Arc<Task>],
+        start: Option<UpdateStart>,
+        changes: &mut Vec<Change>,
+    ) {
         let mut older = Timestamp::default();
         for task in tasks {
-            let earliest = start.filter(|start| task.created_at >= start.stored).map_or(Timestamp::default(), |start| start.corrected);
+            let earliest = start
+                .filter(|start| task.created_at >= start.stored)
+                .map_or(Timestamp::default(), |start| start.corrected);
             let earliest = earliest.max(older.after(Duration::from_nanos(1)));
-            let created_at = if task.created_at > self.now { self.correct(task.created_at).max(earliest) } else { task.created_at };
+            let created_at = if task.created_at > self.now {
+                self.correct(task.created_at).max(earliest)
+            } else {
+                task.created_at
+            };
             older = created_at;
             if task_written_at(task) > self.now {
-                changes.push(Change::update(Object::Task(Arc::new(Task { created_at, ..self.correct_task(task) }))));
+                changes.push(Change::update(Object::Task(Arc::new(Task {
+                    created_at,
+                    ..self.correct_task(task)
+                }))));
             }
         }
     }
 
     fn correct_task(self, task: &Task) -> Task {
         // The status of a placed task carries the agent's time.
-        let timestamp = if is_unplaced(task) { self.correct(task.status.timestamp) } else { task.status.timestamp };
+        let timestamp = if is_unplaced(task) {
+            self.correct(task.status.timestamp)
+        } else {
+            task.status.timestamp
+        };
         Task {
             updated_at: self.correct(task.updated_at),
             running_since: task.running_since.map(|at| self.correct(at)),
             start_after: task.start_after.map(|at| self.correct(at)),
-            predecessor: task
-                .predecessor()
-                .map(|predecessor| Box::new(Predecessor { until: self.correct(predecessor.until), ..predecessor })),
+            predecessor: task.predecessor().map(|predecessor| {
+                Box::new(Predecessor { until: self.correct(predecessor.until), ..predecessor })
+            }),
             drain_deadline: task.drain_deadline.map(|at| self.correct(at)),
             restarts: task.restarts.iter().map(|at| self.correct(*at)).collect(),
-            failures: task.failures.iter().map(|failure| NodeFailure { at: self.correct(failure.at), ..*failure }).collect(),
+            failures: task
+                .failures
+                .iter()
+                .map(|failure| NodeFailure { at: self.correct(failure.at), ..*failure })
+                .collect(),
             status: TaskStatus { timestamp, ..task.status.clone() },
             ..task.clone()
         }

@@ -1,4 +1,5 @@
-//! Turns API commands on services and nodes into changes of the state. The caller has validated the request.
+//! Turns API commands on services and nodes into changes of the state. The caller has validated the
+//! request.
 
 use crate::{
     allocator::endpoints::{endpoint_after, endpoint_of},
@@ -12,8 +13,8 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{
-    IdSource, JobStatus, NodeId, RegistryAuth, ServiceId, ServiceSpec, TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus,
-    Version, deploy::PayloadVersions,
+    IdSource, JobStatus, NodeId, RegistryAuth, ServiceId, ServiceSpec, TaskState, TaskStatus,
+    Timestamp, UpdateState, UpdateStatus, Version, deploy::PayloadVersions,
 };
 
 /// The status message of the tasks of a deleted node.
@@ -21,7 +22,8 @@ pub const NODE_DELETED: &str = "Task belonged to a node that has been deleted";
 
 /// Applies if the cluster spec sets no validity.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
-/// A removed node stays on the list this long after its certificate expires, to allow for clock skew.
+/// A removed node stays on the list this long after its certificate expires, to allow for clock
+/// skew.
 const REMOVED_NODE_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,7 +33,11 @@ pub struct NoPreviousSpec {
 }
 
 /// Creates a service and its template. Propose as `Actor::Operator`.
-pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) -> (ServiceId, Vec<Change>) {
+pub fn new_service(
+    spec: ServiceSpec,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> (ServiceId, Vec<Change>) {
     new_service_with(spec, PayloadVersions::new(), now, ids)
 }
 
@@ -54,7 +60,13 @@ pub fn new_service_with(
         endpoint: endpoint_of(&spec),
         newest_payload_versions: payload_versions.clone(),
         image_configs: Default::default(),
-        current: StoredSpec { spec: Arc::new(spec), template: template.id, registry_auth: None, payload_versions, limited_author: None },
+        current: StoredSpec {
+            spec: Arc::new(spec),
+            template: template.id,
+            registry_auth: None,
+            payload_versions,
+            limited_author: None,
+        },
         previous: None,
         update: None,
         rollout: None,
@@ -68,14 +80,27 @@ pub fn new_service_with(
         schedule: None,
     };
     advance_job(&mut service, None, now);
-    (id, vec![Change::create(Object::Spec(Arc::new(template))), Change::create(Object::Service(Arc::new(service)))])
+    (
+        id,
+        vec![
+            Change::create(Object::Spec(Arc::new(template))),
+            Change::create(Object::Service(Arc::new(service))),
+        ],
+    )
 }
 
-/// Replaces the service's spec and keeps the current one as the previous spec. Propose as `Actor::Operator`.
+/// Replaces the service's spec and keeps the current one as the previous spec. Propose as
+/// `Actor::Operator`.
 ///
-/// The stored template is reused unless the task template, endpoint, name or labels change. Scaling and update settings therefore affect no
-/// task. A running update is abandoned, and the planner starts a new one if tasks are outdated.
-pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) -> Vec<Change> {
+/// The stored template is reused unless the task template, endpoint, name or labels change. Scaling
+/// and update settings therefore affect no task. A running update is abandoned, and the planner
+/// starts a new one if tasks are outdated.
+pub fn update_service(
+    service: &Service,
+    spec: ServiceSpec,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Vec<Change> {
     update_service_with(service, spec, service.current.payload_versions.clone(), now, ids)
 }
 
@@ -89,9 +114,9 @@ pub fn update_service_with(
 ) -> Vec<Change> {
     let spec = keep_count(spec, Some(service));
     let mut changes = Vec::new();
-    let known = std::iter::once(&service.current)
-        .chain(&service.previous)
-        .find(|stored| same_template(&stored.spec, &spec) && stored.payload_versions == payload_versions);
+    let known = std::iter::once(&service.current).chain(&service.previous).find(|stored| {
+        same_template(&stored.spec, &spec) && stored.payload_versions == payload_versions
+    });
     let template = match known {
         Some(stored) => stored.template,
         None => {
@@ -127,8 +152,8 @@ pub fn set_registry_auth(changes: &mut [Change], auth: Option<Arc<RegistryAuth>>
     }
 }
 
-/// Swaps the current and the previous spec, so a second rollback undoes the first. The spec of a canary is dropped instead. Propose as
-/// `Actor::Operator`.
+/// Swaps the current and the previous spec, so a second rollback undoes the first. The spec of a
+/// canary is dropped instead. Propose as `Actor::Operator`.
 pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>, NoPreviousSpec> {
     let mut updated = service.clone();
     let Some(previous) = updated.previous.take() else {
@@ -145,7 +170,8 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     Ok(vec![Change::update(Object::Service(Arc::new(updated)))])
 }
 
-/// Marks a change of the spec as a rollback. The updater then follows the rollback policy, and never returns to the replaced spec.
+/// Marks a change of the spec as a rollback. The updater then follows the rollback policy, and
+/// never returns to the replaced spec.
 pub fn start_rollback(service: &mut Service, message: &str, now: Timestamp) {
     service.canary = None;
     // A job has no update status: it runs again with the previous spec.
@@ -168,20 +194,28 @@ fn advance_job(service: &mut Service, old: Option<&ServiceSpec>, now: Timestamp)
 /// Returns the next iteration if the service is a job. Iterations count from zero, as in Docker.
 fn next_iteration(service: &Service, now: Timestamp) -> Option<JobStatus> {
     let index = service.job.map_or(0, |job| job.job_iteration.index + 1);
-    service.current.spec.mode.is_job().then_some(JobStatus { job_iteration: Version { index }, last_execution: now })
+    service
+        .current
+        .spec
+        .mode
+        .is_job()
+        .then_some(JobStatus { job_iteration: Version { index }, last_execution: now })
 }
 
-/// Deletes the service. The planner then removes its tasks and templates. Propose as `Actor::Operator`.
+/// Deletes the service. The planner then removes its tasks and templates. Propose as
+/// `Actor::Operator`.
 #[must_use]
 pub fn remove_service(service: &Service) -> Vec<Change> {
     vec![Change::Delete { replaces: service.version, key: swarm_state::Key::Service(service.id) }]
 }
 
-/// This many tasks with the longest statuses fit into one batch. The planner orphans the rest in its next passes.
+/// This many tasks with the longest statuses fit into one batch. The planner orphans the rest in
+/// its next passes.
 const ORPHANS_PER_REMOVAL_MAX: usize = 1000;
 
-/// Deletes the node, orphans its tasks and lists it as removed, so that managers reject its certificate. Returns no changes for an unknown
-/// node. Propose as `Actor::Planner`, the only actor that may orphan tasks.
+/// Deletes the node, orphans its tasks and lists it as removed, so that managers reject its
+/// certificate. Returns no changes for an unknown node. Propose as `Actor::Planner`, the only actor
+/// that may orphan tasks.
 #[must_use]
 pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     let Some(node) = state.node(id) else { return Vec::new() };
@@ -194,7 +228,8 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     if let Some(cluster) = state.cluster() {
         let mut cluster = (**cluster).clone();
         let first = if node.certificate_until.is_zero() {
-            let validity = duration(Some(cluster.api.spec.ca_config.node_cert_expiry)).filter(|d| !d.is_zero());
+            let validity = duration(Some(cluster.api.spec.ca_config.node_cert_expiry))
+                .filter(|d| !d.is_zero());
             now.after(validity.unwrap_or(CERTIFICATE_VALIDITY))
         } else {
             node.certificate_until
@@ -209,9 +244,17 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
 
 /// Whether both specs produce the same template.
 fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
-    a.task_template == b.task_template && a.endpoint_spec == b.endpoint_spec && a.name == b.name && a.labels == b.labels
+    a.task_template == b.task_template
+        && a.endpoint_spec == b.endpoint_spec
+        && a.name == b.name
+        && a.labels == b.labels
 }
 
 pub(crate) fn orphaned_status(task: &Task, message: &str, now: Timestamp) -> TaskStatus {
-    TaskStatus { state: TaskState::Orphaned, timestamp: now, message: message.to_owned(), ..task.status.clone() }
+    TaskStatus {
+        state: TaskState::Orphaned,
+        timestamp: now,
+        message: message.to_owned(),
+        ..task.status.clone()
+    }
 }

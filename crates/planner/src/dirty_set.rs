@@ -8,7 +8,8 @@ use std::{
 };
 use swarm_types::{NodeId, ServiceId, SpecId, Timestamp};
 
-/// The slots of a service to reconcile. The replica count and a running update are reconciled in any case.
+/// The slots of a service to reconcile. The replica count and a running update are reconciled in
+/// any case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DirtySlots {
     pub(crate) all: bool,
@@ -60,7 +61,9 @@ impl DirtySet {
     }
 
     pub(crate) fn mark_due(&mut self, now: Timestamp) {
-        while let Some((at, service, key)) = self.timers.first().copied().filter(|(at, ..)| *at <= now) {
+        while let Some((at, service, key)) =
+            self.timers.first().copied().filter(|(at, ..)| *at <= now)
+        {
             self.timers.remove(&(at, service, key));
             match key {
                 Some(key) => self.mark_slot(service, key),
@@ -82,7 +85,10 @@ impl DirtySet {
     }
 
     /// Removes and returns the first dirty service after `after`.
-    pub(crate) fn take_service_after(&mut self, after: Option<ServiceId>) -> Option<(ServiceId, DirtySlots)> {
+    pub(crate) fn take_service_after(
+        &mut self,
+        after: Option<ServiceId>,
+    ) -> Option<(ServiceId, DirtySlots)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let id = self.services.range((from, Bound::Unbounded)).next().map(|(id, _)| *id)?;
         self.services.remove_entry(&id)

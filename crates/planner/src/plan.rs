@@ -4,8 +4,8 @@ use std::time::Duration;
 use swarm_state::{Batch, Change};
 use swarm_types::{Actor, ServiceId};
 
-/// Limits the changes of one pass, so that its log entry reaches a follower well within a heartbeat. The last slot may exceed the limit.
-/// The next pass follows at once and plans the rest.
+/// Limits the changes of one pass, so that its log entry reaches a follower well within a
+/// heartbeat. The last slot may exceed the limit. The next pass follows at once and plans the rest.
 pub const CHANGES_PER_PASS_MAX: usize = 1000;
 
 /// The decisions of one pass. Applying them involves no further choice.
@@ -18,7 +18,8 @@ pub struct Plan {
     pub placement_failures: Vec<PlacementFailure>,
 }
 
-/// The tasks of one service that this pass could not place. Each task also has the reason in its status.
+/// The tasks of one service that this pass could not place. Each task also has the reason in its
+/// status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlacementFailure {
     pub service: ServiceId,
@@ -31,7 +32,11 @@ impl Plan {
     /// Returns `None` if the plan has no changes.
     #[must_use]
     pub fn into_batch(self) -> Option<Batch> {
-        (!self.changes.is_empty()).then_some(Batch { by: Actor::Planner, guards: Vec::new(), changes: self.changes })
+        (!self.changes.is_empty()).then_some(Batch {
+            by: Actor::Planner,
+            guards: Vec::new(),
+            changes: self.changes,
+        })
     }
 }
 

@@ -26,11 +26,14 @@ use std::{
     time::Duration,
 };
 use swarm_state::{Change, Event, Key, Node, Object, Service, State, Task};
-use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version, claims::DataClaim};
+use swarm_types::{
+    IdSource, NodeId, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version, claims::DataClaim,
+};
 
 /// Runs passes and caches what it derives from the state.
 ///
-/// Invariant: the state suffices to rebuild the cache. A full pass of a new planner returns the same plan as an incremental pass.
+/// Invariant: the state suffices to rebuild the cache. A full pass of a new planner returns the
+/// same plan as an incremental pass.
 #[derive(Debug)]
 pub struct Planner {
     /// The log index of the state that the cache reflects.
@@ -53,7 +56,8 @@ pub struct Planner {
     unregistered: BTreeSet<NodeId>,
     drained: BTreeSet<NodeId>,
     quarantine: AddressQuarantine,
-    /// The start of this leadership, or the last forward step of its clock. Timeouts for agents count from here at the earliest.
+    /// The start of this leadership, or the last forward step of its clock. Timeouts for agents
+    /// count from here at the earliest.
     leader_since: Timestamp,
     /// The latest known clock reading: the time of a pass, or a time that a leader stored.
     latest: Timestamp,
@@ -77,12 +81,21 @@ impl Planner {
             swappable: BTreeSet::new(),
             attachments: BTreeMap::new(),
             dirty_set: DirtySet::default(),
-            without_data_path_index: state.nodes().filter(|n| n.data_path_index == 0).map(|n| n.api.id).collect(),
+            without_data_path_index: state
+                .nodes()
+                .filter(|n| n.data_path_index == 0)
+                .map(|n| n.api.id)
+                .collect(),
             unregistered: state.nodes().filter(|n| is_unregistered(n)).map(|n| n.api.id).collect(),
             drained: state.nodes().filter(|n| is_drained(n)).map(|n| n.api.id).collect(),
             quarantine: AddressQuarantine::default(),
             leader_since: Timestamp::default(),
-            latest: state.services().filter_map(|s| s.rollout.as_ref()).map(rollout_written_at).max().unwrap_or_default(),
+            latest: state
+                .services()
+                .filter_map(|s| s.rollout.as_ref())
+                .map(rollout_written_at)
+                .max()
+                .unwrap_or_default(),
             planned_at: Timestamp::default(),
             admission: SpecAdmission::default(),
         };
@@ -103,8 +116,9 @@ impl Planner {
         planner
     }
 
-    /// Sets the start of this leadership. Time without a leader does not count against a task, because its agent could not report.
-    /// The leader also calls this after a forward step of its clock.
+    /// Sets the start of this leadership. Time without a leader does not count against a task,
+    /// because its agent could not report. The leader also calls this after a forward step of its
+    /// clock.
     #[must_use]
     pub fn leading_since(self, at: Timestamp) -> Self {
         Self { leader_since: at, ..self }
@@ -122,15 +136,21 @@ impl Planner {
             mark_groups(&mut self.dirty_set, state, event);
             self.mark_next_writers(event, state);
             match (&event.key, &event.old, &event.new) {
-                (Key::Task(_), old, new) => {
-                    self.observe_task(old.as_ref().and_then(Object::as_task), new.as_ref().and_then(Object::as_task))
-                }
-                (Key::Service(id), old, new) => {
-                    self.observe_service(*id, old.as_ref().and_then(Object::as_service), new.as_ref().and_then(Object::as_service))
-                }
-                (Key::Node(id), old, new) => {
-                    self.observe_node(*id, old.as_ref().and_then(Object::as_node), new.as_ref().and_then(Object::as_node), state)
-                }
+                (Key::Task(_), old, new) => self.observe_task(
+                    old.as_ref().and_then(Object::as_task),
+                    new.as_ref().and_then(Object::as_task),
+                ),
+                (Key::Service(id), old, new) => self.observe_service(
+                    *id,
+                    old.as_ref().and_then(Object::as_service),
+                    new.as_ref().and_then(Object::as_service),
+                ),
+                (Key::Node(id), old, new) => self.observe_node(
+                    *id,
+                    old.as_ref().and_then(Object::as_node),
+                    new.as_ref().and_then(Object::as_node),
+                    state,
+                ),
                 (Key::Spec(_), _, Some(Object::Spec(spec))) => {
                     self.templates.insert(spec);
                     self.dirty_set.specs.insert(spec.id);
@@ -139,12 +159,15 @@ impl Planner {
                 (Key::Cluster, Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
                     let old = &old.api.spec;
                     let new = &new.api.spec;
-                    self.dirty_set.all |= old.orchestration != new.orchestration || old.task_defaults != new.task_defaults;
+                    self.dirty_set.all |= old.orchestration != new.orchestration
+                        || old.task_defaults != new.task_defaults;
                     self.dirty_set.all |= old.sticky_volumes != new.sticky_volumes;
                 }
                 (Key::Cluster, ..) => self.dirty_set.all = true,
                 (Key::VolumeMove(_), ..) => self.dirty_set.all = true,
-                (Key::Volume(_), old, new) => self.observe_volume(old.as_ref(), new.as_ref(), state),
+                (Key::Volume(_), old, new) => {
+                    self.observe_volume(old.as_ref(), new.as_ref(), state)
+                }
                 // Secrets and configs do not affect placement.
                 (
                     Key::Secret(_)
@@ -164,7 +187,8 @@ impl Planner {
                     | Key::AuditRecord,
                     ..,
                 ) => {}
-                // A network change affects only tasks that wait for an address. The scheduler retries them when the loads change.
+                // A network change affects only tasks that wait for an address. The scheduler
+                // retries them when the loads change.
                 (Key::Network(_), ..) => self.loads.set_changed(),
                 // The error of a pending task names a backup.
                 (Key::BackupSource(_), ..) => self.loads.set_changed(),
@@ -172,7 +196,8 @@ impl Planner {
                 (Key::Stack(_), ..) => self.loads.set_changed(),
             }
         }
-        // Templates go last, because the loads needed them to subtract the tasks that the same entry deleted.
+        // Templates go last, because the loads needed them to subtract the tasks that the same
+        // entry deleted.
         for id in specs_gone {
             if state.spec(id).is_none() {
                 self.templates.remove(id);
@@ -181,14 +206,16 @@ impl Planner {
         self.applied = state.applied();
     }
 
-    /// Marks everything for the next pass. A failed batch does not need this: its slots stay dirty until a pass finds them reconciled.
+    /// Marks everything for the next pass. A failed batch does not need this: its slots stay dirty
+    /// until a pass finds them reconciled.
     pub fn invalidate(&mut self) {
         self.dirty_set.all = true;
     }
 
     /// Runs one pass over everything that changed or became due.
     ///
-    /// Rebuilds the cache first if the planner missed events, or if the clock went back and invalidated the timers.
+    /// Rebuilds the cache first if the planner missed events, or if the clock went back and
+    /// invalidated the timers.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
         let leader_since = self.leader_since.min(now);
         if self.applied != state.applied() || self.latest.since(now) > SKEW_MAX {
@@ -200,7 +227,11 @@ impl Planner {
         if skew > SKEW_MAX {
             let changes = correct_timestamps(state, &self.views, now, skew);
             if !changes.is_empty() {
-                return Plan { changes, next_pass_in: Some(Duration::ZERO), placement_failures: Vec::new() };
+                return Plan {
+                    changes,
+                    next_pass_in: Some(Duration::ZERO),
+                    placement_failures: Vec::new(),
+                };
             }
         }
         self.latest = self.latest.max(now);
@@ -215,8 +246,18 @@ impl Planner {
         self.mark_related_services();
         let loads = &mut self.loads;
         let dirty_set = &mut self.dirty_set;
-        let mut pass =
-            PlanningPass::new(state, now, &self.drained, &self.templates, &self.views, loads, dirty_set, ids, evicted, &self.swappable);
+        let mut pass = PlanningPass::new(
+            state,
+            now,
+            &self.drained,
+            &self.templates,
+            &self.views,
+            loads,
+            dirty_set,
+            ids,
+            evicted,
+            &self.swappable,
+        );
         pass.leader_since = self.leader_since;
         pass.admission = self.admission;
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
@@ -244,29 +285,40 @@ impl Planner {
         } else {
             self.loads.take_changed();
         }
-        self.dirty_set.attachments_due = reap_attachments(state, &self.attachments, now, &mut changes);
+        self.dirty_set.attachments_due =
+            reap_attachments(state, &self.attachments, now, &mut changes);
         self.dirty_set.networks_due = networks::delete_removed(state, now, &mut changes);
-        self.dirty_set.join_timeout_due = remove_overdue(state, &self.unregistered, now, &mut changes);
+        self.dirty_set.join_timeout_due =
+            remove_overdue(state, &self.unregistered, now, &mut changes);
         addresses::allocate_data_path_indexes(state, &self.without_data_path_index, &mut changes);
         self.delete_unused_specs(state, changes_left.max(1), &mut changes);
-        let next_pass_in = if is_full { Some(Duration::ZERO) } else { self.dirty_set.next_due(now) };
+        let next_pass_in =
+            if is_full { Some(Duration::ZERO) } else { self.dirty_set.next_due(now) };
         Plan { changes, next_pass_in, placement_failures }
     }
 
-    /// Runs a pass that only stops and deletes the tasks and templates of deleted services. The leader uses it when it is short of disk
-    /// space. The next pass reconciles everything.
+    /// Runs a pass that only stops and deletes the tasks and templates of deleted services. The
+    /// leader uses it when it is short of disk space. The next pass reconciles everything.
     pub fn plan_removals(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
         let is_removed = |id: &ServiceId| state.service(*id).is_none();
         // Other services must not fill the pass.
         self.dirty_set = DirtySet::default();
-        self.views.keys().copied().filter(is_removed).for_each(|id| self.dirty_set.mark_all_slots(id));
+        self.views
+            .keys()
+            .copied()
+            .filter(is_removed)
+            .for_each(|id| self.dirty_set.mark_all_slots(id));
         self.dirty_set.specs.extend(state.unused_specs());
         let mut changes = self.plan(state, now, ids).changes;
         changes.retain(|change| {
             let service = match change {
                 Change::Put { object: Object::Task(task), .. } => task.service_id,
-                Change::Delete { key: Key::Task(id), .. } => state.task(*id).and_then(|task| task.service_id),
-                Change::Delete { key: Key::Spec(id), .. } => state.spec(*id).and_then(|spec| spec.service_id),
+                Change::Delete { key: Key::Task(id), .. } => {
+                    state.task(*id).and_then(|task| task.service_id)
+                }
+                Change::Delete { key: Key::Spec(id), .. } => {
+                    state.spec(*id).and_then(|spec| spec.service_id)
+                }
                 Change::Put { .. } | Change::Delete { .. } => None,
             };
             service.as_ref().is_some_and(is_removed)
@@ -278,22 +330,42 @@ impl Planner {
     /// A task that is ready may wait for the task of another service that writes its data.
     fn mark_next_writers(&mut self, event: &Event, state: &State) {
         let has_data = |spec: SpecId| {
-            self.templates.get(spec).is_some_and(|it| it.spec.template.container_spec.iter().any(|it| !it.mounts.is_empty()))
+            self.templates.get(spec).is_some_and(|it| {
+                it.spec.template.container_spec.iter().any(|it| !it.mounts.is_empty())
+            })
         };
         let nodes: BTreeSet<NodeId> = match (&event.old, &event.new) {
             _ if state.volumes().iter().len() == 0 => return,
-            (Some(Object::Task(old)), _) if is_on_node(old) && has_data(old.spec) => old.node_id.into_iter().collect(),
-            (Some(Object::Service(old)), Some(Object::Service(new))) if old.current != new.current => {
+            (Some(Object::Task(old)), _) if is_on_node(old) && has_data(old.spec) => {
+                old.node_id.into_iter().collect()
+            }
+            (Some(Object::Service(old)), Some(Object::Service(new)))
+                if old.current != new.current =>
+            {
                 self.loads.of_service(new.id).map(|(node, _)| node).collect()
             }
             (Some(Object::Stack(old)), _) => {
-                let services = old.deployment.steps.iter().filter_map(|step| step.baseline).chain(old.deployment.prune.values().copied());
-                services.flat_map(|service| self.loads.of_service(service.id)).map(|(node, _)| node).collect()
+                let services = old
+                    .deployment
+                    .steps
+                    .iter()
+                    .filter_map(|step| step.baseline)
+                    .chain(old.deployment.prune.values().copied());
+                services
+                    .flat_map(|service| self.loads.of_service(service.id))
+                    .map(|(node, _)| node)
+                    .collect()
             }
             _ => return,
         };
-        for task in nodes.into_iter().flat_map(|node| state.tasks_of_node(node)).filter(|task| task.desired_state == TaskState::Ready) {
-            task.service_id.into_iter().for_each(|service| self.dirty_set.mark_slot(service, SlotKey::of(task)));
+        for task in nodes
+            .into_iter()
+            .flat_map(|node| state.tasks_of_node(node))
+            .filter(|task| task.desired_state == TaskState::Ready)
+        {
+            task.service_id
+                .into_iter()
+                .for_each(|service| self.dirty_set.mark_slot(service, SlotKey::of(task)));
         }
     }
 
@@ -307,16 +379,23 @@ impl Planner {
                 self.dirty_set.mark_slot(service, SlotKey::of(task));
             }
         }
-        let holds = |task: Option<&Arc<Task>>| task.is_some_and(|t| !t.attachments.is_empty() && !t.status.state.is_terminal());
+        let holds = |task: Option<&Arc<Task>>| {
+            task.is_some_and(|t| !t.attachments.is_empty() && !t.status.state.is_terminal())
+        };
         let is_blocked = |task: Option<&Arc<Task>>| task.is_some_and(|t| is_handover_blocked(t));
         if holds(old) && !holds(new) || is_blocked(old) != is_blocked(new) {
             // Another task may wait for the address or for a swap.
             self.loads.set_changed();
         }
-        if let Some(node) = new.and_then(|t| t.node_id).filter(|id| self.loads.node(*id).is_some_and(|load| load.is_overcommitted())) {
+        if let Some(node) = new
+            .and_then(|t| t.node_id)
+            .filter(|id| self.loads.node(*id).is_some_and(|load| load.is_overcommitted()))
+        {
             self.dirty_set.nodes.insert(node);
         }
-        self.dirty_set.specs.extend(old.map(|t| t.spec).filter(|spec| new.is_none_or(|t| t.spec != *spec)));
+        self.dirty_set
+            .specs
+            .extend(old.map(|t| t.spec).filter(|spec| new.is_none_or(|t| t.spec != *spec)));
     }
 
     fn replace_task(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
@@ -339,9 +418,18 @@ impl Planner {
         }
     }
 
-    fn observe_service(&mut self, id: ServiceId, old: Option<&Arc<Service>>, new: Option<&Arc<Service>>) {
+    fn observe_service(
+        &mut self,
+        id: ServiceId,
+        old: Option<&Arc<Service>>,
+        new: Option<&Arc<Service>>,
+    ) {
         set_membership(&mut self.globals, id, new.is_some_and(|s| s.current.spec.mode.is_global()));
-        if [old, new].into_iter().flatten().any(|service| DataClaim::of_spec(&service.current.spec).any(DataClaim::has_home)) {
+        if [old, new]
+            .into_iter()
+            .flatten()
+            .any(|service| DataClaim::of_spec(&service.current.spec).any(DataClaim::has_home))
+        {
             // The service may bind another one that shares a volume.
             self.loads.set_changed();
         }
@@ -350,7 +438,8 @@ impl Planner {
             self.loads.set_changed();
         }
         if old.map(|s| s.current.template) != new.map(|s| s.current.template) {
-            self.dirty_set.affinities |= old.into_iter().chain(new).any(|service| self.loads.affinities.depends_on(service));
+            self.dirty_set.affinities |=
+                old.into_iter().chain(new).any(|service| self.loads.affinities.depends_on(service));
         }
         let only_bookkeeping = old.zip(new).is_some_and(|(old, new)| {
             old.current == new.current
@@ -367,10 +456,20 @@ impl Planner {
         self.dirty_set.specs.extend(old.into_iter().flat_map(|s| specs_of(s)));
     }
 
-    fn observe_node(&mut self, id: NodeId, old: Option<&Arc<Node>>, new: Option<&Arc<Node>>, state: &State) {
+    fn observe_node(
+        &mut self,
+        id: NodeId,
+        old: Option<&Arc<Node>>,
+        new: Option<&Arc<Node>>,
+        state: &State,
+    ) {
         let same = old.zip(new).is_some_and(|(old, new)| is_same_for_placement(old, new));
         self.loads.set_node(id, new.cloned());
-        set_membership(&mut self.without_data_path_index, id, new.is_some_and(|n| n.data_path_index == 0));
+        set_membership(
+            &mut self.without_data_path_index,
+            id,
+            new.is_some_and(|n| n.data_path_index == 0),
+        );
         set_membership(&mut self.unregistered, id, new.is_some_and(|n| is_unregistered(n)));
         set_membership(&mut self.drained, id, new.is_some_and(|n| is_drained(n)));
         if same {
@@ -387,12 +486,14 @@ impl Planner {
         }
     }
 
-    /// A pending task may wait for the record. An assigned task must record a copy again that the operator has dropped.
+    /// A pending task may wait for the record. An assigned task must record a copy again that the
+    /// operator has dropped.
     fn observe_volume(&mut self, old: Option<&Object>, new: Option<&Object>, state: &State) {
         self.loads.set_changed();
         let Some(Object::Volume(old)) = old else { return };
         let is_dropped = |node: &&NodeId| !matches!(new, Some(Object::Volume(new)) if new.copies.contains_key(node));
-        for task in old.copies.keys().filter(is_dropped).flat_map(|node| state.tasks_of_node(*node)) {
+        for task in old.copies.keys().filter(is_dropped).flat_map(|node| state.tasks_of_node(*node))
+        {
             if let Some(service) = task.service_id {
                 self.dirty_set.mark_slot(service, SlotKey::of(task));
             }
@@ -407,20 +508,29 @@ impl Planner {
         for id in state.services().map(|s| s.id).chain(self.views.keys().copied()) {
             self.dirty_set.mark_all_slots(id);
         }
-        self.dirty_set.nodes.extend(self.loads.nodes().filter(|(_, load)| load.is_overcommitted()).map(|(id, _)| id));
+        self.dirty_set.nodes.extend(
+            self.loads.nodes().filter(|(_, load)| load.is_overcommitted()).map(|(id, _)| id),
+        );
         self.dirty_set.specs.extend(state.unused_specs());
         self.loads.set_changed();
     }
 
-    /// Marks the services whose handover or update waits for a node, because any change of the loads may unblock it.
+    /// Marks the services whose handover or update waits for a node, because any change of the
+    /// loads may unblock it.
     fn mark_blocked_handovers(&mut self, state: &State) {
         if !self.loads.is_changed() {
             return;
         }
-        self.swappable = find_swaps(state, &self.views, &self.waiting, &self.templates, &self.loads);
+        self.swappable =
+            find_swaps(state, &self.views, &self.waiting, &self.templates, &self.loads);
         for id in &self.waiting {
             let is_updating = state.service(*id).is_some_and(|service| service.rollout.is_some());
-            if is_updating || self.views.get(id).is_some_and(|view| !view.handovers().is_disjoint(view.unplaced())) {
+            if is_updating
+                || self
+                    .views
+                    .get(id)
+                    .is_some_and(|view| !view.handovers().is_disjoint(view.unplaced()))
+            {
                 self.dirty_set.mark_service(*id);
             }
         }
@@ -430,7 +540,11 @@ impl Planner {
         let Self { loads, dirty_set, waiting, templates, .. } = self;
         if std::mem::take(&mut dirty_set.affinities) {
             let former = std::mem::replace(&mut loads.affinities, Affinities::of(state));
-            former.groups().chain(loads.affinities.groups()).flatten().for_each(|id| dirty_set.mark_all_slots(*id));
+            former
+                .groups()
+                .chain(loads.affinities.groups())
+                .flatten()
+                .for_each(|id| dirty_set.mark_all_slots(*id));
             loads.set_changed();
         }
         if claim_nodes(state, waiting, templates, loads) {
@@ -446,12 +560,14 @@ impl Planner {
         loads.affinities.groups().for_each(|group| dirty_set.mark_together(group));
     }
 
-    /// Returns the tasks to evict and marks their slots. A node stays dirty while it is overcommitted.
+    /// Returns the tasks to evict and marks their slots. A node stays dirty while it is
+    /// overcommitted.
     fn find_evictions(&mut self, state: &State) -> BTreeSet<TaskId> {
         let loads = &self.loads;
         let dirty_set = &mut self.dirty_set;
         dirty_set.nodes.retain(|id| loads.node(*id).is_some_and(|load| load.is_overcommitted()));
-        let evicted: BTreeSet<TaskId> = dirty_set.nodes.iter().flat_map(|id| evictions(state, *id, &self.templates)).collect();
+        let evicted: BTreeSet<TaskId> =
+            dirty_set.nodes.iter().flat_map(|id| evictions(state, *id, &self.templates)).collect();
         for task in evicted.iter().filter_map(|id| state.task(*id)) {
             if let Some(service) = task.service_id {
                 self.dirty_set.mark_slot(service, SlotKey::of(task));
@@ -460,11 +576,14 @@ impl Planner {
         evicted
     }
 
-    /// Deletes unused templates. A template in use is marked again when a task or service releases it.
+    /// Deletes unused templates. A template in use is marked again when a task or service releases
+    /// it.
     fn delete_unused_specs(&mut self, state: &State, count_max: usize, changes: &mut Vec<Change>) {
         self.dirty_set.specs.retain(|id| state.spec(*id).is_some() && state.spec_uses(*id) == 0);
         let unused = self.dirty_set.specs.iter().take(count_max);
-        changes.extend(unused.map(|id| Change::Delete { replaces: Version::default(), key: Key::Spec(*id) }));
+        changes.extend(
+            unused.map(|id| Change::Delete { replaces: Version::default(), key: Key::Spec(*id) }),
+        );
     }
 }
 

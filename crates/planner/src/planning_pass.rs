@@ -46,7 +46,8 @@ impl TaskDraft {
     }
 }
 
-/// The inputs and the decisions of one pass. Its accessors return tasks and services with the decisions applied.
+/// The inputs and the decisions of one pass. Its accessors return tasks and services with the
+/// decisions applied.
 pub(crate) struct PlanningPass<'a> {
     pub(crate) state: &'a State,
     pub(crate) now: Timestamp,
@@ -76,7 +77,10 @@ pub(crate) struct PlanningPass<'a> {
 }
 
 impl<'a> PlanningPass<'a> {
-    #[expect(clippy::too_many_arguments, reason = "these are the parts of the planner, borrowed one by one")]
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "these are the parts of the planner, borrowed one by one"
+    )]
     pub(crate) fn new(
         state: &'a State,
         now: Timestamp,
@@ -143,7 +147,12 @@ impl<'a> PlanningPass<'a> {
     }
 
     /// Like [`Self::tasks`], but saves the lookup of the service's view.
-    pub(crate) fn tasks_of(&self, view: Option<&'a ServiceView>, service: ServiceId, key: SlotKey) -> Cow<'a, [Arc<Task>]> {
+    pub(crate) fn tasks_of(
+        &self,
+        view: Option<&'a ServiceView>,
+        service: ServiceId,
+        key: SlotKey,
+    ) -> Cow<'a, [Arc<Task>]> {
         match self.slots.get(&service).and_then(|slots| slots.get(&key)) {
             Some(drafts) => drafts.iter().filter_map(|d| d.new.clone()).collect(),
             None => Cow::Borrowed(view.map_or(&[], |view| view.tasks(key))),
@@ -155,20 +164,29 @@ impl<'a> PlanningPass<'a> {
         let drafted = self.slots.get(&service);
         let untouched = |key: &SlotKey| drafted.is_none_or(|slots| !slots.contains_key(key));
         let view = self.views.get(&service);
-        let stored =
-            view.into_iter().flat_map(|view| view.unplaced().iter().filter(|key| untouched(key)).map(|key| (*key, view.tasks(*key))));
+        let stored = view.into_iter().flat_map(|view| {
+            view.unplaced().iter().filter(|key| untouched(key)).map(|key| (*key, view.tasks(*key)))
+        });
         let stored = stored.flat_map(|(key, tasks)| tasks.iter().map(move |task| (key, task)));
-        let drafts = drafted.into_iter().flatten().flat_map(|(key, drafts)| drafts.iter().filter_map(|d| Some((*key, d.new.as_ref()?))));
+        let drafts = drafted
+            .into_iter()
+            .flatten()
+            .flat_map(|(key, drafts)| drafts.iter().filter_map(|d| Some((*key, d.new.as_ref()?))));
         let unplaced = stored.chain(drafts).filter(|(_, task)| is_unplaced(task));
-        let mut unplaced: Vec<(SlotKey, Arc<Task>)> = unplaced.map(|(key, task)| (key, Arc::clone(task))).collect();
+        let mut unplaced: Vec<(SlotKey, Arc<Task>)> =
+            unplaced.map(|(key, task)| (key, Arc::clone(task))).collect();
         unplaced.sort_by_key(|(key, _)| *key);
         unplaced
     }
 
     /// Returns the slots whose newest task may carry a failure history.
     pub(crate) fn failing(&self, service: ServiceId) -> BTreeSet<SlotKey> {
-        let stored = self.views.get(&service).into_iter().flat_map(|view| view.failing().iter().copied());
-        let created = self.failing.range((service, SlotKey::Number(0))..).take_while(|(id, _)| *id == service);
+        let stored =
+            self.views.get(&service).into_iter().flat_map(|view| view.failing().iter().copied());
+        let created = self
+            .failing
+            .range((service, SlotKey::Number(0))..)
+            .take_while(|(id, _)| *id == service);
         stored.chain(created.map(|(_, key)| *key)).collect()
     }
 
@@ -180,15 +198,25 @@ impl<'a> PlanningPass<'a> {
         self.slots.get(&service).is_some_and(|slots| slots.contains_key(&key))
     }
 
-    pub(crate) fn edit(&mut self, service: ServiceId, key: SlotKey, id: TaskId, edit: impl FnOnce(&mut Task)) {
+    pub(crate) fn edit(
+        &mut self,
+        service: ServiceId,
+        key: SlotKey,
+        id: TaskId,
+        edit: impl FnOnce(&mut Task),
+    ) {
         let now = self.now;
         let drafts = drafts_of(&mut self.slots, self.views, service, key);
-        let Some(draft) = drafts.iter_mut().find(|d| d.new.as_ref().is_some_and(|t| t.id == id)) else { return };
+        let Some(draft) = drafts.iter_mut().find(|d| d.new.as_ref().is_some_and(|t| t.id == id))
+        else {
+            return;
+        };
         let Some(new) = &mut draft.new else { return };
         if draft.old.as_ref().is_some_and(|old| Arc::ptr_eq(old, new)) {
             self.changes += 1;
         }
-        // Only a task on a node affects the loads. Without a second reference, `make_mut` edits a new task in place.
+        // Only a task on a node affects the loads. Without a second reference, `make_mut` edits a
+        // new task in place.
         let before = is_on_node(new).then(|| Arc::clone(new));
         let task = Arc::make_mut(new);
         edit(task);
@@ -198,7 +226,10 @@ impl<'a> PlanningPass<'a> {
 
     pub(crate) fn delete(&mut self, service: ServiceId, key: SlotKey, id: TaskId) {
         let drafts = drafts_of(&mut self.slots, self.views, service, key);
-        let Some(draft) = drafts.iter_mut().find(|d| d.new.as_ref().is_some_and(|t| t.id == id)) else { return };
+        let Some(draft) = drafts.iter_mut().find(|d| d.new.as_ref().is_some_and(|t| t.id == id))
+        else {
+            return;
+        };
         let before = draft.new.take();
         if matches!((&draft.old, &before), (Some(old), Some(new)) if Arc::ptr_eq(old, new)) {
             self.changes += 1;
@@ -209,7 +240,8 @@ impl<'a> PlanningPass<'a> {
     /// Adds a task as the newest of its slot, even if an earlier leader's clock was ahead.
     pub(crate) fn create(&mut self, service: ServiceId, key: SlotKey, mut task: Task) {
         let drafts = drafts_of(&mut self.slots, self.views, service, key);
-        let newest = drafts.iter().flat_map(|d| [&d.old, &d.new]).flatten().map(|t| t.created_at).max();
+        let newest =
+            drafts.iter().flat_map(|d| [&d.old, &d.new]).flatten().map(|t| t.created_at).max();
         if let Some(newest) = newest.filter(|newest| *newest >= task.created_at) {
             task.created_at = newest.after(Duration::from_nanos(1));
         }
@@ -231,21 +263,24 @@ impl<'a> PlanningPass<'a> {
 
     /// See [`explain_former_writer`].
     pub(crate) fn explain_former_writer(&self, task: &Task, node: NodeId) -> Option<String> {
-        let of_others = self
-            .slots
-            .iter()
-            .filter(|(service, _)| Some(**service) != task.service_id && self.loads.of_service_on(**service, node).all > 0);
-        let drafts = of_others.flat_map(|(_, slots)| slots.values().flatten()).filter_map(|draft| draft.new.as_deref());
+        let of_others = self.slots.iter().filter(|(service, _)| {
+            Some(**service) != task.service_id && self.loads.of_service_on(**service, node).all > 0
+        });
+        let drafts = of_others
+            .flat_map(|(_, slots)| slots.values().flatten())
+            .filter_map(|draft| draft.new.as_deref());
         explain_former_writer(self.state, drafts, self.service(task.service_id?)?, task, node)
     }
 
-    /// Returns the changes in order and restores the loads. Changed slots and services stay dirty, in case the batch fails.
+    /// Returns the changes in order and restores the loads. Changed slots and services stay dirty,
+    /// in case the batch fails.
     pub(crate) fn finish(self) -> Vec<Change> {
         let mut changes = network_changes(self.state, &self.allocations);
         // A plan that is stored in parts must not assign a task before its record.
         changes.extend(self.volumes.changes());
         changes.reserve(self.changes);
-        let services: BTreeSet<ServiceId> = self.services.keys().chain(self.slots.keys()).copied().collect();
+        let services: BTreeSet<ServiceId> =
+            self.services.keys().chain(self.slots.keys()).copied().collect();
         for id in services {
             for (key, drafts) in self.slots.get(&id).into_iter().flatten() {
                 for draft in drafts {
@@ -258,7 +293,8 @@ impl<'a> PlanningPass<'a> {
             }
             let stored = self.state.service(id);
             if let Some(service) = self.services.get(&id).filter(|s| stored != Some(s)) {
-                // Until the start of an update is stored, only a check of all slots finds the outdated ones.
+                // Until the start of an update is stored, only a check of all slots finds the
+                // outdated ones.
                 self.dirty_set.mark_all_slots(id);
                 let mut service = Arc::clone(service);
                 changes.extend(keep_rotations(self.state, Arc::make_mut(&mut service), self.ids));
@@ -278,7 +314,10 @@ fn drafts_of<'d>(
 ) -> &'d mut SlotDrafts {
     slots.entry(service).or_default().entry(key).or_insert_with(|| {
         let tasks = views.get(&service).map_or(&[][..], |view| view.tasks(key));
-        tasks.iter().map(|t| TaskDraft { old: Some(Arc::clone(t)), new: Some(Arc::clone(t)) }).collect()
+        tasks
+            .iter()
+            .map(|t| TaskDraft { old: Some(Arc::clone(t)), new: Some(Arc::clone(t)) })
+            .collect()
     })
 }
 

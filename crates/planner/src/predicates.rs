@@ -1,16 +1,18 @@
-//! Classifies tasks, specs and nodes in the terms that the orchestrator, the allocator and the scheduler share.
+//! Classifies tasks, specs and nodes in the terms that the orchestrator, the allocator and the
+//! scheduler share.
 
 use std::sync::Arc;
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
-    Availability, EndpointSpec, Labels, NodeId, NodeState, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec,
-    TaskState, placement::TaskMoveState,
+    Availability, EndpointSpec, Labels, NodeId, NodeState, PortConfig, PublishMode, ROUTE_LABEL,
+    ServiceSpec, SharedSpec, TaskSpec, TaskState, placement::TaskMoveState,
 };
 
 /// The status message of a task that the planner rejected because it no longer fits its node.
 pub(crate) const ENFORCER_MESSAGE: &str = "task rejected by constraint enforcer";
 
-/// Whether the desired state is before `shutdown`, regardless of the observed state. Job tasks have the desired state `complete`.
+/// Whether the desired state is before `shutdown`, regardless of the observed state. Job tasks have
+/// the desired state `complete`.
 pub fn is_desired(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete
 }
@@ -38,7 +40,9 @@ pub(crate) fn task_to_replace<'t>(tasks: &'t [Arc<Task>], task: &Task) -> Option
 
 /// Whether the task is assigned to a node and has not ended.
 pub fn is_on_node(task: &Task) -> bool {
-    task.node_id.is_some() && TaskState::Assigned <= task.status.state && !task.status.state.is_terminal()
+    task.node_id.is_some()
+        && TaskState::Assigned <= task.status.state
+        && !task.status.state.is_terminal()
 }
 
 /// Whether the scheduler found no node or no address for the task.
@@ -46,26 +50,33 @@ pub fn is_unschedulable(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && !task.status.err.is_empty()
 }
 
-/// Whether the task completed, failed or was rejected, as opposed to being shut down, orphaned or misassigned.
+/// Whether the task completed, failed or was rejected, as opposed to being shut down, orphaned or
+/// misassigned.
 pub fn ended_by_itself(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected) && !is_misassigned(task)
+    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+        && !is_misassigned(task)
 }
 
-/// Whether the task ended only because the scheduler does not know the architecture of an unpinned tag. Its successor inherits a
-/// failure, so a slot that fits no node fails with its second task.
+/// Whether the task ended only because the scheduler does not know the architecture of an unpinned
+/// tag. Its successor inherits a failure, so a slot that fits no node fails with its second task.
 pub(crate) fn is_misassigned(task: &Task) -> bool {
     task.status.has_wrong_architecture() && task.running_since.is_none() && task.failures.is_empty()
 }
 
-/// Whether the planner ended the task without confirmation from its agent. Its container may still be running.
+/// Whether the planner ended the task without confirmation from its agent. Its container may still
+/// be running.
 pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
     let status = &task.status;
-    status.state == TaskState::Orphaned || status.state == TaskState::Rejected && status.message == ENFORCER_MESSAGE
+    status.state == TaskState::Orphaned
+        || status.state == TaskState::Rejected && status.message == ENFORCER_MESSAGE
 }
 
-/// Whether the task belongs to the running update, and not to an earlier one with the same template.
+/// Whether the task belongs to the running update, and not to an earlier one with the same
+/// template.
 pub(crate) fn is_created_by_update(task: &Task, service: &Service) -> bool {
-    task.by_update && task.spec == service.current.template && service.rollout.as_ref().is_some_and(|it| task.created_at >= it.started)
+    task.by_update
+        && task.spec == service.current.template
+        && service.rollout.as_ref().is_some_and(|it| task.created_at >= it.started)
 }
 
 pub(crate) fn relocation_state(task: &Task) -> Option<TaskMoveState> {
@@ -93,7 +104,9 @@ pub(crate) fn is_node_gone(state: &State, id: NodeId) -> bool {
 
 /// Whether the node exists and is neither down nor drained.
 pub(crate) fn may_run_tasks(node: Option<&Node>) -> bool {
-    node.is_some_and(|n| n.api.status.state != NodeState::Down && n.api.spec.availability != Availability::Drain)
+    node.is_some_and(|n| {
+        n.api.status.state != NodeState::Down && n.api.spec.availability != Availability::Drain
+    })
 }
 
 /// Whether the node accepts new tasks, or has only lost its session or its engine for now.
@@ -108,7 +121,8 @@ pub(crate) fn is_ready(node: &Node) -> bool {
         && !node.api.description.engine.unresponsive
 }
 
-/// Whether the service publishes a port in the routing mesh, or has a route and no network on which the proxy could reach it.
+/// Whether the service publishes a port in the routing mesh, or has a route and no network on which
+/// the proxy could reach it.
 #[must_use]
 pub fn needs_ingress(spec: &ServiceSpec) -> bool {
     is_on_ingress(&spec.task_template, spec.endpoint_spec.as_ref(), &spec.labels)
@@ -121,7 +135,8 @@ pub(crate) fn template_needs_ingress(spec: &SharedSpec) -> bool {
 /// Ignores whether the proxy is on, so that this setting replaces no task.
 fn is_on_ingress(template: &TaskSpec, endpoint: Option<&EndpointSpec>, labels: &Labels) -> bool {
     endpoint.is_some_and(|e| e.ports.iter().any(is_ingress_port))
-        || labels.contains_key(ROUTE_LABEL) && template.networks.iter().all(|network| network.target == "bridge")
+        || labels.contains_key(ROUTE_LABEL)
+            && template.networks.iter().all(|network| network.target == "bridge")
 }
 
 pub(crate) fn is_ingress_port(port: &PortConfig) -> bool {

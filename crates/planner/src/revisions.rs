@@ -16,9 +16,14 @@ use swarm_types::{
     deploy::{Outcome, diff_fields},
 };
 
-/// Starts a revision if `service` is new, or differs from the stored service in more than its count. Every writer of a spec calls this.
+/// Starts a revision if `service` is new, or differs from the stored service in more than its
+/// count. Every writer of a spec calls this.
 pub fn record_revision(state: &State, service: &mut Service, author: &str, now: Timestamp) {
-    let origin = RevisionOrigin { created_at: now, created_by: author.to_owned(), ..RevisionOrigin::default() };
+    let origin = RevisionOrigin {
+        created_at: now,
+        created_by: author.to_owned(),
+        ..RevisionOrigin::default()
+    };
     let Some(old) = state.service(service.id) else {
         service.revision = RevisionOrigin { description: "created".to_owned(), ..origin };
         return;
@@ -30,11 +35,16 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
     let drops_canary = is_rollback && old.canary.is_some();
     let keeps_spec = is_same_spec(&old.current.spec, &service.current.spec);
     // The rollback of a stack lets the service follow the rotation again, which is no rejection.
-    let postpones_rotation = drops_canary && keeps_spec && service.newest_payload_versions != old.newest_payload_versions;
+    let postpones_rotation = drops_canary
+        && keeps_spec
+        && service.newest_payload_versions != old.newest_payload_versions;
     if drops_canary && !keeps_spec {
         follow_rotations_again(state, service, |id, number| rotated_version(state, id, number));
     }
-    let restored = state.former_revisions(old.id).iter().rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
+    let restored = state
+        .former_revisions(old.id)
+        .iter()
+        .rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
     let description = match restored {
         Some(former) => format!("rollback to {}", former.api.number),
         None => describe_change(&old.current, &service.current),
@@ -46,14 +56,17 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         Outcome::Failed => Outcome::Failed,
         _ => Outcome::Superseded,
     };
-    service.revision = RevisionOrigin { index: old.revision.index + 1, description, replaced_outcome, ..origin };
+    service.revision =
+        RevisionOrigin { index: old.revision.index + 1, description, replaced_outcome, ..origin };
 }
 
 /// Returns the current revision and the former ones, newest first.
 #[must_use]
 pub fn service_revisions(state: &State, service: &Service) -> Vec<ServiceRevision> {
     let current = service.current_revision(current_outcome(state, service));
-    std::iter::once(current).chain(state.former_revisions(service.id).iter().rev().cloned()).collect()
+    std::iter::once(current)
+        .chain(state.former_revisions(service.id).iter().rev().cloned())
+        .collect()
 }
 
 /// Whether two specs differ at most in the count, and in how a client writes the same settings.
@@ -71,10 +84,18 @@ pub fn is_same_spec(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 /// Returns a form that is equal for specs with the same meaning.
 #[must_use]
 pub fn canonical_spec(spec: &ServiceSpec) -> ServiceSpec {
-    let mut spec = ServiceSpec { task_template: normalized(&spec.task_template), ..insert_defaults(spec) };
+    let mut spec =
+        ServiceSpec { task_template: normalized(&spec.task_template), ..insert_defaults(spec) };
     let endpoint = spec.endpoint_spec.get_or_insert_default();
     endpoint.mode.get_or_insert(EndpointMode::Vip);
-    endpoint.ports.sort_by_key(|port| (port.published_port, port.target_port, port.protocol, port.publish_mode == PublishMode::Host));
+    endpoint.ports.sort_by_key(|port| {
+        (
+            port.published_port,
+            port.target_port,
+            port.protocol,
+            port.publish_mode == PublishMode::Host,
+        )
+    });
     spec
 }
 
@@ -87,19 +108,33 @@ fn without_count(spec: &ServiceSpec) -> ServiceSpec {
 /// Names the changed fields. It shows no value, because every viewer reads the history.
 fn describe_change(old: &StoredSpec, new: &StoredSpec) -> String {
     let changes = diff_fields(&without_count(&old.spec), &without_count(&new.spec));
-    let paths = changes.iter().map(|change| change.path.as_str()).filter(|path| *path != "Labels.com.docker.stack.image");
-    let mut fields: BTreeSet<_> =
-        paths.filter_map(|path| path.split('.').find(|key| !["TaskTemplate", "ContainerSpec"].contains(key))).collect();
+    let paths = changes
+        .iter()
+        .map(|change| change.path.as_str())
+        .filter(|path| *path != "Labels.com.docker.stack.image");
+    let mut fields: BTreeSet<_> = paths
+        .filter_map(|path| {
+            path.split('.').find(|key| !["TaskTemplate", "ContainerSpec"].contains(key))
+        })
+        .collect();
     if old.payload_versions != new.payload_versions {
         fields.insert("the version of a secret or config");
     }
-    format!("changed {}", if fields.is_empty() { "Labels".to_owned() } else { Vec::from_iter(fields).join(", ") })
+    format!(
+        "changed {}",
+        if fields.is_empty() { "Labels".to_owned() } else { Vec::from_iter(fields).join(", ") }
+    )
 }
 
-/// A new service, a job and a change that replaces no task have no update status, so their tasks decide.
+/// A new service, a job and a change that replaces no task have no update status, so their tasks
+/// decide.
 fn current_outcome(state: &State, service: &Service) -> Outcome {
-    let ignores_failures =
-        service.current.spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Continue));
+    let ignores_failures = service
+        .current
+        .spec
+        .update_config
+        .as_ref()
+        .is_some_and(|config| config.failure_action == Some(FailureAction::Continue));
     match service.update.as_ref().map(|update| update.state) {
         Some(UpdateState::Updating | UpdateState::RollbackStarted) => return Outcome::Deploying,
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => return Outcome::Failed,
@@ -115,12 +150,20 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
         (None, Some(_)) => status.completed_tasks > 0 && status.desired_tasks == 0,
         (None, None) => {
             status.desired_tasks == 0
-                || tasks().any(|task| task.status.state == TaskState::Running && is_desired(task) && is_up_to_date(state, task))
+                || tasks().any(|task| {
+                    task.status.state == TaskState::Running
+                        && is_desired(task)
+                        && is_up_to_date(state, task)
+                })
         }
     };
     if has_succeeded {
         Outcome::Succeeded
-    } else if tasks().any(|task| ended_by_itself(task) && task.status.state != TaskState::Complete && is_up_to_date(state, task)) {
+    } else if tasks().any(|task| {
+        ended_by_itself(task)
+            && task.status.state != TaskState::Complete
+            && is_up_to_date(state, task)
+    }) {
         Outcome::Failed
     } else if service.update.is_some() {
         Outcome::Succeeded

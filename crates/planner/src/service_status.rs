@@ -9,28 +9,44 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     let mut desired_count = 0;
     // Only the current iteration of a job counts.
     let iteration = service.job.map(|job| job.job_iteration);
-    for (TaskClass { observed, desired, .. }, count) in state.task_counts(service.id).filter(|(class, _)| class.job_iteration == iteration)
+    for (TaskClass { observed, desired, .. }, count) in
+        state.task_counts(service.id).filter(|(class, _)| class.job_iteration == iteration)
     {
         let should_run = matches!(desired, TaskState::Running | TaskState::Complete);
         status.running_tasks += count * u64::from(observed == TaskState::Running && should_run);
-        status.completed_tasks += count * u64::from(observed == TaskState::Complete && desired == TaskState::Complete);
+        status.completed_tasks +=
+            count * u64::from(observed == TaskState::Complete && desired == TaskState::Complete);
         // A job's task that waits for its restart counts as desired.
         let waits = iteration.is_some() && desired < TaskState::Running;
-        desired_count +=
-            count * u64::from(desired == TaskState::Running || waits || desired == TaskState::Complete && observed != TaskState::Complete);
+        desired_count += count
+            * u64::from(
+                desired == TaskState::Running
+                    || waits
+                    || desired == TaskState::Complete && observed != TaskState::Complete,
+            );
     }
     if service.schedule.is_some() {
         // Runs may overlap, and an idle job desires no task.
-        let live =
-            || state.task_counts(service.id).filter(|(class, _)| class.desired <= TaskState::Complete && !class.observed.is_terminal());
-        let running_tasks = live().filter(|(class, _)| class.observed == TaskState::Running).map(|(_, count)| count).sum();
-        return ServiceStatus { running_tasks, desired_tasks: live().map(|(_, count)| count).sum(), ..status };
+        let live = || {
+            state.task_counts(service.id).filter(|(class, _)| {
+                class.desired <= TaskState::Complete && !class.observed.is_terminal()
+            })
+        };
+        let running_tasks = live()
+            .filter(|(class, _)| class.observed == TaskState::Running)
+            .map(|(_, count)| count)
+            .sum();
+        return ServiceStatus {
+            running_tasks,
+            desired_tasks: live().map(|(_, count)| count).sum(),
+            ..status
+        };
     }
     let mode = &service.current.spec.mode;
     status.desired_tasks = match (&mode.replicated_job, mode.is_global()) {
-        _ if is_sidecar(&service.current.spec.labels) => {
-            state.primary_of(&service.current.spec).map_or(0, |primary| service_status(state, primary).desired_tasks)
-        }
+        _ if is_sidecar(&service.current.spec.labels) => state
+            .primary_of(&service.current.spec)
+            .map_or(0, |primary| service_status(state, primary).desired_tasks),
         (Some(job), _) => job_size(job).0,
         (None, true) => desired_count,
         (None, false) => replicas(service),

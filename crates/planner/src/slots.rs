@@ -1,4 +1,5 @@
-//! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history of that task.
+//! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history
+//! of that task.
 
 use crate::predicates::{awaits_handover, has_open_relocation, is_desired, is_unplaced};
 use smallvec::SmallVec;
@@ -34,7 +35,8 @@ impl SlotKey {
 pub(crate) enum Occupancy {
     /// The slot has a desired task, which may be pending, running or ended.
     Active,
-    /// The last task ended and the restart policy allows no replacement. The slot stays occupied until the next update.
+    /// The last task ended and the restart policy allows no replacement. The slot stays occupied
+    /// until the next update.
     Exhausted,
     /// The slot has at most tasks that are replaced or being removed.
     Free,
@@ -47,7 +49,9 @@ impl Occupancy {
             return Self::Active;
         }
         match tasks.last() {
-            Some(newest) if newest.desired_state == TaskState::Shutdown && !newest.replaced => Self::Exhausted,
+            Some(newest) if newest.desired_state == TaskState::Shutdown && !newest.replaced => {
+                Self::Exhausted
+            }
             _ => Self::Free,
         }
     }
@@ -85,7 +89,8 @@ pub(crate) struct ServiceView {
     taken: usize,
     /// The numbers of the unoccupied slots below `unscanned`.
     free: BTreeSet<u64>,
-    /// The number of an unoccupied slot. It only grows, so that a restart in a low slot does not scan the higher ones again.
+    /// The number of an unoccupied slot. It only grows, so that a restart in a low slot does not
+    /// scan the higher ones again.
     unscanned: u64,
     unplaced: BTreeSet<SlotKey>,
     failing: BTreeSet<SlotKey>,
@@ -97,7 +102,8 @@ pub(crate) struct ServiceView {
 
 impl Default for ServiceView {
     fn default() -> Self {
-        let (by_number, by_node, by_primary, unplaced, failing, handovers, canaries, relocations) = Default::default();
+        let (by_number, by_node, by_primary, unplaced, failing, handovers, canaries, relocations) =
+            Default::default();
         Self {
             by_number,
             by_node,
@@ -117,7 +123,9 @@ impl Default for ServiceView {
 
 impl ServiceView {
     pub(crate) fn replace(&mut self, old: Option<&Task>, new: Option<&Arc<Task>>) {
-        let Some(key) = new.map(|t| SlotKey::of(t)).or_else(|| old.map(SlotKey::of)) else { return };
+        let Some(key) = new.map(|t| SlotKey::of(t)).or_else(|| old.map(SlotKey::of)) else {
+            return;
+        };
         let slot = match key {
             SlotKey::Number(number) => self.by_number.entry(number).or_default(),
             SlotKey::Node(node) => self.by_node.entry(node).or_default(),
@@ -134,15 +142,29 @@ impl ServiceView {
         let is_taken = slot.taken;
         self.taken = self.taken + usize::from(is_taken) - usize::from(was_taken);
         set_membership(&mut self.unplaced, key, slot.tasks.iter().any(|t| is_unplaced(t)));
-        set_membership(&mut self.failing, key, slot.tasks.last().is_some_and(|t| !t.failures.is_empty()));
+        set_membership(
+            &mut self.failing,
+            key,
+            slot.tasks.last().is_some_and(|t| !t.failures.is_empty()),
+        );
         set_membership(
             &mut self.handovers,
             key,
-            slot.tasks.iter().any(|t| awaits_handover(t) || t.deferred_stop() == Some(DeferredStop::Serving)),
+            slot.tasks
+                .iter()
+                .any(|t| awaits_handover(t) || t.deferred_stop() == Some(DeferredStop::Serving)),
         );
         set_membership(&mut self.canaries, key, slot.tasks.last().is_some_and(|t| t.canary));
-        set_membership(&mut self.relocations, key, slot.tasks.iter().any(|t| has_open_relocation(t)));
-        set_membership(&mut self.awaiting_sidecars, key, slot.tasks.iter().any(|t| t.awaits_sidecar));
+        set_membership(
+            &mut self.relocations,
+            key,
+            slot.tasks.iter().any(|t| has_open_relocation(t)),
+        );
+        set_membership(
+            &mut self.awaiting_sidecars,
+            key,
+            slot.tasks.iter().any(|t| t.awaits_sidecar),
+        );
         if slot.tasks.is_empty() {
             match key {
                 SlotKey::Number(number) => self.by_number.remove(&number),
@@ -176,7 +198,8 @@ impl ServiceView {
     }
 
     pub(crate) fn slots_from(&self, number: u64) -> impl Iterator<Item = (SlotKey, &Slot)> {
-        let numbered = self.by_number.range(number..).map(|(number, slot)| (SlotKey::Number(*number), slot));
+        let numbered =
+            self.by_number.range(number..).map(|(number, slot)| (SlotKey::Number(*number), slot));
         numbered
             .chain(self.by_node.iter().map(|(node, slot)| (SlotKey::Node(*node), slot)))
             .chain(self.by_primary.iter().map(|(task, slot)| (SlotKey::Primary(*task), slot)))

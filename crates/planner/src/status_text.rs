@@ -1,12 +1,15 @@
-//! Interprets the texts in the status of a task or an update. No other file of the managers' crates does.
+//! Interprets the texts in the status of a task or an update. No other file of the managers' crates
+//! does.
 //!
-//! The texts are a stored format: Docker's clients match them, dockerd writes some of them, and 0.1.0 has stored nothing else.
+//! The texts are a stored format: Docker's clients match them, dockerd writes some of them, and
+//! 0.1.0 has stored nothing else.
 
 use crate::{canary::ROLLED_BACK, predicates::is_unschedulable, volumes::binding::REASON_PREFIX};
 use swarm_state::Task;
 use swarm_types::{TaskStatus, UpdateStatus};
 
-/// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
+/// The filters in the order of evaluation. A rejected node counts only for the first filter that
+/// fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
     Ready,
@@ -103,7 +106,11 @@ impl<'a> TaskError<'a> {
     #[must_use]
     pub fn of(task: &'a Task) -> Option<Self> {
         let text = Some(task.status.err.as_str()).filter(|text| !text.is_empty())?;
-        Some(if is_unschedulable(task) { Self::parse_pending(text) } else { Self::parse_failure(text) })
+        Some(if is_unschedulable(task) {
+            Self::parse_pending(text)
+        } else {
+            Self::parse_failure(text)
+        })
     }
 
     /// Only the allocator and the scheduler keep a task pending.
@@ -111,24 +118,30 @@ impl<'a> TaskError<'a> {
         let Some(reasons) = text.strip_prefix(NO_NODE) else {
             return if text.starts_with(REASON_PREFIX) { Self::Volume } else { Self::Network };
         };
-        let found = FILTERS.into_iter().filter_map(|filter| Some((reasons.find(filter.phrase())?, filter)));
+        let found =
+            FILTERS.into_iter().filter_map(|filter| Some((reasons.find(filter.phrase())?, filter)));
         Self::NoNode(found.min().map_or(Filter::Ready, |(_, filter)| filter))
     }
 
     fn parse_failure(text: &'a str) -> Self {
         if text.contains("dockerexec: unhealthy container") {
             Self::Unhealthy
-        } else if let Some((code, detail)) = text.strip_prefix("task: non-zero exit (").and_then(|rest| rest.split_once(')')) {
+        } else if let Some((code, detail)) =
+            text.strip_prefix("task: non-zero exit (").and_then(|rest| rest.split_once(')'))
+        {
             Self::Exit { code, detail }
         } else if let Some((cause, detail)) = text.split_once("No such image: ") {
             Self::parse_missing_image(cause.trim_end_matches(": "), detail)
         } else {
-            text.find("exec: \"").map_or(Self::Unknown, |at| Self::Command(text[at + "exec: ".len()..].trim_end_matches(": unknown")))
+            text.find("exec: \"").map_or(Self::Unknown, |at| {
+                Self::Command(text[at + "exec: ".len()..].trim_end_matches(": unknown"))
+            })
         }
     }
 
     fn parse_missing_image(cause: &'a str, detail: &'a str) -> Self {
-        let is_from_agent = cause.starts_with(TaskStatus::WRONG_ARCHITECTURE) || cause.starts_with("--image-sharing");
+        let is_from_agent = cause.starts_with(TaskStatus::WRONG_ARCHITECTURE)
+            || cause.starts_with("--image-sharing");
         let before_pull = detail.split_once(" (pull failed: ").map_or(detail, |(before, _)| before);
         match (cause.split_once("; "), before_pull.split_once("; ")) {
             (Some((cause, remedy)), _) if is_from_agent => Self::UnusableImage { cause, remedy },

@@ -22,17 +22,28 @@ pub enum ReportError {
     Backward { stored: TaskState, reported: TaskState },
 }
 
-/// Records the task statuses that `node` reports. The last report of each task wins. An unchanged status causes no change.
+/// Records the task statuses that `node` reports. The last report of each task wins. An unchanged
+/// status causes no change.
 #[must_use]
-pub fn record_statuses(state: &State, node: NodeId, reports: &[(TaskId, TaskStatus)], now: Timestamp) -> ReportOutcome {
-    let newest: BTreeMap<TaskId, &TaskStatus> = reports.iter().map(|(id, status)| (*id, status)).collect();
+pub fn record_statuses(
+    state: &State,
+    node: NodeId,
+    reports: &[(TaskId, TaskStatus)],
+    now: Timestamp,
+) -> ReportOutcome {
+    let newest: BTreeMap<TaskId, &TaskStatus> =
+        reports.iter().map(|(id, status)| (*id, status)).collect();
     let mut recorded = ReportOutcome::default();
     for (id, status) in newest {
         match record(state, node, id, status, now) {
             Ok(None) => {}
             // The next pass would delete the task, so its last status needs no write of its own.
-            Ok(Some(task)) if task.desired_state >= TaskState::Remove && task.status.state.is_terminal() => {
-                recorded.changes.push(Change::Delete { replaces: task.version, key: Key::Task(id) });
+            Ok(Some(task))
+                if task.desired_state >= TaskState::Remove && task.status.state.is_terminal() =>
+            {
+                recorded
+                    .changes
+                    .push(Change::Delete { replaces: task.version, key: Key::Task(id) });
             }
             Ok(Some(task)) => recorded.changes.push(Change::update(Object::Task(Arc::new(task)))),
             Err(error) => recorded.refused.push((id, error)),
@@ -41,7 +52,13 @@ pub fn record_statuses(state: &State, node: NodeId, reports: &[(TaskId, TaskStat
     recorded
 }
 
-fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Timestamp) -> Result<Option<Task>, ReportError> {
+fn record(
+    state: &State,
+    node: NodeId,
+    id: TaskId,
+    status: &TaskStatus,
+    now: Timestamp,
+) -> Result<Option<Task>, ReportError> {
     let stored = state.task(id).ok_or(ReportError::Unknown)?;
     if stored.node_id != Some(node) {
         return Err(ReportError::ForeignTask);
@@ -53,16 +70,25 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
         return Ok(None);
     }
     // An agent may add details to an ended task, unless the planner ended it.
-    let by_managers = from > TaskState::Remove || from == TaskState::Rejected && stored.status.container_status.is_none();
-    if (from != to && !from.allows(to, Actor::Agent)) || (from == to && (by_managers || from < TaskState::Assigned)) {
+    let by_managers = from > TaskState::Remove
+        || from == TaskState::Rejected && stored.status.container_status.is_none();
+    if (from != to && !from.allows(to, Actor::Agent))
+        || (from == to && (by_managers || from < TaskState::Assigned))
+    {
         return Err(ReportError::Backward { stored: from, reported: to });
     }
     let mut task = (**stored).clone();
     task.status = status;
     task.updated_at = now;
-    // The agent does not know that the task was shut down. After a reboot it would report a failure.
+    // The agent does not know that the task was shut down. After a reboot it would report a
+    // failure.
     if to.is_terminal() && task.deferred_stop.take().is_some() {
-        task.status = TaskStatus { state: TaskState::Shutdown, message: "shutdown".into(), err: String::new(), ..task.status };
+        task.status = TaskStatus {
+            state: TaskState::Shutdown,
+            message: "shutdown".into(),
+            err: String::new(),
+            ..task.status
+        };
     }
     if to == TaskState::Running {
         task.running_since.get_or_insert(now);
@@ -70,13 +96,19 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
     Ok(Some(task))
 }
 
-/// Limits the size of a reported status: truncates its texts, and keeps no more ports than the task publishes.
+/// Limits the size of a reported status: truncates its texts, and keeps no more ports than the task
+/// publishes.
 #[must_use]
 pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> TaskStatus {
     status.truncate_texts();
     // Only the scheduler knows of a shortage.
-    status.cause = status.cause.and_then(|cause| TaskCause { shortage: Resources::default(), ..*cause }.into_field());
-    let published = state.spec(task.spec).and_then(|spec| spec.endpoint.as_ref()).map_or(0, |endpoint| endpoint.ports.len());
+    status.cause = status
+        .cause
+        .and_then(|cause| TaskCause { shortage: Resources::default(), ..*cause }.into_field());
+    let published = state
+        .spec(task.spec)
+        .and_then(|spec| spec.endpoint.as_ref())
+        .map_or(0, |endpoint| endpoint.ports.len());
     let ports = &mut status.port_status.ports;
     ports.truncate(published);
     ports.iter_mut().for_each(|port| port.name.clear());

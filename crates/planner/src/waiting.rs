@@ -11,10 +11,13 @@ use swarm_types::{TaskState, Timestamp};
 /// A task without an error counts as waiting after this time in one state.
 pub const SLOW_START: Duration = Duration::from_secs(60);
 
-/// Whether a start takes too long. A task in its desired state waits on purpose, for a restart delay or an update.
+/// Whether a start takes too long. A task in its desired state waits on purpose, for a restart
+/// delay or an update.
 #[must_use]
 pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
-    task.status.state < TaskState::Running && task.status.state != task.desired_state && now.since(task.updated_at) > SLOW_START
+    task.status.state < TaskState::Running
+        && task.status.state != task.desired_state
+        && now.since(task.updated_at) > SLOW_START
 }
 
 /// Returns one of a fixed set of words for a task that should run and does not yet.
@@ -33,7 +36,8 @@ pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
     })
 }
 
-/// Whether this change gives up the slot of a task that ended by itself, so that a successor takes it.
+/// Whether this change gives up the slot of a task that ended by itself, so that a successor takes
+/// it.
 #[must_use]
 pub fn is_restart(old: &Task, new: &Task) -> bool {
     let is_completed_job = new.job_iteration.is_some() && new.status.state == TaskState::Complete;
@@ -51,7 +55,13 @@ mod tests {
         let now = Timestamp::from_nanos(1);
         for (state, desired_state, err, is_delayed, expected) in [
             (Pending, Running, "", false, Some("scheduling")),
-            (Pending, Running, "no suitable node (insufficient resources on 2 nodes)", false, Some("resources")),
+            (
+                Pending,
+                Running,
+                "no suitable node (insufficient resources on 2 nodes)",
+                false,
+                Some("resources"),
+            ),
             (Pending, Running, "network a not found", false, Some("network")),
             (Ready, Ready, "", true, Some("restart_delay")),
             (Ready, Ready, "", false, Some("predecessor")),
@@ -60,8 +70,13 @@ mod tests {
             (Running, Running, "", false, None),
             (Pending, Shutdown, "", false, None),
         ] {
-            let mut task = swarm_fixtures::task(TaskId::from_random([1; 16]), SpecId::from_random([1; 16]), now);
-            (task.status.state, task.desired_state, task.status.err) = (state, desired_state, err.to_owned());
+            let mut task = swarm_fixtures::task(
+                TaskId::from_random([1; 16]),
+                SpecId::from_random([1; 16]),
+                now,
+            );
+            (task.status.state, task.desired_state, task.status.err) =
+                (state, desired_state, err.to_owned());
             task.start_after = is_delayed.then_some(Timestamp::from_nanos(2));
             assert_eq!(waiting_reason(&task, now), expected);
         }

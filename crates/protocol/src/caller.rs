@@ -24,13 +24,15 @@ impl Caller {
         Self { connection, ..self }
     }
 
-    /// Reads [`CALLER`](crate::headers::CALLER). The header is absent if root uses the manager's socket directly.
+    /// Reads [`CALLER`](crate::headers::CALLER). The header is absent if root uses the manager's
+    /// socket directly.
     #[must_use]
     pub fn from_header(text: &str) -> Self {
         Self::new(if text.is_empty() { "a local process" } else { text })
     }
 
-    /// Returns `uid 1000` for a Unix socket, the address for TCP, and `SUBJECT at ADDRESS` for a client with a certificate.
+    /// Returns `uid 1000` for a Unix socket, the address for TCP, and `SUBJECT at ADDRESS` for a
+    /// client with a certificate.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -43,7 +45,8 @@ impl Caller {
     }
 }
 
-/// What the client of a request has proved to a listener. It carries no rights, because the state decides them on each request.
+/// What the client of a request has proved to a listener. It carries no rights, because the state
+/// decides them on each request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Subject {
     /// A client of an agent's socket or of the manager's private socket.
@@ -61,7 +64,9 @@ impl Subject {
     pub fn from_header(value: Option<&[u8]>) -> Self {
         let parse = |value| match str::from_utf8(value).ok()?.split(' ').collect::<Vec<_>>()[..] {
             ["local"] => Some(Self::Local),
-            ["user", user, credential] => Some(Self::User(user.parse().ok()?, credential.parse().ok()?)),
+            ["user", user, credential] => {
+                Some(Self::User(user.parse().ok()?, credential.parse().ok()?))
+            }
             ["browser", session] => session.parse().ok().map(Self::Browser),
             ["task", task] => task.parse().ok().map(Self::Task),
             _ => None,

@@ -1,4 +1,5 @@
-//! The interface between an agent and the manager process on its host: the init file, the private socket and the exit code.
+//! The interface between an agent and the manager process on its host: the init file, the private
+//! socket and the exit code.
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
@@ -7,11 +8,12 @@ use swarm_types::{ClusterId, Finding, InitRequest, NodeId, RemoteManager, Swarm}
 /// The exit code of a manager that was removed from the Raft membership, or may not join it.
 pub const EXIT_NOT_MEMBER: u8 = 3;
 
-/// The agent creates this file in the manager's state directory. The manager then forces a new cluster at its next start.
+/// The agent creates this file in the manager's state directory. The manager then forces a new
+/// cluster at its next start.
 pub const FORCE_NEW_CLUSTER_MARKER: &str = "force-new-cluster";
 
-/// The manager keeps the epoch of its state in this file of its state directory, as a JSON number. The agent can read it while the manager
-/// is locked or stopped.
+/// The manager keeps the epoch of its state in this file of its state directory, as a JSON number.
+/// The agent can read it while the manager is locked or stopped.
 pub const EPOCH_FILE: &str = "epoch";
 
 /// The JSON file that the agent passes to the first manager with `--init`.
@@ -25,7 +27,8 @@ pub struct InitFile {
     /// The subnets that the host routes. The ingress network avoids them.
     #[serde(default)]
     pub host_subnets: Vec<ipnet::IpNet>,
-    /// A Unix socket that delivers a backup stream. The manager restores it instead of creating an empty cluster.
+    /// A Unix socket that delivers a backup stream. The manager restores it instead of creating an
+    /// empty cluster.
     #[serde(default)]
     pub restore_from: Option<PathBuf>,
 }
@@ -40,7 +43,8 @@ pub struct ManagerAddresses {
     pub advertise: String,
     /// The IP address behind `advertise`; `None` until the agent has reported it.
     pub ip: Option<IpAddr>,
-    /// Addresses of managers that the agent knows. They may be newer than those in the Raft membership.
+    /// Addresses of managers that the agent knows. They may be newer than those in the Raft
+    /// membership.
     pub contacts: Vec<String>,
     /// Maps the advertised address of a manager to the address to dial if that one is unreachable.
     pub alternates: BTreeMap<String, String>,

@@ -1,4 +1,5 @@
-//! Error responses. The body has Docker's form and is for operators. Programs read the status and the [`ErrorCode`], never the text.
+//! Error responses. The body has Docker's form and is for operators. Programs read the status and
+//! the [`ErrorCode`], never the text.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,8 @@ pub struct ErrorBody {
     pub message: String,
 }
 
-/// An error that the caller acts on. It is sent in the header [`ERROR_CODE`](crate::headers::ERROR_CODE).
+/// An error that the caller acts on. It is sent in the header
+/// [`ERROR_CODE`](crate::headers::ERROR_CODE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCode {
     /// The calling node was removed from the cluster.
@@ -38,6 +40,8 @@ impl ErrorCode {
     /// Returns `None` for an unknown code, which a newer version may send.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::NodeRemoved, Self::NodeDemoted, Self::LastManager, Self::QuorumLoss].into_iter().find(|code| code.as_str() == text)
+        [Self::NodeRemoved, Self::NodeDemoted, Self::LastManager, Self::QuorumLoss]
+            .into_iter()
+            .find(|code| code.as_str() == text)
     }
 }

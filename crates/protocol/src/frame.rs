@@ -1,7 +1,9 @@
-//! Frames: a four-byte big-endian length, one format byte, then a MessagePack value with field names.
+//! Frames: a four-byte big-endian length, one format byte, then a MessagePack value with field
+//! names.
 //!
-//! Field names let versions N and N+1 read each other, provided that new fields are optional. The format byte allows another encoding.
-//! The decoder skips a message whose kind it does not know, so the next version may add kinds.
+//! Field names let versions N and N+1 read each other, provided that new fields are optional. The
+//! format byte allows another encoding. The decoder skips a message whose kind it does not know, so
+//! the next version may add kinds.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{
@@ -13,9 +15,11 @@ use std::collections::BTreeMap;
 /// MessagePack with field names.
 pub const FORMAT: u8 = 1;
 
-/// Excludes the length prefix. A complete assignment of 2,000 tasks with as many templates is far smaller.
+/// Excludes the length prefix. A complete assignment of 2,000 tasks with as many templates is far
+/// smaller.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
-/// Limits the frames whose size follows the state: from a manager to an agent, and from an agent to its proxy.
+/// Limits the frames whose size follows the state: from a manager to an agent, and from an agent to
+/// its proxy.
 pub const LARGE_FRAME_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Any of these errors ends the stream.
@@ -75,7 +79,8 @@ impl FrameDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Returns `None` until the next frame is complete. Skips variants that the enum `T` lacks. The decoder is unusable after an error.
+    /// Returns `None` until the next frame is complete. Skips variants that the enum `T` lacks. The
+    /// decoder is unusable after an error.
     pub fn next_value<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
         while let Some(body) = self.next_body()? {
             match rmp_serde::from_slice(&body) {
@@ -112,7 +117,8 @@ impl FrameDecoder {
     }
 }
 
-/// Returns the variant name of a well-formed enum value, which is either a string or a map with one entry.
+/// Returns the variant name of a well-formed enum value, which is either a string or a map with one
+/// entry.
 fn message_kind(body: &[u8]) -> Option<&str> {
     const MAP_OF_ONE_ENTRY: u8 = 0x81;
     if body.first() == Some(&MAP_OF_ONE_ENTRY) {
@@ -153,7 +159,8 @@ mod tests {
     #[test]
     fn values_survive_any_split_of_the_bytes() {
         let values = [FromAgent::Heartbeat, FromAgent::Goodbye { reason: "moving".into() }];
-        let bytes: Vec<u8> = values.iter().flat_map(|v| encode(v).expect("encodes").to_vec()).collect();
+        let bytes: Vec<u8> =
+            values.iter().flat_map(|v| encode(v).expect("encodes").to_vec()).collect();
         for split in 1..bytes.len() {
             let mut decoder = FrameDecoder::default();
             let mut got = Vec::new();
@@ -202,8 +209,15 @@ mod tests {
 
     #[test]
     fn unknown_kinds_and_fields_are_skipped() {
-        let messages = [NextMessage::Ping, NextMessage::Metrics { values: vec![1] }, NextMessage::StatusesAcked { added: vec![2], seq: 7 }];
-        assert_eq!(decode(&messages).expect("decodes"), Some(FromManager::StatusesAcked { seq: 7 }));
+        let messages = [
+            NextMessage::Ping,
+            NextMessage::Metrics { values: vec![1] },
+            NextMessage::StatusesAcked { added: vec![2], seq: 7 },
+        ];
+        assert_eq!(
+            decode(&messages).expect("decodes"),
+            Some(FromManager::StatusesAcked { seq: 7 })
+        );
         assert_eq!(decode::<FromAgent>(&messages).expect("skips"), None);
         assert_eq!(decode::<LogCommand>(&messages).expect("skips"), None);
         assert_eq!(decode::<LogMessage>(&messages).expect("skips"), None);
@@ -221,6 +235,9 @@ mod tests {
     #[test]
     fn only_adjacent_protocol_versions_are_compatible() {
         let own = crate::PROTOCOL_VERSION;
-        assert_eq!([0, own, own + 1, own + 2].map(crate::is_compatible_protocol), [false, true, true, false]);
+        assert_eq!(
+            [0, own, own + 1, own + 2].map(crate::is_compatible_protocol),
+            [false, true, true, false]
+        );
     }
 }

@@ -4,7 +4,8 @@
 pub const API_VERSION: &str = "x-swarm-api-version";
 /// Request: the [`Caller`](crate::Caller). The agent sets it, and drops the header of a client.
 pub const CALLER: &str = "x-swarm-caller";
-/// Request: the [connection](crate::Caller::connection) of the caller, in decimal digits. It is set together with [`CALLER`].
+/// Request: the [connection](crate::Caller::connection) of the caller, in decimal digits. It is set
+/// together with [`CALLER`].
 pub const CONNECTION: &str = "x-swarm-connection";
 /// Request: the [`Subject`](crate::Subject). Only a manager sets it.
 pub const SUBJECT: &str = "x-swarm-subject";
@@ -16,7 +17,8 @@ pub const LONG_QUERY: &str = "x-swarm-query";
 pub const ERROR_CODE: &str = "x-swarm-error-code";
 /// Error response of a follower: the address of the leader.
 pub const LEADER: &str = "x-swarm-leader";
-/// Response to a forwarded request: the receiver is not the leader and did nothing, so the sender may retry.
+/// Response to a forwarded request: the receiver is not the leader and did nothing, so the sender
+/// may retry.
 pub const NOT_LEADER: &str = "x-swarm-not-leader";
 
 /// The `Content-Type` of MessagePack bodies and of frame streams.

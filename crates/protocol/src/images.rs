@@ -1,12 +1,16 @@
 //! The protocol with which a node fetches an image from other nodes.
 //!
-//! The node posts to [`paths::IMAGES_FIND`] of a manager, and all managers ask the nodes of their sessions. The node then posts to
-//! [`paths::IMAGES_FETCH`] for the manifest and for each layer. The manager calls the source as for a [node stream](crate::node_stream),
-//! and relays its bytes. The first byte is a [`TransferStatus`]. Layers travel as plain tar archives, because the config has their digests.
+//! The node posts to [`paths::IMAGES_FIND`] of a manager, and all managers ask the nodes of their
+//! sessions. The node then posts to [`paths::IMAGES_FETCH`] for the manifest and for each layer.
+//! The manager calls the source as for a [node stream](crate::node_stream), and relays its bytes.
+//! The first byte is a [`TransferStatus`]. Layers travel as plain tar archives, because the config
+//! has their digests.
 //!
 //! Invariants:
-//! - A worker receives the name of an image only if it has a task or a container with that image, or has listed the name itself.
-//! - A worker fetches an image only for one of its tasks, or with the [`ImageGrant`] for one of its containers.
+//! - A worker receives the name of an image only if it has a task or a container with that image,
+//!   or has listed the name itself.
+//! - A worker fetches an image only for one of its tasks, or with the [`ImageGrant`] for one of its
+//!   containers.
 
 #[cfg(doc)]
 use crate::paths;
@@ -22,11 +26,12 @@ const SHARED_TAG_PREFIX: &str = "shared-";
 pub const MANIFEST_BYTES_MAX: usize = 8 << 20;
 /// Far above the 125 layers that overlayfs mounts.
 pub const LAYERS_MAX: usize = 1000;
-/// Limits the plain archive of a layer. No digest covers the size that a source announces, and the receiver stores that much before it
-/// can check the layer.
+/// Limits the plain archive of a layer. No digest covers the size that a source announces, and the
+/// receiver stores that much before it can check the layer.
 pub const LAYER_BYTES_MAX: u64 = 256 << 30;
 
-/// A repository with either a tag or a SHA-256 digest. Its text has no characters that a URL's path must escape.
+/// A repository with either a tag or a SHA-256 digest. Its text has no characters that a URL's path
+/// must escape.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ImageName {
@@ -37,10 +42,14 @@ pub struct ImageName {
 }
 
 impl ImageName {
-    /// Drops the tag of a reference with a digest. Returns `None` for an id, an invalid reference, and a digest other than SHA-256.
+    /// Drops the tag of a reference with a digest. Returns `None` for an id, an invalid reference,
+    /// and a digest other than SHA-256.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let mut reference = ImageReference::parse(text).ok().filter(|_| !text.starts_with(DIGEST_PREFIX))?.with_default_tag();
+        let mut reference = ImageReference::parse(text)
+            .ok()
+            .filter(|_| !text.starts_with(DIGEST_PREFIX))?
+            .with_default_tag();
         let version = match (reference.digest.take(), reference.tag.take()) {
             (Some(digest), _) => Some(digest).filter(|digest| digest.starts_with(DIGEST_PREFIX))?,
             (None, tag) => tag?,
@@ -54,12 +63,15 @@ impl ImageName {
         let Self { repository, version } = Self::parse(text)?;
         match version.strip_prefix(PINNED_TAG_PREFIX) {
             Some(hex) => Self::parse(&format!("{repository}@{DIGEST_PREFIX}{hex}")),
-            None => Self::parse(&format!("{repository}:{}", version.strip_prefix(SHARED_TAG_PREFIX)?)),
+            None => {
+                Self::parse(&format!("{repository}:{}", version.strip_prefix(SHARED_TAG_PREFIX)?))
+            }
         }
     }
 
-    /// Returns the reference under which the agent keeps the image in its engine. An engine resolves only the digests that it has pulled.
-    /// A fetched image does not get the operator's tag, because it would hide a later build on another node.
+    /// Returns the reference under which the agent keeps the image in its engine. An engine
+    /// resolves only the digests that it has pulled. A fetched image does not get the operator's
+    /// tag, because it would hide a later build on another node.
     #[must_use]
     pub fn agent_tag(&self) -> String {
         match self.version.strip_prefix(DIGEST_PREFIX) {
@@ -81,13 +93,20 @@ impl ImageName {
     /// Whether the name starts with the host of a registry other than the default one.
     #[must_use]
     pub fn has_registry(&self) -> bool {
-        ImageReference::parse(&self.repository).is_ok_and(|reference| self.repository.starts_with(&format!("{}/", reference.domain)))
+        ImageReference::parse(&self.repository)
+            .is_ok_and(|reference| self.repository.starts_with(&format!("{}/", reference.domain)))
     }
 }
 
 impl fmt::Display for ImageName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}{}", self.repository, if self.digest().is_some() { '@' } else { ':' }, self.version)
+        write!(
+            f,
+            "{}{}{}",
+            self.repository,
+            if self.digest().is_some() { '@' } else { ':' },
+            self.version
+        )
     }
 }
 
@@ -109,7 +128,8 @@ impl From<ImageName> for String {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ImageQuery {
     pub name: ImageName,
-    /// Whether a digest may be that of a registry's manifest, which only the registry can verify. The manager decides it.
+    /// Whether a digest may be that of a registry's manifest, which only the registry can verify.
+    /// The manager decides it.
     pub accepts_registry_digest: bool,
     /// Ignores an image that has the digest, but no name in the repository.
     #[serde(default)]
@@ -137,7 +157,8 @@ pub struct ListedImage {
     pub repo_digests: Option<Vec<String>>,
 }
 
-/// The images of one engine. A manager searches this list, so that the node does not learn which image is needed.
+/// The images of one engine. A manager searches this list, so that the node does not learn which
+/// image is needed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageList(pub Vec<ListedImage>);
 
@@ -146,17 +167,32 @@ impl ImageList {
     #[must_use]
     pub fn id_of(&self, reference: &str) -> Option<&str> {
         let name = ImageName::parse(reference).map(String::from);
-        let has_name =
-            |image: &&ListedImage| image.repo_tags.iter().chain(&image.repo_digests).flatten().any(|listed| Some(listed) == name.as_ref());
+        let has_name = |image: &&ListedImage| {
+            image
+                .repo_tags
+                .iter()
+                .chain(&image.repo_digests)
+                .flatten()
+                .any(|listed| Some(listed) == name.as_ref())
+        };
         let hex = reference.trim_start_matches(DIGEST_PREFIX);
-        let has_id = |image: &&ListedImage| !hex.is_empty() && image.id.trim_start_matches(DIGEST_PREFIX).starts_with(hex);
-        self.0.iter().find(has_name).or_else(|| self.0.iter().find(has_id)).map(|image| image.id.as_str())
+        let has_id = |image: &&ListedImage| {
+            !hex.is_empty() && image.id.trim_start_matches(DIGEST_PREFIX).starts_with(hex)
+        };
+        self.0
+            .iter()
+            .find(has_name)
+            .or_else(|| self.0.iter().find(has_id))
+            .map(|image| image.id.as_str())
     }
 
-    /// Whether the engine has the image under its name, under the agent's tag, or under the digest as its id.
+    /// Whether the engine has the image under its name, under the agent's tag, or under the digest
+    /// as its id.
     #[must_use]
     pub fn contains(&self, name: &ImageName) -> bool {
-        [&name.to_string(), &name.agent_tag(), name.digest().unwrap_or_default()].iter().any(|reference| self.id_of(reference).is_some())
+        [&name.to_string(), &name.agent_tag(), name.digest().unwrap_or_default()]
+            .iter()
+            .any(|reference| self.id_of(reference).is_some())
     }
 }
 
@@ -166,11 +202,13 @@ pub struct ImageCopy {
     pub platform: Platform,
     /// False if the node has the image only under the [agent's tag](ImageName::agent_tag).
     pub has_name: bool,
-    /// Whether the engine has pulled or pushed the image under this name. The containerd store does not tell.
+    /// Whether the engine has pulled or pushed the image under this name. The containerd store does
+    /// not tell.
     pub is_in_registry: bool,
     /// The time of the build, or the later time at which the operator gave the image this name.
     pub created_at: Timestamp,
-    /// The time of the build or of the last tag, whichever is later. The engine keeps one time for all tags of an image.
+    /// The time of the build or of the last tag, whichever is later. The engine keeps one time for
+    /// all tags of an image.
     pub tagged_at: Timestamp,
 }
 
@@ -215,8 +253,8 @@ pub struct ImageSource {
     pub node: NodeId,
     pub hostname: String,
     pub copy: ImageCopy,
-    /// Whether the node may decide which config the name stands for. The manager sets it. The config of any other source must have the
-    /// digest in the name.
+    /// Whether the node may decide which config the name stands for. The manager sets it. The
+    /// config of any other source must have the digest in the name.
     pub is_trusted: bool,
 }
 
@@ -245,7 +283,8 @@ pub struct FindImageRequest {
     pub name: ImageName,
     pub kind: SearchKind,
     pub grant: Option<ImageGrant>,
-    /// Set after the registry has failed for a task of this service. The sources are then the nodes that have run the service.
+    /// Set after the registry has failed for a task of this service. The sources are then the nodes
+    /// that have run the service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServiceId>,
 }
@@ -261,7 +300,8 @@ impl FindImageRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindImageResponse {
     pub is_sharing_on: bool,
-    /// For a tag, the first source decides which image it names. For a digest, managers come first, and the order is otherwise random.
+    /// For a tag, the first source decides which image it names. For a digest, managers come first,
+    /// and the order is otherwise random.
     pub sources: Vec<ImageSource>,
     /// Whether a node that may decide what the tag names did not respond.
     pub is_incomplete: bool,
@@ -274,8 +314,8 @@ pub struct FindImageResponse {
     pub other_architecture: Option<String>,
     /// The hostname of another node that pulls the image for the cluster.
     pub puller: Option<String>,
-    /// The digests of the configs that a manager has read from the registry's manifest. Set for [`FindImageRequest::service`],
-    /// and for a client's tag that a service has from a registry.
+    /// The digests of the configs that a manager has read from the registry's manifest. Set for
+    /// [`FindImageRequest::service`], and for a client's tag that a service has from a registry.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub recorded_configs: BTreeSet<String>,
 }
@@ -286,7 +326,8 @@ pub enum ImagePart {
     Manifest,
     Layer {
         diff_id: String,
-        /// Makes the source ask its engine instead of reading the engine's files, after those gave another digest.
+        /// Makes the source ask its engine instead of reading the engine's files, after those gave
+        /// another digest.
         forces_export: bool,
     },
 }
@@ -329,14 +370,17 @@ impl ImageManifest {
     /// Returns the diff id and the announced bytes of each layer, from the bottom up.
     ///
     /// # Errors
-    /// As for [`parse_diff_ids`], and if the sizes do not match the config or one exceeds [`LAYER_BYTES_MAX`].
+    /// As for [`parse_diff_ids`], and if the sizes do not match the config or one exceeds
+    /// [`LAYER_BYTES_MAX`].
     pub fn list_layers(&self) -> Result<Vec<(String, u64)>, serde_json::Error> {
         let diff_ids = parse_diff_ids(&self.config)?;
         if diff_ids.len() != self.layer_sizes.len() {
             return Err(serde_json::Error::custom("the numbers of layers differ"));
         }
         if self.layer_sizes.iter().any(|bytes| *bytes > LAYER_BYTES_MAX) {
-            return Err(serde_json::Error::custom(format!("a layer exceeds {LAYER_BYTES_MAX} bytes")));
+            return Err(serde_json::Error::custom(format!(
+                "a layer exceeds {LAYER_BYTES_MAX} bytes"
+            )));
         }
 
         Ok(diff_ids.into_iter().zip(self.layer_sizes.iter().copied()).collect())
@@ -346,7 +390,8 @@ impl ImageManifest {
 /// Returns the digests of the plain layers in the config of an image.
 ///
 /// # Errors
-/// The config is invalid, has more than [`LAYERS_MAX`] layers, or has a malformed digest. The digests become file names.
+/// The config is invalid, has more than [`LAYERS_MAX`] layers, or has a malformed digest. The
+/// digests become file names.
 pub fn parse_diff_ids(config: &str) -> Result<Vec<String>, serde_json::Error> {
     #[derive(Deserialize)]
     struct Config {
@@ -359,7 +404,9 @@ pub fn parse_diff_ids(config: &str) -> Result<Vec<String>, serde_json::Error> {
 
     let diff_ids = serde_json::from_str::<Config>(config)?.rootfs.diff_ids.unwrap_or_default();
     if diff_ids.len() > LAYERS_MAX {
-        return Err(serde_json::Error::custom(format!("the image has more than {LAYERS_MAX} layers")));
+        return Err(serde_json::Error::custom(format!(
+            "the image has more than {LAYERS_MAX} layers"
+        )));
     }
     if !diff_ids.iter().all(|diff_id| is_diff_id(diff_id)) {
         return Err(serde_json::Error::custom("the list of layers is malformed"));
@@ -393,25 +440,48 @@ mod tests {
     fn a_manifest_has_a_limited_number_of_layers_of_a_limited_size() {
         let digest = format!("sha256:{}", "a".repeat(64));
         let list = |diff_id: &str, layers: usize, bytes: u64| {
-            let config = serde_json::json!({"rootfs": {"diff_ids": vec![diff_id; layers]}}).to_string();
+            let config =
+                serde_json::json!({"rootfs": {"diff_ids": vec![diff_id; layers]}}).to_string();
             let manifest = ImageManifest { config, layer_sizes: vec![bytes; layers] };
             manifest.list_layers().map(|layers| layers.len()).map_err(|error| error.to_string())
         };
 
         assert_eq!(list(&digest, LAYERS_MAX, LAYER_BYTES_MAX), Ok(LAYERS_MAX));
-        assert_eq!(list(&digest, LAYERS_MAX + 1, 1).unwrap_err(), "the image has more than 1000 layers");
-        assert_eq!(list(&digest, 1, LAYER_BYTES_MAX + 1).unwrap_err(), "a layer exceeds 274877906944 bytes");
-        assert_eq!(list("sha256:manifest.json", 1, 1).unwrap_err(), "the list of layers is malformed");
+        assert_eq!(
+            list(&digest, LAYERS_MAX + 1, 1).unwrap_err(),
+            "the image has more than 1000 layers"
+        );
+        assert_eq!(
+            list(&digest, 1, LAYER_BYTES_MAX + 1).unwrap_err(),
+            "a layer exceeds 274877906944 bytes"
+        );
+        assert_eq!(
+            list("sha256:manifest.json", 1, 1).unwrap_err(),
+            "the list of layers is malformed"
+        );
     }
 
     #[test]
     fn a_list_resolves_names_before_ids() {
         let [a, b, c] = ["a", "b", "c"].map(|digit| digit.repeat(64));
-        let image =
-            |hex: &str, tag: &str| ListedImage { id: format!("sha256:{hex}"), repo_tags: Some(vec![tag.into()]), repo_digests: None };
+        let image = |hex: &str, tag: &str| ListedImage {
+            id: format!("sha256:{hex}"),
+            repo_tags: Some(vec![tag.into()]),
+            repo_digests: None,
+        };
         let list = ImageList(vec![image(&a, &format!("shop:pinned-{c}")), image(&b, "aaa:latest")]);
-        for (reference, hex) in [("aaa", Some(&b)), ("docker.io/library/aaa", Some(&b)), ("aaaa", Some(&a)), ("shop", None), ("", None)] {
-            assert_eq!(list.id_of(reference), hex.map(|hex| format!("sha256:{hex}")).as_deref(), "{reference}");
+        for (reference, hex) in [
+            ("aaa", Some(&b)),
+            ("docker.io/library/aaa", Some(&b)),
+            ("aaaa", Some(&a)),
+            ("shop", None),
+            ("", None),
+        ] {
+            assert_eq!(
+                list.id_of(reference),
+                hex.map(|hex| format!("sha256:{hex}")).as_deref(),
+                "{reference}"
+            );
         }
         for (name, is_listed) in [
             (format!("shop@sha256:{c}"), true),
@@ -427,15 +497,42 @@ mod tests {
     fn names_survive_the_agents_tag() {
         let hex = "0123456789abcdef".repeat(4);
         for (given, name, tag, has_registry) in [
-            ("docker.io/library/shop".to_owned(), "shop:latest".to_owned(), "shop:shared-latest".to_owned(), false),
-            (format!("team/shop:1@sha256:{hex}"), format!("team/shop@sha256:{hex}"), format!("team/shop:pinned-{hex}"), false),
-            ("localhost:5000/shop:1".to_owned(), "localhost:5000/shop:1".to_owned(), "localhost:5000/shop:shared-1".to_owned(), true),
+            (
+                "docker.io/library/shop".to_owned(),
+                "shop:latest".to_owned(),
+                "shop:shared-latest".to_owned(),
+                false,
+            ),
+            (
+                format!("team/shop:1@sha256:{hex}"),
+                format!("team/shop@sha256:{hex}"),
+                format!("team/shop:pinned-{hex}"),
+                false,
+            ),
+            (
+                "localhost:5000/shop:1".to_owned(),
+                "localhost:5000/shop:1".to_owned(),
+                "localhost:5000/shop:shared-1".to_owned(),
+                true,
+            ),
         ] {
             let parsed = ImageName::parse(&given).unwrap();
-            assert_eq!((parsed.to_string(), parsed.agent_tag(), parsed.has_registry()), (name, tag.clone(), has_registry));
-            assert_eq!((ImageName::from_agent_tag(&tag), ImageName::from_agent_tag(&given)), (Some(parsed), None));
+            assert_eq!(
+                (parsed.to_string(), parsed.agent_tag(), parsed.has_registry()),
+                (name, tag.clone(), has_registry)
+            );
+            assert_eq!(
+                (ImageName::from_agent_tag(&tag), ImageName::from_agent_tag(&given)),
+                (Some(parsed), None)
+            );
         }
-        for invalid in [hex.clone(), format!("sha256:{hex}"), format!("a@sha512:{hex}{hex}"), "../info?".to_owned(), String::new()] {
+        for invalid in [
+            hex.clone(),
+            format!("sha256:{hex}"),
+            format!("a@sha512:{hex}{hex}"),
+            "../info?".to_owned(),
+            String::new(),
+        ] {
             assert_eq!(ImageName::parse(&invalid), None, "{invalid}");
         }
     }

@@ -1,11 +1,15 @@
-//! Every message, path, header and error code of port 2377 and of the manager's private socket. Start at [`paths`].
+//! Every message, path, header and error code of port 2377 and of the manager's private socket.
+//! Start at [`paths`].
 //!
-//! A session is one HTTP/2 stream. The request body carries [`FromAgent`] frames and the response body [`FromManager`] frames.
+//! A session is one HTTP/2 stream. The request body carries [`FromAgent`] frames and the response
+//! body [`FromManager`] frames.
 //!
-//! Invariant: every assignment and node configuration carries a [`Generation`], which is comparable across managers. An agent rejects an
-//! older generation than it has. A manager whose state is older than the agent's generation waits before it sends.
+//! Invariant: every assignment and node configuration carries a [`Generation`], which is comparable
+//! across managers. An agent rejects an older generation than it has. A manager whose state is
+//! older than the agent's generation waits before it sends.
 //!
-//! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server/mod.rs` is the server.
+//! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server/mod.rs`
+//! is the server.
 
 pub mod ca;
 mod caller;
@@ -28,12 +32,19 @@ pub use ca::*;
 pub use caller::{Caller, Subject};
 pub use control::*;
 pub use error::*;
-pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, LARGE_FRAME_BYTES_MAX, encode, encode_with_max};
-pub use logs::{LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog};
-pub use network::attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
+pub use frame::{
+    FRAME_BYTES_MAX, FrameDecoder, FrameError, LARGE_FRAME_BYTES_MAX, encode, encode_with_max,
+};
+pub use logs::{
+    LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog,
+};
+pub use network::attach::{
+    AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse,
+};
 pub use network::shared_delta::SharedNetworkDelta;
 pub use network::{
-    ChangedNetworks, DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, TaskAttachment,
+    ChangedNetworks, DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NetworkTable,
+    NetworkView, NodeNetwork, TaskAttachment,
 };
 pub use raft::*;
 pub use session::assignment::{AgentView, AssignmentChanges, AssignmentError};

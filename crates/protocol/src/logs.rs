@@ -1,14 +1,19 @@
 //! The protocol that streams task logs from agents to a manager.
 //!
-//! The manager that receives a client's request serves it, whether or not it is the leader. It sends a [`LogSubscription`] to each node
-//! through that node's session, which another manager may hold. The node then opens a dedicated connection to the serving manager, so that
-//! a slow client blocks only its own logs. The node sends [`LogMessage`] frames and receives [`LogCommand`] frames.
+//! The manager that receives a client's request serves it, whether or not it is the leader. It
+//! sends a [`LogSubscription`] to each node through that node's session, which another manager may
+//! hold. The node then opens a dedicated connection to the serving manager, so that a slow client
+//! blocks only its own logs. The node sends [`LogMessage`] frames and receives [`LogCommand`]
+//! frames.
 //!
-//! A node keeps the logs of the containers that it removes. The state has no record of them, so the manager asks each node for a list.
+//! A node keeps the logs of the containers that it removes. The state has no record of them, so the
+//! manager asks each node for a list.
 //!
-//! Invariant: a node sends no more than [`LogCommand::Credit`] has granted. This bounds the manager's buffer for a slow client.
+//! Invariant: a node sends no more than [`LogCommand::Credit`] has granted. This bounds the
+//! manager's buffer for a slow client.
 //!
-//! An [`Entry`] has the engine's framing: the stream number, three zero bytes, a four-byte big-endian length, and the text.
+//! An [`Entry`] has the engine's framing: the stream number, three zero bytes, a four-byte
+//! big-endian length, and the text.
 
 use bytes::{BufMut, BytesMut};
 use regex::bytes::{Regex, RegexBuilder};
@@ -29,7 +34,8 @@ pub const LOG_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + CHUNK_BYTES + 1024;
 pub const KEPT_LOGS_MAX: usize = 4096;
 
 const PATTERN_BYTES_MAX: usize = 1024;
-/// The time for one byte of a log grows with the size of the compiled pattern. A dot takes about 1 KiB.
+/// The time for one byte of a log grows with the size of the compiled pattern. A dot takes about 1
+/// KiB.
 const COMPILED_PATTERN_BYTES_MAX: usize = 256 << 10;
 const NO_PROPERTIES: &str = r"Unicode properties such as \p{L} are not supported";
 
@@ -46,7 +52,8 @@ pub struct LogSubscription {
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct LogSubscriptionQuery {
     pub id: SubscriptionId,
-    /// Whether the agent knows `grep`, `until` and [`LogCommand::ListKept`]. An agent of 0.1 would ignore them.
+    /// Whether the agent knows `grep`, `until` and [`LogCommand::ListKept`]. An agent of 0.1 would
+    /// ignore them.
     #[serde(default)]
     pub can_search: bool,
 }
@@ -72,7 +79,8 @@ pub struct KeptLogSelector {
 impl KeptLogSelector {
     #[must_use]
     pub fn matches(&self, log: &KeptLog) -> bool {
-        (self.stack.is_some() && self.stack == log.stack) || self.service_names.contains(&log.service_name)
+        (self.stack.is_some() && self.stack == log.stack)
+            || self.service_names.contains(&log.service_name)
     }
 }
 
@@ -101,7 +109,8 @@ pub struct LogOptions {
     pub follow: bool,
     pub stdout: bool,
     pub stderr: bool,
-    /// Adds the log driver's attributes after the timestamp: comma-separated `key=value` pairs and a space.
+    /// Adds the log driver's attributes after the timestamp: comma-separated `key=value` pairs and
+    /// a space.
     pub details: bool,
     /// The default value selects all entries.
     pub since: Timestamp,
@@ -139,12 +148,19 @@ impl LogPattern {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(InvalidPattern(format!("it has more than {PATTERN_BYTES_MAX} bytes")));
         }
-        let parsed = ast::parse::Parser::new().parse(text).map_err(|error| InvalidPattern(error.kind().to_string()))?;
-        let rewritten = ast::visit(&parsed, AsciiEscapes { pattern: text, copied_bytes: 0, rewritten: String::new() })?;
+        let parsed = ast::parse::Parser::new()
+            .parse(text)
+            .map_err(|error| InvalidPattern(error.kind().to_string()))?;
+        let rewritten = ast::visit(
+            &parsed,
+            AsciiEscapes { pattern: text, copied_bytes: 0, rewritten: String::new() },
+        )?;
         let compiled = RegexBuilder::new(&rewritten).size_limit(COMPILED_PATTERN_BYTES_MAX).build();
         compiled.map(Self).map_err(|error| match error {
             // The lines before the last one draw the position.
-            regex::Error::Syntax(text) => InvalidPattern(text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()),
+            regex::Error::Syntax(text) => InvalidPattern(
+                text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned(),
+            ),
             _ => InvalidPattern("it repeats too much".to_owned()),
         })
     }
@@ -155,7 +171,8 @@ impl LogPattern {
     }
 }
 
-/// Rewrites the escapes whose Unicode forms are costly: one `\w` would nearly reach the size limit, and `\b` would disable the DFA.
+/// Rewrites the escapes whose Unicode forms are costly: one `\w` would nearly reach the size limit,
+/// and `\b` would disable the DFA.
 struct AsciiEscapes<'a> {
     pattern: &'a str,
     copied_bytes: usize,
@@ -187,7 +204,10 @@ impl ast::Visitor for AsciiEscapes<'_> {
         match node {
             Ast::ClassPerl(class) => self.replace_class(class),
             Ast::ClassUnicode(_) => return Err(InvalidPattern(NO_PROPERTIES.to_owned())),
-            Ast::Assertion(_) => self.replace(span, &format!("(?-u:{})", &self.pattern[span.start.offset..span.end.offset])),
+            Ast::Assertion(_) => self.replace(
+                span,
+                &format!("(?-u:{})", &self.pattern[span.start.offset..span.end.offset]),
+            ),
             _ => {}
         }
         Ok(())
@@ -221,11 +241,13 @@ pub enum LogMessage {
         /// Empty if the log was read to its end.
         error: String,
     },
-    /// The oldest log comes first. The logs of the existing containers follow, and may repeat a kept one.
+    /// The oldest log comes first. The logs of the existing containers follow, and may repeat a
+    /// kept one.
     Kept(Vec<KeptLog>),
 }
 
-/// Returns the credit that a chunk uses. An oversized chunk counts as a full one, because it could never be sent otherwise.
+/// Returns the credit that a chunk uses. An oversized chunk counts as a full one, because it could
+/// never be sent otherwise.
 #[must_use]
 pub fn cost(chunk_bytes: usize) -> u32 {
     u32::try_from(chunk_bytes.min(CHUNK_BYTES)).unwrap_or(u32::MAX)
@@ -247,7 +269,9 @@ pub struct Entry<'a> {
 impl<'a> Entry<'a> {
     /// Removes the first entry from `bytes`. Returns `None` if the entry is incomplete.
     pub fn take(bytes: &mut &'a [u8]) -> Result<Option<Self>, InvalidEntry> {
-        let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
+        let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
+            return Ok(None);
+        };
         let [output @ 0..=3, 0, 0, 0, length @ ..] = *header else { return Err(InvalidEntry) };
         let length = u32::from_be_bytes(length) as usize;
         if length > ENTRY_BYTES_MAX {
@@ -292,15 +316,29 @@ mod tests {
 
     #[test]
     fn an_invalid_header_is_an_error() {
-        for bad in [[4, 0, 0, 0, 0, 0, 0, 0], [1, 1, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 1, 0, 0, 0], *b"2026-01-"] {
+        for bad in [
+            [4, 0, 0, 0, 0, 0, 0, 0],
+            [1, 1, 0, 0, 0, 0, 0, 0],
+            [1, 0, 0, 0, 1, 0, 0, 0],
+            *b"2026-01-",
+        ] {
             assert_eq!(Entry::take(&mut &bad[..]), Err(InvalidEntry), "{bad:?}");
         }
     }
 
     #[test]
     fn a_pattern_matches_characters() {
-        let matches = |pattern| LogPattern::parse(pattern).unwrap().is_match("Über 12 €".as_bytes());
-        for pattern in ["^.ber", "^[^a]ber", "^[ÄÖÜ]b", "(?i)über", r"^\S{4}\s\b[\d.]+\b\W.$", r"^[^\s\d]\w{3} ", "^.{9,200}$"] {
+        let matches =
+            |pattern| LogPattern::parse(pattern).unwrap().is_match("Über 12 €".as_bytes());
+        for pattern in [
+            "^.ber",
+            "^[^a]ber",
+            "^[ÄÖÜ]b",
+            "(?i)über",
+            r"^\S{4}\s\b[\d.]+\b\W.$",
+            r"^[^\s\d]\w{3} ",
+            "^.{9,200}$",
+        ] {
             assert!(matches(pattern), "{pattern}");
         }
         assert!(!matches("^..ber") && !matches("[äö]") && !matches(r"\\d"));

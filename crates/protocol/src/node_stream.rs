@@ -1,13 +1,17 @@
 //! The protocol that opens a byte stream from the agent of a manager host to the agent of any node.
 //!
-//! The agent posts to [`paths::INTERNAL_STREAM`] of its manager. That manager sends a [`StreamCall`] through the node's session, which
-//! another manager may hold. The node posts to [`paths::STREAM`] of the calling manager, on a connection without other streams. The
-//! manager passes the body of each request into the response to the other one. A slow client therefore blocks only its own stream.
+//! The agent posts to [`paths::INTERNAL_STREAM`] of its manager. That manager sends a
+//! [`StreamCall`] through the node's session, which another manager may hold. The node posts to
+//! [`paths::STREAM`] of the calling manager, on a connection without other streams. The manager
+//! passes the body of each request into the response to the other one. A slow client therefore
+//! blocks only its own stream.
 //!
-//! The agents exchange chunks: a four-byte big-endian length and that many bytes. An empty chunk is a half-close. A body that ends without
-//! one is broken, so a failure on the path never looks like the end of the data. The stream carries HTTP/1.1 requests of the Engine API.
+//! The agents exchange chunks: a four-byte big-endian length and that many bytes. An empty chunk is
+//! a half-close. A body that ends without one is broken, so a failure on the path never looks like
+//! the end of the data. The stream carries HTTP/1.1 requests of the Engine API.
 //!
-//! Invariant: the node keeps its connection until the caller ends its body, because an earlier close could discard unread data.
+//! Invariant: the node keeps its connection until the caller ends its body, because an earlier
+//! close could discard unread data.
 
 #[cfg(doc)]
 use crate::paths;
@@ -21,7 +25,8 @@ pub const CHUNK_BYTES_MAX: usize = 128 << 10;
 /// The path of a service account's socket in its container.
 pub const TASK_SOCKET_TARGET: &str = "/var/run/docker.sock";
 
-/// A flag in the query of `/distribution`. It keeps the gateway from pinning a tag to the copy of a node.
+/// A flag in the query of `/distribution`. It keeps the gateway from pinning a tag to the copy of a
+/// node.
 pub const REGISTRY_ONLY_FLAG: &str = "registry-only";
 
 /// Instructs a node to connect to `manager` and serve one stream.
@@ -41,7 +46,8 @@ pub struct StreamCallRelay {
     pub call: StreamCall,
 }
 
-/// The result of sending a [`StreamCall`]. Among the results of several managers, the greatest counts.
+/// The result of sending a [`StreamCall`]. Among the results of several managers, the greatest
+/// counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CallDelivery {
     NoSession,

@@ -1,4 +1,5 @@
-//! Every path of port 2377 and of the manager's private socket, with its request and response. The method is `POST` unless noted.
+//! Every path of port 2377 and of the manager's private socket, with its request and response. The
+//! method is `POST` unless noted.
 //!
 //! The route table in `manager/src/server/mod.rs` holds the permissions.
 
@@ -21,7 +22,8 @@ pub const SESSION: &str = "/session";
 pub const LOGS: &str = "/logs";
 /// `AcceptStreamQuery` and the chunks of the node → the chunks of the caller.
 pub const STREAM: &str = "/node-stream";
-/// `TaskSocketQuery` and the chunks of a connection to that task's socket → the chunks of the manager.
+/// `TaskSocketQuery` and the chunks of a connection to that task's socket → the chunks of the
+/// manager.
 pub const TASK_SOCKET: &str = "/task-socket";
 /// `FindImageRequest` → `FindImageResponse`.
 pub const IMAGES_FIND: &str = "/images/find";
@@ -46,7 +48,8 @@ pub const NETWORKS_DETACH: &str = "/networks/detach";
 
 /// `CertificateRecord` → `()`: the leader records a renewed certificate.
 pub const CA_RECORD: &str = "/ca/record";
-/// The caller's address → `bool`: whether the receiver has an older epoch than the caller's certificate, and is now superseded.
+/// The caller's address → `bool`: whether the receiver has an older epoch than the caller's
+/// certificate, and is now superseded.
 pub const EPOCH_ANNOUNCE: &str = "/epoch/announce";
 /// `LeaderMessage` → `LeaderResponse`.
 pub const DISPATCH_LEADER_MESSAGE: &str = "/dispatch/leader-message";
@@ -91,7 +94,8 @@ pub const RAFT_LEAVE: &str = "/raft/leave";
 /// Precedes the path of an Engine API request that a follower forwards to the leader.
 pub const FORWARD_PREFIX: &str = "/forward";
 
-// The manager's private socket, which also serves the cluster endpoints of the Engine API. Bodies are JSON.
+// The manager's private socket, which also serves the cluster endpoints of the Engine API. Bodies
+// are JSON.
 
 /// `GET`: returns `ManagerStatus`.
 pub const INTERNAL_STATUS: &str = "/internal/status";
@@ -101,7 +105,8 @@ pub const INTERNAL_METRICS: &str = "/internal/metrics";
 pub const INTERNAL_ADDRESSES: &str = "/internal/addresses";
 /// Stops the manager process.
 pub const INTERNAL_STOP: &str = "/internal/stop";
-/// Succeeds if the other managers can do without this one during a restart. A 409 has the reason as text.
+/// Succeeds if the other managers can do without this one during a restart. A 409 has the reason as
+/// text.
 pub const INTERNAL_PREPARE_RESTART: &str = "/internal/prepare-restart";
 /// Reloads the certificates from disk.
 pub const INTERNAL_CERTS_CHANGED: &str = "/internal/certs-changed";

@@ -1,12 +1,16 @@
-//! The configuration of the reverse proxy as a node receives it, and the messages of the proxy's control socket.
+//! The configuration of the reverse proxy as a node receives it, and the messages of the proxy's
+//! control socket.
 
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, net::Ipv4Addr, sync::Arc, time::Duration};
 use swarm_routing::Route;
-use swarm_types::{NetworkId, NodeId, ProxySpec, ServiceId, TaskId, Timestamp, canary::CanaryCounts};
+use swarm_types::{
+    NetworkId, NodeId, ProxySpec, ServiceId, TaskId, Timestamp, canary::CanaryCounts,
+};
 
-/// Everything that one proxy serves. It has private keys, so no node writes it to disk. Cheap to clone.
+/// Everything that one proxy serves. It has private keys, so no node writes it to disk. Cheap to
+/// clone.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProxyConfig {
     /// `enabled` says whether this node runs a proxy.
@@ -15,8 +19,9 @@ pub struct ProxyConfig {
     pub routes: OrdMap<String, Arc<Route>>,
     pub tasks: OrdMap<TaskId, Arc<RoutedTask>>,
     pub canaries: OrdMap<ServiceId, Arc<RoutedCanary>>,
-    /// By the lower-case name that the certificate serves: a host, a wildcard such as `*.example.com`, or an IP address. The empty name
-    /// serves the clients that no other name matches.
+    /// By the lower-case name that the certificate serves: a host, a wildcard such as
+    /// `*.example.com`, or an IP address. The empty name serves the clients that no other name
+    /// matches.
     pub certificates: OrdMap<String, Arc<KeyedCertificate>>,
     /// By the lower-case name that the ACME server validates.
     pub challenges: OrdMap<String, Arc<Challenge>>,
@@ -49,7 +54,8 @@ pub struct RoutedCanary {
 pub enum Readiness {
     /// The task is running, healthy and desired to run.
     InService,
-    /// An update or a drain is starting the task. A request may wait for it if no other task is in service.
+    /// An update or a drain is starting the task. A request may wait for it if no other task is in
+    /// service.
     Expected,
     OutOfService,
 }
@@ -80,17 +86,26 @@ pub enum Challenge {
 /// The new and modified entries of a map, and `None` for each removed one.
 pub type MapDelta<K, V> = Vec<(K, Option<V>)>;
 
-/// Returns the changes that turn `old` into `new`. The cost follows the changes if one map derives from the other.
+/// Returns the changes that turn `old` into `new`. The cost follows the changes if one map derives
+/// from the other.
 #[must_use]
-pub fn diff_maps<K: Ord + Clone, V: PartialEq + Clone>(old: &OrdMap<K, V>, new: &OrdMap<K, V>) -> MapDelta<K, V> {
+pub fn diff_maps<K: Ord + Clone, V: PartialEq + Clone>(
+    old: &OrdMap<K, V>,
+    new: &OrdMap<K, V>,
+) -> MapDelta<K, V> {
     let to_entry = |item: DiffItem<'_, '_, K, V>| match item {
-        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => (key.clone(), Some(value.clone())),
+        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
+            (key.clone(), Some(value.clone()))
+        }
         DiffItem::Remove(key, _) => (key.clone(), None),
     };
     old.diff(new).map(to_entry).collect()
 }
 
-pub fn patch_map<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, delta: impl IntoIterator<Item = (K, Option<V>)>) {
+pub fn patch_map<K: Ord + Clone, V: Clone>(
+    map: &mut OrdMap<K, V>,
+    delta: impl IntoIterator<Item = (K, Option<V>)>,
+) {
     for (key, value) in delta {
         match value {
             Some(value) => map.insert(key, value),
@@ -125,7 +140,10 @@ impl ProxyConfig {
         }
     }
 
-    pub fn apply(&mut self, ProxyDelta { spec, routes, tasks, canaries, certificates, challenges }: ProxyDelta) {
+    pub fn apply(
+        &mut self,
+        ProxyDelta { spec, routes, tasks, canaries, certificates, challenges }: ProxyDelta,
+    ) {
         if let Some(spec) = spec {
             self.spec = spec;
         }
@@ -143,7 +161,8 @@ pub const AVOIDANCE_LEASE: Duration = Duration::from_secs(5);
 /// A frame on the control socket, which accepts several connections at a time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ToProxy {
-    /// The first update of a connection applies to [`ProxyConfig::default`] and replaces the whole configuration. `seq` increases.
+    /// The first update of a connection applies to [`ProxyConfig::default`] and replaces the whole
+    /// configuration. `seq` increases.
     Update {
         seq: u64,
         delta: ProxyDelta,
@@ -151,7 +170,8 @@ pub enum ToProxy {
     Metrics,
     RequestCounts,
     CanaryCounts,
-    /// Makes exactly these tasks the last choice, because this node cannot reach theirs. It has no response.
+    /// Makes exactly these tasks the last choice, because this node cannot reach theirs. It has no
+    /// response.
     Avoid(BTreeSet<TaskId>),
 }
 
@@ -161,8 +181,9 @@ pub enum FromProxy {
     Hello {
         launch_id: String,
     },
-    /// The proxy serves the updates up to `seq`. The tasks that they took out of service have answered their requests, or had two seconds
-    /// for it. `problems` tells the operator which parts of the current configuration the proxy cannot use.
+    /// The proxy serves the updates up to `seq`. The tasks that they took out of service have
+    /// answered their requests, or had two seconds for it. `problems` tells the operator which
+    /// parts of the current configuration the proxy cannot use.
     Applied {
         seq: u64,
         problems: Vec<String>,

@@ -21,7 +21,8 @@ impl Default for Member {
     }
 }
 
-/// The length-prefixed header of a snapshot stream. The state follows it. Both fields have types of openraft.
+/// The length-prefixed header of a snapshot stream. The state follows it. Both fields have types of
+/// openraft.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SnapshotHeader<Vote, Meta> {
     pub vote: Vote,
@@ -30,7 +31,8 @@ pub struct SnapshotHeader<Vote, Meta> {
 
 /// The query that names the receiver of a Raft message. Any other member responds with 410.
 ///
-/// A rebuilt manager has a new Raft id and its old address. It has lost its vote and its log, so it must not act under the old id.
+/// A rebuilt manager has a new Raft id and its old address. It has lost its vote and its log, so it
+/// must not act under the old id.
 #[derive(Debug, Deserialize)]
 pub struct TargetMember {
     pub to: u64,
@@ -41,7 +43,8 @@ pub struct RaftJoinRequest {
     /// Must be the CN of the caller's certificate.
     pub node_id: NodeId,
     pub raft_id: u64,
-    /// `host:port`. The leader replaces an unspecified host with the source address of the connection.
+    /// `host:port`. The leader replaces an unspecified host with the source address of the
+    /// connection.
     pub addr: String,
 }
 
@@ -68,12 +71,14 @@ pub struct MemberStatus {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReadIndexRequest {
-    /// The caller. The leader responds to a removed member with 410, because its log would never reach the index.
+    /// The caller. The leader responds to a removed member with 410, because its log would never
+    /// reach the index.
     pub raft_id: Option<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct AnnounceResponse {
-    /// The newest addresses of all members that the receiver knows. The caller announces itself there too.
+    /// The newest addresses of all members that the receiver knows. The caller announces itself
+    /// there too.
     pub contacts: Vec<String>,
 }

@@ -1,4 +1,5 @@
-//! Describes what a node enforces for the tasks of a restricted stack. `docs/concepts/isolation.md` explains the rules.
+//! Describes what a node enforces for the tasks of a restricted stack. `docs/concepts/isolation.md`
+//! explains the rules.
 
 use crate::images::ImageName;
 use imbl::OrdMap;
@@ -11,12 +12,16 @@ use swarm_types::{
 
 pub use swarm_types::access::LABEL_VOLUME_OWNER;
 
-/// The templates in the spec of a task expand to this size together, and so do those in its secrets and configs.
+/// The templates in the spec of a task expand to this size together, and so do those in its secrets
+/// and configs.
 pub const EXPANDED_BYTES_MAX: usize = 4 << 20;
 /// The directories of the operating system. A writable grant in one of them equals root.
-pub const SYSTEM_DIRS: [&str; 11] = ["/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/run", "/sbin", "/sys", "/usr", "/var/run"];
+pub const SYSTEM_DIRS: [&str; 11] = [
+    "/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/run", "/sbin", "/sys", "/usr", "/var/run",
+];
 
-/// The part of a stack's policy that concerns one task. The manager sends the task again when it changes.
+/// The part of a stack's policy that concerns one task. The manager sends the task again when it
+/// changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Restriction {
@@ -25,7 +30,8 @@ pub struct Restriction {
     pub grants: Grants,
     /// The task's networks that do not belong to its stack, including the ingress network.
     pub foreign_networks: BTreeSet<NetworkId>,
-    /// The host paths that any restricted stack may write to, and that may contain the source of one of the task's binds.
+    /// The host paths that any restricted stack may write to, and that may contain the source of
+    /// one of the task's binds.
     pub writable_binds: BTreeSet<String>,
 }
 
@@ -45,15 +51,23 @@ pub struct ClusterHost {
     pub ports: BTreeSet<(PortProtocol, u16)>,
 }
 
-/// Whether a restricted stack may run a node's own or shared copy of the image. A registry must confirm any other image.
+/// Whether a restricted stack may run a node's own or shared copy of the image. A registry must
+/// confirm any other image.
 ///
-/// Only a manager knows whether a stack with a longer name owns the repository, so admission checks that.
+/// Only a manager knows whether a stack with a longer name owns the repository, so admission checks
+/// that.
 #[must_use]
 pub fn may_use_image_copy(stack: &str, grants: &Grants, image: &ImageName) -> bool {
     let repository = image.repository();
-    let is_own =
-        !image.has_registry() && repository.strip_prefix(stack).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '_']));
-    is_own || grants.values(GrantKind::Image).filter_map(ImageName::parse).any(|granted| granted.repository() == repository)
+    let is_own = !image.has_registry()
+        && repository
+            .strip_prefix(stack)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '_']));
+    is_own
+        || grants
+            .values(GrantKind::Image)
+            .filter_map(ImageName::parse)
+            .any(|granted| granted.repository() == repository)
 }
 
 /// Whether the source of a bind may pass a symbolic link at this path, as `/etc/localtime` does.
@@ -68,7 +82,8 @@ pub fn has_stack_prefix(stack: &str, name: &str) -> bool {
     name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
 }
 
-/// Whether an alias or a hostname of a restricted stack resolves on a foreign network. A name with a dot could hide an outside domain.
+/// Whether an alias or a hostname of a restricted stack resolves on a foreign network. A name with
+/// a dot could hide an outside domain.
 #[must_use]
 pub fn is_guest_name(stack: &str, name: &str) -> bool {
     has_stack_prefix(stack, name) && !name.contains('.')
@@ -81,11 +96,14 @@ mod tests {
     #[test]
     fn a_stack_uses_the_copies_of_its_own_and_of_granted_repositories() {
         let grants = Grants([Grant::new(GrantKind::Image, "library/base")].into());
-        let may_use = |stack, image| may_use_image_copy(stack, &grants, &ImageName::parse(image).unwrap());
+        let may_use =
+            |stack, image| may_use_image_copy(stack, &grants, &ImageName::parse(image).unwrap());
         for image in ["shop", "shop:1", "shop/web", "shop_web:2", "base:3"] {
             assert!(may_use("shop", image), "{image}");
         }
-        for image in ["shopping", "shop-web", "team/shop", "shop.example/web", "shop:5000/web", "base/web"] {
+        for image in
+            ["shopping", "shop-web", "team/shop", "shop.example/web", "shop:5000/web", "base/web"]
+        {
             assert!(!may_use("shop", image), "{image}");
         }
         assert!(!may_use("localhost", "localhost/web"));
@@ -93,6 +111,9 @@ mod tests {
 
     #[test]
     fn a_guest_name_has_the_prefix_and_no_dot() {
-        assert_eq!(["shop_db", "db", "shopdb", "shop_db.example"].map(|name| is_guest_name("shop", name)), [true, false, false, false]);
+        assert_eq!(
+            ["shop_db", "db", "shopdb", "shop_db.example"].map(|name| is_guest_name("shop", name)),
+            [true, false, false, false]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Writes one line of JSON per request to standard output. A slow or full disk loses lines, and never delays a request.
+//! Writes one line of JSON per request to standard output. A slow or full disk loses lines, and
+//! never delays a request.
 
 use http::{Request, header};
 use serde::Serialize;
@@ -30,13 +31,20 @@ pub(crate) struct RequestFields {
 
 impl RequestFields {
     pub(crate) fn new<B>(request: &Request<B>, client: IpAddr) -> Self {
-        let cut = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(FIELD_BYTES_MAX)]).into_owned();
-        let header = |name| request.headers().get(name).map(|value| cut(value.as_bytes())).unwrap_or_default();
+        let cut = |bytes: &[u8]| {
+            String::from_utf8_lossy(&bytes[..bytes.len().min(FIELD_BYTES_MAX)]).into_owned()
+        };
+        let header = |name| {
+            request.headers().get(name).map(|value| cut(value.as_bytes())).unwrap_or_default()
+        };
         Self {
             time: format!("{:.3}", jiff::Timestamp::now()),
             client,
             method: cut(request.method().as_str().as_bytes()),
-            host: request.uri().host().map_or_else(|| header(header::HOST), |host| cut(host.as_bytes())),
+            host: request
+                .uri()
+                .host()
+                .map_or_else(|| header(header::HOST), |host| cut(host.as_bytes())),
             path: cut(request.uri().path().as_bytes()),
             protocol: format!("{:?}", request.version()),
             user_agent: header(header::USER_AGENT),
@@ -73,12 +81,15 @@ impl AccessLog {
         let (commands_tx, commands_rx) = mpsc::channel(QUEUED_LINES_MAX);
         let log = Self { commands_tx, dropped_lines: Counter::default() };
         let dropped_lines = log.dropped_lines.clone();
-        std::thread::Builder::new().name("access-log".into()).spawn(move || write_lines(commands_rx, &dropped_lines))?;
+        std::thread::Builder::new()
+            .name("access-log".into())
+            .spawn(move || write_lines(commands_rx, &dropped_lines))?;
         Ok(log)
     }
 
     pub(crate) fn write(&self, record: &AccessRecord<'_>) {
-        let line = serde_json::to_string(record).expect("the record has only strings as keys") + "\n";
+        let line =
+            serde_json::to_string(record).expect("the record has only strings as keys") + "\n";
         if self.commands_tx.try_send(LogCommand::Write(line)).is_err() {
             self.dropped_lines.inc();
         }
@@ -87,7 +98,12 @@ impl AccessLog {
     /// Waits up to a second until the queued lines are written.
     pub(crate) async fn flush(&self) {
         let (written_tx, written_rx) = oneshot::channel();
-        let flushed = async { tokio::join!(self.commands_tx.send(LogCommand::Flush { _written_tx: written_tx }), written_rx) };
+        let flushed = async {
+            tokio::join!(
+                self.commands_tx.send(LogCommand::Flush { _written_tx: written_tx }),
+                written_rx
+            )
+        };
         if tokio::time::timeout(Duration::from_secs(1), flushed).await.is_err() {
             tracing::warn!("could not write the last lines of the access log");
         }
@@ -98,7 +114,9 @@ impl AccessLog {
 fn write_lines(mut commands_rx: mpsc::Receiver<LogCommand>, dropped_lines: &Counter) {
     let mut commands = Vec::new();
     while commands_rx.blocking_recv_many(&mut commands, LINES_PER_WRITE_MAX) > 0 {
-        let lines = commands.iter().filter_map(|command| if let LogCommand::Write(line) = command { Some(line.as_str()) } else { None });
+        let lines = commands.iter().filter_map(|command| {
+            if let LogCommand::Write(line) = command { Some(line.as_str()) } else { None }
+        });
         if io::stdout().write_all(lines.clone().collect::<String>().as_bytes()).is_err() {
             dropped_lines.inc_by(lines.count() as u64);
         }

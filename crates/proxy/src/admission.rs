@@ -1,7 +1,8 @@
-//! Limits the connections and requests, per client and in all, and chooses the connection that makes way for a new one.
+//! Limits the connections and requests, per client and in all, and chooses the connection that
+//! makes way for a new one.
 //!
-//! An admitted connection may always have one request. Only the further streams of HTTP/2 count against the limits on requests, so
-//! the streams of one client cannot exclude another client.
+//! An admitted connection may always have one request. Only the further streams of HTTP/2 count
+//! against the limits on requests, so the streams of one client cannot exclude another client.
 
 use crate::client::limit_key;
 use parking_lot::Mutex;
@@ -19,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The concurrent streams of one HTTP/2 connection. Browsers assume at least 100.
 pub(crate) const STREAMS_MAX: u32 = 128;
-/// With the default limits, large windows add at most half to the memory that all small windows can hold.
+/// With the default limits, large windows add at most half to the memory that all small windows can
+/// hold.
 const CONNECTIONS_PER_LARGE_WINDOW: usize = 64;
 /// A connection that has been idle for less is probably in its handshake or between two requests.
 const EVICTION_IDLE_MIN: Duration = Duration::from_secs(1);
@@ -75,20 +77,37 @@ struct Activity {
 impl ConnectionUsage {
     fn idle_time(&self, now: Instant) -> Duration {
         let activity = self.activity.lock();
-        if activity.busy_requests > 0 { Duration::ZERO } else { now.saturating_duration_since(activity.last_busy_at) }
+        if activity.busy_requests > 0 {
+            Duration::ZERO
+        } else {
+            now.saturating_duration_since(activity.last_busy_at)
+        }
     }
 }
 
 impl ConnectionTable {
     /// Returns `None` if a limit is reached and no connection can be evicted.
-    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr, limits: Limits, now: Instant) -> Option<ConnectionPermit> {
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        ip: IpAddr,
+        limits: Limits,
+        now: Instant,
+    ) -> Option<ConnectionPermit> {
         let ip = limit_key(ip);
         let mut entries = self.entries.lock();
-        let client = entries.of_client(ip).next().map(|(_, usage)| Arc::clone(&usage.client)).unwrap_or_default();
+        let client = entries
+            .of_client(ip)
+            .next()
+            .map(|(_, usage)| Arc::clone(&usage.client))
+            .unwrap_or_default();
         let count = client.connections.load(Relaxed);
         let is_client_full = count >= limits.per_client;
         if is_client_full || entries.connections.len() >= limits.total {
-            let victim = if is_client_full { longest_idle(entries.of_client(ip), now) } else { entries.choose_victim(count, now) };
+            let victim = if is_client_full {
+                longest_idle(entries.of_client(ip), now)
+            } else {
+                entries.choose_victim(count, now)
+            };
             let Some(victim) = victim.and_then(|key| entries.remove(key)) else {
                 self.rejections.fetch_add(1, Relaxed);
                 return None;
@@ -100,7 +119,8 @@ impl ConnectionTable {
         entries.serial += 1;
         let key = (ip, entries.serial);
         let activity = Mutex::new(Activity { requests: 0, busy_requests: 0, last_busy_at: now });
-        let usage = Arc::new(ConnectionUsage { client, activity, evicted: CancellationToken::new() });
+        let usage =
+            Arc::new(ConnectionUsage { client, activity, evicted: CancellationToken::new() });
         entries.connections.insert(key, Arc::clone(&usage));
         Some(ConnectionPermit { table: Arc::clone(self), key, usage, limits })
     }
@@ -121,28 +141,42 @@ impl ConnectionTable {
 }
 
 impl Entries {
-    fn of_client(&self, ip: IpAddr) -> impl Iterator<Item = (&ConnectionKey, &Arc<ConnectionUsage>)> {
+    fn of_client(
+        &self,
+        ip: IpAddr,
+    ) -> impl Iterator<Item = (&ConnectionKey, &Arc<ConnectionUsage>)> {
         self.connections.range((ip, 0)..=(ip, u64::MAX)).take(EVICTION_CANDIDATES_MAX)
     }
 
-    /// Prefers an idle connection. Otherwise chooses one of a client that has far more connections than the new one's client.
+    /// Prefers an idle connection. Otherwise chooses one of a client that has far more connections
+    /// than the new one's client.
     fn choose_victim(&mut self, own_count: usize, now: Instant) -> Option<ConnectionKey> {
         let candidates = self.next_candidates();
         longest_idle(candidates.clone(), now).or_else(|| {
-            let (count, key) = candidates.map(|(key, usage)| (usage.client.connections.load(Relaxed), *key)).max()?;
+            let (count, key) = candidates
+                .map(|(key, usage)| (usage.client.connections.load(Relaxed), *key))
+                .max()?;
             (count > 2 * (own_count + 1)).then_some(key)
         })
     }
 
-    /// Chooses a connection with several streams, of a client that has far more streams than the new one's client.
+    /// Chooses a connection with several streams, of a client that has far more streams than the
+    /// new one's client.
     fn choose_stream_victim(&mut self, own_count: usize) -> Option<ConnectionKey> {
-        let candidates = self.next_candidates().filter(|(_, usage)| usage.activity.lock().requests > 1);
-        let (count, key) = candidates.map(|(key, usage)| (usage.client.extra_streams.load(Relaxed), *key)).max()?;
+        let candidates =
+            self.next_candidates().filter(|(_, usage)| usage.activity.lock().requests > 1);
+        let (count, key) = candidates
+            .map(|(key, usage)| (usage.client.extra_streams.load(Relaxed), *key))
+            .max()?;
         (count > 2 * (own_count + 1)).then_some(key)
     }
 
-    fn next_candidates(&mut self) -> impl Iterator<Item = (&ConnectionKey, &Arc<ConnectionUsage>)> + Clone {
-        let after_cursor = self.connections.range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+    fn next_candidates(
+        &mut self,
+    ) -> impl Iterator<Item = (&ConnectionKey, &Arc<ConnectionUsage>)> + Clone {
+        let after_cursor = self
+            .connections
+            .range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         let candidates = after_cursor.chain(&self.connections).take(EVICTION_CANDIDATES_MAX);
         self.cursor = candidates.clone().last().map(|(key, _)| *key);
         candidates
@@ -184,19 +218,24 @@ impl ConnectionPermit {
         }
     }
 
-    /// Counts a request, and returns whether it is within the limits. [`Self::end_request`] must follow in both cases.
+    /// Counts a request, and returns whether it is within the limits. [`Self::end_request`] must
+    /// follow in both cases.
     pub(crate) fn begin_request(&self) -> bool {
         let mut activity = self.usage.activity.lock();
         activity.requests += 1;
         if activity.requests == 1 {
             return true;
         }
-        let has_capacity = |streams: &AtomicUsize, limit: usize| streams.fetch_add(1, Relaxed) < limit.max(STREAMS_MAX as usize);
-        let client_has_capacity = has_capacity(&self.usage.client.extra_streams, self.limits.per_client);
+        let has_capacity = |streams: &AtomicUsize, limit: usize| {
+            streams.fetch_add(1, Relaxed) < limit.max(STREAMS_MAX as usize)
+        };
+        let client_has_capacity =
+            has_capacity(&self.usage.client.extra_streams, self.limits.per_client);
         let table_has_capacity = has_capacity(&self.table.extra_streams, self.limits.total);
         // An eviction locks the activity of each candidate.
         drop(activity);
-        client_has_capacity && (table_has_capacity || self.table.evict_for_stream(&self.usage.client))
+        client_has_capacity
+            && (table_has_capacity || self.table.evict_for_stream(&self.usage.client))
     }
 
     pub(crate) fn end_request(&self) {
@@ -208,11 +247,14 @@ impl ConnectionPermit {
         }
     }
 
-    /// Returns `None` if the client or the proxy has its share of HTTP/2 connections with large windows.
+    /// Returns `None` if the client or the proxy has its share of HTTP/2 connections with large
+    /// windows.
     pub(crate) fn reserve_large_windows(&self) -> Option<LargeWindowPermit<'_>> {
-        let has_capacity =
-            |windows: &AtomicUsize, limit: usize| windows.fetch_add(1, Relaxed) < limit.div_ceil(CONNECTIONS_PER_LARGE_WINDOW);
-        let client_has_capacity = has_capacity(&self.usage.client.large_windows, self.limits.per_client);
+        let has_capacity = |windows: &AtomicUsize, limit: usize| {
+            windows.fetch_add(1, Relaxed) < limit.div_ceil(CONNECTIONS_PER_LARGE_WINDOW)
+        };
+        let client_has_capacity =
+            has_capacity(&self.usage.client.large_windows, self.limits.per_client);
         let table_has_capacity = has_capacity(&self.table.large_windows, self.limits.total);
         // Dropping a refused permit undoes both counts.
         let permit = LargeWindowPermit(self);
@@ -260,11 +302,15 @@ mod tests {
     fn a_full_client_replaces_only_its_own_idle_connection() {
         let table = Arc::default();
         let now = Instant::now();
-        let permits = ["fd00::1", "fd00::2", "fd00::3", "fd01::1"].map(|ip| admit(&table, ip, now).unwrap());
+        let permits =
+            ["fd00::1", "fd00::2", "fd00::3", "fd01::1"].map(|ip| admit(&table, ip, now).unwrap());
         permits[1..3].iter().for_each(|permit| permit.record_busy(true));
         assert!(admit(&table, "fd00::4", now).is_none());
         assert!(admit(&table, "fd00::4", now + EVICTION_IDLE_MIN).is_some());
-        assert_eq!(permits.map(|permit| permit.evicted().is_cancelled()), [true, false, false, false]);
+        assert_eq!(
+            permits.map(|permit| permit.evicted().is_cancelled()),
+            [true, false, false, false]
+        );
         assert_eq!(table.count(), 0);
     }
 
@@ -272,17 +318,22 @@ mod tests {
     fn a_table_full_of_busy_connections_admits_a_new_client_at_the_cost_of_the_largest() {
         let table = Arc::default();
         let now = Instant::now();
-        let permits = ["10.0.0.1", "10.0.0.1", "10.0.0.1", "10.0.0.2"].map(|ip| admit(&table, ip, now).unwrap());
+        let permits = ["10.0.0.1", "10.0.0.1", "10.0.0.1", "10.0.0.2"]
+            .map(|ip| admit(&table, ip, now).unwrap());
         permits.iter().for_each(|permit| permit.record_busy(true));
         assert!(admit(&table, "10.0.0.2", now).is_none());
         assert!(admit(&table, "10.0.0.3", now).is_some());
-        assert_eq!(permits.map(|permit| permit.evicted().is_cancelled()), [false, false, true, false]);
+        assert_eq!(
+            permits.map(|permit| permit.evicted().is_cancelled()),
+            [false, false, true, false]
+        );
     }
 
     #[test]
     fn a_table_full_of_streams_admits_those_of_a_new_client_at_the_cost_of_the_largest() {
         let table = Arc::default();
-        let [large, small] = ["10.0.0.1", "10.0.0.2"].map(|ip| admit(&table, ip, Instant::now()).unwrap());
+        let [large, small] =
+            ["10.0.0.1", "10.0.0.2"].map(|ip| admit(&table, ip, Instant::now()).unwrap());
         assert!((0..=STREAMS_MAX).all(|_| large.begin_request()));
         assert!(small.begin_request() && !large.evicted().is_cancelled());
         assert!(small.begin_request() && large.evicted().is_cancelled());

@@ -22,8 +22,14 @@ impl Body {
         Self::Complete(Bytes::new())
     }
 
-    pub(crate) fn wrap<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static>(body: B) -> Self {
-        if body.is_end_stream() { Self::empty() } else { Self::Stream(body.map_err(Into::into).boxed_unsync()) }
+    pub(crate) fn wrap<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static>(
+        body: B,
+    ) -> Self {
+        if body.is_end_stream() {
+            Self::empty()
+        } else {
+            Self::Stream(body.map_err(Into::into).boxed_unsync())
+        }
     }
 }
 
@@ -39,7 +45,9 @@ impl HttpBody for Body {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> FramePoll {
         match self.get_mut() {
-            Self::Complete(bytes) => Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes))))),
+            Self::Complete(bytes) => {
+                Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes)))))
+            }
             Self::Stream(body) => Pin::new(body).poll_frame(cx),
         }
     }
@@ -59,11 +67,14 @@ impl HttpBody for Body {
     }
 }
 
-/// Returns a response of the proxy itself. Any client may read `text`, so it names no service and no address.
+/// Returns a response of the proxy itself. Any client may read `text`, so it names no service and
+/// no address.
 pub(crate) fn plain_page(status: StatusCode, text: &str) -> Response<Body> {
     let mut response = Response::new(Bytes::from(format!("{status}\n{text}\n")).into());
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response
 }
 

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClientInfo {
-    /// The TCP peer, the source in its PROXY header, or the client that a trusted proxy names. Never an IPv4-mapped address.
+    /// The TCP peer, the source in its PROXY header, or the client that a trusted proxy names.
+    /// Never an IPv4-mapped address.
     pub origin: IpAddr,
     pub is_tls: bool,
     /// Whether the request comes from a trusted proxy.

@@ -1,4 +1,5 @@
-//! Follows a request from its head to the end of its response, for the limits, the metrics and the access log.
+//! Follows a request from its head to the end of its response, for the limits, the metrics and the
+//! access log.
 
 use crate::{
     access_log::{AccessRecord, RequestFields},
@@ -52,7 +53,12 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn begin<B>(connection: Arc<ClientConnection>, request: &Request<B>, origin: IpAddr, is_logged: bool) -> Self {
+    pub(crate) fn begin<B>(
+        connection: Arc<ClientConnection>,
+        request: &Request<B>,
+        origin: IpAddr,
+        is_logged: bool,
+    ) -> Self {
         let is_within_limits = connection.permit.begin_request();
         connection.permit.record_busy(true);
         let log_fields = is_logged.then(|| Box::new(RequestFields::new(request, origin)));
@@ -95,12 +101,20 @@ impl Drop for Exchange {
             let RouteMetrics { route, service, .. } = self.metrics();
             let status = self.status.map_or(CLIENT_CLOSED_REQUEST, u16::from);
             let seconds = self.started_at.elapsed().as_secs_f64();
-            self.connection.proxy.access_log.write(&AccessRecord { request, route, service, status, bytes: self.sent_bytes, seconds });
+            self.connection.proxy.access_log.write(&AccessRecord {
+                request,
+                route,
+                service,
+                status,
+                bytes: self.sent_bytes,
+                seconds,
+            });
         }
     }
 }
 
-/// Keeps the exchange until the response ends. Between a frame and the next poll, the response waits for the client.
+/// Keeps the exchange until the response ends. Between a frame and the next poll, the response
+/// waits for the client.
 pub(crate) struct ResponseBody {
     pub body: Body,
     pub exchange: Exchange,

@@ -1,7 +1,8 @@
 //! Keeps the costly requests of one stack from delaying the requests of other stacks.
 //!
-//! A server thread does at most [`INLINE_STEPS`] of work for a request at a time. Further work waits in a queue of the route's stack, and runs
-//! on a thread of lower priority. Stacks share no queue, so the kernel divides the processors between them and interrupts long work.
+//! A server thread does at most [`INLINE_STEPS`] of work for a request at a time. Further work
+//! waits in a queue of the route's stack, and runs on a thread of lower priority. Stacks share no
+//! queue, so the kernel divides the processors between them and interrupts long work.
 
 use crate::{
     body::{Body, plain_page},
@@ -24,7 +25,8 @@ use tokio::{
 
 /// About the cost of forwarding a plain request.
 pub(crate) const INLINE_STEPS: usize = 4096;
-/// Applies once to the rules of a request, and once to its middlewares. A request that needs more gets 414.
+/// Applies once to the rules of a request, and once to its middlewares. A request that needs more
+/// gets 414.
 pub(crate) const QUEUED_STEPS_MAX: usize = 32 << 20;
 /// A queue gets a tenth of a processor that a server thread also wants, so it never starves.
 const NICENESS: i32 = 10;
@@ -36,8 +38,9 @@ pub(crate) const STACK_ENCODERS_MAX: usize = 128;
 const HEADER_OVERHEAD_BYTES: usize = 32;
 
 static CLIENT_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-static THREADS_PER_QUEUE: LazyLock<usize> =
-    LazyLock::new(|| std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2)));
+static THREADS_PER_QUEUE: LazyLock<usize> = LazyLock::new(|| {
+    std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2))
+});
 /// Only its pool of blocking threads is used. They start on demand, and end when they are idle.
 static QUEUE_THREADS: LazyLock<Runtime> = LazyLock::new(|| {
     // Linux keeps the niceness per thread.
@@ -53,7 +56,8 @@ static QUEUE_THREADS: LazyLock<Runtime> = LazyLock::new(|| {
         .expect("a runtime without drivers needs no resource")
 });
 
-/// The part of the proxy that the routes of one stack share. Each kind of work has a queue, so wrong passwords delay only logins.
+/// The part of the proxy that the routes of one stack share. Each kind of work has a queue, so
+/// wrong passwords delay only logins.
 pub(crate) struct StackShare {
     pub matching: WorkQueue,
     pub hashing: WorkQueue,
@@ -90,13 +94,20 @@ impl WorkQueue {
 
     /// Clients take turns if they hold this lock during [`Self::run`].
     pub(crate) async fn lock_client(&self, client: IpAddr) -> MutexGuard<'_, ()> {
-        let locks = self.client_locks.get_or_init(|| (0..CLIENT_LOCK_COUNT).map(|_| Mutex::new(())).collect());
+        let locks = self
+            .client_locks
+            .get_or_init(|| (0..CLIENT_LOCK_COUNT).map(|_| Mutex::new(())).collect());
         locks[CLIENT_HASHER.hash_one(limit_key(client)) as usize % CLIENT_LOCK_COUNT].lock().await
     }
 
-    /// Dropping the future cancels work that waits. Work that has started keeps its thread until it ends.
-    pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let permit = Arc::clone(&self.threads).acquire_owned().await.expect("the semaphore stays open");
+    /// Dropping the future cancels work that waits. Work that has started keeps its thread until it
+    /// ends.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let permit =
+            Arc::clone(&self.threads).acquire_owned().await.expect("the semaphore stays open");
         // The permit returns with the result, so a busy server thread slows the queue.
         match QUEUE_THREADS.spawn_blocking(move || (work(), permit)).await {
             Ok((result, _permit)) => result,
@@ -104,12 +115,16 @@ impl WorkQueue {
         }
     }
 
-    /// Runs each poll of `future` as one piece of work, so the future holds no thread while it waits. It must not create timers.
+    /// Runs each poll of `future` as one piece of work, so the future holds no thread while it
+    /// waits. It must not create timers.
     pub(crate) async fn drive<T: Send + 'static>(&self, mut future: BoxFuture<'static, T>) -> T {
         let signal = Arc::new(WakeSignal(Notify::new()));
         loop {
             let waker = Waker::from(Arc::clone(&signal));
-            match self.run(move || (future.as_mut().poll(&mut Context::from_waker(&waker)), future)).await {
+            match self
+                .run(move || (future.as_mut().poll(&mut Context::from_waker(&waker)), future))
+                .await
+            {
                 (Poll::Ready(result), _) => return result,
                 (Poll::Pending, pending) => future = pending,
             }
@@ -140,7 +155,8 @@ impl<'a> RequestWork<'a> {
         Self { stack, client, inline, queued: WorkMeter::new(QUEUED_STEPS_MAX) }
     }
 
-    /// Pays for work that stays on the server thread. Without enough steps, the request first waits for a turn in the stack's queue.
+    /// Pays for work that stays on the server thread. Without enough steps, the request first waits
+    /// for a turn in the stack's queue.
     pub(crate) async fn charge(&mut self, steps: usize) {
         if !self.inline.charge(steps) {
             self.enqueue(|| ()).await;
@@ -153,7 +169,8 @@ impl<'a> RequestWork<'a> {
         head: &Parts,
         work: impl Fn(&Parts, &WorkMeter) -> T + Send + 'static,
     ) -> ControlFlow<Response<Body>, T> {
-        if let Some(result) = Some(work(head, &self.inline)).filter(|_| !self.inline.is_exhausted()) {
+        if let Some(result) = Some(work(head, &self.inline)).filter(|_| !self.inline.is_exhausted())
+        {
             return Continue(result);
         }
         let head = Box::new(head.clone());
@@ -171,13 +188,21 @@ impl<'a> RequestWork<'a> {
 }
 
 pub(crate) fn refuse_costly_request() -> Response<Body> {
-    plain_page(StatusCode::URI_TOO_LONG, "The URL or a header is too long for the rules of this site.")
+    plain_page(
+        StatusCode::URI_TOO_LONG,
+        "The URL or a header is too long for the rules of this site.",
+    )
 }
 
 pub(crate) fn measure_head(head: &Parts) -> usize {
-    head.method.as_str().len() + head.uri.path_and_query().map_or(0, |target| target.as_str().len()) + measure_headers(&head.headers)
+    head.method.as_str().len()
+        + head.uri.path_and_query().map_or(0, |target| target.as_str().len())
+        + measure_headers(&head.headers)
 }
 
 pub(crate) fn measure_headers(headers: &HeaderMap) -> usize {
-    headers.iter().map(|(name, value)| HEADER_OVERHEAD_BYTES + name.as_str().len() + value.len()).sum()
+    headers
+        .iter()
+        .map(|(name, value)| HEADER_OVERHEAD_BYTES + name.as_str().len() + value.len())
+        .sum()
 }

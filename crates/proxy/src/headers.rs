@@ -1,4 +1,5 @@
-//! Brings the head of a request into one form for routes, middlewares and tasks, and removes the headers that end at the proxy.
+//! Brings the head of a request into one form for routes, middlewares and tasks, and removes the
+//! headers that end at the proxy.
 
 use crate::client::ClientInfo;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts};
@@ -26,7 +27,8 @@ pub(crate) enum InvalidRequest {
     TransferEncoding,
 }
 
-/// Leaves a normalized path as the target, one `Host` header and one `Cookie` header. Returns the host, which HTTP/1.0 may leave empty.
+/// Leaves a normalized path as the target, one `Host` header and one `Cookie` header. Returns the
+/// host, which HTTP/1.0 may leave empty.
 pub(crate) fn normalize_request(parts: &mut Parts) -> Result<HeaderValue, InvalidRequest> {
     let host = find_host(parts).ok_or(InvalidRequest::Host)?;
     normalize_target(parts).ok_or(InvalidRequest::Target)?;
@@ -58,14 +60,19 @@ fn find_host(parts: &Parts) -> Option<HeaderValue> {
     let host = match (parts.uri.authority(), values.next()) {
         (Some(authority), _) => HeaderValue::from_str(authority.as_str()).ok()?,
         (None, Some(host)) => host.clone(),
-        (None, None) => return (parts.version == Version::HTTP_10).then(|| HeaderValue::from_static("")),
+        (None, None) => {
+            return (parts.version == Version::HTTP_10).then(|| HeaderValue::from_static(""));
+        }
     };
     let (name, port) = split_port(host.to_str().ok()?);
     let is_valid_name = match name.strip_prefix('[') {
         Some(rest) => rest.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_')),
+        None => name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_')),
     };
-    (is_valid_name && port.bytes().all(|byte| byte.is_ascii_digit()) && values.next().is_none()).then_some(host)
+    (is_valid_name && port.bytes().all(|byte| byte.is_ascii_digit()) && values.next().is_none())
+        .then_some(host)
 }
 
 fn split_port(host: &str) -> (&str, &str) {
@@ -79,18 +86,26 @@ fn normalize_target(parts: &mut Parts) -> Option<()> {
     let target = parts.uri.path_and_query()?;
     let path: Cow<'_, str> = normalize_path(target.path());
     if path != target.path() || !target.as_str().starts_with('/') {
-        parts.uri = Uri::try_from(target.query().map_or_else(|| path.to_string(), |query| format!("{path}?{query}"))).ok()?;
+        parts.uri = Uri::try_from(
+            target.query().map_or_else(|| path.to_string(), |query| format!("{path}?{query}")),
+        )
+        .ok()?;
     } else if parts.uri.authority().is_some() {
         parts.uri = target.clone().into();
     }
     Some(())
 }
 
-/// Ignores an upgrade to another form of HTTP, because the requests in that tunnel would skip routes and middlewares.
+/// Ignores an upgrade to another form of HTTP, because the requests in that tunnel would skip
+/// routes and middlewares.
 fn find_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocol = headers.get(header::UPGRADE)?;
-    let is_http = |token: &[u8]| ["h2", "http", "tls"].iter().any(|prefix| starts_with_ignore_case(token, prefix));
-    (has_token(headers, &header::CONNECTION, "upgrade") && !tokens(headers, &header::UPGRADE).any(is_http)).then(|| protocol.clone())
+    let is_http = |token: &[u8]| {
+        ["h2", "http", "tls"].iter().any(|prefix| starts_with_ignore_case(token, prefix))
+    };
+    (has_token(headers, &header::CONNECTION, "upgrade")
+        && !tokens(headers, &header::UPGRADE).any(is_http))
+    .then(|| protocol.clone())
 }
 
 /// Keeps `Trailer`, because hyper sends only the trailers that it lists.
@@ -114,7 +129,8 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
         names.push(header::CONTENT_LENGTH);
     }
     if names.contains(&header::CONNECTION) {
-        let listed = tokens(headers, &header::CONNECTION).filter(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
+        let listed = tokens(headers, &header::CONNECTION)
+            .filter(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
         names.extend(listed.filter_map(|token| HeaderName::from_bytes(token).ok()));
     }
     for name in names {
@@ -132,7 +148,10 @@ impl ForwardingHeaders {
     /// Keeps the values of a trusted proxy, and replaces those of any other client.
     pub(crate) fn add_to(&self, headers: &mut HeaderMap, client: &ClientInfo, host: &HeaderValue) {
         // CGI and its descendants read `_` as `-`. A trusted proxy passes such names on unchecked.
-        let is_forged = |name: &&HeaderName| is_forwarding_header(name.as_str()) && (!client.is_trusted || name.as_str().contains('_'));
+        let is_forged = |name: &&HeaderName| {
+            is_forwarding_header(name.as_str())
+                && (!client.is_trusted || name.as_str().contains('_'))
+        };
         for name in Vec::from_iter(headers.keys().filter(is_forged).cloned()) {
             headers.remove(name);
         }
@@ -144,46 +163,70 @@ impl ForwardingHeaders {
         headers.reserve(6);
         headers.insert(&FORWARDED_FOR, addresses);
         headers.entry(&FORWARDED_HOST).or_insert_with(|| host.clone());
-        let scheme = headers.entry(&FORWARDED_PROTO).or_insert(HeaderValue::from_static(if client.is_tls { "https" } else { "http" }));
-        let default_port = HeaderValue::from_static(if *scheme == "https" || *scheme == "wss" { "443" } else { "80" });
+        let scheme = headers
+            .entry(&FORWARDED_PROTO)
+            .or_insert(HeaderValue::from_static(if client.is_tls { "https" } else { "http" }));
+        let default_port = HeaderValue::from_static(if *scheme == "https" || *scheme == "wss" {
+            "443"
+        } else {
+            "80"
+        });
         let port = host.to_str().ok().and_then(|host| split_port(host).1.parse::<u16>().ok());
-        headers.entry(&FORWARDED_PORT).or_insert_with(|| port.map_or(default_port, HeaderValue::from));
+        headers
+            .entry(&FORWARDED_PORT)
+            .or_insert_with(|| port.map_or(default_port, HeaderValue::from));
         headers.insert(&FORWARDED_SERVER, self.server.clone());
         headers.entry(&REAL_IP).or_insert_with(|| self.client_ip.clone());
     }
 }
 
-/// Follows `X-Forwarded-For` back from a trusted peer to the first untrusted address, because the client wrote the entries before that.
+/// Follows `X-Forwarded-For` back from a trusted peer to the first untrusted address, because the
+/// client wrote the entries before that.
 ///
 /// An unreadable entry counts as 0.0.0.0, so the client does not get the rights of a proxy.
-pub(crate) fn find_origin(headers: &HeaderMap, peer: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {
+pub(crate) fn find_origin(
+    headers: &HeaderMap,
+    peer: IpAddr,
+    is_trusted: impl Fn(IpAddr) -> bool,
+) -> IpAddr {
     let parse = |entry| {
         let text = std::str::from_utf8(entry).unwrap_or_default();
-        let address = text.parse().or_else(|_| text.parse::<SocketAddr>().map(|socket| socket.ip()));
+        let address =
+            text.parse().or_else(|_| text.parse::<SocketAddr>().map(|socket| socket.ip()));
         address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical())
     };
-    tokens(headers, &FORWARDED_FOR).map(parse).reduce(|origin, hop| if is_trusted(hop) { origin } else { hop }).unwrap_or(peer)
+    tokens(headers, &FORWARDED_FOR)
+        .map(parse)
+        .reduce(|origin, hop| if is_trusted(hop) { origin } else { hop })
+        .unwrap_or(peer)
 }
 
 fn is_forwarding_header(name: &str) -> bool {
     let bytes = name.bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
     name == "forwarded"
-        || ["x-forwarded-", "x-real-ip", "x-replaced-path"].iter().any(|prefix| bytes.clone().take(prefix.len()).eq(prefix.bytes()))
+        || ["x-forwarded-", "x-real-ip", "x-replaced-path"]
+            .iter()
+            .any(|prefix| bytes.clone().take(prefix.len()).eq(prefix.bytes()))
 }
 
 /// gRPC-Web is not gRPC: it works over HTTP/1.1.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    has_content_type(headers, "application/grpc") && !has_content_type(headers, "application/grpc-web")
+    has_content_type(headers, "application/grpc")
+        && !has_content_type(headers, "application/grpc-web")
 }
 
 /// With these schemes a task may grant the user's rights to all later requests of the connection.
 pub(crate) fn authenticates_connection(headers: &HeaderMap) -> bool {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
-    values.any(|value| ["ntlm", "negotiate"].iter().any(|scheme| starts_with_ignore_case(value.as_bytes(), scheme)))
+    values.any(|value| {
+        ["ntlm", "negotiate"].iter().any(|scheme| starts_with_ignore_case(value.as_bytes(), scheme))
+    })
 }
 
 pub(crate) fn has_content_type(headers: &HeaderMap, prefix: &str) -> bool {
-    headers.get(header::CONTENT_TYPE).is_some_and(|value| starts_with_ignore_case(value.as_bytes(), prefix))
+    headers
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|value| starts_with_ignore_case(value.as_bytes(), prefix))
 }
 
 pub(crate) fn find_cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
@@ -199,11 +242,22 @@ fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     tokens(headers, name).any(|candidate| candidate.eq_ignore_ascii_case(token.as_bytes()))
 }
 
-fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-    headers.get_all(name).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+fn tokens<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii)
 }
 
-fn join_values<'a>(values: impl IntoIterator<Item = &'a HeaderValue>, separator: &[u8]) -> HeaderValue {
+fn join_values<'a>(
+    values: impl IntoIterator<Item = &'a HeaderValue>,
+    separator: &[u8],
+) -> HeaderValue {
     let values: Vec<_> = values.into_iter().map(HeaderValue::as_bytes).collect();
-    HeaderValue::try_from(values.join(separator)).expect("valid values and a separator form a valid value")
+    HeaderValue::try_from(values.join(separator))
+        .expect("valid values and a separator form a valid value")
 }

@@ -1,15 +1,20 @@
-//! The reverse proxy: accepts HTTP and HTTPS on a node, and passes each request to a task of its route.
+//! The reverse proxy: accepts HTTP and HTTPS on a node, and passes each request to a task of its
+//! route.
 //!
-//! `process` owns the sockets and receives the configuration. `server` runs the connections of clients, `handler` runs one request, and
-//! `upstream` chooses a task and repeats what is safe to repeat.
+//! `process` owns the sockets and receives the configuration. `server` runs the connections of
+//! clients, `handler` runs one request, and `upstream` chooses a task and repeats what is safe to
+//! repeat.
 //!
-//! The proxy reads no byte of a client and no configuration as root. It never calls the agent, a manager or dockerd, and it writes no
-//! key to disk.
+//! The proxy reads no byte of a client and no configuration as root. It never calls the agent, a
+//! manager or dockerd, and it writes no key to disk.
 //!
 //! Invariants:
-//! - The proxy repeats a request that a task may have received only if the request is idempotent and its whole body is available.
-//! - Work that grows with the labels of a stack passes `fairness`, so it waits only behind the work of that stack.
-//! - In a handover the old process accepts until the new one is ready, so a successor that fails changes nothing.
+//! - The proxy repeats a request that a task may have received only if the request is idempotent
+//!   and its whole body is available.
+//! - Work that grows with the labels of a stack passes `fairness`, so it waits only behind the work
+//!   of that stack.
+//! - In a handover the old process accepts until the new one is ready, so a successor that fails
+//!   changes nothing.
 
 mod access_log;
 mod admission;

@@ -1,6 +1,10 @@
 //! The `swarm-proxy` binary: parses the flags and runs the proxy.
 
-#![deny(clippy::print_stderr, clippy::print_stdout, reason = "the macros panic while the disk is full")]
+#![deny(
+    clippy::print_stderr,
+    clippy::print_stdout,
+    reason = "the macros panic while the disk is full"
+)]
 
 use clap::Parser as _;
 use std::{io::Write as _, process::ExitCode};
@@ -14,9 +18,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let flags = Flags::parse();
     // The libraries log the mistakes of clients, which would let a client fill the disk.
-    let filter = tracing_subscriber::filter::Targets::new().with_target("swarm_proxy", tracing::Level::INFO);
+    let filter =
+        tracing_subscriber::filter::Targets::new().with_target("swarm_proxy", tracing::Level::INFO);
     // A report of a failed write would panic while the disk is full.
-    let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).log_internal_errors(false);
+    let log = tracing_subscriber::fmt::layer()
+        .with_writer(std::io::stderr)
+        .with_ansi(false)
+        .log_internal_errors(false);
     tracing_subscriber::registry().with(log).with(filter).init();
     match swarm_proxy::run(&flags) {
         Ok(()) => ExitCode::SUCCESS,

@@ -61,8 +61,17 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) fn new(host: HostInfo, certificates: Certificates, upstream: Upstream, access_log: AccessLog) -> Self {
-        let snapshot = Snapshot { config: ProxyConfig::default(), routes: Arc::default(), certificates: Arc::new(certificates) };
+    pub(crate) fn new(
+        host: HostInfo,
+        certificates: Certificates,
+        upstream: Upstream,
+        access_log: AccessLog,
+    ) -> Self {
+        let snapshot = Snapshot {
+            config: ProxyConfig::default(),
+            routes: Arc::default(),
+            certificates: Arc::new(certificates),
+        };
         let stopping = CancellationToken::new();
         Self {
             host,
@@ -91,7 +100,9 @@ impl Proxy {
             if !delta.certificates.is_empty() || !delta.challenges.is_empty() {
                 Arc::make_mut(&mut next.certificates).apply(&delta);
             }
-            self.upstream.tasks.apply(delta.tasks, delta.canaries, || self.snapshot.store(Arc::new(next)));
+            self.upstream
+                .tasks
+                .apply(delta.tasks, delta.canaries, || self.snapshot.store(Arc::new(next)));
             *is_configured = true;
         });
     }
@@ -99,9 +110,11 @@ impl Proxy {
     pub(crate) fn admit(&self, ip: IpAddr) -> Option<ConnectionPermit> {
         let snapshot = self.snapshot.load();
         let spec = &snapshot.config.spec;
-        // A connection needs a socket for its client, one for its request, and one for its share of the further streams.
+        // A connection needs a socket for its client, one for its request, and one for its share of
+        // the further streams.
         let total = (spec.max_connections as usize).min(self.host.open_files_max / 3);
-        let per_client = if snapshot.trusts(ip) { usize::MAX } else { spec.max_connections_per_client as usize };
+        let per_client =
+            if snapshot.trusts(ip) { usize::MAX } else { spec.max_connections_per_client as usize };
         self.connections.admit(ip, Limits { total, per_client }, Instant::now())
     }
 
@@ -110,10 +123,19 @@ impl Proxy {
         let now = Instant::now();
         let mut refusals = BTreeSet::new();
         for route in snapshot.config.routes.values() {
-            let refusing = route.all_backends().filter(|backend| self.upstream.tasks.is_refusing(*backend, now));
+            let refusing = route
+                .all_backends()
+                .filter(|backend| self.upstream.tasks.is_refusing(*backend, now));
             refusals.extend(refusing.map(|backend| route.describe_refusal(backend)));
         }
-        snapshot.routes.problems.iter().chain(&snapshot.certificates.problems).cloned().chain(refusals).collect()
+        snapshot
+            .routes
+            .problems
+            .iter()
+            .chain(&snapshot.certificates.problems)
+            .cloned()
+            .chain(refusals)
+            .collect()
     }
 
     pub(crate) fn count_requests(&self) -> Vec<swarm_protocol::proxy::RequestCount> {
@@ -122,13 +144,32 @@ impl Proxy {
 
     pub(crate) fn encode_metrics(&self) -> String {
         let mut exposition = Exposition::default();
-        metrics::add_routes(&mut exposition, self.snapshot.load().routes.metrics().chain([&self.unrouted]));
+        metrics::add_routes(
+            &mut exposition,
+            self.snapshot.load().routes.metrics().chain([&self.unrouted]),
+        );
         let table = &self.connections;
         exposition.add_gauge("proxy_connections", "Open connections of clients", table.count());
-        exposition.add_counter("proxy_rejected_connections", "New connections closed at a limit", table.rejections.load(Relaxed));
-        exposition.add_counter("proxy_evicted_connections", "Connections closed to admit a new one", table.evictions.load(Relaxed));
-        exposition.add_counter("proxy_retries", "Repeated attempts to reach a task", self.upstream.retries.get());
-        exposition.add_counter("proxy_access_log_dropped_lines", "Lines that could not be written", self.access_log.dropped_lines.get());
+        exposition.add_counter(
+            "proxy_rejected_connections",
+            "New connections closed at a limit",
+            table.rejections.load(Relaxed),
+        );
+        exposition.add_counter(
+            "proxy_evicted_connections",
+            "Connections closed to admit a new one",
+            table.evictions.load(Relaxed),
+        );
+        exposition.add_counter(
+            "proxy_retries",
+            "Repeated attempts to reach a task",
+            self.upstream.retries.get(),
+        );
+        exposition.add_counter(
+            "proxy_access_log_dropped_lines",
+            "Lines that could not be written",
+            self.access_log.dropped_lines.get(),
+        );
         exposition.encode()
     }
 }

@@ -20,8 +20,11 @@ pub(crate) struct ServedRoute {
 
 impl ServedRoute {
     fn new(route: &Arc<Route>, previous: Option<&Arc<Self>>, stack: &Arc<StackShare>) -> Self {
-        let metrics = previous.map(|previous| Arc::clone(&previous.metrics)).filter(|metrics| metrics.service == route.service_name);
-        let metrics = metrics.unwrap_or_else(|| Arc::new(RouteMetrics::new(&route.name, &route.service_name)));
+        let metrics = previous
+            .map(|previous| Arc::clone(&previous.metrics))
+            .filter(|metrics| metrics.service == route.service_name);
+        let metrics = metrics
+            .unwrap_or_else(|| Arc::new(RouteMetrics::new(&route.name, &route.service_name)));
         Self {
             route: Arc::clone(route),
             chain: Chain::new(route),
@@ -42,7 +45,12 @@ pub(crate) struct ServedRoutes {
 
 impl Default for ServedRoutes {
     fn default() -> Self {
-        Self { by_name: BTreeMap::new(), stacks: BTreeMap::new(), table: RouteTable::new([]), problems: Vec::new() }
+        Self {
+            by_name: BTreeMap::new(),
+            stacks: BTreeMap::new(),
+            table: RouteTable::new([]),
+            problems: Vec::new(),
+        }
     }
 }
 
@@ -53,22 +61,35 @@ impl ServedRoutes {
         let mut rate_limiters = BTreeMap::<_, usize>::new();
         for route in routes {
             let owner = BudgetOwner::new(route.stack.as_ref(), route.service);
-            let stack = stacks.entry(owner.clone()).or_insert_with(|| self.stacks.get(&owner).cloned().unwrap_or_default());
+            let stack = stacks
+                .entry(owner.clone())
+                .or_insert_with(|| self.stacks.get(&owner).cloned().unwrap_or_default());
             let served = match self.by_name.get(&route.name) {
-                Some(served) if Arc::ptr_eq(&served.route, route) || served.route == *route => Arc::clone(served),
+                Some(served) if Arc::ptr_eq(&served.route, route) || served.route == *route => {
+                    Arc::clone(served)
+                }
                 previous => Arc::new(ServedRoute::new(route, previous, stack)),
             };
             by_name.insert(route.name.clone(), served);
-            *rate_limiters.entry(owner).or_default() +=
-                route.middlewares.iter().filter(|step| matches!(step, Middleware::RateLimit(_))).count();
+            *rate_limiters.entry(owner).or_default() += route
+                .middlewares
+                .iter()
+                .filter(|step| matches!(step, Middleware::RateLimit(_)))
+                .count();
         }
         for (owner, count) in rate_limiters {
             stacks[&owner].rate_limiter_count.store(count, Relaxed);
         }
-        let table = RouteTable::new(by_name.values().map(|served| (Arc::clone(&served.route), Arc::clone(served))));
-        let errors = by_name.iter().filter_map(|(name, served)| Some((name, served.chain.as_ref().err()?)));
-        let problems =
-            errors.map(|(name, error)| format!("the route {name} is closed, because a middleware is invalid: {error}")).collect();
+        let table = RouteTable::new(
+            by_name.values().map(|served| (Arc::clone(&served.route), Arc::clone(served))),
+        );
+        let errors =
+            by_name.iter().filter_map(|(name, served)| Some((name, served.chain.as_ref().err()?)));
+        let problems = errors
+            .map(|(name, error)| {
+                format!("the route {name} is closed, because a middleware is invalid: {error}")
+            })
+            .collect();
         Self { by_name, stacks, table, problems }
     }
 

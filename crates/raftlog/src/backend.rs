@@ -19,7 +19,8 @@ pub enum MetaKey {
 }
 
 impl MetaKey {
-    pub const ALL: [MetaKey; 4] = [MetaKey::Layout, MetaKey::Vote, MetaKey::Purged, MetaKey::Committed];
+    pub const ALL: [MetaKey; 4] =
+        [MetaKey::Layout, MetaKey::Vote, MetaKey::Purged, MetaKey::Committed];
 
     /// The name under which the record is stored.
     pub fn name(self) -> &'static str {
@@ -54,7 +55,8 @@ pub struct StoredRecords {
     pub more: bool,
 }
 
-/// Counts bytes against a limit. The first record always fits, so that records of any size can be read.
+/// Counts bytes against a limit. The first record always fits, so that records of any size can be
+/// read.
 #[derive(Debug)]
 pub(crate) struct ByteBudget {
     left: usize,
@@ -92,8 +94,8 @@ pub enum PurgeStep {
 /// - A crash loses only the newest writes: if a write survives, all earlier writes survive.
 /// - A record is stored completely or not at all.
 ///
-/// After an error the state of all unsynced writes is unknown, and the caller stops. One thread calls the writing methods. Other threads
-/// may call `read` and `get_meta` concurrently.
+/// After an error the state of all unsynced writes is unknown, and the caller stops. One thread
+/// calls the writing methods. Other threads may call `read` and `get_meta` concurrently.
 pub trait LogBackend: Send + Sync + 'static {
     /// The location of the data, for error messages.
     fn path(&self) -> &Path;
@@ -101,14 +103,17 @@ pub trait LogBackend: Send + Sync + 'static {
     /// Adds records. Their indexes must be consecutive and new to the log.
     fn append(&self, records: &[StoredRecord]) -> Result<(), LogError>;
 
-    /// Deletes all records from index `from` on. Deletes the newest first, so that a crash leaves no hole.
+    /// Deletes all records from index `from` on. Deletes the newest first, so that a crash leaves
+    /// no hole.
     fn truncate(&self, from: u64) -> Result<(), LogError>;
 
-    /// Deletes some records up to and including `upto`, oldest first. A call blocks appends, so it takes only a few milliseconds.
+    /// Deletes some records up to and including `upto`, oldest first. A call blocks appends, so it
+    /// takes only a few milliseconds.
     fn purge(&self, upto: u64) -> Result<PurgeStep, LogError>;
 
-    /// Reads the records in `range` up to `bytes_max`, but at least one if any exists. Skips missing records, so the caller checks for
-    /// gaps. An incomplete record is [`LogError::Corrupt`].
+    /// Reads the records in `range` up to `bytes_max`, but at least one if any exists. Skips
+    /// missing records, so the caller checks for gaps. An incomplete record is
+    /// [`LogError::Corrupt`].
     fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<StoredRecords, LogError>;
 
     /// Stores or replaces a metadata record.

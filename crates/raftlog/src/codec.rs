@@ -1,4 +1,5 @@
-//! Encodes records as a format byte followed by MessagePack with field names, so that versions N and N+1 read each other's data.
+//! Encodes records as a format byte followed by MessagePack with field names, so that versions N
+//! and N+1 read each other's data.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -73,7 +73,8 @@ pub enum LogError {
 impl LogError {
     /// Whether data is permanently lost, so that this member must be rebuilt from its peers.
     ///
-    /// A restart or the operator can fix the other errors (full disk, wrong key file, older binary). A wipe would destroy good data.
+    /// A restart or the operator can fix the other errors (full disk, wrong key file, older
+    /// binary). A wipe would destroy good data.
     pub fn needs_rebuild(&self) -> bool {
         match self {
             LogError::Damaged { .. }
@@ -91,7 +92,9 @@ impl LogError {
             | LogError::Encode { .. }
             | LogError::Decode { .. }
             | LogError::DecodeMeta { .. } => false,
-            LogError::Stopped { source, .. } => source.as_ref().is_some_and(|cause| cause.needs_rebuild()),
+            LogError::Stopped { source, .. } => {
+                source.as_ref().is_some_and(|cause| cause.needs_rebuild())
+            }
         }
     }
 }

@@ -52,19 +52,29 @@ pub(crate) fn ensure_dir(dir: &Path) -> Result<(), FileError> {
     parent.map_or(Ok(()), sync_dir)
 }
 
-/// Drops the clean pages of a file from the page cache, so that the next read comes from the disk. Ignores a missing file.
+/// Drops the clean pages of a file from the page cache, so that the next read comes from the disk.
+/// Ignores a missing file.
 ///
-/// After a failed write-back Linux keeps the pages and marks them clean. Reads then return data that is not on the disk, and the next sync
-/// writes nothing.
+/// After a failed write-back Linux keeps the pages and marks them clean. Reads then return data
+/// that is not on the disk, and the next sync writes nothing.
 pub(crate) fn drop_page_cache(path: &Path) -> Result<(), FileError> {
-    let Some(file) = ignore_not_found(File::open(path)).map_err(failed("open", path))? else { return Ok(()) };
+    let Some(file) = ignore_not_found(File::open(path)).map_err(failed("open", path))? else {
+        return Ok(());
+    };
     let advised = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     advised.map_err(|errno| failed("drop the page cache of", path)(errno.into()))
 }
 
 /// Creates a private file for writing, or truncates an existing one.
 pub(crate) fn create_private(path: &Path) -> Result<File, FileError> {
-    OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(PRIVATE_FILE_MODE).open(path).map_err(failed("create", path))
+    OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(PRIVATE_FILE_MODE)
+        .open(path)
+        .map_err(failed("create", path))
 }
 
 /// Replaces a file atomically: after a crash it holds either the old or the new bytes.
@@ -72,11 +82,15 @@ pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError
     replace_file(path, bytes, FileMode::Private, Durability::Synced).map_err(failed("write", path))
 }
 
-/// Fails unless `bytes` more fit on the disk. Writes and removes a probe file, because `statvfs` ignores quotas.
+/// Fails unless `bytes` more fit on the disk. Writes and removes a probe file, because `statvfs`
+/// ignores quotas.
 pub(crate) fn require_free_space(dir: &Path, bytes: usize) -> Result<(), FileError> {
     let path = dir.join("space-probe.tmp");
     let mut file = create_private(&path)?;
-    let written = file.write_all(&vec![0; bytes]).and_then(|()| file.sync_all()).map_err(failed("allocate disk space for", &path));
+    let written = file
+        .write_all(&vec![0; bytes])
+        .and_then(|()| file.sync_all())
+        .map_err(failed("allocate disk space for", &path));
     std::fs::remove_file(&path).map_err(failed("remove", &path))?;
     written
 }

@@ -8,7 +8,10 @@ pub type LogId = openraft::LogId<LeaderId>;
 pub type Vote = openraft::Vote<LeaderId>;
 
 /// A type configuration with these ids and any entries.
-pub trait LogTypes: RaftTypeConfig<NodeId = u64, Term = u64, LeaderId = LeaderId, Vote = Vote> {}
+pub trait LogTypes:
+    RaftTypeConfig<NodeId = u64, Term = u64, LeaderId = LeaderId, Vote = Vote>
+{
+}
 
 impl<C: RaftTypeConfig<NodeId = u64, Term = u64, LeaderId = LeaderId, Vote = Vote>> LogTypes for C {}
 

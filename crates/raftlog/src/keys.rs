@@ -1,4 +1,5 @@
-//! Stores the data keys in `dek.json`, and wraps them with the key-encryption key while autolock is on.
+//! Stores the data keys in `dek.json`, and wraps them with the key-encryption key while autolock is
+//! on.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,8 @@ pub enum KeysError {
     Locked { path: PathBuf },
     #[error("data key in {path} is locked with another key")]
     WrongKek { path: PathBuf },
-    /// Encrypted data exists without a key file. No new key is generated, because it could not decrypt that data.
+    /// Encrypted data exists without a key file. No new key is generated, because it could not
+    /// decrypt that data.
     #[error("{path} is missing although data encrypted with it exists")]
     Missing { path: PathBuf },
     #[error("{path} is not a data key file of version {FILE_VERSION}")]
@@ -57,11 +59,15 @@ pub enum KeysError {
 }
 
 impl KeysError {
-    /// Whether the data key is permanently lost, so that this member must be rebuilt from its peers.
+    /// Whether the data key is permanently lost, so that this member must be rebuilt from its
+    /// peers.
     pub fn needs_rebuild(&self) -> bool {
         match self {
             KeysError::Missing { .. } | KeysError::Malformed { .. } => true,
-            KeysError::Locked { .. } | KeysError::WrongKek { .. } | KeysError::NewerFormat { .. } | KeysError::File(_) => false,
+            KeysError::Locked { .. }
+            | KeysError::WrongKek { .. }
+            | KeysError::NewerFormat { .. }
+            | KeysError::File(_) => false,
         }
     }
 }
@@ -70,8 +76,9 @@ const KEY_BYTES: usize = 32;
 
 /// The unlocked data keys of one member. Wiped from memory when dropped.
 ///
-/// There is usually one key. Enabling autolock adds a new one, because an attacker may have copied the unlocked key file. Older keys are
-/// kept to decrypt older data. Later snapshots replace that data, but nothing tracks when.
+/// There is usually one key. Enabling autolock adds a new one, because an attacker may have copied
+/// the unlocked key file. Older keys are kept to decrypt older data. Later snapshots replace that
+/// data, but nothing tracks when.
 pub struct Keys {
     path: PathBuf,
     /// The concatenated keys, newest first.
@@ -95,7 +102,8 @@ struct KeyFile {
     sealed: bool,
     /// Base64 of the data keys, the newest first, or of their sealed form.
     dek: String,
-    /// The version of the cluster's autolock setting that this file reflects; 0 before the first one.
+    /// The version of the cluster's autolock setting that this file reflects; 0 before the first
+    /// one.
     #[serde(default)]
     kek_version: u64,
 }
@@ -113,12 +121,15 @@ impl Drop for KeyFile {
 }
 
 impl Keys {
-    /// Opens the data keys in the state directory `dir`. `kek` is needed if they are locked. Blocks on the disk.
+    /// Opens the data keys in the state directory `dir`. `kek` is needed if they are locked. Blocks
+    /// on the disk.
     ///
-    /// Creates the directory and a key if neither key nor data exist. A new key is durable before this function returns.
+    /// Creates the directory and a key if neither key nor data exist. A new key is durable before
+    /// this function returns.
     ///
     /// # Errors
-    /// [`KeysError::Locked`] and [`KeysError::WrongKek`] mean that the operator must supply the unlock key.
+    /// [`KeysError::Locked`] and [`KeysError::WrongKek`] mean that the operator must supply the
+    /// unlock key.
     pub fn open(dir: &Path, kek: Option<&Kek>) -> Result<Keys, KeysError> {
         files::ensure_dir(dir)?;
         let path = dir.join(FILE_NAME);
@@ -152,20 +163,26 @@ impl Keys {
         Ok(file.map(|file| file.sealed))
     }
 
-    /// Atomically rewrites the key file, locked with `kek` or unlocked. Returns whether it added a data key. Blocks on the disk.
+    /// Atomically rewrites the key file, locked with `kek` or unlocked. Returns whether it added a
+    /// data key. Blocks on the disk.
     ///
-    /// Locking an unlocked file adds a data key. Open logs and snapshot stores encrypt with it at once, and older data stays readable.
-    /// `kek_version` is stored so that the caller never reverts to an older autolock setting. An error changes nothing.
+    /// Locking an unlocked file adds a data key. Open logs and snapshot stores encrypt with it at
+    /// once, and older data stays readable. `kek_version` is stored so that the caller never
+    /// reverts to an older autolock setting. An error changes nothing.
     pub fn reseal(&mut self, kek: Option<&Kek>, kek_version: u64) -> Result<bool, KeysError> {
         let new = (kek.is_some() && !self.is_locked).then(new_key);
         let mut deks = Zeroizing::new(new.as_ref().map_or_else(Vec::new, |key| key.to_vec()));
         deks.extend_from_slice(&self.deks);
         let dek = match kek {
-            Some(kek) => BASE64.encode(Sealer::new(kek.as_bytes()).seal(Label::single(RecordKind::DataKey), &deks)),
+            Some(kek) => BASE64.encode(
+                Sealer::new(kek.as_bytes()).seal(Label::single(RecordKind::DataKey), &deks),
+            ),
             None => BASE64.encode(&deks[..]),
         };
         let file = KeyFile { version: FILE_VERSION, sealed: kek.is_some(), dek, kek_version };
-        let bytes = Zeroizing::new(serde_json::to_vec_pretty(&file).expect("a struct of plain fields becomes JSON"));
+        let bytes = Zeroizing::new(
+            serde_json::to_vec_pretty(&file).expect("a struct of plain fields becomes JSON"),
+        );
         files::replace_private(&self.path, &bytes)?;
         // The new key is used only after it is durable, so that a crash cannot lose it.
         if let Some(key) = &new {
@@ -186,11 +203,16 @@ impl Keys {
         self.is_locked
     }
 
-    /// Derives one key for `purpose` from each data key, newest first. The derived keys do not reveal the data keys.
+    /// Derives one key for `purpose` from each data key, newest first. The derived keys do not
+    /// reveal the data keys.
     #[must_use]
     pub fn derive_keys(&self, purpose: &str) -> Vec<[u8; KEY_BYTES]> {
         let (keys, _) = self.deks.as_chunks::<KEY_BYTES>();
-        let derive = |key: &[u8; KEY_BYTES]| Sha256::new_with_prefix(b"swarm-raftlog derived key").chain_update(key).chain_update(purpose);
+        let derive = |key: &[u8; KEY_BYTES]| {
+            Sha256::new_with_prefix(b"swarm-raftlog derived key")
+                .chain_update(key)
+                .chain_update(purpose)
+        };
         keys.iter().map(|key| derive(key).finalize().into()).collect()
     }
 
@@ -218,7 +240,8 @@ pub(crate) fn is_malformed(dir: &Path) -> Result<bool, KeysError> {
 }
 
 fn read_file(path: &Path) -> Result<Option<KeyFile>, KeysError> {
-    let bytes = swarm_files::ignore_not_found(std::fs::read(path)).map_err(files::failed("read", path))?;
+    let bytes =
+        swarm_files::ignore_not_found(std::fs::read(path)).map_err(files::failed("read", path))?;
     let Some(bytes) = bytes.map(Zeroizing::new) else { return Ok(None) };
     let malformed = || KeysError::Malformed { path: path.to_path_buf() };
     // The parser's message could quote the key, so it is not passed on.
@@ -278,16 +301,28 @@ mod tests {
         assert!(keys.reseal(Some(&kek), 4).unwrap());
         assert_eq!(Keys::is_locked(dir.path()).unwrap(), Some(true));
         let text = std::fs::read_to_string(dir.path().join(FILE_NAME)).unwrap();
-        assert!(!text.contains(&BASE64.encode(&keys.deks[..])) && !text.contains(&BASE64.encode(&first[..])));
+        assert!(
+            !text.contains(&BASE64.encode(&keys.deks[..]))
+                && !text.contains(&BASE64.encode(&first[..]))
+        );
         assert!(matches!(Keys::open(dir.path(), None), Err(KeysError::Locked { .. })));
-        assert!(matches!(Keys::open(dir.path(), Some(&Kek::from_bytes([4; 32]))), Err(KeysError::WrongKek { .. })));
+        assert!(matches!(
+            Keys::open(dir.path(), Some(&Kek::from_bytes([4; 32]))),
+            Err(KeysError::WrongKek { .. })
+        ));
         let opened = Keys::open(dir.path(), Some(&kek)).unwrap();
         assert_eq!((&opened.deks, opened.kek_version()), (&keys.deks, 4));
 
         // The old derived key follows the new one.
         let derived = keys.derive_keys("a purpose");
-        assert_eq!((derived.len(), &derived[1..]), (2, &Keys::new(first_path, first.clone(), false, 0).derive_keys("a purpose")[..]));
-        assert!(derived != keys.derive_keys("another") && !keys.deks.windows(KEY_BYTES).any(|dek| dek == derived[0]));
+        assert_eq!(
+            (derived.len(), &derived[1..]),
+            (2, &Keys::new(first_path, first.clone(), false, 0).derive_keys("a purpose")[..])
+        );
+        assert!(
+            derived != keys.derive_keys("another")
+                && !keys.deks.windows(KEY_BYTES).any(|dek| dek == derived[0])
+        );
 
         // Rotating the unlock key adds no data key.
         assert!(!keys.reseal(Some(&Kek::from_bytes([5; 32])), 5).unwrap());
@@ -304,8 +339,13 @@ mod tests {
         let before = sealer.seal(Label::entry(1), b"before");
         keys.reseal(Some(&Kek::from_bytes([3; 32])), 1).unwrap();
         let after = sealer.seal(Label::entry(2), b"after");
-        assert!(stolen.open(Label::entry(1), &before).is_ok() && stolen.open(Label::entry(2), &after).is_err());
-        for sealer in [sealer, Keys::open(dir.path(), Some(&Kek::from_bytes([3; 32]))).unwrap().sealer()] {
+        assert!(
+            stolen.open(Label::entry(1), &before).is_ok()
+                && stolen.open(Label::entry(2), &after).is_err()
+        );
+        for sealer in
+            [sealer, Keys::open(dir.path(), Some(&Kek::from_bytes([3; 32]))).unwrap().sealer()]
+        {
             assert_eq!(sealer.open(Label::entry(1), &before).unwrap(), b"before");
             assert_eq!(sealer.open(Label::entry(2), &after).unwrap(), b"after");
         }
@@ -316,7 +356,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join(files::LOG_DIR)).unwrap();
         assert!(matches!(Keys::open(dir.path(), None), Err(KeysError::Missing { .. })));
-        for text in ["", "{}", r#"{"version":0,"sealed":false,"dek":""}"#, r#"{"version":1,"sealed":false,"dek":"AAAA"}"#] {
+        for text in [
+            "",
+            "{}",
+            r#"{"version":0,"sealed":false,"dek":""}"#,
+            r#"{"version":1,"sealed":false,"dek":"AAAA"}"#,
+        ] {
             std::fs::write(dir.path().join(FILE_NAME), text).unwrap();
             assert!(matches!(Keys::open(dir.path(), None), Err(KeysError::Malformed { .. })));
         }
@@ -327,10 +372,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let keys = Keys::open(dir.path(), None).unwrap();
         let path = dir.path().join(FILE_NAME);
-        std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replacen('{', r#"{"added":1,"#, 1)).unwrap();
+        std::fs::write(
+            &path,
+            std::fs::read_to_string(&path).unwrap().replacen('{', r#"{"added":1,"#, 1),
+        )
+        .unwrap();
         assert_eq!(Keys::open(dir.path(), None).unwrap().deks, keys.deks);
         std::fs::write(&path, r#"{"version":2}"#).unwrap();
         let error = Keys::open(dir.path(), None).unwrap_err();
-        assert!(matches!(error, KeysError::NewerFormat { version: 2, .. }) && !error.needs_rebuild());
+        assert!(
+            matches!(error, KeysError::NewerFormat { version: 2, .. }) && !error.needs_rebuild()
+        );
     }
 }

@@ -18,15 +18,17 @@ use crate::view::LogView;
 use crate::writer::{LogStatus, SharedBackend, WriteRequest, with_backend};
 use crate::{LogError, LogId, LogTypes, LogUsage, SyncTime, Vote};
 
-/// Limits the entry bytes in one message to a follower, unless a single entry is larger. Heartbeats share its connection.
+/// Limits the entry bytes in one message to a follower, unless a single entry is larger. Heartbeats
+/// share its connection.
 const REPLICATION_BYTES_MAX: usize = 1024 * 1024;
-/// Limits the entry bytes that wait for the disk, unless a single append is larger. A leader commits without its own disk, and a check of
-/// the free space does not see these bytes.
+/// Limits the entry bytes that wait for the disk, unless a single append is larger. A leader
+/// commits without its own disk, and a check of the free space does not see these bytes.
 const UNSYNCED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The encrypted log of one Raft member. The crate documentation lists its guarantees.
 ///
-/// Dropping the log finishes the queued writes and then closes the database, which [`status`](Self::status) reports.
+/// Dropping the log finishes the queued writes and then closes the database, which
+/// [`status`](Self::status) reports.
 pub struct RaftLog<C: LogTypes> {
     reader: LogReader<C>,
     requests: mpsc::Sender<WriteRequest>,
@@ -85,23 +87,30 @@ impl<C: LogTypes> RaftLog<C> {
         self.reader.shared.view().usage().clone()
     }
 
-    /// Returns a handle to the sync time of the disk. It stays current after openraft takes the log.
+    /// Returns a handle to the sync time of the disk. It stays current after openraft takes the
+    /// log.
     pub fn sync_time(&self) -> SyncTime {
         self.sync_time.clone()
     }
 
-    /// Waits for capacity in the writer's queue. Sending through the permit neither fails nor waits, so the view and the queue stay
-    /// consistent even if the caller is cancelled.
+    /// Waits for capacity in the writer's queue. Sending through the permit neither fails nor
+    /// waits, so the view and the queue stay consistent even if the caller is cancelled.
     async fn reserve(&self) -> Result<mpsc::Permit<'_, WriteRequest>, LogError> {
         let permit = self.requests.reserve().await;
         permit.map_err(|_| self.reader.shared.stopped(&self.status))
     }
 
     /// Waits until a queued write is durable.
-    async fn wait(&self, outcome: oneshot::Receiver<Result<(), Arc<LogError>>>) -> Result<(), LogError> {
+    async fn wait(
+        &self,
+        outcome: oneshot::Receiver<Result<(), Arc<LogError>>>,
+    ) -> Result<(), LogError> {
         match outcome.await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(LogError::Stopped { path: self.reader.shared.path.clone(), source: Some(error) }),
+            Ok(Err(error)) => Err(LogError::Stopped {
+                path: self.reader.shared.path.clone(),
+                source: Some(error),
+            }),
             Err(_) => Err(self.reader.shared.stopped(&self.status)),
         }
     }
@@ -116,7 +125,8 @@ impl<C: LogTypes> LogReader<C>
 where
     C::Entry: Clone,
 {
-    /// Reads the entries of `range` up to `bytes_max` encoded bytes, but at least one entry if any exists.
+    /// Reads the entries of `range` up to `bytes_max` encoded bytes, but at least one entry if any
+    /// exists.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<C::Entry>, LogError> {
         {
             let view = self.shared.view();
@@ -176,8 +186,14 @@ where
                 let (stored, recent) = {
                     let view = self.view();
                     let requested = view.clamp(range);
-                    let split = view.tail_start().clamp(requested.start, requested.end.max(requested.start));
-                    let recent = if split < requested.end { view.copy(split..requested.end, bytes_max) } else { Vec::new() };
+                    let split = view
+                        .tail_start()
+                        .clamp(requested.start, requested.end.max(requested.start));
+                    let recent = if split < requested.end {
+                        view.copy(split..requested.end, bytes_max)
+                    } else {
+                        Vec::new()
+                    };
                     (requested.start..split, recent)
                 };
                 let StoredRecords { records, more } = match stored.is_empty() {
@@ -211,11 +227,19 @@ where
 }
 
 /// Decrypts and decodes a stored entry.
-fn open_entry<C: LogTypes>(sealer: &Sealer, record: &StoredRecord, path: &Path) -> Result<C::Entry, LogError> {
+fn open_entry<C: LogTypes>(
+    sealer: &Sealer,
+    record: &StoredRecord,
+    path: &Path,
+) -> Result<C::Entry, LogError> {
     let index = record.index;
     let corrupt = || LogError::Corrupt { index, path: path.to_path_buf() };
     let plain = sealer.open(Label::entry(index), &record.bytes).map_err(|_| corrupt())?;
-    let entry: C::Entry = codec::decode(&plain).map_err(|source| LogError::Decode { index, path: path.to_path_buf(), source })?;
+    let entry: C::Entry = codec::decode(&plain).map_err(|source| LogError::Decode {
+        index,
+        path: path.to_path_buf(),
+        source,
+    })?;
     if entry.log_id().index == index { Ok(entry) } else { Err(corrupt()) }
 }
 

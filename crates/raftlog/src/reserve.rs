@@ -1,9 +1,11 @@
 //! Keeps disk space for the log that no other program can take.
 //!
-//! A program that fills a disk takes freed space within milliseconds. So the reserve consists of blocks that are allocated beyond the end
-//! of sled's own file. A second file, the *ballast*, holds the space for the new files that sled writes when it opens.
+//! A program that fills a disk takes freed space within milliseconds. So the reserve consists of
+//! blocks that are allocated beyond the end of sled's own file. A second file, the *ballast*, holds
+//! the space for the new files that sled writes when it opens.
 //!
-//! Only ext4 and XFS have a reserve. A copy-on-write file system needs new blocks also for the journal.
+//! Only ext4 and XFS have a reserve. A copy-on-write file system needs new blocks also for the
+//! journal.
 
 use std::fs::{self, File};
 use std::io;
@@ -39,7 +41,8 @@ impl LogReserve {
         Self { database: dir.join(LOG_DIR).join("db"), ballast: dir.join("ballast") }
     }
 
-    /// Allocates what the open log has used or released. The part that fits stays allocated after an error.
+    /// Allocates what the open log has used or released. The part that fits stays allocated after
+    /// an error.
     pub fn refill(&self) -> io::Result<()> {
         if !self.is_supported() {
             return Ok(());
@@ -47,7 +50,10 @@ impl LogReserve {
         let disk = nix::sys::statvfs::statvfs(&self.database)?;
         let bytes = RESERVE_BYTES_MAX.min(disk.blocks() * disk.fragment_size() / RESERVE_DIVISOR);
         let database = File::options().write(true).open(&self.database)?;
-        allocate(&database, (database.metadata()?.len() + bytes).next_multiple_of(SEGMENT_BYTES as u64))?;
+        allocate(
+            &database,
+            (database.metadata()?.len() + bytes).next_multiple_of(SEGMENT_BYTES as u64),
+        )?;
         self.allocate_ballast(BALLAST_BYTES)
     }
 
@@ -56,7 +62,9 @@ impl LogReserve {
     pub fn has_space_for(&self, bytes: u64) -> bool {
         // sled may skip the rest of a segment.
         let needed = bytes.saturating_mul(WRITE_AMPLIFICATION).saturating_add(SEGMENT_BYTES as u64);
-        self.is_supported() && fs::metadata(&self.database).is_ok_and(|file| allocated_bytes(&file).saturating_sub(file.len()) > needed)
+        self.is_supported()
+            && fs::metadata(&self.database)
+                .is_ok_and(|file| allocated_bytes(&file).saturating_sub(file.len()) > needed)
     }
 
     /// Frees the ballast. Fails if the disk then still lacks the space to open the log.
@@ -70,7 +78,8 @@ impl LogReserve {
     }
 
     fn is_supported(&self) -> bool {
-        statfs(&self.database).is_ok_and(|disk| [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&disk.filesystem_type()))
+        statfs(&self.database)
+            .is_ok_and(|disk| [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&disk.filesystem_type()))
     }
 }
 
@@ -80,7 +89,12 @@ fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     if allocated_bytes(&file.metadata()?) >= bytes {
         return Ok(());
     }
-    Ok(fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, bytes.try_into().map_err(io::Error::other)?)?)
+    Ok(fallocate(
+        file,
+        FallocateFlags::FALLOC_FL_KEEP_SIZE,
+        0,
+        bytes.try_into().map_err(io::Error::other)?,
+    )?)
 }
 
 fn allocated_bytes(file: &fs::Metadata) -> u64 {

@@ -1,7 +1,8 @@
 //! Encrypts and authenticates single records with XChaCha20-Poly1305.
 //!
-//! Each record gets a random 192-bit nonce. A counter would have to be durable before its first use. The 96-bit nonce of plain
-//! ChaCha20-Poly1305 is too short to be random for the number of records that a busy log writes in a year.
+//! Each record gets a random 192-bit nonce. A counter would have to be durable before its first
+//! use. The 96-bit nonce of plain ChaCha20-Poly1305 is too short to be random for the number of
+//! records that a busy log writes in a year.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -82,7 +83,8 @@ impl Key {
     }
 }
 
-/// Seals records with its newest key, and opens them with any of its keys. Clones share the keys, and the last clone wipes them.
+/// Seals records with its newest key, and opens them with any of its keys. Clones share the keys,
+/// and the last clone wipes them.
 #[derive(Clone)]
 pub(crate) struct Sealer {
     /// Newest first; never empty.
@@ -134,7 +136,11 @@ impl Sealer {
     }
 
     /// Returns the plaintext, and only if the whole record is authentic.
-    pub(crate) fn open(&self, label: Label<'_>, sealed: &[u8]) -> Result<Vec<u8>, AuthenticationError> {
+    pub(crate) fn open(
+        &self,
+        label: Label<'_>,
+        sealed: &[u8],
+    ) -> Result<Vec<u8>, AuthenticationError> {
         let Some((&SEAL_VERSION, rest)) = sealed.split_first() else {
             return Err(AuthenticationError);
         };

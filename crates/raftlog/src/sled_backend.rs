@@ -1,13 +1,19 @@
 //! Stores the log in sled 0.34, and adds the guarantees that sled lacks.
 //!
-//! - `flush` only starts write-back on Linux (sled issue 1452). [`LogBackend::sync`] adds an `fdatasync`.
-//! - sled writes a page larger than a quarter of a segment to an unsynced blob file. A leaf holds up to about 20 values, so values are
-//!   [`chunks`] of 16 KiB. Blob files are synced too, in case one appears.
-//! - sled reuses a segment once a later segment is full, and assumes that the later one is durable. So at most [`UNSYNCED_BYTES_MAX`] of
-//!   values change between two syncs, which stays below one segment including sled's overhead.
-//! - Syncing sled's growing file is expensive. Small changes become durable in a fixed-size [`journal`] instead.
-//! - sled rewrites each value several times, and its file rarely shrinks. Large records are in the [`value_log`] instead.
-//! - Nothing is written after a failed sync. The next open drops the page cache, which may hold the lost writes.
+//! - `flush` only starts write-back on Linux (sled issue 1452). [`LogBackend::sync`] adds an
+//!   `fdatasync`.
+//! - sled writes a page larger than a quarter of a segment to an unsynced blob file. A leaf holds
+//!   up to about 20 values, so values are [`chunks`] of 16 KiB. Blob files are synced too, in case
+//!   one appears.
+//! - sled reuses a segment once a later segment is full, and assumes that the later one is durable.
+//!   So at most [`UNSYNCED_BYTES_MAX`] of values change between two syncs, which stays below one
+//!   segment including sled's overhead.
+//! - Syncing sled's growing file is expensive. Small changes become durable in a fixed-size
+//!   [`journal`] instead.
+//! - sled rewrites each value several times, and its file rarely shrinks. Large records are in the
+//!   [`value_log`] instead.
+//! - Nothing is written after a failed sync. The next open drops the page cache, which may hold the
+//!   lost writes.
 //! - Damaged pages make sled panic. The backend catches the panic and stops using the database.
 //! - Damage can also make sled silently open an earlier state. The [`mark`] detects that.
 
@@ -38,7 +44,8 @@ use value_log::{Location, ValueLog};
 pub(crate) const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
 /// Value bytes that may change between two syncs of sled itself.
 const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
-/// The cost of a change in sled's log besides its value: key, page header, and a share of an index node.
+/// The cost of a change in sled's log besides its value: key, page header, and a share of an index
+/// node.
 const CHANGE_OVERHEAD_BYTES: usize = 64;
 /// sled's default is 1 GiB. The log caches recent entries itself.
 const PAGE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
@@ -46,8 +53,9 @@ const PAGE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
 /// `fork` and `exec`, hold the lock for some milliseconds after it was closed.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
-/// The free disk space required to open the database. sled writes its recovery snapshot on every start. If the disk fills during that
-/// write, the database may never open again (measured: once in five rounds).
+/// The free disk space required to open the database. sled writes its recovery snapshot on every
+/// start. If the disk fills during that write, the database may never open again (measured: once in
+/// five rounds).
 pub(crate) const FREE_BYTES_TO_OPEN: usize = 4 * 1024 * 1024;
 /// Keys deleted by one step of purging: 2 to 4 ms.
 const PURGE_KEYS_PER_STEP: usize = 512;
@@ -102,8 +110,8 @@ impl SledBackend {
     /// Opens or creates the database in `path`. Blocks on the disk.
     ///
     /// # Errors
-    /// [`LogError::Damaged`] if sled cannot read its files, [`LogError::Reverted`] if durable data is missing, [`LogError::InUse`] if the
-    /// database stays open elsewhere.
+    /// [`LogError::Damaged`] if sled cannot read its files, [`LogError::Reverted`] if durable data
+    /// is missing, [`LogError::InUse`] if the database stays open elsewhere.
     pub fn open(path: &Path) -> Result<SledBackend, LogError> {
         files::ensure_dir(path)?;
         files::require_free_space(path, FREE_BYTES_TO_OPEN)?;
@@ -118,7 +126,12 @@ impl SledBackend {
             value_log: ValueLog::open(&path.join("values"))?,
             unsynced_bytes: AtomicUsize::new(0),
             broken: AtomicBool::new(false),
-            marker: Mutex::new(MarkState { pending: *marker.written(), file: marker, must_sync: false, purged: None }),
+            marker: Mutex::new(MarkState {
+                pending: *marker.written(),
+                file: marker,
+                must_sync: false,
+                purged: None,
+            }),
             journal: Mutex::new(None),
         };
         let database = backend.open_with_retry()?;
@@ -127,8 +140,9 @@ impl SledBackend {
         backend.check_mark()?;
         *backend.journal() = Some(journal);
         backend.checkpoint()?;
-        // sled creates its files and replaces its recovery snapshot without syncing the directory. Segments that the new snapshot marks as
-        // free must not be reused before the snapshot is durable.
+        // sled creates its files and replaces its recovery snapshot without syncing the directory.
+        // Segments that the new snapshot marks as free must not be reused before the snapshot is
+        // durable.
         sync_files(path)?;
         Ok(backend)
     }
@@ -153,7 +167,11 @@ impl SledBackend {
         let last = match last.as_deref().map(<[u8; 8]>::try_from) {
             None => 0,
             Some(Ok(number)) => u64::from_be_bytes(number),
-            Some(Err(_)) => return Err(self.damaged("read a record of", "the frame number is truncated".to_owned())),
+            Some(Err(_)) => {
+                return Err(
+                    self.damaged("read a record of", "the frame number is truncated".to_owned())
+                );
+            }
         };
         let (journal, frames) = Journal::open(path, last)?;
         for frame in frames {
@@ -194,8 +212,8 @@ impl SledBackend {
     fn raise_mark(&self) -> Result<(), LogError> {
         let mut marker = self.marker();
         let MarkState { file, pending, must_sync, .. } = &mut *marker;
-        // Elections depend on the vote, so its mark is synced. That happens with the next sync, because a vote waits for this one. The mark
-        // of entries may lose its last seconds.
+        // Elections depend on the vote, so its mark is synced. That happens with the next sync,
+        // because a vote waits for this one. The mark of entries may lose its last seconds.
         let has_vote = pending.without_committed() != file.written().without_committed();
         file.write(pending, std::mem::replace(must_sync, has_vote))
     }
@@ -302,7 +320,11 @@ impl SledBackend {
     }
 
     /// Runs a sled operation, and converts its errors and panics.
-    fn guard<T>(&self, action: &'static str, operation: impl FnOnce() -> sled::Result<T>) -> Result<T, LogError> {
+    fn guard<T>(
+        &self,
+        action: &'static str,
+        operation: impl FnOnce() -> sled::Result<T>,
+    ) -> Result<T, LogError> {
         if self.broken.load(Ordering::Acquire) {
             return Err(self.damaged(action, "sled panicked earlier".to_owned()));
         }
@@ -329,16 +351,24 @@ impl SledBackend {
                 LogError::InUse { path: self.path.clone() }
             }
             // A read past the end of the file means missing pages, which is damage.
-            sled::Error::Io(source) if !matches!(source.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) => {
+            sled::Error::Io(source)
+                if !matches!(source.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) =>
+            {
                 files::failed(action, &self.path)(source).into()
             }
-            sled::Error::Unsupported(reason) => LogError::Refused { action, path: self.path.clone(), reason },
-            sled::Error::ReportableBug(reason) if is_disk_full_message(&reason) => {
-                files::failed(action, &self.path)(std::io::Error::new(ErrorKind::StorageFull, reason)).into()
+            sled::Error::Unsupported(reason) => {
+                LogError::Refused { action, path: self.path.clone(), reason }
             }
-            sled::Error::Io(_) | sled::Error::Corruption { .. } | sled::Error::ReportableBug(_) | sled::Error::CollectionNotFound(_) => {
-                self.damaged(action, error.to_string())
-            }
+            sled::Error::ReportableBug(reason) if is_disk_full_message(&reason) => files::failed(
+                action, &self.path,
+            )(
+                std::io::Error::new(ErrorKind::StorageFull, reason),
+            )
+            .into(),
+            sled::Error::Io(_)
+            | sled::Error::Corruption { .. }
+            | sled::Error::ReportableBug(_)
+            | sled::Error::CollectionNotFound(_) => self.damaged(action, error.to_string()),
         }
     }
 
@@ -365,8 +395,9 @@ impl SledBackend {
     }
 
     fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), LogError> {
-        // A `Batch` would keep sled's write buffer open, and a page that is evicted and needed again would wait for that buffer forever.
-        // Single inserts suffice, because the order of the chunks makes a record appear atomically.
+        // A `Batch` would keep sled's write buffer open, and a page that is evicted and needed
+        // again would wait for that buffer forever. Single inserts suffice, because the order of
+        // the chunks makes a record appear atomically.
         self.guard("append to", || self.database().log.insert(key, value))?;
         self.count_unsynced(value.len())
     }
@@ -408,7 +439,8 @@ impl LogBackend for SledBackend {
             let oldest_first = self.database().log.range(range).keys();
             oldest_first.take(PURGE_KEYS_PER_STEP).collect::<sled::Result<Vec<_>>>()
         })?;
-        let mut step = if keys.len() < PURGE_KEYS_PER_STEP { PurgeStep::Done } else { PurgeStep::More };
+        let mut step =
+            if keys.len() < PURGE_KEYS_PER_STEP { PurgeStep::Done } else { PurgeStep::More };
         let mut bytes = 0;
         let mut left = keys.len();
         for key in keys {
@@ -416,7 +448,8 @@ impl LogBackend for SledBackend {
             bytes += row.len();
             if let Some(location) = chunks::whole_record(&key, &row).and_then(Location::decode) {
                 self.value_log.purge(location)?;
-                bytes = bytes.saturating_add(usize::try_from(location.length_bytes).unwrap_or(usize::MAX));
+                bytes = bytes
+                    .saturating_add(usize::try_from(location.length_bytes).unwrap_or(usize::MAX));
             }
             left -= 1;
             if bytes >= UNSYNCED_BYTES_MAX && left > 0 {
@@ -434,9 +467,16 @@ impl LogBackend for SledBackend {
         let mut chunks = self.database().log.range(key(range.start, 0)..key(range.end, 0));
         while let Some((key, value)) = self.guard("read", || chunks.next().transpose())? {
             let (index, chunk_index) = self.parse_key("read", &key)?;
-            let Some(mut record) = reader.push_chunk(index, chunk_index, &value).map_err(|index| self.corrupt(index))? else { continue };
+            let Some(mut record) = reader
+                .push_chunk(index, chunk_index, &value)
+                .map_err(|index| self.corrupt(index))?
+            else {
+                continue;
+            };
             let location = Location::decode(&record.bytes);
-            let length_bytes = location.map_or(record.bytes.len(), |location| usize::try_from(location.length_bytes).unwrap_or(usize::MAX));
+            let length_bytes = location.map_or(record.bytes.len(), |location| {
+                usize::try_from(location.length_bytes).unwrap_or(usize::MAX)
+            });
             if !budget.try_spend(length_bytes) {
                 found.more = true;
                 break;
@@ -465,7 +505,12 @@ impl LogBackend for SledBackend {
     }
 
     fn sync(&self) -> Result<(), LogError> {
-        let Some(number) = self.journal().as_mut().filter(|journal| journal.has_pending()).map(Journal::next_number) else {
+        let Some(number) = self
+            .journal()
+            .as_mut()
+            .filter(|journal| journal.has_pending())
+            .map(Journal::next_number)
+        else {
             return Ok(());
         };
         self.put(FRAME_KEY, &number.to_be_bytes())?;
@@ -526,7 +571,8 @@ pub(crate) fn mark_path(database: &Path) -> PathBuf {
 
 /// Syncs sled's blob files. The values are small, so there are normally none.
 fn sync_blobs(dir: &Path) -> Result<(), LogError> {
-    let entries = swarm_files::ignore_not_found(std::fs::read_dir(dir)).map_err(files::failed("list", dir))?;
+    let entries = swarm_files::ignore_not_found(std::fs::read_dir(dir))
+        .map_err(files::failed("list", dir))?;
     let mut found = false;
     for entry in entries.into_iter().flatten() {
         let path = entry.map_err(files::failed("list", dir))?.path();
@@ -544,7 +590,9 @@ fn sync_files(dir: &Path) -> Result<(), LogError> {
     for entry in std::fs::read_dir(dir).map_err(files::failed("list", dir))? {
         let path = entry.map_err(files::failed("list", dir))?.path();
         if path.is_file() {
-            File::open(&path).and_then(|file| file.sync_all()).map_err(files::failed("sync", &path))?;
+            File::open(&path)
+                .and_then(|file| file.sync_all())
+                .map_err(files::failed("sync", &path))?;
         }
     }
     files::sync_dir(dir)?;
@@ -553,7 +601,9 @@ fn sync_files(dir: &Path) -> Result<(), LogError> {
 
 /// Whether a message from sled reports a full disk.
 fn is_disk_full_message(text: &str) -> bool {
-    ["No space left on device", "StorageFull", "os error 28", "Disk quota exceeded"].iter().any(|words| text.contains(words))
+    ["No space left on device", "StorageFull", "os error 28", "Disk quota exceeded"]
+        .iter()
+        .any(|words| text.contains(words))
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> String {

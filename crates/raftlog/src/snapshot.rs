@@ -5,8 +5,8 @@
 //! record = length (4, big-endian) | sealed bytes
 //! ```
 //!
-//! Each record's label holds the file id and the chunk number, and the last chunk has its own kind. So a reader detects chunks that were
-//! reordered, swapped between files or cut off.
+//! Each record's label holds the file id and the chunk number, and the last chunk has its own kind.
+//! So a reader detects chunks that were reordered, swapped between files or cut off.
 
 mod error;
 mod reader;
@@ -38,7 +38,11 @@ fn meta_label(file_id: &FileId) -> Label<'_> {
 }
 
 fn chunk_label(file_id: &FileId, number: u64, last: bool) -> Label<'_> {
-    Label { kind: if last { RecordKind::SnapshotLastChunk } else { RecordKind::SnapshotChunk }, number, owner: file_id }
+    Label {
+        kind: if last { RecordKind::SnapshotLastChunk } else { RecordKind::SnapshotChunk },
+        number,
+        owner: file_id,
+    }
 }
 
 /// Bytes before the first record.

@@ -24,7 +24,8 @@ impl LogUsage {
         sizes.bytes.range(start..end.max(start)).map(|bytes| u64::from(*bytes)).sum()
     }
 
-    /// The lowest index such that the entries from there to `end` (exclusive) take at most `bytes_max`.
+    /// The lowest index such that the entries from there to `end` (exclusive) take at most
+    /// `bytes_max`.
     pub fn suffix_start(&self, bytes_max: u64, end: u64) -> u64 {
         let sizes = self.sizes();
         let mut position = sizes.position(end);
@@ -68,7 +69,9 @@ impl LogUsage {
 impl Sizes {
     /// The position of a log index in `bytes`, clamped to its bounds.
     fn position(&self, index: u64) -> usize {
-        usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX).min(self.bytes.len())
+        usize::try_from(index.saturating_sub(self.first))
+            .unwrap_or(usize::MAX)
+            .min(self.bytes.len())
     }
 }
 
@@ -82,8 +85,14 @@ mod tests {
         for index in 5..15 {
             usage.appended(index, 10);
         }
-        assert_eq!((usage.bytes(0..u64::MAX), usage.bytes(7..9), usage.bytes(20..30)), (100, 20, 0));
-        assert_eq!((usage.suffix_start(30, 15), usage.suffix_start(35, 15), usage.suffix_start(30, 10)), (12, 12, 7));
+        assert_eq!(
+            (usage.bytes(0..u64::MAX), usage.bytes(7..9), usage.bytes(20..30)),
+            (100, 20, 0)
+        );
+        assert_eq!(
+            (usage.suffix_start(30, 15), usage.suffix_start(35, 15), usage.suffix_start(30, 10)),
+            (12, 12, 7)
+        );
         assert_eq!((usage.suffix_start(u64::MAX, 15), usage.suffix_start(0, 15)), (5, 15));
         usage.truncated(12);
         usage.purged(6);

@@ -15,8 +15,8 @@ const TAIL_ENTRIES_MAX: usize = 4096;
 
 /// The bounds and the tail of the log, including queued writes.
 ///
-/// The tail is contiguous and ends with the last entry. An entry is evicted only after the writer has stored it, so every entry is in the
-/// tail or in the backend.
+/// The tail is contiguous and ends with the last entry. An entry is evicted only after the writer
+/// has stored it, so every entry is in the tail or in the backend.
 #[derive(Debug)]
 pub(crate) struct LogView<E> {
     purged: Option<LogId>,
@@ -43,7 +43,13 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> TailEntry<E> {
 
 impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
     pub(crate) fn new(purged: Option<LogId>) -> Self {
-        LogView { purged, entries: None, tail: VecDeque::new(), tail_bytes: 0, usage: LogUsage::default() }
+        LogView {
+            purged,
+            entries: None,
+            tail: VecDeque::new(),
+            tail_bytes: 0,
+            usage: LogUsage::default(),
+        }
     }
 
     pub(crate) fn purged(&self) -> Option<LogId> {
@@ -64,7 +70,8 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
         self.last().map(|last| last.index + 1)
     }
 
-    /// Adds entries that continue the log. Evicts old entries whose append number is at most `written`.
+    /// Adds entries that continue the log. Evicts old entries whose append number is at most
+    /// `written`.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = TailEntry<E>>, written: u64) {
         for added in entries {
             let log_id = added.entry.log_id();
@@ -81,7 +88,8 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
         }
     }
 
-    /// Drops the entries from `from` on. `before` is the id of the entry before it, if there is one.
+    /// Drops the entries from `from` on. `before` is the id of the entry before it, if there is
+    /// one.
     pub(crate) fn truncate(&mut self, from: u64, before: Option<LogId>) {
         let Some((first, last)) = self.entries else {
             return;
@@ -101,7 +109,10 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
     pub(crate) fn purge(&mut self, upto: LogId) {
         self.purged = self.purged.max(Some(upto));
         self.usage.purged(upto.index);
-        self.entries = self.entries.filter(|(_, last)| last.index > upto.index).map(|(first, last)| (first.max(upto.index + 1), last));
+        self.entries = self
+            .entries
+            .filter(|(_, last)| last.index > upto.index)
+            .map(|(first, last)| (first.max(upto.index + 1), last));
         while self.tail.front().is_some_and(|oldest| oldest.index() <= upto.index) {
             self.evict_oldest();
         }
@@ -130,7 +141,8 @@ impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
 }
 
 impl<E: RaftEntry<CommittedLeaderId = LeaderId> + Clone> LogView<E> {
-    /// Copies the entries of `range` with their encoded lengths, up to `bytes_max`. The range must be in memory.
+    /// Copies the entries of `range` with their encoded lengths, up to `bytes_max`. The range must
+    /// be in memory.
     pub(crate) fn copy(&self, range: Range<u64>, bytes_max: usize) -> Vec<(usize, E)> {
         let skip = usize::try_from(range.start - self.tail_start()).unwrap_or(usize::MAX);
         let count = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
@@ -158,7 +170,9 @@ mod tests {
     }
 
     fn entries(indexes: Range<u64>, encoded_bytes: usize, write: u64) -> Vec<TailEntry<Entry>> {
-        indexes.map(|index| TailEntry { entry: Entry::new_blank(log_id(index)), encoded_bytes, write }).collect()
+        indexes
+            .map(|index| TailEntry { entry: Entry::new_blank(log_id(index)), encoded_bytes, write })
+            .collect()
     }
 
     #[test]

@@ -14,7 +14,8 @@ use crate::{LogError, SyncTime};
 
 /// Few entries are in flight, so the queue is usually short. A full queue makes the sender wait.
 pub(crate) const WRITES_QUEUED_MAX: usize = 64;
-/// Limits the entry bytes under one sync, so that the first write of a group does not wait too long.
+/// Limits the entry bytes under one sync, so that the first write of a group does not wait too
+/// long.
 const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 #[derive(Debug, Clone)]
@@ -67,7 +68,8 @@ impl Write {
 
 /// The backend that the writer and the readers share; `None` once the log is closed.
 ///
-/// Deletions take the lock exclusively. So the entries within the log's bounds stay readable while a reader holds the lock.
+/// Deletions take the lock exclusively. So the entries within the log's bounds stay readable while
+/// a reader holds the lock.
 pub(crate) type SharedBackend = Arc<RwLock<Option<Box<dyn LogBackend>>>>;
 
 /// Runs a read or an append on the backend.
@@ -111,7 +113,8 @@ impl Writer {
         self.close();
     }
 
-    /// Like [`run`](Self::run), on the runtime of the caller. `latency` says how long the next write takes.
+    /// Like [`run`](Self::run), on the runtime of the caller. `latency` says how long the next
+    /// write takes.
     pub(crate) async fn run_in_place(mut self, mut latency: impl FnMut() -> Duration) {
         loop {
             while let Some(upto) = self.purge_upto {
@@ -201,7 +204,9 @@ impl Writer {
                 self.write(|backend| backend.append(&records))
             }
             Write::Truncate { from } => self.delete(|backend| backend.truncate(from)),
-            Write::Purge { sealed, .. } => self.write(|backend| backend.put_meta(MetaKey::Purged, &sealed)),
+            Write::Purge { sealed, .. } => {
+                self.write(|backend| backend.put_meta(MetaKey::Purged, &sealed))
+            }
             Write::Meta { key, sealed } => self.write(|backend| backend.put_meta(key, &sealed)),
         }
     }
@@ -234,13 +239,19 @@ impl Writer {
     }
 
     /// Runs a write that allows concurrent reads.
-    fn write<T>(&self, operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>) -> Result<T, LogError> {
+    fn write<T>(
+        &self,
+        operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
         self.check()?;
         with_backend(&self.backend, operation, || self.stopped())
     }
 
     /// Runs a deletion, which excludes concurrent reads.
-    fn delete<T>(&self, operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>) -> Result<T, LogError> {
+    fn delete<T>(
+        &self,
+        operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
         self.check()?;
         let guard = self.backend.write().unwrap_or_else(PoisonError::into_inner);
         match guard.as_deref() {
@@ -249,7 +260,8 @@ impl Writer {
         }
     }
 
-    /// Rejects all writes after a failure. A retry would be unsafe, because the kernel reports a lost page only once.
+    /// Rejects all writes after a failure. A retry would be unsafe, because the kernel reports a
+    /// lost page only once.
     fn check(&self) -> Result<(), LogError> {
         if self.failed.is_some() { Err(self.stopped()) } else { Ok(()) }
     }

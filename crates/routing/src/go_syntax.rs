@@ -1,6 +1,8 @@
-//! Rewrites the forms of Go's regular expressions that `regex-lite` rejects. Traefik's labels are written for Go.
+//! Rewrites the forms of Go's regular expressions that `regex-lite` rejects. Traefik's labels are
+//! written for Go.
 
-/// Escapes the text between `\Q` and `\E`, and the characters of a class that only Go reads literally.
+/// Escapes the text between `\Q` and `\E`, and the characters of a class that only Go reads
+/// literally.
 pub(crate) fn translate_go_syntax(mut source: &str) -> String {
     let mut translated = String::new();
     while let Some(token) = take_token(&mut source) {
@@ -25,7 +27,8 @@ fn take_token<'a>(source: &mut &'a str) -> Option<&'a str> {
     (!token.is_empty()).then_some(token)
 }
 
-/// `source` starts after the opening bracket. A hyphen forms a range only between two single characters.
+/// `source` starts after the opening bracket. A hyphen forms a range only between two single
+/// characters.
 fn translate_class(source: &mut &str, translated: &mut String) {
     translated.push('[');
     if source.starts_with('^') {
@@ -33,7 +36,8 @@ fn translate_class(source: &mut &str, translated: &mut String) {
     }
     let start = translated.len();
     while let Some(token) = take_token(source) {
-        let posix_class = if token == "[" && source.starts_with(':') { source.split_once(":]") } else { None };
+        let posix_class =
+            if token == "[" && source.starts_with(':') { source.split_once(":]") } else { None };
         if let Some((name, rest)) = posix_class {
             translated.extend(["[", name, ":]"]);
             *source = rest;
@@ -51,5 +55,8 @@ fn translate_class(source: &mut &str, translated: &mut String) {
 }
 
 fn escape_in_class(token: &str) -> &str {
-    [r"\-", r"\[", r"\]", r"\&", r"\~"].into_iter().find(|escaped| escaped[1..] == *token).unwrap_or(token)
+    [r"\-", r"\[", r"\]", r"\&", r"\~"]
+        .into_iter()
+        .find(|escaped| escaped[1..] == *token)
+        .unwrap_or(token)
 }

@@ -3,10 +3,13 @@
 use crate::rule::parent_domain;
 use swarm_types::access::{Grant, GrantKind, Grants, StackPolicy};
 
-/// `host` is normalized. The grant `*.NAME` covers that wildcard, and the hosts with one more DNS label than `NAME`.
+/// `host` is normalized. The grant `*.NAME` covers that wildcard, and the hosts with one more DNS
+/// label than `NAME`.
 #[must_use]
 pub fn is_host_granted(grants: &Grants, host: &str) -> bool {
-    let covers = |granted: &str| granted.strip_prefix("*.").is_some_and(|domain| parent_domain(host) == Some(domain));
+    let covers = |granted: &str| {
+        granted.strip_prefix("*.").is_some_and(|domain| parent_domain(host) == Some(domain))
+    };
     grants.values(GrantKind::Host).any(|granted| granted == host || covers(granted))
 }
 
@@ -14,7 +17,9 @@ pub fn is_host_granted(grants: &Grants, host: &str) -> bool {
 #[must_use]
 pub fn is_label_granted(grants: &Grants, label: &str) -> bool {
     let label = label.to_ascii_lowercase();
-    grants.values(GrantKind::Label).any(|granted| granted.strip_suffix('*').map_or(granted == label, |start| label.starts_with(start)))
+    grants.values(GrantKind::Label).any(|granted| {
+        granted.strip_suffix('*').map_or(granted == label, |start| label.starts_with(start))
+    })
 }
 
 /// Returns the grant that lets a stack use a load balancer outside of it.
@@ -26,7 +31,8 @@ pub(crate) fn advise_grant(policy: &StackPolicy, grant: Grant) -> String {
     format!("an admin grants it with `{}`", Grants([grant].into()).command(&policy.name))
 }
 
-/// Returns the name under which labels define the object of a reference, or `None` for a provider such as `@file`.
+/// Returns the name under which labels define the object of a reference, or `None` for a provider
+/// such as `@file`.
 #[must_use]
 pub fn defined_name(reference: &str) -> Option<String> {
     let (name, provider) = reference.split_once('@').unwrap_or((reference, "swarm"));
@@ -38,13 +44,19 @@ pub(crate) fn name_in_labels(reference: &str) -> Option<String> {
     defined_name(reference.strip_suffix("@file").unwrap_or(reference))
 }
 
-/// Returns the name of the middleware in the proxy's settings that a reference in these settings means.
+/// Returns the name of the middleware in the proxy's settings that a reference in these settings
+/// means.
 pub fn find_proxy_middleware(reference: &str, is_defined: impl Fn(&str) -> bool) -> Option<String> {
-    let without_provider = (!reference.contains('@')).then(|| format!("{}@file", reference.to_ascii_lowercase()));
-    [qualify_middleware(reference)].into_iter().chain(without_provider).find(|name| is_defined(name))
+    let without_provider =
+        (!reference.contains('@')).then(|| format!("{}@file", reference.to_ascii_lowercase()));
+    [qualify_middleware(reference)]
+        .into_iter()
+        .chain(without_provider)
+        .find(|name| is_defined(name))
 }
 
 /// Returns `NAME@PROVIDER` for a reference in labels.
 pub(crate) fn qualify_middleware(reference: &str) -> String {
-    defined_name(reference).map_or_else(|| reference.to_ascii_lowercase(), |name| format!("{name}@swarm"))
+    defined_name(reference)
+        .map_or_else(|| reference.to_ascii_lowercase(), |name| format!("{name}@swarm"))
 }

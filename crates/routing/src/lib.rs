@@ -1,14 +1,21 @@
-//! Turns the labels of services into the routes of the reverse proxy, and finds the route of a request.
+//! Turns the labels of services into the routes of the reverse proxy, and finds the route of a
+//! request.
 //!
-//! `labels` reads the labels of one service. `compile` resolves the references between services. `table` matches requests.
+//! `labels` reads the labels of one service. `compile` resolves the references between services.
+//! `table` matches requests.
 //!
 //! Invariants:
-//! - Compiling never fails, because stored labels can be anything. A label that has no effect causes a [`Problem`].
-//! - A route whose guard cannot be applied stays in the table and is closed, so its requests do not reach a less specific route.
-//! - A restricted stack gets only requests for its granted hosts, and its names are apart from those of all other services.
-//! - Any labels give a table of at most [`TABLE_BYTES_MAX`]. Only the largest stacks lose routes to this bound.
+//! - Compiling never fails, because stored labels can be anything. A label that has no effect
+//!   causes a [`Problem`].
+//! - A route whose guard cannot be applied stays in the table and is closed, so its requests do not
+//!   reach a less specific route.
+//! - A restricted stack gets only requests for its granted hosts, and its names are apart from
+//!   those of all other services.
+//! - Any labels give a table of at most [`TABLE_BYTES_MAX`]. Only the largest stacks lose routes to
+//!   this bound.
 //! - A [`WorkMeter`] bounds the work for one request.
-//! - The normalized path chooses the route. A task receives another spelling only if all its readings have that route.
+//! - The normalized path chooses the route. A task receives another spelling only if all its
+//!   readings have that route.
 //!
 //! The crate has no I/O, no clock and no randomness.
 
@@ -31,12 +38,15 @@ mod grants;
 mod labels;
 mod table;
 
-pub use budget::{BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fair_share, select_fitting, size::measure_middleware};
+pub use budget::{
+    BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fair_share, select_fitting,
+    size::measure_middleware,
+};
 pub use compile::{HIDDEN_NAME, RouteSet, StackBoundaries, compile, compile_within};
 pub use grants::{defined_name, find_proxy_middleware, is_host_granted, is_label_granted};
 pub use labels::{
-    InvalidRouteLabel, Problem, RouteAdmission, check_proxy_definitions, check_route_labels, defined_objects, find_entry_point,
-    has_routing_labels, is_traefik_image, parse_address,
+    InvalidRouteLabel, Problem, RouteAdmission, check_proxy_definitions, check_route_labels,
+    defined_objects, find_entry_point, has_routing_labels, is_traefik_image, parse_address,
 };
 pub use meter::WorkMeter;
 pub use middleware::Middleware;

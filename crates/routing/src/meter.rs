@@ -2,9 +2,11 @@
 
 use std::cell::Cell;
 
-/// An allowance of steps. A step is one state of a regular expression for one byte, or other work of about 10 ns.
+/// An allowance of steps. A step is one state of a regular expression for one byte, or other work
+/// of about 10 ns.
 ///
-/// Each operation pays for its worst case before it runs. A result means nothing once the meter is exhausted.
+/// Each operation pays for its worst case before it runs. A result means nothing once the meter is
+/// exhausted.
 #[derive(Debug)]
 pub struct WorkMeter {
     remaining: Cell<Option<usize>>,

@@ -1,4 +1,5 @@
-//! Defines the settings of the middlewares. The proxy runs them. All header names are valid and in lower case.
+//! Defines the settings of the middlewares. The proxy runs them. All header names are valid and in
+//! lower case.
 
 use crate::{
     pattern::Pattern,
@@ -85,7 +86,8 @@ pub struct ErrorPages {
     pub statuses: Vec<RangeInclusive<u16>>,
     /// The first range with the original status gives the new one.
     pub status_rewrites: Vec<(RangeInclusive<u16>, u16)>,
-    /// The path and query of the page, with the variables `{status}`, `{originalStatus}` and `{url}`.
+    /// The path and query of the page, with the variables `{status}`, `{originalStatus}` and
+    /// `{url}`.
     pub target: String,
     /// The headers that the service receives. `None` sends all.
     pub request_headers: Option<Vec<String>>,
@@ -147,7 +149,8 @@ pub struct RedirectScheme {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RedirectPort {
     Fixed(u16),
-    /// A client that names the port `http` goes to the port `https`. Other clients came through a port mapping, and go to port 443.
+    /// A client that names the port `http` goes to the port `https`. Other clients came through a
+    /// port mapping, and go to port 443.
     Proxy {
         http: u16,
         https: u16,

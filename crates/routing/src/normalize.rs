@@ -12,12 +12,18 @@ const HOST_BYTES_MAX: usize = 253;
 const DNS_LABEL_BYTES_MAX: usize = 63;
 /// Bounds the work for one request. Only a path that mixes several kinds of separators has more.
 const DECODED_READINGS_MAX: usize = 8;
-/// Rules run once for each reading. More bytes exhaust the meter. A path of 2 KiB may have all 64 readings.
+/// Rules run once for each reading. More bytes exhaust the meter. A path of 2 KiB may have all 64
+/// readings.
 const READINGS_BYTES_MAX: usize = 128 << 10;
-const DECODING_STEPS: [fn(&str) -> String; 4] =
-    [drop_parameters, |path| percent_decode_str(path).decode_utf8_lossy().into_owned(), |path| path.replace('\\', "/"), drop_parameters];
+const DECODING_STEPS: [fn(&str) -> String; 4] = [
+    drop_parameters,
+    |path| percent_decode_str(path).decode_utf8_lossy().into_owned(),
+    |path| path.replace('\\', "/"),
+    drop_parameters,
+];
 
-/// Returns the host of an authority in lower case, without the port, the final dot and the brackets of an IPv6 address.
+/// Returns the host of an authority in lower case, without the port, the final dot and the brackets
+/// of an IPv6 address.
 #[must_use]
 pub fn normalize_host(authority: &str) -> Cow<'_, str> {
     let host = match authority.split_once(':') {
@@ -32,24 +38,34 @@ pub fn normalize_host(authority: &str) -> Cow<'_, str> {
         }
     };
     let host = host.trim_end_matches('.');
-    if host.bytes().any(|byte| byte.is_ascii_uppercase()) { host.to_ascii_lowercase().into() } else { host.into() }
+    if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        host.into()
+    }
 }
 
-/// Normalizes a host in a label. Returns `None` unless it is an IP address, a DNS name, or a DNS name after `*.`.
+/// Normalizes a host in a label. Returns `None` unless it is an IP address, a DNS name, or a DNS
+/// name after `*.`.
 #[must_use]
 pub fn parse_host(text: &str) -> Option<String> {
-    let unbracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    let unbracketed =
+        text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if let Ok(address) = unbracketed.parse::<IpAddr>() {
         return Some(address.to_string());
     }
     let host = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {
-        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    (host.len() <= HOST_BYTES_MAX && host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label)).then(|| host.to_ascii_lowercase())
+    (host.len() <= HOST_BYTES_MAX
+        && host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label))
+    .then(|| host.to_ascii_lowercase())
 }
 
-/// Decodes the unreserved characters of RFC 3986, and resolves `//`, `.` and `..`. Other escapes, such as `%2F`, stay.
+/// Decodes the unreserved characters of RFC 3986, and resolves `//`, `.` and `..`. Other escapes,
+/// such as `%2F`, stay.
 ///
 /// A `%` that starts no escape becomes `%25`, so decoding cannot create a new escape.
 #[must_use]
@@ -57,17 +73,27 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
     if !path.contains('%') {
         return resolve_segments(path);
     }
-    resolve_segments(&decode_escapes(path, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))).into_owned().into()
+    resolve_segments(&decode_escapes(path, |byte| {
+        byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
+    }))
+    .into_owned()
+    .into()
 }
 
-/// Returns the form of a path that rules compare. Only the reserved characters of RFC 3986 and `%` stay encoded, as in Traefik.
+/// Returns the form of a path that rules compare. Only the reserved characters of RFC 3986 and `%`
+/// stay encoded, as in Traefik.
 pub(crate) fn comparable_path(path: &str) -> Cow<'_, str> {
-    if path.contains('%') { decode_escapes(path, |byte| !b"%:/?#[]@!$&'()*+,;=".contains(&byte)).into() } else { path.into() }
+    if path.contains('%') {
+        decode_escapes(path, |byte| !b"%:/?#[]@!$&'()*+,;=".contains(&byte)).into()
+    } else {
+        path.into()
+    }
 }
 
 /// Returns the other paths that an application may read in a normalized path.
 ///
-/// Applications decode reserved characters, drop `;parameters` and take `\` for `/`. Some then drop a host or resolve `..`.
+/// Applications decode reserved characters, drop `;parameters` and take `\` for `/`. Some then drop
+/// a host or resolve `..`.
 pub(crate) fn alternative_paths(path: &str, meter: &WorkMeter) -> Vec<String> {
     if !path.bytes().any(|byte| matches!(byte, b'%' | b';' | b'\\')) {
         return Vec::new();
@@ -80,18 +106,28 @@ pub(crate) fn alternative_paths(path: &str, meter: &WorkMeter) -> Vec<String> {
 
 /// Returns the paths that an application may read in a path that is not normalized.
 ///
-/// Returns `None` if there are too many, or if one has a dot segment, which applications resolve in too many ways.
+/// Returns `None` if there are too many, or if one has a dot segment, which applications resolve in
+/// too many ways.
 pub(crate) fn list_raw_readings(path: &str, meter: &WorkMeter) -> Option<Vec<String>> {
     let mut paths = vec![path.to_owned(), comparable_path(path).into_owned()];
     paths.dedup();
     add_readings(&mut paths, meter, &DECODING_STEPS);
-    if paths.len() > DECODED_READINGS_MAX || paths.iter().flat_map(|path| path.split('/')).any(|segment| matches!(segment, "." | "..")) {
+    if paths.len() > DECODED_READINGS_MAX
+        || paths
+            .iter()
+            .flat_map(|path| path.split('/'))
+            .any(|segment| matches!(segment, "." | ".."))
+    {
         return None;
     }
     add_readings(
         &mut paths,
         meter,
-        &[drop_authority, |path| format!("/{}", path.trim_start_matches('/')), |path| resolve_segments(path).into_owned()],
+        &[
+            drop_authority,
+            |path| format!("/{}", path.trim_start_matches('/')),
+            |path| resolve_segments(path).into_owned(),
+        ],
     );
     Some(paths)
 }
@@ -121,18 +157,23 @@ fn add_readings(paths: &mut Vec<String>, meter: &WorkMeter, steps: &[fn(&str) ->
 }
 
 fn drop_parameters(path: &str) -> String {
-    path.split('/').map(|segment| segment.split_once(';').map_or(segment, |(name, _)| name)).collect::<Vec<_>>().join("/")
+    path.split('/')
+        .map(|segment| segment.split_once(';').map_or(segment, |(name, _)| name))
+        .collect::<Vec<_>>()
+        .join("/")
 }
 
 fn decode_escapes(path: &str, should_decode: impl Fn(u8) -> bool) -> String {
     let mut pieces = path.split('%');
     let mut decoded = Vec::from(pieces.next().unwrap_or_default());
     for piece in pieces {
-        let is_escape = |(digits, _): &(&str, &str)| digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let is_escape =
+            |(digits, _): &(&str, &str)| digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         let (digits, rest) = piece.split_at_checked(2).filter(is_escape).unwrap_or(("25", piece));
         match u8::from_str_radix(digits, 16) {
             Ok(byte) if should_decode(byte) => decoded.push(byte),
-            _ => decoded.extend("%".bytes().chain(digits.bytes().map(|digit| digit.to_ascii_uppercase()))),
+            _ => decoded
+                .extend("%".bytes().chain(digits.bytes().map(|digit| digit.to_ascii_uppercase()))),
         }
         decoded.extend(rest.bytes());
     }

@@ -1,4 +1,5 @@
-//! Defines a regular expression that can be compared and sent, and that runs only under a [`WorkMeter`].
+//! Defines a regular expression that can be compared and sent, and that runs only under a
+//! [`WorkMeter`].
 
 use crate::{go_syntax::translate_go_syntax, meter::WorkMeter};
 use regex_lite::{Regex, RegexBuilder};
@@ -9,9 +10,11 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// Matching takes time in proportion to the compiled size and the length of the text. A larger expression is rejected.
+/// Matching takes time in proportion to the compiled size and the length of the text. A larger
+/// expression is rejected.
 const COMPILED_BYTES_MAX: usize = 32 * 1024;
-/// An expression with such a count may be this many times larger. `[\w.-]{1,1000}` then fits, and Go allows no higher count.
+/// An expression with such a count may be this many times larger. `[\w.-]{1,1000}` then fits, and
+/// Go allows no higher count.
 const LARGE_COUNT_MIN: u32 = 200;
 const LARGE_COUNT_WEIGHT: usize = 4;
 const SOURCE_BYTES_MAX: usize = 2048;
@@ -57,12 +60,20 @@ impl Pattern {
             translated if translated == source => Err(error),
             translated => build(&translated),
         };
-        build(source).or_else(build_translated).map(Self::from_regex).map_err(InvalidPattern::Syntax)
+        build(source)
+            .or_else(build_translated)
+            .map(Self::from_regex)
+            .map_err(InvalidPattern::Syntax)
     }
 
     fn from_regex(regex: Regex) -> Self {
         let source = regex.as_str().to_owned();
-        Self(Arc::new(Expression { source, groups: regex.captures_len(), compiled_bytes: OnceLock::new(), regex: OnceLock::new() }))
+        Self(Arc::new(Expression {
+            source,
+            groups: regex.captures_len(),
+            compiled_bytes: OnceLock::new(),
+            regex: OnceLock::new(),
+        }))
     }
 
     #[must_use]
@@ -85,10 +96,15 @@ impl Pattern {
     pub fn replace(&self, text: &str, replacement: &str, meter: &WorkMeter) -> Option<String> {
         let mut replaced = String::new();
         let mut end = None;
-        for groups in self.charge_search(text.len(), meter)?.captures_iter(text).take(REPLACEMENTS_MAX) {
+        for groups in
+            self.charge_search(text.len(), meter)?.captures_iter(text).take(REPLACEMENTS_MAX)
+        {
             let found = groups.get(0)?;
-            let expansion_bytes = replacement.len() + replacement.matches('$').count() * found.len();
-            if expansion_bytes > EXPANSION_BYTES_MAX || !meter.charge(replacement.len() + expansion_bytes / 4) {
+            let expansion_bytes =
+                replacement.len() + replacement.matches('$').count() * found.len();
+            if expansion_bytes > EXPANSION_BYTES_MAX
+                || !meter.charge(replacement.len() + expansion_bytes / 4)
+            {
                 meter.exhaust();
                 return None;
             }
@@ -109,16 +125,22 @@ impl Pattern {
     }
 
     fn charge_search(&self, text_bytes: usize, meter: &WorkMeter) -> Option<&Regex> {
-        let steps = || (text_bytes + 1).saturating_mul(self.compiled_bytes() / STATE_BYTES * (1 + self.0.groups / 8));
+        let steps = || {
+            (text_bytes + 1)
+                .saturating_mul(self.compiled_bytes() / STATE_BYTES * (1 + self.0.groups / 8))
+        };
         let compile = || Regex::new(self.as_str()).expect("the source has compiled before");
         (!meter.is_exhausted() && meter.charge(steps())).then(|| self.0.regex.get_or_init(compile))
     }
 
-    /// Rounds up to a power of two, because the library only tells whether an expression fits a size.
+    /// Rounds up to a power of two, because the library only tells whether an expression fits a
+    /// size.
     fn compiled_bytes(&self) -> usize {
         *self.0.compiled_bytes.get_or_init(|| {
             let mut bytes = COMPILED_BYTES_MIN;
-            while bytes < LARGE_COUNT_WEIGHT * COMPILED_BYTES_MAX && RegexBuilder::new(self.as_str()).size_limit(bytes).build().is_err() {
+            while bytes < LARGE_COUNT_WEIGHT * COMPILED_BYTES_MAX
+                && RegexBuilder::new(self.as_str()).size_limit(bytes).build().is_err()
+            {
                 bytes *= 2;
             }
             bytes
@@ -126,16 +148,23 @@ impl Pattern {
     }
 }
 
-/// Estimates the compiled size of all expressions in a list or a rule, valid or not. It compiles none of them.
+/// Estimates the compiled size of all expressions in a list or a rule, valid or not. It compiles
+/// none of them.
 pub(crate) fn estimate_compiled_bytes(text: &str) -> usize {
     let counts: usize = weigh_counts(text).sum();
-    text.split([',', '(']).count() * 2 * COMPILED_BYTES_MIN + text.len() * 2 * STATE_BYTES + counts * COMPILED_BYTES_MAX
+    text.split([',', '(']).count() * 2 * COMPILED_BYTES_MIN
+        + text.len() * 2 * STATE_BYTES
+        + counts * COMPILED_BYTES_MAX
 }
 
-/// Returns for each count such as `{1,500}` how many times it can fill the usual size. `{name}` is a variable of Traefik 2.
+/// Returns for each count such as `{1,500}` how many times it can fill the usual size. `{name}` is
+/// a variable of Traefik 2.
 pub(crate) fn weigh_counts(text: &str) -> impl Iterator<Item = usize> {
     text.split('{').skip(1).filter(|rest| !rest.starts_with(char::is_alphabetic)).map(|rest| {
-        let is_large = rest.split([',', '}']).take(2).any(|bound| bound.parse().is_ok_and(|count: u32| count >= LARGE_COUNT_MIN));
+        let is_large = rest
+            .split([',', '}'])
+            .take(2)
+            .any(|bound| bound.parse().is_ok_and(|count: u32| count >= LARGE_COUNT_MIN));
         if is_large { LARGE_COUNT_WEIGHT } else { 1 }
     })
 }
@@ -160,9 +189,12 @@ impl Serialize for Pattern {
     }
 }
 
-/// The limits do not apply, because the manager has checked them and its release may measure the size differently.
+/// The limits do not apply, because the manager has checked them and its release may measure the
+/// size differently.
 impl<'de> Deserialize<'de> for Pattern {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Regex::new(&String::deserialize(deserializer)?).map(Self::from_regex).map_err(D::Error::custom)
+        Regex::new(&String::deserialize(deserializer)?)
+            .map(Self::from_regex)
+            .map_err(D::Error::custom)
     }
 }

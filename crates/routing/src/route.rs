@@ -8,7 +8,8 @@ use swarm_types::ServiceId;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Route {
-    /// Unique in the cluster, and stable while the labels stay. It names the route in metrics and logs.
+    /// Unique in the cluster, and stable while the labels stay. It names the route in metrics and
+    /// logs.
     pub name: String,
     /// The service whose labels define the route.
     pub service: ServiceId,
@@ -33,11 +34,13 @@ pub struct Route {
     pub task_tls: Option<Arc<TaskTls>>,
     /// Whether a task receives the client's `Host` header instead of its own address.
     pub passes_host: bool,
-    /// Whether a task receives the path as the client sent it, if [`crate::RouteTable::is_unambiguous`] allows that.
+    /// Whether a task receives the path as the client sent it, if
+    /// [`crate::RouteTable::is_unambiguous`] allows that.
     #[serde(default)]
     pub keeps_path: bool,
     pub sticky_cookie: Option<StickyCookie>,
-    /// The reason why the route answers every request with 503. It is for the operator, not for clients.
+    /// The reason why the route answers every request with 503. It is for the operator, not for
+    /// clients.
     pub closed: Option<String>,
     /// Set in the routes of the web UI, which have no backends and belong to no stored service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,7 +71,8 @@ impl ManagerPorts {
 pub enum RouteKind {
     Http,
     Https,
-    /// The plain-HTTP copy of an HTTPS route. It redirects to HTTPS, unless a trusted load balancer has received the request by HTTPS.
+    /// The plain-HTTP copy of an HTTPS route. It redirects to HTTPS, unless a trusted load balancer
+    /// has received the request by HTTPS.
     RedirectTwin,
 }
 
@@ -126,8 +130,15 @@ impl Route {
     #[must_use]
     pub fn describe_refusal(&self, backend: Backend) -> String {
         let uses_tls = self.task_tls.is_some() && self.backends.contains(&backend);
-        let fault = if uses_tls { "accepts TLS with a trusted certificate (see proxy.log)" } else { "listens" };
-        format!("a route of service {} leads to port {}, on which no task {fault}", self.service_name, backend.port)
+        let fault = if uses_tls {
+            "accepts TLS with a trusted certificate (see proxy.log)"
+        } else {
+            "listens"
+        };
+        format!(
+            "a route of service {} leads to port {}, on which no task {fault}",
+            self.service_name, backend.port
+        )
     }
 
     pub(crate) fn guards(&self) -> impl Iterator<Item = &Middleware> {
@@ -155,7 +166,8 @@ pub enum UpstreamProtocol {
     H2c,
 }
 
-/// TLS between the proxy and a task. The default verifies the task's address with the root certificates of the node.
+/// TLS between the proxy and a task. The default verifies the task's address with the root
+/// certificates of the node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskTls {
     /// Replaces the task's address in the handshake and in the verification.

@@ -1,7 +1,9 @@
-//! Encodes a route so that agents and proxies of 0.1 can decode it. They ignore unknown fields, but fail on unknown variants.
+//! Encodes a route so that agents and proxies of 0.1 can decode it. They ignore unknown fields, but
+//! fail on unknown variants.
 //!
-//! Such a node serves a route as its own release did: it closes a route with TLS to the tasks, and skips the newer middlewares. None of
-//! these is a guard. The encoding needs no negotiation, so it also holds between an agent and a proxy of different releases.
+//! Such a node serves a route as its own release did: it closes a route with TLS to the tasks, and
+//! skips the newer middlewares. None of these is a guard. The encoding needs no negotiation, so it
+//! also holds between an agent and a proxy of different releases.
 
 use crate::{middleware::Middleware, route::Route};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -22,8 +24,15 @@ impl Serialize for Route {
             return Self::serialize(self, serializer);
         }
         let mut encoded = self.clone();
-        let middlewares = self.middlewares.iter().cloned().enumerate().filter(|(_, middleware)| is_newer(middleware)).collect();
-        encoded.extension = Some(Box::new(RouteExtension { closed: self.closed.clone(), middlewares }));
+        let middlewares = self
+            .middlewares
+            .iter()
+            .cloned()
+            .enumerate()
+            .filter(|(_, middleware)| is_newer(middleware))
+            .collect();
+        encoded.extension =
+            Some(Box::new(RouteExtension { closed: self.closed.clone(), middlewares }));
         encoded.middlewares.retain(|middleware| !is_newer(middleware));
         if self.task_tls.is_some() {
             encoded.closed = Some(NEEDS_UPGRADE.to_owned());

@@ -30,19 +30,33 @@ impl FromStr for RouteSpec {
             return Err(invalid("a route has no scheme"));
         }
         let (location, port) = match text.rsplit_once(':').filter(|(_, port)| !port.contains(']')) {
-            Some((_, port)) if port.contains('/') => return Err(invalid("the port comes after the path")),
-            Some((location, port)) => {
-                (location, Some(port.parse::<NonZeroU16>().map_err(|_| invalid("the port is not a number from 1 to 65535"))?.get()))
+            Some((_, port)) if port.contains('/') => {
+                return Err(invalid("the port comes after the path"));
             }
+            Some((location, port)) => (
+                location,
+                Some(
+                    port.parse::<NonZeroU16>()
+                        .map_err(|_| invalid("the port is not a number from 1 to 65535"))?
+                        .get(),
+                ),
+            ),
             None => (text, None),
         };
         let (host, path) = location.split_at(location.find('/').unwrap_or(location.len()));
         // A bare number is probably a port, and an IPv6 address needs its brackets.
-        let is_unambiguous =
-            |name: &String| host.starts_with('[') || !(name.contains(':') || name.bytes().all(|byte| byte.is_ascii_digit()));
-        let host = parse_host(host).filter(is_unambiguous).ok_or_else(|| invalid("the host is not a DNS name or an IP address"))?;
-        if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%@+=!$&".contains(&byte)) {
-            return Err(invalid("the path is a plain prefix, without wildcards, spaces or a query"));
+        let is_unambiguous = |name: &String| {
+            host.starts_with('[')
+                || !(name.contains(':') || name.bytes().all(|byte| byte.is_ascii_digit()))
+        };
+        let host = parse_host(host)
+            .filter(is_unambiguous)
+            .ok_or_else(|| invalid("the host is not a DNS name or an IP address"))?;
+        if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%@+=!$&".contains(&byte))
+        {
+            return Err(invalid(
+                "the path is a plain prefix, without wildcards, spaces or a query",
+            ));
         }
         Ok(Self { host, path: normalize_path(path).trim_end_matches('/').to_owned(), port })
     }

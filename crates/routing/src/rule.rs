@@ -46,7 +46,9 @@ pub enum TextMatcher {
 impl TextMatcher {
     fn matches(&self, text: &str, meter: &WorkMeter) -> bool {
         match self {
-            Self::Exact(expected) => meter.charge(expected.len() / COMPARED_BYTES_PER_STEP) && expected == text,
+            Self::Exact(expected) => {
+                meter.charge(expected.len() / COMPARED_BYTES_PER_STEP) && expected == text
+            }
             Self::Regexp(pattern) => pattern.is_match(text, meter),
         }
     }
@@ -58,7 +60,11 @@ impl Rule {
     pub fn matches(&self, request: &RequestHead<'_>, path: &str) -> bool {
         let meter = request.meter;
         match self {
-            _ if !meter.charge(1 + (request.host.len() + path.len()) / (4 * COMPARED_BYTES_PER_STEP)) => false,
+            _ if !meter
+                .charge(1 + (request.host.len() + path.len()) / (4 * COMPARED_BYTES_PER_STEP)) =>
+            {
+                false
+            }
             Self::Host(host) => match host.strip_prefix("*.") {
                 Some(domain) => parent_domain(request.host) == Some(domain),
                 None => host == request.host,
@@ -66,19 +72,33 @@ impl Rule {
             Self::HostRegexp(pattern) => pattern.is_match(request.host, meter),
             Self::Path(matcher) => matcher.matches(path, meter),
             Self::PathPrefix(prefix) => path.starts_with(prefix),
-            Self::PathSegments(prefix) => path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+            Self::PathSegments(prefix) => path
+                .strip_prefix(prefix)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
             Self::Method(method) => request.parts.method.as_str().eq_ignore_ascii_case(method),
             Self::Header(name, matcher) => {
-                let mut values = request.parts.headers.get_all(name).into_iter().take_while(|value| meter.charge(1 + value.len() / 4));
-                meter.charge(2 + name.len() / 4) && values.any(|value| matcher.matches(&String::from_utf8_lossy(value.as_bytes()), meter))
+                let mut values = request
+                    .parts
+                    .headers
+                    .get_all(name)
+                    .into_iter()
+                    .take_while(|value| meter.charge(1 + value.len() / 4));
+                meter.charge(2 + name.len() / 4)
+                    && values.any(|value| {
+                        matcher.matches(&String::from_utf8_lossy(value.as_bytes()), meter)
+                    })
             }
             Self::Query(name, matcher) => {
-                let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
+                let decode = |text: &str| {
+                    percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
+                };
                 let pairs = request.parts.uri.query().unwrap_or_default().split('&');
                 pairs
                     .take_while(|pair| meter.charge(8 + pair.len() / 2))
                     .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-                    .any(|(key, value)| decode(key) == *name && matcher.matches(&decode(value), meter))
+                    .any(|(key, value)| {
+                        decode(key) == *name && matcher.matches(&decode(value), meter)
+                    })
             }
             Self::ClientIp(range) => range.contains(&request.client.to_canonical()),
             Self::Not(rule) => !rule.matches(request, path),
@@ -111,7 +131,12 @@ impl Rule {
             Self::Path(_) | Self::PathPrefix(_) | Self::PathSegments(_) => true,
             Self::Not(rule) => rule.reads_path(),
             Self::All(rules) | Self::Any(rules) => rules.iter().any(Self::reads_path),
-            Self::Host(_) | Self::HostRegexp(_) | Self::Method(_) | Self::Header(..) | Self::Query(..) | Self::ClientIp(_) => false,
+            Self::Host(_)
+            | Self::HostRegexp(_)
+            | Self::Method(_)
+            | Self::Header(..)
+            | Self::Query(..)
+            | Self::ClientIp(_) => false,
         }
     }
 
@@ -121,7 +146,9 @@ impl Rule {
             Self::Host(host) => Some(host.clone()),
             Self::All(rules) => match rules.as_slice() {
                 [rule] => rule.host_and_path(),
-                [Self::Host(host), Self::PathPrefix(path) | Self::PathSegments(path)] => Some(format!("{host}{path}")),
+                [Self::Host(host), Self::PathPrefix(path) | Self::PathSegments(path)] => {
+                    Some(format!("{host}{path}"))
+                }
                 _ => None,
             },
             _ => None,

@@ -14,8 +14,7 @@ const RULE_BYTES_MAX: usize = 16 * 1024;
 /// Bounds the recursion of everything that reads a rule.
 const DEPTH_MAX: usize = 12;
 
-const MATCHERS: &str =
-    "Host HostHeader HostRegexp Path PathPrefix PathRegexp Method ClientIP Header Headers HeaderRegexp HeadersRegexp Query QueryRegexp";
+const MATCHERS: &str = "Host HostHeader HostRegexp Path PathPrefix PathRegexp Method ClientIP Header Headers HeaderRegexp HeadersRegexp Query QueryRegexp";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidRule {
@@ -46,7 +45,8 @@ pub(crate) fn parse_rule(text: &str) -> Result<Rule, InvalidRule> {
 
 /// Returns a rule for the hosts that an invalid rule appears to name.
 pub(crate) fn salvage_hosts(text: &str) -> Rule {
-    let words = text.split(['`', '"', '\'', '(', ')', ',', ' ', ':']).filter(|word| word.contains('.'));
+    let words =
+        text.split(['`', '"', '\'', '(', ')', ',', ' ', ':']).filter(|word| word.contains('.'));
     Rule::Any(words.filter_map(parse_host).map(Rule::Host).collect())
 }
 
@@ -61,11 +61,17 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn parse_alternatives(&mut self, depth: usize) -> Result<Rule, InvalidRule> {
-        let conjunction = |parser: &mut Self| Ok(combine(parser.parse_list("&&", |parser| parser.parse_operand(depth))?, Rule::All));
+        let conjunction = |parser: &mut Self| {
+            Ok(combine(parser.parse_list("&&", |parser| parser.parse_operand(depth))?, Rule::All))
+        };
         Ok(combine(self.parse_list("||", conjunction)?, Rule::Any))
     }
 
-    fn parse_list<T>(&mut self, separator: &str, parse: impl Fn(&mut Self) -> Result<T, InvalidRule>) -> Result<Vec<T>, InvalidRule> {
+    fn parse_list<T>(
+        &mut self,
+        separator: &str,
+        parse: impl Fn(&mut Self) -> Result<T, InvalidRule>,
+    ) -> Result<Vec<T>, InvalidRule> {
         let mut items = vec![parse(self)?];
         while self.skip(separator) {
             items.push(parse(self)?);
@@ -84,7 +90,8 @@ impl Parser<'_> {
             let rule = self.parse_alternatives(depth + 1)?;
             return self.require(")").map(|()| rule);
         }
-        let (name, rest) = self.rest.split_at(self.rest.bytes().take_while(u8::is_ascii_alphabetic).count());
+        let (name, rest) =
+            self.rest.split_at(self.rest.bytes().take_while(u8::is_ascii_alphabetic).count());
         if name.is_empty() {
             return Err(self.syntax_error("a matcher such as Host(`example.com`)"));
         }
@@ -97,7 +104,10 @@ impl Parser<'_> {
 
     fn parse_string(&mut self) -> Result<String, InvalidRule> {
         if self.skip("`") {
-            let (value, rest) = self.rest.split_once('`').ok_or_else(|| self.syntax_error("a value that ends with a backtick"))?;
+            let (value, rest) = self
+                .rest
+                .split_once('`')
+                .ok_or_else(|| self.syntax_error("a value that ends with a backtick"))?;
             self.rest = rest;
             return Ok(value.to_owned());
         }
@@ -110,7 +120,9 @@ impl Parser<'_> {
                         self.rest = characters.as_str();
                         return Ok(value);
                     }
-                    '\\' if characters.as_str().starts_with(['\\', '"']) => value.extend(characters.next()),
+                    '\\' if characters.as_str().starts_with(['\\', '"']) => {
+                        value.extend(characters.next())
+                    }
                     other => value.push(other),
                 }
             }
@@ -137,29 +149,58 @@ fn combine(rules: Vec<Rule>, operator: fn(Vec<Rule>) -> Rule) -> Rule {
 }
 
 fn build_matcher(name: &str, arguments: &[String]) -> Result<Rule, InvalidRule> {
-    let each = |build: fn(&str) -> Result<Rule, InvalidRule>| arguments.iter().map(|value| build(value)).collect::<Result<Vec<_>, _>>();
+    let each = |build: fn(&str) -> Result<Rule, InvalidRule>| {
+        arguments.iter().map(|value| build(value)).collect::<Result<Vec<_>, _>>()
+    };
     let any = |build| each(build).map(|rules| combine(rules, Rule::Any));
-    let header = |name: &str| http::HeaderName::try_from(name).map(|name| name.to_string()).map_err(|_| invalid(name, "a header name"));
+    let header = |name: &str| {
+        http::HeaderName::try_from(name)
+            .map(|name| name.to_string())
+            .map_err(|_| invalid(name, "a header name"))
+    };
     match (name.to_ascii_lowercase().as_str(), arguments) {
-        ("host" | "hostheader", _) => any(|host| parse_host(host).map(Rule::Host).ok_or_else(|| invalid(host, "a host name"))),
+        ("host" | "hostheader", _) => {
+            any(|host| parse_host(host).map(Rule::Host).ok_or_else(|| invalid(host, "a host name")))
+        }
         ("hostregexp", _) => any(|source| {
-            let source = expand_template(source, "[^.]+").map_or_else(|| source.to_owned(), |expanded| format!("^{expanded}$"));
+            let source = expand_template(source, "[^.]+")
+                .map_or_else(|| source.to_owned(), |expanded| format!("^{expanded}$"));
             Ok(Rule::HostRegexp(Pattern::new(&format!("(?i){source}"))?))
         }),
-        ("path", _) => any(|path| build_path(path, "$", |path| Rule::Path(TextMatcher::Exact(path)))),
+        ("path", _) => {
+            any(|path| build_path(path, "$", |path| Rule::Path(TextMatcher::Exact(path))))
+        }
         ("pathprefix", _) => any(|path| build_path(path, "", Rule::PathPrefix)),
         ("pathregexp", _) => any(|source| Ok(Rule::Path(regexp(source)?))),
         ("method", _) => any(|method| {
-            http::Method::try_from(method).map(|_| Rule::Method(method.to_ascii_uppercase())).map_err(|_| invalid(method, "a method"))
+            http::Method::try_from(method)
+                .map(|_| Rule::Method(method.to_ascii_uppercase()))
+                .map_err(|_| invalid(method, "a method"))
         }),
-        ("clientip", _) => any(|range| parse_ip_range(range).map(Rule::ClientIp).ok_or_else(|| invalid(range, "an IP address or range"))),
-        ("header" | "headers", [name, value]) => Ok(Rule::Header(header(name)?, TextMatcher::Exact(value.clone()))),
-        ("headerregexp" | "headersregexp", [name, source]) => Ok(Rule::Header(header(name)?, regexp(source)?)),
-        ("query", [first, ..]) if first.contains('=') => Ok(combine(each(build_query_pair)?, Rule::All)),
-        ("query" | "queryregexp", [name]) => Ok(Rule::Query(name.clone(), TextMatcher::Exact(String::new()))),
-        ("query", [name, value]) => Ok(Rule::Query(name.clone(), TextMatcher::Exact(value.clone()))),
+        ("clientip", _) => any(|range| {
+            parse_ip_range(range)
+                .map(Rule::ClientIp)
+                .ok_or_else(|| invalid(range, "an IP address or range"))
+        }),
+        ("header" | "headers", [name, value]) => {
+            Ok(Rule::Header(header(name)?, TextMatcher::Exact(value.clone())))
+        }
+        ("headerregexp" | "headersregexp", [name, source]) => {
+            Ok(Rule::Header(header(name)?, regexp(source)?))
+        }
+        ("query", [first, ..]) if first.contains('=') => {
+            Ok(combine(each(build_query_pair)?, Rule::All))
+        }
+        ("query" | "queryregexp", [name]) => {
+            Ok(Rule::Query(name.clone(), TextMatcher::Exact(String::new())))
+        }
+        ("query", [name, value]) => {
+            Ok(Rule::Query(name.clone(), TextMatcher::Exact(value.clone())))
+        }
         ("queryregexp", [name, source]) => Ok(Rule::Query(name.clone(), regexp(source)?)),
-        _ if MATCHERS.split(' ').any(|known| known.eq_ignore_ascii_case(name)) => Err(InvalidRule::ArgumentCount(name.to_owned())),
+        _ if MATCHERS.split(' ').any(|known| known.eq_ignore_ascii_case(name)) => {
+            Err(InvalidRule::ArgumentCount(name.to_owned()))
+        }
         _ => Err(InvalidRule::UnknownMatcher { name: name.to_owned() }),
     }
 }
@@ -184,7 +225,8 @@ fn build_path(path: &str, anchor: &str, literal: fn(String) -> Rule) -> Result<R
 
 /// Reads `name=value` of Traefik 2, where an empty value matches all values.
 fn build_query_pair(pair: &str) -> Result<Rule, InvalidRule> {
-    let (name, value) = pair.split_once('=').ok_or_else(|| invalid(pair, "of the form name=value"))?;
+    let (name, value) =
+        pair.split_once('=').ok_or_else(|| invalid(pair, "of the form name=value"))?;
     let matcher = match expand_template(value, ".*") {
         Some(expanded) => regexp(&format!("^{expanded}$"))?,
         None if value.is_empty() => regexp("")?,
@@ -193,11 +235,14 @@ fn build_query_pair(pair: &str) -> Result<Rule, InvalidRule> {
     Ok(Rule::Query(name.to_owned(), matcher))
 }
 
-/// Turns a text with the `{name}` or `{name:regexp}` of Traefik 2 into a regular expression. Returns `None` for other texts.
+/// Turns a text with the `{name}` or `{name:regexp}` of Traefik 2 into a regular expression.
+/// Returns `None` for other texts.
 fn expand_template(mut template: &str, default: &str) -> Option<String> {
     let mut expanded = String::new();
     while let Some((literal, rest)) = template.split_once('{') {
-        if literal.contains('\\') || !rest.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_') {
+        if literal.contains('\\')
+            || !rest.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
+        {
             return None;
         }
         let mut depth = 1;
@@ -205,7 +250,12 @@ fn expand_template(mut template: &str, default: &str) -> Option<String> {
             depth += i32::from(character == '{') - i32::from(character == '}');
             depth == 0
         })?;
-        expanded.extend([regex_lite::escape(literal).as_str(), "(?:", variable.split_once(':').map_or(default, |(_, source)| source), ")"]);
+        expanded.extend([
+            regex_lite::escape(literal).as_str(),
+            "(?:",
+            variable.split_once(':').map_or(default, |(_, source)| source),
+            ")",
+        ]);
         template = rest;
     }
     (!expanded.is_empty()).then(|| expanded + &regex_lite::escape(template))

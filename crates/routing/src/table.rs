@@ -7,9 +7,11 @@ use crate::{
 };
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
-/// Routes with a value for each. A lookup tries only the routes for the request's host and those for all hosts.
+/// Routes with a value for each. A lookup tries only the routes for the request's host and those
+/// for all hosts.
 ///
-/// The web UI precedes all routes. Between equal priorities a guarded or closed route comes first, then one for exact hosts, then the lower name.
+/// The web UI precedes all routes. Between equal priorities a guarded or closed route comes first,
+/// then one for exact hosts, then the lower name.
 #[derive(Debug)]
 pub struct RouteTable<T> {
     /// In the order of precedence.
@@ -30,8 +32,17 @@ impl<T> RouteTable<T> {
     pub fn new(routes: impl IntoIterator<Item = (Arc<Route>, T)>) -> Self {
         let mut entries: Vec<_> = routes.into_iter().collect();
         entries.sort_by_cached_key(|(route, _)| {
-            let is_exact = route.rule.requires_host() && !route.rule.hosts().iter().any(|host| host.starts_with('*'));
-            (Reverse((route.managers.is_some(), route.priority, route.is_restricted(), is_exact)), route.name.clone())
+            let is_exact = route.rule.requires_host()
+                && !route.rule.hosts().iter().any(|host| host.starts_with('*'));
+            (
+                Reverse((
+                    route.managers.is_some(),
+                    route.priority,
+                    route.is_restricted(),
+                    is_exact,
+                )),
+                route.name.clone(),
+            )
         });
         let mut plain = HostIndex::default();
         let mut tls = HostIndex::default();
@@ -43,9 +54,10 @@ impl<T> RouteTable<T> {
 
     /// Returns the value of the first route that matches.
     ///
-    /// An application may read a path with `%2F`, `;` or `\` as another path. If that path has a guarded or closed route, the request
-    /// takes that route. If the readings have different guards, or if `..` or `//` leads a reading out of all routes, the request has no
-    /// route. Neither has a request that exhausts its meter.
+    /// An application may read a path with `%2F`, `;` or `\` as another path. If that path has a
+    /// guarded or closed route, the request takes that route. If the readings have different
+    /// guards, or if `..` or `//` leads a reading out of all routes, the request has no route.
+    /// Neither has a request that exhausts its meter.
     #[must_use]
     pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
         self.compare_readings(request).filter(|_| !request.meter.is_exhausted())
@@ -61,9 +73,13 @@ impl<T> RouteTable<T> {
     fn compare_readings(&self, request: &RequestHead<'_>) -> Option<&T> {
         let path = request.parts.uri.path();
         let candidates = self.list_candidates(request);
-        let find_entry = |path: &str| self.find_position(candidates, request, path).map(|position| &self.entries[position]);
+        let find_entry = |path: &str| {
+            self.find_position(candidates, request, path).map(|position| &self.entries[position])
+        };
         let mut chosen = find_entry(&comparable_path(path))?;
-        if matches!(chosen.0.rule, Rule::Host(_)) && candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1 {
+        if matches!(chosen.0.rule, Rule::Host(_))
+            && candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1
+        {
             return Some(&chosen.1);
         }
         for reading in alternative_paths(path, request.meter) {
@@ -84,15 +100,23 @@ impl<T> RouteTable<T> {
         Some(&chosen.1)
     }
 
-    /// Whether every reading of `raw_path` has the route that [`Self::find`] returns for the request, whose path is normalized.
+    /// Whether every reading of `raw_path` has the route that [`Self::find`] returns for the
+    /// request, whose path is normalized.
     ///
-    /// Only then may a task receive `raw_path`. Another route may have a guard, or may hide a part of the application.
+    /// Only then may a task receive `raw_path`. Another route may have a guard, or may hide a part
+    /// of the application.
     #[must_use]
     pub fn is_unambiguous(&self, request: &RequestHead<'_>, raw_path: &str) -> bool {
         let path = request.parts.uri.path();
         let candidates = self.list_candidates(request);
-        let Some(chosen) = self.find_position(candidates, request, &comparable_path(path)) else { return false };
-        if !candidates.into_iter().flatten().any(|&position| position <= chosen && self.entries[position].0.rule.reads_path()) {
+        let Some(chosen) = self.find_position(candidates, request, &comparable_path(path)) else {
+            return false;
+        };
+        if !candidates
+            .into_iter()
+            .flatten()
+            .any(|&position| position <= chosen && self.entries[position].0.rule.reads_path())
+        {
             return true;
         }
         let Some(readings) = list_raw_readings(raw_path, request.meter) else { return false };
@@ -111,11 +135,17 @@ impl<T> RouteTable<T> {
         if request.is_tls { &self.tls } else { &self.plain }.candidates(request.host)
     }
 
-    fn find_position(&self, candidates: [&[usize]; 3], request: &RequestHead<'_>, path: &str) -> Option<usize> {
+    fn find_position(
+        &self,
+        candidates: [&[usize]; 3],
+        request: &RequestHead<'_>,
+        path: &str,
+    ) -> Option<usize> {
         let mut best = None;
         for positions in candidates {
-            let mut preceding =
-                positions.iter().copied().take_while(|&at| best.is_none_or(|best| at < best) && !request.meter.is_exhausted());
+            let mut preceding = positions.iter().copied().take_while(|&at| {
+                best.is_none_or(|best| at < best) && !request.meter.is_exhausted()
+            });
             best = preceding.find(|&at| self.entries[at].0.rule.matches(request, path)).or(best);
         }
         best.filter(|_| !request.meter.is_exhausted())
@@ -138,6 +168,7 @@ impl HostIndex {
 
     fn candidates(&self, host: &str) -> [&[usize]; 3] {
         let by_wildcard = parent_domain(host).and_then(|domain| self.by_parent_domain.get(domain));
-        [self.by_host.get(host), by_wildcard, Some(&self.for_all_hosts)].map(|positions| positions.map(Vec::as_slice).unwrap_or_default())
+        [self.by_host.get(host), by_wildcard, Some(&self.for_all_hosts)]
+            .map(|positions| positions.map(Vec::as_slice).unwrap_or_default())
     }
 }

@@ -23,10 +23,12 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// The HTTP/2 flow-control windows between managers. They are fixed, because hyper's adaptive windows add a ping to every message.
+/// The HTTP/2 flow-control windows between managers. They are fixed, because hyper's adaptive
+/// windows add a ping to every message.
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// The largest HTTP/2 frame that a node or a manager accepts. Each frame of a file or an image costs a wake-up on every hop.
+/// The largest HTTP/2 frame that a node or a manager accepts. Each frame of a file or an image
+/// costs a wake-up on every hop.
 pub const DATA_FRAME_BYTES_MAX: u32 = 128 << 10;
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The manager may have to forward the request to the leader and wait for a commit.
@@ -52,7 +54,8 @@ pub struct ConnectOptions {
 impl ConnectOptions {
     pub const AGENT: Self = Self {
         dial_timeout: Duration::from_secs(5),
-        // The kernel retransmits a lost SYN only after 1, 3 and 7 s. A host whose network has just returned must reconnect sooner.
+        // The kernel retransmits a lost SYN only after 1, 3 and 7 s. A host whose network has just
+        // returned must reconnect sooner.
         redial_after: Duration::from_millis(500),
         // Their sum is shorter than the grace period in which an agent must find another manager.
         ping_interval: Duration::from_secs(3),
@@ -60,7 +63,11 @@ impl ConnectOptions {
         is_pooled: false,
     };
     /// A broken stream cannot resume, so it tolerates as long a silence as the manager does.
-    pub const NODE_STREAM: Self = Self { ping_interval: Duration::from_secs(5), ping_timeout: Duration::from_secs(10), ..Self::AGENT };
+    pub const NODE_STREAM: Self = Self {
+        ping_interval: Duration::from_secs(5),
+        ping_timeout: Duration::from_secs(10),
+        ..Self::AGENT
+    };
     pub const MANAGER: Self = Self {
         dial_timeout: Duration::from_secs(1),
         redial_after: Duration::MAX,
@@ -82,19 +89,26 @@ pub struct Connection<B = Full<Bytes>> {
 
 impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connection<B> {
     /// Connects to `addr` (`HOST:PORT`). Spawns a loop that drives the connection until it closes.
-    pub async fn open(addr: &str, tls: Arc<ClientConfig>, name: ServerName<'static>, options: ConnectOptions) -> Result<Self, RpcError> {
+    pub async fn open(
+        addr: &str,
+        tls: Arc<ClientConfig>,
+        name: ServerName<'static>,
+        options: ConnectOptions,
+    ) -> Result<Self, RpcError> {
         let connect_error = |cause: io::Error| RpcError::connect(addr, cause);
         let tcp = timeout(options.dial_timeout, dial(addr, options.redial_after)).await;
         let tcp = tcp.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(connect_error)?;
         tcp.set_nodelay(true).map_err(connect_error)?;
         let local_addr = tcp.local_addr().map_err(connect_error)?;
 
-        let stream = timeout(TLS_HANDSHAKE_TIMEOUT, TlsConnector::from(tls).connect(name, tcp)).await;
         let stream =
-            stream.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|cause| match ClockFault::from_connection_error(&cause) {
+            timeout(TLS_HANDSHAKE_TIMEOUT, TlsConnector::from(tls).connect(name, tcp)).await;
+        let stream = stream.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|cause| {
+            match ClockFault::from_connection_error(&cause) {
                 Some(fault) => RpcError::Clock(fault),
                 None => RpcError::Tls { addr: addr.to_owned(), reason: cause.to_string() },
-            })?;
+            }
+        })?;
 
         let peer_chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
@@ -146,16 +160,34 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
         let _ = self.closed_rx.clone().changed().await;
     }
 
-    /// Sends a request and returns the streaming response. An error status becomes [`RpcError::Status`]. The caller sets the timeout.
-    pub async fn send(&mut self, method: Method, path: &str, content_type: &str, body: B) -> Result<Response<Incoming>, RpcError> {
+    /// Sends a request and returns the streaming response. An error status becomes
+    /// [`RpcError::Status`]. The caller sets the timeout.
+    pub async fn send(
+        &mut self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: B,
+    ) -> Result<Response<Incoming>, RpcError> {
         let request = Request::builder().method(method).uri(format!("https://swarm-manager{path}"));
-        let request = request.header(header::CONTENT_TYPE, content_type).body(body).expect("paths and content types are constants");
-        let response = self.sender.send_request(request).await.map_err(|cause| RpcError::broken(&self.addr, &cause))?;
+        let request = request
+            .header(header::CONTENT_TYPE, content_type)
+            .body(body)
+            .expect("paths and content types are constants");
+        let response = self
+            .sender
+            .send_request(request)
+            .await
+            .map_err(|cause| RpcError::broken(&self.addr, &cause))?;
         if response.status().is_success() {
             return Ok(response);
         }
-        let error = timeout(REQUEST_TIMEOUT, read_response(&self.addr, response, RESPONSE_BYTES_MAX)).await;
-        Err(error.ok().and_then(Result::err).unwrap_or_else(|| RpcError::Timeout { addr: self.addr.clone() }))
+        let error =
+            timeout(REQUEST_TIMEOUT, read_response(&self.addr, response, RESPONSE_BYTES_MAX)).await;
+        Err(error
+            .ok()
+            .and_then(Result::err)
+            .unwrap_or_else(|| RpcError::Timeout { addr: self.addr.clone() }))
     }
 }
 
@@ -165,21 +197,44 @@ impl Connection {
         self.call(method, path, "application/json", Vec::new()).await
     }
 
-    pub async fn call_json<T: Serialize, R: DeserializeOwned>(&mut self, path: &str, request: &T) -> Result<R, RpcError> {
-        let body = serde_json::to_vec(request).map_err(|cause| RpcError::codec(&self.addr, cause))?;
+    pub async fn call_json<T: Serialize, R: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        request: &T,
+    ) -> Result<R, RpcError> {
+        let body =
+            serde_json::to_vec(request).map_err(|cause| RpcError::codec(&self.addr, cause))?;
         let response = self.call(Method::POST, path, "application/json", body).await?;
         serde_json::from_slice(&response).map_err(|cause| RpcError::codec(&self.addr, cause))
     }
 
-    pub async fn call_msgpack<T: Serialize, R: DeserializeOwned>(&mut self, path: &str, request: &T) -> Result<R, RpcError> {
-        let body = rmp_serde::to_vec_named(request).map_err(|cause| RpcError::codec(&self.addr, cause))?;
+    pub async fn call_msgpack<T: Serialize, R: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        request: &T,
+    ) -> Result<R, RpcError> {
+        let body =
+            rmp_serde::to_vec_named(request).map_err(|cause| RpcError::codec(&self.addr, cause))?;
         let response = self.call(Method::POST, path, headers::MSGPACK, body).await?;
         rmp_serde::from_slice(&response).map_err(|cause| RpcError::codec(&self.addr, cause))
     }
 
-    async fn call(&mut self, method: Method, path: &str, content_type: &str, body: Vec<u8>) -> Result<Bytes, RpcError> {
+    async fn call(
+        &mut self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: Vec<u8>,
+    ) -> Result<Bytes, RpcError> {
         let addr = self.addr.clone();
-        let call = async { read_response(&addr, self.send(method, path, content_type, body.into()).await?, RESPONSE_BYTES_MAX).await };
+        let call = async {
+            read_response(
+                &addr,
+                self.send(method, path, content_type, body.into()).await?,
+                RESPONSE_BYTES_MAX,
+            )
+            .await
+        };
         let result = timeout(REQUEST_TIMEOUT, call).await;
         result.map_err(|_| RpcError::Timeout { addr })?
     }
@@ -200,7 +255,8 @@ pub async fn read_response<B: Body<Error: Error + Send + Sync + 'static>>(
     }
 }
 
-/// Starts staggered TCP attempts and returns the first result. A refused or unroutable attempt stands for all of them.
+/// Starts staggered TCP attempts and returns the first result. A refused or unroutable attempt
+/// stands for all of them.
 async fn dial(addr: &str, redial_after: Duration) -> io::Result<TcpStream> {
     let mut attempts = FuturesUnordered::new();
     loop {

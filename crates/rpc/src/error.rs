@@ -8,13 +8,15 @@ use swarm_protocol::{ErrorBody, ErrorCode, headers};
 /// An error body that is not JSON is truncated to this length.
 const PLAIN_MESSAGE_BYTES_MAX: usize = 1000;
 
-/// Causes are stored as text, so that all requests that wait for one connection can share its error.
+/// Causes are stored as text, so that all requests that wait for one connection can share its
+/// error.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum RpcError {
     /// The text is Docker's.
     #[error("dial tcp {addr}: {reason}")]
     Connect { addr: String, reason: String },
-    /// The peer is not a manager of this cluster, or one side rejected the certificate of the other.
+    /// The peer is not a manager of this cluster, or one side rejected the certificate of the
+    /// other.
     #[error("TLS with {addr} failed: {reason}")]
     Tls { addr: String, reason: String },
     /// The manager's certificate has expired according to this host's clock.
@@ -55,7 +57,9 @@ impl RpcError {
         let message = match serde_json::from_slice::<ErrorBody>(body) {
             Ok(body) => body.message,
             Err(_) if body.is_empty() => status.to_string(),
-            Err(_) => String::from_utf8_lossy(&body[..body.len().min(PLAIN_MESSAGE_BYTES_MAX)]).trim().to_owned(),
+            Err(_) => String::from_utf8_lossy(&body[..body.len().min(PLAIN_MESSAGE_BYTES_MAX)])
+                .trim()
+                .to_owned(),
         };
         let header = |name: &str| headers.get(name)?.to_str().ok();
         let code = header(headers::ERROR_CODE).and_then(ErrorCode::parse);
@@ -76,7 +80,11 @@ fn go_dial_text(cause: &io::Error) -> String {
     }
     let text = cause.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
-    if cause.raw_os_error().is_some() { format!("connect: {}", text.to_lowercase()) } else { text.to_owned() }
+    if cause.raw_os_error().is_some() {
+        format!("connect: {}", text.to_lowercase())
+    } else {
+        text.to_owned()
+    }
 }
 
 #[cfg(test)]
@@ -85,7 +93,9 @@ mod tests {
 
     #[test]
     fn error_responses_keep_the_managers_message() {
-        let message = |body: &[u8]| RpcError::from_response(StatusCode::FORBIDDEN, &HeaderMap::new(), body).to_string();
+        let message = |body: &[u8]| {
+            RpcError::from_response(StatusCode::FORBIDDEN, &HeaderMap::new(), body).to_string()
+        };
         assert_eq!(message(br#"{"message":"no"}"#), "no");
         assert_eq!(message(b"plain\n"), "plain");
         assert_eq!(message(b""), "403 Forbidden");

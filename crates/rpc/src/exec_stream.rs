@@ -30,8 +30,13 @@ async fn relay(client: impl AsyncRead + AsyncWrite, server: impl AsyncRead + Asy
         let mut buffer = vec![0; INPUT_BUFFER_BYTES];
         loop {
             let length = from_client.read(&mut buffer).await?;
-            let written = if length == 0 { to_server.shutdown().await } else { to_server.write_all(&buffer[..length]).await };
-            // A process may exit without reading its input. The rest of its output must still arrive.
+            let written = if length == 0 {
+                to_server.shutdown().await
+            } else {
+                to_server.write_all(&buffer[..length]).await
+            };
+            // A process may exit without reading its input. The rest of its output must still
+            // arrive.
             if length == 0 || written.is_err() {
                 return Ok(());
             }
@@ -39,19 +44,26 @@ async fn relay(client: impl AsyncRead + AsyncWrite, server: impl AsyncRead + Asy
     };
     let output = async {
         let copied = tokio::io::copy(&mut from_server, &mut to_client).await;
-        // Unread input makes the engine's close a reset, which is not a failure of the stream to the client.
+        // Unread input makes the engine's close a reset, which is not a failure of the stream to
+        // the client.
         to_client.shutdown().await.and(copied)
     };
     if let Err(error) = tokio::try_join!(input, output) {
         tracing::trace!(%error, "an upgraded connection broke");
     }
     drop((from_server, to_server));
-    // Closing a socket with unread input resets it. A client that has not yet read the end of the output would report a failure.
-    let discarded = tokio::time::timeout(LINGER_TIMEOUT, tokio::io::copy(&mut from_client, &mut tokio::io::sink())).await;
+    // Closing a socket with unread input resets it. A client that has not yet read the end of the
+    // output would report a failure.
+    let discarded = tokio::time::timeout(
+        LINGER_TIMEOUT,
+        tokio::io::copy(&mut from_client, &mut tokio::io::sink()),
+    )
+    .await;
     tracing::trace!(?discarded, "an upgraded connection ended");
 }
 
-/// The ids of the execs whose stream broke. The docker CLI would take the end of such a stream for success.
+/// The ids of the execs whose stream broke. The docker CLI would take the end of such a stream for
+/// success.
 #[derive(Clone, Default)]
 pub struct BrokenExecs(Arc<Mutex<VecDeque<String>>>);
 

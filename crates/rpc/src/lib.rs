@@ -1,12 +1,17 @@
-//! The client of port 2377, for agents and managers: HTTP/2 over TLS. `swarm-protocol` defines the paths and messages.
+//! The client of port 2377, for agents and managers: HTTP/2 over TLS. `swarm-protocol` defines the
+//! paths and messages.
 //!
-//! An agent opens one [`Connection`] per request or stream. A manager shares one per peer (`manager/src/peer.rs`). This crate never
-//! repeats a request. It also has the byte streams that both programs run over such a connection.
+//! An agent opens one [`Connection`] per request or stream. A manager shares one per peer
+//! (`manager/src/peer.rs`). This crate never repeats a request. It also has the byte streams that
+//! both programs run over such a connection.
 
 mod connection;
 mod error;
 pub mod exec_stream;
 pub mod node_stream;
 
-pub use connection::{CONNECTION_WINDOW_BYTES, ConnectOptions, Connection, DATA_FRAME_BYTES_MAX, STREAM_WINDOW_BYTES, read_response};
+pub use connection::{
+    CONNECTION_WINDOW_BYTES, ConnectOptions, Connection, DATA_FRAME_BYTES_MAX, STREAM_WINDOW_BYTES,
+    read_response,
+};
 pub use error::RpcError;

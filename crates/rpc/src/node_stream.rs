@@ -1,6 +1,8 @@
-//! One end of a byte stream between two nodes. [`swarm_protocol::node_stream`] describes the protocol.
+//! One end of a byte stream between two nodes. [`swarm_protocol::node_stream`] describes the
+//! protocol.
 //!
-//! Invariant: a read returns the end of the data only after the other end has shut down its sending half. Every other end is an error.
+//! Invariant: a read returns the end of the data only after the other end has shut down its sending
+//! half. Every other end is an error.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, stream};
@@ -22,13 +24,16 @@ pub const QUEUED_CHUNKS_MAX: usize = 2;
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// Decodes `incoming` and encodes into `outgoing_tx`. Calls `on_break` before a read returns an error.
+/// Decodes `incoming` and encodes into `outgoing_tx`. Calls `on_break` before a read returns an
+/// error.
 pub fn node_stream(
     incoming: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     outgoing_tx: mpsc::Sender<Bytes>,
     on_break: impl FnOnce(&io::Error) + Send + 'static,
 ) -> Box<dyn ByteStream> {
-    let chunks = LengthDelimitedCodec::builder().max_frame_length(CHUNK_BYTES_MAX).new_read(StreamReader::new(incoming.boxed()));
+    let chunks = LengthDelimitedCodec::builder()
+        .max_frame_length(CHUNK_BYTES_MAX)
+        .new_read(StreamReader::new(incoming.boxed()));
     let chunks = stream::try_unfold((chunks, on_break), |(mut chunks, on_break)| async move {
         match chunks.next().await.unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into())) {
             Ok(chunk) => Ok((!chunk.is_empty()).then_some((chunk, (chunks, on_break)))),
@@ -53,12 +58,18 @@ impl ChunkWriter {
         let mut chunk = BytesMut::with_capacity(size_of::<u32>() + data.len());
         chunk.put_u32(u32::try_from(data.len()).expect("chunks are bounded"));
         chunk.put_slice(data);
-        Poll::Ready(self.chunks_tx.send_item(chunk.freeze()).map_err(|_| io::ErrorKind::BrokenPipe.into()))
+        Poll::Ready(
+            self.chunks_tx.send_item(chunk.freeze()).map_err(|_| io::ErrorKind::BrokenPipe.into()),
+        )
     }
 }
 
 impl AsyncWrite for ChunkWriter {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let data = &data[..data.len().min(CHUNK_BYTES_MAX)];
         // An empty chunk would be a half-close.
         if !data.is_empty() {
@@ -91,9 +102,11 @@ mod tests {
             let (chunks_tx, mut chunks_rx) = mpsc::channel(8);
             let (broken_tx, mut broken_rx) = tokio::sync::oneshot::channel();
             let mut near = node_stream(stream::pending(), chunks_tx, |_| ());
-            let mut far = node_stream(stream::poll_fn(move |context| chunks_rx.poll_recv(context)).map(Ok), mpsc::channel(1).0, |_| {
-                broken_tx.send(()).unwrap()
-            });
+            let mut far = node_stream(
+                stream::poll_fn(move |context| chunks_rx.poll_recv(context)).map(Ok),
+                mpsc::channel(1).0,
+                |_| broken_tx.send(()).unwrap(),
+            );
             let sent = vec![7; 2 * CHUNK_BYTES_MAX + 1];
             let mut received = Vec::new();
             near.write_all(&sent).await.unwrap();
@@ -102,7 +115,10 @@ mod tests {
             }
             drop(near);
             let end = far.read_to_end(&mut received).await;
-            assert_eq!((received == sent, end.is_ok(), broken_rx.try_recv().is_err()), (true, shuts_down, shuts_down));
+            assert_eq!(
+                (received == sent, end.is_ok(), broken_rx.try_recv().is_err()),
+                (true, shuts_down, shuts_down)
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Stores users, browser sessions, the policies of stacks, the logins to registries and the audit log, and indexes the objects by stack.
+//! Stores users, browser sessions, the policies of stacks, the logins to registries and the audit
+//! log, and indexes the objects by stack.
 
 use crate::audit_log::AuditLog;
 use crate::{
@@ -13,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{
-    BrowserSessionId, CredentialId, Labels, RegistryAuth, RegistryLoginId, StackPolicyId, Timestamp, UserId, Version,
+    BrowserSessionId, CredentialId, Labels, RegistryAuth, RegistryLoginId, StackPolicyId,
+    Timestamp, UserId, Version,
     access::{self as api, StackPolicy, stack_of},
 };
 
@@ -57,7 +59,8 @@ pub struct BrowserSession {
     pub user: Option<(UserId, CredentialId)>,
     pub issuer: SessionIssuer,
     pub stage: SessionStage,
-    /// The SHA-256 of the code of a link, or of the key and the cookie of a session, in hexadecimal.
+    /// The SHA-256 of the code of a link, or of the key and the cookie of a session, in
+    /// hexadecimal.
     pub digest: String,
     pub expires_at: Timestamp,
 }
@@ -151,7 +154,9 @@ impl AccessTables {
     /// The case must match, as it must in the label of an object.
     #[must_use]
     pub fn policy(&self, stack: &str) -> Option<&Arc<StackPolicy>> {
-        (self.policies.len() > 0).then(|| self.policies.named(stack))?.filter(|policy| policy.name == stack)
+        (self.policies.len() > 0)
+            .then(|| self.policies.named(stack))?
+            .filter(|policy| policy.name == stack)
     }
 
     /// Returns the policy for an object with these labels, if its stack is restricted.
@@ -166,8 +171,13 @@ impl AccessTables {
 
     /// Does not fall back on the login of the cluster.
     #[must_use]
-    pub fn registry_login(&self, registry: &str, stack: Option<&str>) -> Option<&Arc<RegistryLogin>> {
-        (!self.registry_logins.is_empty()).then(|| self.registry_logins.get(&RegistryLogin::id_of(registry, stack)))?
+    pub fn registry_login(
+        &self,
+        registry: &str,
+        stack: Option<&str>,
+    ) -> Option<&Arc<RegistryLogin>> {
+        (!self.registry_logins.is_empty())
+            .then(|| self.registry_logins.get(&RegistryLogin::id_of(registry, stack)))?
     }
 
     pub fn registry_logins(&self) -> impl Iterator<Item = &Arc<RegistryLogin>> {
@@ -181,7 +191,10 @@ impl AccessTables {
 
     pub(crate) fn stack_keys(&self, stack: &str) -> impl Iterator<Item = Key> {
         let name = NameKey::of(stack);
-        self.stack_objects.range((name, Key::Cluster)..).take_while(move |(other, _)| *other == name).map(|(_, key)| *key)
+        self.stack_objects
+            .range((name, Key::Cluster)..)
+            .take_while(move |(other, _)| *other == name)
+            .map(|(_, key)| *key)
     }
 
     pub(crate) fn index_stack(&mut self, key: Key, old: Option<&Object>, new: Option<&Object>) {

@@ -1,4 +1,5 @@
-//! Applies a log entry: checks the preconditions of each batch, stores its objects and reports the changes as events.
+//! Applies a log entry: checks the preconditions of each batch, stores its objects and reports the
+//! changes as events.
 
 use crate::{Batch, Change, Conflict, Guard, Key, Object, Service, State, claims};
 use std::{net::IpAddr, sync::Arc};
@@ -26,9 +27,14 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: Vec<Batch>) -> ApplyOutcome {
         let mut applied = ApplyOutcome::default();
         for batch in entry {
-            // A single put is checked before it is stored, and a new audit record never conflicts. They need no copy for a rollback.
-            let is_record =
-                |change: &Change| matches!(change, Change::Put { replaces: Version { index: 0 }, object: Object::AuditRecord(_) });
+            // A single put is checked before it is stored, and a new audit record never conflicts.
+            // They need no copy for a rollback.
+            let is_record = |change: &Change| {
+                matches!(
+                    change,
+                    Change::Put { replaces: Version { index: 0 }, object: Object::AuditRecord(_) }
+                )
+            };
             let is_atomic = matches!(&batch.changes[..], [Change::Put { .. }, rest @ ..] if rest.iter().all(is_record));
             let before = if is_atomic { None } else { Some(self.clone()) };
             let events_before = applied.events.len();
@@ -52,7 +58,12 @@ impl State {
         self.applied = index;
     }
 
-    fn apply_batch(&mut self, index: u64, batch: Batch, applied: &mut ApplyOutcome) -> Result<(), Conflict> {
+    fn apply_batch(
+        &mut self,
+        index: u64,
+        batch: Batch,
+        applied: &mut ApplyOutcome,
+    ) -> Result<(), Conflict> {
         for guard in &batch.guards {
             self.check_guard(*guard)?;
         }
@@ -73,7 +84,11 @@ impl State {
                     (key, self.put(new.clone()), Some(new))
                 }
                 Change::Delete { replaces, key } => {
-                    let stored = self.version(key).ok_or(Conflict::Version { key, expected: replaces, stored: Version::default() })?;
+                    let stored = self.version(key).ok_or(Conflict::Version {
+                        key,
+                        expected: replaces,
+                        stored: Version::default(),
+                    })?;
                     if stored != replaces {
                         return Err(Conflict::Version { key, expected: replaces, stored });
                     }
@@ -92,14 +107,18 @@ impl State {
             applied.events.push(Event { key, old, new });
         }
         // A later change of the batch may release a deleted template.
-        specs_deleted.into_iter().find(|id| self.spec_uses(*id) > 0).map_or(Ok(()), |id| Err(Conflict::Spec(id)))
+        specs_deleted
+            .into_iter()
+            .find(|id| self.spec_uses(*id) > 0)
+            .map_or(Ok(()), |id| Err(Conflict::Spec(id)))
     }
 
-    /// Stores a network whose cursors or quarantine alone changed, and returns whether that was the case. The version stays the same, so
-    /// guards on the network and on its table still hold.
+    /// Stores a network whose cursors or quarantine alone changed, and returns whether that was the
+    /// case. The version stays the same, so guards on the network and on its table still hold.
     fn store_allocator_hints(&mut self, object: &Object) -> bool {
         let Object::Network(new) = object else { return false };
-        let only_hints = self.network(new.id).is_some_and(|stored| stored.differs_in_hints_only(new));
+        let only_hints =
+            self.network(new.id).is_some_and(|stored| stored.differs_in_hints_only(new));
         if only_hints {
             self.put(object.clone());
         }
@@ -117,7 +136,9 @@ impl State {
     fn check_version(&self, key: Key, expected: Version, immutable: bool) -> Result<(), Conflict> {
         match self.version(key) {
             None if expected == Version::default() => Ok(()),
-            Some(stored) if stored == expected && !immutable && stored != Version::default() => Ok(()),
+            Some(stored) if stored == expected && !immutable && stored != Version::default() => {
+                Ok(())
+            }
             stored => Err(Conflict::Version { key, expected, stored: stored.unwrap_or_default() }),
         }
     }
@@ -142,16 +163,32 @@ impl State {
                     return Err(Conflict::Transition { task: task.id, from, to });
                 }
                 if task.desired_state < old.desired_state {
-                    return Err(Conflict::Transition { task: task.id, from: old.desired_state, to: task.desired_state });
+                    return Err(Conflict::Transition {
+                        task: task.id,
+                        from: old.desired_state,
+                        to: task.desired_state,
+                    });
                 }
                 Ok(())
             }
-            Object::Network(network) => require_free_name(self.networks.name_holder(network).map(Key::Network)),
-            Object::Secret(secret) => require_free_name(self.secrets.name_holder(secret).map(Key::Secret)),
-            Object::Config(config) => require_free_name(self.configs.name_holder(config).map(Key::Config)),
-            Object::Certificate(certificate) => require_free_name(self.certificates.name_holder(certificate).map(Key::Certificate)),
-            Object::User(user) => require_free_name(self.access.users.name_holder(user).map(Key::User)),
-            Object::StackPolicy(policy) => require_free_name(self.access.policies.name_holder(policy).map(Key::StackPolicy)),
+            Object::Network(network) => {
+                require_free_name(self.networks.name_holder(network).map(Key::Network))
+            }
+            Object::Secret(secret) => {
+                require_free_name(self.secrets.name_holder(secret).map(Key::Secret))
+            }
+            Object::Config(config) => {
+                require_free_name(self.configs.name_holder(config).map(Key::Config))
+            }
+            Object::Certificate(certificate) => {
+                require_free_name(self.certificates.name_holder(certificate).map(Key::Certificate))
+            }
+            Object::User(user) => {
+                require_free_name(self.access.users.name_holder(user).map(Key::User))
+            }
+            Object::StackPolicy(policy) => {
+                require_free_name(self.access.policies.name_holder(policy).map(Key::StackPolicy))
+            }
             Object::Cluster(_)
             | Object::Node(_)
             | Object::AlertSettings(_)
@@ -178,12 +215,21 @@ impl State {
                 return Err(Conflict::PortTaken { port, protocol, holder });
             }
         }
-        service.virtual_addresses().try_for_each(|(network, address)| self.check_address(network, address, Key::Service(service.id)))
+        service.virtual_addresses().try_for_each(|(network, address)| {
+            self.check_address(network, address, Key::Service(service.id))
+        })
     }
 
-    fn check_address(&self, network: NetworkId, address: IpAddr, holder: Key) -> Result<(), Conflict> {
+    fn check_address(
+        &self,
+        network: NetworkId,
+        address: IpAddr,
+        holder: Key,
+    ) -> Result<(), Conflict> {
         match self.address_holder(network, address) {
-            Some(other) if other != holder => Err(Conflict::AddressTaken { network, address, holder: other }),
+            Some(other) if other != holder => {
+                Err(Conflict::AddressTaken { network, address, holder: other })
+            }
             Some(_) => Ok(()),
             None if self.network(network).is_some() => Ok(()),
             None => Err(Conflict::Network(network)),

@@ -1,17 +1,21 @@
 //! Holds the newest audit records within a size limit.
 //!
-//! A full log takes the group with the most space, and drops the oldest record of the author with the most space in it. A flood therefore
-//! displaces only the records of its own group, under however many names it runs.
+//! A full log takes the group with the most space, and drops the oldest record of the author with
+//! the most space in it. A flood therefore displaces only the records of its own group, under
+//! however many names it runs.
 
 use imbl::OrdMap;
 use std::sync::Arc;
 use swarm_types::access::AuditRecord;
 
-/// About 25,000 records. All managers must apply the same limit, so a change needs the version gate.
+/// About 25,000 records. All managers must apply the same limit, so a change needs the version
+/// gate.
 const BYTES_MAX: usize = 8 << 20;
-/// Other groups displace no record of the cluster's admins within this size. One user may be the admin of hundreds of stacks.
+/// Other groups displace no record of the cluster's admins within this size. One user may be the
+/// admin of hundreds of stacks.
 const ADMIN_BYTES_RESERVED: usize = BYTES_MAX / 2;
-/// The memory of a record beside its texts. It includes the group, so that release 0.1 counts the same size.
+/// The memory of a record beside its texts. It includes the group, so that release 0.1 counts the
+/// same size.
 const RECORD_BYTES: usize = 256;
 
 /// Invariant: no group and no author is without records.
@@ -58,7 +62,8 @@ impl AuditLog {
         self.bytes += bytes;
         self.last_sequence = record.sequence;
         // The records of release 0.1 form one group, except those of the local sockets.
-        let name = if record.user.starts_with("(local") { AuditRecord::ADMINS } else { &record.group };
+        let name =
+            if record.user.starts_with("(local") { AuditRecord::ADMINS } else { &record.group };
         let group = self.groups.entry(name.into()).or_default();
         group.bytes += bytes;
         let author = group.authors.entry(record.author().into()).or_default();
@@ -67,7 +72,9 @@ impl AuditLog {
     }
 
     fn evict(&mut self) -> Option<()> {
-        let unreserved = self.groups.iter().filter(|(name, group)| &***name != AuditRecord::ADMINS || group.bytes > ADMIN_BYTES_RESERVED);
+        let unreserved = self.groups.iter().filter(|(name, group)| {
+            &***name != AuditRecord::ADMINS || group.bytes > ADMIN_BYTES_RESERVED
+        });
         let name = Arc::clone(unreserved.max_by_key(|(_, group)| group.bytes)?.0);
         let group = self.groups.get_mut(&name)?;
         self.bytes -= group.evict()?;
@@ -95,8 +102,20 @@ impl GroupLog {
 }
 
 fn size_of_record(record: &AuditRecord) -> usize {
-    let AuditRecord { sequence: _, time: _, verdict: _, group: _, user, address, action, object, stack, detail } = record;
-    RECORD_BYTES + [user, address, action, object, stack, detail].map(String::len).iter().sum::<usize>()
+    let AuditRecord {
+        sequence: _,
+        time: _,
+        verdict: _,
+        group: _,
+        user,
+        address,
+        action,
+        object,
+        stack,
+        detail,
+    } = record;
+    RECORD_BYTES
+        + [user, address, action, object, stack, detail].map(String::len).iter().sum::<usize>()
 }
 
 #[cfg(test)]
@@ -109,12 +128,19 @@ mod tests {
     fn many_users_displace_no_other_group_and_many_groups_no_admin() {
         let mut log = AuditLog::default();
         let mut append = |group: &str, user: &str| {
-            let record =
-                AuditRecord { group: group.into(), user: user.into(), detail: "x".repeat(BYTES_MAX / 100), ..AuditRecord::default() };
+            let record = AuditRecord {
+                group: group.into(),
+                user: user.into(),
+                detail: "x".repeat(BYTES_MAX / 100),
+                ..AuditRecord::default()
+            };
             log.append(AuditRecord { sequence: log.last_sequence + 1, ..record }.into());
-            ["root", "(local)", "ann"].map(|user| log.after(0).iter().filter(|record| record.user == user).count())
+            ["root", "(local)", "ann"]
+                .map(|user| log.after(0).iter().filter(|record| record.user == user).count())
         };
-        for (group, user) in [(AuditRecord::ADMINS, "root"), ("", "(local)"), ("users:blog", "ann")].repeat(20) {
+        for (group, user) in
+            [(AuditRecord::ADMINS, "root"), ("", "(local)"), ("users:blog", "ann")].repeat(20)
+        {
             append(group, user);
         }
         (0..420).for_each(|n| assert_eq!(append("users:shop", &format!("u{n}")), [20; 3]));
@@ -125,12 +151,15 @@ mod tests {
     fn a_flood_displaces_only_its_own_records_and_a_snapshot_has_the_rest() {
         let mut state = State::default();
         let flood = (0..200).map(|n| format!("service:shop_{n}"));
-        for (index, user) in (1..).zip(["ci".to_owned(), "ci".to_owned()].into_iter().chain(flood)) {
-            let record = AuditRecord { user, detail: "x".repeat(BYTES_MAX / 100), ..AuditRecord::default() };
+        for (index, user) in (1..).zip(["ci".to_owned(), "ci".to_owned()].into_iter().chain(flood))
+        {
+            let record =
+                AuditRecord { user, detail: "x".repeat(BYTES_MAX / 100), ..AuditRecord::default() };
             let changes = vec![Change::create(Object::AuditRecord(record.into()))];
             state.apply(index, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes }]);
         }
-        let sequences: Vec<_> = state.access().audit_log().after(0).iter().map(|record| record.sequence).collect();
+        let sequences: Vec<_> =
+            state.access().audit_log().after(0).iter().map(|record| record.sequence).collect();
         assert_eq!(sequences, Vec::from_iter((1..=2).chain(106..=202)));
         let mut snapshot = Vec::new();
         state.write_to(&mut snapshot).unwrap();

@@ -1,4 +1,5 @@
-//! Stores where backups go, which snapshots exist, and the runs. The state, not the target, says which snapshots count.
+//! Stores where backups go, which snapshots exist, and the runs. The state, not the target, says
+//! which snapshots count.
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,8 @@ pub struct BackupSource {
     /// The path below the target. It never changes.
     pub repository: String,
     pub created_at: Timestamp,
-    /// No service needs the data, or a label excludes it. The source gets no snapshot and loses none.
+    /// No service needs the data, or a label excludes it. The source gets no snapshot and loses
+    /// none.
     pub is_retired: bool,
     /// Oldest first. Each was uploaded completely.
     pub snapshots: Vec<BackupSnapshot>,
@@ -52,39 +54,47 @@ pub struct BackupSource {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<SavedImage>,
     pub last_backup: Option<BackupAttempt>,
-    /// Set if a [`Requester::Limited`] has asked for the last backup. The leader does not repeat that one with the rights of the cluster.
+    /// Set if a [`Requester::Limited`] has asked for the last backup. The leader does not repeat
+    /// that one with the rights of the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_retry: bool,
     pub last_verification: Option<BackupAttempt>,
     pub last_prune: Option<BackupAttempt>,
-    /// The part that the next regular verification reads, from 1. `None` after a whole verification or a restore has failed.
+    /// The part that the next regular verification reads, from 1. `None` after a whole verification
+    /// or a restore has failed.
     pub next_part: Option<u32>,
-    /// The snapshots that retention has dropped. The newest backup of the state may still name them. Each success sets it.
+    /// The snapshots that retention has dropped. The newest backup of the state may still name
+    /// them. Each success sets it.
     pub expired: Option<BTreeSet<String>>,
-    /// The snapshots that the next prune deletes. A prune without any still frees the data of earlier ones.
+    /// The snapshots that the next prune deletes. A prune without any still frees the data of
+    /// earlier ones.
     pub deletable: Option<BTreeSet<String>>,
-    /// The cluster's retention when [`BackupSnapshot::kept_until`] was last computed. `None` in a record of 0.2.0.
+    /// The cluster's retention when [`BackupSnapshot::kept_until`] was last computed. `None` in a
+    /// record of 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dated_under: Option<Retention>,
     #[serde(default = "RepositoryUsage::inherited")]
     pub usage: RepositoryUsage,
 }
 
-/// What the repository of a volume or a bind takes in the target. The state and the images are not measured.
+/// What the repository of a volume or a bind takes in the target. The state and the images are not
+/// measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryUsage {
     /// The size of all its files at the last measurement.
     pub bytes: u64,
     /// The size that release 0.2.0 has left. `None` until it is measured.
     pub inherited_bytes: Option<u64>,
-    /// When the next measurement is due. It is set before a backup writes, so `bytes` is exact while this is `None`.
+    /// When the next measurement is due. It is set before a backup writes, so `bytes` is exact
+    /// while this is `None`.
     pub measure_at: Option<Timestamp>,
     /// When a prune is due for the data that no recorded snapshot needs.
     pub clean_up_at: Option<Timestamp>,
 }
 
 impl RepositoryUsage {
-    pub const EMPTY: Self = Self { bytes: 0, inherited_bytes: Some(0), measure_at: None, clean_up_at: None };
+    pub const EMPTY: Self =
+        Self { bytes: 0, inherited_bytes: Some(0), measure_at: None, clean_up_at: None };
 
     /// The usage in a record of 0.2.0, which needs a measurement at once.
     #[must_use]
@@ -117,7 +127,8 @@ pub struct SavedImage {
     pub config_digest: String,
     /// The bytes of the archive that describe the image.
     pub description: std::ops::Range<u64>,
-    /// Set if the archive lacks the image, because the tag of the worker with this host name does not count.
+    /// Set if the archive lacks the image, because the tag of the worker with this host name does
+    /// not count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_on_worker: Option<String>,
 }
@@ -140,7 +151,8 @@ pub struct DataLocation {
 pub struct BackupSnapshot {
     /// restic's id, in hexadecimal.
     pub id: String,
-    /// The start of the backup, on the leader's clock. The volumes that were frozen together have the same time.
+    /// The start of the backup, on the leader's clock. The volumes that were frozen together have
+    /// the same time.
     pub time: Timestamp,
     /// The node that had the data, or empty.
     pub hostname: String,
@@ -151,12 +163,14 @@ pub struct BackupSnapshot {
     pub added_bytes: u64,
     /// Whether it holds the output of a dump command instead of the files.
     pub is_dump: bool,
-    /// Set once the source has suddenly shrunk. Retention ignores this snapshot until a newer one has that size.
+    /// Set once the source has suddenly shrunk. Retention ignores this snapshot until a newer one
+    /// has that size.
     pub held_below_bytes: Option<u64>,
     /// Only a backup from this time on can expire the snapshot.
     #[serde(default)]
     pub kept_until: Timestamp,
-    /// The leader's clock at the backup, if `time` was ahead of it. The times of the state's snapshots never go back.
+    /// The leader's clock at the backup, if `time` was ahead of it. The times of the state's
+    /// snapshots never go back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_time: Option<Timestamp>,
 }
@@ -199,7 +213,8 @@ pub struct BackupRun {
     pub requester: Requester,
 }
 
-/// The client that has asked for a run or a restore. The leader does that work later, with the rights of this client.
+/// The client that has asked for a run or a restore. The leader does that work later, with the
+/// rights of this client.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Requester {
     /// A manager of release 0.2.0 has stored the request.
@@ -267,7 +282,8 @@ impl BackupSource {
         self.location().map(|location| location.stack.as_str()).filter(|stack| !stack.is_empty())
     }
 
-    /// Returns the last snapshot before a sudden loss of data, until the size is back or the operator accepts the loss.
+    /// Returns the last snapshot before a sudden loss of data, until the size is back or the
+    /// operator accepts the loss.
     #[must_use]
     pub fn shrunk_from(&self) -> Option<&BackupSnapshot> {
         self.snapshots.iter().rfind(|snapshot| snapshot.held_below_bytes.is_some())
@@ -282,9 +298,12 @@ impl BackupSubject {
             Self::State => "state".to_owned(),
             Self::Images => "images".to_owned(),
             Self::Data(DataLocation { name, .. }) => {
-                let folder = if swarm_types::claims::is_bind_path(name) { "binds" } else { "volumes" };
+                let folder =
+                    if swarm_types::claims::is_bind_path(name) { "binds" } else { "volumes" };
                 let chars = name.trim_start_matches('/').chars().take(NAME_CHARS_MAX);
-                let name = String::from_iter(chars.map(|c| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' }));
+                let name = String::from_iter(
+                    chars.map(|c| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' }),
+                );
                 format!("{folder}/{name}-{}", &id.as_str()[swarm_types::ID_LEN - 12..])
             }
         }
@@ -322,8 +341,13 @@ impl BackupTables {
     }
 
     /// Returns the sources of a volume or a bind, including retired ones.
-    pub fn sources_of(&self, name: &str) -> impl Iterator<Item = (&Arc<BackupSource>, &DataLocation)> {
-        self.sources().filter_map(move |source| Some((source, source.location().filter(|location| location.name == name)?)))
+    pub fn sources_of(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = (&Arc<BackupSource>, &DataLocation)> {
+        self.sources().filter_map(move |source| {
+            Some((source, source.location().filter(|location| location.name == name)?))
+        })
     }
 
     #[must_use]

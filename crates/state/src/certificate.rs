@@ -1,4 +1,5 @@
-//! Defines the certificates of the reverse proxy, and the progress of their ACME orders. The API returns none of these objects.
+//! Defines the certificates of the reverse proxy, and the progress of their ACME orders. The API
+//! returns none of these objects.
 
 use crate::collections::named_table::Named;
 use serde::{Deserialize, Serialize};
@@ -10,9 +11,11 @@ use swarm_types::{CertificateId, SecretId, Timestamp, Version};
 pub struct Certificate {
     pub id: CertificateId,
     pub version: Version,
-    /// A lower-case host, a wildcard or an IP address. The empty name is for the clients that no other name matches.
+    /// A lower-case host, a wildcard or an IP address. The empty name is for the clients that no
+    /// other name matches.
     pub name: String,
-    /// The secret that the leader has chosen. The choice depends on the time, so the nodes learn of a new one through this field.
+    /// The secret that the leader has chosen. The choice depends on the time, so the nodes learn of
+    /// a new one through this field.
     pub secret: Option<SecretId>,
     pub acme: Option<AcmeCertificate>,
     /// Present only while neither a secret nor ACME provides a valid certificate.
@@ -24,7 +27,8 @@ pub struct Certificate {
     pub ended_orders: Vec<EndedOrder>,
     /// The last failure since the last success.
     pub failure: Option<AcmeFailure>,
-    /// The record that may exist in DNS. It outlasts its order until the provider has confirmed its removal.
+    /// The record that may exist in DNS. It outlasts its order until the provider has confirmed its
+    /// removal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_record: Option<DnsChallengeRecord>,
 }
@@ -87,7 +91,8 @@ pub struct AcmeCertificate {
     pub renew_at: Timestamp,
 }
 
-/// An order in progress. The leader stores each field before the request that depends on it, so the next leader can continue.
+/// An order in progress. The leader stores each field before the request that depends on it, so the
+/// next leader can continue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcmeOrder {
     pub directory: String,
@@ -137,22 +142,26 @@ pub struct AcmeFailure {
     pub message: String,
     /// The consecutive failures.
     pub count: u32,
-    /// The position in the sequence of delays. A change that may remove the cause resets it to zero, which has no delay.
+    /// The position in the sequence of delays. A change that may remove the cause resets it to
+    /// zero, which has no delay.
     pub backoff_step: u32,
     /// The server's `Retry-After`, or zero. No change shortens it.
     pub retry_after: Timestamp,
-    /// The newest spec version of the cluster and of the name's services at the start of the attempt.
+    /// The newest spec version of the cluster and of the name's services at the start of the
+    /// attempt.
     pub spec_version: Version,
     /// The addresses of the name, if its validation failed.
     pub addresses: Option<BTreeSet<IpAddr>>,
     /// How often new addresses have reset the back-off.
     pub address_changes: u32,
-    /// The message of the last attempt with DNS-01, which later attempts with other challenges must not hide.
+    /// The message of the last attempt with DNS-01, which later attempts with other challenges must
+    /// not hide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_message: Option<String>,
 }
 
-/// The key is stored before its first use and never changes, so the cluster creates at most one account per directory.
+/// The key is stored before its first use and never changes, so the cluster creates at most one
+/// account per directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcmeAccount {
     pub key: PrivateKey,

@@ -1,15 +1,18 @@
-//! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
+//! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a
+//! batch.
 
 use crate::{
-    AlertLog, AlertSettings, BackupRun, BackupSettings, BackupSource, BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion,
-    RegistryLogin, Service, ServiceHistory, Stack, StackRevision, Task, User, Volume, VolumeMove,
+    AlertLog, AlertSettings, BackupRun, BackupSettings, BackupSource, BrowserSession, Certificate,
+    Cluster, Network, Node, PayloadVersion, RegistryLogin, Service, ServiceHistory, Stack,
+    StackRevision, Task, User, Volume, VolumeMove,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
-    Actor, BackupRunId, BackupSourceId, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PayloadVersionId,
-    PortProtocol, RegistryLoginId, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId,
-    TaskId, TaskState, UserId, Version, VolumeId, VolumeMoveId,
+    Actor, BackupRunId, BackupSourceId, BrowserSessionId, CertificateId, Config, ConfigId,
+    NetworkId, NodeId, PayloadVersionId, PortProtocol, RegistryLoginId, Release, Secret, SecretId,
+    ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState,
+    UserId, Version, VolumeId, VolumeMoveId,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -133,14 +136,16 @@ pub enum Table {
 pub enum Guard {
     /// The object exists at exactly this version.
     At(Key, Version),
-    /// Nothing in the table changed after this log index: for rules over many objects, such as "no service uses it".
+    /// Nothing in the table changed after this log index: for rules over many objects, such as "no
+    /// service uses it".
     Unchanged(Table, u64),
 }
 
 /// The reason why a batch was rejected. No part of the batch was stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Conflict {
-    /// The object was changed, created or deleted concurrently. Version zero stands for an absent object.
+    /// The object was changed, created or deleted concurrently. Version zero stands for an absent
+    /// object.
     #[error("update out of sequence")]
     Version { key: Key, expected: Version, stored: Version },
     #[error("name conflicts with an existing object")]
@@ -157,7 +162,8 @@ pub enum Conflict {
     /// An address belongs to a network that is not stored, or the batch deletes a network in use.
     #[error("network {0} is missing or in use")]
     Network(NetworkId),
-    /// A task or service refers to a template that is not stored, or the batch deletes a template in use.
+    /// A task or service refers to a template that is not stored, or the batch deletes a template
+    /// in use.
     #[error("template {0} is missing or in use")]
     Spec(SpecId),
 }

@@ -6,7 +6,11 @@ use swarm_types::{NetworkId, PortProtocol, PublishMode};
 
 /// Returns the service's ingress ports that already have a number.
 pub(crate) fn ports(service: &Service) -> impl Iterator<Item = (PortProtocol, u32)> {
-    let ingress = service.endpoint.ports.iter().filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0);
+    let ingress = service
+        .endpoint
+        .ports
+        .iter()
+        .filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0);
     ingress.map(|p| (p.protocol, p.published_port))
 }
 

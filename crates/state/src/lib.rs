@@ -1,17 +1,22 @@
 //! Holds the replicated state of a cluster and applies log entries to it.
 //!
 //! Invariants:
-//! - A [`State`] is a value whose clone costs one reference count per table. Readers, the planner and the snapshot writer each hold a clone
-//!   and never lock.
-//! - A log entry is a list of [`Batch`]es. A batch applies completely, or fails with a [`Conflict`] and changes nothing.
-//! - Applying decides nothing. It checks versions, guards, uniqueness and task state transitions, and then stores. Every manager therefore
-//!   derives the same state from the same log.
+//! - A [`State`] is a value whose clone costs one reference count per table. Readers, the planner
+//!   and the snapshot writer each hold a clone and never lock.
+//! - A log entry is a list of [`Batch`]es. A batch applies completely, or fails with a [`Conflict`]
+//!   and changes nothing.
+//! - Applying decides nothing. It checks versions, guards, uniqueness and task state transitions,
+//!   and then stores. Every manager therefore derives the same state from the same log.
 //! - The [`swarm_types::Version`] of an object is the log index of its last change.
 //! - A template is stored once. Tasks refer to it by [`swarm_types::SpecId`].
-//! - Snapshots, backups and equality cover every table, because `write_to` names each field of `State` and equality is derived.
-//! - Applying moves a replaced revision of a service into its history (`service_history.rs`), so the log carries no copy of it.
-//! - A full audit log drops the records of its largest author (`audit_log.rs`), so no user can erase those of another.
-//! - An address or an ingress port has one holder (`claims.rs`). The manager rejects a second service on a published port.
+//! - Snapshots, backups and equality cover every table, because `write_to` names each field of
+//!   `State` and equality is derived.
+//! - Applying moves a replaced revision of a service into its history (`service_history.rs`), so
+//!   the log carries no copy of it.
+//! - A full audit log drops the records of its largest author (`audit_log.rs`), so no user can
+//!   erase those of another.
+//! - An address or an ingress port has one holder (`claims.rs`). The manager rejects a second
+//!   service on a published port.
 //!
 //! The crate has no clock, randomness or I/O.
 
@@ -57,5 +62,6 @@ pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;
 pub use volumes::{
-    CopyRecovery, CopyState, Departure, RestoreKind, RestoredSnapshot, Volume, VolumeCopy, VolumeMove, VolumeRestore, VolumeTables,
+    CopyRecovery, CopyState, Departure, RestoreKind, RestoredSnapshot, Volume, VolumeCopy,
+    VolumeMove, VolumeRestore, VolumeTables,
 };

@@ -1,9 +1,11 @@
-//! Defines the record of a replica's move to another node, for a rebalance or for a rule about another service.
+//! Defines the record of a replica's move to another node, for a rebalance or for a rule about
+//! another service.
 
 use serde::{Deserialize, Serialize};
 use swarm_types::{NodeId, placement::TaskMoveState};
 
-/// The old task holds the record until it gives up its slot. Its successor then holds it, in the state `moved`.
+/// The old task holds the record until it gives up its slot. Its successor then holds it, in the
+/// state `moved`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relocation {
     pub state: TaskMoveState,

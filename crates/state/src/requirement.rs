@@ -1,4 +1,5 @@
-//! Finds the release that a batch or a state needs. The manager's version gate compares it with the releases of the managers.
+//! Finds the release that a batch or a state needs. The manager's version gate compares it with the
+//! releases of the managers.
 
 use crate::{Batch, Change, Cluster, Guard, Object, State, Table};
 use std::fmt;
@@ -31,7 +32,8 @@ pub struct NewerState(Release);
 impl Requirement {
     /// Returns the newest feature of a batch that needs more than [`State::min_release`].
     ///
-    /// A label that its service already has needs nothing, so that the service can always be scaled, rolled back and planned.
+    /// A label that its service already has needs nothing, so that the service can always be
+    /// scaled, rolled back and planned.
     #[must_use]
     pub fn unmet(state: &State, batch: &Batch) -> Option<Self> {
         // An older manager cannot decode a guard on a new table either.
@@ -40,7 +42,9 @@ impl Requirement {
             Guard::Unchanged(table, _) => *table,
         });
         let changed = batch.changes.iter().map(|change| change.key().table());
-        let tables = guarded.chain(changed).map(|table| Self { release: table.since(), feature: Feature::Table(table) });
+        let tables = guarded
+            .chain(changed)
+            .map(|table| Self { release: table.since(), feature: Feature::Table(table) });
         let services = batch.changes.iter().filter_map(|change| match change {
             Change::Put { object: Object::Service(service), .. } => Some(service),
             _ => None,
@@ -48,22 +52,32 @@ impl Requirement {
         let labels = services.flat_map(|service| {
             service.current.spec.labels.iter().filter_map(move |(name, value)| {
                 let release = Extensions::required_release(name, value)?;
-                let is_stored = state.service(service.id).is_some_and(|stored| stored.has_stored_label(name, value));
+                let is_stored = state
+                    .service(service.id)
+                    .is_some_and(|stored| stored.has_stored_label(name, value));
                 (!is_stored).then(|| Self { release, feature: Feature::Label(name.clone()) })
             })
         });
         // A new cluster has one manager, which sets the minimum itself.
         let settings = batch.changes.iter().filter_map(|change| match change {
             Change::Put { object: Object::Cluster(cluster), .. } if state.cluster().is_some() => {
-                cluster.api.spec.newest_setting().map(|(flag, release)| Self { release, feature: Feature::Setting(flag) })
+                cluster
+                    .api
+                    .spec
+                    .newest_setting()
+                    .map(|(flag, release)| Self { release, feature: Feature::Setting(flag) })
             }
             _ => None,
         });
         let fields = batch.changes.iter().filter_map(|change| match change {
-            Change::Put { object: Object::User(user), .. } if user.api.credentials.iter().any(|it| !it.origin.issuers.is_empty()) => {
+            Change::Put { object: Object::User(user), .. }
+                if user.api.credentials.iter().any(|it| !it.origin.issuers.is_empty()) =>
+            {
                 Some(Self { release: Release::V0_2, feature: Feature::CredentialIssuers })
             }
-            Change::Put { object: Object::Cluster(cluster), .. } if state.cluster().is_some() && !cluster.dns_zones.is_empty() => {
+            Change::Put { object: Object::Cluster(cluster), .. }
+                if state.cluster().is_some() && !cluster.dns_zones.is_empty() =>
+            {
                 Some(Self { release: Release::V0_2, feature: Feature::DnsZones })
             }
             _ => None,
@@ -81,7 +95,9 @@ impl Requirement {
 impl Cluster {
     /// Checks that this build knows all features that the cluster uses.
     pub fn check_release(&self) -> Result<(), NewerState> {
-        self.min_release.filter(|release| *release > Release::CURRENT).map_or(Ok(()), |release| Err(NewerState(release)))
+        self.min_release
+            .filter(|release| *release > Release::CURRENT)
+            .map_or(Ok(()), |release| Err(NewerState(release)))
     }
 }
 

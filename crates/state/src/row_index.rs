@@ -1,9 +1,11 @@
 //! A hash index that is cheap to clone.
 //!
-//! A large persistent tree misses the processor's cache on each level, and each write copies a path. This index is a few hash tables of
-//! growing size. A write copies only the smallest one, and a full table is merged into the next.
+//! A large persistent tree misses the processor's cache on each level, and each write copies a
+//! path. This index is a few hash tables of growing size. A write copies only the smallest one, and
+//! a full table is merged into the next.
 //!
-//! The index holds no keys, and an entry may outlive its row. The caller compares the key with that of the object in the row.
+//! The index holds no keys, and an entry may outlive its row. The caller compares the key with that
+//! of the object in the row.
 
 use crate::rows::Row;
 use hashbrown::HashTable;
@@ -48,13 +50,16 @@ impl RowIndex {
         }
     }
 
-    /// Deletes the entries of removed rows if they are the majority. `row_count` is the number of existing rows.
+    /// Deletes the entries of removed rows if they are the majority. `row_count` is the number of
+    /// existing rows.
     pub(crate) fn trim(&mut self, row_count: usize, exists: impl Fn(Row) -> bool) {
         if self.entry_count() < 2 * row_count + STALE_ENTRIES_MIN {
             return;
         }
         let old = std::mem::take(self);
-        for entry in old.tables.iter().flat_map(|table| table.iter()).filter(|entry| exists(entry.row)) {
+        for entry in
+            old.tables.iter().flat_map(|table| table.iter()).filter(|entry| exists(entry.row))
+        {
             self.insert(entry.hash, entry.row);
         }
     }
@@ -92,7 +97,10 @@ mod tests {
         for row in 0..10_000 {
             index.insert(hash(row), row);
             index.trim(2, |other| other == 0 || other == row);
-            assert!(index.entry_count() < 2 * STALE_ENTRIES_MIN && index.candidates(hash(0)).any(|found| found == 0));
+            assert!(
+                index.entry_count() < 2 * STALE_ENTRIES_MIN
+                    && index.candidates(hash(0)).any(|found| found == 0)
+            );
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Stores objects in the order of their creation, and finds them by id.
 //!
-//! A write to a persistent map copies a page, and updates the reference count of every object in that page. Objects that were created
-//! together usually change together, so this order lets one log entry copy few pages. In the order of the random ids, each object of the
-//! entry would copy a page of its own.
+//! A write to a persistent map copies a page, and updates the reference count of every object in
+//! that page. Objects that were created together usually change together, so this order lets one
+//! log entry copy few pages. In the order of the random ids, each object of the entry would copy a
+//! page of its own.
 
 use crate::Task;
 use crate::row_index::RowIndex;
@@ -71,7 +72,10 @@ impl<T: Identified> Rows<T> {
     }
 
     pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &Arc<T>> {
-        self.chunks.values().flat_map(|chunk| chunk.iter().flatten()).flat_map(|page| page.iter().flatten())
+        self.chunks
+            .values()
+            .flat_map(|chunk| chunk.iter().flatten())
+            .flat_map(|page| page.iter().flatten())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -95,7 +99,9 @@ impl<T: Identified> Rows<T> {
         let (chunk, page, index) = position(row);
         let pages = Arc::make_mut(self.chunks.get_mut(&chunk)?);
         let old = Arc::make_mut(pages[page].as_mut()?)[index].take()?;
-        if pages[page].take_if(|page| page.iter().all(Option::is_none)).is_some() && pages.iter().all(Option::is_none) {
+        if pages[page].take_if(|page| page.iter().all(Option::is_none)).is_some()
+            && pages.iter().all(Option::is_none)
+        {
             self.chunks.remove(&chunk);
         }
         self.len -= 1;
@@ -111,14 +117,17 @@ impl<T: Identified> Rows<T> {
     }
 
     fn find(&self, id: &T::Id) -> Option<(Row, &Arc<T>)> {
-        self.by_id.candidates(hash(id)).find_map(|row| Some((row, self.at(row).filter(|object| object.id() == *id)?)))
+        self.by_id
+            .candidates(hash(id))
+            .find_map(|row| Some((row, self.at(row).filter(|object| object.id() == *id)?)))
     }
 }
 
 /// Ignores the rows.
 impl<T: Identified + PartialEq> PartialEq for Rows<T> {
     fn eq(&self, other: &Self) -> bool {
-        let is_within = |a: &Self, b: &Self| a.values().all(|object| b.get(&object.id()) == Some(object));
+        let is_within =
+            |a: &Self, b: &Self| a.values().all(|object| b.get(&object.id()) == Some(object));
         self.len == other.len && is_within(self, other) && is_within(other, self)
     }
 }
@@ -126,7 +135,11 @@ impl<T: Identified + PartialEq> PartialEq for Rows<T> {
 /// Returns the chunk, the page in the chunk, and the index in the page.
 fn position(row: Row) -> (u64, usize, usize) {
     let page = row / PAGE_ROWS as u64;
-    (page / CHUNK_PAGES as u64, (page % CHUNK_PAGES as u64) as usize, (row % PAGE_ROWS as u64) as usize)
+    (
+        page / CHUNK_PAGES as u64,
+        (page % CHUNK_PAGES as u64) as usize,
+        (row % PAGE_ROWS as u64) as usize,
+    )
 }
 
 fn hash(id: &impl Hash) -> u64 {
@@ -157,7 +170,10 @@ mod tests {
             if step % 3 == 0 || step > 17_000 {
                 assert_eq!(rows.remove(&id).map(|(_, old)| old.1), model.remove(&id));
             } else {
-                assert_eq!(rows.insert(Arc::new((id, step))).1.map(|old| old.1), model.insert(id, step));
+                assert_eq!(
+                    rows.insert(Arc::new((id, step))).1.map(|old| old.1),
+                    model.insert(id, step)
+                );
             }
             clones.extend((step % 499 == 0).then(|| (rows.clone(), model.clone())));
         }

@@ -1,4 +1,5 @@
-//! Holds the progress and the runs of a job on a schedule. They are stored beside the spec, so no deployment or rollback changes them.
+//! Holds the progress and the runs of a job on a schedule. They are stored beside the spec, so no
+//! deployment or rollback changes them.
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
@@ -12,7 +13,8 @@ use swarm_types::{
 pub struct ScheduleState {
     /// Only the occurrences after this time become due.
     pub cursor: Timestamp,
-    /// The latest series of consecutive occurrences that were due in time. They start no run after the clock has gone back.
+    /// The latest series of consecutive occurrences that were due in time. They start no run after
+    /// the clock has gone back.
     pub handled: Vec<RangeInclusive<Timestamp>>,
     /// Whether a client has suspended the job. A label can also suspend it.
     pub is_suspended: bool,

@@ -1,7 +1,8 @@
 //! Keeps the last revisions of each service.
 //!
-//! A writer only raises the number of [`Service::revision`]. Applying then moves the replaced spec into the history, so the log carries no
-//! copy of it and the history cannot fall behind its service.
+//! A writer only raises the number of [`Service::revision`]. Applying then moves the replaced spec
+//! into the history, so the log carries no copy of it and the history cannot fall behind its
+//! service.
 
 use crate::{RevisionOrigin, Service, StoredSpec};
 use serde::{Deserialize, Serialize};
@@ -30,19 +31,28 @@ pub struct ServiceHistory {
 impl Service {
     #[must_use]
     pub fn current_revision(&self, outcome: Outcome) -> ServiceRevision {
-        let RevisionOrigin { index, created_at, created_by, description, .. } = self.revision.clone();
+        let RevisionOrigin { index, created_at, created_by, description, .. } =
+            self.revision.clone();
         let created_at = if created_at.is_zero() { self.created_at } else { created_at };
-        ServiceRevision { api: Revision { number: index + 1, created_at, created_by, outcome, description }, stored: self.current.clone() }
+        ServiceRevision {
+            api: Revision { number: index + 1, created_at, created_by, outcome, description },
+            stored: self.current.clone(),
+        }
     }
 }
 
 impl ServiceHistory {
     /// Returns `None` unless `new` starts a revision.
-    pub(crate) fn after_change(former: &[ServiceRevision], old: &Service, new: &Service) -> Option<Self> {
+    pub(crate) fn after_change(
+        former: &[ServiceRevision],
+        old: &Service,
+        new: &Service,
+    ) -> Option<Self> {
         let mut revisions = (new.revision.index > old.revision.index).then(|| former.to_vec())?;
         revisions.push(old.current_revision(new.revision.replaced_outcome));
         if revisions.len() > FORMER_REVISIONS_MAX {
-            let last_success = revisions.iter().rposition(|revision| revision.api.outcome == Outcome::Succeeded);
+            let last_success =
+                revisions.iter().rposition(|revision| revision.api.outcome == Outcome::Succeeded);
             revisions.remove(usize::from(last_success == Some(0)));
         }
         Some(Self { service: old.id, revisions })

@@ -1,9 +1,13 @@
-//! Writes and reads the state as a stream of objects, so that neither side holds a second copy in memory.
+//! Writes and reads the state as a stream of objects, so that neither side holds a second copy in
+//! memory.
 //!
-//! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
-//! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
+//! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a
+//! MessagePack value with field names. The header comes first, then one frame per object, templates
+//! before their users. The object count in the header reveals truncation.
 
-use crate::{AccessTables, AlertTables, BackupTables, NewerState, Object, StackTables, State, VolumeTables};
+use crate::{
+    AccessTables, AlertTables, BackupTables, NewerState, Object, StackTables, State, VolumeTables,
+};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
@@ -44,7 +48,8 @@ impl State {
     /// Writes the whole state, for a snapshot or a backup. After an error the output is unusable.
     #[deny(unused_variables, reason = "a table that is not written would be lost")]
     pub fn write_to(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
-        // The pattern has no `..`, so a new field does not compile until it is listed. Only the indexes that `put` rebuilds get a `_`.
+        // The pattern has no `..`, so a new field does not compile until it is listed. Only the
+        // indexes that `put` rebuilds get a `_`.
         let Self {
             applied,
             changed,
@@ -54,7 +59,8 @@ impl State {
             payload_versions,
             certificates,
             alerts: AlertTables { settings: alert_settings, log: alert_log },
-            access: AccessTables { users, sessions, policies, registry_logins, audit_log, stack_objects: _ },
+            access:
+                AccessTables { users, sessions, policies, registry_logins, audit_log, stack_objects: _ },
             stacks: StackTables { stacks, revisions },
             volumes: VolumeTables { volumes, moves },
             backups: BackupTables { settings: backup_settings, sources, runs },
@@ -87,7 +93,11 @@ impl State {
             Section::new(revisions.len(), revisions.values(), Object::StackRevision),
             Section::new(volumes.len(), volumes.values(), Object::Volume),
             Section::new(moves.len(), moves.values(), Object::VolumeMove),
-            Section::new(backup_settings.iter().len(), backup_settings.iter(), Object::BackupSettings),
+            Section::new(
+                backup_settings.iter().len(),
+                backup_settings.iter(),
+                Object::BackupSettings,
+            ),
             Section::new(sources.len(), sources.values(), Object::BackupSource),
             Section::new(runs.len(), runs.values(), Object::BackupRun),
             Section::new(records.len(), records.into_iter(), Object::AuditRecord),
@@ -95,14 +105,21 @@ impl State {
             Section::new(networks.len(), networks.values(), Object::Network),
             Section::new(nodes.len(), nodes.values(), Object::Node),
             Section::new(services.len(), services.values(), Object::Service),
-            Section::new(service_histories.len(), service_histories.values(), Object::ServiceHistory),
+            Section::new(
+                service_histories.len(),
+                service_histories.values(),
+                Object::ServiceHistory,
+            ),
             Section::new(tasks.len(), tasks.values(), Object::Task),
         ];
         out.write_all(&[FORMAT])?;
         let objects = sections.iter().map(|section| section.len as u64).sum();
         let changed = changed.iter().map(|(table, index)| (*table, *index)).collect();
         write_frame(out, &Header { applied: *applied, objects, changed })?;
-        sections.into_iter().flat_map(|section| section.objects).try_for_each(|object| write_frame(out, &object))
+        sections
+            .into_iter()
+            .flat_map(|section| section.objects)
+            .try_for_each(|object| write_frame(out, &object))
     }
 
     /// Returns the size of a snapshot. Takes about as long as [`write_to`](Self::write_to).
@@ -124,11 +141,16 @@ impl State {
         // Decoding and indexing take about the same time, so they run in two threads.
         let (objects_tx, objects_rx) = mpsc::sync_channel::<Vec<Object>>(QUEUED_GROUPS_MAX);
         thread::scope(|scope| {
-            thread::Builder::new().spawn_scoped(scope, || objects_rx.into_iter().flatten().for_each(|object| drop(state.put(object))))?;
+            thread::Builder::new().spawn_scoped(scope, || {
+                objects_rx.into_iter().flatten().for_each(|object| drop(state.put(object)))
+            })?;
             for first in (0..header.objects).step_by(GROUP_OBJECTS.into()) {
                 let count = (header.objects - first).min(GROUP_OBJECTS.into());
                 // The scope reports the panic of a receiver that is gone.
-                drop(objects_tx.send((0..count).map(|_| read_object(input)).collect::<Result<_, _>>()?));
+                drop(
+                    objects_tx
+                        .send((0..count).map(|_| read_object(input)).collect::<Result<_, _>>()?),
+                );
             }
             drop(objects_tx);
             Ok::<_, SnapshotError>(())
@@ -145,7 +167,11 @@ struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    fn new<T: 'a>(len: usize, values: impl Iterator<Item = &'a Arc<T>> + 'a, to_object: fn(Arc<T>) -> Object) -> Self {
+    fn new<T: 'a>(
+        len: usize,
+        values: impl Iterator<Item = &'a Arc<T>> + 'a,
+        to_object: fn(Arc<T>) -> Object,
+    ) -> Self {
         Self { len, objects: Box::new(values.cloned().map(to_object)) }
     }
 }
@@ -167,7 +193,8 @@ impl Write for ByteCounter {
 fn write_frame<T: Serialize>(out: &mut impl Write, value: &T) -> Result<(), SnapshotError> {
     let mut bytes = Vec::with_capacity(USUAL_FRAME_BYTES);
     rmp_serde::encode::write_named(&mut bytes, value)?;
-    let length = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= SNAPSHOT_OBJECT_BYTES_MAX);
+    let length =
+        u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= SNAPSHOT_OBJECT_BYTES_MAX);
     out.write_all(&length.ok_or(SnapshotError::Length(bytes.len()))?.to_be_bytes())?;
     out.write_all(&bytes)?;
     Ok(())

@@ -1,17 +1,18 @@
 //! Stores the objects in tables and maintains the indexes. Lookups by name ignore case.
 //!
-//! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
+//! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all
+//! other objects in id order.
 
 use crate::{
-    AccessTables, AlertTables, BackupTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table,
-    Task, TaskClass, VersionContent, VolumeTables, claims, collections::named_table::NamedTable, payloads::PayloadTable,
-    task_table::TaskTable,
+    AccessTables, AlertTables, BackupTables, Certificate, Cluster, Key, Network, Node, Object,
+    PayloadVersion, Service, StackTables, Table, Task, TaskClass, VersionContent, VolumeTables,
+    claims, collections::named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
 use swarm_types::{
-    Config, ConfigId, Labels, NetworkId, NodeId, Payload, PayloadId, PayloadSpec, PayloadVersionId, PortProtocol, Release, Secret,
-    SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
+    Config, ConfigId, Labels, NetworkId, NodeId, Payload, PayloadId, PayloadSpec, PayloadVersionId,
+    PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
 };
 
 /// The replicated state at one log index. A clone costs a few reference counts.
@@ -89,7 +90,10 @@ impl State {
     /// Returns the name of the web UI while the proxy serves it.
     #[must_use]
     pub fn ui_host(&self) -> Option<&str> {
-        self.proxy().and(self.api_port()).map(|api| api.ui_host.as_str()).filter(|host| !host.is_empty())
+        self.proxy()
+            .and(self.api_port())
+            .map(|api| api.ui_host.as_str())
+            .filter(|host| !host.is_empty())
     }
 
     /// Returns the release that every manager must have. It never decreases.
@@ -108,7 +112,10 @@ impl State {
         self.cluster().is_some_and(|cluster| cluster.rehearsal.is_some())
     }
 
-    pub fn check_rehearsal(&self, effect: crate::ExternalEffect) -> Result<(), crate::ForbiddenInRehearsal> {
+    pub fn check_rehearsal(
+        &self,
+        effect: crate::ExternalEffect,
+    ) -> Result<(), crate::ForbiddenInRehearsal> {
         if self.is_rehearsal() { Err(crate::ForbiddenInRehearsal(effect)) } else { Ok(()) }
     }
 
@@ -182,7 +189,8 @@ impl State {
         self.tasks.of_service(id)
     }
 
-    /// Returns how many tasks of each class a service has. The cost does not depend on the number of tasks.
+    /// Returns how many tasks of each class a service has. The cost does not depend on the number
+    /// of tasks.
     pub fn task_counts(&self, id: ServiceId) -> impl Iterator<Item = (TaskClass, u64)> {
         self.tasks.counts(id)
     }
@@ -240,10 +248,14 @@ impl State {
         self.addresses.get(&(network, address)).copied()
     }
 
-    /// Returns the allocated addresses of a network in order, with their holders: services, and tasks that have not ended.
+    /// Returns the allocated addresses of a network in order, with their holders: services, and
+    /// tasks that have not ended.
     pub fn addresses_of(&self, network: NetworkId) -> impl Iterator<Item = (IpAddr, Key)> {
         let lowest = IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED);
-        let held = self.addresses.range((network, lowest)..).take_while(move |((id, _), _)| *id == network);
+        let held = self
+            .addresses
+            .range((network, lowest)..)
+            .take_while(move |((id, _), _)| *id == network);
         held.map(|((_, address), holder)| (*address, *holder))
     }
 
@@ -298,7 +310,9 @@ impl State {
     /// Returns the spec of a secret or config, with the data of its current version.
     #[must_use]
     pub fn payload(&self, id: PayloadId) -> Option<&PayloadSpec> {
-        self.secret(id.into()).map(|secret| &secret.spec).or_else(|| self.config(id.into()).map(|config| &config.spec))
+        self.secret(id.into())
+            .map(|secret| &secret.spec)
+            .or_else(|| self.config(id.into()).map(|config| &config.spec))
     }
 
     /// Omits an admin's secrets and configs whose data has never changed.
@@ -312,7 +326,10 @@ impl State {
     }
 
     /// Returns its part of [`Self::payload_versions`] in ascending order.
-    pub fn versions_of_payload(&self, payload: PayloadId) -> impl DoubleEndedIterator<Item = &Arc<PayloadVersion>> {
+    pub fn versions_of_payload(
+        &self,
+        payload: PayloadId,
+    ) -> impl DoubleEndedIterator<Item = &Arc<PayloadVersion>> {
         let [first, last] = [0, u64::MAX].map(|number| PayloadVersionId { payload, number });
         self.payload_versions.range(first..=last).map(|(_, version)| version)
     }
@@ -327,7 +344,11 @@ impl State {
     #[must_use]
     pub fn payload_data(&self, payload: PayloadId, number: u64) -> Option<&Payload> {
         let current = &self.payload(payload)?.data;
-        match self.payload_versions.get(&PayloadVersionId { payload, number }).map(|stored| &stored.content) {
+        match self
+            .payload_versions
+            .get(&PayloadVersionId { payload, number })
+            .map(|stored| &stored.content)
+        {
             Some(VersionContent::Stored(data)) => Some(data),
             _ => (number == self.current_payload_version(payload)).then_some(current),
         }
@@ -370,10 +391,14 @@ impl State {
 
     /// Returns the services, networks, secrets and configs of a stack, including removed networks.
     pub fn stack_objects(&self, stack: &str) -> impl Iterator<Item = Object> {
-        self.access.stack_keys(stack).filter_map(|key| self.get(key)).filter(move |object| object.stack() == Some(stack))
+        self.access
+            .stack_keys(stack)
+            .filter_map(|key| self.get(key))
+            .filter(move |object| object.stack() == Some(stack))
     }
 
-    /// Returns the labels that name the stack of a task: those of its service, or those in its template once the service is removed.
+    /// Returns the labels that name the stack of a task: those of its service, or those in its
+    /// template once the service is removed.
     #[must_use]
     pub fn task_owner_labels(&self, task: &Task) -> Option<&Labels> {
         match self.service(task.service_id?) {
@@ -388,26 +413,38 @@ impl State {
             Key::Cluster => self.cluster.clone().map(Object::Cluster),
             Key::Node(id) => self.nodes.get(&id).cloned().map(Object::Node),
             Key::Service(id) => self.services.get(&id).cloned().map(Object::Service),
-            Key::ServiceHistory(id) => self.service_histories.get(&id).cloned().map(Object::ServiceHistory),
+            Key::ServiceHistory(id) => {
+                self.service_histories.get(&id).cloned().map(Object::ServiceHistory)
+            }
             Key::Task(id) => self.tasks.get(&id).cloned().map(Object::Task),
             Key::Spec(id) => self.specs.get(&id).cloned().map(Object::Spec),
             Key::Network(id) => self.networks.get(&id).cloned().map(Object::Network),
             Key::Secret(id) => self.secrets.rows.get(&id).cloned().map(Object::Secret),
             Key::Config(id) => self.configs.rows.get(&id).cloned().map(Object::Config),
-            Key::PayloadVersion(id) => self.payload_versions.get(&id).cloned().map(Object::PayloadVersion),
+            Key::PayloadVersion(id) => {
+                self.payload_versions.get(&id).cloned().map(Object::PayloadVersion)
+            }
             Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
             Key::AlertSettings => self.alerts.settings.clone().map(Object::AlertSettings),
             Key::AlertLog => self.alerts.log.clone().map(Object::AlertLog),
-            Key::RegistryLogin(id) => self.access.registry_logins.get(&id).cloned().map(Object::RegistryLogin),
+            Key::RegistryLogin(id) => {
+                self.access.registry_logins.get(&id).cloned().map(Object::RegistryLogin)
+            }
             Key::User(id) => self.access.users.get(&id).cloned().map(Object::User),
-            Key::BrowserSession(id) => self.access.sessions.get(&id).cloned().map(Object::BrowserSession),
+            Key::BrowserSession(id) => {
+                self.access.sessions.get(&id).cloned().map(Object::BrowserSession)
+            }
             Key::StackPolicy(id) => self.access.policies.get(&id).cloned().map(Object::StackPolicy),
             Key::Stack(id) => self.stacks.stacks.get(&id).cloned().map(Object::Stack),
-            Key::StackRevision(id) => self.stacks.revisions.get(&id).cloned().map(Object::StackRevision),
+            Key::StackRevision(id) => {
+                self.stacks.revisions.get(&id).cloned().map(Object::StackRevision)
+            }
             Key::Volume(id) => self.volumes.volumes.get(&id).cloned().map(Object::Volume),
             Key::VolumeMove(id) => self.volumes.moves.get(&id).cloned().map(Object::VolumeMove),
             Key::BackupSettings => self.backups.settings.clone().map(Object::BackupSettings),
-            Key::BackupSource(id) => self.backups.sources.get(&id).cloned().map(Object::BackupSource),
+            Key::BackupSource(id) => {
+                self.backups.sources.get(&id).cloned().map(Object::BackupSource)
+            }
             Key::BackupRun(id) => self.backups.runs.get(&id).cloned().map(Object::BackupRun),
             Key::AuditRecord => None,
         }
@@ -419,7 +456,8 @@ impl State {
         self.get(key).map(|object| object.version())
     }
 
-    /// Stores an object, updates the indexes and returns the replaced object. The caller has checked the change.
+    /// Stores an object, updates the indexes and returns the replaced object. The caller has
+    /// checked the change.
     pub(crate) fn put(&mut self, object: Object) -> Option<Object> {
         let old = self.put_into_table(object.clone());
         self.access.index_stack(object.key(), old.as_ref(), Some(&object));
@@ -440,33 +478,55 @@ impl State {
             Object::Network(new) => self.networks.insert(new).map(Object::Network),
             Object::Secret(new) => self.secrets.insert(new).map(Object::Secret),
             Object::Config(new) => self.configs.insert(new).map(Object::Config),
-            Object::PayloadVersion(new) => self.payload_versions.insert(new.id, new).map(Object::PayloadVersion),
+            Object::PayloadVersion(new) => {
+                self.payload_versions.insert(new.id, new).map(Object::PayloadVersion)
+            }
             Object::Certificate(new) => self.certificates.insert(new).map(Object::Certificate),
-            Object::AlertSettings(new) => self.alerts.settings.replace(new).map(Object::AlertSettings),
+            Object::AlertSettings(new) => {
+                self.alerts.settings.replace(new).map(Object::AlertSettings)
+            }
             Object::AlertLog(new) => self.alerts.log.replace(new).map(Object::AlertLog),
-            Object::RegistryLogin(new) => self.access.registry_logins.insert(new.id, new).map(Object::RegistryLogin),
+            Object::RegistryLogin(new) => {
+                self.access.registry_logins.insert(new.id, new).map(Object::RegistryLogin)
+            }
             Object::User(new) => self.access.users.insert(new).map(Object::User),
-            Object::BrowserSession(new) => self.access.sessions.insert(new.id, new).map(Object::BrowserSession),
+            Object::BrowserSession(new) => {
+                self.access.sessions.insert(new.id, new).map(Object::BrowserSession)
+            }
             Object::StackPolicy(new) => self.access.policies.insert(new).map(Object::StackPolicy),
             Object::Stack(new) => self.stacks.stacks.insert(new.id, new).map(Object::Stack),
-            Object::StackRevision(new) => self.stacks.revisions.insert(new.id, new).map(Object::StackRevision),
+            Object::StackRevision(new) => {
+                self.stacks.revisions.insert(new.id, new).map(Object::StackRevision)
+            }
             Object::Volume(new) => self.volumes.volumes.insert(new.id, new).map(Object::Volume),
-            Object::VolumeMove(new) => self.volumes.moves.insert(new.id, new).map(Object::VolumeMove),
-            Object::BackupSettings(new) => self.backups.settings.replace(new).map(Object::BackupSettings),
-            Object::BackupSource(new) => self.backups.sources.insert(new.id, new).map(Object::BackupSource),
+            Object::VolumeMove(new) => {
+                self.volumes.moves.insert(new.id, new).map(Object::VolumeMove)
+            }
+            Object::BackupSettings(new) => {
+                self.backups.settings.replace(new).map(Object::BackupSettings)
+            }
+            Object::BackupSource(new) => {
+                self.backups.sources.insert(new.id, new).map(Object::BackupSource)
+            }
             Object::BackupRun(new) => self.backups.runs.insert(new.id, new).map(Object::BackupRun),
             Object::AuditRecord(new) => {
                 self.access.audit_log.append(new);
                 None
             }
-            Object::ServiceHistory(new) => self.service_histories.insert(new.service, new).map(Object::ServiceHistory),
+            Object::ServiceHistory(new) => {
+                self.service_histories.insert(new.service, new).map(Object::ServiceHistory)
+            }
             Object::Service(new) => {
                 let old = self.services.insert(Arc::clone(&new));
                 self.index_sidecar(old.as_deref(), Some(&new));
                 self.use_service_specs(&new, 1);
                 if let Some(old) = &old {
                     self.use_service_specs(old, -1);
-                    if let Some(history) = crate::ServiceHistory::after_change(self.former_revisions(old.id), old, &new) {
+                    if let Some(history) = crate::ServiceHistory::after_change(
+                        self.former_revisions(old.id),
+                        old,
+                        &new,
+                    ) {
                         self.service_histories.insert(old.id, Arc::new(history));
                     }
                 }
@@ -510,11 +570,15 @@ impl State {
             Key::Network(id) => self.networks.remove(&id).map(Object::Network),
             Key::Secret(id) => self.secrets.remove(id).map(Object::Secret),
             Key::Config(id) => self.configs.remove(id).map(Object::Config),
-            Key::PayloadVersion(id) => self.payload_versions.remove(&id).map(Object::PayloadVersion),
+            Key::PayloadVersion(id) => {
+                self.payload_versions.remove(&id).map(Object::PayloadVersion)
+            }
             Key::Certificate(id) => self.certificates.remove(&id).map(Object::Certificate),
             Key::AlertSettings => self.alerts.settings.take().map(Object::AlertSettings),
             Key::AlertLog => self.alerts.log.take().map(Object::AlertLog),
-            Key::RegistryLogin(id) => self.access.registry_logins.remove(&id).map(Object::RegistryLogin),
+            Key::RegistryLogin(id) => {
+                self.access.registry_logins.remove(&id).map(Object::RegistryLogin)
+            }
             Key::User(id) => self.access.users.remove(&id).map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.remove(&id).map(Object::BrowserSession),
             Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),
@@ -526,7 +590,9 @@ impl State {
             Key::BackupSource(id) => self.backups.sources.remove(&id).map(Object::BackupSource),
             Key::BackupRun(id) => self.backups.runs.remove(&id).map(Object::BackupRun),
             Key::AuditRecord => None,
-            Key::ServiceHistory(id) => self.service_histories.remove(&id).map(Object::ServiceHistory),
+            Key::ServiceHistory(id) => {
+                self.service_histories.remove(&id).map(Object::ServiceHistory)
+            }
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
                 self.index_sidecar(Some(&old), None);
@@ -585,7 +651,9 @@ impl State {
 
     fn use_spec(&mut self, id: SpecId, by: i64) {
         let uses = self.spec_uses.entry(id).or_insert(0);
-        *uses = uses.checked_add_signed(by).expect("a template is released only after it was referenced");
+        *uses = uses
+            .checked_add_signed(by)
+            .expect("a template is released only after it was referenced");
         if *uses == 0 {
             self.spec_uses.remove(&id);
         }

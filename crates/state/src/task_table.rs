@@ -19,7 +19,11 @@ pub struct TaskClass {
 impl TaskClass {
     #[must_use]
     pub fn of(task: &Task) -> Self {
-        Self { job_iteration: task.job_iteration, observed: task.status.state, desired: task.desired_state }
+        Self {
+            job_iteration: task.job_iteration,
+            observed: task.status.state,
+            desired: task.desired_state,
+        }
     }
 }
 
@@ -75,8 +79,18 @@ impl TaskTable {
     }
 
     fn update_indexes(&mut self, row: Row, old: Option<&Task>, new: Option<&Task>) {
-        move_row(&mut self.by_service, row, old.and_then(|task| task.service_id), new.and_then(|task| task.service_id));
-        move_row(&mut self.by_node, row, old.and_then(|task| task.node_id), new.and_then(|task| task.node_id));
+        move_row(
+            &mut self.by_service,
+            row,
+            old.and_then(|task| task.service_id),
+            new.and_then(|task| task.service_id),
+        );
+        move_row(
+            &mut self.by_node,
+            row,
+            old.and_then(|task| task.node_id),
+            new.and_then(|task| task.node_id),
+        );
         for (task, by) in [(new, 1), (old, -1)] {
             if let Some((service, task)) = task.and_then(|task| Some((task.service_id?, task))) {
                 self.count(service, TaskClass::of(task), by);
@@ -87,7 +101,8 @@ impl TaskTable {
     fn count(&mut self, service: ServiceId, class: TaskClass, by: i64) {
         let counts = self.counts.entry(service).or_default();
         let count = counts.entry(class).or_default();
-        *count = count.checked_add_signed(by).expect("a task is subtracted only after it was added");
+        *count =
+            count.checked_add_signed(by).expect("a task is subtracted only after it was added");
         if *count == 0 {
             counts.remove(&class);
         }
@@ -97,7 +112,10 @@ impl TaskTable {
     }
 
     /// Returns an index with task ids in the place of rows.
-    fn resolve_rows<K: Ord + Copy>(&self, index: &OrdMap<K, OrdSet<Row>>) -> BTreeSet<(K, Option<TaskId>)> {
+    fn resolve_rows<K: Ord + Copy>(
+        &self,
+        index: &OrdMap<K, OrdSet<Row>>,
+    ) -> BTreeSet<(K, Option<TaskId>)> {
         let entries = index.iter().flat_map(|(key, rows)| rows.iter().map(move |row| (*key, row)));
         entries.map(|(key, row)| (key, self.rows.at(*row).map(|task| task.id))).collect()
     }
@@ -113,7 +131,12 @@ impl PartialEq for TaskTable {
     }
 }
 
-fn move_row<K: Ord + Copy>(index: &mut OrdMap<K, OrdSet<Row>>, row: Row, from: Option<K>, to: Option<K>) {
+fn move_row<K: Ord + Copy>(
+    index: &mut OrdMap<K, OrdSet<Row>>,
+    row: Row,
+    from: Option<K>,
+    to: Option<K>,
+) {
     if from == to {
         return;
     }

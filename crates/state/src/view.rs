@@ -31,7 +31,8 @@ impl Service {
 }
 
 impl Task {
-    /// `spec` is the task's template. The result has no network attachments: see [`State::api_task`].
+    /// `spec` is the task's template. The result has no network attachments: see
+    /// [`State::api_task`].
     #[must_use]
     pub fn to_api(&self, spec: &SharedSpec) -> api::Task {
         api::Task {
@@ -44,7 +45,11 @@ impl Task {
             spec: spec.template.clone(),
             service_id: self.service_id,
             // Docker counts the slots of jobs from zero, and its client relies on that.
-            slot: if self.job_iteration.is_some() { self.slot.saturating_sub(1) } else { self.slot },
+            slot: if self.job_iteration.is_some() {
+                self.slot.saturating_sub(1)
+            } else {
+                self.slot
+            },
             node_id: self.node_id,
             status: self.status.to_api(),
             desired_state: self.desired_state,
@@ -55,8 +60,8 @@ impl Task {
         }
     }
 
-    /// Returns the name of the task and its container: `service.slot.id`, or `service.node.id` for a global service. An attachment has the
-    /// name of its container.
+    /// Returns the name of the task and its container: `service.slot.id`, or `service.node.id` for
+    /// a global service. An attachment has the name of its container.
     #[must_use]
     pub fn full_name(&self, spec: &SharedSpec) -> String {
         if spec.template.network_attachment_spec.is_some() {
@@ -83,7 +88,8 @@ impl Network {
             enable_ipv6: spec.ipv6_enabled,
             ipam: api::Ipam {
                 driver: spec.ipam_options.driver.name.clone(),
-                options: Some(spec.ipam_options.driver.options.clone()).filter(|options| !options.is_empty()),
+                options: Some(spec.ipam_options.driver.options.clone())
+                    .filter(|options| !options.is_empty()),
                 config: self.ipam_configs(),
             },
             internal: spec.internal,
@@ -106,8 +112,14 @@ impl Network {
             created_at: self.created_at,
             updated_at: self.created_at,
             spec: self.spec.clone(),
-            driver_state: api::NetworkDriver { name: driver.name.clone(), options: self.driver_options() },
-            ipam_options: api::IpamOptions { driver: self.spec.ipam_options.driver.clone(), configs: self.ipam_configs() },
+            driver_state: api::NetworkDriver {
+                name: driver.name.clone(),
+                options: self.driver_options(),
+            },
+            ipam_options: api::IpamOptions {
+                driver: self.spec.ipam_options.driver.clone(),
+                configs: self.ipam_configs(),
+            },
         }
     }
 
@@ -133,35 +145,53 @@ impl State {
     #[must_use]
     pub fn primary_of(&self, sidecar: &ServiceSpec) -> Option<&Arc<Service>> {
         let name = primary_name(&sidecar.labels)?;
-        self.service_named(&name).filter(|primary| primary.current.spec.name == name && can_pair(&primary.current.spec, sidecar))
+        self.service_named(&name).filter(|primary| {
+            primary.current.spec.name == name && can_pair(&primary.current.spec, sidecar)
+        })
     }
 
     /// Returns the sidecars of a service with this spec, which need not be stored.
-    pub fn sidecars_of(&self, primary: &ServiceSpec) -> impl Iterator<Item = &Arc<Service>> + use<'_> {
-        Vec::from_iter(self.sidecars_naming(&primary.name).filter(|sidecar| can_pair(primary, &sidecar.current.spec))).into_iter()
+    pub fn sidecars_of(
+        &self,
+        primary: &ServiceSpec,
+    ) -> impl Iterator<Item = &Arc<Service>> + use<'_> {
+        Vec::from_iter(
+            self.sidecars_naming(&primary.name)
+                .filter(|sidecar| can_pair(primary, &sidecar.current.spec)),
+        )
+        .into_iter()
     }
 
     /// Returns the sidecars of any stack whose label names this service.
     pub fn sidecars_naming(&self, name: &str) -> impl Iterator<Item = &Arc<Service>> {
-        let entries = (!self.sidecars.is_empty()).then(|| self.sidecars.range((name.to_owned(), None)..));
-        entries.into_iter().flatten().take_while(move |(primary, _)| primary == name).filter_map(|(_, id)| self.service((*id)?))
+        let entries =
+            (!self.sidecars.is_empty()).then(|| self.sidecars.range((name.to_owned(), None)..));
+        entries
+            .into_iter()
+            .flatten()
+            .take_while(move |(primary, _)| primary == name)
+            .filter_map(|(_, id)| self.service((*id)?))
     }
 
-    /// Returns the mode that the API shows. A sidecar has the mode of its primary, and no replica without one.
+    /// Returns the mode that the API shows. A sidecar has the mode of its primary, and no replica
+    /// without one.
     #[must_use]
     pub fn effective_mode(&self, service: &Service) -> ServiceMode {
         let spec = &service.current.spec;
         match self.primary_of(spec) {
             Some(primary) => primary.current.spec.mode.clone(),
-            None if is_sidecar(&spec.labels) => {
-                ServiceMode { replicated: Some(api::ReplicatedService { replicas: Some(0) }), ..ServiceMode::default() }
-            }
+            None if is_sidecar(&spec.labels) => ServiceMode {
+                replicated: Some(api::ReplicatedService { replicas: Some(0) }),
+                ..ServiceMode::default()
+            },
             None => spec.mode.clone(),
         }
     }
 
     pub(crate) fn index_sidecar(&mut self, old: Option<&Service>, new: Option<&Service>) {
-        let entry = |service: &Service| Some((primary_name(&service.current.spec.labels)?, Some(service.id)));
+        let entry = |service: &Service| {
+            Some((primary_name(&service.current.spec.labels)?, Some(service.id)))
+        };
         if let Some(old) = old.and_then(entry) {
             self.sidecars.remove(&old);
         }
@@ -174,14 +204,20 @@ impl State {
         let mut api_task = task.to_api(self.spec(task.spec)?);
         let attached = task.attachments.iter().filter_map(|a| {
             let network = self.network(a.network)?.to_attached();
-            Some(api::NetworkAttachment { network, addresses: a.addresses.iter().map(ToString::to_string).collect() })
+            Some(api::NetworkAttachment {
+                network,
+                addresses: a.addresses.iter().map(ToString::to_string).collect(),
+            })
         });
         api_task.networks_attachments = attached.collect();
         Some(api_task)
     }
 }
 
-/// A sidecar joins only a service of its own stack, so both have the same owners, restrictions and quota.
+/// A sidecar joins only a service of its own stack, so both have the same owners, restrictions and
+/// quota.
 fn can_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> bool {
-    !primary.mode.is_job() && !is_sidecar(&primary.labels) && stack_of(&primary.labels) == stack_of(&sidecar.labels)
+    !primary.mode.is_job()
+        && !is_sidecar(&primary.labels)
+        && stack_of(&primary.labels) == stack_of(&sidecar.labels)
 }

@@ -1,4 +1,5 @@
-//! Stores on which nodes the local volumes are, and their moves. A record outlives the services that use its volume.
+//! Stores on which nodes the local volumes are, and their moves. A record outlives the services
+//! that use its volume.
 
 use crate::{Node, Requester};
 use imbl::OrdMap;
@@ -8,7 +9,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_types::{NodeId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition, volumes::MovePhase};
+use swarm_types::{
+    NodeId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition, volumes::MovePhase,
+};
 
 /// The local volumes with one name, or the binds with one path.
 ///
@@ -20,11 +23,14 @@ pub struct Volume {
     pub name: String,
     /// The stack of the first service that used the volume, or empty.
     pub stack: String,
-    /// Empty if no node had the volume, or if the operator gave it up. The next task then creates it.
+    /// Empty if no node had the volume, or if the operator gave it up. The next task then creates
+    /// it.
     pub copies: BTreeMap<NodeId, VolumeCopy>,
-    /// Whether the operator has chosen the node. The volume then binds its users even if they are not sticky.
+    /// Whether the operator has chosen the node. The volume then binds its users even if they are
+    /// not sticky.
     pub is_pinned: bool,
-    /// The name of a user with the sticky label. It outlives the label and the service. Only the value `false` clears it.
+    /// The name of a user with the sticky label. It outlives the label and the service. Only the
+    /// value `false` clears it.
     pub sticky_service: Option<String>,
     /// Set until the move has ended.
     pub move_id: Option<VolumeMoveId>,
@@ -45,12 +51,14 @@ pub struct VolumeCopy {
     /// Stays until the slot returns or the operator settles it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_by: Option<Departure>,
-    /// Set while the data may be lost with its node. No task starts without it, even if it is not sticky.
+    /// Set while the data may be lost with its node. No task starts without it, even if it is not
+    /// sticky.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<CopyRecovery>,
 }
 
-/// The leader's attempts to bring a copy back. They end when its node returns, or with a restore, `adopt` or `forget`.
+/// The leader's attempts to bring a copy back. They end when its node returns, or with a restore,
+/// `adopt` or `forget`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CopyRecovery {
@@ -58,7 +66,8 @@ pub struct CopyRecovery {
     pub is_manual: bool,
     /// The targets of the failed restores. The leader tries no node twice.
     pub failed_on: BTreeSet<NodeId>,
-    /// Why the data is not back, and what the operator can do. It follows the name of the volume in a sentence.
+    /// Why the data is not back, and what the operator can do. It follows the name of the volume in
+    /// a sentence.
     pub obstacle: String,
 }
 
@@ -96,7 +105,8 @@ pub struct VolumeMove {
     /// Set from [`MovePhase::Cancelling`] on.
     pub error: String,
     pub started_at: Timestamp,
-    /// Set if the files come from a backup. `source` may then be down, removed, or equal to `target`.
+    /// Set if the files come from a backup. `source` may then be down, removed, or equal to
+    /// `target`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<VolumeRestore>,
 }
@@ -104,7 +114,8 @@ pub struct VolumeMove {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeRestore {
     pub kind: RestoreKind,
-    /// The node whose backups these are. It differs from the source of the move if the slots have started elsewhere without their data.
+    /// The node whose backups these are. It differs from the source of the move if the slots have
+    /// started elsewhere without their data.
     pub origin: NodeId,
     /// By the name of the volume that gets the files.
     pub snapshots: BTreeMap<String, RestoredSnapshot>,
@@ -118,7 +129,8 @@ pub enum RestoreKind {
     Replace,
     /// The files go to a new volume, and no task stops.
     Beside,
-    /// The leader has started it for a [`CopyRecovery`]. It replaces no files, and fails if the source returns.
+    /// The leader has started it for a [`CopyRecovery`]. It replaces no files, and fails if the
+    /// source returns.
     Recovery,
 }
 
@@ -146,7 +158,8 @@ impl Volume {
         }
     }
 
-    /// The name determines the id, so that two first records conflict. Its case counts, as it does in the engine.
+    /// The name determines the id, so that two first records conflict. Its case counts, as it does
+    /// in the engine.
     #[must_use]
     pub fn id_of(name: &str) -> VolumeId {
         VolumeId::from_random(*Sha256::digest(name).first_chunk().expect("a digest has 32 bytes"))
@@ -154,13 +167,20 @@ impl Volume {
 
     /// Omits the copies that moves have kept.
     pub fn current_copies(&self) -> impl Iterator<Item = (NodeId, &VolumeCopy)> {
-        self.copies.iter().filter(|(_, copy)| copy.state != CopyState::Kept).map(|(node, copy)| (*node, copy))
+        self.copies
+            .iter()
+            .filter(|(_, copy)| copy.state != CopyState::Kept)
+            .map(|(node, copy)| (*node, copy))
     }
 
-    /// Returns the current copies that tie a task to their node. The path of a bind may be missing until a task has run there.
+    /// Returns the current copies that tie a task to their node. The path of a bind may be missing
+    /// until a task has run there.
     pub fn homes(&self) -> impl Iterator<Item = (NodeId, &VolumeCopy)> {
-        let exists = |copy: &VolumeCopy| copy.state == CopyState::InUse || !swarm_types::claims::is_bind_path(&self.name);
-        self.current_copies().filter(move |(_, copy)| copy.condition != CopyCondition::Exempt && exists(copy))
+        let exists = |copy: &VolumeCopy| {
+            copy.state == CopyState::InUse || !swarm_types::claims::is_bind_path(&self.name)
+        };
+        self.current_copies()
+            .filter(move |(_, copy)| copy.condition != CopyCondition::Exempt && exists(copy))
     }
 
     #[must_use]
@@ -192,7 +212,9 @@ impl VolumeCopy {
             CopyCondition::Lost => Some("lost"),
             CopyCondition::Superseded(_) => Some("outdated"),
             CopyCondition::Empty | CopyCondition::Exempt => None,
-            CopyCondition::Unchecked | CopyCondition::Present => self.left_by.as_ref().map(|_| "left behind"),
+            CopyCondition::Unchecked | CopyCondition::Present => {
+                self.left_by.as_ref().map(|_| "left behind")
+            }
         }
     }
 

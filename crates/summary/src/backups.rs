@@ -19,7 +19,12 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<BackupPage, 
     let BackupListing { settings, sources } = list_backups(inputs.view, None, inputs.now);
     let rows = sources.iter().filter(|row| parameters.matches(&row.source.name, "")).enumerate();
     let page = parameters.sorted_page(rows, |&(index, row)| {
-        ((sort_key == "state").then_some(row.condition), row.source.kind, NaturalOrder(&row.source.name), index)
+        (
+            (sort_key == "state").then_some(row.condition),
+            row.source.kind,
+            NaturalOrder(&row.source.name),
+            index,
+        )
     });
     Ok(BackupPage { page: page.map(|(_, row)| row.clone()), settings })
 }

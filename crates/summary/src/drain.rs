@@ -1,4 +1,5 @@
-//! Previews a drain: where the tasks go, and which data stays behind. No client has a check of its own.
+//! Previews a drain: where the tasks go, and which data stays behind. No client has a check of its
+//! own.
 
 use crate::{NaturalOrder, Page, Parameters, SummaryError, tasks::task_name};
 use serde::Serialize;
@@ -23,20 +24,31 @@ pub struct DrainPreview {
     page: Page<DrainMove>,
     /// Covers the tasks of all pages.
     warnings: Vec<DrainWarning>,
-    /// The slots that the current drain or the move of a volume has taken from the node, by the name of their service.
+    /// The slots that the current drain or the move of a volume has taken from the node, by the
+    /// name of their service.
     moved_slots: BTreeMap<String, BTreeSet<u64>>,
 }
 
 impl DrainPreview {
-    /// Takes the names of the node's running standalone containers, or the reason why they are unknown.
+    /// Takes the names of the node's running standalone containers, or the reason why they are
+    /// unknown.
     pub fn add_containers(&mut self, host: &str, names: Result<Vec<String>, String>) {
         let mut text = match names {
             Ok(names) if names.is_empty() => return,
-            Ok(names) => format!("these standalone containers stay on {host}: {}", names.join(", ")),
-            Err(reason) => format!("could not list the standalone containers that stay on {host}: {reason}"),
+            Ok(names) => {
+                format!("these standalone containers stay on {host}: {}", names.join(", "))
+            }
+            Err(reason) => {
+                format!("could not list the standalone containers that stay on {host}: {reason}")
+            }
         };
         truncate_status_text(&mut text);
-        self.warnings.push(DrainWarning { kind: DrainWarningKind::Containers, name: String::new(), tasks: Vec::new(), text });
+        self.warnings.push(DrainWarning {
+            kind: DrainWarningKind::Containers,
+            name: String::new(),
+            tasks: Vec::new(),
+            text,
+        });
     }
 }
 
@@ -55,16 +67,22 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
     view.principal.require(Right::Cluster)?;
     let state = &view.state;
     let node = resolve::node(view, parameters.require("node")?)?;
-    let moves: Vec<_> =
-        preview_drain(state, node.id()).into_iter().map(|(task, outcome)| (task_name(state, task), task, outcome)).collect();
+    let moves: Vec<_> = preview_drain(state, node.id())
+        .into_iter()
+        .map(|(task, outcome)| (task_name(state, task), task, outcome))
+        .collect();
     let mut warnings = describe_data(state, node.id(), &moves);
     warnings.extend(moves.iter().filter_map(|row| describe_outage(state, row)));
-    let matching = moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
-    let page = parameters
-        .sorted_page(matching, |&(name, task, outcome)| (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id));
+    let matching =
+        moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
+    let page = parameters.sorted_page(matching, |&(name, task, outcome)| {
+        (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id)
+    });
     let page = page.map(|(name, task, outcome)| {
         let (outcome, detail) = match outcome {
-            DrainOutcome::Moves(to) => ("moves", state.node(*to).map_or("", |node| node_name(node))),
+            DrainOutcome::Moves(to) => {
+                ("moves", state.node(*to).map_or("", |node| node_name(node)))
+            }
             DrainOutcome::Stops if task.slot == 0 => ("stops", ""),
             DrainOutcome::Stops => ("stops", "its restart policy allows no new task"),
             DrainOutcome::Waits(reason) => ("waits", reason.as_str()),
@@ -75,11 +93,18 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
 }
 
 fn find_moved_slots(state: &State, node: &Node) -> BTreeMap<String, BTreeSet<u64>> {
-    let drained = node.drained_slots.iter().filter_map(|(id, slot)| Some((state.service(*id)?.current.spec.name.clone(), *slot)));
+    let drained = node
+        .drained_slots
+        .iter()
+        .filter_map(|(id, slot)| Some((state.service(*id)?.current.spec.name.clone(), *slot)));
     let has_moved = |used: &VolumeUse| {
-        used.slot > 0 && state.volumes().named(&used.volume).and_then(|volume| volume.state_on(node.id())) == Some(CopyState::Kept)
+        used.slot > 0
+            && state.volumes().named(&used.volume).and_then(|volume| volume.state_on(node.id()))
+                == Some(CopyState::Kept)
     };
-    let uses = volume_uses(state, state.services().map(|service| &**service), None).into_iter().filter(has_moved);
+    let uses = volume_uses(state, state.services().map(|service| &**service), None)
+        .into_iter()
+        .filter(has_moved);
     let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
     for (service, slot) in drained.chain(uses.map(|used| (used.service, used.slot))) {
         slots.entry(service).or_default().insert(slot);
@@ -88,56 +113,114 @@ fn find_moved_slots(state: &State, node: &Node) -> BTreeMap<String, BTreeSet<u64
 }
 
 /// Names a replica that may not run again, although another node could take it.
-fn describe_outage(state: &State, (name, task, outcome): &(String, &Task, DrainOutcome)) -> Option<DrainWarning> {
+fn describe_outage(
+    state: &State,
+    (name, task, outcome): &(String, &Task, DrainOutcome),
+) -> Option<DrainWarning> {
     let service = state.service(task.service_id?)?;
     let text = match outcome {
-        DrainOutcome::Stops if task.slot > 0 => format!("{name} stops, and its restart policy allows no new task"),
-        DrainOutcome::Moves(_) if service.is_paused() && service.canary.is_none() && !is_up_to_date(state, task) => {
-            format!("{name} gets the spec whose update has failed: run `swarm service rollback {}`", service.current.spec.name)
+        DrainOutcome::Stops if task.slot > 0 => {
+            format!("{name} stops, and its restart policy allows no new task")
+        }
+        DrainOutcome::Moves(_)
+            if service.is_paused() && service.canary.is_none() && !is_up_to_date(state, task) =>
+        {
+            format!(
+                "{name} gets the spec whose update has failed: run `swarm service rollback {}`",
+                service.current.spec.name
+            )
         }
         _ => return None,
     };
-    Some(DrainWarning { kind: DrainWarningKind::Task, name: String::new(), tasks: vec![name.clone()], text })
+    Some(DrainWarning {
+        kind: DrainWarningKind::Task,
+        name: String::new(),
+        tasks: vec![name.clone()],
+        text,
+    })
 }
 
-fn describe_data(state: &State, node: NodeId, moves: &[(String, &Task, DrainOutcome)]) -> Vec<DrainWarning> {
+fn describe_data(
+    state: &State,
+    node: NodeId,
+    moves: &[(String, &Task, DrainOutcome)],
+) -> Vec<DrainWarning> {
     let mut warnings = Vec::new();
     for used in volume_uses(state, state.services().map(|service| &**service), Some(node)) {
-        let is_in_slot =
-            |task: &Task| [0, task.slot].contains(&used.slot) && find_specs(state, task).is_some_and(|[_, it]| it.name == used.service);
+        let is_in_slot = |task: &Task| {
+            [0, task.slot].contains(&used.slot)
+                && find_specs(state, task).is_some_and(|[_, it]| it.name == used.service)
+        };
         let rows = Vec::from_iter(moves.iter().filter(|(_, task, _)| is_in_slot(task)));
-        let is_moved = rows.iter().map(|(.., outcome)| matches!(outcome, DrainOutcome::Moves(_))).max();
-        warnings.push(used.describe_drain(rows.iter().map(|(name, ..)| name.clone()).collect(), is_moved));
+        let is_moved =
+            rows.iter().map(|(.., outcome)| matches!(outcome, DrainOutcome::Moves(_))).max();
+        warnings.push(
+            used.describe_drain(rows.iter().map(|(name, ..)| name.clone()).collect(), is_moved),
+        );
     }
     for (name, task, outcome) in moves {
         let Some([spec, owner]) = find_specs(state, task) else { continue };
-        if owner.mode.is_global() || [spec, owner].iter().any(|spec| sticky_label(&spec.labels) == Some(false)) {
+        if owner.mode.is_global()
+            || [spec, owner].iter().any(|spec| sticky_label(&spec.labels) == Some(false))
+        {
             continue;
         }
-        for volume in find_unrecorded_data(state, node, task, spec).into_iter().filter(|_| matches!(outcome, DrainOutcome::Moves(_))) {
-            let used = VolumeUse { volume, service: spec.name.clone(), slot: task.slot, node: state.hostname(node), sticky: false };
+        for volume in find_unrecorded_data(state, node, task, spec)
+            .into_iter()
+            .filter(|_| matches!(outcome, DrainOutcome::Moves(_)))
+        {
+            let used = VolumeUse {
+                volume,
+                service: spec.name.clone(),
+                slot: task.slot,
+                node: state.hostname(node),
+                sticky: false,
+            };
             warnings.push(used.describe_drain(vec![name.clone()], Some(true)));
         }
-        let is_scratch = owner.mode.is_job() || DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous);
+        let is_scratch = owner.mode.is_job()
+            || DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous);
         if !is_scratch && has_anonymous_data(state, task) {
-            let text = format!("{name} loses the data in an anonymous volume that its image declares");
-            warnings.push(DrainWarning { kind: DrainWarningKind::AnonymousVolume, name: String::new(), tasks: vec![name.clone()], text });
+            let text =
+                format!("{name} loses the data in an anonymous volume that its image declares");
+            warnings.push(DrainWarning {
+                kind: DrainWarningKind::AnonymousVolume,
+                name: String::new(),
+                tasks: vec![name.clone()],
+                text,
+            });
         }
     }
     warnings
 }
 
-/// Returns the spec of the task's service, and that of the service that owns its slot. They differ for a sidecar.
+/// Returns the spec of the task's service, and that of the service that owns its slot. They differ
+/// for a sidecar.
 fn find_specs<'a>(state: &'a State, task: &Task) -> Option<[&'a ServiceSpec; 2]> {
     let service = state.service(task.service_id?)?;
-    Some([&*service.current.spec, &*state.primary_of(&service.current.spec).unwrap_or(service).current.spec])
+    Some([
+        &*service.current.spec,
+        &*state.primary_of(&service.current.spec).unwrap_or(service).current.spec,
+    ])
 }
 
 /// A name that depends on the node has no record, and a record has a limited number of copies.
-fn find_unrecorded_data(state: &State, node: NodeId, task: &Task, spec: &ServiceSpec) -> Vec<String> {
+fn find_unrecorded_data(
+    state: &State,
+    node: NodeId,
+    task: &Task,
+    spec: &ServiceSpec,
+) -> Vec<String> {
     let Some(stored) = state.spec(task.spec) else { return Vec::new() };
-    let claims = DataClaim::of_template(&stored.template, &spec.labels).filter(|claim| claim.has_home());
-    let names = claims
-        .map(|claim| resolve_name(claim.source(), task.service_id, &spec.name, task.slot).unwrap_or_else(|| claim.source().to_owned()));
-    names.filter(|name| state.volumes().named(name).is_none_or(|volume| volume.state_on(node).is_none())).collect()
+    let claims =
+        DataClaim::of_template(&stored.template, &spec.labels).filter(|claim| claim.has_home());
+    let names = claims.map(|claim| {
+        resolve_name(claim.source(), task.service_id, &spec.name, task.slot)
+            .unwrap_or_else(|| claim.source().to_owned())
+    });
+    names
+        .filter(|name| {
+            state.volumes().named(name).is_none_or(|volume| volume.state_on(node).is_none())
+        })
+        .collect()
 }

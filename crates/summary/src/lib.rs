@@ -26,5 +26,7 @@ pub mod tasks;
 pub use inputs::{Disk, Inputs, LatestUsage, ManagerState, NodeUsage};
 pub use page::Page;
 pub use parameters::{Parameters, SummaryError};
-pub use reports::{ClusterUsage, ClusterVolumes, USAGE_STEP, UsageHistory, UsageSummary, VolumePage};
+pub use reports::{
+    ClusterUsage, ClusterVolumes, USAGE_STEP, UsageHistory, UsageSummary, VolumePage,
+};
 pub use swarm_health::{Kind, NaturalOrder, Reference, Tally, Usage};

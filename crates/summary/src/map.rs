@@ -20,7 +20,8 @@ const SETTLED: char = 'o';
 pub struct ClusterMap {
     #[serde(flatten)]
     page: Page<MapNode>,
-    /// One letter per matching node of all pages: `x` down, `f` a task failed, `c` tasks change, `d` drained or paused, `o` settled.
+    /// One letter per matching node of all pages: `x` down, `f` a task failed, `c` tasks change,
+    /// `d` drained or paused, `o` settled.
     letters: String,
     /// The names of these nodes.
     names: Vec<String>,
@@ -48,16 +49,24 @@ struct MapTasks {
 pub fn build(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ClusterMap, SummaryError> {
     let state = &inputs.view.state;
     let service = parameters.service(inputs.view)?.map(|service| service.id);
-    let mut nodes: Vec<_> = state.nodes().filter(|node| parameters.matches(node_name(node), node.api.id.as_str())).collect();
+    let mut nodes: Vec<_> = state
+        .nodes()
+        .filter(|node| parameters.matches(node_name(node), node.api.id.as_str()))
+        .collect();
     if let Some(service) = service {
-        let hosts: IdMap<_, _> =
-            state.tasks_of_service(service).filter(|task| is_drawn(inputs, task)).map(|task| (task.node_id, ())).collect();
+        let hosts: IdMap<_, _> = state
+            .tasks_of_service(service)
+            .filter(|task| is_drawn(inputs, task))
+            .map(|task| (task.node_id, ()))
+            .collect();
         nodes.retain(|node| hosts.contains_key(&Some(node.id())));
     }
     if parameters.flag("unsettled") {
         nodes.retain(|node| letter(inputs, node) != SETTLED);
     }
-    nodes.sort_by_cached_key(|&node| (node.api.spec.role != Role::Manager, NaturalOrder(node_name(node))));
+    nodes.sort_by_cached_key(|&node| {
+        (node.api.spec.role != Role::Manager, NaturalOrder(node_name(node)))
+    });
     let mut comparisons = SpecComparisons::default();
     Ok(ClusterMap {
         letters: nodes.iter().map(|node| letter(inputs, node)).collect(),
@@ -95,13 +104,26 @@ fn select_tasks<'a>(
     comparisons: &mut SpecComparisons,
 ) -> MapTasks {
     let state = &inputs.view.state;
-    let mut tasks: Vec<_> = tasks.filter(|task| is_drawn(inputs, task)).map(|task| (task, Phase::of(task, state))).collect();
+    let mut tasks: Vec<_> = tasks
+        .filter(|task| is_drawn(inputs, task))
+        .map(|task| (task, Phase::of(task, state)))
+        .collect();
     let more = tasks.len().saturating_sub(TASKS_MAX);
     if more > 0 {
-        tasks.select_nth_unstable_by_key(TASKS_MAX, |(task, phase)| (task.service_id != service, *phase, task.id));
+        tasks.select_nth_unstable_by_key(TASKS_MAX, |(task, phase)| {
+            (task.service_id != service, *phase, task.id)
+        });
     }
     let entries = tasks.into_iter().take(TASKS_MAX).map(|(task, phase)| {
-        (task.id, (task_name(state, task), service_name(state, task).to_owned(), phase, !comparisons.is_up_to_date(state, task)))
+        (
+            task.id,
+            (
+                task_name(state, task),
+                service_name(state, task).to_owned(),
+                phase,
+                !comparisons.is_up_to_date(state, task),
+            ),
+        )
     });
     MapTasks { tasks: entries.collect(), more }
 }

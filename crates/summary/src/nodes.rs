@@ -77,7 +77,11 @@ pub struct NodeDetail {
 
 pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<NodeRow>, SummaryError> {
     let key = parameters.sort_key(&["name", "state", "role", "tasks", "cpu", "memory"])?;
-    let nodes = inputs.view.state.nodes().filter(|node| parameters.matches(node_name(node), node.api.id.as_str()));
+    let nodes = inputs
+        .view
+        .state
+        .nodes()
+        .filter(|node| parameters.matches(node_name(node), node.api.id.as_str()));
     let page = parameters.sorted_page(nodes, |&node| {
         let rank = match key {
             "state" => condition(inputs, node) as u64,
@@ -85,7 +89,12 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<NodeRow
             "tasks" => inputs.tally.node(node.id()).running,
             _ => Usage::rank(host_usage(inputs, node), key),
         };
-        (rank, key == "state" && node.api.spec.availability == Availability::Active, NaturalOrder(node_name(node)), node.id())
+        (
+            rank,
+            key == "state" && node.api.spec.availability == Availability::Active,
+            NaturalOrder(node_name(node)),
+            node.id(),
+        )
     });
     Ok(page.map(|node| NodeRow::new(inputs, node)))
 }
@@ -100,8 +109,17 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<NodeDetail
         platform: format!("{}/{}", platform.os, platform.architecture).trim_matches('/').to_owned(),
         engine_version: shown.description.engine.engine_version.clone(),
         created_at: shown.created_at,
-        devices: if inputs.view.principal.rights.cluster { swarm_planner::device_statuses(&inputs.view.state, node) } else { Vec::new() },
-        disk: inputs.usage.nodes.get(&node.id()).and_then(|usage| usage.disk).filter(|_| inputs.view.principal.rights.cluster),
+        devices: if inputs.view.principal.rights.cluster {
+            swarm_planner::device_statuses(&inputs.view.state, node)
+        } else {
+            Vec::new()
+        },
+        disk: inputs
+            .usage
+            .nodes
+            .get(&node.id())
+            .and_then(|usage| usage.disk)
+            .filter(|_| inputs.view.principal.rights.cluster),
     })
 }
 
@@ -123,8 +141,12 @@ impl NodeRow {
 impl Capacities {
     pub(crate) fn sum(inputs: &Inputs<'_>, nodes: &[&Node]) -> Self {
         let resources = nodes.iter().map(|node| &node.api.description.resources);
-        let total = resources.fold(Usage::default(), |sum, resources| sum + to_usage(resources.nano_cpus, resources.memory_bytes));
-        let reserved = nodes.iter().fold(Usage::default(), |sum, node| sum + inputs.tally.node(node.id()).reserved);
+        let total = resources.fold(Usage::default(), |sum, resources| {
+            sum + to_usage(resources.nano_cpus, resources.memory_bytes)
+        });
+        let reserved = nodes
+            .iter()
+            .fold(Usage::default(), |sum, node| sum + inputs.tally.node(node.id()).reserved);
         let used = nodes.iter().filter_map(|node| host_usage(inputs, node)).reduce(|a, b| a + b);
         let capacity = |amount: fn(Usage) -> u64| {
             inputs.view.principal.rights.cluster.then(|| Capacity {
@@ -133,7 +155,10 @@ impl Capacities {
                 used: used.map(amount),
             })
         };
-        Self { cpu: capacity(|usage| usage.nano_cpus), memory: capacity(|usage| usage.memory_bytes) }
+        Self {
+            cpu: capacity(|usage| usage.nano_cpus),
+            memory: capacity(|usage| usage.memory_bytes),
+        }
     }
 }
 
@@ -145,7 +170,13 @@ fn host_usage(inputs: &Inputs<'_>, node: &Node) -> Option<Usage> {
 
 fn role(inputs: &Inputs<'_>, node: &Node) -> NodeRole {
     match node.api.spec.role {
-        _ if inputs.managers.iter().any(|manager| manager.is_leader && manager.node == node.id()) => NodeRole::Leader,
+        _ if inputs
+            .managers
+            .iter()
+            .any(|manager| manager.is_leader && manager.node == node.id()) =>
+        {
+            NodeRole::Leader
+        }
         Role::Manager => NodeRole::Manager,
         Role::Worker => NodeRole::Worker,
     }
@@ -156,7 +187,12 @@ fn condition(inputs: &Inputs<'_>, node: &Node) -> NodeCondition {
         NodeState::Down => NodeCondition::Down,
         NodeState::Disconnected => NodeCondition::Disconnected,
         NodeState::Unknown => NodeCondition::Unknown,
-        NodeState::Ready if inputs.managers.iter().any(|manager| !manager.is_reachable && manager.node == node.id()) => {
+        NodeState::Ready
+            if inputs
+                .managers
+                .iter()
+                .any(|manager| !manager.is_reachable && manager.node == node.id()) =>
+        {
             NodeCondition::Unreachable
         }
         NodeState::Ready => NodeCondition::Ready,

@@ -54,22 +54,42 @@ struct TaskCounts {
 #[must_use]
 pub fn build(inputs: &Inputs<'_>) -> Overview {
     let Inputs { view, tally, managers, .. } = inputs;
-    let ready: Vec<_> = view.state.nodes().filter(|node| node.api.status.state == NodeState::Ready).map(|node| &**node).collect();
+    let ready: Vec<_> = view
+        .state
+        .nodes()
+        .filter(|node| node.api.status.state == NodeState::Ready)
+        .map(|node| &**node)
+        .collect();
     let reachable = managers.iter().filter(|manager| manager.is_reachable).count();
     let services = view.services();
-    let healthy = tally.services.values().filter(|service| service.health > Health::Degraded).count();
-    let desired = services.iter().map(|service| tally.services[&service.id].expected(service)).fold(0, u64::saturating_add);
+    let healthy =
+        tally.services.values().filter(|service| service.health > Health::Degraded).count();
+    let desired = services
+        .iter()
+        .map(|service| tally.services[&service.id].expected(service))
+        .fold(0, u64::saturating_add);
     let mut updates: Vec<_> = services.iter().filter(|service| service.is_updating()).collect();
     updates.sort_by_key(|&service| NaturalOrder(&service.current.spec.name));
     Overview {
         nodes: NodeCounts { total: view.state.node_count(), ready: ready.len() },
-        managers: view.principal.rights.cluster.then_some(ManagerCounts { total: managers.len(), reachable }),
+        managers: view
+            .principal
+            .rights
+            .cluster
+            .then_some(ManagerCounts { total: managers.len(), reachable }),
         services: ServiceCounts { total: services.len(), healthy },
-        tasks: TaskCounts { desired, running: tally.services.values().map(|service| service.running).sum() },
+        tasks: TaskCounts {
+            desired,
+            running: tally.services.values().map(|service| service.running).sum(),
+        },
         capacities: Capacities::sum(inputs, &ready),
         updates: Page {
             total: updates.len(),
-            rows: updates.iter().take(UPDATES_MAX).map(|service| ServiceRow::new(inputs, service)).collect(),
+            rows: updates
+                .iter()
+                .take(UPDATES_MAX)
+                .map(|service| ServiceRow::new(inputs, service))
+                .collect(),
         },
     }
 }

@@ -38,7 +38,10 @@ impl Parameters {
         let number = |name, default, max| match query.get(name) {
             "" => Ok(default),
             text => {
-                let invalid = || SummaryError::InvalidParameter { name, expected: format!("a number from 0 to {max}") };
+                let invalid = || SummaryError::InvalidParameter {
+                    name,
+                    expected: format!("a number from 0 to {max}"),
+                };
                 text.parse().ok().filter(|number| *number <= max).ok_or_else(invalid)
             }
         };
@@ -86,20 +89,32 @@ impl Parameters {
     #[must_use]
     pub fn matches(&self, name: &str, id: &str) -> bool {
         let search = self.search.as_bytes();
-        id.starts_with(&self.search) || name.as_bytes().windows(search.len()).any(|part| part.eq_ignore_ascii_case(search))
+        id.starts_with(&self.search)
+            || name.as_bytes().windows(search.len()).any(|part| part.eq_ignore_ascii_case(search))
     }
 
     /// Returns the key in `sort`, or else the first of `keys`.
     pub fn sort_key(&self, keys: &[&'static str]) -> Result<&'static str, SummaryError> {
         let requested = self.get("sort").map(|key| key.strip_prefix('-').unwrap_or(key));
-        let key = keys.iter().copied().find(|key| requested.is_none_or(|requested| requested == *key));
-        key.ok_or_else(|| SummaryError::InvalidParameter { name: "sort", expected: format!("one of {}", keys.join(", ")) })
+        let key =
+            keys.iter().copied().find(|key| requested.is_none_or(|requested| requested == *key));
+        key.ok_or_else(|| SummaryError::InvalidParameter {
+            name: "sort",
+            expected: format!("one of {}", keys.join(", ")),
+        })
     }
 
-    /// Returns the page in the direction of `sort`. No two items may have the same key, or else rows could swap between two results.
-    pub fn sorted_page<T, K: Ord>(&self, items: impl IntoIterator<Item = T>, key: impl Fn(&T) -> K) -> Page<T> {
+    /// Returns the page in the direction of `sort`. No two items may have the same key, or else
+    /// rows could swap between two results.
+    pub fn sorted_page<T, K: Ord>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+        key: impl Fn(&T) -> K,
+    ) -> Page<T> {
         let is_descending = self.query.get("sort").starts_with('-');
-        let compare = |a: &(K, T), b: &(K, T)| -> Ordering { if is_descending { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) } };
+        let compare = |a: &(K, T), b: &(K, T)| -> Ordering {
+            if is_descending { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) }
+        };
         let mut keyed: Vec<_> = items.into_iter().map(|item| (key(&item), item)).collect();
         let total = keyed.len();
         // Two selections are linear, and leave only the page to sort.

@@ -10,9 +10,9 @@ use swarm_health::{Health, image_name, limits, reservations};
 use swarm_planner::{schedule_status, volume_uses};
 use swarm_state::Service;
 use swarm_types::{
-    Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState, access::stack_of,
-    autoscale::AutoscalePolicy, bound_ports::BoundPort, host_access::HostOption, schedule::ScheduleStatus, sidecar::is_sidecar,
-    volumes::VolumeUse,
+    Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState,
+    access::stack_of, autoscale::AutoscalePolicy, bound_ports::BoundPort, host_access::HostOption,
+    schedule::ScheduleStatus, sidecar::is_sidecar, volumes::VolumeUse,
 };
 
 /// A run of a job on 1,000 nodes would otherwise fill the page.
@@ -92,18 +92,26 @@ struct MountRow {
     read_only: bool,
 }
 
-pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<ServiceRow>, SummaryError> {
+pub fn list(
+    inputs: &Inputs<'_>,
+    parameters: &Parameters,
+) -> Result<Page<ServiceRow>, SummaryError> {
     let view = inputs.view;
     let key = parameters.sort_key(&["name", "health", "tasks", "cpu", "memory", "updated"])?;
     let mut services = view.services();
     services.retain(|service| {
         let spec = &service.current.spec;
-        parameters.matches_stack(stack_of(&spec.labels)) && parameters.matches(&spec.name, service.id.as_str())
+        parameters.matches_stack(stack_of(&spec.labels))
+            && parameters.matches(&spec.name, service.id.as_str())
     });
-    for (noun, kind) in [("network", Kind::Network), ("secret", Kind::Secret), ("config", Kind::Config)] {
+    for (noun, kind) in
+        [("network", Kind::Network), ("secret", Kind::Secret), ("config", Kind::Config)]
+    {
         if let Some(input) = parameters.get(noun) {
             let used = find_object(view, kind, noun, input)?;
-            services.retain(|service| dependencies(view, service, kind).iter().any(|(id, _)| *id == used));
+            services.retain(|service| {
+                dependencies(view, service, kind).iter().any(|(id, _)| *id == used)
+            });
         }
     }
     let page = parameters.sorted_page(services, |&service| {
@@ -130,7 +138,12 @@ pub fn detail(
     let mut template = spec.task_template.clone();
     view.redact(&mut template);
     let container = template.container_spec.take().unwrap_or_default();
-    let references = |kind| dependencies(view, service, kind).into_iter().map(|(id, name)| Reference::new(kind, id, name)).collect();
+    let references = |kind| {
+        dependencies(view, service, kind)
+            .into_iter()
+            .map(|(id, name)| Reference::new(kind, id, name))
+            .collect()
+    };
     let mounts = container.mounts.into_iter();
     Ok(ServiceDetail {
         row: ServiceRow::new(inputs, service),
@@ -140,14 +153,28 @@ pub fn detail(
         schedule: describe_schedule(view, service),
         primary: view.state.primary_of(spec).map(|primary| Reference::service(primary)),
         sidecars: view.state.sidecars_of(spec).map(|sidecar| Reference::service(sidecar)).collect(),
-        volumes: parameters.page(volume_uses(&view.state, std::iter::once::<&Service>(service), None)),
-        host_options: HostOption::in_labels(&spec.labels).map(|(option, value)| format!("{option}={value}")).collect(),
+        volumes: parameters.page(volume_uses(
+            &view.state,
+            std::iter::once::<&Service>(service),
+            None,
+        )),
+        host_options: HostOption::in_labels(&spec.labels)
+            .map(|(option, value)| format!("{option}={value}"))
+            .collect(),
         command: [container.command, container.args].concat(),
         env: container.env,
         labels: spec.labels.clone(),
-        ports: format_ports(&service.endpoint.ports).into_iter().chain(format_bound_ports(service)).collect(),
+        ports: format_ports(&service.endpoint.ports)
+            .into_iter()
+            .chain(format_bound_ports(service))
+            .collect(),
         mounts: mounts
-            .map(|mount| MountRow { r#type: mount.kind, source: mount.source, target: mount.target, read_only: mount.read_only })
+            .map(|mount| MountRow {
+                r#type: mount.kind,
+                source: mount.source,
+                target: mount.target,
+                read_only: mount.read_only,
+            })
             .collect(),
         limits: limits(&template),
         reservations: reservations(&template),
@@ -176,7 +203,12 @@ impl ServiceRow {
         let tally = &inputs.tally.services[&service.id];
         let update = service.update.clone().map(|mut update| {
             inputs.view.redact_error(&mut update.message);
-            UpdateProgress { state: update.state, message: update.message, done: tally.updated, has_canary: service.canary.is_some() }
+            UpdateProgress {
+                state: update.state,
+                message: update.message,
+                done: tally.updated,
+                has_canary: service.canary.is_some(),
+            }
         });
         Self {
             id: service.id,
@@ -214,13 +246,27 @@ fn format_ports(ports: &[PortConfig]) -> Vec<String> {
     let mut ports: Vec<_> = ports.iter().filter(|port| port.published_port > 0).collect();
     let group = |port: &PortConfig| (port.publish_mode, port.protocol);
     ports.sort_by_key(|port| (group(port), port.published_port));
-    let ranges =
-        ports.chunk_by(|a, b| group(a) == group(b) && a.published_port + 1 == b.published_port && a.target_port + 1 == b.target_port);
+    let ranges = ports.chunk_by(|a, b| {
+        group(a) == group(b)
+            && a.published_port + 1 == b.published_port
+            && a.target_port + 1 == b.target_port
+    });
     let format_range = |range: &[&PortConfig]| {
         let first = range[0];
-        let span = |start: u32| if range.len() == 1 { start.to_string() } else { format!("{start}-{}", start as usize + range.len() - 1) };
+        let span = |start: u32| {
+            if range.len() == 1 {
+                start.to_string()
+            } else {
+                format!("{start}-{}", start as usize + range.len() - 1)
+            }
+        };
         let host = if first.publish_mode == PublishMode::Host { "host" } else { "*" };
-        format!("{host}:{}->{}/{}", span(first.published_port), span(first.target_port), first.protocol)
+        format!(
+            "{host}:{}->{}/{}",
+            span(first.published_port),
+            span(first.target_port),
+            first.protocol
+        )
     };
     ranges.map(format_range).collect()
 }

@@ -35,7 +35,8 @@ pub struct StackDetail {
 
 pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<StackRow>, SummaryError> {
     let key = parameters.sort_key(&["name", "health", "services", "tasks", "cpu", "memory"])?;
-    let stacks = group_services(inputs.view).into_iter().filter(|(name, _)| parameters.matches(name, ""));
+    let stacks =
+        group_services(inputs.view).into_iter().filter(|(name, _)| parameters.matches(name, ""));
     let rows = stacks.map(|(name, services)| (name, StackRow::new(inputs, name, &services)));
     let page = parameters.sorted_page(rows, |&(name, ref row)| {
         let rank = match key {
@@ -54,31 +55,50 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<StackDetai
     let status = find_stack(inputs.view, name)?;
     let mut deployment = stack_deployment(inputs.view, name, None);
     if let Some(Deployment { outcome, services, .. }) = &mut deployment {
-        services.retain(|service| *outcome != Outcome::Succeeded && service.phase != ServicePhase::Unchanged);
+        services.retain(|service| {
+            *outcome != Outcome::Succeeded && service.phase != ServicePhase::Unchanged
+        });
     }
-    Ok(StackDetail { row: StackRow::new(inputs, name, &group_services(inputs.view).remove(name).unwrap_or_default()), status, deployment })
+    Ok(StackDetail {
+        row: StackRow::new(
+            inputs,
+            name,
+            &group_services(inputs.view).remove(name).unwrap_or_default(),
+        ),
+        status,
+        deployment,
+    })
 }
 
 /// Lists the revisions of a service or a stack, newest first.
 pub fn history(view: &View, parameters: &Parameters) -> Result<Page<Revision>, SummaryError> {
     Ok(parameters.page(match parameters.service(view)? {
-        Some(service) => service_revisions(&view.state, service).into_iter().map(|revision| revision.api).collect(),
+        Some(service) => service_revisions(&view.state, service)
+            .into_iter()
+            .map(|revision| revision.api)
+            .collect(),
         None => stack_history(view, parameters.require("stack")?),
     }))
 }
 
 /// A stack exists while it has an object or a policy.
 pub fn find_stack(view: &View, name: &str) -> Result<StackStatus, ResolveError> {
-    let exists = |stack: &StackStatus| stack.services > 0 || stack.policy.is_some() || stack.usage.values().any(|used| *used > 0);
+    let exists = |stack: &StackStatus| {
+        stack.services > 0 || stack.policy.is_some() || stack.usage.values().any(|used| *used > 0)
+    };
     let stack = view.principal.rights.covers(Some(name)).then(|| describe_stack(&view.state, name));
-    stack.filter(exists).ok_or_else(|| ResolveError::NotFound { kind: "stack", input: name.to_owned() })
+    stack
+        .filter(exists)
+        .ok_or_else(|| ResolveError::NotFound { kind: "stack", input: name.to_owned() })
 }
 
 #[must_use]
 pub fn describe_stack(state: &State, name: &str) -> StackStatus {
     let policy = state.access().policy(name).map(|policy| &**policy);
-    let services = state.stack_objects(name).filter(|object| object.as_service().is_some()).count() as u64;
-    let has_backup_share = state.backups().settings().is_some() || policy.is_some_and(|policy| policy.backup_bytes.is_some());
+    let services =
+        state.stack_objects(name).filter(|object| object.as_service().is_some()).count() as u64;
+    let has_backup_share = state.backups().settings().is_some()
+        || policy.is_some_and(|policy| policy.backup_bytes.is_some());
 
     StackStatus {
         name: name.to_owned(),
@@ -90,12 +110,19 @@ pub fn describe_stack(state: &State, name: &str) -> StackStatus {
     }
 }
 
-/// Whether the last deployment or rollback had `--compose`. Services that its file lacks, and the writes of other clients, do not count.
+/// Whether the last deployment or rollback had `--compose`. Services that its file lacks, and the
+/// writes of other clients, do not count.
 #[must_use]
 pub fn is_compose_stack(state: &State, name: &str) -> bool {
-    let Some(deployment) = state.stacks().named(name).map(|stack| &stack.deployment) else { return false };
+    let Some(deployment) = state.stacks().named(name).map(|stack| &stack.deployment) else {
+        return false;
+    };
     let Some(revision) = state.stacks().revision(deployment.target) else { return false };
-    let has_label = |name: &str| revision.service(name).is_some_and(|it| it.spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL));
+    let has_label = |name: &str| {
+        revision
+            .service(name)
+            .is_some_and(|it| it.spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL))
+    };
     // The record of a stack outlives `docker stack rm` for a while.
     let exists = state.stack_objects(name).any(|object| object.as_service().is_some());
     exists
@@ -109,8 +136,13 @@ pub fn is_compose_stack(state: &State, name: &str) -> bool {
 /// Returns the services of each visible stack that has a service or a policy.
 #[must_use]
 pub fn group_services(view: &View) -> BTreeMap<&str, Vec<&Service>> {
-    let policies = view.state.access().policies().filter(|policy| view.principal.rights.covers(Some(&policy.name)));
-    let mut stacks: BTreeMap<_, Vec<&Service>> = policies.map(|policy| (policy.name.as_str(), Vec::new())).collect();
+    let policies = view
+        .state
+        .access()
+        .policies()
+        .filter(|policy| view.principal.rights.covers(Some(&policy.name)));
+    let mut stacks: BTreeMap<_, Vec<&Service>> =
+        policies.map(|policy| (policy.name.as_str(), Vec::new())).collect();
     for service in view.services() {
         if let Some(stack) = stack_of(&service.current.spec.labels) {
             stacks.entry(stack).or_default().push(service);
@@ -121,8 +153,16 @@ pub fn group_services(view: &View) -> BTreeMap<&str, Vec<&Service>> {
 
 impl StackRow {
     fn new(inputs: &Inputs<'_>, name: &str, services: &[&Service]) -> Self {
-        let usage = services.iter().filter_map(|service| inputs.usage.services.get(&service.id).copied()).reduce(|a, b| a + b);
-        let mut row = Self { name: name.to_owned(), services: services.len() as u64, usage, ..Self::default() };
+        let usage = services
+            .iter()
+            .filter_map(|service| inputs.usage.services.get(&service.id).copied())
+            .reduce(|a, b| a + b);
+        let mut row = Self {
+            name: name.to_owned(),
+            services: services.len() as u64,
+            usage,
+            ..Self::default()
+        };
         let mut steady = 0;
         for service in services {
             let tally = &inputs.tally.services[&service.id];

@@ -4,7 +4,9 @@ use crate::{Inputs, NaturalOrder, Page, Parameters, Reference, SummaryError, Usa
 use serde::Serialize;
 use std::{cmp::Reverse, sync::Arc};
 use swarm_access::{check_task_access, resolve};
-use swarm_health::{Phase, Reason, SlotKey, container_id, has_container, image_name, node_name, slot_key, slot_rank};
+use swarm_health::{
+    Phase, Reason, SlotKey, container_id, has_container, image_name, node_name, slot_key, slot_rank,
+};
 use swarm_state::{IdMap, State, Task};
 use swarm_types::{ServiceId, TaskId, Timestamp, access::Right};
 
@@ -40,7 +42,8 @@ pub struct SlotRow {
     task: TaskRow,
     /// The number of earlier tasks in the slot.
     earlier: usize,
-    /// The earlier tasks, newest first. Empty unless the parameter `expand` is the name of this row.
+    /// The earlier tasks, newest first. Empty unless the parameter `expand` is the name of this
+    /// row.
     history: Vec<TaskRow>,
 }
 
@@ -67,9 +70,12 @@ pub fn slots(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<SlotRo
     let service = parameters.service(view)?.map(|service| service.id);
     let mut slots = match (service, parameters.node(view)?) {
         (_, Some(node)) => {
-            let is_match = |task: &Task| task.service_id.is_some_and(|id| service.is_none_or(|service| service == id));
-            let tasks =
-                state.tasks_of_node(node.id()).filter(|task| !task.status.state.is_terminal() && is_match(task) && view.shows_task(task));
+            let is_match = |task: &Task| {
+                task.service_id.is_some_and(|id| service.is_none_or(|service| service == id))
+            };
+            let tasks = state.tasks_of_node(node.id()).filter(|task| {
+                !task.status.state.is_terminal() && is_match(task) && view.shows_task(task)
+            });
             group_slots(tasks)
         }
         (Some(service), None) => group_slots(state.tasks_of_service(service)),
@@ -77,7 +83,8 @@ pub fn slots(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<SlotRo
     };
     if !parameters.search().is_empty() {
         slots.retain(|Slot { newest, .. }| {
-            parameters.matches(&task_name(state, newest), newest.id.as_str()) || parameters.matches(host_name(state, newest), "")
+            parameters.matches(&task_name(state, newest), newest.id.as_str())
+                || parameters.matches(host_name(state, newest), "")
         });
     }
     let page = parameters.sorted_page(slots, |&Slot { newest: task, .. }| {
@@ -86,12 +93,23 @@ pub fn slots(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<SlotRo
             "cpu" | "memory" => Usage::rank(task_usage(inputs, task), key),
             _ => 0,
         };
-        let host = (key == "node" || (task.slot == 0 && service.is_some())).then(|| NaturalOrder(host_name(state, task)));
-        (rank, host, service.is_none().then(|| NaturalOrder(service_name(state, task))), task.slot, &task.id)
+        let host = (key == "node" || (task.slot == 0 && service.is_some()))
+            .then(|| NaturalOrder(host_name(state, task)));
+        (
+            rank,
+            host,
+            service.is_none().then(|| NaturalOrder(service_name(state, task))),
+            task.slot,
+            &task.id,
+        )
     });
     Ok(page.map(|Slot { newest, earlier }| {
         let task = TaskRow::new(inputs, newest);
-        let history = if parameters.get("expand") == Some(&task.name) { list_history(inputs, newest) } else { Vec::new() };
+        let history = if parameters.get("expand") == Some(&task.name) {
+            list_history(inputs, newest)
+        } else {
+            Vec::new()
+        };
         SlotRow { task, earlier, history }
     }))
 }
@@ -100,12 +118,20 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<TaskDetail
     let view = inputs.view;
     let task = resolve::task(view, parameters.require("task")?)?;
     let row = TaskRow::new(inputs, task);
-    let is_reachable = row.has_container && !task.status.state.is_terminal() && row.phase != Phase::Lost;
+    let is_reachable =
+        row.has_container && !task.status.state.is_terminal() && row.phase != Phase::Lost;
     Ok(TaskDetail {
         task: row,
         container_id: container_id(task).to_owned(),
-        addresses: task.attachments.iter().flat_map(|attachment| &attachment.addresses).map(|address| address.addr().to_string()).collect(),
-        can_exec: is_reachable && view.principal.rights.has(Right::Exec) && check_task_access(view, task).is_ok(),
+        addresses: task
+            .attachments
+            .iter()
+            .flat_map(|attachment| &attachment.addresses)
+            .map(|address| address.addr().to_string())
+            .collect(),
+        can_exec: is_reachable
+            && view.principal.rights.has(Right::Exec)
+            && check_task_access(view, task).is_ok(),
     })
 }
 
@@ -116,7 +142,10 @@ pub(crate) fn group_slots<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Vec
         let position = *positions.entry((&task.service_id, slot_key(task))).or_insert(slots.len());
         match slots.get_mut(position) {
             Some(slot) => {
-                *slot = Slot { newest: std::cmp::max_by_key(slot.newest, task, |task| slot_rank(task)), earlier: slot.earlier + 1 }
+                *slot = Slot {
+                    newest: std::cmp::max_by_key(slot.newest, task, |task| slot_rank(task)),
+                    earlier: slot.earlier + 1,
+                }
             }
             None => slots.push(Slot { newest: task, earlier: 0 }),
         }
@@ -126,8 +155,13 @@ pub(crate) fn group_slots<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Vec
 
 fn list_history(inputs: &Inputs<'_>, newest: &Task) -> Vec<TaskRow> {
     let tasks = newest.service_id.into_iter().flat_map(|id| inputs.view.state.tasks_of_service(id));
-    let mut earlier: Vec<_> =
-        tasks.filter(|task| slot_key(task) == slot_key(newest) && task.id != newest.id && inputs.view.shows_task(task)).collect();
+    let mut earlier: Vec<_> = tasks
+        .filter(|task| {
+            slot_key(task) == slot_key(newest)
+                && task.id != newest.id
+                && inputs.view.shows_task(task)
+        })
+        .collect();
     earlier.sort_by_key(|task| Reverse((task.created_at, task.id)));
     earlier.into_iter().take(HISTORY_MAX).map(|task| TaskRow::new(inputs, task)).collect()
 }
@@ -144,7 +178,10 @@ impl TaskRow {
             phase: Phase::of(task, state),
             reason: Reason::of(state, task, inputs.now).to_sentence(inputs.view),
             health_output: swarm_health::health_output(inputs.view, task),
-            since: task.running_since.filter(|_| Phase::of(task, state) == Phase::Running).unwrap_or(task.updated_at),
+            since: task
+                .running_since
+                .filter(|_| Phase::of(task, state) == Phase::Running)
+                .unwrap_or(task.updated_at),
             has_container: has_container(task),
             usage: task_usage(inputs, task),
         }
@@ -167,5 +204,7 @@ pub(crate) fn service_name<'a>(state: &'a State, task: &Task) -> &'a str {
 }
 
 fn host_name<'a>(state: &'a State, task: &'a Task) -> &'a str {
-    task.node_id.as_ref().map_or("", |id| state.node(*id).map_or_else(|| id.short(), |node| node_name(node)))
+    task.node_id
+        .as_ref()
+        .map_or("", |id| state.node(*id).map_or_else(|| id.short(), |node| node_name(node)))
 }

@@ -48,7 +48,10 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
             return Err(DurationError::MissingUnit { text: text.into() });
         }
         let whole = leading_int(whole).ok_or_else(invalid)?;
-        let unit = unit(unit_name).ok_or_else(|| DurationError::UnknownUnit { unit: unit_name.into(), text: text.into() })?;
+        let unit = unit(unit_name).ok_or_else(|| DurationError::UnknownUnit {
+            unit: unit_name.into(),
+            text: text.into(),
+        })?;
         let mut value = whole.checked_mul(unit).filter(|v| *v <= 1 << 63).ok_or_else(invalid)?;
         let (digits, scale) = leading_fraction(fraction);
         if digits > 0 {

@@ -12,7 +12,8 @@ const YEAR: i64 = 365 * DAY;
 
 /// Approximates a duration: `About a minute`, `3 hours`.
 ///
-/// Seconds and minutes are truncated, and larger units are rounded. A negative duration counts as zero.
+/// Seconds and minutes are truncated, and larger units are rounded. A negative duration counts as
+/// zero.
 pub fn duration(nanos: i64) -> String {
     let seconds = nanos / SECOND;
     let minutes = nanos / MINUTE;

@@ -23,7 +23,11 @@ pub fn compare(a: &str, b: &str) -> Ordering {
                 let (number_b, rest_b) = take_number(b);
                 let zeros_a = a.len() - rest_a.len() - number_a.len();
                 let zeros_b = b.len() - rest_b.len() - number_b.len();
-                let order = number_a.len().cmp(&number_b.len()).then_with(|| number_a.cmp(number_b)).then_with(|| zeros_a.cmp(&zeros_b));
+                let order = number_a
+                    .len()
+                    .cmp(&number_b.len())
+                    .then_with(|| number_a.cmp(number_b))
+                    .then_with(|| zeros_a.cmp(&zeros_b));
                 if order.is_ne() {
                     return order;
                 }

@@ -14,10 +14,12 @@ pub enum SizeError {
     Suffix { suffix: String },
 }
 
-/// Parses a size such as `512m`, `1.5g` or `64 KiB`. Units are powers of 1024. The result saturates at `i64::MAX`.
+/// Parses a size such as `512m`, `1.5g` or `64 KiB`. Units are powers of 1024. The result saturates
+/// at `i64::MAX`.
 pub fn memory_bytes(text: &str) -> Result<i64, SizeError> {
     let invalid = || SizeError::Invalid { text: text.into() };
-    let last = text.rfind(|c: char| c.is_ascii_digit() || c == '.' || c == ' ').ok_or_else(invalid)?;
+    let last =
+        text.rfind(|c: char| c.is_ascii_digit() || c == '.' || c == ' ').ok_or_else(invalid)?;
     // One space may separate number and unit.
     let number = if text[last..].starts_with(' ') { &text[..last] } else { &text[..=last] };
     let suffix = &text[last + 1..];

@@ -42,7 +42,8 @@ pub(crate) enum JsonForm {
     Text(Arc<str>),
 }
 
-/// A nil pointer to a struct. Accessing a known field fails with a different error than accessing an unknown one.
+/// A nil pointer to a struct. Accessing a known field fails with a different error than accessing
+/// an unknown one.
 #[derive(Clone, Debug)]
 pub struct NilPointer {
     pub(crate) type_name: Arc<str>,
@@ -67,10 +68,15 @@ impl Struct {
         Struct { pointer: true, ..Struct::new(type_name) }
     }
 
-    /// Creates a Go `time.Time` from RFC 3339 text. It prints as `2024-01-02 03:04:05.000000006 +0000 UTC`. Invalid text prints unchanged.
+    /// Creates a Go `time.Time` from RFC 3339 text. It prints as
+    /// `2024-01-02 03:04:05.000000006 +0000 UTC`. Invalid text prints unchanged.
     pub fn time(rfc3339: &str) -> Struct {
         let shown = go_time_text(rfc3339).unwrap_or_else(|| rfc3339.to_string());
-        Struct { text: Some(shown.into()), json: JsonForm::Text(rfc3339.into()), ..Struct::new("time.Time") }
+        Struct {
+            text: Some(shown.into()),
+            json: JsonForm::Text(rfc3339.into()),
+            ..Struct::new("time.Time")
+        }
     }
 
     /// A nil pointer to a struct of type `type_name` that would have `fields`.
@@ -171,7 +177,9 @@ impl Struct {
 
     /// The method called `name`, of the struct or of one embedded in it.
     pub(crate) fn find_method(&self, name: &str) -> Option<&Function> {
-        self.methods.get(name).or_else(|| self.embedded().find_map(|object| object.find_method(name)))
+        self.methods
+            .get(name)
+            .or_else(|| self.embedded().find_map(|object| object.find_method(name)))
     }
 
     fn embedded(&self) -> impl Iterator<Item = &Struct> {

@@ -1,7 +1,8 @@
 //! The data model of templates.
 //!
-//! Go templates use reflection, so output and errors depend on the Go type. For example, a number from raw JSON compares like a string, and
-//! a missing struct field is an error while a missing map key is not. [`Value`] therefore carries the Go type with the data.
+//! Go templates use reflection, so output and errors depend on the Go type. For example, a number
+//! from raw JSON compares like a string, and a missing struct field is an error while a missing map
+//! key is not. [`Value`] therefore carries the Go type with the data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,7 +104,11 @@ impl Value {
         ] {
             methods.insert(Arc::from(name), Function::constant(value));
         }
-        Value::Named(Arc::new(NamedValue { text: Some(text), methods, ..NamedValue::new("time.Duration", Value::Int(nanos)) }))
+        Value::Named(Arc::new(NamedValue {
+            text: Some(text),
+            methods,
+            ..NamedValue::new("time.Duration", Value::Int(nanos))
+        }))
     }
 
     /// A Go `[]string`.
@@ -207,11 +212,20 @@ impl Value {
 impl NamedValue {
     /// A value of type `type_name` whose `String()` method returns `text`.
     pub fn with_text(type_name: &str, value: impl Into<Value>, text: &str) -> Value {
-        Value::Named(Arc::new(NamedValue { text: Some(text.into()), ..NamedValue::new(type_name, value.into()) }))
+        Value::Named(Arc::new(NamedValue {
+            text: Some(text.into()),
+            ..NamedValue::new(type_name, value.into())
+        }))
     }
 
     fn new(type_name: &str, value: Value) -> NamedValue {
-        NamedValue { type_name: type_name.into(), value, text: None, methods: BTreeMap::new(), pointer: false }
+        NamedValue {
+            type_name: type_name.into(),
+            value,
+            text: None,
+            methods: BTreeMap::new(),
+            pointer: false,
+        }
     }
 }
 
@@ -233,7 +247,8 @@ impl List {
 
     /// A `[]byte`: prints as numbers, as text with `%s`, and is base64 in JSON.
     pub fn of_bytes(bytes: &[u8]) -> List {
-        let items = bytes.iter().map(|byte| Value::named("uint8", Value::Uint(u64::from(*byte)))).collect();
+        let items =
+            bytes.iter().map(|byte| Value::named("uint8", Value::Uint(u64::from(*byte)))).collect();
         List::new("[]uint8", items)
     }
 
@@ -261,7 +276,13 @@ impl List {
 impl Map {
     /// An empty map of the Go type `type_name`; `zero` is the zero value of its elements.
     pub fn new(type_name: &str, zero: Value) -> Map {
-        Map { type_name: type_name.into(), entries: BTreeMap::new(), zero, methods: BTreeMap::new(), nil: false }
+        Map {
+            type_name: type_name.into(),
+            entries: BTreeMap::new(),
+            zero,
+            methods: BTreeMap::new(),
+            nil: false,
+        }
     }
 
     /// A `map[string]interface {}`, as decoded from JSON.
@@ -374,7 +395,9 @@ impl From<&serde_json::Value> for Value {
             serde_json::Value::Bool(b) => Value::Bool(*b),
             serde_json::Value::Number(n) => Value::Number(n.to_string().into()),
             serde_json::Value::String(s) => Value::from(s.as_str()),
-            serde_json::Value::Array(items) => List::any(items.iter().map(Value::from).collect()).into(),
+            serde_json::Value::Array(items) => {
+                List::any(items.iter().map(Value::from).collect()).into()
+            }
             serde_json::Value::Object(entries) => {
                 let mut map = Map::any();
                 for (key, value) in entries {

@@ -20,7 +20,8 @@ impl ApiVersion {
         Self { major, minor }
     }
 
-    /// Parses a version as dockerd does: a missing minor is zero, and further components are ignored.
+    /// Parses a version as dockerd does: a missing minor is zero, and further components are
+    /// ignored.
     #[must_use]
     pub fn parse_lenient(text: &str) -> Option<Self> {
         let mut parts = text.split('.');

@@ -28,11 +28,15 @@ impl Backoff {
         self.max
     }
 
-    /// Returns the delay after `failures` consecutive failures, for callers that count failures themselves.
+    /// Returns the delay after `failures` consecutive failures, for callers that count failures
+    /// themselves.
     #[must_use]
     pub fn delay_after(&self, failures: u32) -> Duration {
         let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
-        (self.first + self.increment).saturating_mul(factor).saturating_sub(self.increment).min(self.max)
+        (self.first + self.increment)
+            .saturating_mul(factor)
+            .saturating_sub(self.increment)
+            .min(self.max)
     }
 
     /// Records a failure and returns the delay before the next attempt.
@@ -46,7 +50,8 @@ impl Backoff {
         self.next_delay().mul_f64(jitter.clamp(0.0, 1.0))
     }
 
-    /// Like [`Self::next_delay`], shortened by up to half. Callers with different seeds do not retry at the same time.
+    /// Like [`Self::next_delay`], shortened by up to half. Callers with different seeds do not
+    /// retry at the same time.
     pub fn next_seeded_delay(&mut self, seed: u64) -> Duration {
         let half = self.next_delay() / 2;
         // The multiplier is that of splitmix64.

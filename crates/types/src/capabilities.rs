@@ -6,7 +6,8 @@ const ALL: &str = "ALL";
 /// In an update, this value empties its list.
 const RESET: &str = "RESET";
 
-/// Returns the lists for a new service. Adding overrides dropping, and `ALL` overrides single capabilities.
+/// Returns the lists for a new service. Adding overrides dropping, and `ALL` overrides single
+/// capabilities.
 pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let whole = |names: &[String]| {
         let mut set = normalized(names);
@@ -21,9 +22,14 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
 
 /// Applies an update to the lists of a service.
 ///
-/// A capability is added, dropped or in neither list. Dropping an added capability, or adding a dropped one, only removes it from its list.
-/// A second such update puts it on the other list.
-pub fn apply_update(add: &mut Vec<String>, drop: &mut Vec<String>, to_add: &[String], to_drop: &[String]) {
+/// A capability is added, dropped or in neither list. Dropping an added capability, or adding a
+/// dropped one, only removes it from its list. A second such update puts it on the other list.
+pub fn apply_update(
+    add: &mut Vec<String>,
+    drop: &mut Vec<String>,
+    to_add: &[String],
+    to_drop: &[String],
+) {
     let mut added = normalized(add);
     let mut dropped = normalized(drop);
     let mut to_add = normalized(to_add);
@@ -57,7 +63,11 @@ fn normalized(names: &[String]) -> BTreeSet<String> {
         .iter()
         .map(|name| {
             let name = name.trim().to_uppercase();
-            if name == ALL || name == RESET || name.starts_with("CAP_") { name } else { format!("CAP_{name}") }
+            if name == ALL || name == RESET || name.starts_with("CAP_") {
+                name
+            } else {
+                format!("CAP_{name}")
+            }
         })
         .collect()
 }
@@ -88,7 +98,10 @@ mod tests {
 
     #[test]
     fn adding_wins_over_dropping() {
-        assert_eq!(created("net_admin CAP_SYS_TIME", "net_admin chown"), lists("CAP_NET_ADMIN CAP_SYS_TIME", "CAP_CHOWN"));
+        assert_eq!(
+            created("net_admin CAP_SYS_TIME", "net_admin chown"),
+            lists("CAP_NET_ADMIN CAP_SYS_TIME", "CAP_CHOWN")
+        );
         assert_eq!(created("ALL chown", "ALL"), lists("ALL", ""));
         assert_eq!(created("chown", "ALL net_raw"), lists("CAP_CHOWN", "ALL"));
         assert_eq!(created("RESET", "RESET chown"), lists("", "CAP_CHOWN"));

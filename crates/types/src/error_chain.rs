@@ -2,11 +2,14 @@
 
 use std::{error::Error, iter::successors};
 
-/// Joins the messages of `error` and its sources, outermost first. Skips a source that the previous message already ends with.
+/// Joins the messages of `error` and its sources, outermost first. Skips a source that the previous
+/// message already ends with.
 #[must_use]
 pub fn chain(error: &dyn Error) -> String {
     let sources = successors(error.source(), |&source| source.source()).map(ToString::to_string);
-    sources.fold(error.to_string(), |text, source| if text.ends_with(&source) { text } else { format!("{text}: {source}") })
+    sources.fold(error.to_string(), |text, source| {
+        if text.ends_with(&source) { text } else { format!("{text}: {source}") }
+    })
 }
 
 #[cfg(test)]
@@ -18,7 +21,10 @@ mod tests {
     #[test]
     fn every_source_is_printed_once() {
         for message in ["could not write /a", "could not write /a: disk full"] {
-            assert_eq!(super::chain(&WriteError(message, std::io::Error::other("disk full"))), "could not write /a: disk full");
+            assert_eq!(
+                super::chain(&WriteError(message, std::io::Error::other("disk full"))),
+                "could not write /a: disk full"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Defines typed identifiers. Text becomes an id only through `parse`. The caller supplies the random bytes of a new id.
+//! Defines typed identifiers. Text becomes an id only through `parse`. The caller supplies the
+//! random bytes of a new id.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{cmp::Ordering, fmt, str::FromStr};
@@ -15,7 +16,8 @@ pub struct InvalidId(pub String);
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Base36([u8; ID_LEN]);
 
-/// The order of the texts. One integer comparison nearly always decides it, which is much faster than a call of `memcmp`.
+/// The order of the texts. One integer comparison nearly always decides it, which is much faster
+/// than a call of `memcmp`.
 impl Ord for Base36 {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
@@ -53,7 +55,9 @@ impl Base36 {
     pub fn parse(text: &str) -> Result<Self, InvalidId> {
         let bytes = text.as_bytes();
         match <[u8; ID_LEN]>::try_from(bytes) {
-            Ok(id) if id.iter().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase()) => Ok(Self(id)),
+            Ok(id) if id.iter().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase()) => {
+                Ok(Self(id))
+            }
             _ => Err(InvalidId(text.to_owned())),
         }
     }
@@ -206,8 +210,13 @@ mod tests {
 
     #[test]
     fn ids_have_the_order_of_their_texts() {
-        let with_z_at = |at: usize| TaskId::parse(&format!("{}z{}", "1".repeat(at), "0".repeat(ID_LEN - 1 - at))).expect("is an id");
-        for (a, b) in (0..ID_LEN).flat_map(|a| (0..ID_LEN).map(move |b| (with_z_at(a), with_z_at(b)))) {
+        let with_z_at = |at: usize| {
+            TaskId::parse(&format!("{}z{}", "1".repeat(at), "0".repeat(ID_LEN - 1 - at)))
+                .expect("is an id")
+        };
+        for (a, b) in
+            (0..ID_LEN).flat_map(|a| (0..ID_LEN).map(move |b| (with_z_at(a), with_z_at(b))))
+        {
             assert_eq!(a.cmp(&b), a.as_str().cmp(b.as_str()), "{a} and {b}");
         }
     }

@@ -1,14 +1,16 @@
 //! Defines the domain objects of Swarm.
 //!
-//! The serde form of every API object **is** the JSON of the Docker Engine API, whose reference also describes the fields. The Raft log,
-//! snapshots and sessions use the same form as MessagePack with field names. An API object therefore never has an internal field.
+//! The serde form of every API object **is** the JSON of the Docker Engine API, whose reference
+//! also describes the fields. The Raft log, snapshots and sessions use the same form as MessagePack
+//! with field names. An API object therefore never has an internal field.
 //!
 //! Invariants:
 //! - Ids, states and enums are parsed once at the edge and are typed from there on.
 //! - Durations are integer nanoseconds, as in Docker's JSON.
 //! - Maps are ordered, so equal objects have equal bytes.
 //! - An API object has no internal fields, because its serde form is the API's JSON.
-//! - Each size limit (`limits.rs`) is below the limit of the next step, so a stored change can always be replicated.
+//! - Each size limit (`limits.rs`) is below the limit of the next step, so a stored change can
+//!   always be replicated.
 //!
 //! The crate has no clock, randomness or I/O, and does not know how the state is stored or planned.
 
@@ -52,8 +54,8 @@ pub use node::*;
 pub use objects::dns_zone::{DnsProvider, DnsVariables, DnsZoneSpec, InvalidDnsZone};
 pub use objects::metadata::{Labels, STACK_IMAGE_LABEL, STACK_LABEL, Version, is_default};
 pub use objects::proxy::{
-    AcmeSpec, CERTIFICATE_LABEL, DefaultEntryPoints, DefinitionOption, EntryPoint, EntryPoints, HttpsRedirect, ProxySpec, ROUTE_LABEL,
-    is_request_label,
+    AcmeSpec, CERTIFICATE_LABEL, DefaultEntryPoints, DefinitionOption, EntryPoint, EntryPoints,
+    HttpsRedirect, ProxySpec, ROUTE_LABEL, is_request_label,
 };
 pub use objects::tunnel::TunnelEndpoint;
 pub use objects::{container, mount, network, node, payload, service, swarm, task, task_spec};
@@ -62,7 +64,9 @@ pub use registry_auth::*;
 pub use release::Release;
 pub use responses::finding::{Finding, Severity};
 pub use responses::routes::DnsZoneStatus;
-pub use responses::{alerts, backup, backup_status, diagnosis, distribution, network_inspection, routes};
+pub use responses::{
+    alerts, backup, backup_status, diagnosis, distribution, network_inspection, routes,
+};
 pub use service::*;
 pub use swarm::*;
 pub use task::*;

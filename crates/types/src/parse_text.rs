@@ -1,4 +1,5 @@
-//! Deserializes a value by parsing a string, without a copy of that string. serde's `Cow<str>` always allocates one.
+//! Deserializes a value by parsing a string, without a copy of that string. serde's `Cow<str>`
+//! always allocates one.
 
 use serde::{
     Deserializer,

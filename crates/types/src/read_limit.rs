@@ -1,7 +1,8 @@
 //! Bounds what a parser of a library reads for one item.
 //!
-//! The `tar` crate buffers a long name before it returns the entry, so a header that announces 8 GiB takes that much memory. The caller
-//! cannot check the length first, but it can give the library a reader that fails after 1 MiB.
+//! The `tar` crate buffers a long name before it returns the entry, so a header that announces 8
+//! GiB takes that much memory. The caller cannot check the length first, but it can give the
+//! library a reader that fails after 1 MiB.
 
 use std::{
     cell::Cell,
@@ -11,7 +12,8 @@ use std::{
 /// Limits the headers of one entry of a tar archive, with its long names and extended attributes.
 pub const TAR_HEADER_BYTES_MAX: u64 = 1 << 20;
 
-/// Counts the bytes of the current item. The caller keeps it, while a parser owns the [`LimitedReader`].
+/// Counts the bytes of the current item. The caller keeps it, while a parser owns the
+/// [`LimitedReader`].
 #[derive(Debug)]
 pub struct ReadLimit {
     item: &'static str,
@@ -21,7 +23,8 @@ pub struct ReadLimit {
 }
 
 impl ReadLimit {
-    /// `item` is the subject of the error, such as "a header of the archive". The first item begins at once.
+    /// `item` is the subject of the error, such as "a header of the archive". The first item begins
+    /// at once.
     #[must_use]
     pub fn new(item: &'static str, bytes_max: u64) -> Self {
         Self { item, bytes_max, used_bytes: Cell::new(0), is_suspended: Cell::new(false) }
@@ -62,7 +65,10 @@ impl ReadLimit {
     /// Fails with [`ErrorKind::FileTooLarge`] if the current item has exceeded the limit.
     pub fn check(&self) -> io::Result<()> {
         if self.used_bytes.get() > self.bytes_max {
-            return Err(io::Error::new(ErrorKind::FileTooLarge, format!("{} exceeds {} bytes", self.item, self.bytes_max)));
+            return Err(io::Error::new(
+                ErrorKind::FileTooLarge,
+                format!("{} exceeds {} bytes", self.item, self.bytes_max),
+            ));
         }
         Ok(())
     }
@@ -103,6 +109,9 @@ mod tests {
         limit.refund(1);
         reader.read_exact(&mut [0; 1]).unwrap();
 
-        assert_eq!(reader.read_exact(&mut [0; 1]).unwrap_err().to_string(), "a word exceeds 4 bytes");
+        assert_eq!(
+            reader.read_exact(&mut [0; 1]).unwrap_err().to_string(),
+            "a word exceeds 4 bytes"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Holds the registry credentials that clients send with a service, and the API's form of the logins that the cluster stores.
+//! Holds the registry credentials that clients send with a service, and the API's form of the
+//! logins that the cluster stores.
 
 use crate::{Timestamp, validate::ImageReference};
 use base64::{
@@ -9,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// URL-safe, with or without padding: clients differ.
-const BASE64: GeneralPurpose =
-    GeneralPurpose::new(&alphabet::URL_SAFE, GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent));
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::URL_SAFE,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
 
 /// The header holds credentials if one of these fields is set.
 const SECRETS: [&str; 5] = ["username", "password", "auth", "identitytoken", "registrytoken"];
@@ -19,8 +22,8 @@ const HELPER_FIELD: &str = "credentialhelper";
 /// The address under which the engine and the credential helpers know the default registry.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
-/// An `X-Registry-Auth` header with credentials. It is stored verbatim, because only the engine interprets it. Neither `Debug` nor the API
-/// shows it.
+/// An `X-Registry-Auth` header with credentials. It is stored verbatim, because only the engine
+/// interprets it. Neither `Debug` nor the API shows it.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RegistryAuth(Box<str>);
@@ -31,14 +34,21 @@ pub struct RegistryAuth(Box<str>);
 pub struct InvalidRegistryAuth;
 
 impl RegistryAuth {
-    /// Parses a header. Returns `None` if it holds no credentials, because some clients always send an empty set.
+    /// Parses a header. Returns `None` if it holds no credentials, because some clients always send
+    /// an empty set.
     pub fn parse(header: &str) -> Result<Option<Self>, InvalidRegistryAuth> {
         if header.is_empty() {
             return Ok(None);
         }
         let json = BASE64.decode(header).map_err(|_| InvalidRegistryAuth)?;
-        let fields: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&json).map_err(|_| InvalidRegistryAuth)?;
-        let is_given = |field: &&str| fields.get(*field).and_then(serde_json::Value::as_str).is_some_and(|text| !text.is_empty());
+        let fields: serde_json::Map<String, serde_json::Value> =
+            serde_json::from_slice(&json).map_err(|_| InvalidRegistryAuth)?;
+        let is_given = |field: &&str| {
+            fields
+                .get(*field)
+                .and_then(serde_json::Value::as_str)
+                .is_some_and(|text| !text.is_empty())
+        };
         Ok(SECRETS.iter().any(is_given).then(|| Self(header.into())))
     }
 
@@ -47,23 +57,28 @@ impl RegistryAuth {
         Self(BASE64.encode(json.to_string()).into())
     }
 
-    /// Returns the credentials of an account. As with a credential helper, the user `<token>` marks an identity token.
+    /// Returns the credentials of an account. As with a credential helper, the user `<token>` marks
+    /// an identity token.
     #[must_use]
     pub fn of_password(registry: &str, username: &str, password: &str) -> Self {
         let server = server_address(registry);
         Self::of_json(&match username {
             "<token>" => serde_json::json!({"identitytoken": password, "serveraddress": server}),
-            _ => serde_json::json!({"username": username, "password": password, "serveraddress": server}),
+            _ => {
+                serde_json::json!({"username": username, "password": password, "serveraddress": server})
+            }
         })
     }
 
-    /// Returns a placeholder without a secret. A node that receives it asks a manager for the credentials before each pull.
+    /// Returns a placeholder without a secret. A node that receives it asks a manager for the
+    /// credentials before each pull.
     #[must_use]
     pub fn of_helper(name: &str) -> Self {
         Self::of_json(&serde_json::json!({HELPER_FIELD: name}))
     }
 
-    /// Returns the name in a placeholder. A client can send such a field too, so only that of a stored login may select a program.
+    /// Returns the name in a placeholder. A client can send such a field too, so only that of a
+    /// stored login may select a program.
     #[must_use]
     pub fn helper(&self) -> Option<String> {
         self.field(HELPER_FIELD)
@@ -72,7 +87,8 @@ impl RegistryAuth {
     /// Returns a field such as `username`, unless it is empty.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<String> {
-        let fields: serde_json::Value = serde_json::from_slice(&BASE64.decode(self.header()).ok()?).ok()?;
+        let fields: serde_json::Value =
+            serde_json::from_slice(&BASE64.decode(self.header()).ok()?).ok()?;
         fields[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned)
     }
 
@@ -88,12 +104,21 @@ impl fmt::Debug for RegistryAuth {
     }
 }
 
-/// Returns the registry as an image names it, such as `docker.io` or `registry.example:5000`. Accepts a URL, as `docker login` does.
+/// Returns the registry as an image names it, such as `docker.io` or `registry.example:5000`.
+/// Accepts a URL, as `docker login` does.
 #[must_use]
 pub fn parse_registry(address: &str) -> Option<String> {
-    let host = address.split_once("://").map_or(address, |(_, rest)| rest).split('/').next()?.to_lowercase();
+    let host = address
+        .split_once("://")
+        .map_or(address, |(_, rest)| rest)
+        .split('/')
+        .next()?
+        .to_lowercase();
     // A word without a dot or a port would parse as a repository of the default registry.
-    ImageReference::parse(&format!("{host}/any/any")).ok().filter(|image| image.path == "any/any").map(|image| image.domain)
+    ImageReference::parse(&format!("{host}/any/any"))
+        .ok()
+        .filter(|image| image.path == "any/any")
+        .map(|image| image.domain)
 }
 
 /// Returns the address of a registry for a login and for a credential helper.
@@ -114,7 +139,10 @@ pub struct RegistryLoginRequest {
 
 impl fmt::Debug for RegistryLoginRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RegistryLoginRequest").field("username", &self.username).field("helper", &self.helper).finish_non_exhaustive()
+        f.debug_struct("RegistryLoginRequest")
+            .field("username", &self.username)
+            .field("helper", &self.helper)
+            .finish_non_exhaustive()
     }
 }
 

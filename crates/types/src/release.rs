@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A minor release, such as 0.2. Patch releases and pre-releases store the same kinds of objects and labels as their minor release.
+/// A minor release, such as 0.2. Patch releases and pre-releases store the same kinds of objects
+/// and labels as their minor release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Release {
     major: u32,
@@ -16,11 +17,13 @@ impl Release {
 
     pub const V0_2: Self = Self::new(0, 2);
 
-    pub const CURRENT: Self =
-        match (u32::from_str_radix(env!("CARGO_PKG_VERSION_MAJOR"), 10), u32::from_str_radix(env!("CARGO_PKG_VERSION_MINOR"), 10)) {
-            (Ok(major), Ok(minor)) => Self::new(major, minor),
-            _ => panic!("the version of the workspace consists of numbers"),
-        };
+    pub const CURRENT: Self = match (
+        u32::from_str_radix(env!("CARGO_PKG_VERSION_MAJOR"), 10),
+        u32::from_str_radix(env!("CARGO_PKG_VERSION_MINOR"), 10),
+    ) {
+        (Ok(major), Ok(minor)) => Self::new(major, minor),
+        _ => panic!("the version of the workspace consists of numbers"),
+    };
 
     #[must_use]
     pub const fn new(major: u32, minor: u32) -> Self {
@@ -32,7 +35,8 @@ impl Release {
     pub fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.split_once('.')?;
         // Rust also parses `+1` and `01`.
-        Some(Self::new(major.parse().ok()?, minor.parse().ok()?)).filter(|release| release.to_string() == text)
+        Some(Self::new(major.parse().ok()?, minor.parse().ok()?))
+            .filter(|release| release.to_string() == text)
     }
 
     /// Returns the release of a full version, such as `0.2.1` or `0.2.0-rc.1`.

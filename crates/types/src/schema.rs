@@ -1,4 +1,5 @@
-//! Gives JSON Schemas to the types that are written as text, and to Docker's objects, whose fields Docker's reference describes.
+//! Gives JSON Schemas to the types that are written as text, and to Docker's objects, whose fields
+//! Docker's reference describes.
 
 macro_rules! inline_schema {
     ($name:ident: $schema:tt) => {

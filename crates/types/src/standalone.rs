@@ -1,4 +1,5 @@
-//! Describes a standalone container to the scheduler. The cluster state does not hold such containers, so the engines report their load.
+//! Describes a standalone container to the scheduler. The cluster state does not hold such
+//! containers, so the engines report their load.
 
 use crate::{NodeId, Platform, PortProtocol};
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,12 @@
-//! Generates enums that the API writes as lower-case strings. Parsing ignores case, as in Docker. An empty string deserializes as the
-//! default.
+//! Generates enums that the API writes as lower-case strings. Parsing ignores case, as in Docker.
+//! An empty string deserializes as the default.
 
 /// A string that matches no variant. The message is Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.text())]
 pub struct InvalidWord {
-    /// The enum's name in Docker's message, such as `Role`, or a whole prefix that starts with `unrecognized`.
+    /// The enum's name in Docker's message, such as `Role`, or a whole prefix that starts with
+    /// `unrecognized`.
     pub kind: &'static str,
     pub word: String,
 }
@@ -13,7 +14,11 @@ pub struct InvalidWord {
 impl InvalidWord {
     fn text(&self) -> String {
         let Self { kind, word } = self;
-        if kind.starts_with("unrecognized ") { format!("{kind} {word}") } else { format!("invalid {kind}: {word:?}") }
+        if kind.starts_with("unrecognized ") {
+            format!("{kind} {word}")
+        } else {
+            format!("invalid {kind}: {word:?}")
+        }
     }
 }
 

@@ -3,13 +3,15 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::{fmt, num::NonZeroU64, time::Duration};
 
-/// A duration in nanoseconds, as in Docker's JSON. A client may send a negative value, which validation rejects.
+/// A duration in nanoseconds, as in Docker's JSON. A client may send a negative value, which
+/// validation rejects.
 pub type Nanos = i64;
 
 /// Go's zero time, the text form of an unset [`Timestamp`].
 const GO_ZERO: &str = "0001-01-01T00:00:00Z";
 
-/// A point in time: nanoseconds since the Unix epoch, UTC. Zero stands for "not set" and prints as Go's zero time.
+/// A point in time: nanoseconds since the Unix epoch, UTC. Zero stands for "not set" and prints as
+/// Go's zero time.
 ///
 /// Serialized as RFC 3339 with nanoseconds, trailing zeros cut, which is what Docker clients parse.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,13 +56,17 @@ impl Timestamp {
     /// Adds a duration, saturating.
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
-        Self::from_nanos(self.as_nanos().saturating_add(i64::try_from(span.as_nanos()).unwrap_or(i64::MAX)))
+        Self::from_nanos(
+            self.as_nanos().saturating_add(i64::try_from(span.as_nanos()).unwrap_or(i64::MAX)),
+        )
     }
 
     /// Returns the time since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
-        Duration::from_nanos(u64::try_from(self.as_nanos().saturating_sub(earlier.as_nanos())).unwrap_or(0))
+        Duration::from_nanos(
+            u64::try_from(self.as_nanos().saturating_sub(earlier.as_nanos())).unwrap_or(0),
+        )
     }
 
     /// Parses RFC 3339.
@@ -124,8 +130,14 @@ mod tests {
     #[test]
     fn prints_as_go_does() {
         assert_eq!(Timestamp::default().to_string(), GO_ZERO);
-        assert_eq!(Timestamp::from_nanos(1_700_000_000_120_000_000).to_string(), "2023-11-14T22:13:20.12Z");
-        assert_eq!(Timestamp::parse("2023-11-14T23:13:20.12+01:00"), Ok(Timestamp::from_nanos(1_700_000_000_120_000_000)));
+        assert_eq!(
+            Timestamp::from_nanos(1_700_000_000_120_000_000).to_string(),
+            "2023-11-14T22:13:20.12Z"
+        );
+        assert_eq!(
+            Timestamp::parse("2023-11-14T23:13:20.12+01:00"),
+            Ok(Timestamp::from_nanos(1_700_000_000_120_000_000))
+        );
         assert_eq!(Timestamp::parse(GO_ZERO), Ok(Timestamp::default()));
     }
 }

@@ -24,7 +24,10 @@ impl VolumeError {
     /// Names the file in a refusal.
     pub(crate) fn at(self, path: &[u8]) -> Self {
         match self {
-            Self::Refused(reason) => refused(format!("/{}: {reason}", String::from_utf8_lossy(path.strip_prefix(b"./").unwrap_or(path)))),
+            Self::Refused(reason) => refused(format!(
+                "/{}: {reason}",
+                String::from_utf8_lossy(path.strip_prefix(b"./").unwrap_or(path))
+            )),
             Self::Interrupted(_) => self,
         }
     }

@@ -1,15 +1,25 @@
-//! Copies, exports, imports, backs up, restores and measures the local volumes of one node. All functions block.
+//! Copies, exports, imports, backs up, restores and measures the local volumes of one node. All
+//! functions block.
 //!
-//! A manager opens a stream to the agent and sends one [`Request`]. For a move it relays the messages between two such streams.
+//! A manager opens a stream to the agent and sends one [`Request`]. For a move it relays the
+//! messages between two such streams.
 //!
 //! Invariants:
-//! - All file work goes through `swarm_files::beneath`, because a container, another node or the owner of a bind can replace any name.
-//! - A request reaches only what the manager has allowed, whatever its names stand for here (`node/scope.rs`).
-//! - Data arrives in a staging volume, and gets its name by one rename after it is verified and synced (`node/staging.rs`).
-//! - A move deletes only files that are unchanged since an earlier move copied them (`node/receipt.rs`).
-//! - A pass skips a file only if it had no writer and an old change time when it was read, because times do not reveal every write.
+//! - All file work goes through `swarm_files::beneath`, because a container, another node or the
+//!   owner of a bind can replace any name.
+//! - A request reaches only what the manager has allowed, whatever its names stand for here
+//!   (`node/scope.rs`).
+//! - Data arrives in a staging volume, and gets its name by one rename after it is verified and
+//!   synced (`node/staging.rs`).
+//! - A move deletes only files that are unchanged since an earlier move copied them
+//!   (`node/receipt.rs`).
+//! - A pass skips a file only if it had no writer and an old change time when it was read, because
+//!   times do not reveal every write.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests work in their own directories"))]
+#![cfg_attr(
+    test,
+    allow(clippy::disallowed_methods, reason = "tests work in their own directories")
+)]
 
 mod error;
 mod messages;
@@ -28,11 +38,12 @@ pub use archive::read_archive;
 pub use error::VolumeError;
 pub use frozen::{FrozenContents, FrozenCopy, FrozenEntries, FrozenEntry, FrozenFiles};
 pub use messages::{
-    CHUNK_BYTES, DumpRequest, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request, RestoreRequest, STREAM_PATH, check_name,
+    CHUNK_BYTES, DumpRequest, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request,
+    RestoreRequest, STREAM_PATH, check_name,
 };
 pub use node::{
-    Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory, import_staging_name, last_sent_attempt,
-    measure_volume, unfinished_import,
+    Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
+    import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
 };
 pub use node::{ContainerMounts, ContainerState, FreezeJournal, had_driver_options, run_freezer};
 pub use node::{last_exchange_attempt, replaced_volume_name, replaced_volume_origin};

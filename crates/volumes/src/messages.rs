@@ -1,4 +1,5 @@
-//! The messages of a volume stream. Each is a four-byte big-endian length and that many bytes of MessagePack.
+//! The messages of a volume stream. Each is a four-byte big-endian length and that many bytes of
+//! MessagePack.
 
 use crate::{
     error::{Result, VolumeError, refused},
@@ -52,7 +53,8 @@ pub enum Request {
         volume: String,
         attempt: u64,
     },
-    /// Saves volumes and binds as they are at one instant. The node sends one `Transfer` for each name, in their order.
+    /// Saves volumes and binds as they are at one instant. The node sends one `Transfer` for each
+    /// name, in their order.
     BackUp {
         names: Vec<String>,
         freeze_limit: Duration,
@@ -64,7 +66,8 @@ pub enum Request {
     },
     Dump(DumpRequest),
     Restore(RestoreRequest),
-    /// Wraps a request that is safe only within its scopes. An agent of 0.2.0 would ignore those fields, and refuses this variant.
+    /// Wraps a request that is safe only within its scopes. An agent of 0.2.0 would ignore those
+    /// fields, and refuses this variant.
     Scoped(Box<Request>),
 }
 
@@ -88,7 +91,8 @@ pub struct RestoreRequest {
     /// The name of a volume, or the path of a bind.
     pub volume: String,
     pub attempt: u64,
-    /// Whether the node keeps the present files under another name. Otherwise it refuses a destination with files.
+    /// Whether the node keeps the present files under another name. Otherwise it refuses a
+    /// destination with files.
     pub sets_aside: bool,
     /// The final request needs a destination without running users, and installs the files.
     pub is_final: bool,
@@ -110,7 +114,8 @@ pub struct Pass {
     pub is_final: bool,
     /// Whether the cluster knows the target's volume as the source of an earlier move.
     pub replaces_kept_copy: bool,
-    /// Whether tasks use the target's volume. They may run until the final pass, which keeps their files in another volume.
+    /// Whether tasks use the target's volume. They may run until the final pass, which keeps their
+    /// files in another volume.
     #[serde(default)]
     pub sets_aside: bool,
 }
@@ -161,7 +166,8 @@ pub enum Message {
 pub enum CopyMessage {
     Begin(Labels),
     Batch(Vec<(Entry, Option<FileVersion>)>),
-    /// Responds to `Batch`, with an item for each file. For each that is not current, its blocks and `EndOfFile` follow.
+    /// Responds to `Batch`, with an item for each file. For each that is not current, its blocks
+    /// and `EndOfFile` follow.
     States(Vec<StagedState>),
     Compare(Vec<Range<u64>>),
     /// Responds to `Compare`.
@@ -186,7 +192,8 @@ pub struct FileVersion {
     pub(crate) bytes: u64,
     /// Covers the size and the times.
     pub(crate) stamp: Digest,
-    /// Of all contents, for a small file with a reliable stamp in a move back. It saves the round trip of a comparison.
+    /// Of all contents, for a small file with a reliable stamp in a move back. It saves the round
+    /// trip of a comparison.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) digest: Option<Digest>,
 }
@@ -217,7 +224,11 @@ pub fn check_name(name: &str) -> Result {
     let is_valid = (2..=255).contains(&name.len())
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
-    if is_valid { Ok(()) } else { Err(refused(format!("{name:?} is not a valid name for a local volume"))) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(refused(format!("{name:?} is not a valid name for a local volume")))
+    }
 }
 
 /// The node's end of a stream.
@@ -230,7 +241,11 @@ pub(crate) trait Channel {
     }
 
     fn receive_copy(&mut self) -> Result<CopyMessage> {
-        if let Message::Copy(message) = self.receive()? { Ok(message) } else { Err(VolumeError::unexpected_message()) }
+        if let Message::Copy(message) = self.receive()? {
+            Ok(message)
+        } else {
+            Err(VolumeError::unexpected_message())
+        }
     }
 }
 
@@ -240,7 +255,9 @@ impl<S: Read + Write> Channel for S {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(refused("the response of the node is too large"));
         }
-        self.write_all(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat()).and_then(|()| self.flush()).map_err(broken)
+        self.write_all(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat())
+            .and_then(|()| self.flush())
+            .map_err(broken)
     }
 
     fn receive(&mut self) -> Result<Message> {

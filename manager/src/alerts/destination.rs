@@ -12,7 +12,8 @@ use url::Url;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 const URL_BYTES_MAX: usize = 2000;
 const ERROR_BYTES_MAX: usize = 300;
-/// The receivers count characters, except ntfy, which refuses a message of 4,096 bytes and limits the JSON around it.
+/// The receivers count characters, except ntfy, which refuses a message of 4,096 bytes and limits
+/// the JSON around it.
 const SLACK_BYTES_MAX: usize = 3000;
 const DISCORD_BYTES_MAX: usize = 2000;
 const TELEGRAM_BYTES_MAX: usize = 4096;
@@ -22,15 +23,23 @@ const TITLE_BYTES_MAX: usize = 200;
 /// No message repeats the URL.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidDestination {
-    #[error("the URL is malformed or longer than {URL_BYTES_MAX} bytes; write special characters of a password as %XX")]
+    #[error(
+        "the URL is malformed or longer than {URL_BYTES_MAX} bytes; write special characters of a password as %XX"
+    )]
     Syntax,
-    #[error("the URL must begin with https://, http://, smtp:// or smtps://; slack+, discord+, telegram+ or ntfy+ may precede http")]
+    #[error(
+        "the URL must begin with https://, http://, smtp:// or smtps://; slack+, discord+, telegram+ or ntfy+ may precede http"
+    )]
     Scheme,
-    #[error("the URL for Telegram has the form https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT")]
+    #[error(
+        "the URL for Telegram has the form https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT"
+    )]
     Telegram,
     #[error("the URL for ntfy ends with the topic, as in ntfy+https://HOST/TOPIC")]
     Topic,
-    #[error("the URL for mail has the form smtp://USER:PASSWORD@HOST:PORT?from=ADDRESS&to=ADDRESS,ADDRESS")]
+    #[error(
+        "the URL for mail has the form smtp://USER:PASSWORD@HOST:PORT?from=ADDRESS&to=ADDRESS,ADDRESS"
+    )]
     Mail,
     #[error("smtp+insecure:// sends plain text, so it takes no login; use smtp:// or smtps://")]
     InsecureLogin,
@@ -55,29 +64,51 @@ enum Target {
 
 /// Returns the reason of a failure as one line for the operator.
 pub(crate) async fn deliver(channel: &AlertChannel, message: &Message) -> Result<(), String> {
-    let destination = Destination::parse(&channel.url, channel.api.kind == ChannelKind::Heartbeat).map_err(|error| error.to_string())?;
+    let destination = Destination::parse(&channel.url, channel.api.kind == ChannelKind::Heartbeat)
+        .map_err(|error| error.to_string())?;
     let result = match tokio::time::timeout(DELIVERY_TIMEOUT, destination.send(message)).await {
         Ok(result) => result.map_err(|error| crate::chain(&*error)),
         Err(_) => Err(format!("no response within {} s", DELIVERY_TIMEOUT.as_secs())),
     };
-    let describe = |reason: String| format!("the delivery to {} failed: {}", destination.host, reason.replace(char::is_control, " "));
+    let describe = |reason: String| {
+        format!(
+            "the delivery to {} failed: {}",
+            destination.host,
+            reason.replace(char::is_control, " ")
+        )
+    };
     result.map_err(|reason| cut_text(&describe(reason), ERROR_BYTES_MAX))
 }
 
 impl Destination {
-    pub(crate) fn parse(ChannelUrl(text): &ChannelUrl, is_heartbeat: bool) -> Result<Self, InvalidDestination> {
-        let prefixed = [ChannelKind::Slack, ChannelKind::Discord, ChannelKind::Telegram, ChannelKind::Ntfy]
-            .into_iter()
-            .find_map(|kind| Some((kind, text.strip_prefix(kind.as_str())?.strip_prefix('+')?)));
+    pub(crate) fn parse(
+        ChannelUrl(text): &ChannelUrl,
+        is_heartbeat: bool,
+    ) -> Result<Self, InvalidDestination> {
+        let prefixed =
+            [ChannelKind::Slack, ChannelKind::Discord, ChannelKind::Telegram, ChannelKind::Ntfy]
+                .into_iter()
+                .find_map(|kind| {
+                    Some((kind, text.strip_prefix(kind.as_str())?.strip_prefix('+')?))
+                });
         let plain = prefixed.map_or(text.as_str(), |(_, rest)| rest);
-        let mut url = Url::parse(plain).ok().filter(|_| text.len() <= URL_BYTES_MAX).ok_or(InvalidDestination::Syntax)?;
+        let mut url = Url::parse(plain)
+            .ok()
+            .filter(|_| text.len() <= URL_BYTES_MAX)
+            .ok_or(InvalidDestination::Syntax)?;
         let host = url.host_str().ok_or(InvalidDestination::Scheme)?.to_owned();
         let kind = match (url.scheme(), prefixed) {
             ("http" | "https", None) if is_heartbeat => ChannelKind::Heartbeat,
             _ if is_heartbeat => return Err(InvalidDestination::Heartbeat),
             ("http" | "https", Some((kind, _))) => kind,
             ("http" | "https", None) => kind_of_host(&host),
-            (_, None) => return Ok(Self { kind: ChannelKind::Mail, host, target: Target::Mail(MailTarget::parse(&url)?) }),
+            (_, None) => {
+                return Ok(Self {
+                    kind: ChannelKind::Mail,
+                    host,
+                    target: Target::Mail(MailTarget::parse(&url)?),
+                });
+            }
             (_, Some(_)) => return Err(InvalidDestination::Scheme),
         };
         let recipient = match kind {
@@ -85,13 +116,21 @@ impl Destination {
             ChannelKind::Ntfy => take_topic(&mut url).ok_or(InvalidDestination::Topic)?,
             _ => String::new(),
         };
-        Ok(Self { kind, host, target: Target::Http { target: HttpTarget::parse(&url)?, recipient } })
+        Ok(Self {
+            kind,
+            host,
+            target: Target::Http { target: HttpTarget::parse(&url)?, recipient },
+        })
     }
 
     async fn send(&self, message: &Message) -> Result<(), tower::BoxError> {
         match &self.target {
-            Target::Http { target, recipient } => target.send(encode(self.kind, recipient, message)).await,
-            Target::Mail(target) => target.send(&cut_text(&message.title, TITLE_BYTES_MAX), &message.text).await,
+            Target::Http { target, recipient } => {
+                target.send(encode(self.kind, recipient, message)).await
+            }
+            Target::Mail(target) => {
+                target.send(&cut_text(&message.title, TITLE_BYTES_MAX), &message.text).await
+            }
         }
     }
 }
@@ -115,12 +154,16 @@ fn take_chat(url: &mut Url) -> Option<String> {
 
 /// ntfy takes JSON only at its root.
 fn take_topic(url: &mut Url) -> Option<String> {
-    let (root, topic) = url.path().rsplit_once('/').map(|(parent, topic)| (format!("{parent}/"), topic.to_owned()))?;
+    let (root, topic) = url
+        .path()
+        .rsplit_once('/')
+        .map(|(parent, topic)| (format!("{parent}/"), topic.to_owned()))?;
     url.set_path(&root);
     (!topic.is_empty()).then_some(topic)
 }
 
-/// The error of a task is untrusted, so it must neither mention people nor hide a link. Returns `None` for a request without a body.
+/// The error of a task is untrusted, so it must neither mention people nor hide a link. Returns
+/// `None` for a request without a body.
 fn encode(kind: ChannelKind, recipient: &str, message: &Message) -> Option<Value> {
     let text = message.to_chat_text();
     Some(match kind {
@@ -131,7 +174,9 @@ fn encode(kind: ChannelKind, recipient: &str, message: &Message) -> Option<Value
         ChannelKind::Discord => {
             json!({"content": cut_text(&text.replace("](", "] ("), DISCORD_BYTES_MAX), "allowed_mentions": {"parse": []}})
         }
-        ChannelKind::Telegram => json!({"chat_id": recipient, "text": cut_text(&text, TELEGRAM_BYTES_MAX)}),
+        ChannelKind::Telegram => {
+            json!({"chat_id": recipient, "text": cut_text(&text, TELEGRAM_BYTES_MAX)})
+        }
         ChannelKind::Ntfy => json!({
             "topic": recipient,
             "title": cut_text(&message.title, TITLE_BYTES_MAX),
@@ -159,22 +204,36 @@ mod tests {
             ("https://api.telegram.org/bot1:a/sendMessage", Err(Invalid::Telegram)),
             ("https://ntfy.sh/topic", Ok(Ntfy)),
             ("ntfy+https://example.com", Err(Invalid::Topic)),
-            ("smtps://me:a%40b@example.com?from=a@example.com&to=b+c@example.com,d@example.com", Ok(Mail)),
+            (
+                "smtps://me:a%40b@example.com?from=a@example.com&to=b+c@example.com,d@example.com",
+                Ok(Mail),
+            ),
             ("smtp://example.com?from=a@example.com", Err(Invalid::Mail)),
             ("smtp://example.com?from=a@example.com&to=b@example.com&tls=off", Err(Invalid::Mail)),
-            ("smtp+insecure://me:a@example.com?from=a@example.com&to=b@example.com", Err(Invalid::InsecureLogin)),
+            (
+                "smtp+insecure://me:a@example.com?from=a@example.com&to=b@example.com",
+                Err(Invalid::InsecureLogin),
+            ),
             ("slack+smtp://example.com", Err(Invalid::Scheme)),
             ("ftp://example.com", Err(Invalid::Scheme)),
             ("file:///etc/passwd", Err(Invalid::Scheme)),
             ("example.com", Err(Invalid::Syntax)),
         ] {
-            assert_eq!(Destination::parse(&ChannelUrl(url.into()), false).map(|destination| destination.kind), expected, "{url}");
+            assert_eq!(
+                Destination::parse(&ChannelUrl(url.into()), false)
+                    .map(|destination| destination.kind),
+                expected,
+                "{url}"
+            );
         }
     }
 
     #[test]
     fn a_long_error_fits_each_chat_and_mentions_no_one() {
-        let alert = Alert { cause: format!("<!channel> [a](b) {}", "ü&".repeat(3000)), ..Alert::default() };
+        let alert = Alert {
+            cause: format!("<!channel> [a](b) {}", "ü&".repeat(3000)),
+            ..Alert::default()
+        };
         let message = Message::new(None, None, vec![alert]);
         for (kind, field, bytes_max, start) in [
             (ChannelKind::Slack, "text", 3000, "&lt;!channel&gt;"),
@@ -183,7 +242,10 @@ mod tests {
         ] {
             let body = encode(kind, "1", &message).unwrap();
             let text = body[field].as_str().unwrap();
-            assert!(text.len() <= bytes_max && text.contains(start) && text.ends_with('…'), "{kind}: {text}");
+            assert!(
+                text.len() <= bytes_max && text.contains(start) && text.ends_with('…'),
+                "{kind}: {text}"
+            );
         }
     }
 }

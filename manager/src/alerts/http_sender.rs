@@ -19,9 +19,11 @@ pub(super) struct HttpTarget {
 
 impl HttpTarget {
     pub(super) fn parse(url: &Url) -> Result<Self, InvalidDestination> {
-        let uri = format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
-        let authorization =
-            parse_login(url)?.map(|(user, password)| format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))));
+        let uri =
+            format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
+        let authorization = parse_login(url)?.map(|(user, password)| {
+            format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
+        });
         Ok(Self { uri: uri.parse().map_err(|_| InvalidDestination::Syntax)?, authorization })
     }
 
@@ -31,19 +33,28 @@ impl HttpTarget {
         if self.uri.scheme_str() == Some("https") {
             roots = crate::blocking::run(load_host_roots).await?;
             if roots.is_empty() {
-                return Err("the manager has no root certificates: install the package ca-certificates".into());
+                return Err(
+                    "the manager has no root certificates: install the package ca-certificates"
+                        .into(),
+                );
             }
         }
-        let mut request = Request::get(&self.uri).header(header::USER_AGENT, concat!("swarm/", env!("CARGO_PKG_VERSION")));
+        let mut request = Request::get(&self.uri)
+            .header(header::USER_AGENT, concat!("swarm/", env!("CARGO_PKG_VERSION")));
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
         if body.is_some() {
             request = request.method(Method::POST).header(header::CONTENT_TYPE, "application/json");
         }
-        let request = request.body(Full::new(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default())))?;
+        let request = request
+            .body(Full::new(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default())))?;
         let status = build_http_client(roots).request(request).await?.status();
-        if status.is_success() { Ok(()) } else { Err(format!("the response has the status {status}").into()) }
+        if status.is_success() {
+            Ok(())
+        } else {
+            Err(format!("the response has the status {status}").into())
+        }
     }
 }
 

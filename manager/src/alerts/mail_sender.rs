@@ -43,7 +43,9 @@ impl MailTarget {
         let mut from = None;
         let mut to = Vec::new();
         // The decoding of a query turns the `+` of an address into a space.
-        let parse = |address: &str| address.replace(' ', "+").parse::<Mailbox>().map_err(|_| InvalidDestination::Mail);
+        let parse = |address: &str| {
+            address.replace(' ', "+").parse::<Mailbox>().map_err(|_| InvalidDestination::Mail)
+        };
         for (name, value) in url.query_pairs() {
             match &*name {
                 "from" => from = Some(parse(&value)?),
@@ -58,8 +60,13 @@ impl MailTarget {
 
     pub(super) async fn send(&self, subject: &str, text: &str) -> Result<(), BoxError> {
         let id = format!("<{:032x}@{}>", rand::random::<u128>(), self.from.email.domain());
-        let mail = lettre::Message::builder().from(self.from.clone()).subject(subject).message_id(Some(id)).header(ContentType::TEXT_PLAIN);
-        let mail = self.to.iter().fold(mail, |mail, to| mail.to(to.clone())).body(text.to_owned())?;
+        let mail = lettre::Message::builder()
+            .from(self.from.clone())
+            .subject(subject)
+            .message_id(Some(id))
+            .header(ContentType::TEXT_PLAIN);
+        let mail =
+            self.to.iter().fold(mail, |mail, to| mail.to(to.clone())).body(text.to_owned())?;
         let mut builder = match self.security {
             Security::StartTls => Transport::starttls_relay(&self.host)?,
             Security::Tls => Transport::relay(&self.host)?,

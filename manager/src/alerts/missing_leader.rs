@@ -1,4 +1,5 @@
-//! Sends the one alert that no leader can send. Each manager uses its own copy of the channels, and keeps its deliveries in memory.
+//! Sends the one alert that no leader can send. Each manager uses its own copy of the channels, and
+//! keeps its deliveries in memory.
 
 use super::{AlertSender, Notifier, survey_interval};
 use crate::store::{Leadership, Store};
@@ -18,9 +19,15 @@ pub(crate) async fn report_missing_leader(store: Store, manager: NodeId, sender:
         let is_missing = *leadership_rx.borrow_and_update() == Leadership::None;
         since = is_missing.then(|| since.unwrap_or_else(crate::now));
         let state = store.state();
-        let problems = Vec::from_iter(since.map(|since| describe_missing_leader(&state, manager, since)));
+        let problems =
+            Vec::from_iter(since.map(|since| describe_missing_leader(&state, manager, since)));
         // The web UI needs the quorum, so the alert has no link.
-        notifier.notify(&state, problems, NodeChecks { has_results: true, pause: Duration::ZERO }, None);
+        notifier.notify(
+            &state,
+            problems,
+            NodeChecks { has_results: true, pause: Duration::ZERO },
+            None,
+        );
         let interval = survey_interval(&state).unwrap_or(INTERVAL_WITHOUT_CHANNELS);
         drop(state);
         let is_busy = is_missing || notifier.tracker.has_open_alerts();

@@ -1,4 +1,5 @@
-//! Delivers the alerts that `crates/health` finds due. `controllers/alerts.rs` does so on the leader, and `missing_leader.rs` without one.
+//! Delivers the alerts that `crates/health` finds due. `controllers/alerts.rs` does so on the
+//! leader, and `missing_leader.rs` without one.
 //!
 //! Invariants:
 //! - No error and no log line has more of a URL than its host.

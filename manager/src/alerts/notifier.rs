@@ -15,7 +15,11 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 const INTERVAL_PER_TASK: Duration = Duration::from_micros(300);
 
 /// Delivers one message, or returns the reason of the failure.
-pub(crate) type AlertSender = Arc<dyn Fn(swarm_state::AlertChannel, Message) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub(crate) type AlertSender = Arc<
+    dyn Fn(swarm_state::AlertChannel, Message) -> BoxFuture<'static, Result<(), String>>
+        + Send
+        + Sync,
+>;
 
 /// Dropping it ends the open deliveries.
 pub(crate) struct Notifier {
@@ -38,13 +42,24 @@ impl Notifier {
     }
 
     /// Starts the deliveries that are due. `origin` is that of the web UI.
-    pub(crate) fn notify(&mut self, state: &State, problems: Vec<Problem>, checks: NodeChecks, origin: Option<&str>) {
+    pub(crate) fn notify(
+        &mut self,
+        state: &State,
+        problems: Vec<Problem>,
+        checks: NodeChecks,
+        origin: Option<&str>,
+    ) {
         while let Some(ended) = self.deliveries.try_join_next() {
             self.record(ended.expect("a delivery does not panic"));
         }
         let clock = self.read_clock();
         for Delivery { channel, alerts } in self.tracker.plan(state, problems, checks, clock) {
-            let channel = state.alerts().channels().find(|stored| stored.api.id == channel).expect("the plan is for this state").clone();
+            let channel = state
+                .alerts()
+                .channels()
+                .find(|stored| stored.api.id == channel)
+                .expect("the plan is for this state")
+                .clone();
             let message = Message::new(state.cluster().map(|cluster| cluster.id()), origin, alerts);
             let delivery = (self.sender)(channel.clone(), message);
             self.deliveries.spawn(async move { (channel.api, delivery.await) });

@@ -1,7 +1,8 @@
 //! The pipeline that takes every spec from a request into the store: see [`admit`].
 //!
-//! Each subject implements the steps in its own folder, and omits those that it does not need. The order of the checks is Docker's, so
-//! a request with several mistakes gets the same error. A removal has no spec and calls [`commit`] directly.
+//! Each subject implements the steps in its own folder, and omits those that it does not need. The
+//! order of the checks is Docker's, so a request with several mistakes gets the same error. A
+//! removal has no spec and calls [`commit`] directly.
 
 use super::{
     Context,
@@ -14,8 +15,12 @@ use swarm_access::View;
 use swarm_state::{Guard, State};
 use tokio::sync::Mutex;
 
-/// Decodes, completes and validates a spec, resolves its names, checks it against the state, and stores it.
-pub(super) async fn admit<S: StatelessSteps>(context: &Context, request: &ApiRequest) -> ApiResult<<S::Valid as StatefulSteps>::Output> {
+/// Decodes, completes and validates a spec, resolves its names, checks it against the state, and
+/// stores it.
+pub(super) async fn admit<S: StatelessSteps>(
+    context: &Context,
+    request: &ApiRequest,
+) -> ApiResult<<S::Valid as StatefulSteps>::Output> {
     let mut write = S::decode(request)?.complete().validate(request)?;
     write.prepare(context).await?;
     let _lock = OptionFuture::from(write.lock(context).map(Mutex::lock)).await;
@@ -23,7 +28,12 @@ pub(super) async fn admit<S: StatelessSteps>(context: &Context, request: &ApiReq
 }
 
 /// Runs the steps that read the state.
-pub(super) fn plan_write<S: StatefulSteps>(write: &S, context: &Context, view: &View, target: &str) -> ApiResult<WritePlan<S::Output>> {
+pub(super) fn plan_write<S: StatefulSteps>(
+    write: &S,
+    context: &Context,
+    view: &View,
+    target: &str,
+) -> ApiResult<WritePlan<S::Output>> {
     let resolved = write.resolve(view, target)?;
     let guards = write.check(context, &view.state, &resolved)?;
     let mut plan = write.plan(&view.state, resolved)?;
@@ -62,13 +72,21 @@ pub(super) trait StatefulSteps {
         None
     }
 
-    /// Admits the spec of a deployer first, so that no other error reveals an object of another stack.
+    /// Admits the spec of a deployer first, so that no other error reveals an object of another
+    /// stack.
     ///
-    /// Resolves the object's own name, and then the names in its spec. A create needs an unused name. An update looks up `target`.
+    /// Resolves the object's own name, and then the names in its spec. A create needs an unused
+    /// name. An update looks up `target`.
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved>;
 
-    /// Checks the spec against the stored objects. Returns guards for the objects that the result depends on.
-    fn check(&self, _context: &Context, _state: &State, _resolved: &Self::Resolved) -> ApiResult<Vec<Guard>> {
+    /// Checks the spec against the stored objects. Returns guards for the objects that the result
+    /// depends on.
+    fn check(
+        &self,
+        _context: &Context,
+        _state: &State,
+        _resolved: &Self::Resolved,
+    ) -> ApiResult<Vec<Guard>> {
         Ok(Vec::new())
     }
 

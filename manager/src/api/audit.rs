@@ -1,4 +1,5 @@
-//! Builds the records of the audit log. A write carries its record in its own batch, so neither is stored without the other.
+//! Builds the records of the audit log. A write carries its record in its own batch, so neither is
+//! stored without the other.
 
 use super::request::ApiRequest;
 use serde::Serialize;
@@ -34,34 +35,53 @@ const REFUSALS_MAX: u64 = 30;
 /// The same for all authors of a group.
 const GROUP_REFUSALS_MAX: u64 = 4 * REFUSALS_MAX;
 const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
-/// The count of the refusals without a record waits this long for a next record. Its user may have been removed.
+/// The count of the refusals without a record waits this long for a next record. Its user may have
+/// been removed.
 const REFUSAL_COUNT_RETENTION: Duration = Duration::from_secs(3600);
 
-/// Starts the record of an allowed request. It also names a user whose credential is no longer valid.
-pub(super) fn new_record(state: &State, subject: Subject, caller: &Caller, action: &str) -> AuditRecord {
-    let name_user = |id| state.access().user(id).map(|user| PrincipalName::User(user.api.name.clone()));
+/// Starts the record of an allowed request. It also names a user whose credential is no longer
+/// valid.
+pub(super) fn new_record(
+    state: &State,
+    subject: Subject,
+    caller: &Caller,
+    action: &str,
+) -> AuditRecord {
+    let name_user =
+        |id| state.access().user(id).map(|user| PrincipalName::User(user.api.name.clone()));
     let name = match subject {
         Subject::Local => Some(PrincipalName::Local),
         Subject::User(id, _) => name_user(id),
-        Subject::Browser(id) => {
-            state.access().session(id).and_then(|session| session.user.map_or(Some(PrincipalName::LocalBrowser), |(id, _)| name_user(id)))
-        }
-        Subject::Task(id) => {
-            state.task(id).and_then(|task| state.spec(task.spec)).map(|spec| PrincipalName::ServiceAccount(spec.service_name.clone()))
-        }
+        Subject::Browser(id) => state.access().session(id).and_then(|session| {
+            session.user.map_or(Some(PrincipalName::LocalBrowser), |(id, _)| name_user(id))
+        }),
+        Subject::Task(id) => state
+            .task(id)
+            .and_then(|task| state.spec(task.spec))
+            .map(|spec| PrincipalName::ServiceAccount(spec.service_name.clone())),
         Subject::Anonymous => None,
     };
     let user = name.map_or_else(|| UNKNOWN_USER.to_owned(), |name| name.to_string());
     let time = crate::now();
-    let group =
-        Principal::of(state, subject, time).map_or_else(|_| UNAUTHENTICATED_GROUP.to_owned(), |it| ClientGroup::of(state, &it).to_string());
-    AuditRecord { time, user, group, address: caller.name().to_owned(), action: action.to_owned(), ..AuditRecord::default() }
+    let group = Principal::of(state, subject, time).map_or_else(
+        |_| UNAUTHENTICATED_GROUP.to_owned(),
+        |it| ClientGroup::of(state, &it).to_string(),
+    );
+    AuditRecord {
+        time,
+        user,
+        group,
+        address: caller.name().to_owned(),
+        action: action.to_owned(),
+        ..AuditRecord::default()
+    }
 }
 
 /// Returns `None` for a read.
 pub(super) fn describe_remote_access(state: &State, access: &AccessRecord) -> Option<AuditRecord> {
     let attribute = |name: &str| access.attributes.get(name).map(String::as_str);
-    let operation = attribute("operation").filter(|operation| !["logs", "top", "diff"].contains(operation))?;
+    let operation =
+        attribute("operation").filter(|operation| !["logs", "top", "diff"].contains(operation))?;
     let task = access.container_name.rsplit('.').next().and_then(|id| state.task(id.parse().ok()?));
     let kind = match task {
         Some(_) => "task",
@@ -71,15 +91,28 @@ pub(super) fn describe_remote_access(state: &State, access: &AccessRecord) -> Op
     let program = attribute("command").and_then(|command| command.split(' ').next());
     let caller = Caller::from_header(attribute("client").unwrap_or_default());
     Some(AuditRecord {
-        object: if access.container_name.is_empty() { access.node.to_string() } else { access.container_name.clone() },
-        stack: task.and_then(|task| stack_of(state.task_owner_labels(task)?)).unwrap_or_default().to_owned(),
+        object: if access.container_name.is_empty() {
+            access.node.to_string()
+        } else {
+            access.container_name.clone()
+        },
+        stack: task
+            .and_then(|task| stack_of(state.task_owner_labels(task)?))
+            .unwrap_or_default()
+            .to_owned(),
         detail: program.or(attribute("path")).unwrap_or_default().to_owned(),
         ..new_record(state, Subject::Local, &caller, &format!("{kind}.{operation}"))
     })
 }
 
-/// Returns the record of a dump command for the data `name`, unless the log is off. It counts as an exec by the author of its label.
-pub(crate) fn record_dump(state: &State, name: &str, dump: &DumpCommand, refusal: Option<&Denial>) -> Option<Change> {
+/// Returns the record of a dump command for the data `name`, unless the log is off. It counts as an
+/// exec by the author of its label.
+pub(crate) fn record_dump(
+    state: &State,
+    name: &str,
+    dump: &DumpCommand,
+    refusal: Option<&Denial>,
+) -> Option<Change> {
     if !is_on(state.cluster()?, dump.author == SpecAuthor::Admin) {
         return None;
     }
@@ -90,7 +123,8 @@ pub(crate) fn record_dump(state: &State, name: &str, dump: &DumpCommand, refusal
         SpecAuthor::Deployer { name, .. } => name,
     };
     // Arguments and variables may hold passwords.
-    let program = dump.command.split(|c: char| c == '=' || c.is_whitespace()).next().unwrap_or_default();
+    let program =
+        dump.command.split(|c: char| c == '=' || c.is_whitespace()).next().unwrap_or_default();
     let record = AuditRecord {
         time: crate::now(),
         user: user.to_owned(),
@@ -126,8 +160,14 @@ pub(super) fn author_name(state: &State, subject: Subject, caller: &Caller) -> S
     if subject == Subject::Local { record.address } else { record.user }
 }
 
-/// Adds the record of a write to its changes, and starts the revisions of its services. An empty `detail` is derived from the change.
-pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Change>, detail: String) {
+/// Adds the record of a write to its changes, and starts the revisions of its services. An empty
+/// `detail` is derived from the change.
+pub(super) fn add_record(
+    view: &View,
+    request: &ApiRequest,
+    changes: &mut Vec<Change>,
+    detail: String,
+) {
     let state = &view.state;
     let is_local = request.subject == Subject::Local;
     let keeps_spec = ["service.run", "service.suspend", "service.resume"].contains(&request.action);
@@ -136,15 +176,27 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
             let service = Arc::make_mut(service);
             let author = author_name(state, request.subject, &request.caller);
             swarm_planner::record_revision(state, service, &author, crate::now());
-            service.updated_by = if state.cluster().is_some_and(|cluster| is_on(cluster, is_local)) { author } else { String::new() };
+            service.updated_by = if state.cluster().is_some_and(|cluster| is_on(cluster, is_local))
+            {
+                author
+            } else {
+                String::new()
+            };
         }
     }
     if ["stack.deploy", "stack.rollback", "stack.remove"].contains(&request.action) {
         return add_stack_records(state, request, changes, detail);
     }
-    // A write may also change templates, tasks, the policy of its stack and the cluster's bookkeeping.
+    // A write may also change templates, tasks, the policy of its stack and the cluster's
+    // bookkeeping.
     let rank = |change: &&mut Change| match change.key() {
-        Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) | Key::Volume(_) => 0,
+        Key::Service(_)
+        | Key::Network(_)
+        | Key::Secret(_)
+        | Key::Config(_)
+        | Key::Node(_)
+        | Key::User(_)
+        | Key::Volume(_) => 0,
         Key::RegistryLogin(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
         Key::Task(_)
@@ -167,29 +219,60 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     let Some(change) = changes.iter_mut().min_by_key(rank).filter(|_| !has_record) else { return };
     let turns_on = matches!(change, Change::Put { object: Object::Cluster(cluster), .. } if is_on(cluster, is_local));
     let is_recorded = turns_on || state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
-    let record = is_recorded.then(|| new_record(state, request.subject, &request.caller, request.action));
+    let record =
+        is_recorded.then(|| new_record(state, request.subject, &request.caller, request.action));
     let Some(record) = record else { return };
     let old = state.get(change.key());
     let new = if let Change::Put { object, .. } = &*change { Some(object) } else { None };
     let (object, stack) = new.or(old.as_ref()).map(name_and_stack).unwrap_or_default();
     let object = if change.key() == Key::AlertSettings { &request.target } else { object };
-    let detail = if detail.is_empty() { new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default() } else { detail };
-    let record = AuditRecord { object: object.to_owned(), stack: stack.unwrap_or_default().to_owned(), detail, ..record };
+    let detail = if detail.is_empty() {
+        new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default()
+    } else {
+        detail
+    };
+    let record = AuditRecord {
+        object: object.to_owned(),
+        stack: stack.unwrap_or_default().to_owned(),
+        detail,
+        ..record
+    };
     changes.push(to_change(record));
 }
 
-/// Returns the record of a write for one of the stacks that it affects, unless the log is off. It replaces that of [`add_record`].
-pub(super) fn record_in_stack(state: &State, request: &ApiRequest, stack: &str, object: String) -> Option<Change> {
-    let record = AuditRecord { object, stack: stack.to_owned(), ..new_record(state, request.subject, &request.caller, request.action) };
+/// Returns the record of a write for one of the stacks that it affects, unless the log is off. It
+/// replaces that of [`add_record`].
+pub(super) fn record_in_stack(
+    state: &State,
+    request: &ApiRequest,
+    stack: &str,
+    object: String,
+) -> Option<Change> {
+    let record = AuditRecord {
+        object,
+        stack: stack.to_owned(),
+        ..new_record(state, request.subject, &request.caller, request.action)
+    };
     is_on(state.cluster()?, request.subject == Subject::Local).then(|| to_change(record))
 }
 
-/// Records a request for a whole stack, and each of its objects as a single request would. The later steps of a deployment have no `detail`.
-fn add_stack_records(state: &State, request: &ApiRequest, changes: &mut Vec<Change>, detail: String) {
-    if changes.is_empty() || !state.cluster().is_some_and(|cluster| is_on(cluster, request.subject == Subject::Local)) {
+/// Records a request for a whole stack, and each of its objects as a single request would. The
+/// later steps of a deployment have no `detail`.
+fn add_stack_records(
+    state: &State,
+    request: &ApiRequest,
+    changes: &mut Vec<Change>,
+    detail: String,
+) {
+    if changes.is_empty()
+        || !state.cluster().is_some_and(|cluster| is_on(cluster, request.subject == Subject::Local))
+    {
         return;
     }
-    let common = AuditRecord { stack: request.target.clone(), ..new_record(state, request.subject, &request.caller, request.action) };
+    let common = AuditRecord {
+        stack: request.target.clone(),
+        ..new_record(state, request.subject, &request.caller, request.action)
+    };
     let describe = |change: &Change| {
         let old = state.get(change.key());
         let new = match change {
@@ -207,20 +290,45 @@ fn add_stack_records(state: &State, request: &ApiRequest, changes: &mut Vec<Chan
         };
         let verb = new.map_or("remove", |_| if old.is_some() { "update" } else { "create" });
         let detail = new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default();
-        Some(AuditRecord { action: format!("{kind}.{verb}"), object: name_and_stack(object).0.to_owned(), detail, ..common.clone() })
+        Some(AuditRecord {
+            action: format!("{kind}.{verb}"),
+            object: name_and_stack(object).0.to_owned(),
+            detail,
+            ..common.clone()
+        })
     };
-    let of_request = (!detail.is_empty()).then(|| AuditRecord { object: request.target.clone(), detail, ..common.clone() });
-    let records: Vec<_> = of_request.into_iter().chain(changes.iter().filter_map(describe)).map(to_change).collect();
+    let of_request = (!detail.is_empty()).then(|| AuditRecord {
+        object: request.target.clone(),
+        detail,
+        ..common.clone()
+    });
+    let records: Vec<_> =
+        of_request.into_iter().chain(changes.iter().filter_map(describe)).map(to_change).collect();
     changes.extend(records);
 }
 
 /// Bounds the texts, and replaces the characters that would control the terminal of a reader.
 pub(super) fn to_change(mut record: AuditRecord) -> Change {
-    let AuditRecord { sequence: _, time: _, verdict: _, user, group, address, action, object, stack, detail } = &mut record;
+    let AuditRecord {
+        sequence: _,
+        time: _,
+        verdict: _,
+        user,
+        group,
+        address,
+        action,
+        object,
+        stack,
+        detail,
+    } = &mut record;
     let names = [user, group, address, action, object, stack].map(|name| (name, NAME_CHARS_MAX));
     for (text, chars_max) in names.into_iter().chain([(detail, DETAIL_CHARS_MAX)]) {
         if text.len() > chars_max || text.contains(char::is_control) {
-            *text = text.chars().take(chars_max).map(|c| if c.is_control() { ' ' } else { c }).collect();
+            *text = text
+                .chars()
+                .take(chars_max)
+                .map(|c| if c.is_control() { ' ' } else { c })
+                .collect();
         }
     }
     Change::create(Object::AuditRecord(Arc::new(record)))
@@ -235,7 +343,10 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         Object::Node(node) => &node.api.description.hostname,
         Object::User(user) => {
             let stacks = &user.api.rights.stacks;
-            return (&user.api.name, stacks.first().filter(|_| stacks.len() == 1).map(String::as_str));
+            return (
+                &user.api.name,
+                stacks.first().filter(|_| stacks.len() == 1).map(String::as_str),
+            );
         }
         Object::RegistryLogin(login) => return (&login.registry, login.stack.as_deref()),
         Object::StackPolicy(policy) => return (&policy.name, Some(&policy.name)),
@@ -262,9 +373,16 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
 
 fn describe_change(old: Option<&Object>, new: &Object) -> String {
     match (old, new) {
-        (_, Object::Service(new)) => describe_service(old.and_then(Object::as_service).map(|old| &*old.current.spec), &new.current.spec),
-        (Some(Object::Node(old)), Object::Node(new)) => changed_fields(&old.api.spec, &new.api.spec),
-        (Some(Object::Cluster(old)), Object::Cluster(new)) => changed_fields(&old.api.spec, &new.api.spec),
+        (_, Object::Service(new)) => describe_service(
+            old.and_then(Object::as_service).map(|old| &*old.current.spec),
+            &new.current.spec,
+        ),
+        (Some(Object::Node(old)), Object::Node(new)) => {
+            changed_fields(&old.api.spec, &new.api.spec)
+        }
+        (Some(Object::Cluster(old)), Object::Cluster(new)) => {
+            changed_fields(&old.api.spec, &new.api.spec)
+        }
         _ => String::new(),
     }
 }
@@ -272,20 +390,35 @@ fn describe_change(old: Option<&Object>, new: &Object) -> String {
 /// Only the image and the count appear with their values.
 fn describe_service(old: Option<&ServiceSpec>, new: &ServiceSpec) -> String {
     let values = |spec: &ServiceSpec| {
-        let image = spec.task_template.container_spec.as_ref().map(|container| format!("image {}", container.image));
-        let replicas = spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).map(|count| format!("replicas {count}"));
+        let image = spec
+            .task_template
+            .container_spec
+            .as_ref()
+            .map(|container| format!("image {}", container.image));
+        let replicas = spec
+            .mode
+            .replicated
+            .as_ref()
+            .and_then(|mode| mode.replicas)
+            .map(|count| format!("replicas {count}"));
         [image, replicas]
     };
     let pairs = values(new).into_iter().zip(old.map(values).unwrap_or_default());
-    let mut parts: Vec<_> = pairs.filter_map(|(new, old)| if new == old { None } else { new }).collect();
-    parts.extend(old.filter(|old| old.task_template.force_update < new.task_template.force_update).map(|_| "restart".to_owned()));
+    let mut parts: Vec<_> =
+        pairs.filter_map(|(new, old)| if new == old { None } else { new }).collect();
+    parts.extend(
+        old.filter(|old| old.task_template.force_update < new.task_template.force_update)
+            .map(|_| "restart".to_owned()),
+    );
     parts.join(", ")
 }
 
 /// Lists the names of the fields that differ.
 fn changed_fields<T: Serialize>(old: &T, new: &T) -> String {
-    let [old, new] = [old, new].map(|spec| serde_json::to_value(spec).expect("a spec is plain JSON"));
-    let fields = Value::as_object(&new).into_iter().flatten().filter(|(name, value)| old[name] != **value);
+    let [old, new] =
+        [old, new].map(|spec| serde_json::to_value(spec).expect("a spec is plain JSON"));
+    let fields =
+        Value::as_object(&new).into_iter().flatten().filter(|(name, value)| old[name] != **value);
     fields.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
@@ -297,7 +430,8 @@ pub(super) struct RefusalLimiter {
 }
 
 impl RefusalLimiter {
-    /// Returns `None` above the limit. The last record of a period says so, and the next record has the count.
+    /// Returns `None` above the limit. The last record of a period says so, and the next record has
+    /// the count.
     pub(super) fn admit(&self, mut record: AuditRecord) -> Option<AuditRecord> {
         let mut periods = self.periods.lock().expect("the lock is not poisoned");
         let of_author = (format!("{} {}", record.group, record.author()), REFUSALS_MAX, "refusals");
@@ -306,7 +440,10 @@ impl RefusalLimiter {
             let (start, count) = periods.entry(key).or_insert((Instant::now(), 0));
             if start.elapsed() >= REFUSAL_PERIOD {
                 if *count > limit {
-                    record.detail.insert_str(0, &format!("({} earlier {noun} have no record) ", *count - limit));
+                    record.detail.insert_str(
+                        0,
+                        &format!("({} earlier {noun} have no record) ", *count - limit),
+                    );
                 }
                 *start = Instant::now();
                 *count = 0;
@@ -315,10 +452,15 @@ impl RefusalLimiter {
             if *count > limit {
                 return None;
             } else if *count == limit {
-                record.detail.insert_str(0, &format!("(further {noun} have no record in this minute) "));
+                record
+                    .detail
+                    .insert_str(0, &format!("(further {noun} have no record in this minute) "));
             }
         }
-        periods.retain(|_, (start, count)| start.elapsed() < if *count > REFUSALS_MAX { REFUSAL_COUNT_RETENTION } else { REFUSAL_PERIOD });
+        periods.retain(|_, (start, count)| {
+            start.elapsed()
+                < if *count > REFUSALS_MAX { REFUSAL_COUNT_RETENTION } else { REFUSAL_PERIOD }
+        });
         Some(record)
     }
 }

@@ -1,6 +1,10 @@
-//! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on are unchanged.
+//! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on
+//! are unchanged.
 
-use super::{ApiError, Context, audit, request::ApiRequest, stack_policy, users::session_admission::guard_rights};
+use super::{
+    ApiError, Context, audit, request::ApiRequest, stack_policy,
+    users::session_admission::guard_rights,
+};
 use crate::{
     epochs,
     store::{ProposeError, ReadError, Store},
@@ -11,7 +15,8 @@ use swarm_planner::NetworkInUse;
 use swarm_state::{Batch, Change, Cluster, Guard, Key, Object, State};
 use swarm_types::Actor;
 
-/// After this many conflicts, the write fails with "update out of sequence". Each conflict means that another write succeeded.
+/// After this many conflicts, the write fails with "update out of sequence". Each conflict means
+/// that another write succeeded.
 const ATTEMPTS_MAX: usize = 10;
 
 /// The batch that a write proposes, and the value that [`commit`] returns on success.
@@ -30,14 +35,22 @@ pub(super) struct WritePlan<T> {
 impl<T> WritePlan<T> {
     /// Returns an operator's write without guards.
     pub(super) fn new(changes: Vec<Change>, output: T) -> Self {
-        Self { by: Actor::Operator, guards: Vec::new(), changes, output, detail: String::new(), only_scales: false }
+        Self {
+            by: Actor::Operator,
+            guards: Vec::new(),
+            changes,
+            output,
+            detail: String::new(),
+            only_scales: false,
+        }
     }
 }
 
-/// Plans and proposes a write, and plans it again after a conflict. A plan without changes is not proposed.
+/// Plans and proposes a write, and plans it again after a conflict. A plan without changes is not
+/// proposed.
 ///
-/// The first plan uses the local state. A rejection is confirmed on a linearizable state: a deposed leader that has not noticed yet may
-/// lack the requested object.
+/// The first plan uses the local state. A rejection is confirmed on a linearizable state: a deposed
+/// leader that has not noticed yet may lack the requested object.
 pub(super) async fn commit<T>(
     context: &Context,
     request: &ApiRequest,
@@ -65,8 +78,11 @@ pub(super) async fn commit<T>(
             return Ok(plan.output);
         }
         // A write that only reads a policy joins the queue after its first conflict.
-        let read = plan.guards.iter().filter_map(|guard| if let (Guard::At(key, _), 1..) = (guard, attempt) { Some(*key) } else { None });
-        let lock = context.policy_locks.find(store, plan.changes.iter().map(Change::key).chain(read));
+        let read = plan.guards.iter().filter_map(|guard| {
+            if let (Guard::At(key, _), 1..) = (guard, attempt) { Some(*key) } else { None }
+        });
+        let lock =
+            context.policy_locks.find(store, plan.changes.iter().map(Change::key).chain(read));
         if let Some(lock) = lock.filter(|_| policy_lock.is_none()) {
             policy_lock = lock.try_lock().ok();
             if policy_lock.is_none() {
@@ -91,20 +107,24 @@ pub(super) async fn commit<T>(
     Err(ApiError::OutOfSequence)
 }
 
-/// Rejects a change of an object that the client sees and does not own, such as a granted network. Objects without a stack are the admins'.
+/// Rejects a change of an object that the client sees and does not own, such as a granted network.
+/// Objects without a stack are the admins'.
 pub(super) fn check_ownership(view: &View, changes: &[Change]) -> Result<(), Denial> {
     let View { state, principal } = view;
     if principal.is_cluster_admin() {
         return Ok(());
     }
-    for change in
-        changes.iter().filter(|change| matches!(change.key(), Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_)))
-    {
+    for change in changes.iter().filter(|change| {
+        matches!(change.key(), Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_))
+    }) {
         let old = state.get(change.key());
         let new = if let Change::Put { object, .. } = change { Some(object) } else { None };
-        // An operator of the whole cluster scales and restarts every service. Admission rejects any other update without a stack.
+        // An operator of the whole cluster scales and restarts every service. Admission rejects any
+        // other update without a stack.
         let needs_stack = !matches!((&old, new), (Some(_), Some(Object::Service(_))));
-        let is_owned = |object: &Object| principal.rights.covers(object.stack()) && (object.stack().is_some() || !needs_stack);
+        let is_owned = |object: &Object| {
+            principal.rights.covers(object.stack()) && (object.stack().is_some() || !needs_stack)
+        };
         if !old.iter().chain(new).all(is_owned) {
             return Err(Denial(format!(
                 "the object belongs to no stack of {principal}, so only its owner or an admin of the cluster may change it"
@@ -117,17 +137,26 @@ pub(super) fn check_ownership(view: &View, changes: &[Change]) -> Result<(), Den
 /// Replaces the errors that name an object which the client must not see.
 pub(super) fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
     let state = &view.state;
-    let hides = |service: Option<&Arc<_>>| service.is_none_or(|service| !view.shows_service(service));
+    let hides =
+        |service: Option<&Arc<_>>| service.is_none_or(|service| !view.shows_service(service));
     let object = match &error {
         _ if view.principal.rights.cluster => return error,
-        ApiError::PortInUse(holder) if hides(state.service(holder.id)) => format!("port '{}'", holder.port),
-        ApiError::NetworkInUse(NetworkInUse::Service(_, id) | NetworkInUse::Ingress(id)) if hides(state.service(*id)) => {
+        ApiError::PortInUse(holder) if hides(state.service(holder.id)) => {
+            format!("port '{}'", holder.port)
+        }
+        ApiError::NetworkInUse(NetworkInUse::Service(_, id) | NetworkInUse::Ingress(id))
+            if hides(state.service(*id)) =>
+        {
             "the network".to_owned()
         }
-        ApiError::NetworkInUse(NetworkInUse::Task(_, id)) if state.task(*id).is_none_or(|task| !view.shows_task(task)) => {
+        ApiError::NetworkInUse(NetworkInUse::Task(_, id))
+            if state.task(*id).is_none_or(|task| !view.shows_task(task)) =>
+        {
             "the network".to_owned()
         }
-        ApiError::PayloadInUse { kind, name, services } if services.iter().any(|name| hides(state.service_named(name))) => {
+        ApiError::PayloadInUse { kind, name, services }
+            if services.iter().any(|name| hides(state.service_named(name))) =>
+        {
             format!("{kind} '{name}'")
         }
         _ => return error,
@@ -137,7 +166,8 @@ pub(super) fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
 
 fn require_writable(state: &State) -> Result<(), ApiError> {
     require_cluster(state)?;
-    epochs::superseded(state).map_or(Ok(()), |finding| Err(ApiError::Superseded(epochs::describe(&finding))))
+    epochs::superseded(state)
+        .map_or(Ok(()), |finding| Err(ApiError::Superseded(epochs::describe(&finding))))
 }
 
 /// Returns a state that includes every acknowledged write.

@@ -1,6 +1,9 @@
 //! Holds the dependencies that all API handlers share.
 
-use super::{audit::RefusalLimiter, port::containers::NodeAccess, stack_policy::PolicyLocks, summaries::Summarizer};
+use super::{
+    audit::RefusalLimiter, port::containers::NodeAccess, stack_policy::PolicyLocks,
+    summaries::Summarizer,
+};
 use crate::{
     alerts::{AlertSender, deliver},
     ca::{ExternalCaClient, RenewalWindow},
@@ -59,7 +62,8 @@ pub struct Context {
     pub(super) store: Store,
     pub(super) forward: Arc<dyn Forwarder>,
     pub(crate) node_id: NodeId,
-    /// Serializes writes of services with fixed published ports or routes, and of the proxy's settings. Each depends on all services.
+    /// Serializes writes of services with fixed published ports or routes, and of the proxy's
+    /// settings. Each depends on all services.
     pub(super) ports_lock: Arc<Mutex<()>>,
     /// Serializes network creation. Each creation depends on all networks.
     pub(super) networks_lock: Arc<Mutex<()>>,
@@ -89,12 +93,21 @@ pub struct Context {
 
 impl Context {
     #[must_use]
-    pub fn new(store: Store, forward: Arc<dyn Forwarder>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
+    pub fn new(
+        store: Store,
+        forward: Arc<dyn Forwarder>,
+        node_id: NodeId,
+        events: EventLog,
+        logs: Logs,
+    ) -> Self {
         let ports_lock = Arc::default();
         let networks_lock = Arc::default();
         let external = ExternalCaClient::default();
         let nodes = Arc::clone(&forward);
-        let findings = Arc::new(FindingsCache::new(store.clone(), Box::new(move || Box::pin(run_checks(Arc::clone(&nodes))))));
+        let findings = Arc::new(FindingsCache::new(
+            store.clone(),
+            Box::new(move || Box::pin(run_checks(Arc::clone(&nodes)))),
+        ));
         Self {
             store,
             forward,
@@ -114,7 +127,9 @@ impl Context {
             findings,
             controller_failures: ControllerFailures::default(),
             login_failures: watch::Sender::default(),
-            alert_sender: Arc::new(|channel, message| Box::pin(async move { deliver(&channel, &message).await })),
+            alert_sender: Arc::new(|channel, message| {
+                Box::pin(async move { deliver(&channel, &message).await })
+            }),
             problem_starts: Arc::default(),
             node_access: None,
             refusals: Arc::default(),
@@ -124,9 +139,13 @@ impl Context {
         }
     }
 
-    /// Sets the clock check. Without a leader, clients receive its finding instead of the "no leader" error.
+    /// Sets the clock check. Without a leader, clients receive its finding instead of the "no
+    /// leader" error.
     #[must_use]
-    pub fn with_clock(self, clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static) -> Self {
+    pub fn with_clock(
+        self,
+        clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static,
+    ) -> Self {
         Self { clock_fault: Arc::new(clock_fault), ..self }
     }
 

@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-/// A chunk ends with the first item that reaches this size. Encoding it takes less than a millisecond.
+/// A chunk ends with the first item that reaches this size. Encoding it takes less than a
+/// millisecond.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Yields at least one chunk. Together the chunks are the array and a line end.
@@ -53,7 +54,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_list_has_the_bytes_of_the_whole_array_and_only_a_long_one_is_streamed() {
-        for (count, is_streamed) in [(0, false), (1, false), (3, false), (4, true), (5, true), (8, true), (30, true)] {
+        for (count, is_streamed) in
+            [(0, false), (1, false), (3, false), (4, true), (5, true), (8, true), (30, true)]
+        {
             let items = vec!["x".repeat(super::CHUNK_BYTES / 4); count];
             let expected = serde_json::to_string(&items).unwrap() + "\n";
             let body = json_list(items.into_iter()).unwrap().into_body();

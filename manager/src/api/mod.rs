@@ -1,16 +1,22 @@
-//! Serves the cluster endpoints of the Docker Engine API. `endpoints.rs` lists them, `serve.rs` decides which manager handles a request,
-//! and `admission.rs` turns a spec into a batch for the Raft log.
+//! Serves the cluster endpoints of the Docker Engine API. `endpoints.rs` lists them, `serve.rs`
+//! decides which manager handles a request, and `admission.rs` turns a spec into a batch for the
+//! Raft log.
 //!
 //! Invariants:
-//! - Every manager accepts requests. It forwards writes and node reads to the leader, over one hop. Other reads use the local state once
-//!   that includes every acknowledged write.
-//! - The manager that runs a request decides the rights of its client. A handler gets the state as that client sees it.
-//! - A write is stored only if the objects it depends on are unchanged. Otherwise it is planned again.
-//! - A rejected request stores nothing, and gets Docker's message and status (`status.rs`). Unimplemented features are rejected by name,
-//!   never ignored (`unsupported.rs`). A setting without effect causes a warning (`ineffective.rs`).
-//! - Every field of a request counts, whatever its API version. Clients negotiate the version of one engine, not that of the managers.
+//! - Every manager accepts requests. It forwards writes and node reads to the leader, over one hop.
+//!   Other reads use the local state once that includes every acknowledged write.
+//! - The manager that runs a request decides the rights of its client. A handler gets the state as
+//!   that client sees it.
+//! - A write is stored only if the objects it depends on are unchanged. Otherwise it is planned
+//!   again.
+//! - A rejected request stores nothing, and gets Docker's message and status (`status.rs`).
+//!   Unimplemented features are rejected by name, never ignored (`unsupported.rs`). A setting
+//!   without effect causes a warning (`ineffective.rs`).
+//! - Every field of a request counts, whatever its API version. Clients negotiate the version of
+//!   one engine, not that of the managers.
 //!
-//! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner decides where tasks run.
+//! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner
+//! decides where tasks run.
 
 // The pipeline of a request.
 mod admission;
@@ -49,7 +55,9 @@ pub(crate) use cluster::alerts::survey_for_alerts;
 pub use cluster::cluster_info;
 pub(crate) use cluster::survey::ClusterSurvey;
 pub(crate) use context::ControllerFailures;
-pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
+pub use context::{
+    Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder,
+};
 pub(crate) use ineffective::swarm_warnings;
 pub use port::{Port, WebFile};
 pub(crate) use registries::{LoginVerdict, check_login, is_insecure_registry};

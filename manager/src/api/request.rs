@@ -16,8 +16,8 @@ use swarm_types::{ApiVersion, access::Right, limits::REQUEST_BYTES_MAX};
 /// The version of a request that names none: newer than any real one.
 pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
 
-/// An oversized body is read and discarded up to these limits. A client that is cut off while sending would see a broken connection instead
-/// of the response.
+/// An oversized body is read and discarded up to these limits. A client that is cut off while
+/// sending would see a broken connection instead of the response.
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,13 +47,19 @@ impl ApiRequest {
         path_version: Option<ApiVersion>,
     ) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
-        let query = Query::parse(parts.uri.query().unwrap_or_else(|| header_text(&parts.headers, headers::LONG_QUERY)));
-        let header_version = ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
+        let query = Query::parse(
+            parts.uri.query().unwrap_or_else(|| header_text(&parts.headers, headers::LONG_QUERY)),
+        );
+        let header_version =
+            ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
-        let connection = header_text(&parts.headers, headers::CONNECTION).parse().unwrap_or_default();
-        let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER)).on_connection(connection);
+        let connection =
+            header_text(&parts.headers, headers::CONNECTION).parse().unwrap_or_default();
+        let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER))
+            .on_connection(connection);
         let body = read_bounded(body).await?;
-        let subject = Subject::from_header(parts.headers.get(headers::SUBJECT).map(|value| value.as_bytes()));
+        let subject =
+            Subject::from_header(parts.headers.get(headers::SUBJECT).map(|value| value.as_bytes()));
         Ok(Self { target, query, version, caller, subject, action, right, parts, body })
     }
 
@@ -84,7 +90,10 @@ impl ApiRequest {
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let content = header_text(&self.parts.headers, header::CONTENT_TYPE.as_str());
         let essence = content.split(';').next().unwrap_or_default().trim();
-        if !self.body.is_empty() && !essence.is_empty() && !essence.eq_ignore_ascii_case("application/json") {
+        if !self.body.is_empty()
+            && !essence.is_empty()
+            && !essence.eq_ignore_ascii_case("application/json")
+        {
             return Err(BodyError::ContentType(content.to_owned()).into());
         }
         if self.body.is_empty() {
@@ -109,7 +118,9 @@ impl ApiRequest {
 
 /// Takes the body of a request that has no timeout of its own.
 pub(super) async fn read_in_time(body: &mut Body) -> Result<Bytes, ApiError> {
-    Ok(tokio::time::timeout(BODY_TIMEOUT, read_bounded(std::mem::take(body))).await.map_err(|_| ApiError::Deadline)??)
+    Ok(tokio::time::timeout(BODY_TIMEOUT, read_bounded(std::mem::take(body)))
+        .await
+        .map_err(|_| ApiError::Deadline)??)
 }
 
 async fn read_bounded(mut body: Body) -> Result<Bytes, BodyError> {

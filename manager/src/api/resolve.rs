@@ -6,13 +6,22 @@ pub(super) use swarm_access::resolve::{ResolveError, network, node, service, tas
 use swarm_access::{View, resolve::single_match};
 use swarm_types::PayloadObject;
 
-pub(super) fn payload<'a, K: PayloadKind>(view: &'a View, input: &str) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
+pub(super) fn payload<'a, K: PayloadKind>(
+    view: &'a View,
+    input: &str,
+) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
     let state = &view.state;
     let exact = input.parse::<K>().ok().and_then(|id| K::get(state, id));
     let named = || K::named(state, input).filter(|object| object.spec.name == input);
     let is_shown = |object: &&Arc<PayloadObject<K>>| view.shows_payload(K::GRANT, &object.spec);
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(object) => Ok(object),
-        None => single_match(K::NOUN, input, K::all(state).filter(|object| object.id.to_string().starts_with(input)).filter(is_shown)),
+        None => single_match(
+            K::NOUN,
+            input,
+            K::all(state)
+                .filter(|object| object.id.to_string().starts_with(input))
+                .filter(is_shown),
+        ),
     }
 }

@@ -1,4 +1,5 @@
-//! Runs a request on this manager or forwards it to the leader, and retries while there is no leader.
+//! Runs a request on this manager or forwards it to the leader, and retries while there is no
+//! leader.
 
 use super::{
     ApiError, Context, ForwardedMarker, audit,
@@ -27,23 +28,34 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between attempts. A leader change ends it early.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A response waits this long for a record that does not decide it. The record is still stored afterwards.
+/// A response waits this long for a record that does not decide it. The record is still stored
+/// afterwards.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a router that handles every path, including unknown ones.
 pub fn router(context: Context) -> Router {
     volumes::archive::local_routes()
-        .fallback(async |State(context): State<Arc<Context>>, request| serve(&context, request).await)
+        .fallback(async |State(context): State<Arc<Context>>, request| {
+            serve(&context, request).await
+        })
         .with_state(Arc::new(context))
 }
 
-/// Serves the request of a client that a listener of this manager has authenticated. It drops all headers that name a client.
-pub(super) async fn serve_as(context: &Context, subject: Subject, caller: &Caller, mut request: Request<Body>) -> Response<Body> {
+/// Serves the request of a client that a listener of this manager has authenticated. It drops all
+/// headers that name a client.
+pub(super) async fn serve_as(
+    context: &Context,
+    subject: Subject,
+    caller: &Caller,
+    mut request: Request<Body>,
+) -> Response<Body> {
     let mut kept = HeaderMap::new();
     for name in [header::CONTENT_TYPE, header::HeaderName::from_static(headers::REGISTRY_AUTH)] {
         kept.extend(request.headers_mut().remove(&name).map(|value| (name, value)));
     }
-    for (name, text) in [(headers::SUBJECT, subject.to_header()), (headers::CALLER, caller.to_header())] {
+    for (name, text) in
+        [(headers::SUBJECT, subject.to_header()), (headers::CALLER, caller.to_header())]
+    {
         kept.insert(name, HeaderValue::try_from(text).expect("the text is printable ASCII"));
     }
     kept.insert(headers::CONNECTION, caller.connection.into());
@@ -52,7 +64,9 @@ pub(super) async fn serve_as(context: &Context, subject: Subject, caller: &Calle
 }
 
 async fn serve(context: &Context, request: Request<Body>) -> Response<Body> {
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, dispatch(context, request)).await.unwrap_or(Err(ApiError::Deadline));
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, dispatch(context, request))
+        .await
+        .unwrap_or(Err(ApiError::Deadline));
     result.unwrap_or_else(|error| match (error, (context.clock_fault)()) {
         (ApiError::NoLeader, Some(fault)) => ApiError::Clock(fault).into_response(),
         (error, _) => error.into_response(),
@@ -65,7 +79,8 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
     if is_forwarded && !endpoint.accepts_forwarded {
         return Err(ApiError::PageNotFound);
     }
-    let request = ApiRequest::read(request, endpoint.action, endpoint.right, target, path_version).await?;
+    let request =
+        ApiRequest::read(request, endpoint.action, endpoint.right, target, path_version).await?;
     let result = run(context, &request, endpoint, is_forwarded).await;
     let is_write = matches!(endpoint.handler, Handler::Write(_));
     match &result {
@@ -75,9 +90,10 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
             record_refusal(context, audit::refused(describe(context, &request), error)).await
         }
         // This is the response to a write to another stack.
-        Err(error @ (ApiError::Resolve(ResolveError::NotFound { .. }) | ApiError::PayloadsMissing { .. }))
-            if is_write && request.subject != Subject::Local =>
-        {
+        Err(
+            error @ (ApiError::Resolve(ResolveError::NotFound { .. })
+            | ApiError::PayloadsMissing { .. }),
+        ) if is_write && request.subject != Subject::Local => {
             record_refusal(context, audit::refused(describe(context, &request), error)).await;
         }
         // A backup must not depend on a write, which fails on a full disk.
@@ -89,37 +105,57 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
     result
 }
 
-/// Returns the record of a request that stored nothing. It names only a stack of the client, whose admins will read it.
+/// Returns the record of a request that stored nothing. It names only a stack of the client, whose
+/// admins will read it.
 fn describe(context: &Context, request: &ApiRequest) -> AuditRecord {
     let state = context.store.state();
     let PayloadSpec { name, labels, .. } = request.json().unwrap_or_default();
-    let rights = Principal::of(&state, request.subject, crate::now()).map(|principal| principal.rights).unwrap_or_default();
+    let rights = Principal::of(&state, request.subject, crate::now())
+        .map(|principal| principal.rights)
+        .unwrap_or_default();
     let only_stack = rights.stacks.first().filter(|_| rights.stacks.len() == 1).map(String::as_str);
-    let stack = stack_of(&labels).filter(|stack| rights.covers(Some(stack))).or(only_stack).unwrap_or_default().to_owned();
+    let stack = stack_of(&labels)
+        .filter(|stack| rights.covers(Some(stack)))
+        .or(only_stack)
+        .unwrap_or_default()
+        .to_owned();
     let object = match (&*name, &*request.target) {
         ("", one) | (one, "") => one.to_owned(),
         (name, target) if name == target => name.to_owned(),
         (name, target) => format!("{target} ({name})"),
     };
-    AuditRecord { object, stack, ..audit::new_record(&state, request.subject, &request.caller, request.action) }
+    AuditRecord {
+        object,
+        stack,
+        ..audit::new_record(&state, request.subject, &request.caller, request.action)
+    }
 }
 
-/// Stores a record through the leader, unless the audit log is off. An exec, a copy or a login must not proceed after an error.
+/// Stores a record through the leader, unless the audit log is off. An exec, a copy or a login must
+/// not proceed after an error.
 pub(super) async fn record(context: &Context, record: AuditRecord) -> ApiResult<()> {
     let is_local = record.user == PrincipalName::Local.to_string();
     if context.store.state().cluster().is_some_and(|cluster| !audit::is_on(cluster, is_local)) {
         return Ok(());
     }
     let body = serde_json::to_vec(&record).expect("a record is plain JSON");
-    let request = Request::post(AUDIT_RECORDS_PATH).body(Body::from(body)).expect("the path is valid");
+    let request =
+        Request::post(AUDIT_RECORDS_PATH).body(Body::from(body)).expect("the path is valid");
     let (endpoint, target, version) = endpoints::find(request.method(), AUDIT_RECORDS_PATH)?;
-    let request = ApiRequest::read(request, endpoint.action, endpoint.right, target, version).await?;
-    let response =
-        tokio::time::timeout(REQUEST_TIMEOUT, run(context, &request, endpoint, false)).await.unwrap_or(Err(ApiError::Deadline))?;
-    if response.status().is_success() { Ok(()) } else { Err(ApiError::AuditRecord(response.status())) }
+    let request =
+        ApiRequest::read(request, endpoint.action, endpoint.right, target, version).await?;
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, run(context, &request, endpoint, false))
+        .await
+        .unwrap_or(Err(ApiError::Deadline))?;
+    if response.status().is_success() {
+        Ok(())
+    } else {
+        Err(ApiError::AuditRecord(response.status()))
+    }
 }
 
-/// Records what a client of a local socket does to a container of another node. It never delays that client, who may be repairing the quorum.
+/// Records what a client of a local socket does to a container of another node. It never delays
+/// that client, who may be repairing the quorum.
 pub fn record_remote_access(context: &Context, access: &AccessRecord) {
     if let Some(new) = audit::describe_remote_access(&context.store.state(), access) {
         let context = context.clone();
@@ -157,20 +193,31 @@ pub(super) async fn current_state(context: &Context) -> ApiResult<swarm_state::S
     tokio::time::timeout(LEADER_TIMEOUT, read).await.unwrap_or(Err(ApiError::NoLeader))
 }
 
-async fn run(context: &Context, request: &ApiRequest, endpoint: &Endpoint, is_forwarded: bool) -> ApiResult {
-    let needs_leader = matches!(endpoint.handler, Handler::LeaderRead(_) | Handler::LeaderFanOutRead(_) | Handler::Write(_));
+async fn run(
+    context: &Context,
+    request: &ApiRequest,
+    endpoint: &Endpoint,
+    is_forwarded: bool,
+) -> ApiResult {
+    let needs_leader = matches!(
+        endpoint.handler,
+        Handler::LeaderRead(_) | Handler::LeaderFanOutRead(_) | Handler::Write(_)
+    );
     let mut leadership_rx = context.store.leadership();
     let leader_deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
         let leadership = leadership_rx.borrow_and_update().clone();
         let result = match &leadership {
-            _ if !needs_leader || leadership.is_own() => run_locally(context, request, endpoint.handler, leader_deadline).await,
+            _ if !needs_leader || leadership.is_own() => {
+                run_locally(context, request, endpoint.handler, leader_deadline).await
+            }
             Leadership::Other(leader) if !is_forwarded && leader.node_id != context.node_id => {
                 forward(context, request, endpoint.handler, leader).await
             }
             _ => Err(ApiError::NotLeading),
         };
-        // `NotLeading` means that the attempt had no effect. A forwarded request is retried by the manager that forwarded it.
+        // `NotLeading` means that the attempt had no effect. A forwarded request is retried by the
+        // manager that forwarded it.
         if !matches!(result, Err(ApiError::NotLeading)) || (needs_leader && is_forwarded) {
             return result;
         }
@@ -178,21 +225,33 @@ async fn run(context: &Context, request: &ApiRequest, endpoint: &Endpoint, is_fo
             return Err(ApiError::NoLeader);
         }
         tokio::select! {
-            // A closed watch disables this branch. The manager is stopping, and the next attempt reports that.
+            // A closed watch disables this branch. The manager is stopping, and the next attempt
+            // reports that.
             Ok(()) = leadership_rx.changed() => {}
             () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
 }
 
-async fn run_locally(context: &Context, request: &ApiRequest, handler: Handler, leader_deadline: Instant) -> ApiResult {
+async fn run_locally(
+    context: &Context,
+    request: &ApiRequest,
+    handler: Handler,
+    leader_deadline: Instant,
+) -> ApiResult {
     let view = async {
-        request.authorize(timeout_at(leader_deadline, linearizable_state(&context.store)).await.unwrap_or(Err(ApiError::NotLeading))?)
+        request.authorize(
+            timeout_at(leader_deadline, linearizable_state(&context.store))
+                .await
+                .unwrap_or(Err(ApiError::NotLeading))?,
+        )
     };
     let leader_view = async { request.authorize(linearizable_state(&context.store).await?) };
     let is_local = request.subject == Subject::Local;
     match handler {
-        Handler::Stream(handle) if is_local => handle(context, request, &request.authorize(context.store.state())?),
+        Handler::Stream(handle) if is_local => {
+            handle(context, request, &request.authorize(context.store.state())?)
+        }
         Handler::Stream(handle) | Handler::Read(handle) => {
             let view = view.await?;
             let mut response = handle(context, request, &view)?;
@@ -204,7 +263,8 @@ async fn run_locally(context: &Context, request: &ApiRequest, handler: Handler, 
         Handler::LeaderRead(handle) => handle(context, request, &leader_view.await?),
         Handler::LeaderFanOutRead(handle) => handle(context, request, &leader_view.await?).await,
         Handler::Write(handle) => {
-            // No step of a write runs without the right. `commit` checks it again for the state that it changes.
+            // No step of a write runs without the right. `commit` checks it again for the state
+            // that it changes.
             if !is_local && request.authorize(context.store.state()).is_err() {
                 leader_view.await?;
             }
@@ -213,11 +273,20 @@ async fn run_locally(context: &Context, request: &ApiRequest, handler: Handler, 
     }
 }
 
-async fn forward(context: &Context, request: &ApiRequest, handler: Handler, leader: &RemoteManager) -> ApiResult {
+async fn forward(
+    context: &Context,
+    request: &ApiRequest,
+    handler: Handler,
+    leader: &RemoteManager,
+) -> ApiResult {
     match context.forward.forward(leader, request.to_request()).await {
-        Ok(response) if response.headers().contains_key(headers::NOT_LEADER) => Err(ApiError::NotLeading),
+        Ok(response) if response.headers().contains_key(headers::NOT_LEADER) => {
+            Err(ApiError::NotLeading)
+        }
         Ok(response) => Ok(response),
-        Err(error) if error.sent && matches!(handler, Handler::Write(_)) => Err(ApiError::LeaderLost(error.to_string())),
+        Err(error) if error.sent && matches!(handler, Handler::Write(_)) => {
+            Err(ApiError::LeaderLost(error.to_string()))
+        }
         Err(error) => {
             tracing::debug!(%error, "could not forward a request; retrying");
             Err(ApiError::NotLeading)

@@ -1,9 +1,11 @@
-//! Ties a write to the policy of its stack: it checks user data, the quota, the budgets and the names, and restricts the stack of a deployer.
+//! Ties a write to the policy of its stack: it checks user data, the quota, the budgets and the
+//! names, and restricts the stack of a deployer.
 
 use crate::{routes::compile_routes, store::Store};
 use std::sync::Arc;
 use swarm_access::{
-    Denial, ProxyCompiler, View, check_budget, check_quota, check_restriction, check_stack_names, user_data::check_service_change,
+    Denial, ProxyCompiler, View, check_budget, check_quota, check_restriction, check_stack_names,
+    user_data::check_service_change,
 };
 use swarm_pki::ServerCertificate;
 use swarm_planner::is_same_spec;
@@ -21,10 +23,20 @@ pub(super) fn stored_or_new(state: &State, stack: &str) -> Arc<StackPolicy> {
     state.access().policy(stack).map_or_else(new, Arc::clone)
 }
 
-/// Appends the policy to `changes` if the write restricts the stack or takes from its quota. Otherwise returns a guard for the policy.
-pub(crate) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
+/// Appends the policy to `changes` if the write restricts the stack or takes from its quota.
+/// Otherwise returns a guard for the policy.
+pub(crate) fn enforce(
+    view: &View,
+    changes: &mut Vec<Change>,
+    only_scales: bool,
+) -> Result<Option<Guard>, Denial> {
     // One service of a batch may take what another one frees.
-    if changes.iter().filter(|change| matches!(change.key(), Key::Service(_) | Key::Secret(_) | Key::Config(_))).count() > 1 {
+    if changes
+        .iter()
+        .filter(|change| matches!(change.key(), Key::Service(_) | Key::Secret(_) | Key::Config(_)))
+        .count()
+        > 1
+    {
         return enforce_beside(view, &state_after(view, changes), changes, only_scales);
     }
     enforce_beside(view, &view.state, changes, only_scales)
@@ -33,24 +45,42 @@ pub(crate) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool)
 /// A conflict leaves the copy unchanged, and the proposal then reports it.
 pub(super) fn state_after(view: &View, changes: &[Change]) -> State {
     let mut after = view.state.clone();
-    after.apply(after.applied() + 1, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }]);
+    after.apply(
+        after.applied() + 1,
+        vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }],
+    );
     after
 }
 
 /// Like [`enforce`]. The objects that do not grow count as they are in `others`.
-pub(super) fn enforce_beside(view: &View, others: &State, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
+pub(super) fn enforce_beside(
+    view: &View,
+    others: &State,
+    changes: &mut Vec<Change>,
+    only_scales: bool,
+) -> Result<Option<Guard>, Denial> {
     check_services(view, changes)?;
     let guard = enforce_limits(view, others, changes, only_scales)?;
     let reserved = check_stack_names(&view.state, changes)?;
-    changes.extend(reserved.map(|stack| Change::update(Object::StackPolicy(stored_or_new(&view.state, &stack)))));
+    changes.extend(
+        reserved
+            .map(|stack| Change::update(Object::StackPolicy(stored_or_new(&view.state, &stack)))),
+    );
     Ok(guard)
 }
 
-fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
+fn enforce_limits(
+    view: &View,
+    others: &State,
+    changes: &mut Vec<Change>,
+    only_scales: bool,
+) -> Result<Option<Guard>, Denial> {
     // A request stores the objects of one stack. A removal needs no policy.
     let written = changes.iter().filter_map(|change| match change {
         Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
-        Change::Put { object, .. } if only_scales && object.as_service().is_some() => Some((object, object.stack().unwrap_or_default())),
+        Change::Put { object, .. } if only_scales && object.as_service().is_some() => {
+            Some((object, object.stack().unwrap_or_default()))
+        }
         Change::Put { object, .. } => Some((object, object.stack()?)),
         Change::Delete { .. } => None,
     });
@@ -60,10 +90,18 @@ fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_s
     // The ceilings and the budgets also bind an admin who restores or edits the spec of a deployer.
     let is_restored = |new: &&Arc<Service>| {
         new.current.limited_author.is_some()
-            && view.state.service(new.id).is_none_or(|old| !is_same_spec(&old.current.spec, &new.current.spec))
+            && view
+                .state
+                .service(new.id)
+                .is_none_or(|old| !is_same_spec(&old.current.spec, &new.current.spec))
     };
-    let restored = objects.iter().filter_map(|object| object.as_service()).filter(|_| view.principal.is_cluster_admin()).find(is_restored);
-    let limited = restored.map(|service| View::of_controller(view.state.clone(), &service.current.spec.labels));
+    let restored = objects
+        .iter()
+        .filter_map(|object| object.as_service())
+        .filter(|_| view.principal.is_cluster_admin())
+        .find(is_restored);
+    let limited = restored
+        .map(|service| View::of_controller(view.state.clone(), &service.current.spec.labels));
     let view = limited.as_ref().unwrap_or(view);
     let is_admin = view.principal.is_cluster_admin();
     let is_stored = view.state.access().policy(stack).is_some();
@@ -72,9 +110,14 @@ fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_s
     }
     let mut policy = stored_or_new(&view.state, stack);
     let mut takes_quota = check_quota(view, others, &policy, &objects)?;
-    takes_quota |= !is_admin && check_budget(view, &state_after(view, changes), others, &policy, &objects)?;
-    // Admission and the quota read the sidecars of a service, so the write of one conflicts with the other writes of its stack.
-    let has_sidecar = objects.iter().filter_map(|object| object.as_service()).any(|service| is_sidecar(&service.current.spec.labels));
+    takes_quota |=
+        !is_admin && check_budget(view, &state_after(view, changes), others, &policy, &objects)?;
+    // Admission and the quota read the sidecars of a service, so the write of one conflicts with
+    // the other writes of its stack.
+    let has_sidecar = objects
+        .iter()
+        .filter_map(|object| object.as_service())
+        .any(|service| is_sidecar(&service.current.spec.labels));
     if !is_admin && !only_scales && !policy.restricted {
         restrict(view, &mut policy, false)?;
     } else if !(takes_quota || has_sidecar) || !is_stored {
@@ -87,30 +130,44 @@ fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_s
 /// Checks the user data of each written service, whichever client or controller writes it.
 fn check_services(view: &View, changes: &[Change]) -> Result<(), Denial> {
     let state = &view.state;
-    let services = Vec::from_iter(
-        changes.iter().filter_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None }),
-    );
+    let services = Vec::from_iter(changes.iter().filter_map(|change| {
+        if let Change::Put { object, .. } = change { object.as_service() } else { None }
+    }));
     if services.is_empty() || state.access().policies().next().is_none() {
         return Ok(());
     }
     let after = state_after(view, changes);
-    services.into_iter().try_for_each(|new| check_service_change(&after, state.service(new.id).map(|old| &**old), new))
+    services.into_iter().try_for_each(|new| {
+        check_service_change(&after, state.service(new.id).map(|old| &**old), new)
+    })
 }
 
-/// Every stack becomes restricted here. Unless `is_forced`, it refuses while that would break what the stack runs.
-pub(super) fn restrict(view: &View, policy: &mut Arc<StackPolicy>, is_forced: bool) -> Result<(), Denial> {
+/// Every stack becomes restricted here. Unless `is_forced`, it refuses while that would break what
+/// the stack runs.
+pub(super) fn restrict(
+    view: &View,
+    policy: &mut Arc<StackPolicy>,
+    is_forced: bool,
+) -> Result<(), Denial> {
     Arc::make_mut(policy).restricted = true;
     // The proxy ignores a secret that does not parse.
     let proxy = ProxyCompiler {
         compile_routes,
-        certificate_hosts: |pem| ServerCertificate::from_pem(pem).into_iter().flat_map(|it| it.names).collect(),
+        certificate_hosts: |pem| {
+            ServerCertificate::from_pem(pem).into_iter().flat_map(|it| it.names).collect()
+        },
     };
     if is_forced { Ok(()) } else { check_restriction(view, policy, proxy) }
 }
 
 /// Warns if the write of an object with these labels will restrict a stack that has services.
-pub(super) fn restriction_warning(View { state, principal }: &View, labels: &Labels) -> Option<String> {
-    let stack = stack_of(labels).filter(|_| !principal.is_cluster_admin() && state.access().restriction(labels).is_none())?;
+pub(super) fn restriction_warning(
+    View { state, principal }: &View,
+    labels: &Labels,
+) -> Option<String> {
+    let stack = stack_of(labels).filter(|_| {
+        !principal.is_cluster_admin() && state.access().restriction(labels).is_none()
+    })?;
     describe_isolation(state, stack)
 }
 
@@ -124,14 +181,25 @@ pub(super) fn describe_isolation(state: &State, stack: &str) -> Option<String> {
     })
 }
 
-/// Queues the writes that would conflict on one policy. The locks only save attempts: the version of the policy decides.
+/// Queues the writes that would conflict on one policy. The locks only save attempts: the version
+/// of the policy decides.
 #[derive(Default)]
 pub(super) struct PolicyLocks([Mutex<()>; 32]);
 
 impl PolicyLocks {
     /// Returns the lock of the first stored policy among `keys`. Several policies share each lock.
-    pub(super) fn find(&self, store: &Store, mut keys: impl Iterator<Item = Key>) -> Option<&Mutex<()>> {
-        let id = keys.find_map(|key| if let Key::StackPolicy(id) = key { store.state().version(key).map(|_| id) } else { None })?;
+    pub(super) fn find(
+        &self,
+        store: &Store,
+        mut keys: impl Iterator<Item = Key>,
+    ) -> Option<&Mutex<()>> {
+        let id = keys.find_map(|key| {
+            if let Key::StackPolicy(id) = key {
+                store.state().version(key).map(|_| id)
+            } else {
+                None
+            }
+        })?;
         Some(&self.0[id.as_str().bytes().map(usize::from).sum::<usize>() % self.0.len()])
     }
 }

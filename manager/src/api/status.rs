@@ -22,8 +22,8 @@ use swarm_deploy::RevisionError;
 use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_pki::ClockFault;
 use swarm_planner::{
-    CanaryError, ConstraintError, CreateNetworkError, NetworkInUse, RebalanceRunning, RunError, ScheduleError, SidecarError,
-    UnresolvedVolume, VolumeError,
+    CanaryError, ConstraintError, CreateNetworkError, NetworkInUse, RebalanceRunning, RunError,
+    ScheduleError, SidecarError, UnresolvedVolume, VolumeError,
 };
 use swarm_protocol::{NO_LEADER, headers};
 use swarm_summary::SummaryError;
@@ -32,7 +32,10 @@ use swarm_types::{
     access::Right,
     limits::REQUEST_BYTES_MAX,
     placement::AffinityError,
-    validate::{InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec, MalformedSpec, PortInUse},
+    validate::{
+        InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec,
+        MalformedSpec, PortInUse,
+    },
 };
 
 /// A gRPC status code. Docker includes its name in messages and derives the HTTP status from it.
@@ -56,7 +59,9 @@ impl GrpcCode {
             Self::AlreadyExists => StatusCode::CONFLICT,
             Self::PermissionDenied => StatusCode::FORBIDDEN,
             Self::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-            Self::ResourceExhausted | Self::DeadlineExceeded | Self::Internal | Self::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::ResourceExhausted | Self::DeadlineExceeded | Self::Internal | Self::Unknown => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         }
     }
 }
@@ -98,17 +103,25 @@ pub enum LogsError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum UserError {
-    #[error("the name of a user has up to 63 lower-case letters, digits, '.', '@' and '-', and starts with a letter or a digit")]
+    #[error(
+        "the name of a user has up to 63 lower-case letters, digits, '.', '@' and '-', and starts with a letter or a digit"
+    )]
     Name,
     #[error("user {0} already exists")]
     Exists(String),
     #[error("a role applies either to the whole cluster or to between 1 and {0} stacks")]
     Scope(usize),
-    #[error("invalid stack {0:?} for this role: use up to 63 lower-case letters, digits and '-', and start with a letter or a digit")]
+    #[error(
+        "invalid stack {0:?} for this role: use up to 63 lower-case letters, digits and '-', and start with a letter or a digit"
+    )]
     Stack(String),
-    #[error("the name of stack {0} differs only in case from that of a stack with grants or a quota")]
+    #[error(
+        "the name of stack {0} differs only in case from that of a stack with grants or a quota"
+    )]
     StackCase(String),
-    #[error("the right '{0}' comes only with a role; env, configs and logs can be allowed separately")]
+    #[error(
+        "the right '{0}' comes only with a role; env, configs and logs can be allowed separately"
+    )]
     Right(Right),
     #[error("the expiry of a credential must be positive and at most 10 years")]
     Expiry,
@@ -134,19 +147,25 @@ pub enum ApiError {
     TooManyFailures(InvalidCredential),
     #[error("this client or its stack has too many {0}; close some and try again")]
     TooMany(&'static str),
-    #[error("the request was ended because its rights changed, the API port closed, or the manager lost the quorum")]
+    #[error(
+        "the request was ended because its rights changed, the API port closed, or the manager lost the quorum"
+    )]
     AccessEnded,
     #[error("this path needs a WebSocket of version 13 over HTTP/1.1")]
     NoWebSocket,
     #[error("the web UI needs the API port, which is off; open it with `swarm update --api=on`")]
     PortOff,
-    #[error("service '{service}' has a route for {host}; remove that route or choose another name with --ui-host")]
+    #[error(
+        "service '{service}' has a route for {host}; remove that route or choose another name with --ui-host"
+    )]
     UiHostRouted { host: String, service: String },
     #[error("client version {0} is too old. Minimum supported API version is {oldest}, please upgrade your client to a newer version", oldest = ApiVersion::OLDEST)]
     VersionTooOld(ApiVersion),
     #[error("client version {0} is too new. Maximum supported API version is {newest}", newest = ApiVersion::NEWEST)]
     VersionTooNew(ApiVersion),
-    #[error("the API needs port {port}, which service '{service}' publishes; remove that port or choose another with --api-port")]
+    #[error(
+        "the API needs port {port}, which service '{service}' publishes; remove that port or choose another with --api-port"
+    )]
     ApiPortPublished { port: u16, service: String },
     #[error("`since` time ({since}) cannot be after `until` time ({until})")]
     EventTimes { since: String, until: String },
@@ -186,7 +205,9 @@ pub enum ApiError {
     PayloadInUse { kind: &'static str, name: String, services: Vec<String> },
     #[error("the template driver of a {0} cannot change; use a new name")]
     TemplatingChange(&'static str),
-    #[error("a secret with the label swarm.certificate must hold a certificate chain and its key, but {0}")]
+    #[error(
+        "a secret with the label swarm.certificate must hold a certificate chain and its key, but {0}"
+    )]
     CertificateSecret(swarm_pki::InvalidServerCertificate),
     /// The object changed since the version that the request names.
     #[error("update out of sequence")]
@@ -197,12 +218,16 @@ pub enum ApiError {
     ModeChange,
     #[error("service {0} does not have a previous spec")]
     NoPreviousSpec(ServiceId),
-    #[error("node {0} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")]
+    #[error(
+        "node {0} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"
+    )]
     RemoveManager(NodeId),
     #[error("error loading cluster rootCA for update")]
     RootCa,
     /// There is no cluster object yet.
-    #[error("This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.")]
+    #[error(
+        "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster."
+    )]
     NotReady,
     #[error("{}", NO_LEADER)]
     NoLeader,
@@ -218,9 +243,13 @@ pub enum ApiError {
     /// This manager is not the leader, and the request had no effect.
     #[error("{}", NO_LEADER)]
     NotLeading,
-    #[error("the connection to the leader was lost, and it is not known whether the request was carried out: {0}")]
+    #[error(
+        "the connection to the leader was lost, and it is not known whether the request was carried out: {0}"
+    )]
     LeaderLost(String),
-    #[error("the leader could not store the audit record (status {0}); `swarm doctor` shows the cause")]
+    #[error(
+        "the leader could not store the audit record (status {0}); `swarm doctor` shows the cause"
+    )]
     AuditRecord(StatusCode),
     #[error("No such {kind}: {input}")]
     NoSuch { kind: &'static str, input: String },
@@ -234,7 +263,9 @@ pub enum ApiError {
     NoSuchVolume(String),
     #[error("the parameter {0:?} is missing or invalid")]
     VolumeParameter(&'static str),
-    #[error("the label swarm.api gives each task its own socket at {0}; remove the mount with this target, or the label")]
+    #[error(
+        "the label swarm.api gives each task its own socket at {0}; remove the mount with this target, or the label"
+    )]
     SocketMount(String),
     #[error("context deadline exceeded")]
     Deadline,
@@ -259,7 +290,8 @@ const BAD_REQUEST: WireFormat = Plain(StatusCode::BAD_REQUEST);
 const NOT_FOUND: WireFormat = Plain(StatusCode::NOT_FOUND);
 const CONFLICT: WireFormat = Plain(StatusCode::CONFLICT);
 
-/// Lets `?` convert the errors of the features. The patterns in braces are exceptions to the format of their row.
+/// Lets `?` convert the errors of the features. The patterns in braces are exceptions to the format
+/// of their row.
 macro_rules! convert_errors {
     ($($($source:ty $({ $($pattern:pat => $exception:expr),+ })?),+ => $format:expr;)*) => {$($(
         impl From<$source> for ApiError {
@@ -337,32 +369,50 @@ impl ApiError {
         match self {
             Self::Response { format, .. } => *format,
             Self::Stack { status, .. } => Plain(*status),
-            Self::PageNotFound | Self::Resolve(ResolveError::NotFound { .. }) | Self::NoSuch { .. } | Self::NoSuchVolume(_) => NOT_FOUND,
+            Self::PageNotFound
+            | Self::Resolve(ResolveError::NotFound { .. })
+            | Self::NoSuch { .. }
+            | Self::NoSuchVolume(_) => NOT_FOUND,
             Self::Unauthenticated(_) => Plain(StatusCode::UNAUTHORIZED),
             Self::Denied(_) => Plain(StatusCode::FORBIDDEN),
             Self::TooManyFailures(_) | Self::TooMany(_) => Plain(StatusCode::TOO_MANY_REQUESTS),
-            Self::AccessEnded | Self::NotReady | Self::AuditRecord(_) => Plain(StatusCode::SERVICE_UNAVAILABLE),
+            Self::AccessEnded | Self::NotReady | Self::AuditRecord(_) => {
+                Plain(StatusCode::SERVICE_UNAVAILABLE)
+            }
             Self::NodeResponse | Self::NodeLost => Plain(StatusCode::BAD_GATEWAY),
-            Self::NoWebSocket | Self::PortOff | Self::NodeRequest(_) | Self::VolumeParameter(_) | Self::TooManyItems { .. } => BAD_REQUEST,
-            Self::Resolve(ResolveError::Ambiguous { .. }) | Self::Autoscale(_) | Self::EncryptionUnavailable { .. } => BAD_REQUEST,
+            Self::NoWebSocket
+            | Self::PortOff
+            | Self::NodeRequest(_)
+            | Self::VolumeParameter(_)
+            | Self::TooManyItems { .. } => BAD_REQUEST,
+            Self::Resolve(ResolveError::Ambiguous { .. })
+            | Self::Autoscale(_)
+            | Self::EncryptionUnavailable { .. } => BAD_REQUEST,
             Self::UiHostRouted { .. }
             | Self::VersionTooOld { .. }
             | Self::VersionTooNew { .. }
             | Self::EventTimes { .. }
             | Self::HostAccessInUse { .. }
             | Self::SocketMount { .. } => BAD_REQUEST,
-            Self::PayloadsMissing { .. } | Self::PayloadInUse { .. } | Self::CertificateSecret(_) => Rpc(InvalidArgument),
+            Self::PayloadsMissing { .. }
+            | Self::PayloadInUse { .. }
+            | Self::CertificateSecret(_) => Rpc(InvalidArgument),
             Self::PortInUse(_)
             | Self::Routes(_)
             | Self::ApiPortPublished { .. }
             | Self::ExplicitIngress { .. }
             | Self::ProxyPort { .. }
             | Self::TemplatingChange { .. } => Rpc(InvalidArgument),
-            Self::NetworkInUse(_) | Self::NoPreviousSpec(_) | Self::Superseded(_) | Self::RemoveManager { .. } => Rpc(FailedPrecondition),
+            Self::NetworkInUse(_)
+            | Self::NoPreviousSpec(_)
+            | Self::Superseded(_)
+            | Self::RemoveManager { .. } => Rpc(FailedPrecondition),
             Self::ServiceExists(_) => Rpc(AlreadyExists),
             Self::Rename | Self::ModeChange => Rpc(Unimplemented),
             // The shared "no leader" message already has the prefix.
-            Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => Plain(StatusCode::INTERNAL_SERVER_ERROR),
+            Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => {
+                Plain(StatusCode::INTERNAL_SERVER_ERROR)
+            }
             Self::OutOfSequence | Self::LeaderLost(_) => Rpc(Unknown),
             Self::Deadline => Rpc(DeadlineExceeded),
             Self::DiskFull(_) => Rpc(ResourceExhausted),
@@ -393,7 +443,9 @@ impl From<SummaryError> for ApiError {
         match error {
             SummaryError::Resolve(error) => error.into(),
             SummaryError::Denied(denial) => denial.into(),
-            SummaryError::InvalidParameter { .. } | SummaryError::MissingParameter(_) => Self::bad_request(error),
+            SummaryError::InvalidParameter { .. } | SummaryError::MissingParameter(_) => {
+                Self::bad_request(error)
+            }
         }
     }
 }
@@ -402,7 +454,9 @@ impl From<EntryError> for ApiError {
     fn from(error: EntryError) -> Self {
         match error {
             EntryError::Open(error) => error.into(),
-            EntryError::Volumes(swarm_volumes::VolumeError::Refused(reason)) => Denial(reason).into(),
+            EntryError::Volumes(swarm_volumes::VolumeError::Refused(reason)) => {
+                Denial(reason).into()
+            }
             EntryError::Volumes(error) => error.into(),
         }
     }
@@ -411,7 +465,11 @@ impl From<EntryError> for ApiError {
 impl From<OpenError> for ApiError {
     fn from(error: OpenError) -> Self {
         let CallError { status, message, .. } = error.into();
-        if status == StatusCode::FORBIDDEN { Denial(message).into() } else { Self::with_status(status, message) }
+        if status == StatusCode::FORBIDDEN {
+            Denial(message).into()
+        } else {
+            Self::with_status(status, message)
+        }
     }
 }
 
@@ -443,10 +501,14 @@ pub(super) fn json<T: Serialize>(status: StatusCode, value: &T) -> Result<Respon
     Ok(json_response(status, Body::from(bytes)))
 }
 
-/// Responds with a JSON array. A long array is encoded while the client reads it, so it is never in memory as a whole.
-pub(super) fn json_list<T: Serialize>(items: impl Iterator<Item = T> + Send + 'static) -> Result<Response, ApiError> {
+/// Responds with a JSON array. A long array is encoded while the client reads it, so it is never in
+/// memory as a whole.
+pub(super) fn json_list<T: Serialize>(
+    items: impl Iterator<Item = T> + Send + 'static,
+) -> Result<Response, ApiError> {
     let mut chunks = JsonChunks::new(items);
-    let first = chunks.next().transpose().map_err(|e| ApiError::Encode(e.to_string()))?.unwrap_or_default();
+    let first =
+        chunks.next().transpose().map_err(|e| ApiError::Encode(e.to_string()))?.unwrap_or_default();
     let body = if chunks.is_finished() {
         Body::from(first)
     } else {
@@ -458,7 +520,9 @@ pub(super) fn json_list<T: Serialize>(items: impl Iterator<Item = T> + Send + 's
 fn json_response(status: StatusCode, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 

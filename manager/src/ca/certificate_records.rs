@@ -1,7 +1,8 @@
 //! Records each renewed certificate in the state, before the node receives it.
 //!
-//! The node's object gets the digest of the new key. `Cluster::certificates_until` bounds the expiry of all certificates, and a removed
-//! node stays on the deny list until then. The bound includes a margin, so that a thousand concurrent renewals do not conflict over it.
+//! The node's object gets the digest of the new key. `Cluster::certificates_until` bounds the
+//! expiry of all certificates, and a removed node stays on the deny list until then. The bound
+//! includes a margin, so that a thousand concurrent renewals do not conflict over it.
 
 use super::{
     AdmitError, Authority,
@@ -27,7 +28,8 @@ const MARGIN_DIVISOR: u32 = 4;
 /// Stores the record of a certificate that a follower is about to return.
 ///
 /// # Errors
-/// 403 for a removed node; 421 when this manager is not the leader; 503 when the record cannot be stored.
+/// 403 for a removed node; 421 when this manager is not the leader; 503 when the record cannot be
+/// stored.
 pub async fn record(
     AxumState(authority): AxumState<Authority>,
     Msgpack(record): Msgpack<CertificateRecord>,
@@ -37,19 +39,25 @@ pub async fn record(
 
 /// Reads the expiry from the certificate, because an external CA chooses its own validity period.
 pub(super) fn expiry_of(certificate: &str, state: &State, now: Timestamp) -> Timestamp {
-    let end = NodeIdentity::from_pem(certificate).map(|identity| Timestamp::from_system(identity.not_after));
+    let end = NodeIdentity::from_pem(certificate)
+        .map(|identity| Timestamp::from_system(identity.not_after));
     end.unwrap_or_else(|_| now.after(super::validity(state)))
 }
 
 impl Authority {
     /// Has the leader store the record. Fails if the node was removed meanwhile.
-    pub(super) async fn record_certificate(&self, record: &CertificateRecord) -> Result<(), CallError> {
+    pub(super) async fn record_certificate(
+        &self,
+        record: &CertificateRecord,
+    ) -> Result<(), CallError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
             Leadership::Local { .. } => commit_record(&self.store, record).await,
             Leadership::Other(leader) => {
                 let result = self.peers.call::<_, ()>(&leader.addr, paths::CA_RECORD, record).await;
-                result.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))
+                result.map_err(|error| {
+                    CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error))
+                })
             }
             Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)),
         }
@@ -61,19 +69,30 @@ async fn commit_record(store: &Store, record: &CertificateRecord) -> Result<(), 
     for _ in 0..ATTEMPTS_MAX {
         let state = store.state();
         let cluster = state.cluster().ok_or_else(no_cluster)?;
-        let node = Node { key_digest: Some(record.key_digest.clone()), ..Node::clone(require_node(&state, record.node_id.as_str())?) };
+        let node = Node {
+            key_digest: Some(record.key_digest.clone()),
+            ..Node::clone(require_node(&state, record.node_id.as_str())?)
+        };
         let mut changes = vec![Change::update(Object::Node(Arc::new(node)))];
         if record.until > cluster.certificates_until {
             let certificates_until = record.until.after(record.until.since(now) / MARGIN_DIVISOR);
-            changes.push(Change::update(Object::Cluster(Arc::new(Cluster { certificates_until, ..(**cluster).clone() }))));
+            changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
+                certificates_until,
+                ..(**cluster).clone()
+            }))));
         }
         match store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
             Ok(_) => return Ok(()),
-            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "recording a certificate conflicted; retrying"),
+            Err(ProposeError::Conflict(conflict)) => {
+                tracing::debug!(%conflict, "recording a certificate conflicted; retrying")
+            }
             Err(error) => return Err(AdmitError::Record(error).into()),
         }
     }
-    Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "could not record the certificate because of conflicting updates"))
+    Err(CallError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "could not record the certificate because of conflicting updates",
+    ))
 }
 
 #[cfg(test)]
@@ -102,8 +121,14 @@ mod tests {
     struct LeaderTransport(Router);
 
     impl Transport for LeaderTransport {
-        fn send<'a>(&'a self, _: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
-            Box::pin(async { Ok(self.0.clone().oneshot(request).await.unwrap_or_else(|never| match never {})) })
+        fn send<'a>(
+            &'a self,
+            _: &'a str,
+            request: Request<Body>,
+        ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+            Box::pin(async {
+                Ok(self.0.clone().oneshot(request).await.unwrap_or_else(|never| match never {}))
+            })
         }
 
         fn accepts_connections<'a>(&'a self, _: &'a str) -> BoxFuture<'a, bool> {
@@ -114,13 +139,18 @@ mod tests {
     #[tokio::test]
     async fn a_removed_node_is_refused_until_its_renewed_certificate_has_ended() {
         let ca = fixtures::root();
-        let (store, _log, leadership) = LocalLog::store(fixtures::state(&fixtures::cluster(&ca), &["", ""]));
-        let with_leader = |leader| Arc::new(Peers::with_transport(Arc::new(LeaderTransport(leader))));
+        let (store, _log, leadership) =
+            LocalLog::store(fixtures::state(&fixtures::cluster(&ca), &["", ""]));
+        let with_leader =
+            |leader| Arc::new(Peers::with_transport(Arc::new(LeaderTransport(leader))));
         let leading = Authority::new(store.clone(), with_leader(Router::new()), 1);
         let leader = Router::new().route(paths::CA_RECORD, post(record)).with_state(leading);
         let authority = Authority::new(store.clone(), with_leader(leader), 2);
         let [first, second] = [0, 1].map(|n| NodeId::from_random([n; 16]));
-        leadership.send_replace(Leadership::Other(RemoteManager { node_id: second, addr: "10.0.0.1:2377".into() }));
+        leadership.send_replace(Leadership::Other(RemoteManager {
+            node_id: second,
+            addr: "10.0.0.1:2377".into(),
+        }));
 
         let now = SystemTime::now();
         let request_certificate = async |node: NodeId| {
@@ -139,13 +169,22 @@ mod tests {
         let mut node = (**store.state().node(first).expect("exists")).clone();
         node.certificate_until = Timestamp::from_system(now);
         let changes = vec![Change::update(Object::Node(Arc::new(node)))];
-        store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("is stored");
+        store
+            .propose(Batch { by: Actor::Planner, guards: vec![], changes })
+            .await
+            .expect("is stored");
         let changes = remove_node(&store.state(), first, Timestamp::from_system(now));
-        store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("is stored");
+        store
+            .propose(Batch { by: Actor::Planner, guards: vec![], changes })
+            .await
+            .expect("is stored");
         let end = NodeIdentity::from_pem(&renewed).expect("a certificate").not_after;
         let state = store.state();
         let refused_until = state.cluster().expect("exists").removed_nodes[&first];
         assert!(refused_until > Timestamp::from_system(end + DAY), "{refused_until} is too early");
-        assert_eq!(request_certificate(first).await.expect_err("is removed").status, StatusCode::FORBIDDEN);
+        assert_eq!(
+            request_certificate(first).await.expect_err("is removed").status,
+            StatusCode::FORBIDDEN
+        );
     }
 }

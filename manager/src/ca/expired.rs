@@ -1,12 +1,15 @@
 //! Renews certificates that expired while their hosts were switched off.
 //!
-//! TLS never accepts an expired certificate. The node therefore connects without one, and sends a signing request for its old key. The
-//! request's signature proves that key, and the new certificate is useless without it.
+//! TLS never accepts an expired certificate. The node therefore connects without one, and sends a
+//! signing request for its old key. The request's signature proves that key, and the new
+//! certificate is useless without it.
 //!
 //! Invariants:
-//! - The operator opens the [`RenewalWindow`](super::RenewalWindow), because only the operator knows that the clocks are right and the hosts are still trusted.
+//! - The operator opens the [`RenewalWindow`](super::RenewalWindow), because only the operator
+//!   knows that the clocks are right and the hosts are still trusted.
 //! - The state must list the node with that key. A removed node and a replaced key get nothing.
-//! - Without a leader, only the members of the Raft group get certificates. They need them for an election.
+//! - Without a leader, only the members of the Raft group get certificates. They need them for an
+//!   election.
 
 use super::{
     Authority, issue_with_root_key_first,
@@ -23,12 +26,14 @@ use swarm_state::{Node, State};
 use swarm_types::NodeId;
 
 const WINDOW_CLOSED: &str = "an expired certificate is renewed only within an hour after `swarm ca --renew-expired` on a manager";
-const NOT_LISTED: &str = "the swarm does not list this node with this key; leave the swarm and join again";
+const NOT_LISTED: &str =
+    "the swarm does not list this node with this key; leave the swarm and join again";
 
 /// Renews the expired certificate of another node.
 ///
 /// # Errors
-/// 403 while the window is closed, and for a node or a key that the state does not list; 503 for a worker while there is no leader.
+/// 403 while the window is closed, and for a node or a key that the state does not list; 503 for a
+/// worker while there is no leader.
 pub async fn renew_expired(
     AxumState(authority): AxumState<Authority>,
     Json(RenewExpiredRequest { node_id, csr }): Json<RenewExpiredRequest>,
@@ -42,20 +47,31 @@ pub async fn renew_expired(
         authority.issue_without_leader(&state, require_key(&state, node_id, &key)?, &csr).await?
     } else {
         let state = authority.linearizable_state().await?;
-        authority.reissue(&state, require_key(&state, node_id, &key)?, &csr, SystemTime::now()).await?
+        authority
+            .reissue(&state, require_key(&state, node_id, &key)?, &csr, SystemTime::now())
+            .await?
     };
     tracing::info!(%node_id, "renewed an expired certificate");
     Ok(Json(renewed))
 }
 
-fn require_key<'a>(state: &'a State, node_id: NodeId, key_digest: &str) -> Result<&'a Node, CallError> {
+fn require_key<'a>(
+    state: &'a State,
+    node_id: NodeId,
+    key_digest: &str,
+) -> Result<&'a Node, CallError> {
     let node = state.node(node_id).filter(|node| node.key_digest.as_deref() == Some(key_digest));
     node.map(|node| &**node).ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, NOT_LISTED))
 }
 
 impl Authority {
-    /// Renews the `current` certificate of this manager's own node, even if it has expired. With a leader that needs no window.
-    pub(crate) async fn renew_own(&self, current: &NodeIdentity, csr: &str) -> Result<RenewResponse, CallError> {
+    /// Renews the `current` certificate of this manager's own node, even if it has expired. With a
+    /// leader that needs no window.
+    pub(crate) async fn renew_own(
+        &self,
+        current: &NodeIdentity,
+        csr: &str,
+    ) -> Result<RenewResponse, CallError> {
         let state = self.store.state();
         let node = require_node(&state, &current.node_id)?;
         if self.renewal_window.is_open() && self.needs_certificate_for_election(node.id()) {
@@ -65,12 +81,22 @@ impl Authority {
     }
 
     fn needs_certificate_for_election(&self, node_id: NodeId) -> bool {
-        *self.store.leadership().borrow() == Leadership::None && self.store.peers().iter().any(|peer| peer.node_id == node_id)
+        *self.store.leadership().borrow() == Leadership::None
+            && self.store.peers().iter().any(|peer| peer.node_id == node_id)
     }
 
     /// Records nothing. The agent renews the certificate again as soon as there is a leader.
-    async fn issue_without_leader(&self, state: &State, node: &Node, csr: &str) -> Result<RenewResponse, CallError> {
-        renew_response(state, node, issue_with_root_key_first(&self.peers, state, csr, node.id(), node.role).await?)
+    async fn issue_without_leader(
+        &self,
+        state: &State,
+        node: &Node,
+        csr: &str,
+    ) -> Result<RenewResponse, CallError> {
+        renew_response(
+            state,
+            node,
+            issue_with_root_key_first(&self.peers, state, csr, node.id(), node.role).await?,
+        )
     }
 }
 
@@ -92,16 +118,32 @@ mod tests {
 
     fn authority() -> (Authority, watch::Sender<Leadership>) {
         let ca = fixtures::root();
-        let (store, _log, leadership) = LocalLog::store(fixtures::state(&fixtures::cluster(&ca), &["", ""]));
-        (Authority::new(store, Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(ca.roots())))), 1), leadership)
+        let (store, _log, leadership) =
+            LocalLog::store(fixtures::state(&fixtures::cluster(&ca), &["", ""]));
+        (
+            Authority::new(
+                store,
+                Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(ca.roots())))),
+                1,
+            ),
+            leadership,
+        )
     }
 
     /// Renews a certificate that was signed at `signed_at`. Returns the new key and certificate.
-    async fn renew(authority: &Authority, node_id: NodeId, signed_at: SystemTime) -> (NodeKey, NodeIdentity) {
+    async fn renew(
+        authority: &Authority,
+        node_id: NodeId,
+        signed_at: SystemTime,
+    ) -> (NodeKey, NodeIdentity) {
         let key = NodeKey::generate().expect("a key");
         let csr = key.csr_pem().expect("a request");
-        let current = sign(&authority.store.state(), &csr, node_id, Role::Worker, signed_at).expect("signs");
-        let renewed = authority.renew(&NodeIdentity::from_pem(&current).expect("a certificate"), &csr).await.expect("renews");
+        let current =
+            sign(&authority.store.state(), &csr, node_id, Role::Worker, signed_at).expect("signs");
+        let renewed = authority
+            .renew(&NodeIdentity::from_pem(&current).expect("a certificate"), &csr)
+            .await
+            .expect("renews");
         (key, NodeIdentity::from_pem(&renewed.certificate).expect("a certificate"))
     }
 
@@ -113,7 +155,10 @@ mod tests {
         let (key, _) = renew(&authority, node, SystemTime::now()).await;
         let request = async |node_id, key: &NodeKey| {
             let request = RenewExpiredRequest { node_id, csr: key.csr_pem().expect("a request") };
-            renew_expired(AxumState(authority.clone()), Json(request)).await.err().map(|error| error.message)
+            renew_expired(AxumState(authority.clone()), Json(request))
+                .await
+                .err()
+                .map(|error| error.message)
         };
         assert_eq!(request(node, &key).await.as_deref(), Some(WINDOW_CLOSED));
         authority.renewal_window.open();
@@ -125,7 +170,11 @@ mod tests {
 
         authority.renewal_window.open();
         let changes = swarm_planner::remove_node(&authority.store.state(), node, crate::now());
-        authority.store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("is stored");
+        authority
+            .store
+            .propose(Batch { by: Actor::Planner, guards: vec![], changes })
+            .await
+            .expect("is stored");
         assert_eq!(request(node, &key).await.as_deref(), Some(NOT_LISTED));
     }
 

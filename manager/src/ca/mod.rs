@@ -1,8 +1,9 @@
 //! The cluster's certificate authority.
 //!
-//! The root key is part of the replicated state, so any manager can sign (`signing.rs`). Only the leader admits a node, because that stores
-//! a node object (`admit.rs`). The state records the key of each renewal (`certificate_records.rs`), which alone can renew an expired
-//! certificate (`expired.rs`).
+//! The root key is part of the replicated state, so any manager can sign (`signing.rs`). Only the
+//! leader admits a node, because that stores a node object (`admit.rs`). The state records the key
+//! of each renewal (`certificate_records.rs`), which alone can renew an expired certificate
+//! (`expired.rs`).
 
 mod admit;
 mod certificate_records;

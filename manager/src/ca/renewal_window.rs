@@ -6,7 +6,8 @@ use tokio::{sync::watch, time::Instant};
 /// Leaves time to switch on the remaining hosts. The operator can repeat the command.
 pub(super) const WINDOW: Duration = Duration::from_secs(3600);
 
-/// The time during which this manager renews expired certificates. It is not replicated, because there may be no leader. Clones share it.
+/// The time during which this manager renews expired certificates. It is not replicated, because
+/// there may be no leader. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct RenewalWindow(watch::Sender<Option<Instant>>);
 

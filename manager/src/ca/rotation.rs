@@ -1,17 +1,23 @@
 //! Rotates the cluster's root certificate.
 //!
-//! 1. The current root cross-signs the new root. If an external CA holds the current key, that CA does it.
-//! 2. The new key signs all further certificates. Their chains include the cross-signed certificate, so they are valid under both roots.
-//!    Agents receive the new issuer through their sessions and renew.
-//! 3. When every node has reported a certificate from the new key, the leader replaces the root and both join tokens.
+//! 1. The current root cross-signs the new root. If an external CA holds the current key, that CA
+//!    does it.
+//! 2. The new key signs all further certificates. Their chains include the cross-signed
+//!    certificate, so they are valid under both roots. Agents receive the new issuer through their
+//!    sessions and renew.
+//! 3. When every node has reported a certificate from the new key, the leader replaces the root and
+//!    both join tokens.
 //!
-//! All progress is in the replicated state, so a new leader continues the rotation. An offline node blocks step 3 until it returns or is
-//! removed, because it would be locked out otherwise. A node that goes offline after renewing still trusts only the old root when it
-//! returns. Chains therefore include the cross-signed certificate until that node's certificate has expired.
+//! All progress is in the replicated state, so a new leader continues the rotation. An offline node
+//! blocks step 3 until it returns or is removed, because it would be locked out otherwise. A node
+//! that goes offline after renewing still trusts only the old root when it returns. Chains
+//! therefore include the cross-signed certificate until that node's certificate has expired.
 
 use super::external::{ExternalCaClient, ExternalCaError, cas_for_root};
 use std::time::SystemTime;
-use swarm_pki::{CaError, CrossSignError, JoinToken, RootBundle, RootCa, RootsError, check_successor};
+use swarm_pki::{
+    CaError, CrossSignError, JoinToken, RootBundle, RootCa, RootsError, check_successor,
+};
 use swarm_state::{Cluster, FormerRoot, RootRotation, State};
 use swarm_types::{CaConfig, JoinTokens, Timestamp, TlsInfo, Version};
 
@@ -23,7 +29,9 @@ const FORMER_ROOTS_MAX: usize = 3;
 pub enum RotationError {
     #[error("if a signing CA key is provided, the signing CA cert must also be provided")]
     KeyWithoutCertificate,
-    #[error("there must be at least one valid, reachable external CA corresponding to the {0} CA certificate")]
+    #[error(
+        "there must be at least one valid, reachable external CA corresponding to the {0} CA certificate"
+    )]
     NoAuthority(&'static str),
     #[error("invalid protocol: {0:?}")]
     Protocol(String),
@@ -66,8 +74,14 @@ impl NewRoot {
 }
 
 /// Returns the root that `spec` requests, or `None` if the root stays unchanged.
-pub fn requested_root(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> Result<Option<NewRoot>, RotationError> {
-    if let Some(other) = spec.external_cas.iter().find(|ca| !ca.protocol.eq_ignore_ascii_case("cfssl")) {
+pub fn requested_root(
+    current: &CaConfig,
+    spec: &CaConfig,
+    now: SystemTime,
+) -> Result<Option<NewRoot>, RotationError> {
+    if let Some(other) =
+        spec.external_cas.iter().find(|ca| !ca.protocol.eq_ignore_ascii_case("cfssl"))
+    {
         return Err(RotationError::Protocol(other.protocol.clone()));
     }
     let signer = |ca: RootCa| Some(NewRoot::from(ca));
@@ -77,15 +91,19 @@ pub fn requested_root(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> R
         ("", "") => RootCa::create(now).map(signer).map_err(RotationError::CurrentRoot),
         ("", _) => Err(RotationError::KeyWithoutCertificate),
         (_, "") => {
-            let roots = RootBundle::from_pem(certificate).map_err(|error| RotationError::InvalidRoot(error.into()))?;
+            let roots = RootBundle::from_pem(certificate)
+                .map_err(|error| RotationError::InvalidRoot(error.into()))?;
             Ok(Some(NewRoot { roots, signer: None }))
         }
-        (_, key) => RootCa::from_pem(certificate, key).map(signer).map_err(RotationError::InvalidRoot),
+        (_, key) => {
+            RootCa::from_pem(certificate, key).map(signer).map_err(RotationError::InvalidRoot)
+        }
     }
 }
 
-/// Checks that each root whose key the cluster lacks has a reachable external CA in `spec`. If an external CA holds the current key, also
-/// has it cross-sign the new root, and returns that certificate.
+/// Checks that each root whose key the cluster lacks has a reachable external CA in `spec`. If an
+/// external CA holds the current key, also has it cross-sign the new root, and returns that
+/// certificate.
 pub async fn prepare(
     external: &ExternalCaClient,
     cluster: &Cluster,
@@ -103,40 +121,55 @@ pub async fn prepare(
     let pending = cluster.root_rotation.as_ref();
     let root = match (new_root, pending) {
         (None, None) => return Ok(None),
-        (None, Some(pending)) => return ensure(&pending.root, pending.key.is_empty(), "next").await.map(|()| None),
+        (None, Some(pending)) => {
+            return ensure(&pending.root, pending.key.is_empty(), "next").await.map(|()| None);
+        }
         (Some(root), _) => root,
     };
     ensure(root.roots.pem(), root.signer.is_none(), "desired").await?;
-    let is_known = root.matches(current) || pending.is_some_and(|pending| root.matches(&pending.root));
+    let is_known =
+        root.matches(current) || pending.is_some_and(|pending| root.matches(&pending.root));
     match &root.signer {
-        Some(signer) if cluster.ca_key.is_empty() && !is_known => Ok(Some(external.cross_sign(&cas_for(current), current, signer).await?)),
+        Some(signer) if cluster.ca_key.is_empty() && !is_known => {
+            Ok(Some(external.cross_sign(&cas_for(current), current, signer).await?))
+        }
         _ => Ok(None),
     }
 }
 
-/// Starts a rotation to `root`. Passing the current root cancels a running rotation. Passing the target of a running rotation only updates
-/// its key. `external_cross_cert` is the result of [`prepare`].
-pub fn begin(cluster: &mut Cluster, root: &NewRoot, external_cross_cert: Option<String>, now: SystemTime) -> Result<(), RotationError> {
-    let current = RootBundle::from_pem(&cluster.api.tls_info.trust_root).map_err(|error| RotationError::CurrentRoot(error.into()))?;
+/// Starts a rotation to `root`. Passing the current root cancels a running rotation. Passing the
+/// target of a running rotation only updates its key. `external_cross_cert` is the result of
+/// [`prepare`].
+pub fn begin(
+    cluster: &mut Cluster,
+    root: &NewRoot,
+    external_cross_cert: Option<String>,
+    now: SystemTime,
+) -> Result<(), RotationError> {
+    let current = RootBundle::from_pem(&cluster.api.tls_info.trust_root)
+        .map_err(|error| RotationError::CurrentRoot(error.into()))?;
     if root.matches(current.pem()) {
         cluster.root_rotation = None;
         cluster.ca_key = root.key();
         publish_issuer(cluster, &current);
         return Ok(());
     }
-    let cross_signed = match cluster.root_rotation.as_ref().filter(|rotation| root.matches(&rotation.root)) {
-        Some(rotation) => rotation.cross_signed.clone(),
-        None => {
-            check_successor(&root.roots, &current, now)?;
-            if cluster.ca_key.is_empty() {
-                external_cross_cert.ok_or(RotationError::BothExternal)?
-            } else {
-                let signer = RootCa::from_pem(current.pem(), &cluster.ca_key).map_err(RotationError::CurrentRoot)?;
-                signer.cross_sign(&root.roots, now).map_err(CrossSignError::Sign)?
+    let cross_signed =
+        match cluster.root_rotation.as_ref().filter(|rotation| root.matches(&rotation.root)) {
+            Some(rotation) => rotation.cross_signed.clone(),
+            None => {
+                check_successor(&root.roots, &current, now)?;
+                if cluster.ca_key.is_empty() {
+                    external_cross_cert.ok_or(RotationError::BothExternal)?
+                } else {
+                    let signer = RootCa::from_pem(current.pem(), &cluster.ca_key)
+                        .map_err(RotationError::CurrentRoot)?;
+                    signer.cross_sign(&root.roots, now).map_err(CrossSignError::Sign)?
+                }
             }
-        }
-    };
-    cluster.root_rotation = Some(RootRotation { root: root.roots.pem().to_owned(), key: root.key(), cross_signed });
+        };
+    cluster.root_rotation =
+        Some(RootRotation { root: root.roots.pem().to_owned(), key: root.key(), cross_signed });
     publish_issuer(cluster, &root.roots);
     Ok(())
 }
@@ -150,17 +183,28 @@ fn publish_issuer(cluster: &mut Cluster, roots: &RootBundle) {
     cluster.api.root_rotation_in_progress = cluster.root_rotation.is_some();
 }
 
-/// Returns the cluster with the new root, or `None` until every node has a certificate from the new key.
-pub(crate) fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError> {
-    let Some((cluster, rotation)) = state.cluster().and_then(|c| Some((c, c.root_rotation.as_ref()?))) else { return Ok(None) };
+/// Returns the cluster with the new root, or `None` until every node has a certificate from the new
+/// key.
+pub(crate) fn plan_completion(
+    state: &State,
+    now: Timestamp,
+) -> Result<Option<Cluster>, RootsError> {
+    let Some((cluster, rotation)) =
+        state.cluster().and_then(|c| Some((c, c.root_rotation.as_ref()?)))
+    else {
+        return Ok(None);
+    };
     let issuer = &cluster.api.tls_info.cert_issuer_public_key;
     if !state.nodes().all(|node| node.api.description.tls_info.cert_issuer_public_key == *issuer) {
         return Ok(None);
     }
     let roots = RootBundle::from_pem(&rotation.root)?;
     let mut done = (**cluster).clone();
-    // A CA without a root certificate signs for the old root. Record that, so that it receives no requests for the new one.
-    for ca in done.api.spec.ca_config.external_cas.iter_mut().filter(|ca| ca.ca_cert.trim().is_empty()) {
+    // A CA without a root certificate signs for the old root. Record that, so that it receives no
+    // requests for the new one.
+    for ca in
+        done.api.spec.ca_config.external_cas.iter_mut().filter(|ca| ca.ca_cert.trim().is_empty())
+    {
         ca.ca_cert.clone_from(&cluster.api.tls_info.trust_root);
     }
     install_root(&mut done, &roots, rotation.key.clone());
@@ -207,8 +251,11 @@ pub(crate) mod tests {
             cert_issuer_subject: info.cert_issuer_subject,
             cert_issuer_public_key: info.cert_issuer_public_key,
         };
-        let api =
-            Swarm { tls_info, join_tokens: Some(JoinTokens::default()), ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), NOW) };
+        let api = Swarm {
+            tls_info,
+            join_tokens: Some(JoinTokens::default()),
+            ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), NOW)
+        };
         Cluster::new(api, root.key_pem().to_string())
     }
 
@@ -247,12 +294,30 @@ pub(crate) mod tests {
         let issuer = |ca: &RootCa| ca.roots().tls_info().cert_issuer_public_key;
         let before = issuer(&old);
         let after = issuer(&new);
-        assert_eq!(plan_completion(&state(&cluster, &[&after, &before]), NOW).expect("reads"), None);
-        let done = plan_completion(&state(&cluster, &[&after, &after]), NOW).expect("reads").expect("is finished");
-        assert_eq!((done.api.tls_info.trust_root.as_str(), done.ca_key.as_str()), (new.cert_pem(), new.key_pem().as_str()));
+        assert_eq!(
+            plan_completion(&state(&cluster, &[&after, &before]), NOW).expect("reads"),
+            None
+        );
+        let done = plan_completion(&state(&cluster, &[&after, &after]), NOW)
+            .expect("reads")
+            .expect("is finished");
+        assert_eq!(
+            (done.api.tls_info.trust_root.as_str(), done.ca_key.as_str()),
+            (new.cert_pem(), new.key_pem().as_str())
+        );
         assert!(!done.api.root_rotation_in_progress && done.root_rotation.is_none());
-        assert_eq!(done.api.spec.ca_config.external_cas[0].ca_cert, old.cert_pem(), "the CA still belongs to the old root");
-        assert!(done.api.join_tokens.expect("has some").worker.contains(&new.roots().digest().to_string()));
+        assert_eq!(
+            done.api.spec.ca_config.external_cas[0].ca_cert,
+            old.cert_pem(),
+            "the CA still belongs to the old root"
+        );
+        assert!(
+            done.api
+                .join_tokens
+                .expect("has some")
+                .worker
+                .contains(&new.roots().digest().to_string())
+        );
     }
 
     #[test]
@@ -264,7 +329,14 @@ pub(crate) mod tests {
         begin(&mut cluster, &next(&new), None, now).expect("begins");
         let key = swarm_pki::NodeKey::generate().expect("a key");
         let id = NodeId::from_random([3; 16]);
-        let chain = sign(&state(&cluster, &[]), &key.csr_pem().expect("a request"), id, swarm_types::Role::Worker, now).expect("signs");
+        let chain = sign(
+            &state(&cluster, &[]),
+            &key.csr_pem().expect("a request"),
+            id,
+            swarm_types::Role::Worker,
+            now,
+        )
+        .expect("signs");
         let credentials = swarm_pki::Credentials::new(&chain, key).expect("a pair");
         old.roots().check_chain(credentials.chain(), now).expect("valid under the old root");
         new.roots().check_chain(credentials.chain(), now).expect("valid under the new root");
@@ -280,19 +352,26 @@ pub(crate) mod tests {
         for next_root in [&second, &third] {
             begin(&mut cluster, &next(next_root), None, now).expect("begins");
             let issuer = next_root.roots().tls_info().cert_issuer_public_key;
-            cluster = plan_completion(&state(&cluster, &[&issuer]), Timestamp::from_system(now)).expect("reads").expect("is finished");
+            cluster = plan_completion(&state(&cluster, &[&issuer]), Timestamp::from_system(now))
+                .expect("reads")
+                .expect("is finished");
         }
         let chain = |now| {
             let key = swarm_pki::NodeKey::generate().expect("a key");
             let csr = key.csr_pem().expect("a request");
             let id = NodeId::from_random([3; 16]);
-            let chain = sign(&state(&cluster, &[]), &csr, id, swarm_types::Role::Manager, now).expect("signs");
+            let chain = sign(&state(&cluster, &[]), &csr, id, swarm_types::Role::Manager, now)
+                .expect("signs");
             swarm_pki::Credentials::new(&chain, key).expect("a pair").chain().to_vec()
         };
         for root in [&first, &second, &third] {
             root.roots().check_chain(&chain(now), now).expect("valid under this root");
         }
-        assert_eq!(chain(now + Duration::from_secs(200 * 86_400)).len(), 1, "the certificates of such nodes have expired");
+        assert_eq!(
+            chain(now + Duration::from_secs(200 * 86_400)).len(),
+            1,
+            "the certificates of such nodes have expired"
+        );
     }
 
     #[test]
@@ -320,21 +399,35 @@ pub(crate) mod tests {
         let bare = |ca: &RootCa| NewRoot { roots: ca.roots().clone(), signer: None };
         begin(&mut changed, &bare(&external), None, now).expect("moves the key to an external CA");
         assert_eq!(changed.ca_key, "");
-        assert!(matches!(begin(&mut changed, &bare(&new), None, now), Err(RotationError::BothExternal)));
+        assert!(matches!(
+            begin(&mut changed, &bare(&new), None, now),
+            Err(RotationError::BothExternal)
+        ));
         let external_cross_cert = external.cross_sign(new.roots(), now).expect("signs");
         begin(&mut changed, &next(&new), Some(external_cross_cert.clone()), now).expect("begins");
-        assert_eq!(changed.root_rotation.expect("a rotation is running").cross_signed, external_cross_cert);
+        assert_eq!(
+            changed.root_rotation.expect("a rotation is running").cross_signed,
+            external_cross_cert
+        );
     }
 
     #[tokio::test]
     async fn only_a_root_without_a_key_needs_a_reachable_ca() {
         let root = root();
         let client = ExternalCaClient::default();
-        let spec = CaConfig { external_cas: vec![swarm_types::ExternalCa::default()], ..CaConfig::default() };
+        let spec = CaConfig {
+            external_cas: vec![swarm_types::ExternalCa::default()],
+            ..CaConfig::default()
+        };
         prepare(&client, &cluster(&root), &spec, None).await.expect("the cluster has the key");
         let keyless = Cluster { ca_key: String::new(), ..cluster(&root) };
-        assert!(matches!(prepare(&client, &keyless, &spec, None).await, Err(RotationError::NoAuthority("current"))));
-        prepare(&client, &keyless, &spec, Some(&next(&root))).await.expect("the request has the key");
+        assert!(matches!(
+            prepare(&client, &keyless, &spec, None).await,
+            Err(RotationError::NoAuthority("current"))
+        ));
+        prepare(&client, &keyless, &spec, Some(&next(&root)))
+            .await
+            .expect("the request has the key");
     }
 
     #[test]
@@ -350,12 +443,24 @@ pub(crate) mod tests {
         assert!(matches!(requested_root(&current, &spec("", "", 2), now), Ok(None)));
         assert!(matches!(requested_root(&current, &spec("", "", 3), now), Ok(Some(_))));
         let signer = root();
-        assert!(matches!(requested_root(&current, &spec(signer.cert_pem(), signer.key_pem(), 2), now), Ok(Some(_))));
-        assert!(matches!(requested_root(&current, &spec("", signer.key_pem(), 2), now), Err(RotationError::KeyWithoutCertificate)));
+        assert!(matches!(
+            requested_root(&current, &spec(signer.cert_pem(), signer.key_pem(), 2), now),
+            Ok(Some(_))
+        ));
+        assert!(matches!(
+            requested_root(&current, &spec("", signer.key_pem(), 2), now),
+            Err(RotationError::KeyWithoutCertificate)
+        ));
         let external = requested_root(&current, &spec(signer.cert_pem(), "", 2), now);
         assert!(matches!(external, Ok(Some(root)) if root.signer.is_none()));
         let other = root();
-        assert!(matches!(requested_root(&current, &spec(signer.cert_pem(), other.key_pem(), 2), now), Err(RotationError::InvalidRoot(_))));
-        assert!(matches!(requested_root(&current, &spec("x", "y", 2), now), Err(RotationError::InvalidRoot(_))));
+        assert!(matches!(
+            requested_root(&current, &spec(signer.cert_pem(), other.key_pem(), 2), now),
+            Err(RotationError::InvalidRoot(_))
+        ));
+        assert!(matches!(
+            requested_root(&current, &spec("x", "y", 2), now),
+            Err(RotationError::InvalidRoot(_))
+        ));
     }
 }

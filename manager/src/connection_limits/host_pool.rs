@@ -1,7 +1,8 @@
 //! Shares a fixed number of connections among hosts that have not shown a certificate.
 //!
-//! A new connection in a full pool evicts the oldest connection of the host that has the most. If each host has one, it evicts the oldest
-//! of all. No host is refused for the connections that it holds: its containers share its address, and would lock its agent out.
+//! A new connection in a full pool evicts the oldest connection of the host that has the most. If
+//! each host has one, it evicts the oldest of all. No host is refused for the connections that it
+//! holds: its containers share its address, and would lock its agent out.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -14,7 +15,8 @@ use tokio::{
     time::Instant,
 };
 
-/// The only connection of a host is not evicted before this age. Otherwise a thousand nodes that connect at once would evict each other.
+/// The only connection of a host is not evicted before this age. Otherwise a thousand nodes that
+/// connect at once would evict each other.
 const EVICTION_AGE: Duration = Duration::from_secs(2);
 
 /// The start of a connection, and a sender whose drop evicts it.
@@ -53,12 +55,13 @@ impl HostPool {
         }
     }
 
-    /// Evicts the oldest connection if it is old enough. Returns the time until the next attempt. Skips the `waiting` host, whose new
-    /// connection has no permit to free.
+    /// Evicts the oldest connection if it is old enough. Returns the time until the next attempt.
+    /// Skips the `waiting` host, whose new connection has no permit to free.
     fn evict_oldest(&self, waiting: IpAddr) -> Duration {
         let mut hosts = self.connections.lock().expect("the lock is not poisoned");
         let others = hosts.iter_mut().filter(|(host, _)| **host != waiting);
-        let ages = others.filter_map(|(_, connections)| Some((connections.front()?.0.elapsed(), connections)));
+        let ages = others
+            .filter_map(|(_, connections)| Some((connections.front()?.0.elapsed(), connections)));
         match ages.max_by_key(|(age, _)| *age) {
             Some((age, _)) if age < EVICTION_AGE => return EVICTION_AGE - age,
             Some((_, connections)) => drop(connections.pop_front()),
@@ -76,7 +79,9 @@ impl HostPool {
         let (eviction_tx, eviction_rx) = oneshot::channel();
         hosts.entry(host).or_default().push_back((Instant::now(), eviction_tx));
         if hosts.values().map(VecDeque::len).sum::<usize>() > self.size
-            && let Some((_, most)) = hosts.iter_mut().max_by_key(|(other, connections)| (connections.len(), **other == host))
+            && let Some((_, most)) = hosts
+                .iter_mut()
+                .max_by_key(|(other, connections)| (connections.len(), **other == host))
             && most.len() > 1
         {
             most.pop_front();
@@ -101,7 +106,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_hosts_keep_others_out_for_a_short_time() {
-        // Connections of equal age are evicted in the order of a hash map, which differs between pools.
+        // Connections of equal age are evicted in the order of a hash map, which differs between
+        // pools.
         for _ in 0..100 {
             let pool = HostPool::new(8);
             let start = Instant::now();
@@ -122,7 +128,9 @@ mod tests {
         let mut idle = tokio::task::JoinSet::new();
         for n in 0..80 {
             let mut lease = pool.lease(host(1)).await;
-            idle.spawn(async move { lease.run(std::future::pending::<()>()).await.map_or(n, |()| unreachable!()) });
+            idle.spawn(async move {
+                lease.run(std::future::pending::<()>()).await.map_or(n, |()| unreachable!())
+            });
         }
         let mut agent = pool.lease(host(1)).await;
         let mut newcomer = pool.lease(host(3)).await;

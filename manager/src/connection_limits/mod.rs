@@ -68,8 +68,8 @@ impl<K: Hash + Eq + Clone> Drop for Reservation<K> {
     }
 }
 
-/// Returns the same bytes, which keep `guard` as long as they exist. hyper queues the bytes of a response until the peer reads them, and
-/// may drop the body before that.
+/// Returns the same bytes, which keep `guard` as long as they exist. hyper queues the bytes of a
+/// response until the peer reads them, and may drop the body before that.
 pub(crate) fn guard_bytes(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     struct GuardedBytes<G> {
         bytes: Bytes,
@@ -92,7 +92,11 @@ mod tests {
         let quota = Quota::new(10);
         let mut first = quota.reserve("a", 4).expect("fits");
         assert!(first.grow(6) && !first.grow(1));
-        assert!(quota.reserve("a", 1).is_none() && quota.reserve("b", 10).is_some() && quota.reserve("c", 11).is_none());
+        assert!(
+            quota.reserve("a", 1).is_none()
+                && quota.reserve("b", 10).is_some()
+                && quota.reserve("c", 11).is_none()
+        );
         drop(first);
         assert!(quota.reserve("a", 10).is_some());
         assert!(quota.used().is_empty());

@@ -1,6 +1,8 @@
-//! Surveys the problems while a channel exists, sends what is due, and stores what the channels have received.
+//! Surveys the problems while a channel exists, sends what is due, and stores what the channels
+//! have received.
 //!
-//! The surveys follow a timer and not the log, so a busy cluster costs no more than an idle one. A failed write delays no message.
+//! The surveys follow a timer and not the log, so a busy cluster costs no more than an idle one. A
+//! failed write delays no message.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
@@ -21,7 +23,10 @@ pub(crate) struct Alerts {
 
 impl Alerts {
     pub(crate) fn new(context: Context, term: &LeaderTerm) -> Self {
-        let notifier = Notifier::new(AlertTracker::resume(&term.store.state()), Arc::clone(&context.alert_sender));
+        let notifier = Notifier::new(
+            AlertTracker::resume(&term.store.state()),
+            Arc::clone(&context.alert_sender),
+        );
         Self { context, notifier, surveyed_at: None }
     }
 }
@@ -44,11 +49,16 @@ impl Controller for Alerts {
         let version = state.version(Key::AlertLog).unwrap_or_default();
         drop(state);
         if let Some(log) = self.notifier.tracker.unsaved_log() {
-            let changes = vec![Change::update(Object::AlertLog(Arc::new(AlertLog { version, ..log.clone() })))];
+            let changes = vec![Change::update(Object::AlertLog(Arc::new(AlertLog {
+                version,
+                ..log.clone()
+            })))];
             term.store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await?;
             self.notifier.tracker.mark_saved();
         }
-        Ok(interval.zip(self.surveyed_at).map(|(interval, at)| interval.saturating_sub(at.elapsed())))
+        Ok(interval
+            .zip(self.surveyed_at)
+            .map(|(interval, at)| interval.saturating_sub(at.elapsed())))
     }
 
     async fn wait_for_job(&mut self) {

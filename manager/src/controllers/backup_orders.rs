@@ -1,4 +1,5 @@
-//! Turns the data of a step into the order for its node. Each attempt gets new proofs, because a grant may have been revoked meanwhile.
+//! Turns the data of a step into the order for its node. Each attempt gets new proofs, because a
+//! grant may have been revoked meanwhile.
 
 use crate::{
     api::record_dump,
@@ -11,7 +12,8 @@ use swarm_planner::backups::{BackupStep, CoveredData, DumpCommand};
 use swarm_state::{Batch, State};
 use swarm_types::{Actor, Timestamp};
 
-/// `data` is not empty, and `destinations` has its order. `budgets` are by stack. Each dump command has its audit record afterwards.
+/// `data` is not empty, and `destinations` has its order. `budgets` are by stack. Each dump command
+/// has its audit record afterwards.
 pub(super) async fn prove_order(
     store: &Store,
     step: &BackupStep,
@@ -21,8 +23,11 @@ pub(super) async fn prove_order(
     time: Timestamp,
 ) -> Result<BackupOrder, CopyError> {
     let state = store.state();
-    let run =
-        step.runs.first().and_then(|id| state.backups().run(*id)).ok_or_else(|| CopyError::Refused("the run has ended".to_owned()))?;
+    let run = step
+        .runs
+        .first()
+        .and_then(|id| state.backups().run(*id))
+        .ok_or_else(|| CopyError::Refused("the run has ended".to_owned()))?;
 
     let frozen = data.iter().find(|data| data.dump.is_none());
     let freeze = frozen.map(|data| FreezeProof::new(&state, data, &run.requester)).transpose()?;
@@ -40,16 +45,33 @@ pub(super) async fn prove_order(
     }
 
     let location = &data[0].location;
-    Ok(BackupOrder { node: location.node, hostname: location.hostname.clone(), time, freeze, data: orders })
+    Ok(BackupOrder {
+        node: location.node,
+        hostname: location.hostname.clone(),
+        time,
+        freeze,
+        data: orders,
+    })
 }
 
 /// As for an exec, the command does not run unless its record is stored.
-async fn prove_dump(store: &Store, state: &State, name: &str, dump: &DumpCommand) -> Result<DumpProof, CopyError> {
+async fn prove_dump(
+    store: &Store,
+    state: &State,
+    name: &str,
+    dump: &DumpCommand,
+) -> Result<DumpProof, CopyError> {
     let proof = DumpProof::new(state, dump);
 
     if let Some(record) = record_dump(state, name, dump, proof.as_ref().err()) {
-        let stored = store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes: vec![record] }).await;
-        stored.map_err(|error| CopyError::Interrupted(format!("could not store the audit record of the dump command: {error}")))?;
+        let stored = store
+            .propose(Batch { by: Actor::Planner, guards: Vec::new(), changes: vec![record] })
+            .await;
+        stored.map_err(|error| {
+            CopyError::Interrupted(format!(
+                "could not store the audit record of the dump command: {error}"
+            ))
+        })?;
     }
     Ok(proof?)
 }

@@ -11,8 +11,13 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_access::ClientGroup;
 use swarm_health::SlowBackup;
-use swarm_planner::backups::{BackupStep, Coverage, ProgressWatch, RunningStep, StepAction, StepOutput, VERIFICATION_PARTS, WorkVerdict};
-use swarm_planner::backups::{QUEUE_NOTICE, find_long_waits, next_steps, plan_backups, record_step, snapshots_to_delete};
+use swarm_planner::backups::{
+    BackupStep, Coverage, ProgressWatch, RunningStep, StepAction, StepOutput, VERIFICATION_PARTS,
+    WorkVerdict,
+};
+use swarm_planner::backups::{
+    QUEUE_NOTICE, find_long_waits, next_steps, plan_backups, record_step, snapshots_to_delete,
+};
 use swarm_planner::backups::{begin_steps, find_spare_shares, list_unmeasured_sources};
 use swarm_state::{BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, State, Table};
 use swarm_types::{Actor, Timestamp, schedule::format_duration};
@@ -22,7 +27,8 @@ use tokio::{
     time::Instant,
 };
 
-/// The delays after an interruption, such as the restart of an agent. They are few, because each attempt may freeze tasks.
+/// The delays after an interruption, such as the restart of an agent. They are few, because each
+/// attempt may freeze tasks.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
 /// While there is work, a pass checks its bounds and its turns this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -55,13 +61,25 @@ impl Backups {
         let store = &term.store;
         let mut slow_backups = self.enforce_bounds(crate::now());
 
-        while let Some((index, outcome)) = self.started.iter().enumerate().find_map(|(index, it)| Some((index, it.outcome.as_ref()?))) {
+        while let Some((index, outcome)) = self
+            .started
+            .iter()
+            .enumerate()
+            .find_map(|(index, it)| Some((index, it.outcome.as_ref()?)))
+        {
             let state = store.state();
-            commit(store, &state, record_step(&state, &self.started[index].step, outcome, crate::now())).await?;
+            commit(
+                store,
+                &state,
+                record_step(&state, &self.started[index].step, outcome, crate::now()),
+            )
+            .await?;
             self.started.remove(index);
         }
         let state = store.state();
-        self.started.extract_if(.., |started| !started.step.is_current(&state)).for_each(|started| started.job.abort());
+        self.started
+            .extract_if(.., |started| !started.step.is_current(&state))
+            .for_each(|started| started.job.abort());
         self.has_settings = state.backups().settings().is_some();
         let Some(settings) = state.backups().settings() else { return Ok(None) };
 
@@ -83,7 +101,10 @@ impl Backups {
         }
 
         for (source, since) in find_long_waits(&state, &self.list_running(), now) {
-            let cause = format!("it has waited for other backups for more than {}", format_duration(QUEUE_NOTICE));
+            let cause = format!(
+                "it has waited for other backups for more than {}",
+                format_duration(QUEUE_NOTICE)
+            );
             slow_backups.push(SlowBackup { source, since, cause });
         }
         self.progress.set_slow_backups(slow_backups);
@@ -98,21 +119,31 @@ impl Backups {
         Ok(Some(until_due.map_or(CHECK_INTERVAL, |until_due| until_due.min(CHECK_INTERVAL))))
     }
 
-    /// Fails the steps that have exceeded their bounds. Returns the sources of those that are overdue.
+    /// Fails the steps that have exceeded their bounds. Returns the sources of those that are
+    /// overdue.
     fn enforce_bounds(&mut self, now: Timestamp) -> Vec<SlowBackup> {
         let mut overdue = Vec::new();
         for started in self.started.iter_mut().filter(|started| started.outcome.is_none()) {
             let sources = &started.step.sources;
             let counters = sources.iter().filter_map(|source| self.progress.of(source.id));
-            let done_bytes = counters.map(|progress| progress.done_bytes).fold(0, u64::saturating_add);
+            let done_bytes =
+                counters.map(|progress| progress.done_bytes).fold(0, u64::saturating_add);
 
             match started.watch.observe(started.started_at.elapsed(), done_bytes) {
                 WorkVerdict::InTime => {}
                 WorkVerdict::Overdue(cause) => {
-                    overdue.extend(sources.iter().map(|source| SlowBackup { source: source.id, since: now, cause: cause.clone() }));
+                    overdue.extend(sources.iter().map(|source| SlowBackup {
+                        source: source.id,
+                        since: now,
+                        cause: cause.clone(),
+                    }));
                 }
                 WorkVerdict::Exceeded(error) => {
-                    tracing::warn!(source = sources[0].name(), error, "the leader has ended a step of a backup; see `swarm backup ls`");
+                    tracing::warn!(
+                        source = sources[0].name(),
+                        error,
+                        "the leader has ended a step of a backup; see `swarm backup ls`"
+                    );
                     // This closes the stream, upon which the node ends its part.
                     started.job.abort();
                     started.outcome = Some(Err(error));
@@ -123,7 +154,13 @@ impl Backups {
     }
 
     fn list_running(&self) -> Vec<RunningStep<'_>> {
-        self.started.iter().map(|started| RunningStep { step: &started.step, elapsed: started.started_at.elapsed() }).collect()
+        self.started
+            .iter()
+            .map(|started| RunningStep {
+                step: &started.step,
+                elapsed: started.started_at.elapsed(),
+            })
+            .collect()
     }
 
     fn start(&mut self, store: &Store, settings: &BackupSettings, step: BackupStep) {
@@ -137,9 +174,20 @@ impl Backups {
             },
             progress_tx: self.progress.start(source.id),
         });
-        let job = StepJob { store: store.clone(), runner: Arc::clone(&self.runner), orders: orders.collect(), step: step.clone() };
+        let job = StepJob {
+            store: store.clone(),
+            runner: Arc::clone(&self.runner),
+            orders: orders.collect(),
+            step: step.clone(),
+        };
         let watch = ProgressWatch::new(step.work_kind(), 0);
-        self.started.push(StartedStep { step, job: self.jobs.spawn(job.run()), started_at: Instant::now(), watch, outcome: None });
+        self.started.push(StartedStep {
+            step,
+            job: self.jobs.spawn(job.run()),
+            started_at: Instant::now(),
+            watch,
+            outcome: None,
+        });
     }
 }
 
@@ -156,7 +204,8 @@ impl Controller for Backups {
 
     fn wakes_on(&self, event: &Event) -> bool {
         let table = event.key.table();
-        table == Table::Backups || self.has_settings && matches!(table, Table::Volumes | Table::Services | Table::Nodes)
+        table == Table::Backups
+            || self.has_settings && matches!(table, Table::Volumes | Table::Services | Table::Nodes)
     }
 
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
@@ -167,7 +216,9 @@ impl Controller for Backups {
     }
 
     async fn wait_for_job(&mut self) {
-        let Some(first) = self.jobs.join_next_with_id().await else { return std::future::pending().await };
+        let Some(first) = self.jobs.join_next_with_id().await else {
+            return std::future::pending().await;
+        };
         for ended in std::iter::successors(Some(first), |_| self.jobs.try_join_next_with_id()) {
             let (id, outcome) = ended.unwrap_or_else(|error| (error.id(), Err(error.to_string())));
             if let Some(started) = self.started.iter_mut().find(|started| started.job.id() == id) {
@@ -196,7 +247,8 @@ struct StepJob {
 
 impl StepJob {
     async fn run(self) -> StepOutcome {
-        let sources = Vec::from_iter(self.step.sources.iter().map(|source| source.name())).join(", ");
+        let sources =
+            Vec::from_iter(self.step.sources.iter().map(|source| source.name())).join(", ");
         let mut delays = RETRY_DELAYS.into_iter();
         loop {
             match (self.attempt().await, delays.next()) {
@@ -206,7 +258,11 @@ impl StepJob {
                     tokio::time::sleep(delay).await;
                 }
                 (Err(error), _) => {
-                    tracing::warn!(sources, error = error.to_string(), "a step of a backup has failed; see `swarm backup ls`");
+                    tracing::warn!(
+                        sources,
+                        error = error.to_string(),
+                        "a step of a backup has failed; see `swarm backup ls`"
+                    );
                     return Err(error.to_string());
                 }
             }
@@ -229,36 +285,59 @@ impl StepJob {
                 Ok(StepOutput { images, ..to_output(vec![snapshot]) })
             }
             StepAction::SaveState => {
-                // A restore takes the snapshot with the latest time, also after the clock went back.
-                let latest = runner.find_latest_time(order).await?.max(step.sources[0].snapshots.last().map(|last| last.time));
-                let time = latest.map_or(time, |latest| time.max(latest.after(Duration::from_millis(1))));
-                // A deposed leader must not save an old state under a newer time than its successor. So the time precedes this read.
-                let state = self.store.linearizable().await.map_err(|error| CopyError::Interrupted(error.to_string()))?;
+                // A restore takes the snapshot with the latest time, also after the clock went
+                // back.
+                let latest = runner
+                    .find_latest_time(order)
+                    .await?
+                    .max(step.sources[0].snapshots.last().map(|last| last.time));
+                let time =
+                    latest.map_or(time, |latest| time.max(latest.after(Duration::from_millis(1))));
+                // A deposed leader must not save an old state under a newer time than its
+                // successor. So the time precedes this read.
+                let state = self
+                    .store
+                    .linearizable()
+                    .await
+                    .map_err(|error| CopyError::Interrupted(error.to_string()))?;
                 let saved_records = state.backups().clone();
                 let snapshot = runner.save_state(order, state, time).await?;
                 Ok(StepOutput { saved_records, ..to_output(vec![snapshot]) })
             }
             StepAction::Verify(part) => {
-                runner.maintain(order, Operation::Verify(part.map(|part| (part, VERIFICATION_PARTS)))).await?;
+                runner
+                    .maintain(order, Operation::Verify(part.map(|part| (part, VERIFICATION_PARTS))))
+                    .await?;
                 Ok(to_output(runner.maintain(order, Operation::List).await?.snapshots))
             }
             StepAction::Prune => self.prune(order).await,
-            StepAction::Measure => Ok(StepOutput { stored_bytes: self.measure(order).await?, ..StepOutput::default() }),
+            StepAction::Measure => {
+                Ok(StepOutput { stored_bytes: self.measure(order).await?, ..StepOutput::default() })
+            }
         }
     }
 
-    /// Returns what this attempt may add for each stack with a limit. It also counts what an earlier attempt has written.
+    /// Returns what this attempt may add for each stack with a limit. It also counts what an
+    /// earlier attempt has written.
     async fn measure_shares(&self) -> Result<BTreeMap<String, Arc<ShareBudget>>, CopyError> {
         let state = self.store.state();
 
         let mut measured = BTreeMap::new();
         for source in list_unmeasured_sources(&state, &self.step) {
-            let repository = Repository { path: source.repository.clone(), ..self.orders[0].repository.clone() };
-            measured.insert(source.id, self.measure(&RepositoryOrder { repository, progress_tx: Arc::default() }).await?);
+            let repository =
+                Repository { path: source.repository.clone(), ..self.orders[0].repository.clone() };
+            measured.insert(
+                source.id,
+                self.measure(&RepositoryOrder { repository, progress_tx: Arc::default() }).await?,
+            );
         }
 
-        let spares = find_spare_shares(&state, &self.step, &measured).map_err(CopyError::Refused)?;
-        Ok(spares.into_iter().map(|(stack, spare)| (stack, Arc::new(ShareBudget::new(spare)))).collect())
+        let spares =
+            find_spare_shares(&state, &self.step, &measured).map_err(CopyError::Refused)?;
+        Ok(spares
+            .into_iter()
+            .map(|(stack, spare)| (stack, Arc::new(ShareBudget::new(spare))))
+            .collect())
     }
 
     async fn measure(&self, order: &RepositoryOrder) -> Result<u64, CopyError> {
@@ -270,7 +349,8 @@ impl StepJob {
         let mut output = to_output(self.runner.maintain(order, Operation::List).await?.snapshots);
 
         let ids = snapshots_to_delete(&self.store.state(), source, &output.snapshots);
-        output.has_retired_data = self.runner.maintain(order, Operation::Forget(ids)).await?.has_retired_data;
+        output.has_retired_data =
+            self.runner.maintain(order, Operation::Forget(ids)).await?.has_retired_data;
 
         if source.is_retired && source.snapshots.is_empty() {
             self.runner.maintain(order, Operation::RemoveIfEmpty).await?;
@@ -283,15 +363,17 @@ impl StepJob {
 }
 
 fn to_output(snapshots: Vec<Snapshot>) -> StepOutput {
-    let snapshots = snapshots.into_iter().map(|Snapshot { id, time, hostname, files, bytes, added_bytes, stream, .. }| BackupSnapshot {
-        id,
-        time,
-        hostname,
-        files,
-        bytes,
-        added_bytes,
-        is_dump: stream.is_some(),
-        ..BackupSnapshot::default()
-    });
+    let snapshots = snapshots.into_iter().map(
+        |Snapshot { id, time, hostname, files, bytes, added_bytes, stream, .. }| BackupSnapshot {
+            id,
+            time,
+            hostname,
+            files,
+            bytes,
+            added_bytes,
+            is_dump: stream.is_some(),
+            ..BackupSnapshot::default()
+        },
+    );
     StepOutput { snapshots: snapshots.collect(), ..StepOutput::default() }
 }

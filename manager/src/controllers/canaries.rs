@@ -30,8 +30,9 @@ impl Controller for Canaries {
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let state = term.store.state();
         let has_canary = state.services().any(|service| service.canary.is_some());
-        let batches =
-            self.judge.plan(&state, crate::now(), term.started_at.elapsed(), |service| self.usage.canary_traffic(&state, service));
+        let batches = self.judge.plan(&state, crate::now(), term.started_at.elapsed(), |service| {
+            self.usage.canary_traffic(&state, service)
+        });
         drop(state);
         let mut result = Ok(has_canary.then_some(Duration::ZERO));
         for batch in batches {

@@ -35,13 +35,22 @@ impl Controller for Certificates {
         let settings = term.store.state().proxy().map(|proxy| proxy.acme.clone());
         if self.issuer.as_ref().map(|issuer| &issuer.settings) != settings.as_ref() {
             let records = Arc::clone(&self.cleaner.writer);
-            self.issuer = settings.map(|settings| Issuer::new(term.store.clone(), settings, Arc::clone(&self.wait_for_proxies), records));
+            self.issuer = settings.map(|settings| {
+                Issuer::new(
+                    term.store.clone(),
+                    settings,
+                    Arc::clone(&self.wait_for_proxies),
+                    records,
+                )
+            });
         }
         let result = match &mut self.issuer {
             Some(issuer) => issuer.run_pass().await.map(Some),
             None => Ok(None),
         };
-        self.cleaner.start_removals(|name| self.issuer.as_ref().is_some_and(|issuer| issuer.is_ordering(name)));
+        self.cleaner.start_removals(|name| {
+            self.issuer.as_ref().is_some_and(|issuer| issuer.is_ordering(name))
+        });
         Ok(result?)
     }
 

@@ -21,7 +21,8 @@ impl Controller for DataRecovery {
 
     fn wakes_on(&self, event: &Event) -> bool {
         matches!(&event.new, Some(Object::Volume(volume)) if has_missing_copy(volume))
-            || self.is_data_missing && matches!(event.key, Key::Node(_) | Key::Service(_) | Key::VolumeMove(_))
+            || self.is_data_missing
+                && matches!(event.key, Key::Node(_) | Key::Service(_) | Key::VolumeMove(_))
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {

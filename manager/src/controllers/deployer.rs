@@ -34,8 +34,15 @@ impl Controller for Deployer {
         self.has_active_stack = !names.is_empty();
         let mut result = Ok(self.has_active_stack.then_some(PASS_INTERVAL_MAX));
         for name in names {
-            if let Err(error) = advance_stack(&self.context, &name, LeaderTime { now: crate::now(), leader_since: term.since }).await {
-                result = Err(format!("could not store a step of the deployment of {name}: {error}"));
+            if let Err(error) = advance_stack(
+                &self.context,
+                &name,
+                LeaderTime { now: crate::now(), leader_since: term.since },
+            )
+            .await
+            {
+                result =
+                    Err(format!("could not store a step of the deployment of {name}: {error}"));
             }
         }
         Ok(result?)
@@ -43,6 +50,8 @@ impl Controller for Deployer {
 }
 
 fn find_active_stacks(state: &State) -> Vec<String> {
-    let is_active = |stack: &Stack| !stack.deployment.outcome.is_final() || orphan_deadline(state, stack).is_some();
+    let is_active = |stack: &Stack| {
+        !stack.deployment.outcome.is_final() || orphan_deadline(state, stack).is_some()
+    };
     state.stacks().iter().filter(|stack| is_active(stack)).map(|stack| stack.name.clone()).collect()
 }

@@ -1,8 +1,10 @@
 //! Runs one controller while this manager leads: pass, pause, wait for a change.
 //!
 //! Invariants:
-//! - A controller is built anew for each term and dropped at its end, with its pass and its jobs. A dropped proposal may still commit.
-//! - No controller runs in a cluster that a newer epoch has replaced, because the nodes may run the tasks of that epoch.
+//! - A controller is built anew for each term and dropped at its end, with its pass and its jobs. A
+//!   dropped proposal may still commit.
+//! - No controller runs in a cluster that a newer epoch has replaced, because the nodes may run the
+//!   tasks of that epoch.
 
 use crate::api::ControllerFailures;
 use crate::store::{Committed, Leadership, Store};
@@ -21,7 +23,8 @@ use tokio::{
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// A leader without a quorum usually loses its leadership within the first delay.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
-/// The wall clock has stepped if it gains more than this on the monotonic clock between two passes. NTP slews far less.
+/// The wall clock has stepped if it gains more than this on the monotonic clock between two passes.
+/// NTP slews far less.
 const CLOCK_STEP_MIN: Duration = Duration::from_secs(5);
 
 /// The time until the next pass if nothing changes, or the reason to repeat this one after a delay.
@@ -37,14 +40,16 @@ pub(crate) trait Controller: Send + 'static {
 
     fn wakes_on(&self, event: &Event) -> bool;
 
-    /// Receives each log entry, and returns whether it needs a pass. A gap in the entries arrives as a replaced state.
+    /// Receives each log entry, and returns whether it needs a pass. A gap in the entries arrives
+    /// as a replaced state.
     fn observe(&mut self, commit: &Committed) -> bool {
         commit.replaced || commit.events.iter().any(|event| self.wakes_on(event))
     }
 
     fn pass(&mut self, term: &LeaderTerm) -> impl Future<Output = PassResult> + Send;
 
-    /// Returns when a job that outlasts its pass has ended, and thereby causes a pass. It must be cancel-safe.
+    /// Returns when a job that outlasts its pass has ended, and thereby causes a pass. It must be
+    /// cancel-safe.
     fn wait_for_job(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
@@ -52,10 +57,12 @@ pub(crate) trait Controller: Send + 'static {
 
 pub(crate) struct LeaderTerm {
     pub(crate) store: Store,
-    /// The start of this term, or the last step of the wall clock. The timeouts for agents count from here at the earliest.
+    /// The start of this term, or the last step of the wall clock. The timeouts for agents count
+    /// from here at the earliest.
     pub(crate) since: Timestamp,
     pub(crate) started_at: Instant,
-    /// This leader has briefly lost its quorum and kept its term, so its earlier proposals may still commit.
+    /// This leader has briefly lost its quorum and kept its term, so its earlier proposals may
+    /// still commit.
     pub(crate) is_resumed: bool,
 }
 
@@ -65,14 +72,24 @@ pub(crate) async fn drive<C: Controller>(
     failures: ControllerFailures,
     new_controller: impl Fn(&LeaderTerm) -> C + Send + Sync,
 ) {
-    let is_superseded = |cluster: &Option<Arc<Cluster>>| cluster.as_ref().is_some_and(|cluster| cluster.superseded_by.is_some());
+    let is_superseded = |cluster: &Option<Arc<Cluster>>| {
+        cluster.as_ref().is_some_and(|cluster| cluster.superseded_by.is_some())
+    };
     let mut leadership_rx = store.leadership();
     let mut cluster_rx = store.watch_cluster();
     let mut previous = None;
     while cluster_rx.wait_for(|cluster| !is_superseded(cluster)).await.is_ok() {
-        let Ok(own) = leadership_rx.wait_for(Leadership::is_own).await.map(|own| own.clone()) else { return };
+        let Ok(own) = leadership_rx.wait_for(Leadership::is_own).await.map(|own| own.clone())
+        else {
+            return;
+        };
         let is_resumed = previous.replace(own.clone()).as_ref() == Some(&own);
-        let term = LeaderTerm { store: store.clone(), since: crate::now(), started_at: Instant::now(), is_resumed };
+        let term = LeaderTerm {
+            store: store.clone(),
+            since: crate::now(),
+            started_at: Instant::now(),
+            is_resumed,
+        };
         tokio::select! {
             biased;
             is_open = async { leadership_rx.wait_for(|next| *next != own).await.is_ok() } => if !is_open { return },
@@ -83,9 +100,18 @@ pub(crate) async fn drive<C: Controller>(
     }
 }
 
-async fn run_term<C: Controller>(mut term: LeaderTerm, failures: &ControllerFailures, new_controller: &impl Fn(&LeaderTerm) -> C) {
-    // The subscription precedes the controller's first read of the state, so no change falls between.
-    let mut commits_rx = if C::WATCHES_PAYLOADS { term.store.subscribe() } else { term.store.subscribe_without_payloads() };
+async fn run_term<C: Controller>(
+    mut term: LeaderTerm,
+    failures: &ControllerFailures,
+    new_controller: &impl Fn(&LeaderTerm) -> C,
+) {
+    // The subscription precedes the controller's first read of the state, so no change falls
+    // between.
+    let mut commits_rx = if C::WATCHES_PAYLOADS {
+        term.store.subscribe()
+    } else {
+        term.store.subscribe_without_payloads()
+    };
     let mut controller = new_controller(&term);
     let mut last_pass = (term.since, term.started_at);
     let mut retry = RETRY;
@@ -94,7 +120,9 @@ async fn run_term<C: Controller>(mut term: LeaderTerm, failures: &ControllerFail
         let (last_now, last_started_at) = std::mem::replace(&mut last_pass, (now, Instant::now()));
         let step = now.since(last_now).saturating_sub(last_started_at.elapsed());
         if step > CLOCK_STEP_MIN || now < term.since {
-            tracing::warn!("the clock has stepped; the timeouts of tasks and deployments begin again");
+            tracing::warn!(
+                "the clock has stepped; the timeouts of tasks and deployments begin again"
+            );
             term.since = now;
         }
         let (pause, timeout) = match controller.pass(&term).await {
@@ -104,19 +132,36 @@ async fn run_term<C: Controller>(mut term: LeaderTerm, failures: &ControllerFail
                 (C::PAUSE, timeout.unwrap_or(IDLE_MAX).min(IDLE_MAX))
             }
             Err(error) => {
-                tracing::warn!(controller = C::NAME, error = crate::chain(&*error), "a pass of the leader has failed; retrying");
-                failures.send_modify(|all| all.entry(C::NAME).or_insert((Instant::now(), String::new())).1 = crate::chain(&*error));
+                tracing::warn!(
+                    controller = C::NAME,
+                    error = crate::chain(&*error),
+                    "a pass of the leader has failed; retrying"
+                );
+                failures.send_modify(|all| {
+                    all.entry(C::NAME).or_insert((Instant::now(), String::new())).1 =
+                        crate::chain(&*error)
+                });
                 (retry.next_delay().max(C::PAUSE), Duration::ZERO)
             }
         };
         let deadline = Instant::now() + timeout;
-        if wait_for_work(&mut controller, &term.store, &mut commits_rx, Instant::now() + pause, deadline).await.is_none() {
+        if wait_for_work(
+            &mut controller,
+            &term.store,
+            &mut commits_rx,
+            Instant::now() + pause,
+            deadline,
+        )
+        .await
+        .is_none()
+        {
             return;
         }
     }
 }
 
-/// Passes all queued entries to the controller, so that one pass handles them. Returns `None` if the store has stopped.
+/// Passes all queued entries to the controller, so that one pass handles them. Returns `None` if
+/// the store has stopped.
 ///
 /// It also reads during the pause, because each queued entry keeps a state in memory.
 async fn wait_for_work(
@@ -132,10 +177,12 @@ async fn wait_for_work(
             Ok(commit) => Ok(commit),
             Err(TryRecvError::Lagged(missed)) => Err(RecvError::Lagged(missed)),
             Err(TryRecvError::Closed) => return None,
-            Err(TryRecvError::Empty) if Instant::now() < pause_end => match timeout_at(pause_end, commits_rx.recv()).await {
-                Ok(received) => received,
-                Err(_) => continue,
-            },
+            Err(TryRecvError::Empty) if Instant::now() < pause_end => {
+                match timeout_at(pause_end, commits_rx.recv()).await {
+                    Ok(received) => received,
+                    Err(_) => continue,
+                }
+            }
             Err(TryRecvError::Empty) if is_due => return Some(()),
             // All branches are cancel-safe.
             Err(TryRecvError::Empty) => tokio::select! {
@@ -151,7 +198,12 @@ async fn wait_for_work(
             Err(RecvError::Lagged(_)) => {
                 *commits_rx = commits_rx.resubscribe();
                 let state = store.state();
-                controller.observe(&Committed { index: state.applied(), events: Vec::new(), state, replaced: true })
+                controller.observe(&Committed {
+                    index: state.applied(),
+                    events: Vec::new(),
+                    state,
+                    replaced: true,
+                })
             }
             Err(RecvError::Closed) => return None,
         };
@@ -190,11 +242,16 @@ mod tests {
         }
     }
 
-    fn start(failures: u32) -> (Store, watch::Sender<Leadership>, impl AsyncFn(Duration) -> Vec<u128>) {
+    fn start(
+        failures: u32,
+    ) -> (Store, watch::Sender<Leadership>, impl AsyncFn(Duration) -> Vec<u128>) {
         let (store, _log, leadership_tx) = LocalLog::store(State::default());
         let passes = Arc::<Mutex<Vec<u128>>>::default();
         let recorded = Arc::clone(&passes);
-        tokio::spawn(drive(store.clone(), Default::default(), move |_| Recorder { passes: Arc::clone(&recorded), failures: failures + 1 }));
+        tokio::spawn(drive(store.clone(), Default::default(), move |_| Recorder {
+            passes: Arc::clone(&recorded),
+            failures: failures + 1,
+        }));
         let passes_within = async move |time| {
             sleep(time).await;
             std::mem::take(&mut *passes.lock().unwrap())
@@ -203,15 +260,29 @@ mod tests {
     }
 
     async fn put(store: &Store, object: Object) {
-        store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::update(object)] }).await.unwrap();
+        store
+            .propose(Batch {
+                by: Actor::Operator,
+                guards: vec![],
+                changes: vec![Change::update(object)],
+            })
+            .await
+            .unwrap();
     }
 
     fn node(number: u8) -> Object {
-        Object::Node(Arc::new(swarm_fixtures::ready_node(NodeId::from_random([number; 16]), "host", crate::now())))
+        Object::Node(Arc::new(swarm_fixtures::ready_node(
+            NodeId::from_random([number; 16]),
+            "host",
+            crate::now(),
+        )))
     }
 
     fn cluster() -> Cluster {
-        Cluster::new(swarm_fixtures::swarm(ClusterId::from_random([1; 16]), crate::now()), String::new())
+        Cluster::new(
+            swarm_fixtures::swarm(ClusterId::from_random([1; 16]), crate::now()),
+            String::new(),
+        )
     }
 
     #[tokio::test(start_paused = true)]
@@ -240,7 +311,8 @@ mod tests {
     async fn a_newer_epoch_stops_the_passes() {
         let (store, _leadership_tx, passes_within) = start(0);
         assert_eq!(passes_within(SECOND).await, [0]);
-        let manager = RemoteManager { node_id: NodeId::from_random([9; 16]), addr: "192.0.2.9:2377".into() };
+        let manager =
+            RemoteManager { node_id: NodeId::from_random([9; 16]), addr: "192.0.2.9:2377".into() };
         let superseded_by = Some(Successor { epoch: 7, manager });
         put(&store, Object::Cluster(Arc::new(Cluster { superseded_by, ..cluster() }))).await;
         put(&store, node(1)).await;

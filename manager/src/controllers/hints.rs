@@ -1,7 +1,9 @@
-//! Sends the leader's address to nodes that may know no current manager, as [`ManagerHint`] datagrams.
+//! Sends the leader's address to nodes that may know no current manager, as [`ManagerHint`]
+//! datagrams.
 //!
-//! An agent learns the managers' addresses through its session. That fails after a restore on another host, and when the only manager moves.
-//! So the leader sends hints to all nodes that existed when it began to lead or moved, and afterwards to the nodes that are not ready.
+//! An agent learns the managers' addresses through its session. That fails after a restore on
+//! another host, and when the only manager moves. So the leader sends hints to all nodes that
+//! existed when it began to lead or moved, and afterwards to the nodes that are not ready.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use std::{
@@ -16,7 +18,8 @@ use swarm_state::{Event, Node};
 use swarm_types::{NodeId, NodeState};
 use tokio::sync::watch;
 
-/// These rounds cover the time after a restore in which a node without a session still counts as ready.
+/// These rounds cover the time after a restore in which a node without a session still counts as
+/// ready.
 const ROUNDS_TO_ALL_NODES: u64 = 200;
 /// Most nodes receive one of these first hints. Later hints are sparser.
 const ROUNDS_WITHOUT_PAUSE: u64 = 5;
@@ -32,8 +35,15 @@ pub struct HintSender {
 }
 
 impl HintSender {
-    pub(crate) fn over_udp(addresses_rx: watch::Receiver<ManagerAddresses>, identity: Arc<swarm_pki::LiveIdentity>) -> Self {
-        Self { addresses_rx, certified_epoch: Arc::new(move || identity.current().identity().epoch()), send: send_hint }
+    pub(crate) fn over_udp(
+        addresses_rx: watch::Receiver<ManagerAddresses>,
+        identity: Arc<swarm_pki::LiveIdentity>,
+    ) -> Self {
+        Self {
+            addresses_rx,
+            certified_epoch: Arc::new(move || identity.current().identity().epoch()),
+            send: send_hint,
+        }
     }
 }
 
@@ -71,13 +81,23 @@ impl Controller for Hints {
             ROUNDS_TO_ALL_NODES => initial_nodes.clear(),
             _ => {}
         }
-        let is_active_round = *round < ROUNDS_WITHOUT_PAUSE || round.is_multiple_of(ROUNDS_PER_REMINDER);
+        let is_active_round =
+            *round < ROUNDS_WITHOUT_PAUSE || round.is_multiple_of(ROUNDS_PER_REMINDER);
         *round += 1;
-        let lacks_session = |node: &Node| node.api.status.state != NodeState::Ready || node.epoch_claim.is_some();
-        let is_due = |node: &Node| is_active_round && (initial_nodes.contains(&node.id()) || lacks_session(node));
-        // A former manager's agent recognizes the new epoch by this manager's certificate, so its hint waits for the renewal.
-        let unproved = state.cluster().filter(|cluster| cluster.epoch != (sender.certified_epoch)());
-        let must_wait = |node: &Node| unproved.is_some_and(|cluster| cluster.former_managers.iter().any(|m| m.node_id == node.id()));
+        let lacks_session =
+            |node: &Node| node.api.status.state != NodeState::Ready || node.epoch_claim.is_some();
+        let is_due = |node: &Node| {
+            is_active_round && (initial_nodes.contains(&node.id()) || lacks_session(node))
+        };
+        // A former manager's agent recognizes the new epoch by this manager's certificate, so its
+        // hint waits for the renewal.
+        let unproved =
+            state.cluster().filter(|cluster| cluster.epoch != (sender.certified_epoch)());
+        let must_wait = |node: &Node| {
+            unproved.is_some_and(|cluster| {
+                cluster.former_managers.iter().any(|m| m.node_id == node.id())
+            })
+        };
         for node in state.nodes().filter(|node| is_due(node) && !must_wait(node)) {
             if let Err(error) = (sender.send)(node, addr) {
                 tracing::debug!(node = %node.id(), %error, "could not send this manager's address to a node");
@@ -88,13 +108,30 @@ impl Controller for Hints {
     }
 }
 
-/// Uses a new socket for each address. Datagrams to dead hosts wait for ARP, and would fill the buffer of a shared socket.
+/// Uses a new socket for each address. Datagrams to dead hosts wait for ARP, and would fill the
+/// buffer of a shared socket.
 fn send_hint(node: &Node, addr: &str) -> io::Result<()> {
     let hint = serde_json::to_vec(&ManagerHint { node_id: node.id(), addr: addr.to_owned() })?;
-    // The state does not record the port of a worker. It is normally the default, or the same on all nodes.
-    let ports: BTreeSet<u16> = addr.rsplit(':').next().and_then(|port| port.parse().ok()).into_iter().chain([CLUSTER_PORT]).collect();
-    for ip in node.api.status.addr.parse().into_iter().chain(node.data_path_addr).collect::<BTreeSet<IpAddr>>() {
-        let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    // The state does not record the port of a worker. It is normally the default, or the same on
+    // all nodes.
+    let ports: BTreeSet<u16> = addr
+        .rsplit(':')
+        .next()
+        .and_then(|port| port.parse().ok())
+        .into_iter()
+        .chain([CLUSTER_PORT])
+        .collect();
+    for ip in node
+        .api
+        .status
+        .addr
+        .parse()
+        .into_iter()
+        .chain(node.data_path_addr)
+        .collect::<BTreeSet<IpAddr>>()
+    {
+        let any: IpAddr =
+            if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let socket = UdpSocket::bind((any, 0))?;
         ports.iter().try_for_each(|port| socket.send_to(&hint, (ip, *port)).map(drop))?;
     }

@@ -1,8 +1,11 @@
-//! Records in each service which configs the digest of its image stands for, while the registry responds.
+//! Records in each service which configs the digest of its image stands for, while the registry
+//! responds.
 //!
-//! A node verifies the image of another node against this record after its pull has failed. Each digest costs its service one write.
+//! A node verifies the image of another node against this record after its pull has failed. Each
+//! digest costs its service one write.
 //!
-//! Invariant: a registry gets one read at a time, so each read sees what the earlier ones have left of its pull limit.
+//! Invariant: a registry gets one read at a time, so each read sees what the earlier ones have left
+//! of its pull limit.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
@@ -19,7 +22,9 @@ use std::{
 };
 use swarm_access::login_for_service;
 use swarm_state::{Batch, Change, Event, Key, Object, Service, State, StoredSpec};
-use swarm_types::{Actor, ImageSharing, RegistryAuth, ServiceId, deploy::BUILT_LABEL, validate::ImageReference};
+use swarm_types::{
+    Actor, ImageSharing, RegistryAuth, ServiceId, deploy::BUILT_LABEL, validate::ImageReference,
+};
 use tokio::time::{Instant, timeout};
 use tower::BoxError;
 
@@ -54,26 +59,43 @@ impl ImageManifests {
     /// Returns whether it has made an attempt.
     async fn read_due(&mut self, state: &State, missing: &[(ServiceId, ManifestRead)]) -> bool {
         let is_due = |read: &&ManifestRead| {
-            !self.configs.contains_key(&read.digest) && self.retries.get(*read).is_none_or(|at| *at <= Instant::now())
+            !self.configs.contains_key(&read.digest)
+                && self.retries.get(*read).is_none_or(|at| *at <= Instant::now())
         };
-        let by_digest: BTreeMap<_, _> = missing.iter().map(|(_, read)| read).filter(is_due).map(|read| (&read.digest, read)).collect();
+        let by_digest: BTreeMap<_, _> = missing
+            .iter()
+            .map(|(_, read)| read)
+            .filter(is_due)
+            .map(|read| (&read.digest, read))
+            .collect();
         let mut due: Vec<_> = by_digest.into_values().collect();
         due.sort_by_key(|read| self.retries.get(*read).copied());
         let mut registries = BTreeSet::new();
         due.retain(|read| registries.insert(read.registry.clone()));
         due.truncate(READS_PER_PASS_MAX);
-        let attempts: Vec<_> = due.iter().map(|read| timeout(READ_TIMEOUT, read_configs(&self.context, state, read))).collect();
+        let attempts: Vec<_> = due
+            .iter()
+            .map(|read| timeout(READ_TIMEOUT, read_configs(&self.context, state, read)))
+            .collect();
         let results = join_all(attempts).await;
         for (read, result) in due.iter().zip(results) {
             match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(configs) => drop(self.configs.insert(read.digest.clone(), configs)),
                 Err(error) => {
-                    tracing::info!(image = read.image, error = crate::chain(&*error), "could not read the manifest of an image");
+                    tracing::info!(
+                        image = read.image,
+                        error = crate::chain(&*error),
+                        "could not read the manifest of an image"
+                    );
                     if matches!(error.downcast_ref(), Some(ManifestError::PullLimit)) {
                         self.postpone_account(read, missing);
                     }
-                    let is_final = error.downcast_ref::<ManifestError>().is_some_and(ManifestError::is_final);
-                    self.retries.insert((*read).clone(), Instant::now() + if is_final { REFUSED_DELAY } else { RETRY_DELAY });
+                    let is_final =
+                        error.downcast_ref::<ManifestError>().is_some_and(ManifestError::is_final);
+                    self.retries.insert(
+                        (*read).clone(),
+                        Instant::now() + if is_final { REFUSED_DELAY } else { RETRY_DELAY },
+                    );
                 }
             }
         }
@@ -83,8 +105,14 @@ impl ImageManifests {
     /// A pull limit applies to all reads with the same registry and credentials.
     fn postpone_account(&mut self, limited: &ManifestRead, missing: &[(ServiceId, ManifestRead)]) {
         let retry_at = Instant::now() + RETRY_DELAY;
-        for (_, read) in missing.iter().filter(|(_, read)| read.registry == limited.registry && read.auth == limited.auth) {
-            self.retries.entry(read.clone()).and_modify(|at| *at = retry_at.max(*at)).or_insert(retry_at);
+        for (_, read) in missing
+            .iter()
+            .filter(|(_, read)| read.registry == limited.registry && read.auth == limited.auth)
+        {
+            self.retries
+                .entry(read.clone())
+                .and_modify(|at| *at = retry_at.max(*at))
+                .or_insert(retry_at);
         }
     }
 }
@@ -104,17 +132,31 @@ impl Controller for ImageManifests {
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let state = term.store.state();
         let missing = list_missing(&state);
-        self.retries = missing.iter().filter_map(|(_, read)| self.retries.remove_entry(read)).collect();
-        self.configs = missing.iter().filter_map(|(_, read)| self.configs.remove_entry(&read.digest)).collect();
+        self.retries =
+            missing.iter().filter_map(|(_, read)| self.retries.remove_entry(read)).collect();
+        self.configs = missing
+            .iter()
+            .filter_map(|(_, read)| self.configs.remove_entry(&read.digest))
+            .collect();
         let mut is_unfinished = self.read_due(&state, &missing).await;
         for (id, ManifestRead { digest, .. }) in &missing {
             let service = term.store.state().service(*id).cloned();
             let Some((service, configs)) = service.zip(self.configs.get(digest)) else { continue };
-            let changes = vec![Change::update(Object::Service(Arc::new(with_configs(&service, digest, configs))))];
-            match term.store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await {
+            let changes = vec![Change::update(Object::Service(Arc::new(with_configs(
+                &service, digest, configs,
+            ))))];
+            match term
+                .store
+                .propose(Batch { by: Actor::Planner, guards: Vec::new(), changes })
+                .await
+            {
                 Err(ProposeError::Conflict(_)) => is_unfinished = true,
                 Err(error) => return Err(error.into()),
-                Ok(_) => tracing::info!(service = service.current.spec.name, digest, "recorded the manifest of an image"),
+                Ok(_) => tracing::info!(
+                    service = service.current.spec.name,
+                    digest,
+                    "recorded the manifest of an image"
+                ),
             }
         }
         Ok(is_unfinished.then_some(Duration::ZERO))
@@ -127,35 +169,61 @@ fn pinned_image(stored: &StoredSpec) -> Option<&str> {
 }
 
 fn list_missing(state: &State) -> Vec<(ServiceId, ManifestRead)> {
-    if state.cluster().is_none_or(|cluster| cluster.api.spec.image_sharing == Some(ImageSharing::Off)) {
+    if state
+        .cluster()
+        .is_none_or(|cluster| cluster.api.spec.image_sharing == Some(ImageSharing::Off))
+    {
         return Vec::new();
     }
     let find = |service: &Service, stored: &StoredSpec| {
         let image = pinned_image(stored)?;
-        let digest = image.split_once('@').map(|(_, digest)| digest).filter(|digest| !service.image_configs.contains_key(*digest))?;
+        let digest = image
+            .split_once('@')
+            .map(|(_, digest)| digest)
+            .filter(|digest| !service.image_configs.contains_key(*digest))?;
         let login = login_for_service(state, &stored.spec);
-        let auth = login.map(|login| Arc::clone(&login.auth)).or_else(|| stored.registry_auth.clone());
+        let auth =
+            login.map(|login| Arc::clone(&login.auth)).or_else(|| stored.registry_auth.clone());
         let registry = ImageReference::parse(image).ok()?.domain;
         Some((
             service.id,
-            ManifestRead { registry, image: image.to_owned(), digest: digest.to_owned(), auth, is_stored_login: login.is_some() },
+            ManifestRead {
+                registry,
+                image: image.to_owned(),
+                digest: digest.to_owned(),
+                auth,
+                is_stored_login: login.is_some(),
+            },
         ))
     };
-    state.services().flat_map(|service| service.active_specs().filter_map(move |stored| find(service, stored))).collect()
+    state
+        .services()
+        .flat_map(|service| service.active_specs().filter_map(move |stored| find(service, stored)))
+        .collect()
 }
 
 /// Drops the records of the images that the service no longer has.
 fn with_configs(service: &Service, digest: &str, configs: &BTreeSet<String>) -> Service {
-    let images: Vec<_> = std::iter::once(&service.current).chain(&service.previous).filter_map(pinned_image).collect();
+    let images: Vec<_> = std::iter::once(&service.current)
+        .chain(&service.previous)
+        .filter_map(pinned_image)
+        .collect();
     let mut updated = service.clone();
     updated.image_configs.insert(digest.to_owned(), configs.clone());
-    updated.image_configs.retain(|digest, _| images.iter().any(|image| image.ends_with(digest.as_str())));
+    updated
+        .image_configs
+        .retain(|digest, _| images.iter().any(|image| image.ends_with(digest.as_str())));
     updated
 }
 
-async fn read_configs(context: &Context, state: &State, read: &ManifestRead) -> Result<BTreeSet<String>, BoxError> {
+async fn read_configs(
+    context: &Context,
+    state: &State,
+    read: &ManifestRead,
+) -> Result<BTreeSet<String>, BoxError> {
     let image = ImageReference::parse(&read.image)?;
-    let is_insecure = is_insecure_registry(context, &image.domain).await.map_err(|error| error.to_string())?;
+    let is_insecure =
+        is_insecure_registry(context, &image.domain).await.map_err(|error| error.to_string())?;
     let auth = match &read.auth {
         Some(auth) if read.is_stored_login => Some(current_credentials(&image.domain, auth).await?),
         auth => auth.clone(),

@@ -1,7 +1,8 @@
-//! Does the work of the leader. Each controller commits the decisions of a pure crate, and `driver.rs` runs them all.
+//! Does the work of the leader. Each controller commits the decisions of a pure crate, and
+//! `driver.rs` runs them all.
 //!
-//! The daemon and the simulation start the same list. The Raft membership and the dispatcher have their own loops, because they must also
-//! work in a cluster that a newer epoch has replaced.
+//! The daemon and the simulation start the same list. The Raft membership and the dispatcher have
+//! their own loops, because they must also work in a cluster that a newer epoch has replaced.
 
 pub(crate) mod driver;
 
@@ -56,22 +57,37 @@ impl Dependencies {
         start.run(|it, _| canaries::Canaries::new(it.context.usage.clone()));
         start.run(|_, _| payloads::Payloads);
         start.run(|it, _| deployer::Deployer::new(it.context.clone()));
-        start.run(|it, _| autoscaler::AutoscaleController::new(it.context.autoscaling.clone(), Arc::clone(&it.usage_link)));
-        start.run(|it, _| volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.context.move_progress.clone()));
+        start.run(|it, _| {
+            autoscaler::AutoscaleController::new(
+                it.context.autoscaling.clone(),
+                Arc::clone(&it.usage_link),
+            )
+        });
+        start.run(|it, _| {
+            volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.context.move_progress.clone())
+        });
         start.run(|_, _| data_recovery::DataRecovery::default());
         start.run(|it, _| volume_records::VolumeRecords::new(Arc::clone(&it.copier)));
         start.run(|it, term| {
             let dispatcher = it.dispatcher.clone();
-            certificates::Certificates::new(term, Arc::new(move |index| dispatcher.clone().wait_for_proxies(index).boxed()))
+            certificates::Certificates::new(
+                term,
+                Arc::new(move |index| dispatcher.clone().wait_for_proxies(index).boxed()),
+            )
         });
         start.run(|it, _| registry_logins::RegistryLogins::new(it.context.clone()));
         start.run(|it, _| image_manifests::ImageManifests::new(it.context.clone()));
         start.run(|_, _| root_rotation::RootRotation);
-        start.run(|it, _| backups::Backups::new(Arc::clone(&it.backup_runner), it.context.backup_progress.clone()));
+        start.run(|it, _| {
+            backups::Backups::new(Arc::clone(&it.backup_runner), it.context.backup_progress.clone())
+        });
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
         start.run(|it, term| alerts::Alerts::new(it.context.clone(), term));
         let sender = Arc::clone(&self.context.alert_sender);
-        loops.spawn("alert of a missing leader", crate::alerts::report_missing_leader(store.clone(), self.context.node_id, sender));
+        loops.spawn(
+            "alert of a missing leader",
+            crate::alerts::report_missing_leader(store.clone(), self.context.node_id, sender),
+        );
     }
 }
 
@@ -86,7 +102,11 @@ impl Starter<'_> {
         let dependencies = self.dependencies.clone();
         self.loops.spawn(
             C::NAME,
-            drive(self.store.clone(), dependencies.context.controller_failures.clone(), move |term| new_controller(&dependencies, term)),
+            drive(
+                self.store.clone(),
+                dependencies.context.controller_failures.clone(),
+                move |term| new_controller(&dependencies, term),
+            ),
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Moves services to the current versions of their secrets and configs, and deletes unused versions.
+//! Moves services to the current versions of their secrets and configs, and deletes unused
+//! versions.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{api::enforce_stack_policy, store::ProposeError};
@@ -28,7 +29,9 @@ impl Controller for Payloads {
         let now = crate::now();
         let plan = plan_admitted(&term.store.state(), now);
         let mut result = Ok(plan.next_pass_at.map(|at| at.since(now)));
-        let mut proposals = stream::iter(plan.batches).map(|batch| term.store.propose(batch)).buffered(CONCURRENT_BATCHES_MAX);
+        let mut proposals = stream::iter(plan.batches)
+            .map(|batch| term.store.propose(batch))
+            .buffered(CONCURRENT_BATCHES_MAX);
         while let Some(proposed) = proposals.next().await {
             match proposed {
                 Ok(_) => {}
@@ -40,16 +43,23 @@ impl Controller for Payloads {
     }
 }
 
-/// Leaves out each update that the policy of its stack refuses. The check `grants` of the doctor reports those.
+/// Leaves out each update that the policy of its stack refuses. The check `grants` of the doctor
+/// reports those.
 pub(crate) fn plan_admitted(state: &State, now: Timestamp) -> PayloadPlan {
     let mut plan = plan_payloads(state, now, &mut rand::random::<[u8; 16]>);
     let planned = plan.batches.len();
     plan.batches.retain_mut(|batch| {
-        let written =
-            batch.changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
-        let Some(service) = written.filter(|service| needs_admission(state, &service.current)) else { return true };
+        let written = batch.changes.iter().find_map(|change| {
+            if let Change::Put { object, .. } = change { object.as_service() } else { None }
+        });
+        let Some(service) = written.filter(|service| needs_admission(state, &service.current))
+        else {
+            return true;
+        };
         let view = View::of_controller(state.clone(), &service.current.spec.labels);
-        enforce_stack_policy(&view, &mut batch.changes, true).map(|guard| batch.guards.extend(guard)).is_ok()
+        enforce_stack_policy(&view, &mut batch.changes, true)
+            .map(|guard| batch.guards.extend(guard))
+            .is_ok()
     });
     if plan.batches.len() < planned {
         plan.next_pass_at = plan.next_pass_at.into_iter().chain([now.after(REFUSAL_RECHECK)]).min();

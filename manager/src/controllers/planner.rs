@@ -14,7 +14,8 @@ use tokio::{sync::watch, time::Instant};
 const BARRIER_RETRY: Duration = Duration::from_millis(200);
 /// The time between two plans that the disk has no space for.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
-/// After this many consecutive conflicts a pass counts as failed, so that an invalid plan cannot fill the log.
+/// After this many consecutive conflicts a pass counts as failed, so that an invalid plan cannot
+/// fill the log.
 const CONFLICTS_MAX: u32 = 5;
 
 /// Clones share their values.
@@ -29,7 +30,11 @@ pub struct PlannerMetrics {
 impl Default for PlannerMetrics {
     fn default() -> Self {
         let pass_durations = duration_histogram(Duration::from_millis(1));
-        Self { pass_durations, failed_commits: Counter::default(), restarts: watch::Sender::default() }
+        Self {
+            pass_durations,
+            failed_commits: Counter::default(),
+            restarts: watch::Sender::default(),
+        }
     }
 }
 
@@ -39,7 +44,8 @@ impl PlannerMetrics {
             match (&event.old, &event.new) {
                 (Some(Object::Task(old)), Some(Object::Task(new))) if is_restart(old, new) => {
                     let Some(service) = new.service_id else { continue };
-                    self.restarts.send_modify(|restarts| *restarts.entry(service).or_default() += 1);
+                    self.restarts
+                        .send_modify(|restarts| *restarts.entry(service).or_default() += 1);
                 }
                 (Some(Object::Service(removed)), None) => self.restarts.send_modify(|restarts| {
                     restarts.remove(&removed.id);
@@ -66,12 +72,23 @@ impl PlannerController {
         tracing::info!("planning");
         metrics.restarts.send_modify(BTreeMap::clear);
         let state = term.store.state();
-        let planner = Planner::new(&state).with_admission(USER_DATA_ADMISSION).leading_since(term.since);
-        Self { metrics, planner, state, leader_since: term.since, needs_barrier: term.is_resumed, is_disk_full: false, conflicts: 0 }
+        let planner =
+            Planner::new(&state).with_admission(USER_DATA_ADMISSION).leading_since(term.since);
+        Self {
+            metrics,
+            planner,
+            state,
+            leader_since: term.since,
+            needs_barrier: term.is_resumed,
+            is_disk_full: false,
+            conflicts: 0,
+        }
     }
 
     fn rebuild_cache(&mut self) {
-        self.planner = Planner::new(&self.state).with_admission(USER_DATA_ADMISSION).leading_since(self.leader_since);
+        self.planner = Planner::new(&self.state)
+            .with_admission(USER_DATA_ADMISSION)
+            .leading_since(self.leader_since);
     }
 }
 
@@ -108,16 +125,26 @@ impl Controller for PlannerController {
         // A full disk accepts only removals. The following pass tries the full plan again.
         let only_removes = std::mem::take(&mut self.is_disk_full);
         let plan_changes = if only_removes { Planner::plan_removals } else { Planner::plan };
-        let plan = plan_changes(&mut self.planner, &self.state, crate::now(), &mut rand::random::<[u8; 16]>);
+        let plan = plan_changes(
+            &mut self.planner,
+            &self.state,
+            crate::now(),
+            &mut rand::random::<[u8; 16]>,
+        );
         self.metrics.pass_durations.observe(started_at.elapsed().as_secs_f64());
-        let result = if plan.changes.is_empty() { Ok(()) } else { term.store.propose_in_parts(Actor::Planner, plan.changes).await };
+        let result = if plan.changes.is_empty() {
+            Ok(())
+        } else {
+            term.store.propose_in_parts(Actor::Planner, plan.changes).await
+        };
         let Err(error) = result else {
             self.conflicts = 0;
             return Ok(if only_removes { Some(DISK_FULL_RETRY) } else { plan.next_pass_in });
         };
         self.metrics.failed_commits.inc();
         match &error {
-            // The conflicting change is among the queued entries, and the slots of the plan are still dirty.
+            // The conflicting change is among the queued entries, and the slots of the plan are
+            // still dirty.
             ProposeError::Conflict(conflict) if self.conflicts < CONFLICTS_MAX => {
                 tracing::debug!(%conflict, "the plan conflicted with another write");
                 self.conflicts += 1;
@@ -132,8 +159,9 @@ impl Controller for PlannerController {
     }
 }
 
-/// Waits until the outcome of earlier proposals is known, by committing an empty batch after them. A failed proposal may still commit, and
-/// a plan that ignored it would create the same tasks twice.
+/// Waits until the outcome of earlier proposals is known, by committing an empty batch after them.
+/// A failed proposal may still commit, and a plan that ignored it would create the same tasks
+/// twice.
 async fn commit_barrier(store: &Store) {
     loop {
         match store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![] }).await {
@@ -155,7 +183,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {
         let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
-        tokio::spawn(drive(store.clone(), Default::default(), |term| PlannerController::new(term, PlannerMetrics::default())));
+        tokio::spawn(drive(store.clone(), Default::default(), |term| {
+            PlannerController::new(term, PlannerMetrics::default())
+        }));
         for (next, empty_batches) in [
             (Leadership::Local { term: 1 }, 0),
             (Leadership::None, 0),

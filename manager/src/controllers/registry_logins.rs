@@ -1,4 +1,5 @@
-//! Checks the stored logins and the credentials of services with their registries. The results stay in memory, so a check writes nothing.
+//! Checks the stored logins and the credentials of services with their registries. The results stay
+//! in memory, so a check writes nothing.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
@@ -15,9 +16,11 @@ use swarm_types::{RegistryAuth, Timestamp};
 use tokio::time::Instant;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
-/// The expired token of a service does not recover, and registries block an address after many refusals.
+/// The expired token of a service does not recover, and registries block an address after many
+/// refusals.
 const REFUSED_SERVICE_INTERVAL: Duration = Duration::from_secs(3600);
-/// The pause between two checks for services, for the same reason. Each CI job may have left another token.
+/// The pause between two checks for services, for the same reason. Each CI job may have left
+/// another token.
 const SERVICE_PAUSE: Duration = Duration::from_secs(10);
 const LOGINS_PER_PASS_MAX: usize = 16;
 
@@ -26,7 +29,8 @@ const LOGINS_PER_PASS_MAX: usize = 16;
 struct Credentials {
     registry: String,
     auth: Arc<RegistryAuth>,
-    /// The version of a stored login, so that a repeated login is checked again. `None` for the credentials of a service.
+    /// The version of a stored login, so that a repeated login is checked again. `None` for the
+    /// credentials of a service.
     login_index: Option<u64>,
 }
 
@@ -47,17 +51,29 @@ impl RegistryLogins {
         Self { context, checks: HashMap::new(), next_service_at: Instant::now() }
     }
 
-    /// Returns the stored logins that are due, and the service's credentials that have waited longest. New ones come first.
+    /// Returns the stored logins that are due, and the service's credentials that have waited
+    /// longest. New ones come first.
     fn take_due(&mut self, owners: &[(LoginOwner, Credentials)]) -> Vec<Credentials> {
         let now = Instant::now();
-        let due_at = |credentials: &Credentials| self.checks.get(credentials).map(|check| check.due_at);
-        let mut due: Vec<_> = owners.iter().map(|(_, it)| it).filter(|it| due_at(it).is_none_or(|at| at <= now)).cloned().collect();
+        let due_at =
+            |credentials: &Credentials| self.checks.get(credentials).map(|check| check.due_at);
+        let mut due: Vec<_> = owners
+            .iter()
+            .map(|(_, it)| it)
+            .filter(|it| due_at(it).is_none_or(|at| at <= now))
+            .cloned()
+            .collect();
         due.sort_by_key(due_at);
-        let of_service = due.iter().find(|it| it.login_index.is_none() && self.next_service_at <= now).cloned();
+        let of_service =
+            due.iter().find(|it| it.login_index.is_none() && self.next_service_at <= now).cloned();
         if of_service.is_some() {
             self.next_service_at = now + SERVICE_PAUSE;
         }
-        due.into_iter().filter(|it| it.login_index.is_some()).take(LOGINS_PER_PASS_MAX).chain(of_service).collect()
+        due.into_iter()
+            .filter(|it| it.login_index.is_some())
+            .take(LOGINS_PER_PASS_MAX)
+            .chain(of_service)
+            .collect()
     }
 
     /// A registry that does not respond changes no verdict.
@@ -65,20 +81,31 @@ impl RegistryLogins {
         let earlier = self.checks.remove(&credentials).and_then(|check| check.failure);
         let failure = match verdict {
             LoginVerdict::Accepted => None,
-            LoginVerdict::Refused(reason) => Some((earlier.map_or_else(crate::now, |(since, _)| since), reason)),
+            LoginVerdict::Refused(reason) => {
+                Some((earlier.map_or_else(crate::now, |(since, _)| since), reason))
+            }
             LoginVerdict::Unknown(reason) => {
                 tracing::debug!(registry = credentials.registry, reason, "could not check a login");
                 earlier
             }
         };
-        let interval = if failure.is_some() && credentials.login_index.is_none() { REFUSED_SERVICE_INTERVAL } else { CHECK_INTERVAL };
+        let interval = if failure.is_some() && credentials.login_index.is_none() {
+            REFUSED_SERVICE_INTERVAL
+        } else {
+            CHECK_INTERVAL
+        };
         self.checks.insert(credentials, Check { due_at: Instant::now() + interval, failure });
     }
 
     fn publish(&self, owners: &[(LoginOwner, Credentials)]) {
         let failures = owners.iter().filter_map(|(owner, credentials)| {
             let (since, error) = self.checks.get(credentials)?.failure.clone()?;
-            Some(LoginFailure { owner: owner.clone(), registry: credentials.registry.clone(), error, since })
+            Some(LoginFailure {
+                owner: owner.clone(),
+                registry: credentials.registry.clone(),
+                error,
+                since,
+            })
         });
         self.context.login_failures.send_replace(failures.collect());
     }
@@ -89,16 +116,21 @@ impl Controller for RegistryLogins {
     const PAUSE: Duration = Duration::from_millis(500);
 
     fn wakes_on(&self, event: &Event) -> bool {
-        let auth = |object: &Option<Object>| object.as_ref()?.as_service()?.current.registry_auth.clone();
+        let auth =
+            |object: &Option<Object>| object.as_ref()?.as_service()?.current.registry_auth.clone();
         matches!(event.key, Key::RegistryLogin(_)) || auth(&event.old) != auth(&event.new)
     }
 
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let owners = list_credentials(&term.store.state());
-        self.checks = owners.iter().filter_map(|(_, credentials)| self.checks.remove_entry(credentials)).collect();
+        self.checks = owners
+            .iter()
+            .filter_map(|(_, credentials)| self.checks.remove_entry(credentials))
+            .collect();
         self.publish(&owners);
         let due = self.take_due(&owners);
-        let verdicts = join_all(due.iter().map(|credentials| check(&self.context, credentials))).await;
+        let verdicts =
+            join_all(due.iter().map(|credentials| check(&self.context, credentials))).await;
         for (credentials, verdict) in due.into_iter().zip(verdicts) {
             self.record(credentials, verdict);
         }
@@ -111,17 +143,39 @@ impl Controller for RegistryLogins {
 fn list_credentials(state: &State) -> Vec<(LoginOwner, Credentials)> {
     let of_login = |login: &Arc<RegistryLogin>| {
         let login_index = Some(login.version.index);
-        (LoginOwner::of(login), Credentials { registry: login.registry.clone(), auth: Arc::clone(&login.auth), login_index })
+        (
+            LoginOwner::of(login),
+            Credentials {
+                registry: login.registry.clone(),
+                auth: Arc::clone(&login.auth),
+                login_index,
+            },
+        )
     };
     let of_service = |service: &Arc<Service>| {
         let spec = &service.current.spec;
-        let auth = service.current.registry_auth.clone().filter(|_| login_for_service(state, spec).is_none())?;
-        Some((LoginOwner::Service(service.id), Credentials { registry: repository_of(spec)?.0, auth, login_index: None }))
+        let auth = service
+            .current
+            .registry_auth
+            .clone()
+            .filter(|_| login_for_service(state, spec).is_none())?;
+        Some((
+            LoginOwner::Service(service.id),
+            Credentials { registry: repository_of(spec)?.0, auth, login_index: None },
+        ))
     };
-    state.access().registry_logins().map(of_login).chain(state.services().filter_map(of_service)).collect()
+    state
+        .access()
+        .registry_logins()
+        .map(of_login)
+        .chain(state.services().filter_map(of_service))
+        .collect()
 }
 
-async fn check(context: &Context, Credentials { registry, auth, login_index }: &Credentials) -> LoginVerdict {
+async fn check(
+    context: &Context,
+    Credentials { registry, auth, login_index }: &Credentials,
+) -> LoginVerdict {
     // The credentials that a client has sent must not name a helper.
     if login_index.is_none() {
         return check_login(context, registry, auth).await;

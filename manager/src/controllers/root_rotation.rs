@@ -17,7 +17,9 @@ impl Controller for RootRotation {
     }
 
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
-        let Some(cluster) = plan_completion(&term.store.state(), crate::now())? else { return Ok(None) };
+        let Some(cluster) = plan_completion(&term.store.state(), crate::now())? else {
+            return Ok(None);
+        };
         let digest = RootBundle::from_pem(&cluster.api.tls_info.trust_root)?.digest().hex();
         let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
         term.store.propose(Batch { by: Actor::Operator, guards: Vec::new(), changes }).await?;

@@ -30,7 +30,8 @@ use tokio::time::{Instant, sleep};
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Covers an election or the restart of an agent. The move then fails.
 const INTERRUPTIONS_MAX: u32 = 30;
-/// The tasks are down during the last pass, so it is not repeated later than this after its first interruption.
+/// The tasks are down during the last pass, so it is not repeated later than this after its first
+/// interruption.
 const FINAL_RETRY_PERIOD: Duration = Duration::from_secs(60);
 /// The bounds of a pass are hours.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -57,9 +58,23 @@ impl Controller for VolumeMoves {
 
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let state = term.store.state();
-        for id in state.volumes().active_moves().map(|moving| moving.id).filter(|id| self.started.insert(*id)) {
+        for id in state
+            .volumes()
+            .active_moves()
+            .map(|moving| moving.id)
+            .filter(|id| self.started.insert(*id))
+        {
             let copied_bytes = self.progress.start(&state, id);
-            self.jobs.push(MoveJob { store: term.store.clone(), copier: Arc::clone(&self.copier), id, copied_bytes }.run().boxed());
+            self.jobs.push(
+                MoveJob {
+                    store: term.store.clone(),
+                    copier: Arc::clone(&self.copier),
+                    id,
+                    copied_bytes,
+                }
+                .run()
+                .boxed(),
+            );
         }
         Ok(None)
     }
@@ -88,8 +103,8 @@ impl MoveJob {
                 break;
             }
             let has_changed = |state: &State| state.volumes().volume_move(self.id) != Some(&moving);
-            let has_pass =
-                matches!(phase, MovePhase::Copying | MovePhase::Finishing) || *phase == MovePhase::Cancelling && moving.restore.is_some();
+            let has_pass = matches!(phase, MovePhase::Copying | MovePhase::Finishing)
+                || *phase == MovePhase::Cancelling && moving.restore.is_some();
             // A change of the move drops its pass.
             tokio::select! {
                 biased;
@@ -100,7 +115,8 @@ impl MoveJob {
         self.id
     }
 
-    /// Proposes the result until the caller sees it in the state. Each proposal names the version of the move that the pass began with.
+    /// Proposes the result until the caller sees it in the state. Each proposal names the version
+    /// of the move that the pass began with.
     async fn run_pass(&self, moving: &VolumeMove) {
         let result = if moving.phase == MovePhase::Cancelling {
             self.undo_restore(moving).await
@@ -115,10 +131,18 @@ impl MoveJob {
 
         loop {
             let changes = end_copy_pass(&self.store.state(), moving, result.clone(), crate::now());
-            match self.store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await {
+            match self
+                .store
+                .propose(Batch { by: Actor::Planner, guards: Vec::new(), changes })
+                .await
+            {
                 Ok(_) => {}
-                Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "the result of a copy of volumes conflicted"),
-                Err(error) => tracing::warn!(%error, "could not store the result of a copy of volumes; retrying"),
+                Err(ProposeError::Conflict(conflict)) => {
+                    tracing::debug!(%conflict, "the result of a copy of volumes conflicted")
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "could not store the result of a copy of volumes; retrying")
+                }
             }
             sleep(RETRY_DELAY).await;
         }
@@ -131,7 +155,9 @@ impl MoveJob {
 
         loop {
             sleep(CHECK_INTERVAL).await;
-            if let WorkVerdict::Exceeded(reason) = watch.observe(started_at.elapsed(), self.copied_bytes.load(Relaxed)) {
+            if let WorkVerdict::Exceeded(reason) =
+                watch.observe(started_at.elapsed(), self.copied_bytes.load(Relaxed))
+            {
                 return reason;
             }
         }
@@ -139,14 +165,20 @@ impl MoveJob {
 
     async fn copy_volumes(&self, moving: &VolumeMove) -> Result<(), String> {
         let is_final = moving.phase == MovePhase::Finishing;
-        let failure = if moving.restore.is_some() { swarm_access::RESTORE_FAILURE } else { "could not copy" };
+        let failure =
+            if moving.restore.is_some() { swarm_access::RESTORE_FAILURE } else { "could not copy" };
         let mut interruptions = 0;
         let mut interrupted_at = None;
         for volume in &moving.volumes {
             while let Err(error) = self.copy_volume(moving, volume).await {
                 interruptions += 1;
-                let is_late = is_final && interrupted_at.get_or_insert_with(Instant::now).elapsed() > FINAL_RETRY_PERIOD;
-                if matches!(error, CopyError::Refused(_)) || interruptions > INTERRUPTIONS_MAX || is_late {
+                let is_late = is_final
+                    && interrupted_at.get_or_insert_with(Instant::now).elapsed()
+                        > FINAL_RETRY_PERIOD;
+                if matches!(error, CopyError::Refused(_))
+                    || interruptions > INTERRUPTIONS_MAX
+                    || is_late
+                {
                     return Err(format!("{failure} {volume}: {error}"));
                 }
                 tracing::info!(volume, %error, "the copy of a volume was interrupted; retrying");
@@ -156,18 +188,34 @@ impl MoveJob {
         Ok(())
     }
 
-    /// Each attempt gets a new proof, because the client of a restore may have lost its rights meanwhile.
+    /// Each attempt gets a new proof, because the client of a restore may have lost its rights
+    /// meanwhile.
     async fn copy_volume(&self, moving: &VolumeMove, volume: &str) -> Result<(), CopyError> {
         let state = self.store.state();
         let is_final = moving.phase == MovePhase::Finishing;
 
         match (&moving.restore, is_final) {
-            (None, false) => self.copier.warm_copy(&copy_order(&state, moving, volume)?, &self.copied_bytes).await,
-            (None, true) => self.copier.final_copy(&copy_order(&state, moving, volume)?, &self.copied_bytes).await,
-            (Some(restore), false) => {
-                self.copier.stage_snapshot(&restore_order(&state, moving, restore, volume)?, &self.copied_bytes).await
+            (None, false) => {
+                self.copier
+                    .warm_copy(&copy_order(&state, moving, volume)?, &self.copied_bytes)
+                    .await
             }
-            (Some(restore), true) => self.copier.install_snapshot(&restore_order(&state, moving, restore, volume)?).await,
+            (None, true) => {
+                self.copier
+                    .final_copy(&copy_order(&state, moving, volume)?, &self.copied_bytes)
+                    .await
+            }
+            (Some(restore), false) => {
+                self.copier
+                    .stage_snapshot(
+                        &restore_order(&state, moving, restore, volume)?,
+                        &self.copied_bytes,
+                    )
+                    .await
+            }
+            (Some(restore), true) => {
+                self.copier.install_snapshot(&restore_order(&state, moving, restore, volume)?).await
+            }
         }
     }
 
@@ -188,7 +236,9 @@ impl MoveJob {
     }
 
     async fn clean_up(&self, moving: &VolumeMove) {
-        for order in if moving.phase == MovePhase::Failed { undo_orders(moving) } else { Vec::new() } {
+        for order in
+            if moving.phase == MovePhase::Failed { undo_orders(moving) } else { Vec::new() }
+        {
             if let Err(error) = self.copier.abort(&order).await {
                 tracing::warn!(volume = order.volume, node = %order.target, %error, "could not remove the partial copy of a volume");
             }
@@ -203,12 +253,28 @@ fn copy_order(state: &State, moving: &VolumeMove, volume: &str) -> Result<CopyOr
     let present = state.volumes().named(volume).and_then(|record| record.state_on(target));
     let replaces_kept_copy = present == Some(CopyState::Kept);
     let sets_aside = present.is_some() && !replaces_kept_copy;
-    Ok(CopyOrder { attempt, volume: volume.to_owned(), source, target, replaces_kept_copy, sets_aside, proof })
+    Ok(CopyOrder {
+        attempt,
+        volume: volume.to_owned(),
+        source,
+        target,
+        replaces_kept_copy,
+        sets_aside,
+        proof,
+    })
 }
 
-fn restore_order(state: &State, moving: &VolumeMove, restore: &VolumeRestore, volume: &str) -> Result<RestoreOrder, CopyError> {
+fn restore_order(
+    state: &State,
+    moving: &VolumeMove,
+    restore: &VolumeRestore,
+    volume: &str,
+) -> Result<RestoreOrder, CopyError> {
     let proof = RestoreProof::new(state, moving, volume)?;
-    let snapshot = restore.snapshots.get(volume).ok_or_else(|| CopyError::Refused("the restore names no snapshot".to_owned()))?;
+    let snapshot = restore
+        .snapshots
+        .get(volume)
+        .ok_or_else(|| CopyError::Refused("the restore names no snapshot".to_owned()))?;
 
     Ok(RestoreOrder {
         attempt: moving.attempt,
@@ -224,5 +290,12 @@ fn restore_order(state: &State, moving: &VolumeMove, restore: &VolumeRestore, vo
 
 fn undo_orders(moving: &VolumeMove) -> Vec<UndoOrder> {
     let proofs = MountProof::for_undo(moving).into_iter();
-    proofs.map(|proof| UndoOrder { attempt: moving.attempt, volume: proof.name().to_owned(), target: proof.node(), proof }).collect()
+    proofs
+        .map(|proof| UndoOrder {
+            attempt: moving.attempt,
+            volume: proof.name().to_owned(),
+            target: proof.node(),
+            proof,
+        })
+        .collect()
 }

@@ -7,13 +7,17 @@ use crate::{
 };
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_planner::{awaits_volume_search, prune_volume_records, record_search, release_unused_copies, volumes_to_search};
+use swarm_planner::{
+    awaits_volume_search, prune_volume_records, record_search, release_unused_copies,
+    volumes_to_search,
+};
 use swarm_state::{Event, Object};
 use swarm_types::{Actor, NodeId, NodeState};
 use tokio::time::{Instant, sleep, timeout};
 
 const CONCURRENT_NODES_MAX: usize = 64;
-/// A node that is silent for this long counts as one without the volumes. Otherwise one worker could block every new volume.
+/// A node that is silent for this long counts as one without the volumes. Otherwise one worker
+/// could block every new volume.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay after an interrupted request.
@@ -61,20 +65,35 @@ impl Controller for VolumeRecords {
     }
 }
 
-async fn search_nodes(store: &Store, copier: &dyn VolumeCopier, names: &[String]) -> BTreeMap<NodeId, Vec<String>> {
+async fn search_nodes(
+    store: &Store,
+    copier: &dyn VolumeCopier,
+    names: &[String],
+) -> BTreeMap<NodeId, Vec<String>> {
     let nodes: Vec<NodeId> = store.state().nodes().map(|node| node.id()).collect();
     let requests = stream::iter(nodes).map(|node| async move {
-        let result = timeout(NODE_TIMEOUT, ask_node(store, copier, node, names)).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
-        let result = result.inspect_err(|error| tracing::warn!(%node, ?names, error, "could not search a node for new volumes"));
+        let result = timeout(NODE_TIMEOUT, ask_node(store, copier, node, names))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+        let result = result.inspect_err(
+            |error| tracing::warn!(%node, ?names, error, "could not search a node for new volumes"),
+        );
         (node, result.unwrap_or_default())
     });
     requests.buffer_unordered(CONCURRENT_NODES_MAX).collect().await
 }
 
-async fn ask_node(store: &Store, copier: &dyn VolumeCopier, node: NodeId, names: &[String]) -> Result<Vec<String>, String> {
+async fn ask_node(
+    store: &Store,
+    copier: &dyn VolumeCopier,
+    node: NodeId,
+    names: &[String],
+) -> Result<Vec<String>, String> {
     while store.state().node(node).is_some_and(|node| node.api.status.state != NodeState::Down) {
         match copier.find(node, names).await {
-            Err(CopyError::Interrupted(error)) => tracing::debug!(%node, error, "a search for volumes was interrupted"),
+            Err(CopyError::Interrupted(error)) => {
+                tracing::debug!(%node, error, "a search for volumes was interrupted")
+            }
             result => return result.map_err(|error| error.to_string()),
         }
         sleep(RETRY_DELAY).await;

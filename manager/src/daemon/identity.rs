@@ -20,7 +20,10 @@ pub(super) struct Identity {
 
 impl Identity {
     pub(super) fn load(certs: &CertStore) -> Result<Self> {
-        let stored = certs.load().context("could not read this node's certificates")?.context("this node has no certificate")?;
+        let stored = certs
+            .load()
+            .context("could not read this node's certificates")?
+            .context("this node has no certificate")?;
         let identity = stored.credentials.identity();
         if identity.role != swarm_pki::Role::Manager {
             bail!("this node's certificate is not a manager's");
@@ -30,7 +33,8 @@ impl Identity {
         Ok(Self { stored, node_id, cluster_id, new_root: None, restored: None })
     }
 
-    /// Creates the root CA and this node's certificate, or obtains both from the first external CA if it names its root.
+    /// Creates the root CA and this node's certificate, or obtains both from the first external CA
+    /// if it names its root.
     pub(super) async fn create(init: &InitFile, certs: &CertStore) -> Result<Self> {
         let now = SystemTime::now();
         let cluster_id = ClusterId::from_random(rand::random());
@@ -43,18 +47,28 @@ impl Identity {
             issued_from: Some(StateIndex::default()),
         };
         let ca_config = &init.request.spec.ca_config;
-        let (new_root, chain) = match ca_config.external_cas.first().filter(|first| !first.ca_cert.trim().is_empty()) {
+        let (new_root, chain) = match ca_config
+            .external_cas
+            .first()
+            .filter(|first| !first.ca_cert.trim().is_empty())
+        {
             Some(first) => {
                 let root = &first.ca_cert;
-                let roots = RootBundle::from_pem(root).context("could not use the external CA's root certificate")?;
+                let roots = RootBundle::from_pem(root)
+                    .context("could not use the external CA's root certificate")?;
                 let authorities = ca::external::cas_for_root(&ca_config.external_cas, root, root);
-                let chain = ca::ExternalCaClient::default().sign(&authorities, root, &csr, subject).await?;
+                let chain =
+                    ca::ExternalCaClient::default().sign(&authorities, root, &csr, subject).await?;
                 (NewRootCa { roots, ca_key: String::new() }, chain)
             }
             None => {
                 let ca = RootCa::create(now).context("could not create the root certificate")?;
-                let validity = swarm_pki::node_validity(Duration::from_nanos(u64::try_from(ca_config.node_cert_expiry).unwrap_or(0)));
-                let chain = ca.sign_csr(&csr, subject, validity, now).context("could not sign this node's certificate")?;
+                let validity = swarm_pki::node_validity(Duration::from_nanos(
+                    u64::try_from(ca_config.node_cert_expiry).unwrap_or(0),
+                ));
+                let chain = ca
+                    .sign_csr(&csr, subject, validity, now)
+                    .context("could not sign this node's certificate")?;
                 (NewRootCa { roots: ca.roots().clone(), ca_key: ca.key_pem().to_string() }, chain)
             }
         };
@@ -62,7 +76,13 @@ impl Identity {
         certs.save_roots(&new_root.roots).context("could not write the root certificate")?;
         certs.save(&credentials).context("could not write this node's certificate")?;
         let stored = StoredIdentity { roots: new_root.roots.clone(), credentials };
-        Ok(Self { stored, node_id: init.node_id, cluster_id, new_root: Some(new_root), restored: None })
+        Ok(Self {
+            stored,
+            node_id: init.node_id,
+            cluster_id,
+            new_root: Some(new_root),
+            restored: None,
+        })
     }
 }
 

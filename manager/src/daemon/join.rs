@@ -9,7 +9,9 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use std::time::Duration;
-use swarm_protocol::{EXIT_NOT_MEMBER, ErrorCode, InitFile, ManagerAddresses, RaftJoinRequest, paths};
+use swarm_protocol::{
+    EXIT_NOT_MEMBER, ErrorCode, InitFile, ManagerAddresses, RaftJoinRequest, paths,
+};
 use swarm_rpc::RpcError;
 use swarm_types::Role;
 use tokio::sync::watch;
@@ -28,23 +30,49 @@ pub(super) async fn become_member(
     addresses_rx: watch::Receiver<ManagerAddresses>,
 ) -> Result<bool> {
     if member.forcing {
-        force_new::finish(&config.state_dir, member, raft, identity.node_id, &config.advertise_addr).await?;
+        force_new::finish(
+            &config.state_dir,
+            member,
+            raft,
+            identity.node_id,
+            &config.advertise_addr,
+        )
+        .await?;
     } else if member.finished && !raft.resume_if_member().await {
         return Ok(false);
     }
     if !member.finished {
-        let reason =
-            member.rebuild.as_ref().map_or_else(String::new, |rebuild| format!("rebuilding from the other managers: {}", rebuild.reason));
+        let reason = member.rebuild.as_ref().map_or_else(String::new, |rebuild| {
+            format!("rebuilding from the other managers: {}", rebuild.reason)
+        });
         phase.send_replace(Phase::Joining(reason));
         match (identity.restored.take(), init, &identity.new_root) {
             (Some(state), ..) => {
-                restore::install(raft, state, Member { node_id: identity.node_id, addr: config.advertise_addr.clone() }).await?
+                restore::install(
+                    raft,
+                    state,
+                    Member { node_id: identity.node_id, addr: config.advertise_addr.clone() },
+                )
+                .await?
             }
-            (None, Some(init), Some(new_root)) => create_cluster(config, identity, init, new_root, raft).await?,
+            (None, Some(init), Some(new_root)) => {
+                create_cluster(config, identity, init, new_root, raft).await?
+            }
             _ => {
-                let request = RaftJoinRequest { node_id: identity.node_id, raft_id: member.raft_id, addr: config.advertise_addr.clone() };
+                let request = RaftJoinRequest {
+                    node_id: identity.node_id,
+                    raft_id: member.raft_id,
+                    addr: config.advertise_addr.clone(),
+                };
                 let rebuilt_from = member.rebuild.iter().flat_map(|rebuild| &rebuild.managers);
-                if !join_cluster(raft, &request, config.join.iter().chain(rebuilt_from).cloned().collect(), addresses_rx).await? {
+                if !join_cluster(
+                    raft,
+                    &request,
+                    config.join.iter().chain(rebuilt_from).cloned().collect(),
+                    addresses_rx,
+                )
+                .await?
+                {
                     return Ok(false);
                 }
             }
@@ -52,13 +80,15 @@ pub(super) async fn become_member(
         raft.until_member().await?;
         rebuild::finish(&config.state_dir, member)?;
     }
-    // The manager is ready once its state has the cluster object. A joining manager receives that from the leader.
+    // The manager is ready once its state has the cluster object. A joining manager receives that
+    // from the leader.
     let mut state = raft.store().watch_state();
     state.wait_for(|s| s.cluster().is_some()).await.context("the state machine stopped")?;
     Ok(true)
 }
 
-/// Sends join requests until the leader has made this node a voter. Returns `false` if the node was demoted meanwhile.
+/// Sends join requests until the leader has made this node a voter. Returns `false` if the node was
+/// demoted meanwhile.
 async fn join_cluster(
     raft: &RaftNode,
     request: &RaftJoinRequest,
@@ -67,8 +97,13 @@ async fn join_cluster(
 ) -> Result<bool> {
     let mut hint: Option<String> = None;
     loop {
-        // An interrupted join can leave a voter that its node object does not record. Agents learn of it only after another request.
-        let is_recorded = raft.store().state().node(request.node_id).is_some_and(|n| n.raft_id == Some(request.raft_id));
+        // An interrupted join can leave a voter that its node object does not record. Agents learn
+        // of it only after another request.
+        let is_recorded = raft
+            .store()
+            .state()
+            .node(request.node_id)
+            .is_some_and(|n| n.raft_id == Some(request.raft_id));
         if raft.is_voter() && is_recorded {
             return Ok(true);
         }
@@ -95,7 +130,9 @@ async fn join_cluster(
                 tracing::warn!(%addr, %status, %message, "the join request was rejected; retrying");
                 hint = leader.filter(|l| *l != addr);
             }
-            Err(error) => tracing::warn!(%addr, error = crate::chain(&error), "could not send the join request; retrying"),
+            Err(error) => {
+                tracing::warn!(%addr, error = crate::chain(&error), "could not send the join request; retrying")
+            }
         }
         if hint.is_none() {
             managers.rotate_left(1);
@@ -140,7 +177,11 @@ mod tests {
     struct ReplacedManager(watch::Sender<ManagerAddresses>);
 
     impl Transport for ReplacedManager {
-        fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+        fn send<'a>(
+            &'a self,
+            addr: &'a str,
+            _request: Request<Body>,
+        ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
             self.0.send_modify(|addresses| addresses.contacts = vec!["new:2377".into()]);
             Box::pin(async move {
                 match addr {
@@ -161,10 +202,20 @@ mod tests {
         let keys = Keys::open(dir.path(), None).expect("keys");
         let (addresses_tx, addresses_rx) = watch::channel(ManagerAddresses::default());
         let peers = Arc::new(Peers::with_transport(Arc::new(ReplacedManager(addresses_tx))));
-        let raft = RaftNode::open(dir.path(), &keys, 1, peers, &Tuning::default()).await.expect("opens");
-        let request = RaftJoinRequest { node_id: NodeId::from_random([1; 16]), raft_id: 1, addr: "own:2377".into() };
+        let raft =
+            RaftNode::open(dir.path(), &keys, 1, peers, &Tuning::default()).await.expect("opens");
+        let request = RaftJoinRequest {
+            node_id: NodeId::from_random([1; 16]),
+            raft_id: 1,
+            addr: "own:2377".into(),
+        };
         let joining = join_cluster(&raft, &request, vec!["old:2377".into()], addresses_rx);
-        assert!(tokio::time::timeout(Duration::from_secs(20), joining).await.expect("the join ends").expect("the join succeeds"));
+        assert!(
+            tokio::time::timeout(Duration::from_secs(20), joining)
+                .await
+                .expect("the join ends")
+                .expect("the join succeeds")
+        );
         raft.shutdown().await;
     }
 }

@@ -1,4 +1,5 @@
-//! Wires the manager's modules together: opens the state, creates or joins a cluster, serves requests, and shuts down.
+//! Wires the manager's modules together: opens the state, creates or joins a cluster, serves
+//! requests, and shuts down.
 
 mod certificates;
 mod identity;
@@ -57,9 +58,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a manager that failed to join reports the error before it exits.
 const EXIT_DELAY_ON_ERROR: Duration = Duration::from_secs(5);
 
-/// Runs the manager until it is stopped, and returns the exit code. After an error the agent restarts the manager.
+/// Runs the manager until it is stopped, and returns the exit code. After an error the agent
+/// restarts the manager.
 pub fn run(config: Config) -> LocalBoxFuture<'static, Result<u8>> {
-    // An optimized build compiles an `async fn` in the crate that awaits it. Without the box it compiles most of this crate twice.
+    // An optimized build compiles an `async fn` in the crate that awaits it. Without the box it
+    // compiles most of this crate twice.
     Box::pin(async {
         let lock = ProcessLock::take(&config.socket)?;
         tokio::select! {
@@ -70,17 +73,29 @@ pub fn run(config: Config) -> LocalBoxFuture<'static, Result<u8>> {
 }
 
 async fn prepare_and_start(config: Config) -> Result<u8> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.state_dir).context("could not create the state directory")?;
-    fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700)).context("could not protect the state directory")?;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&config.state_dir)
+        .context("could not create the state directory")?;
+    fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700))
+        .context("could not protect the state directory")?;
     DiskSpace::new(&config.state_dir).wait_for_space().await;
-    let kek = match autolock::until_unlocked(&config.state_dir, &config.socket, wait_for_stop(&Notify::new())).await? {
+    let kek = match autolock::until_unlocked(
+        &config.state_dir,
+        &config.socket,
+        wait_for_stop(&Notify::new()),
+    )
+    .await?
+    {
         UnlockOutcome::Unlocked(kek) => kek,
         UnlockOutcome::Stopped => return Ok(0),
     };
     let certs = CertStore::new(config.certs.parent().context("--certs has no parent directory")?);
     autolock::unseal_certificate(&config.state_dir, kek.as_ref(), &certs)?;
     let init = if rebuild::is_initialized(&config.state_dir)? { None } else { read_init(&config)? };
-    let mut member = rebuild::ensure_member(&config, init.as_ref().map(|init| init.node_id), &certs)?;
+    let mut member =
+        rebuild::ensure_member(&config, init.as_ref().map(|init| init.node_id), &certs)?;
     force_new::begin(&config.state_dir, &mut member)?;
     let identity = match &init {
         Some(init) if !member.finished && member.rebuild.is_none() => {
@@ -89,7 +104,9 @@ async fn prepare_and_start(config: Config) -> Result<u8> {
             }
             match &init.restore_from {
                 Some(socket) => {
-                    let state = restore::prepare(socket, first_node(&config, init, member.raft_id), &certs).await?;
+                    let state =
+                        restore::prepare(socket, first_node(&config, init, member.raft_id), &certs)
+                            .await?;
                     Identity { restored: Some(state), ..Identity::load(&certs)? }
                 }
                 None => Identity::create(init, &certs).await?,
@@ -103,7 +120,9 @@ async fn prepare_and_start(config: Config) -> Result<u8> {
 fn read_init(config: &Config) -> Result<Option<InitFile>> {
     let Some(path) = &config.init else { return Ok(None) };
     let bytes = fs::read(path).with_context(|| format!("could not read {}", path.display()))?;
-    serde_json::from_slice(&bytes).with_context(|| format!("{} is not an init file", path.display())).map(Some)
+    serde_json::from_slice(&bytes)
+        .with_context(|| format!("{} is not an init file", path.display()))
+        .map(Some)
 }
 
 async fn start(
@@ -120,18 +139,22 @@ async fn start(
     let live = Arc::new(LiveIdentity::new(identity.stored.credentials.clone()));
     let roots = identity.stored.roots.clone();
     let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config(Arc::clone(&live), &roots))));
-    let tls: LiveTls = Arc::new(RwLock::new(Arc::new(swarm_pki::server_config(Arc::clone(&live), &roots))));
+    let tls: LiveTls =
+        Arc::new(RwLock::new(Arc::new(swarm_pki::server_config(Arc::clone(&live), &roots))));
     let listener = server::listen(config.listen_addr).await?;
-    let (keys, raft) = open_or_rebuild(&config, &mut member, identity.node_id, &peers, kek.as_ref()).await?;
+    let (keys, raft) =
+        open_or_rebuild(&config, &mut member, identity.node_id, &peers, kek.as_ref()).await?;
     if member.finished && !member.forcing {
         raft.suspend();
     }
     let Modules { handlers, leader_client, events, context } =
         Modules::start(&raft, &peers, identity.node_id, identity.cluster_id, config.web_files);
-    let Handlers { store, port: api_port, dispatcher, raft: RaftRoutes { membership, .. }, .. } = handlers.clone();
+    let Handlers { store, port: api_port, dispatcher, raft: RaftRoutes { membership, .. }, .. } =
+        handlers.clone();
     let listen = config.listen_addr.to_string();
     let advertise = config.advertise_addr.clone();
-    let addresses = watch::Sender::new(ManagerAddresses { listen, advertise, ..ManagerAddresses::default() });
+    let addresses =
+        watch::Sender::new(ManagerAddresses { listen, advertise, ..ManagerAddresses::default() });
     let announcer = EpochAnnouncer {
         store: store.clone(),
         peers: Arc::clone(&peers),
@@ -140,7 +163,8 @@ async fn start(
         findings_tx: watch::Sender::default(),
         has_restored: identity.restored.is_some(),
     };
-    let collect_usage = context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let collect_usage =
+        context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let controllers = controllers::Dependencies {
         context: context.clone(),
         dispatcher: dispatcher.clone(),
@@ -167,9 +191,11 @@ async fn start(
         authority: handlers.ca.clone(),
         leader_client,
     };
-    let socket = control::listen(&config.socket).with_context(|| format!("could not listen on {}", config.socket.display()))?;
+    let socket = control::listen(&config.socket)
+        .with_context(|| format!("could not listen on {}", config.socket.display()))?;
     let loops = Loops::default();
-    let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
+    let port = loops
+        .spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     loops.spawn("log reserve", raft.disk_space.clone().refill_log_reserve());
     let local = control::router(control).merge(metrics::router(
         raft.clone(),
@@ -177,9 +203,11 @@ async fn start(
         controllers.planner_metrics.clone(),
         context.clone(),
     ));
-    let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id, move |access| {
-        api::record_remote_access(&context, access)
-    }));
+    let local = local.merge(node_streams::private_router(
+        handlers.streams.clone(),
+        identity.node_id,
+        move |access| api::record_remote_access(&context, access),
+    ));
     let local = local.merge(handlers.api.clone());
     let local = loops.spawn("private socket", control::serve(socket, local));
     let supervised = dispatcher.clone();
@@ -188,20 +216,48 @@ async fn start(
     });
     loops.spawn("Raft membership", membership.clone().run_reconciler());
     let is_ready = phase.subscribe();
-    loops.spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
+    loops
+        .spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
     loops.spawn("data key", autolock::run(keys, raft.clone(), certs.clone()));
-    loops.spawn("certificate reload", reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls));
+    loops.spawn(
+        "certificate reload",
+        reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls),
+    );
     loops.spawn("worker release", release_workers(store.clone(), dispatcher.clone()));
 
     let participate = async {
-        match become_member(&config, &mut identity, init.as_ref(), &mut member, &raft, &phase, addresses.subscribe()).await {
+        match become_member(
+            &config,
+            &mut identity,
+            init.as_ref(),
+            &mut member,
+            &raft,
+            &phase,
+            addresses.subscribe(),
+        )
+        .await
+        {
             Ok(true) => {
                 phase.send_replace(Phase::Ready);
-                loops.spawn("manager list", known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()));
-                loops.spawn("address announcements", announce::run(raft.clone(), membership, identity.node_id, addresses.subscribe()));
+                loops.spawn(
+                    "manager list",
+                    known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()),
+                );
+                loops.spawn(
+                    "address announcements",
+                    announce::run(
+                        raft.clone(),
+                        membership,
+                        identity.node_id,
+                        addresses.subscribe(),
+                    ),
+                );
                 loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
                 loops.spawn("usage reports", collect_usage);
-                loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
+                loops.spawn(
+                    "epoch file",
+                    known_managers::save_epoch(config.state_dir.clone(), store.clone()),
+                );
                 loops.spawn("epoch announcements", announcer.run());
                 controllers.start_controllers(&loops, &store);
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
@@ -212,7 +268,8 @@ async fn start(
             Err(error) => {
                 phase.send_replace(Phase::Error(format!("{error:#}")));
                 tracing::error!(error = format!("{error:#}"), "could not become a member");
-                // The delay lets the agent read the error. The agent then stops or restarts this process.
+                // The delay lets the agent read the error. The agent then stops or restarts this
+                // process.
                 tokio::time::sleep(EXIT_DELAY_ON_ERROR).await;
                 bail!("could not become a member: {error:#}")
             }

@@ -32,17 +32,35 @@ impl Modules {
     ) -> Self {
         let store = raft.store();
         let membership = Membership::new(raft.clone());
-        let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(peers), node_id, membership.clone()));
-        let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, Timing::default());
+        let leader_client = Arc::new(LeaderClient::new(
+            store.clone(),
+            Arc::clone(peers),
+            node_id,
+            membership.clone(),
+        ));
+        let dispatcher = Dispatcher::start(
+            store.clone(),
+            Arc::clone(&leader_client) as Arc<_>,
+            Timing::default(),
+        );
         leader_client.set_dispatcher(dispatcher.clone());
         let events = EventLog::default();
         let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
-        let context = api::Context::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, node_id, events.clone(), logs.clone());
+        let context = api::Context::new(
+            store.clone(),
+            Arc::clone(&leader_client) as Arc<_>,
+            node_id,
+            events.clone(),
+            logs.clone(),
+        );
         let clock = raft.clone();
-        let context = context.with_external_ca(ca::ExternalCaClient::new(Arc::clone(peers))).with_clock(move || clock.clock_fault());
+        let context = context
+            .with_external_ca(ca::ExternalCaClient::new(Arc::clone(peers)))
+            .with_clock(move || clock.clock_fault());
         let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
         let context = context.with_renewal_window(authority.renewal_window.clone());
-        let streams = NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone());
+        let streams =
+            NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone());
         let context = context.with_node_streams(streams.clone());
         let handlers = Handlers {
             raft: RaftRoutes { node: raft.clone(), membership, node_id },

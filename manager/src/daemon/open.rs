@@ -56,14 +56,23 @@ async fn open_state(
     };
     let opened = async {
         if !member.forcing {
-            return RaftNode::open(&config.state_dir, &keys, member.raft_id, Arc::clone(peers), &tuning).await;
+            return RaftNode::open(
+                &config.state_dir,
+                &keys,
+                member.raft_id,
+                Arc::clone(peers),
+                &tuning,
+            )
+            .await;
         }
-        let mut log = RaftLog::<TypeConfig>::open(&config.state_dir, &keys).await.map_err(OpenError::Log)?;
+        let mut log =
+            RaftLog::<TypeConfig>::open(&config.state_dir, &keys).await.map_err(OpenError::Log)?;
         let own = Member { node_id, addr: config.advertise_addr.clone() };
         let snapshot = force_new::newest_snapshot(&log, &config.state_dir, &keys).await?;
         let appended = force_new::append_membership(&mut log, snapshot, member.raft_id, own).await;
         appended.map_err(|error| OpenError::Raft(error.to_string()))?;
-        RaftNode::open_on(log, &config.state_dir, &keys, member.raft_id, Arc::clone(peers), &tuning).await
+        RaftNode::open_on(log, &config.state_dir, &keys, member.raft_id, Arc::clone(peers), &tuning)
+            .await
     };
     let raft = opened.await;
     Ok(raft.map(|raft| (keys, raft)).map_err(StateError::Raft))
@@ -73,7 +82,10 @@ fn tuning(config: &Config) -> Result<Tuning> {
     let election_ms = match config.raft_election_ms.as_slice() {
         [min, max] if config.raft_heartbeat_ms < *min && min < max => *min..*max,
         other => {
-            bail!("--raft-election-ms {other:?}: two increasing numbers above the heartbeat of {} ms are needed", config.raft_heartbeat_ms)
+            bail!(
+                "--raft-election-ms {other:?}: two increasing numbers above the heartbeat of {} ms are needed",
+                config.raft_heartbeat_ms
+            )
         }
     };
     Ok(Tuning {

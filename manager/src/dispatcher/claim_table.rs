@@ -1,4 +1,5 @@
-//! Holds the claimed copies of all nodes. Each manager computes them once for each entry that may change them.
+//! Holds the claimed copies of all nodes. Each manager computes them once for each entry that may
+//! change them.
 
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Event, Key, Object, State};
@@ -15,12 +16,13 @@ pub(super) struct ClaimTable(Arc<BTreeMap<NodeId, Arc<[ClaimedCopy]>>>);
 
 impl ClaimTable {
     pub(super) fn build(state: &State) -> Self {
-        let bound = |(node, mut claims): (NodeId, Vec<ClaimedCopy>)| -> (NodeId, Arc<[ClaimedCopy]>) {
-            claims.retain(|claim| claim.name.len() <= NAME_BYTES_MAX);
-            claims.sort_by_key(|claim| !claim.is_protected);
-            claims.truncate(CLAIMS_PER_NODE_MAX);
-            (node, claims.into())
-        };
+        let bound =
+            |(node, mut claims): (NodeId, Vec<ClaimedCopy>)| -> (NodeId, Arc<[ClaimedCopy]>) {
+                claims.retain(|claim| claim.name.len() <= NAME_BYTES_MAX);
+                claims.sort_by_key(|claim| !claim.is_protected);
+                claims.truncate(CLAIMS_PER_NODE_MAX);
+                (node, claims.into())
+            };
         Self(Arc::new(swarm_planner::claimed_copies(state).into_iter().map(bound).collect()))
     }
 
@@ -31,7 +33,12 @@ impl ClaimTable {
     }
 
     pub(super) fn changed_nodes(&self, old: &Self) -> Vec<NodeId> {
-        self.0.keys().chain(old.0.keys()).copied().filter(|node| self.0.get(node) != old.0.get(node)).collect()
+        self.0
+            .keys()
+            .chain(old.0.keys())
+            .copied()
+            .filter(|node| self.0.get(node) != old.0.get(node))
+            .collect()
     }
 
     pub(super) fn of_node(&self, node: NodeId) -> Arc<[ClaimedCopy]> {
@@ -41,7 +48,12 @@ impl ClaimTable {
 
 fn may_change_claims(event: &Event) -> bool {
     match (&event.old, &event.new) {
-        (Some(Object::Service(old)), Some(Object::Service(new))) => !old.active_specs().eq(new.active_specs()),
-        _ => matches!(event.key, Key::Volume(_) | Key::VolumeMove(_) | Key::Service(_) | Key::Cluster),
+        (Some(Object::Service(old)), Some(Object::Service(new))) => {
+            !old.active_specs().eq(new.active_specs())
+        }
+        _ => matches!(
+            event.key,
+            Key::Volume(_) | Key::VolumeMove(_) | Key::Service(_) | Key::Cluster
+        ),
     }
 }

@@ -5,12 +5,16 @@ use futures_util::{Stream, StreamExt as _, stream};
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 use swarm_protocol::{
     FromManager,
-    images::{ImageCopy, ImageList, ImageQuery, ImageSearch, ImageSearchRequest, ImageSource, SearchMethod},
+    images::{
+        ImageCopy, ImageList, ImageQuery, ImageSearch, ImageSearchRequest, ImageSource,
+        SearchMethod,
+    },
 };
 use swarm_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 
-/// Every honest source of a digest has the same image. The wait keeps the quick response of a dishonest one from hiding them.
+/// Every honest source of a digest has the same image. The wait keeps the quick response of a
+/// dishonest one from hiding them.
 const FURTHER_SOURCES_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -19,43 +23,65 @@ pub(super) enum ImageResponse {
     List(ImageList),
 }
 
-pub(super) async fn search_sessions(shared: &DispatcherState, request: &ImageSearchRequest) -> ImageSearch {
+pub(super) async fn search_sessions(
+    shared: &DispatcherState,
+    request: &ImageSearchRequest,
+) -> ImageSearch {
     let ImageSearchRequest { query, method, nodes, time_limit } = request;
     let state = &shared.store.state();
     let mut outstanding = BTreeSet::<NodeId>::new();
     let responses_rx = {
         let sessions = shared.sessions.lock().expect("the lock is not poisoned");
         let (request_id, responses_rx) = shared.image_searches.add(sessions.len());
-        for (node, session) in sessions.iter().filter(|(node, session)| session.services.has_images && nodes.contains(node)) {
+        for (node, session) in sessions
+            .iter()
+            .filter(|(node, session)| session.services.has_images && nodes.contains(node))
+        {
             let message = match method {
                 SearchMethod::ByName => FromManager::FindImage { request_id, query: query.clone() },
                 SearchMethod::ByList => FromManager::ListImages { request_id },
             };
-            outstanding.extend(session.calls_tx.try_send(Box::new(message)).is_ok().then_some(*node));
+            outstanding
+                .extend(session.calls_tx.try_send(Box::new(message)).is_ok().then_some(*node));
         }
         responses_rx
     };
-    let responses = stream::unfold((responses_rx, outstanding), |(mut responses_rx, mut outstanding)| async move {
-        outstanding.first()?;
-        let (node, response) = responses_rx.recv().await?;
-        let mut search = ImageSearch::default();
-        if let Some(stored) = state.node(node).filter(|_| outstanding.remove(&node)) {
-            search.response_count = 1;
-            match (method, response) {
-                (SearchMethod::ByName, ImageResponse::Copy(Some(copy))) => {
-                    search.sources.push(ImageSource { node, hostname: stored.api.description.hostname.clone(), copy, is_trusted: false });
+    let responses = stream::unfold(
+        (responses_rx, outstanding),
+        |(mut responses_rx, mut outstanding)| async move {
+            outstanding.first()?;
+            let (node, response) = responses_rx.recv().await?;
+            let mut search = ImageSearch::default();
+            if let Some(stored) = state.node(node).filter(|_| outstanding.remove(&node)) {
+                search.response_count = 1;
+                match (method, response) {
+                    (SearchMethod::ByName, ImageResponse::Copy(Some(copy))) => {
+                        search.sources.push(ImageSource {
+                            node,
+                            hostname: stored.api.description.hostname.clone(),
+                            copy,
+                            is_trusted: false,
+                        });
+                    }
+                    (SearchMethod::ByList, ImageResponse::List(images)) => {
+                        search.holders.extend(images.contains(&query.name).then_some(node))
+                    }
+                    _ => {}
                 }
-                (SearchMethod::ByList, ImageResponse::List(images)) => search.holders.extend(images.contains(&query.name).then_some(node)),
-                _ => {}
             }
-        }
-        Some((search, (responses_rx, outstanding)))
-    });
+            Some((search, (responses_rx, outstanding)))
+        },
+    );
     collect_sources(query, responses, *time_limit).await
 }
 
-/// Collects the responses that arrive within `time_limit`. The search for a digest ends soon after the first source.
-pub(crate) async fn collect_sources(query: &ImageQuery, responses: impl Stream<Item = ImageSearch>, time_limit: Duration) -> ImageSearch {
+/// Collects the responses that arrive within `time_limit`. The search for a digest ends soon after
+/// the first source.
+pub(crate) async fn collect_sources(
+    query: &ImageQuery,
+    responses: impl Stream<Item = ImageSearch>,
+    time_limit: Duration,
+) -> ImageSearch {
     let mut responses = pin!(responses);
     let mut deadline = Instant::now() + time_limit;
     let mut search = ImageSearch::default();

@@ -1,7 +1,7 @@
 //! Finds out whether other managers know a leader while this manager knows none.
 //!
-//! Agents gain nothing by reconnecting during an election, however long it takes. So this manager redirects its agents only if another
-//! manager may know a leader.
+//! Agents gain nothing by reconnecting during an election, however long it takes. So this manager
+//! redirects its agents only if another manager may know a leader.
 
 use super::shared::{DispatcherState, LeaderStatus};
 use crate::store::Leadership;
@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long new sessions wait for a missing leader: about one election. A reconnecting agent has only a short grace period to find a
-/// manager with a leader.
+/// How long new sessions wait for a missing leader: about one election. A reconnecting agent has
+/// only a short grace period to find a manager with a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 
 impl DispatcherState {

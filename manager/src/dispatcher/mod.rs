@@ -1,16 +1,19 @@
-//! Manages the sessions of agents: sends assignments, receives status reports, and detects dead nodes.
+//! Manages the sessions of agents: sends assignments, receives status reports, and detects dead
+//! nodes.
 //!
-//! Every manager serves sessions from its own applied state, and only the leader writes. A follower forwards reports and a digest of its
-//! sessions to the leader. Sessions therefore survive a leader change.
+//! Every manager serves sessions from its own applied state, and only the leader writes. A follower
+//! forwards reports and a digest of its sessions to the leader. Sessions therefore survive a leader
+//! change.
 //!
 //! Invariants:
 //! - A session acts only for the node in its certificate.
-//! - No content of the state ends a session, because the node would be down and its tasks would start elsewhere.
+//! - No content of the state ends a session, because the node would be down and its tasks would
+//!   start elsewhere.
 //! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
 //! - A manager that has applied less than the agent knows catches up before it sends an assignment.
 //! - A new leader gives every node time to reconnect before it marks the node as down.
-//! - A worker receives only the names and the layers of its own images, and its claims displace no other node's
-//!   (`dispatcher/leader/node_claims.rs`), because a worker may be compromised.
+//! - A worker receives only the names and the layers of its own images, and its claims displace no
+//!   other node's (`dispatcher/leader/node_claims.rs`), because a worker may be compromised.
 
 mod claim_table;
 mod diagnostics;
@@ -48,8 +51,9 @@ use std::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
-    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse, FromManager,
-    LeaderMessage, LeaderResponse, LogSubscription,
+    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved,
+    FindNetworkRequest, FindNetworkResponse, FromManager, LeaderMessage, LeaderResponse,
+    LogSubscription,
     images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCall},
     usage::{NodeReport, UsageRequest},
@@ -103,12 +107,14 @@ impl Dispatcher {
         Self { shared }
     }
 
-    /// Waits until one of the dispatcher's loops has ended, and returns its name. The loops end only when Raft stops.
+    /// Waits until one of the dispatcher's loops has ended, and returns its name. The loops end
+    /// only when Raft stops.
     pub async fn ended(&self) -> &'static str {
         self.shared.loops.ended().await
     }
 
-    /// Opens a session. The request body carries the agent's frames, and the response body carries the manager's.
+    /// Opens a session. The request body carries the agent's frames, and the response body carries
+    /// the manager's.
     pub async fn session(&self, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
         session::open(Arc::clone(&self.shared), peer, from, body)
     }
@@ -124,20 +130,31 @@ impl Dispatcher {
     }
 
     /// Handles a message for the leader, from this manager or another one.
-    pub async fn handle_leader_message(&self, from: NodeId, message: LeaderMessage) -> LeaderResponse {
+    pub async fn handle_leader_message(
+        &self,
+        from: NodeId,
+        message: LeaderMessage,
+    ) -> LeaderResponse {
         tracing::trace!(%from, ?message, "message for the leader");
         self.shared.leader.handle(message).await
     }
 
-    /// Waits until the nodes with sessions on this manager have confirmed the removal, or the drain times out.
+    /// Waits until the nodes with sessions on this manager have confirmed the removal, or the drain
+    /// times out.
     pub async fn wait_for_drain(&self, removal: &EndpointsRemoved) {
         // The requesting manager has the same timeout.
-        let _ = tokio::time::timeout(draining::DRAIN_TIMEOUT, draining::wait_for_local_drain(&self.shared, removal)).await;
+        let _ = tokio::time::timeout(
+            draining::DRAIN_TIMEOUT,
+            draining::wait_for_local_drain(&self.shared, removal),
+        )
+        .await;
     }
 
-    /// Waits until the proxies of all connected nodes serve the state at this log index, for a few seconds at most.
+    /// Waits until the proxies of all connected nodes serve the state at this log index, for a few
+    /// seconds at most.
     pub async fn wait_for_proxies(self, index: u64) {
-        let change = EndpointsRemoved { networks: [*networks::proxy_table::PROXY_NETWORK].into(), index };
+        let change =
+            EndpointsRemoved { networks: [*networks::proxy_table::PROXY_NETWORK].into(), index };
         if !draining::wait_until_applied(&self.shared, change).await {
             tracing::warn!(index, "not every proxy has confirmed a change in time");
         }
@@ -148,13 +165,18 @@ impl Dispatcher {
         leader::attachments::find(&self.shared.store, request).await
     }
 
-    /// Collects network diagnoses from the nodes with sessions on this manager. Omits nodes that do not respond in time.
+    /// Collects network diagnoses from the nodes with sessions on this manager. Omits nodes that do
+    /// not respond in time.
     pub async fn diagnose(&self, request: DiagnoseRequest) -> Vec<NodeDiagnosis> {
         diagnostics::diagnose_local(&self.shared, request).await
     }
 
-    /// Returns the host names of those `nodes` that have a session. The stored state of a node can lag behind by more than a minute.
-    pub async fn connected_nodes(&self, mut nodes: BTreeSet<NodeId>) -> Result<BTreeMap<NodeId, String>, LinkError> {
+    /// Returns the host names of those `nodes` that have a session. The stored state of a node can
+    /// lag behind by more than a minute.
+    pub async fn connected_nodes(
+        &self,
+        mut nodes: BTreeSet<NodeId>,
+    ) -> Result<BTreeMap<NodeId, String>, LinkError> {
         // Invented ids must not take memory in the leader's queue.
         let state = self.shared.store.state();
         nodes.retain(|id| state.node(*id).is_some());
@@ -169,7 +191,9 @@ impl Dispatcher {
     pub async fn attach(&self, node_id: NodeId, request: AttachRequest) -> AttachResponse {
         match self.shared.link.send(LeaderMessage::Attach { node_id, request }).await {
             Ok(LeaderResponse::Attached(response)) => *response,
-            Ok(other) => AttachResponse::Unavailable(format!("the leader did not handle the request: {other:?}")),
+            Ok(other) => AttachResponse::Unavailable(format!(
+                "the leader did not handle the request: {other:?}"
+            )),
             Err(error) => AttachResponse::Unavailable(error.to_string()),
         }
     }
@@ -183,7 +207,8 @@ impl Dispatcher {
         }
     }
 
-    /// Requests that `nodes` connect to a manager and send logs. Returns the nodes without a session here. Delivery is not guaranteed.
+    /// Requests that `nodes` connect to a manager and send logs. Returns the nodes without a
+    /// session here. Delivery is not guaranteed.
     #[must_use]
     pub fn request_logs(&self, nodes: &[NodeId], subscription: &LogSubscription) -> Vec<NodeId> {
         let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
@@ -193,7 +218,9 @@ impl Dispatcher {
                 // An agent without log support could not decode the message.
                 if entry.services.has_logs {
                     // A full queue means a slow agent. The caller retries.
-                    let _ = entry.calls_tx.try_send(Box::new(FromManager::ReadLogs(subscription.clone())));
+                    let _ = entry
+                        .calls_tx
+                        .try_send(Box::new(FromManager::ReadLogs(subscription.clone())));
                 }
                 false
             }
@@ -202,13 +229,18 @@ impl Dispatcher {
         elsewhere
     }
 
-    /// Requests that `node` connects to a manager and serves a stream, if its session is on this manager.
+    /// Requests that `node` connects to a manager and serves a stream, if its session is on this
+    /// manager.
     #[must_use]
     pub fn request_stream(&self, node: NodeId, call: StreamCall) -> CallDelivery {
         let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
         let Some(session) = sessions.get(&node) else { return CallDelivery::NoSession };
         let services = session.services;
-        match if call.image.is_some() { services.has_images.then_some(true) } else { services.remote_access } {
+        match if call.image.is_some() {
+            services.has_images.then_some(true)
+        } else {
+            services.remote_access
+        } {
             None => CallDelivery::Unsupported,
             Some(false) => CallDelivery::Forbidden,
             Some(true) => {
@@ -219,7 +251,8 @@ impl Dispatcher {
         }
     }
 
-    /// Finds the image on the nodes with sessions on this manager. Omits nodes that do not respond in time.
+    /// Finds the image on the nodes with sessions on this manager. Omits nodes that do not respond
+    /// in time.
     pub async fn find_image(&self, request: &ImageSearchRequest) -> ImageSearch {
         image_search::search_sessions(&self.shared, request).await
     }
@@ -244,7 +277,10 @@ impl Dispatcher {
                 }
             }
         }
-        usage_reports::collect_reports(sessions.iter().map(|(node, session)| (*node, &session.usage)), request)
+        usage_reports::collect_reports(
+            sessions.iter().map(|(node, session)| (*node, &session.usage)),
+            request,
+        )
     }
 
     pub(crate) fn clear_usage(&self) {

@@ -15,7 +15,8 @@ impl<T> Default for PendingRequests<T> {
 }
 
 impl<T> PendingRequests<T> {
-    /// Returns the id of a new request to this many nodes, and its responses. Dropping the receiver ends the request.
+    /// Returns the id of a new request to this many nodes, and its responses. Dropping the receiver
+    /// ends the request.
     pub(super) fn add(&self, node_count: usize) -> (u64, mpsc::Receiver<(NodeId, T)>) {
         let request_id = rand::random();
         let (responses_tx, responses_rx) = mpsc::channel(node_count.max(1));
@@ -27,7 +28,9 @@ impl<T> PendingRequests<T> {
 
     /// Delivers a node's response, unless its request has ended.
     pub(super) fn deliver(&self, request_id: u64, node: NodeId, response: T) {
-        if let Some(responses_tx) = self.0.lock().expect("the lock is not poisoned").get(&request_id) {
+        if let Some(responses_tx) =
+            self.0.lock().expect("the lock is not poisoned").get(&request_id)
+        {
             // The channel has capacity for one response per node. Surplus responses are dropped.
             let _ = responses_tx.try_send((node, response));
         }

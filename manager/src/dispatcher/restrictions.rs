@@ -15,7 +15,9 @@ pub(super) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restric
     Some(Arc::new(Restriction {
         stack: policy.name.clone(),
         grants: Grants(grants.cloned().collect()),
-        foreign_networks: networks.filter(|network| !owns_network(state, &policy.name, *network)).collect(),
+        foreign_networks: networks
+            .filter(|network| !owns_network(state, &policy.name, *network))
+            .collect(),
         writable_binds: writable_binds(state, task),
     }))
 }
@@ -27,31 +29,59 @@ pub(super) fn restricted_stack(object: Option<&Object>) -> Option<&str> {
     }
 }
 
-/// Only the node expands a template, so any path may contain such a source. A link may lead from one system path to any other.
+/// Only the node expands a template, so any path may contain such a source. A link may lead from
+/// one system path to any other.
 fn writable_binds(state: &State, task: &Task) -> BTreeSet<String> {
     let container = state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref());
     let mut paths = BTreeSet::new();
-    for bind in container.iter().flat_map(|container| &container.mounts).filter(|mount| mount.kind == MountType::Bind) {
-        let granted = state.access().policies().filter(|policy| policy.restricted).flat_map(|policy| policy.grants.values(GrantKind::Bind));
+    for bind in container
+        .iter()
+        .flat_map(|container| &container.mounts)
+        .filter(|mount| mount.kind == MountType::Bind)
+    {
+        let granted = state
+            .access()
+            .policies()
+            .filter(|policy| policy.restricted)
+            .flat_map(|policy| policy.grants.values(GrantKind::Bind));
         let source = Path::new(&bind.source);
         let may_contain = |path: &&str| {
-            bind.source.contains("{{") || source.starts_with(path) || (is_system_path(source) && is_system_path(Path::new(path)))
+            bind.source.contains("{{")
+                || source.starts_with(path)
+                || (is_system_path(source) && is_system_path(Path::new(path)))
         };
-        paths.extend(granted.filter(|path| !path.ends_with(":ro")).filter(may_contain).map(str::to_owned));
+        paths.extend(
+            granted.filter(|path| !path.ends_with(":ro")).filter(may_contain).map(str::to_owned),
+        );
     }
     paths
 }
 
-/// Returns the stack of a service with these labels, if the stack is restricted and does not own the network.
-pub(super) fn guest_stack<'a>(state: &'a State, labels: Option<&Labels>, network: NetworkId) -> Option<&'a str> {
-    Some(state.access().restriction(labels?)?.name.as_str()).filter(|stack| !owns_network(state, stack, network))
+/// Returns the stack of a service with these labels, if the stack is restricted and does not own
+/// the network.
+pub(super) fn guest_stack<'a>(
+    state: &'a State,
+    labels: Option<&Labels>,
+    network: NetworkId,
+) -> Option<&'a str> {
+    Some(state.access().restriction(labels?)?.name.as_str())
+        .filter(|stack| !owns_network(state, stack, network))
 }
 
 /// Returns those of `names` that resolve, given the result of [`guest_stack`].
-pub(super) fn resolvable_names<'a>(guest: Option<&str>, names: impl IntoIterator<Item = &'a String>) -> Vec<String> {
-    names.into_iter().filter(|name| guest.is_none_or(|stack| is_guest_name(stack, name))).cloned().collect()
+pub(super) fn resolvable_names<'a>(
+    guest: Option<&str>,
+    names: impl IntoIterator<Item = &'a String>,
+) -> Vec<String> {
+    names
+        .into_iter()
+        .filter(|name| guest.is_none_or(|stack| is_guest_name(stack, name)))
+        .cloned()
+        .collect()
 }
 
 fn owns_network(state: &State, stack: &str, network: NetworkId) -> bool {
-    state.network(network).is_some_and(|network| !network.spec.ingress && stack_of(&network.spec.labels) == Some(stack))
+    state.network(network).is_some_and(|network| {
+        !network.spec.ingress && stack_of(&network.spec.labels) == Some(stack)
+    })
 }

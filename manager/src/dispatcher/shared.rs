@@ -21,7 +21,8 @@ use tokio::{
     time::Instant,
 };
 
-/// Limits the queued calls per agent. Further calls are dropped, and the caller retries or times out.
+/// Limits the queued calls per agent. Further calls are dropped, and the caller retries or times
+/// out.
 const CALLS_QUEUED_MAX: usize = 256;
 
 pub(super) struct DispatcherState {
@@ -35,7 +36,8 @@ pub(super) struct DispatcherState {
     pub(super) unread: Quota<String>,
     pub(super) outbox_permits: Semaphore,
     pub(super) journal: Mutex<journal::Journal>,
-    /// Signals that the journal grew, or that a session sent or confirmed network changes, or ended.
+    /// Signals that the journal grew, or that a session sent or confirmed network changes, or
+    /// ended.
     pub(super) progress: watch::Sender<()>,
     /// Signals that a node's data path address changed.
     pub(super) data_path_changed: Notify,
@@ -50,7 +52,8 @@ pub(super) struct DispatcherState {
     pub(super) stopping: watch::Sender<bool>,
 }
 
-/// Controls a session on this manager. The calls are boxed, because even an idle channel reserves space for 32 of them.
+/// Controls a session on this manager. The calls are boxed, because even an idle channel reserves
+/// space for 32 of them.
 pub(super) struct SessionHandle {
     pub(super) session_id: SessionId,
     /// Signals a change that affects the node.
@@ -92,13 +95,26 @@ pub(super) enum LeaderStatus {
 
 impl DispatcherState {
     /// Adds a session, and closes the node's previous one.
-    pub(super) fn add_session(&self, node_id: NodeId, session_id: SessionId, services: AgentServices) -> SessionInbox {
+    pub(super) fn add_session(
+        &self,
+        node_id: NodeId,
+        session_id: SessionId,
+        services: AgentServices,
+    ) -> SessionInbox {
         let wake = Arc::new(Notify::new());
         let close = watch::Sender::new(None);
         let (calls_tx, calls_rx) = mpsc::channel(CALLS_QUEUED_MAX);
         let inbox = SessionInbox { wake: Arc::clone(&wake), closing: close.subscribe(), calls_rx };
         let usage = SessionUsage::default();
-        let entry = SessionHandle { session_id, wake, close, progress: draining::NetworkProgress::default(), calls_tx, services, usage };
+        let entry = SessionHandle {
+            session_id,
+            wake,
+            close,
+            progress: draining::NetworkProgress::default(),
+            calls_tx,
+            services,
+            usage,
+        };
         let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
         if let Some(old) = old {
             old.close.send_replace(Some(CloseReason::Replaced));
@@ -126,8 +142,8 @@ impl DispatcherState {
         }
     }
 
-    /// Records a session's networks, whose changes wake it, and the log index that it has `processed`. `sent` is the generation of an
-    /// assignment with network changes.
+    /// Records a session's networks, whose changes wake it, and the log index that it has
+    /// `processed`. `sent` is the generation of an assignment with network changes.
     pub(super) fn record_networks<'a>(
         &self,
         node_id: NodeId,
@@ -160,8 +176,15 @@ impl DispatcherState {
         self.progress.send_replace(());
     }
 
-    pub(super) fn record_usage(&self, node_id: NodeId, report: UsageReport, volumes: Option<Arc<VolumeList>>) {
-        if let Some(entry) = self.sessions.lock().expect("the lock is not poisoned").get_mut(&node_id) {
+    pub(super) fn record_usage(
+        &self,
+        node_id: NodeId,
+        report: UsageReport,
+        volumes: Option<Arc<VolumeList>>,
+    ) {
+        if let Some(entry) =
+            self.sessions.lock().expect("the lock is not poisoned").get_mut(&node_id)
+        {
             entry.usage.record(report, volumes);
         }
     }
@@ -173,14 +196,19 @@ impl DispatcherState {
             return;
         }
         let sessions = self.sessions.lock().expect("the lock is not poisoned");
-        sessions.values().filter(|e| !e.progress.networks.is_disjoint(networks)).for_each(|e| e.wake.notify_one());
+        sessions
+            .values()
+            .filter(|e| !e.progress.networks.is_disjoint(networks))
+            .for_each(|e| e.wake.notify_one());
     }
 
     pub(super) fn wake(&self, nodes: Option<&[NodeId]>) {
         let sessions = self.sessions.lock().expect("the lock is not poisoned");
         match nodes {
             None => sessions.values().for_each(|e| e.wake.notify_one()),
-            Some(nodes) => nodes.iter().filter_map(|n| sessions.get(n)).for_each(|e| e.wake.notify_one()),
+            Some(nodes) => {
+                nodes.iter().filter_map(|n| sessions.get(n)).for_each(|e| e.wake.notify_one())
+            }
         }
     }
 }

@@ -27,11 +27,16 @@ struct ReportSlot {
 impl SessionUsage {
     pub(super) fn request(&mut self) -> FromManager {
         self.full.is_requested = true;
-        FromManager::ReportUsage { volumes_revision: self.volumes.as_ref().map(|list| list.revision) }
+        FromManager::ReportUsage {
+            volumes_revision: self.volumes.as_ref().map(|list| list.revision),
+        }
     }
 
     /// Drops the last report if the node is no longer selected.
-    pub(super) fn request_selection(&mut self, selection: Option<UsageSelection>) -> Option<FromManager> {
+    pub(super) fn request_selection(
+        &mut self,
+        selection: Option<UsageSelection>,
+    ) -> Option<FromManager> {
         self.selected.is_requested = selection.is_some();
         self.selected.report.take_if(|_| selection.is_none());
         selection.map(FromManager::ReportSelectedUsage)
@@ -52,14 +57,22 @@ impl SessionUsage {
     }
 }
 
-pub(super) fn collect_reports<'a>(sessions: impl Iterator<Item = (NodeId, &'a SessionUsage)>, request: &UsageRequest) -> Vec<NodeReport> {
+pub(super) fn collect_reports<'a>(
+    sessions: impl Iterator<Item = (NodeId, &'a SessionUsage)>,
+    request: &UsageRequest,
+) -> Vec<NodeReport> {
     let mut volume_count = 0;
     let reports = sessions.filter_map(|(node, session)| {
-        let (slot, volumes) =
-            if request.selection.is_some() { (&session.selected, None) } else { (&session.full, session.volumes.clone()) };
+        let (slot, volumes) = if request.selection.is_some() {
+            (&session.selected, None)
+        } else {
+            (&session.full, session.volumes.clone())
+        };
         let (received_at, usage) = slot.report.clone()?;
         let known = request.volume_revisions.get(&node);
-        let volumes = volumes.filter(|list| known != Some(&list.revision) && volume_count < VOLUMES_PER_RESPONSE_MAX);
+        let volumes = volumes.filter(|list| {
+            known != Some(&list.revision) && volume_count < VOLUMES_PER_RESPONSE_MAX
+        });
         volume_count += volumes.as_ref().map_or(0, |list| list.volumes.len());
         Some(NodeReport { node, age: received_at.elapsed(), usage, volumes })
     });
@@ -75,7 +88,10 @@ mod tests {
         let node = NodeId::from_random([1; 16]);
         let list = |revision| Some(Arc::new(VolumeList { revision, ..VolumeList::default() }));
         let collect = |session: &SessionUsage, known| {
-            collect_reports([(node, session)].into_iter(), &UsageRequest { volume_revisions: [(node, known)].into(), selection: None })
+            collect_reports(
+                [(node, session)].into_iter(),
+                &UsageRequest { volume_revisions: [(node, known)].into(), selection: None },
+            )
         };
         let mut session = SessionUsage::default();
         session.record(UsageReport::default(), list(1));

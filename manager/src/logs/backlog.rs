@@ -1,4 +1,5 @@
-//! Orders the existing lines of several tasks by time, and joins them with the followed lines without duplicates.
+//! Orders the existing lines of several tasks by time, and joins them with the followed lines
+//! without duplicates.
 
 use super::line::{LineStream, LogLine};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -7,7 +8,8 @@ use swarm_types::{TaskId, Timestamp};
 /// Beyond these limits, the oldest lines are dropped.
 const LINES_MAX: u64 = 50_000;
 const TEXT_BYTES_MAX: usize = 8 << 20;
-/// The tasks together send this many times the requested lines, because one of them may have all the newest.
+/// The tasks together send this many times the requested lines, because one of them may have all
+/// the newest.
 const OVERSUPPLY: u64 = 10;
 
 pub(super) struct Backlog {
@@ -58,7 +60,9 @@ impl Backlog {
         self.arrivals += 1;
         self.text_bytes += line.text.len();
         self.lines.insert((line.time, self.arrivals), line);
-        while self.lines.len() as u64 > self.tail.unwrap_or(LINES_MAX).min(LINES_MAX) || self.text_bytes > TEXT_BYTES_MAX {
+        while self.lines.len() as u64 > self.tail.unwrap_or(LINES_MAX).min(LINES_MAX)
+            || self.text_bytes > TEXT_BYTES_MAX
+        {
             self.text_bytes -= self.lines.pop_first().map_or(0, |(_, oldest)| oldest.text.len());
             self.is_truncated = true;
         }
@@ -67,9 +71,14 @@ impl Backlog {
     /// Returns the lines in the order of their times, and then the notices.
     pub(super) fn take_lines(&mut self) -> Vec<LogLine> {
         if self.is_truncated && self.tail != Some(self.lines.len() as u64) {
-            self.notices.insert("Older lines are left out. `swarm service logs` prints all lines.".to_owned());
+            self.notices.insert(
+                "Older lines are left out. `swarm service logs` prints all lines.".to_owned(),
+            );
         }
-        std::mem::take(&mut self.lines).into_values().chain(self.notices.iter().map(|text| LogLine::notice(text))).collect()
+        std::mem::take(&mut self.lines)
+            .into_values()
+            .chain(self.notices.iter().map(|text| LogLine::notice(text)))
+            .collect()
     }
 
     pub(super) fn has_notices(&self) -> bool {
@@ -80,16 +89,22 @@ impl Backlog {
         self.tasks.get(task.as_str()).map(|task| task.newest)
     }
 
-    /// Removes the followed lines that the backlog had, and adds a notice where lines are missing between the two.
+    /// Removes the followed lines that the backlog had, and adds a notice where lines are missing
+    /// between the two.
     pub(super) fn join(&mut self, followed: Vec<LogLine>) -> Vec<LogLine> {
         let mut lines = Vec::with_capacity(followed.len());
         for line in followed {
-            if let Some(task) = self.tasks.get_mut(&line.names.task_id).filter(|task| line.time <= task.newest) {
+            if let Some(task) =
+                self.tasks.get_mut(&line.names.task_id).filter(|task| line.time <= task.newest)
+            {
                 task.is_joined = true;
                 continue;
             }
             if self.tasks.remove(&line.names.task_id).is_some_and(|task| !task.is_joined) {
-                lines.push(LogLine::notice(&format!("Some lines of {} are left out, because it writes very fast.", line.names.task)));
+                lines.push(LogLine::notice(&format!(
+                    "Some lines of {} are left out, because it writes very fast.",
+                    line.names.task
+                )));
             }
             if line.stream != LineStream::System || !self.notices.remove(&line.text) {
                 lines.push(line);

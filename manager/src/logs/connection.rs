@@ -1,4 +1,5 @@
-//! Serves one node's log connection: sends read commands and credit, and forwards entries to the client.
+//! Serves one node's log connection: sends read commands and credit, and forwards entries to the
+//! client.
 
 use super::{
     output::LogOutput,
@@ -56,12 +57,18 @@ impl Connection {
         let node = incoming.node;
         let valid_for = incoming.valid_for;
         let mut received_data = false;
-        let Err(end) = tokio::time::timeout(valid_for, self.serve(incoming, &mut received_data)).await.unwrap_or(Err(CloseReason::Expired));
+        let Err(end) = tokio::time::timeout(valid_for, self.serve(incoming, &mut received_data))
+            .await
+            .unwrap_or(Err(CloseReason::Expired));
         tracing::debug!(%node, reason = %end, "a log connection closed");
         received_data
     }
 
-    async fn serve(&self, mut incoming: IncomingConnection, received_data: &mut bool) -> Result<Infallible, CloseReason> {
+    async fn serve(
+        &self,
+        mut incoming: IncomingConnection,
+        received_data: &mut bool,
+    ) -> Result<Infallible, CloseReason> {
         let mut decoder = FrameDecoder::with_max(LOG_MESSAGE_BYTES_MAX);
         let mut requested: HashMap<TaskId, Arc<TaskLogCursor>> = HashMap::new();
         let mut all = self.logs.watch();
@@ -98,8 +105,13 @@ impl Connection {
         match frame {
             LogMessage::Entries { task, entries } => {
                 let log = requested.get(&task).ok_or(CloseReason::UnrequestedLog)?;
-                // Backpressure: the node gets new credit only after the client's queue accepts the chunk.
-                let last = self.out.send_entries(&entries, log).await.map_err(|error| CloseReason::Broken(error.to_string()))?;
+                // Backpressure: the node gets new credit only after the client's queue accepts the
+                // chunk.
+                let last = self
+                    .out
+                    .send_entries(&entries, log)
+                    .await
+                    .map_err(|error| CloseReason::Broken(error.to_string()))?;
                 log.advance_to(last.ok_or(CloseReason::ClientDisconnected)?);
                 *received_data = true;
                 // Ignore the error: frames from a disconnected node may still be buffered.
@@ -130,9 +142,14 @@ async fn send_command(commands: &CommandSender, command: &LogCommand) -> Result<
     commands.send(Ok(frame)).await.map_err(|_| CloseReason::Closed)
 }
 
-async fn next_frame(decoder: &mut FrameDecoder, frames: &mut BodyDataStream) -> Result<LogMessage, CloseReason> {
+async fn next_frame(
+    decoder: &mut FrameDecoder,
+    frames: &mut BodyDataStream,
+) -> Result<LogMessage, CloseReason> {
     loop {
-        if let Some(frame) = decoder.next_value().map_err(|error| CloseReason::Broken(crate::chain(&error)))? {
+        if let Some(frame) =
+            decoder.next_value().map_err(|error| CloseReason::Broken(crate::chain(&error)))?
+        {
             return Ok(frame);
         }
         match frames.next().await {

@@ -7,7 +7,8 @@ use swarm_protocol::logs::{Entry, InvalidEntry, put_entry};
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
 /// Only the manager sets these attributes, so a node cannot forge them.
-const ORIGIN_ATTRIBUTES: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
+const ORIGIN_ATTRIBUTES: [&str; 3] =
+    ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
 /// Part of the origin if the client requests it.
 const SLOT_ATTRIBUTE: &str = "com.docker.swarm.slot.name";
 const TIME_BYTES_MAX: usize = 40;
@@ -41,8 +42,9 @@ impl Origin {
     /// Merges in the log driver's attributes, sorted by name.
     fn merge(&self, attributes: &str) -> String {
         let name = |pair: &&str| pair.split('=').next().unwrap_or_default().to_owned();
-        let attributes =
-            attributes.split(',').filter(|pair| !ORIGIN_ATTRIBUTES.contains(&name(pair).as_str()) && name(pair) != SLOT_ATTRIBUTE);
+        let attributes = attributes.split(',').filter(|pair| {
+            !ORIGIN_ATTRIBUTES.contains(&name(pair).as_str()) && name(pair) != SLOT_ATTRIBUTE
+        });
         let mut all: Vec<&str> = self.0.split(',').chain(attributes).collect();
         all.sort_by_key(name);
         all.join(",")
@@ -59,15 +61,27 @@ pub(super) struct LogFormat {
 
 impl LogFormat {
     pub(super) fn new(query: &LogQuery) -> Self {
-        Self { timestamps: query.timestamps, details: query.details, hides_attributes: query.hides_attributes, framed: query.framed }
+        Self {
+            timestamps: query.timestamps,
+            details: query.details,
+            hides_attributes: query.hides_attributes,
+            framed: query.framed,
+        }
     }
 
-    /// Formats a node's entries and returns the time of the last one. Each input entry starts with its time. With `details`, the log
-    /// driver's attributes follow.
-    pub(super) fn write(self, mut entries: &[u8], origin: &Origin, out: &mut BytesMut) -> Result<Timestamp, InvalidEntry> {
+    /// Formats a node's entries and returns the time of the last one. Each input entry starts with
+    /// its time. With `details`, the log driver's attributes follow.
+    pub(super) fn write(
+        self,
+        mut entries: &[u8],
+        origin: &Origin,
+        out: &mut BytesMut,
+    ) -> Result<Timestamp, InvalidEntry> {
         let mut last: &[u8] = &[];
         while let Some(Entry { output, text }) = Entry::take(&mut entries)? {
-            let (time, text) = split_at_space(text).filter(|(time, _)| time.len() <= TIME_BYTES_MAX).ok_or(InvalidEntry)?;
+            let (time, text) = split_at_space(text)
+                .filter(|(time, _)| time.len() <= TIME_BYTES_MAX)
+                .ok_or(InvalidEntry)?;
             last = time;
             let time: [&[u8]; 2] = if self.timestamps { [time, b" "] } else { [b"", b""] };
             if !self.details {
@@ -89,7 +103,8 @@ impl LogFormat {
     /// Formats a warning as a line of the task's standard error.
     pub(super) fn warning(self, text: &str, origin: &Origin, now: Timestamp) -> Bytes {
         let mut out = BytesMut::new();
-        let time = if self.timestamps { format!("{} ", format_timestamp(now)) } else { String::new() };
+        let time =
+            if self.timestamps { format!("{} ", format_timestamp(now)) } else { String::new() };
         let details = if self.details { format!("{} ", origin.0) } else { String::new() };
         self.put(STDERR, &[time.as_bytes(), details.as_bytes(), text.as_bytes(), b"\n"], &mut out);
         out.freeze()
@@ -120,7 +135,8 @@ pub(super) fn split_at_space(text: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Formats `time` with all nine fractional digits, as in container logs.
 pub(super) fn format_timestamp(time: Timestamp) -> String {
     let text = time.to_string();
-    let (seconds, fraction) = text.trim_end_matches('Z').split_once('.').unwrap_or((text.trim_end_matches('Z'), ""));
+    let (seconds, fraction) =
+        text.trim_end_matches('Z').split_once('.').unwrap_or((text.trim_end_matches('Z'), ""));
     format!("{seconds}.{fraction:0<9}Z")
 }
 
@@ -131,39 +147,73 @@ mod tests {
     const TIME: &str = "2026-01-02T03:04:05.000000006Z";
 
     fn origin() -> Origin {
-        Origin::new(NodeId::from_random([1; 16]), Some(ServiceId::from_random([2; 16])), TaskId::from_random([3; 16]))
+        Origin::new(
+            NodeId::from_random([1; 16]),
+            Some(ServiceId::from_random([2; 16])),
+            TaskId::from_random([3; 16]),
+        )
     }
 
-    fn written(timestamps: bool, details: bool, framed: bool, text: &str) -> Result<String, InvalidEntry> {
+    fn written(
+        timestamps: bool,
+        details: bool,
+        framed: bool,
+        text: &str,
+    ) -> Result<String, InvalidEntry> {
         let mut entry = BytesMut::new();
         let mut out = BytesMut::new();
         put_entry(1, &[text.as_bytes()], &mut entry);
-        LogFormat { timestamps, details, hides_attributes: false, framed }.write(&entry, &origin(), &mut out)?;
+        LogFormat { timestamps, details, hides_attributes: false, framed }.write(
+            &entry,
+            &origin(),
+            &mut out,
+        )?;
         Ok(String::from_utf8_lossy(&out).into_owned())
     }
 
     #[test]
     fn entries_have_the_requested_format() {
         let context = &origin().0;
-        assert_eq!(written(false, false, true, &format!("{TIME} a b\n")).unwrap(), "\u{1}\0\0\0\0\0\0\u{4}a b\n");
+        assert_eq!(
+            written(false, false, true, &format!("{TIME} a b\n")).unwrap(),
+            "\u{1}\0\0\0\0\0\0\u{4}a b\n"
+        );
         assert_eq!(written(false, false, false, &format!("{TIME} a b\n")).unwrap(), "a b\n");
-        assert_eq!(written(true, false, false, &format!("{TIME} a b\n")).unwrap(), format!("{TIME} a b\n"));
-        assert_eq!(written(true, true, false, &format!("{TIME}  a b\n")).unwrap(), format!("{TIME} {context} a b\n"));
-        assert_eq!(written(false, true, false, &format!("{TIME}  a b\n")).unwrap(), format!("{context} a b\n"));
-        assert_eq!(written(false, false, false, &format!("{TIME} ")).unwrap(), "", "an empty entry");
+        assert_eq!(
+            written(true, false, false, &format!("{TIME} a b\n")).unwrap(),
+            format!("{TIME} a b\n")
+        );
+        assert_eq!(
+            written(true, true, false, &format!("{TIME}  a b\n")).unwrap(),
+            format!("{TIME} {context} a b\n")
+        );
+        assert_eq!(
+            written(false, true, false, &format!("{TIME}  a b\n")).unwrap(),
+            format!("{context} a b\n")
+        );
+        assert_eq!(
+            written(false, false, false, &format!("{TIME} ")).unwrap(),
+            "",
+            "an empty entry"
+        );
     }
 
     #[test]
     fn a_node_cannot_forge_origin_attributes() {
         let forged = format!("{TIME} com.docker.swarm.task.id=me,a=1,zone=b a\n");
-        assert_eq!(written(false, true, false, &forged).unwrap(), format!("a=1,{},zone=b a\n", origin().0));
+        assert_eq!(
+            written(false, true, false, &forged).unwrap(),
+            format!("a=1,{},zone=b a\n", origin().0)
+        );
     }
 
     #[test]
     fn hidden_attributes_leave_the_origin() {
         let [mut entry, mut out] = [BytesMut::new(), BytesMut::new()];
         put_entry(1, &[format!("{TIME} KEY=value a\n").as_bytes()], &mut entry);
-        LogFormat { timestamps: false, details: true, hides_attributes: true, framed: false }.write(&entry, &origin(), &mut out).unwrap();
+        LogFormat { timestamps: false, details: true, hides_attributes: true, framed: false }
+            .write(&entry, &origin(), &mut out)
+            .unwrap();
         assert_eq!(out, format!("{} a\n", origin().0));
     }
 
@@ -172,16 +222,31 @@ mod tests {
         for text in ["", "a b\n", "nospace", &format!("{} x", "1".repeat(99))] {
             assert_eq!(written(true, false, true, text), Err(InvalidEntry), "{text:?}");
         }
-        assert_eq!(written(true, true, true, &format!("{TIME} a")), Err(InvalidEntry), "no details");
+        assert_eq!(
+            written(true, true, true, &format!("{TIME} a")),
+            Err(InvalidEntry),
+            "no details"
+        );
         let mut out = BytesMut::new();
-        let format = LogFormat { timestamps: true, details: false, hides_attributes: false, framed: true };
-        assert_eq!(format.write(&[1, 0, 0, 0, 0, 0, 0, 9, b'a'], &origin(), &mut out), Err(InvalidEntry), "cut off");
+        let format =
+            LogFormat { timestamps: true, details: false, hides_attributes: false, framed: true };
+        assert_eq!(
+            format.write(&[1, 0, 0, 0, 0, 0, 0, 9, b'a'], &origin(), &mut out),
+            Err(InvalidEntry),
+            "cut off"
+        );
         assert_eq!(format.write(&[], &origin(), &mut out), Err(InvalidEntry));
     }
 
     #[test]
     fn times_have_all_their_digits() {
-        assert_eq!(format_timestamp(Timestamp::from_nanos(1_700_000_000_120_000_000)), "2023-11-14T22:13:20.120000000Z");
-        assert_eq!(format_timestamp(Timestamp::from_nanos(1_700_000_000_000_000_000)), "2023-11-14T22:13:20.000000000Z");
+        assert_eq!(
+            format_timestamp(Timestamp::from_nanos(1_700_000_000_120_000_000)),
+            "2023-11-14T22:13:20.120000000Z"
+        );
+        assert_eq!(
+            format_timestamp(Timestamp::from_nanos(1_700_000_000_000_000_000)),
+            "2023-11-14T22:13:20.000000000Z"
+        );
     }
 }

@@ -24,8 +24,8 @@ pub(crate) struct LogLine {
     pub(super) text: String,
 }
 
-/// The names come from the state, so neither a container nor its node can write the line of another task. Only a removed task has the name
-/// that its node has kept. A notice has empty names.
+/// The names come from the state, so neither a container nor its node can write the line of another
+/// task. Only a removed task has the name that its node has kept. A notice has empty names.
 #[derive(Debug, Default, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct TaskNames {
@@ -47,31 +47,51 @@ pub(super) enum LineStream {
 impl TaskNames {
     pub(super) fn new(state: &State, node: NodeId, task: TaskId, service: &str, slot: u64) -> Self {
         let node = Self::of_node(state, node).node;
-        let name = if slot == 0 { format!("{service}.{node}") } else { format!("{service}.{slot}") };
+        let name =
+            if slot == 0 { format!("{service}.{node}") } else { format!("{service}.{slot}") };
         Self { task_id: task.to_string(), task: name, node }
     }
 
     pub(super) fn of_node(state: &State, node: NodeId) -> Self {
-        Self { node: state.node(node).map_or(node.as_str(), |node| &node.api.description.hostname).to_owned(), ..Self::default() }
+        Self {
+            node: state
+                .node(node)
+                .map_or(node.as_str(), |node| &node.api.description.hostname)
+                .to_owned(),
+            ..Self::default()
+        }
     }
 
     /// Describes a log that failed with `error`, or else a node that does not connect.
     pub(super) fn describe_failure(&self, error: Option<&str>) -> String {
         match error {
-            Some(error) if self.task.is_empty() => format!("The logs of the node {} are missing: {error}", self.node),
+            Some(error) if self.task.is_empty() => {
+                format!("The logs of the node {} are missing: {error}", self.node)
+            }
             Some(error) => format!("The log of {} is not available: {error}", self.task),
-            None => format!("The node {} does not respond, so the lines of its tasks are missing.", self.node),
+            None => format!(
+                "The node {} does not respond, so the lines of its tasks are missing.",
+                self.node
+            ),
         }
     }
 }
 
 impl LogLine {
     pub(super) fn notice(text: &str) -> Self {
-        Self { time: crate::now(), names: Arc::default(), stream: LineStream::System, text: decode_text(text.as_bytes()) }
+        Self {
+            time: crate::now(),
+            names: Arc::default(),
+            stream: LineStream::System,
+            text: decode_text(text.as_bytes()),
+        }
     }
 
     /// Each entry starts with its time.
-    pub(super) fn parse_entries(mut entries: &[u8], names: &Arc<TaskNames>) -> Result<Vec<Self>, InvalidEntry> {
+    pub(super) fn parse_entries(
+        mut entries: &[u8],
+        names: &Arc<TaskNames>,
+    ) -> Result<Vec<Self>, InvalidEntry> {
         let mut lines = Vec::new();
         while !entries.is_empty() {
             let Entry { output, text } = Entry::take(&mut entries)?.ok_or(InvalidEntry)?;
@@ -114,12 +134,19 @@ mod tests {
     fn an_entry_becomes_one_bounded_line_and_never_a_notice() {
         let mut entries = bytes::BytesMut::new();
         for (output, text) in [(3, &b"a\n\"b\xff\r\n"[..]), (2, &[b'x'; 2 * TEXT_BYTES_MAX])] {
-            swarm_protocol::logs::put_entry(output, &[b"2026-01-02T03:04:05.1Z ", text], &mut entries);
+            swarm_protocol::logs::put_entry(
+                output,
+                &[b"2026-01-02T03:04:05.1Z ", text],
+                &mut entries,
+            );
         }
         let lines = LogLine::parse_entries(&entries, &Arc::default()).unwrap();
         let start = r#"{"Time":"2026-01-02T03:04:05.100000000Z","TaskID":"","Task":"","Node":"","Stream":"stdout","Text":"a \"b"#;
         assert_eq!(encode_lines(&lines[..1]), format!("{start}\u{fffd}\"}}\n"));
-        assert_eq!((lines[1].stream, lines[1].text.chars().count()), (LineStream::Stderr, TEXT_BYTES_MAX + 1));
+        assert_eq!(
+            (lines[1].stream, lines[1].text.chars().count()),
+            (LineStream::Stderr, TEXT_BYTES_MAX + 1)
+        );
         assert!(LogLine::parse_entries(&entries[..20], &Arc::default()).is_err());
     }
 }

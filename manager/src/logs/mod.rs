@@ -1,17 +1,22 @@
 //! Merges the logs of a service or task from many nodes into one response.
 //!
-//! The manager that receives the request serves it, even as a follower. It notifies the nodes through their sessions, on any manager. Each
-//! node then opens a separate connection to this manager and sends the logs of its tasks ([`swarm_protocol::logs`]).
+//! The manager that receives the request serves it, even as a follower. It notifies the nodes
+//! through their sessions, on any manager. Each node then opens a separate connection to this
+//! manager and sends the logs of its tasks ([`swarm_protocol::logs`]).
 //!
 //! Invariants:
-//! - A client that does not read blocks only its own request, down to the engines. The data buffered for it is bounded.
+//! - A client that does not read blocks only its own request, down to the engines. The data
+//!   buffered for it is bounded.
 //! - When the client disconnects, the manager and the nodes stop reading at once.
-//! - A node may send only the requested logs of its own tasks. The manager adds the node, service and task ids.
+//! - A node may send only the requested logs of its own tasks. The manager adds the node, service
+//!   and task ids.
 //! - A client gets a kept log only if its rights cover the stack of that log (`kept.rs`).
 //! - A node that cannot search is reported and not read, because it would send all lines.
-//! - A broken connection resumes after the last received entry. An unavailable node causes only a warning.
+//! - A broken connection resumes after the last received entry. An unavailable node causes only a
+//!   warning.
 //!
-//! As in Docker, entries of different tasks are not ordered. Only the JSON lines of [`Logs::read_lines`] begin in order.
+//! As in Docker, entries of different tasks are not ordered. Only the JSON lines of
+//! [`Logs::read_lines`] begin in order.
 
 mod backlog;
 mod connection;
@@ -69,7 +74,8 @@ impl Logs {
         Self { store, nodes, subscriptions: SubscriptionRegistry::default() }
     }
 
-    /// Starts a subscription and returns the response body. Dropping the stream ends the subscription.
+    /// Starts a subscription and returns the response body. Dropping the stream ends the
+    /// subscription.
     #[must_use]
     pub fn read(&self, query: LogQuery) -> ReceiverStream<Bytes> {
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
@@ -78,7 +84,8 @@ impl Logs {
         ReceiverStream::new(chunks_rx)
     }
 
-    /// Returns a body of JSON lines. The `tail` of the query applies to all tasks together. Dropping the stream ends the subscriptions.
+    /// Returns a body of JSON lines. The `tail` of the query applies to all tasks together.
+    /// Dropping the stream ends the subscriptions.
     #[must_use]
     pub fn read_lines(&self, query: LogQuery) -> ReceiverStream<Bytes> {
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
@@ -93,7 +100,13 @@ impl Logs {
     }
 
     fn prepare(&self, query: LogQuery, out: LogOutput) -> Subscription {
-        Subscription::new(SubscriptionId::from_random(rand::random()), query, self.store.clone(), Arc::clone(&self.nodes), out)
+        Subscription::new(
+            SubscriptionId::from_random(rand::random()),
+            query,
+            self.store.clone(),
+            Arc::clone(&self.nodes),
+            out,
+        )
     }
 
     fn start(&self, subscription: Subscription) {
@@ -107,8 +120,8 @@ impl Logs {
         });
     }
 
-    /// Hands a node's connection to its subscription. `valid_for` is the remaining validity of the node's certificate. Returns `None` if
-    /// the subscription has ended.
+    /// Hands a node's connection to its subscription. `valid_for` is the remaining validity of the
+    /// node's certificate. Returns `None` if the subscription has ended.
     pub async fn accept_connection(
         &self,
         node: NodeId,
@@ -116,9 +129,19 @@ impl Logs {
         valid_for: Duration,
         frames: Body,
     ) -> Option<Response> {
-        let incoming_tx = self.subscriptions.lock().expect("the lock is not poisoned").get(&id).cloned()?;
+        let incoming_tx =
+            self.subscriptions.lock().expect("the lock is not poisoned").get(&id).cloned()?;
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
-        incoming_tx.send(IncomingConnection { node, can_search, valid_for, frames: frames.into_data_stream(), commands }).await.ok()?;
+        incoming_tx
+            .send(IncomingConnection {
+                node,
+                can_search,
+                valid_for,
+                frames: frames.into_data_stream(),
+                commands,
+            })
+            .await
+            .ok()?;
         Some(Response::new(Body::from_stream(ReceiverStream::new(commands_rx))))
     }
 }

@@ -13,8 +13,13 @@ pub(super) enum LogOutput {
 }
 
 impl LogOutput {
-    /// Waits until the client's queue accepts the entries. Returns the time of the last one, or `None` if the client has disconnected.
-    pub(super) async fn send_entries(&self, entries: &[u8], log: &TaskLogCursor) -> Result<Option<Timestamp>, InvalidEntry> {
+    /// Waits until the client's queue accepts the entries. Returns the time of the last one, or
+    /// `None` if the client has disconnected.
+    pub(super) async fn send_entries(
+        &self,
+        entries: &[u8],
+        log: &TaskLogCursor,
+    ) -> Result<Option<Timestamp>, InvalidEntry> {
         match self {
             Self::Docker(format, chunks_tx) => {
                 let mut chunk = BytesMut::with_capacity(entries.len());

@@ -23,8 +23,9 @@ impl LogSource {
             Self::RemovedService(_) => Vec::new(),
             Self::Task(id) => Vec::from_iter(state.task(*id)),
             Self::Stack(name) => {
-                let services =
-                    state.stack_objects(name).filter_map(|object| if let Key::Service(id) = object.key() { Some(id) } else { None });
+                let services = state.stack_objects(name).filter_map(|object| {
+                    if let Key::Service(id) = object.key() { Some(id) } else { None }
+                });
                 services.flat_map(|id| state.tasks_of_service(id)).collect()
             }
         }
@@ -34,7 +35,8 @@ impl LogSource {
 #[derive(Debug, Clone)]
 pub struct LogQuery {
     pub source: LogSource,
-    /// Adds the logs that the nodes have kept. Each node of the cluster then connects to this manager.
+    /// Adds the logs that the nodes have kept. Each node of the cluster then connects to this
+    /// manager.
     pub kept: Option<KeptLogScope>,
     /// Keep streaming, including new tasks, until the service is removed or the task finishes.
     pub follow: bool,
@@ -45,7 +47,8 @@ pub struct LogQuery {
     pub details: bool,
     /// Omit the log driver's attributes, which may hold the values of environment variables.
     pub hides_attributes: bool,
-    /// Add the service's name and the slot to the origin, because a client cannot look up a removed task.
+    /// Add the service's name and the slot to the origin, because a client cannot look up a removed
+    /// task.
     pub names_slots: bool,
     /// Add Docker's frame header to each entry. Services with a TTY have none.
     pub framed: bool,

@@ -1,4 +1,5 @@
-//! Runs one client's log request: finds the nodes with matching tasks, tracks their connections, and decides when the response ends.
+//! Runs one client's log request: finds the nodes with matching tasks, tracks their connections,
+//! and decides when the response ends.
 
 use super::{
     LogQuery, LogSource,
@@ -28,7 +29,8 @@ use tokio::{
     time::Instant,
 };
 
-/// A node that has not connected by then is reported as unavailable. An agent restarts or changes managers faster than this.
+/// A node that has not connected by then is reported as unavailable. An agent restarts or changes
+/// managers faster than this.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between notifications of a node that has not connected.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +40,8 @@ const TOTAL_CREDIT_BYTES: usize = 8 << 20;
 /// The minimum and maximum credit of one node. The minimum avoids a round trip per chunk.
 const NODE_CREDIT_BYTES: (usize, usize) = (2 * CHUNK_BYTES, 16 * CHUNK_BYTES);
 
-const INCOMPLETE: &str = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: ";
+const INCOMPLETE: &str =
+    "warning: incomplete log stream. some logs could not be retrieved for the following reasons: ";
 
 const CANNOT_SEARCH: &str = "its agent is too old to search logs";
 const CANNOT_LIST: &str = "its agent is too old to keep the logs of removed tasks";
@@ -56,8 +59,13 @@ struct TaskIdentity<'a> {
 
 /// Notifies nodes through their sessions, on any manager.
 pub trait NodeNotifier: Send + Sync {
-    /// Requests that the nodes connect to this manager. Returns promptly, even if some are unreachable.
-    fn notify<'a>(&'a self, nodes: &'a [NodeId], subscription_id: SubscriptionId) -> BoxFuture<'a, ()>;
+    /// Requests that the nodes connect to this manager. Returns promptly, even if some are
+    /// unreachable.
+    fn notify<'a>(
+        &'a self,
+        nodes: &'a [NodeId],
+        subscription_id: SubscriptionId,
+    ) -> BoxFuture<'a, ()>;
 }
 
 pub(super) struct Subscription {
@@ -90,7 +98,13 @@ struct SourceNode {
 }
 
 impl Subscription {
-    pub(super) fn new(id: SubscriptionId, query: LogQuery, store: Store, notifier: Arc<dyn NodeNotifier>, out: LogOutput) -> Self {
+    pub(super) fn new(
+        id: SubscriptionId,
+        query: LogQuery,
+        store: Store,
+        notifier: Arc<dyn NodeNotifier>,
+        out: LogOutput,
+    ) -> Self {
         Self {
             id,
             selection: None,
@@ -106,7 +120,8 @@ impl Subscription {
         }
     }
 
-    /// Reads only the logs from [`Self::add_log`], and those that the selection adds while the client follows.
+    /// Reads only the logs from [`Self::add_log`], and those that the selection adds while the
+    /// client follows.
     pub(super) fn with_selection(self, selection: TaskSelection) -> Self {
         Self { selection: Some(selection), ..self }
     }
@@ -125,17 +140,28 @@ impl Subscription {
     /// A name without any log is probably misspelt.
     fn describe_failure(&self) -> Option<String> {
         match &self.query.source {
-            _ if !self.reasons.is_empty() => Some(format!("{INCOMPLETE}{}", self.reasons.join(", "))),
-            _ if !self.tracked_tasks.is_empty() => None,
-            LogSource::RemovedService(name) => Some(format!("no such task or service, and no node has kept a log: {name}")),
-            LogSource::Stack(name) => {
-                self.store.state().stack_objects(name).next().is_none().then(|| format!("nothing found in stack: {name}"))
+            _ if !self.reasons.is_empty() => {
+                Some(format!("{INCOMPLETE}{}", self.reasons.join(", ")))
             }
+            _ if !self.tracked_tasks.is_empty() => None,
+            LogSource::RemovedService(name) => {
+                Some(format!("no such task or service, and no node has kept a log: {name}"))
+            }
+            LogSource::Stack(name) => self
+                .store
+                .state()
+                .stack_objects(name)
+                .next()
+                .is_none()
+                .then(|| format!("nothing found in stack: {name}")),
             LogSource::Service(_) | LogSource::Task(_) => None,
         }
     }
 
-    async fn stream_logs(&mut self, mut incoming_rx: mpsc::Receiver<IncomingConnection>) -> Result<(), ClientDisconnected> {
+    async fn stream_logs(
+        &mut self,
+        mut incoming_rx: mpsc::Receiver<IncomingConnection>,
+    ) -> Result<(), ClientDisconnected> {
         // Subscribe before reading the state, so that no change is missed.
         let mut changes = self.store.subscribe();
         let out = self.out.clone();
@@ -187,9 +213,17 @@ impl Subscription {
             if task.node_id.is_some() && task.status.container_status.is_some() {
                 if !self.tracked_tasks.contains(&task.id) {
                     // `tail` does not apply to tasks that appear later.
-                    self.add_log(state, task, self.query.since, self.query.tail.filter(|_| is_first));
+                    self.add_log(
+                        state,
+                        task,
+                        self.query.since,
+                        self.query.tail.filter(|_| is_first),
+                    );
                 }
-            } else if !self.query.follow && self.query.source == LogSource::Task(task.id) && task.node_id.is_none() {
+            } else if !self.query.follow
+                && self.query.source == LogSource::Task(task.id)
+                && task.node_id.is_none()
+            {
                 self.reasons.push(format!("task {} has not been scheduled", task.id));
             }
         }
@@ -199,32 +233,63 @@ impl Subscription {
     fn request_kept_logs(&mut self, state: &State) {
         let Some(scope) = &self.query.kept else { return };
         for node in state.nodes() {
-            self.nodes.entry(node.id()).or_insert_with(SourceNode::new).logs.request_listing(scope.selector.clone());
+            self.nodes
+                .entry(node.id())
+                .or_insert_with(SourceNode::new)
+                .logs
+                .request_listing(scope.selector.clone());
         }
     }
 
     /// Adds the logs of the lists that have arrived.
     fn add_kept_logs(&mut self, state: &State) {
         let Some(scope) = &self.query.kept else { return };
-        let lists = self.nodes.iter().flat_map(|(id, source_node)| source_node.logs.take_listing().into_iter().map(move |log| (*id, log)));
-        // A node lists the tasks of existing services too, and must not speak for a task of another node.
+        let lists = self.nodes.iter().flat_map(|(id, source_node)| {
+            source_node.logs.take_listing().into_iter().map(move |log| (*id, log))
+        });
+        // A node lists the tasks of existing services too, and must not speak for a task of another
+        // node.
         let is_removed = |node: NodeId, log: &KeptLog| {
-            state.task(log.task).is_none_or(|task| task.node_id == Some(node) && task.service_id.and_then(|id| state.service(id)).is_none())
+            state.task(log.task).is_none_or(|task| {
+                task.node_id == Some(node)
+                    && task.service_id.and_then(|id| state.service(id)).is_none()
+            })
         };
-        let listed: Vec<_> = lists.filter(|(node, log)| is_removed(*node, log) && scope.includes(state, log)).collect();
-        // The container may still exist. Only a search finds out by itself whether that has a terminal.
-        let until = if self.query.until.is_zero() { Timestamp::from_nanos(i64::MAX) } else { self.query.until };
+        let listed: Vec<_> = lists
+            .filter(|(node, log)| is_removed(*node, log) && scope.includes(state, log))
+            .collect();
+        // The container may still exist. Only a search finds out by itself whether that has a
+        // terminal.
+        let until = if self.query.until.is_zero() {
+            Timestamp::from_nanos(i64::MAX)
+        } else {
+            self.query.until
+        };
         for (node, KeptLog { task, service, service_name, slot, .. }) in listed {
             if !self.tracked_tasks.contains(&task) {
-                let options = LogOptions { until, ..self.options(self.query.since, self.query.tail) };
-                self.add_cursor(state, &TaskIdentity { node, task, service: Some(service), service_name: &service_name, slot }, options);
+                let options =
+                    LogOptions { until, ..self.options(self.query.since, self.query.tail) };
+                self.add_cursor(
+                    state,
+                    &TaskIdentity {
+                        node,
+                        task,
+                        service: Some(service),
+                        service_name: &service_name,
+                        slot,
+                    },
+                    options,
+                );
             }
         }
     }
 
-    /// Adds the logs of the new tasks that the selection accepts. Returns the time of the next scan if the selection postpones it.
+    /// Adds the logs of the new tasks that the selection accepts. Returns the time of the next scan
+    /// if the selection postpones it.
     async fn select_logs(&mut self, state: &State) -> Result<Option<Instant>, ClientDisconnected> {
-        let Some(selection) = self.selection.as_mut().filter(|_| self.query.follow) else { return Ok(None) };
+        let Some(selection) = self.selection.as_mut().filter(|_| self.query.follow) else {
+            return Ok(None);
+        };
         let next_scan = selection.next_scan(state);
         if next_scan.is_none_or(|at| at > Instant::now()) {
             return Ok(next_scan);
@@ -232,8 +297,13 @@ impl Subscription {
         if self.nodes.len() >= NODES_MAX {
             self.nodes.retain(|_, source_node| !source_node.close_if_idle());
         }
-        let available = self.nodes.iter().filter(|(_, source_node)| source_node.connection.is_some() || !source_node.is_reported_missing);
-        let open_logs = available.map(|(id, source_node)| (*id, source_node.logs.open_count())).filter(|(_, count)| *count > 0).collect();
+        let available = self.nodes.iter().filter(|(_, source_node)| {
+            source_node.connection.is_some() || !source_node.is_reported_missing
+        });
+        let open_logs = available
+            .map(|(id, source_node)| (*id, source_node.logs.open_count()))
+            .filter(|(_, count)| *count > 0)
+            .collect();
         let (tasks, notice) = selection.scan(state, &self.query.source, open_logs);
         tasks.into_iter().for_each(|task| self.add_log(state, task, self.query.since, None));
         if let (Some(notice), LogOutput::Lines(lines_tx)) = (notice, &self.out) {
@@ -242,29 +312,63 @@ impl Subscription {
         Ok(None)
     }
 
-    pub(super) fn add_log(&mut self, state: &State, task: &Task, since: Timestamp, tail: Option<u64>) {
+    pub(super) fn add_log(
+        &mut self,
+        state: &State,
+        task: &Task,
+        since: Timestamp,
+        tail: Option<u64>,
+    ) {
         let Some(node) = task.node_id else { return };
         let spec = state.spec(task.spec);
         let options = LogOptions {
             // A finished task writes nothing more, even if its container was never started.
             follow: self.query.follow && !task.status.state.is_terminal(),
-            tty: spec.and_then(|spec| spec.template.container_spec.as_ref()).is_some_and(|container| container.tty),
+            tty: spec
+                .and_then(|spec| spec.template.container_spec.as_ref())
+                .is_some_and(|container| container.tty),
             ..self.options(since, tail)
         };
         let service_name = spec.map_or("", |spec| &spec.service_name);
-        self.add_cursor(state, &TaskIdentity { node, task: task.id, service: task.service_id, service_name, slot: task.slot }, options);
+        self.add_cursor(
+            state,
+            &TaskIdentity {
+                node,
+                task: task.id,
+                service: task.service_id,
+                service_name,
+                slot: task.slot,
+            },
+            options,
+        );
     }
 
     fn options(&self, since: Timestamp, tail: Option<u64>) -> LogOptions {
         let LogQuery { stdout, stderr, details, until, .. } = self.query;
-        LogOptions { follow: false, stdout, stderr, details, since, tail, tty: false, until, grep: self.query.grep.clone() }
+        LogOptions {
+            follow: false,
+            stdout,
+            stderr,
+            details,
+            since,
+            tail,
+            tty: false,
+            until,
+            grep: self.query.grep.clone(),
+        }
     }
 
     fn add_cursor(&mut self, state: &State, identity: &TaskIdentity<'_>, options: LogOptions) {
         let &TaskIdentity { node, task, service, service_name, slot } = identity;
         let origin = Origin::new(node, service, task);
-        let origin = if self.query.names_slots { origin.with_slot(service_name, slot) } else { origin };
-        let log = TaskLogCursor::new(task, origin, TaskNames::new(state, node, task, service_name, slot), options);
+        let origin =
+            if self.query.names_slots { origin.with_slot(service_name, slot) } else { origin };
+        let log = TaskLogCursor::new(
+            task,
+            origin,
+            TaskNames::new(state, node, task, service_name, slot),
+            options,
+        );
         self.nodes.entry(node).or_insert_with(SourceNode::new).logs.add(log);
         // A selection that follows has its own record, from which it drops the removed tasks.
         if self.selection.is_none() || !self.query.follow {
@@ -272,9 +376,16 @@ impl Subscription {
         }
     }
 
-    /// Reports what an agent of 0.1 cannot do. Returns whether the subscription may use the connection.
-    async fn check_version(&mut self, node: NodeId, can_search: bool) -> Result<bool, ClientDisconnected> {
-        let Some(source_node) = self.nodes.get(&node).filter(|_| !can_search) else { return Ok(true) };
+    /// Reports what an agent of 0.1 cannot do. Returns whether the subscription may use the
+    /// connection.
+    async fn check_version(
+        &mut self,
+        node: NodeId,
+        can_search: bool,
+    ) -> Result<bool, ClientDisconnected> {
+        let Some(source_node) = self.nodes.get(&node).filter(|_| !can_search) else {
+            return Ok(true);
+        };
         let is_search = self.options(self.query.since, None).is_search();
         let error = if is_search {
             let is_open = !source_node.logs.have_ended();
@@ -285,27 +396,44 @@ impl Subscription {
         };
         if let Some(error) = error {
             let names = TaskNames::of_node(&self.store.state(), node);
-            self.report_incomplete(format!("node {node}: {error}"), &self.origin_of(node), &names, Some(error)).await?;
+            self.report_incomplete(
+                format!("node {node}: {error}"),
+                &self.origin_of(node),
+                &names,
+                Some(error),
+            )
+            .await?;
         }
         Ok(!is_search)
     }
 
-    /// Docker's client looks up the task of each line, so a warning names a task if the node has one.
+    /// Docker's client looks up the task of each line, so a warning names a task if the node has
+    /// one.
     fn origin_of(&self, node: NodeId) -> Origin {
         let first = self.nodes.get(&node).and_then(|source_node| source_node.logs.first());
         first.map_or_else(|| Origin::of_node(node), |log| log.origin.clone())
     }
 
     async fn report_failed_logs(&mut self) -> Result<(), ClientDisconnected> {
-        let failed: Vec<_> = self.nodes.values().flat_map(|source_node| source_node.logs.take_failed()).collect();
+        let failed: Vec<_> =
+            self.nodes.values().flat_map(|source_node| source_node.logs.take_failed()).collect();
         for (log, error) in failed {
-            self.report_incomplete(format!("task {}: {error}", log.task), &log.origin, &log.names, Some(&error)).await?;
+            self.report_incomplete(
+                format!("task {}: {error}", log.task),
+                &log.origin,
+                &log.names,
+                Some(&error),
+            )
+            .await?;
         }
         Ok(())
     }
 
     /// Reports unavailable nodes. Returns the nodes to notify and the time of the next check.
-    async fn check_nodes(&mut self, state: &State) -> Result<(Vec<NodeId>, Option<Instant>), ClientDisconnected> {
+    async fn check_nodes(
+        &mut self,
+        state: &State,
+    ) -> Result<(Vec<NodeId>, Option<Instant>), ClientDisconnected> {
         let now = Instant::now();
         let mut absent = Vec::new();
         let mut missing = Vec::new();
@@ -337,12 +465,19 @@ impl Subscription {
         }
         for node in missing {
             let names = TaskNames::of_node(state, node);
-            self.report_incomplete(format!("node {node} is not available"), &self.origin_of(node), &names, None).await?;
+            self.report_incomplete(
+                format!("node {node} is not available"),
+                &self.origin_of(node),
+                &names,
+                None,
+            )
+            .await?;
         }
         Ok((absent, next_check))
     }
 
-    /// Warns a following client immediately, and any other Docker client at the end. An unavailable node has no `error`.
+    /// Warns a following client immediately, and any other Docker client at the end. An unavailable
+    /// node has no `error`.
     async fn report_incomplete(
         &mut self,
         reason: String,
@@ -353,7 +488,10 @@ impl Subscription {
         let (format, chunks_tx) = match &self.out {
             LogOutput::Docker(format, chunks_tx) => (format, chunks_tx),
             LogOutput::Lines(lines_tx) => {
-                return lines_tx.send(vec![LogLine::notice(&names.describe_failure(error))]).await.map_err(|_| ClientDisconnected);
+                return lines_tx
+                    .send(vec![LogLine::notice(&names.describe_failure(error))])
+                    .await
+                    .map_err(|_| ClientDisconnected);
             }
         };
         if !self.query.follow {
@@ -373,13 +511,15 @@ impl Subscription {
                 LogSource::Stack(_) => true,
                 LogSource::RemovedService(_) => false,
                 LogSource::Service(id) => state.service(id).is_some(),
-                LogSource::Task(id) => state.task(id).is_some_and(|task| !task.status.state.is_terminal()),
+                LogSource::Task(id) => {
+                    state.task(id).is_some_and(|task| !task.status.state.is_terminal())
+                }
             };
         !may_have_more
-            && self
-                .nodes
-                .values()
-                .all(|source_node| source_node.logs.have_ended() || (source_node.is_reported_missing && source_node.connection.is_none()))
+            && self.nodes.values().all(|source_node| {
+                source_node.logs.have_ended()
+                    || (source_node.is_reported_missing && source_node.connection.is_none())
+            })
     }
 
     fn accept(&mut self, incoming: IncomingConnection) {
@@ -404,16 +544,23 @@ impl Subscription {
             changed: Arc::clone(&self.changed),
             credit: u32::try_from(credit).unwrap_or(u32::MAX),
         };
-        source_node.connection = Some((self.connections.spawn(connection.run(incoming)), Instant::now()));
+        source_node.connection =
+            Some((self.connections.spawn(connection.run(incoming)), Instant::now()));
     }
 
     fn handle_disconnect(&mut self, id: LoopId, received_data: bool) {
-        let ended = |source_node: &&mut SourceNode| source_node.connection.as_ref().is_some_and(|(connection, _)| connection.id() == id);
+        let ended = |source_node: &&mut SourceNode| {
+            source_node.connection.as_ref().is_some_and(|(connection, _)| connection.id() == id)
+        };
         let Some(source_node) = self.nodes.values_mut().find(ended) else { return };
-        let was_stable = source_node.connection.take().is_some_and(|(_, since)| since.elapsed() >= CONNECT_TIMEOUT);
+        let was_stable = source_node
+            .connection
+            .take()
+            .is_some_and(|(_, since)| since.elapsed() >= CONNECT_TIMEOUT);
         // A short connection without data does not restart the timeout.
         if received_data || was_stable {
-            (source_node.disconnected_since, source_node.is_reported_missing) = (Instant::now(), false);
+            (source_node.disconnected_since, source_node.is_reported_missing) =
+                (Instant::now(), false);
         }
         if let Some(next) = source_node.next.take() {
             self.connect(next);
@@ -449,10 +596,18 @@ async fn wait_for_notification(notification: &mut Option<BoxFuture<'static, ()>>
 }
 
 /// Waits for a committed change that may affect the subscription.
-async fn wait_for_relevant_change(changes: &mut broadcast::Receiver<Arc<Committed>>, source: &LogSource) {
+async fn wait_for_relevant_change(
+    changes: &mut broadcast::Receiver<Arc<Committed>>,
+    source: &LogSource,
+) {
     loop {
         match changes.recv().await {
-            Ok(committed) if committed.replaced || committed.events.iter().any(|event| is_relevant(event, source)) => return,
+            Ok(committed)
+                if committed.replaced
+                    || committed.events.iter().any(|event| is_relevant(event, source)) =>
+            {
+                return;
+            }
             Ok(_) => {}
             Err(broadcast::error::RecvError::Lagged(_)) => return,
             Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
@@ -466,8 +621,7 @@ fn is_relevant(event: &Event, source: &LogSource) -> bool {
         Key::Service(_) | Key::Task(_) if matches!(source, LogSource::Stack(_)) => true,
         Key::Service(id) => *source == LogSource::Service(id),
         Key::Task(id) => {
-            let of_service =
-                |object: &Object| matches!(object, Object::Task(task) if task.service_id.map(LogSource::Service).as_ref() == Some(source));
+            let of_service = |object: &Object| matches!(object, Object::Task(task) if task.service_id.map(LogSource::Service).as_ref() == Some(source));
             *source == LogSource::Task(id) || event.old.iter().chain(&event.new).any(of_service)
         }
         _ => false,

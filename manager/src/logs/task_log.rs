@@ -56,7 +56,8 @@ impl TaskLogCursor {
 #[derive(Debug, Default)]
 pub(super) struct NodeLogs {
     all: watch::Sender<Vec<Arc<TaskLogCursor>>>,
-    /// The number of logs that have not ended. The list of kept logs counts as one until the subscription has taken it.
+    /// The number of logs that have not ended. The list of kept logs counts as one until the
+    /// subscription has taken it.
     open: AtomicUsize,
     /// Read errors that were not yet reported to the client.
     failed: Mutex<Vec<(Arc<TaskLogCursor>, String)>>,
@@ -127,9 +128,13 @@ impl NodeLogs {
         self.all.borrow().first().cloned()
     }
 
-    /// Marks a log as ended. Returns whether the subscription must wake up: the log failed or was the last one.
+    /// Marks a log as ended. Returns whether the subscription must wake up: the log failed or was
+    /// the last one.
     pub(super) fn end(&self, log: &Arc<TaskLogCursor>, error: String) -> bool {
-        let was_over = std::mem::replace(&mut log.progress.lock().expect("the lock is not poisoned").has_ended, true);
+        let was_over = std::mem::replace(
+            &mut log.progress.lock().expect("the lock is not poisoned").has_ended,
+            true,
+        );
         if was_over {
             return false;
         }
@@ -166,13 +171,22 @@ mod tests {
     #[test]
     fn a_log_resumes_after_the_last_received_entry() {
         let task = TaskId::from_random([3; 16]);
-        let options = LogOptions { tail: Some(5), since: Timestamp::from_nanos(10), ..LogOptions::default() };
+        let options =
+            LogOptions { tail: Some(5), since: Timestamp::from_nanos(10), ..LogOptions::default() };
         let logs = NodeLogs::default();
-        logs.add(TaskLogCursor::new(task, Origin::new(NodeId::from_random([1; 16]), None, task), TaskNames::default(), options.clone()));
+        logs.add(TaskLogCursor::new(
+            task,
+            Origin::new(NodeId::from_random([1; 16]), None, task),
+            TaskNames::default(),
+            options.clone(),
+        ));
         let log = logs.first().unwrap();
         assert_eq!(log.remainder().unwrap().options, options);
         log.advance_to(Timestamp::from_nanos(20));
-        assert_eq!(log.remainder().unwrap().options, LogOptions { tail: None, since: Timestamp::from_nanos(21), ..options });
+        assert_eq!(
+            log.remainder().unwrap().options,
+            LogOptions { tail: None, since: Timestamp::from_nanos(21), ..options }
+        );
         assert!(!logs.have_ended());
         assert!(logs.end(&log, "no".into()) && !logs.end(&log, "no".into()));
         assert!(logs.have_ended() && remainders(&logs.watch().borrow()).is_empty());

@@ -13,13 +13,19 @@ use swarm_protocol::{
     logs::{CHUNK_BYTES, Entry, put_entry},
 };
 use swarm_state::{Batch, Change, Object, State, Task};
-use swarm_types::{Actor, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_types::{
+    Actor, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
+};
 use tokio::time::{Instant, timeout};
 
 struct RecordingNotifier(mpsc::Sender<(Vec<NodeId>, SubscriptionId)>);
 
 impl NodeNotifier for RecordingNotifier {
-    fn notify<'a>(&'a self, nodes: &'a [NodeId], subscription_id: SubscriptionId) -> BoxFuture<'a, ()> {
+    fn notify<'a>(
+        &'a self,
+        nodes: &'a [NodeId],
+        subscription_id: SubscriptionId,
+    ) -> BoxFuture<'a, ()> {
         Box::pin(async move { drop(self.0.send((nodes.to_vec(), subscription_id)).await) })
     }
 }
@@ -44,7 +50,12 @@ fn service() -> ServiceId {
 }
 
 fn query() -> LogQuery {
-    LogQuery { hides_attributes: false, framed: true, tail: Some(3), ..LogQuery::new(LogSource::Service(service())) }
+    LogQuery {
+        hides_attributes: false,
+        framed: true,
+        tail: Some(3),
+        ..LogQuery::new(LogSource::Service(service()))
+    }
 }
 
 impl World {
@@ -52,40 +63,60 @@ impl World {
     async fn new() -> Self {
         let (store, _, _) = LocalLog::store(State::default());
         let (called, calls) = mpsc::channel(100);
-        let world = Self { logs: Logs::new(store.clone(), Arc::new(RecordingNotifier(called))), store, calls, seen: Vec::new() };
+        let world = Self {
+            logs: Logs::new(store.clone(), Arc::new(RecordingNotifier(called))),
+            store,
+            calls,
+            seen: Vec::new(),
+        };
         for n in [1, 2] {
             world.put_node(n, "ready").await;
         }
         let template = swarm_fixtures::spec(SpecId::from_random([1; 16]));
         world.put(Object::Spec(Arc::new(template))).await;
-        let stored = swarm_fixtures::service(service(), "web", SpecId::from_random([1; 16]), Timestamp::from_nanos(1));
+        let stored = swarm_fixtures::service(
+            service(),
+            "web",
+            SpecId::from_random([1; 16]),
+            Timestamp::from_nanos(1),
+        );
         world.put(Object::Service(Arc::new(stored))).await;
         world
     }
 
     async fn put(&self, object: Object) {
-        let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::update(object)] };
+        let batch =
+            Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::update(object)] };
         self.store.propose(batch).await.expect("stored");
     }
 
     async fn put_node(&self, n: u8, state: &str) {
         let created_at = Timestamp::parse("2026-01-01T00:00:00Z").expect("a timestamp");
         let version = self.store.state().node(node(n)).map(|stored| stored.api.version);
-        let mut stored = swarm_fixtures::node(node(n), "", state.parse().expect("a node state"), created_at);
+        let mut stored =
+            swarm_fixtures::node(node(n), "", state.parse().expect("a node state"), created_at);
         stored.api.version = version.unwrap_or_default();
         self.put(Object::Node(Arc::new(stored))).await;
     }
 
     /// A task that has a container.
     async fn put_task(&self, n: u8, on: u8) {
-        let status = TaskStatus { state: TaskState::Running, container_status: Some(ContainerStatus::default()), ..TaskStatus::default() };
-        let new = swarm_fixtures::task(task(n), SpecId::from_random([1; 16]), Timestamp::from_nanos(1));
+        let status = TaskStatus {
+            state: TaskState::Running,
+            container_status: Some(ContainerStatus::default()),
+            ..TaskStatus::default()
+        };
+        let new =
+            swarm_fixtures::task(task(n), SpecId::from_random([1; 16]), Timestamp::from_nanos(1));
         let stored = Task { service_id: Some(service()), node_id: Some(node(on)), status, ..new };
         self.put(Object::Task(Arc::new(stored))).await;
     }
 
     async fn next_notification(&mut self) -> (Vec<NodeId>, SubscriptionId) {
-        timeout(Duration::from_secs(10), self.calls.recv()).await.expect("a call in time").expect("the channel is open")
+        timeout(Duration::from_secs(10), self.calls.recv())
+            .await
+            .expect("a call in time")
+            .expect("the channel is open")
     }
 
     /// Waits for the first notification of a new subscription, and skips repeated ones.
@@ -106,8 +137,17 @@ impl World {
     async fn connect_with(&self, n: u8, query: LogSubscriptionQuery) -> Agent {
         let (frames, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
         let body = Body::from_stream(ReceiverStream::new(queue));
-        let response = self.logs.accept_connection(node(n), query, Duration::from_secs(1000), body).await.expect("the subscription exists");
-        Agent { frames, commands: response.into_body().into_data_stream(), decoder: FrameDecoder::default(), credit: 0 }
+        let response = self
+            .logs
+            .accept_connection(node(n), query, Duration::from_secs(1000), body)
+            .await
+            .expect("the subscription exists");
+        Agent {
+            frames,
+            commands: response.into_body().into_data_stream(),
+            decoder: FrameDecoder::default(),
+            credit: 0,
+        }
     }
 }
 
@@ -138,7 +178,11 @@ impl Agent {
     /// A line of a task, written at this second.
     async fn line(&mut self, n: u8, second: u8, text: &str) {
         let mut entries = bytes::BytesMut::new();
-        put_entry(1, &[format!("2026-01-01T00:00:{second:02}.000000000Z ").as_bytes(), text.as_bytes()], &mut entries);
+        put_entry(
+            1,
+            &[format!("2026-01-01T00:00:{second:02}.000000000Z ").as_bytes(), text.as_bytes()],
+            &mut entries,
+        );
         self.send(&LogMessage::Entries { task: task(n), entries: entries.to_vec() }).await;
     }
 
@@ -150,7 +194,9 @@ impl Agent {
 /// Collects the remaining lines of the response.
 async fn remainder(mut response: ReceiverStream<Bytes>) -> Vec<String> {
     let mut texts = Vec::new();
-    while let Some(chunk) = timeout(Duration::from_secs(60), response.next()).await.expect("no hanging") {
+    while let Some(chunk) =
+        timeout(Duration::from_secs(60), response.next()).await.expect("no hanging")
+    {
         texts.extend(texts_of(&chunk));
     }
     texts
@@ -184,7 +230,13 @@ async fn the_response_merges_the_logs_of_all_nodes() {
     assert_eq!(texts, ["a\n", "b\n"]);
     assert_eq!((one.next_read().await, two.next_read().await), (None, None));
     let late = LogSubscriptionQuery { id: subscription_id, can_search: true };
-    assert!(world.logs.accept_connection(node(1), late, Duration::from_secs(1), Body::empty()).await.is_none());
+    assert!(
+        world
+            .logs
+            .accept_connection(node(1), late, Duration::from_secs(1), Body::empty())
+            .await
+            .is_none()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,7 +252,10 @@ async fn an_unavailable_node_causes_only_a_warning() {
     one.line(1, 1, "a\n").await;
     one.end(1, "").await;
     let reason = "warning: incomplete log stream. some logs could not be retrieved for the following reasons";
-    let missing = format!("Error grabbing logs: rpc error: code = Unknown desc = {reason}: node {} is not available\n", node(2));
+    let missing = format!(
+        "Error grabbing logs: rpc error: code = Unknown desc = {reason}: node {} is not available\n",
+        node(2)
+    );
     assert_eq!(remainder(response).await, ["a\n", &missing]);
     assert_eq!(begun.elapsed().as_secs(), 5, "the manager waits for the connect timeout");
     world.put_node(2, "down").await;
@@ -213,8 +268,12 @@ async fn an_unavailable_node_causes_only_a_warning() {
     one.end(1, "configured logging driver does not support reading").await;
     let text: Vec<Bytes> = response.collect().await;
     let text = String::from_utf8(text.concat()).expect("text");
-    let unreadable = format!("task {}: configured logging driver does not support reading", task(1));
-    assert!(text.contains(&format!("node {} is not available", node(2))) && text.contains(&unreadable), "{text}");
+    let unreadable =
+        format!("task {}: configured logging driver does not support reading", task(1));
+    assert!(
+        text.contains(&format!("node {} is not available", node(2))) && text.contains(&unreadable),
+        "{text}"
+    );
     assert!(begun.elapsed() < Duration::from_secs(1));
 }
 
@@ -248,10 +307,16 @@ async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_li
     drop(two);
     world.put_node(2, "down").await;
     let warning = texts_of(&response.next().await.expect("the stream stays open"));
-    assert!(warning[0].starts_with("warning: incomplete log stream.") && warning[0].contains(node(2).as_str()), "{warning:?}");
+    assert!(
+        warning[0].starts_with("warning: incomplete log stream.")
+            && warning[0].contains(node(2).as_str()),
+        "{warning:?}"
+    );
     // Removing the service ends the response.
-    let stored = world.store.state().get(swarm_state::Key::Service(service())).expect("the service");
-    let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::delete(&stored)] };
+    let stored =
+        world.store.state().get(swarm_state::Key::Service(service())).expect("the service");
+    let batch =
+        Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::delete(&stored)] };
     world.store.propose(batch).await.expect("deleted");
     assert_eq!(remainder(response).await, [""; 0]);
 }
@@ -269,7 +334,8 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
         agent.next_read().await.expect("a log");
         agents.push((subscription_id, agent));
     }
-    // The order of the two subscriptions is unknown, so both agents send the same lines as far as their credit allows.
+    // The order of the two subscriptions is unknown, so both agents send the same lines as far as
+    // their credit allows.
     const LINES: usize = 400;
     let text = format!("{}\n", "x".repeat(CHUNK_BYTES - 100));
     let writers = agents.into_iter().map(|(_, mut agent)| {

@@ -1,6 +1,8 @@
-//! Caches the failed checks of the nodes. Only a read starts a refresh, so the nodes run no checks without a reader.
+//! Caches the failed checks of the nodes. Only a read starts a refresh, so the nodes run no checks
+//! without a reader.
 //!
-//! In a refresh, each node opens a TLS connection to each manager and probes the other nodes. So the pauses grow with the cluster.
+//! In a refresh, each node opens a TLS connection to each manager and probes the other nodes. So
+//! the pauses grow with the cluster.
 
 use crate::store::Store;
 use futures_util::future::BoxFuture;
@@ -52,7 +54,8 @@ impl FindingsCache {
         Self { store, run_checks, cached: Mutex::default() }
     }
 
-    /// Returns the same allocation until the findings change. Starts a refresh in the background if one is due.
+    /// Returns the same allocation until the findings change. Starts a refresh in the background if
+    /// one is due.
     pub(crate) fn current(self: &Arc<Self>) -> Arc<[Finding]> {
         let mut cached = self.cached.lock().expect("the lock is not poisoned");
         let state = self.store.state();
@@ -66,13 +69,19 @@ impl FindingsCache {
 
     pub(crate) fn describe(&self) -> NodeChecks {
         let state = self.store.state();
-        let has_results = self.cached.lock().expect("the lock is not poisoned").has_recent_results(&state);
+        let has_results =
+            self.cached.lock().expect("the lock is not poisoned").has_recent_results(&state);
         NodeChecks { has_results, pause: stretch(Duration::ZERO, &state) }
     }
 
     async fn refresh(self: Arc<Self>, nodes: Vec<Arc<Node>>) {
         let findings = select_findings(&nodes, (self.run_checks)().await);
-        let refreshed = CachedFindings { findings, nodes, refreshed_at: Some(Instant::now()), ..CachedFindings::default() };
+        let refreshed = CachedFindings {
+            findings,
+            nodes,
+            refreshed_at: Some(Instant::now()),
+            ..CachedFindings::default()
+        };
         *self.cached.lock().expect("the lock is not poisoned") = refreshed;
     }
 }
@@ -85,15 +94,20 @@ impl CachedFindings {
             _ => PAUSE_WITH_FINDINGS,
         };
         // A channel with a short wait needs results as fast.
-        let pause = state.alerts().shortest_wait().map_or(pause, |wait| pause.min(wait.max(PAUSE_AFTER_CHANGE)));
-        !self.is_refreshing && self.refreshed_at.is_none_or(|at| at.elapsed() >= stretch(pause, state))
+        let pause = state
+            .alerts()
+            .shortest_wait()
+            .map_or(pause, |wait| pause.min(wait.max(PAUSE_AFTER_CHANGE)));
+        !self.is_refreshing
+            && self.refreshed_at.is_none_or(|at| at.elapsed() >= stretch(pause, state))
     }
 
     fn has_recent_results(&self, state: &State) -> bool {
         self.refreshed_at.is_some_and(|at| at.elapsed() <= 2 * stretch(PAUSE, state))
     }
 
-    /// Drops the findings from before a time without readers, and those that a change of a node may have resolved.
+    /// Drops the findings from before a time without readers, and those that a change of a node may
+    /// have resolved.
     fn drop_outdated(&mut self, state: &State) {
         if !self.has_recent_results(state) {
             self.retain(|_| false);
@@ -103,14 +117,23 @@ impl CachedFindings {
             return;
         }
         let has_changed = |old: &&Arc<Node>| {
-            state
-                .node(old.id())
-                .is_none_or(|new| (&new.api.status, new.state_since, new.role) != (&old.api.status, old.state_since, old.role))
+            state.node(old.id()).is_none_or(|new| {
+                (&new.api.status, new.state_since, new.role)
+                    != (&old.api.status, old.state_since, old.role)
+            })
         };
-        let changed: BTreeMap<_, _> = self.nodes.iter().filter(has_changed).map(|node| (Some(node.id()), Arc::clone(node))).collect();
+        let changed: BTreeMap<_, _> = self
+            .nodes
+            .iter()
+            .filter(has_changed)
+            .map(|node| (Some(node.id()), Arc::clone(node)))
+            .collect();
         let has_changed_manager = changed.values().any(|node| node.manager_addr.is_some());
         self.has_changed_nodes |= !changed.is_empty() || self.nodes.len() != state.node_count();
-        self.retain(|finding| !(changed.contains_key(&finding.node_id) || (has_changed_manager && finding.check == MANAGER_PATH)));
+        self.retain(|finding| {
+            !(changed.contains_key(&finding.node_id)
+                || (has_changed_manager && finding.check == MANAGER_PATH))
+        });
     }
 
     fn retain(&mut self, keep: impl Fn(&Finding) -> bool) {
@@ -124,19 +147,27 @@ fn stretch(pause: Duration, state: &State) -> Duration {
     pause.max(PAUSE_PER_NODE * u32::try_from(state.node_count()).unwrap_or(u32::MAX))
 }
 
-/// Omits the failed connections to a manager whose node is down, because every node would repeat that problem.
+/// Omits the failed connections to a manager whose node is down, because every node would repeat
+/// that problem.
 fn select_findings(nodes: &[Arc<Node>], diagnoses: Vec<NodeDiagnosis>) -> Arc<[Finding]> {
-    let mut by_node: BTreeMap<_, _> = diagnoses.into_iter().map(|diagnosis| (diagnosis.node_id, diagnosis.findings)).collect();
-    let (ready, down): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.api.status.state == NodeState::Ready);
+    let mut by_node: BTreeMap<_, _> =
+        diagnoses.into_iter().map(|diagnosis| (diagnosis.node_id, diagnosis.findings)).collect();
+    let (ready, down): (Vec<_>, Vec<_>) =
+        nodes.iter().partition(|node| node.api.status.state == NodeState::Ready);
     let down_addrs: Vec<_> = down.iter().filter_map(|node| node.manager_addr.as_deref()).collect();
-    let is_repeated = |finding: &Finding| finding.check == MANAGER_PATH && down_addrs.iter().any(|addr| finding.message.contains(addr));
+    let is_repeated = |finding: &Finding| {
+        finding.check == MANAGER_PATH
+            && down_addrs.iter().any(|addr| finding.message.contains(addr))
+    };
     let mut selected = Vec::new();
     for node in ready {
         let mut findings = by_node.remove(&Some(node.id())).unwrap_or_default();
         findings.retain(|finding| finding.severity != Severity::Ok && !is_repeated(finding));
         findings.sort_by_key(|finding| Reverse(finding.severity));
         for mut finding in findings.into_iter().take(FINDINGS_PER_NODE_MAX) {
-            [&mut finding.check, &mut finding.message, &mut finding.advice].into_iter().for_each(truncate_status_text);
+            [&mut finding.check, &mut finding.message, &mut finding.advice]
+                .into_iter()
+                .for_each(truncate_status_text);
             selected.push(finding.on_node(Some(node.id()), &node.api.description.hostname));
         }
     }
@@ -153,11 +184,20 @@ mod tests {
     use tokio::time::sleep;
 
     fn node(number: u8, state: NodeState) -> Node {
-        swarm_fixtures::node(NodeId::from_random([number; 16]), &format!("n{number}"), state, Timestamp::from_nanos(1))
+        swarm_fixtures::node(
+            NodeId::from_random([number; 16]),
+            &format!("n{number}"),
+            state,
+            Timestamp::from_nanos(1),
+        )
     }
 
     fn diagnoses(findings: Vec<Finding>) -> Vec<NodeDiagnosis> {
-        vec![NodeDiagnosis { node_id: Some(NodeId::from_random([1; 16])), findings, ..NodeDiagnosis::default() }]
+        vec![NodeDiagnosis {
+            node_id: Some(NodeId::from_random([1; 16])),
+            findings,
+            ..NodeDiagnosis::default()
+        }]
     }
 
     #[tokio::test(start_paused = true)]
@@ -165,14 +205,17 @@ mod tests {
         static RUNS: AtomicUsize = AtomicUsize::new(0);
         let (store, _log, _leadership) = LocalLog::store(State::default());
         let put = async |mut node: Node| {
-            node.api.version = store.state().node(node.id()).map(|stored| stored.api.version).unwrap_or_default();
+            node.api.version =
+                store.state().node(node.id()).map(|stored| stored.api.version).unwrap_or_default();
             let changes = vec![Change::update(Object::Node(Arc::new(node)))];
             store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.unwrap();
         };
         put(node(1, NodeState::Ready)).await;
         let run_checks: RunChecks = Box::new(|| {
             RUNS.fetch_add(1, Relaxed);
-            Box::pin(async { diagnoses(vec![Finding::ok("nft", ""), Finding::warning("disk", "full", "")]) })
+            Box::pin(async {
+                diagnoses(vec![Finding::ok("nft", ""), Finding::warning("disk", "full", "")])
+            })
         });
         let cache = Arc::new(FindingsCache::new(store.clone(), run_checks));
         let read_and_wait = async |pause| {
@@ -191,11 +234,18 @@ mod tests {
 
     #[test]
     fn a_node_has_few_findings_and_only_under_its_own_name() {
-        let nodes = [node(1, NodeState::Ready), Node { manager_addr: Some("n2:2377".into()), ..node(2, NodeState::Down) }].map(Arc::new);
+        let nodes = [
+            node(1, NodeState::Ready),
+            Node { manager_addr: Some("n2:2377".into()), ..node(2, NodeState::Down) },
+        ]
+        .map(Arc::new);
         let mut findings = vec![Finding::warning("disk", "low", ""); 50];
         findings.push(Finding::error(MANAGER_PATH, "n2:2377 does not respond", ""));
         findings.push(Finding::error("engine", "stopped", "").on_node(Some(nodes[1].id()), "n2"));
         let selected = select_findings(&nodes, diagnoses(findings));
-        assert_eq!((selected.len(), &*selected[0].check, &*selected[0].hostname), (FINDINGS_PER_NODE_MAX, "engine", "n1"));
+        assert_eq!(
+            (selected.len(), &*selected[0].check, &*selected[0].hostname),
+            (FINDINGS_PER_NODE_MAX, "engine", "n1")
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Holds what the nodes report outside of the replicated state: their usage, their volumes, and the findings of their checks.
+//! Holds what the nodes report outside of the replicated state: their usage, their volumes, and the
+//! findings of their checks.
 //!
 //! Invariants:
 //! - Each manager collects the reports of all nodes itself, so an election loses none.

@@ -1,4 +1,5 @@
-//! Collects the usage reports of all nodes once per step, while the API port is on or a canary has a route.
+//! Collects the usage reports of all nodes once per step, while the API port is on or a canary has
+//! a route.
 
 use crate::{
     blocking,
@@ -17,7 +18,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// The time between the request to the nodes and the collection. A later report counts for the next step.
+/// The time between the request to the nodes and the collection. A later report counts for the next
+/// step.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// A burst of writes causes one search for canaries in this time.
@@ -54,16 +56,32 @@ impl UsageCache {
         Arc::clone(&self.usage.borrow())
     }
 
-    /// Returns a report for each node that should run a proxy and is not down, or `None` if the service has no canary behind the proxy.
-    pub(crate) fn canary_traffic(&self, state: &State, service: &Service) -> Option<Vec<ProxyReport>> {
-        let (proxy, canary) = state.proxy().zip(service.canary).filter(|_| has_routed_canary(state, service))?;
+    /// Returns a report for each node that should run a proxy and is not down, or `None` if the
+    /// service has no canary behind the proxy.
+    pub(crate) fn canary_traffic(
+        &self,
+        state: &State,
+        service: &Service,
+    ) -> Option<Vec<ProxyReport>> {
+        let (proxy, canary) =
+            state.proxy().zip(service.canary).filter(|_| has_routed_canary(state, service))?;
         let reports = self.canaries.borrow();
         let elapsed = reports.collected_at.map(|at| at.elapsed()).unwrap_or_default();
-        let nodes = state.nodes().filter(|node| node.api.status.state != NodeState::Down && runs_on(proxy, node));
+        let nodes = state
+            .nodes()
+            .filter(|node| node.api.status.state != NodeState::Down && runs_on(proxy, node));
         let traffic = nodes.map(|node| {
-            let (age, counts) =
-                reports.counts.get(&(service.id, node.id())).copied().filter(|(_, counts)| counts.started == canary.started).unzip();
-            ProxyReport { hostname: node.api.description.hostname.clone(), age: age.unwrap_or_default().saturating_add(elapsed), counts }
+            let (age, counts) = reports
+                .counts
+                .get(&(service.id, node.id()))
+                .copied()
+                .filter(|(_, counts)| counts.started == canary.started)
+                .unzip();
+            ProxyReport {
+                hostname: node.api.description.hostname.clone(),
+                age: age.unwrap_or_default().saturating_add(elapsed),
+                counts,
+            }
         });
         Some(traffic.collect())
     }
@@ -76,7 +94,14 @@ impl UsageCache {
                 self.record_step(&store, &*link).await;
                 // All managers begin a step at the same time, so they record the same reports.
                 let since_epoch = crate::now().since(Timestamp::default());
-                sleep(USAGE_STEP - Duration::new(since_epoch.as_secs() % USAGE_STEP.as_secs(), since_epoch.subsec_nanos())).await;
+                sleep(
+                    USAGE_STEP
+                        - Duration::new(
+                            since_epoch.as_secs() % USAGE_STEP.as_secs(),
+                            since_epoch.subsec_nanos(),
+                        ),
+                )
+                .await;
             }
             link.clear_reports();
             self.canaries.send_replace(CanaryReports::default());
@@ -100,7 +125,9 @@ impl UsageCache {
         let state = store.state();
         let mut counts = BTreeMap::new();
         for report in &reports {
-            let known = report.usage.canaries.iter().filter(|(id, _)| state.service(*id).is_some_and(|service| service.canary.is_some()));
+            let known = report.usage.canaries.iter().filter(|(id, _)| {
+                state.service(*id).is_some_and(|service| service.canary.is_some())
+            });
             counts.extend(known.map(|(id, of_node)| ((*id, report.node), (report.age, *of_node))));
         }
         self.canaries.send_replace(CanaryReports { collected_at: Some(collected_at), counts });
@@ -109,7 +136,9 @@ impl UsageCache {
         }
         let recorded = blocking::run(move || {
             let mut usage = ClusterUsage::clone(&previous);
-            usage.record(&state, now, reports, |node| state.proxy().is_some_and(|proxy| runs_on(proxy, node)));
+            usage.record(&state, now, reports, |node| {
+                state.proxy().is_some_and(|proxy| runs_on(proxy, node))
+            });
             usage
         });
         match recorded.await {
@@ -120,5 +149,7 @@ impl UsageCache {
 }
 
 fn needs_reports(state: &State) -> bool {
-    state.api_port().is_some() || state.proxy().is_some() && state.services().any(|service| has_routed_canary(state, service))
+    state.api_port().is_some()
+        || state.proxy().is_some()
+            && state.services().any(|service| has_routed_canary(state, service))
 }

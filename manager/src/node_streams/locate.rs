@@ -7,28 +7,42 @@ use swarm_types::{TaskId, TaskState};
 
 /// A shorter prefix of a task id is more likely the name of another object.
 const TASK_PREFIX_CHARS_MIN: usize = 4;
-/// A shorter prefix of a container id may also match a container that is not a task, so the agent asks the engines.
+/// A shorter prefix of a container id may also match a container that is not a task, so the agent
+/// asks the engines.
 const CONTAINER_PREFIX_CHARS_MIN: usize = 12;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is the prefix of several ids")]
 pub struct AmbiguousPrefix(String);
 
-pub(super) fn find_task_container(state: &State, name: &str) -> Result<Option<ContainerLocation>, AmbiguousPrefix> {
+pub(super) fn find_task_container(
+    state: &State,
+    name: &str,
+) -> Result<Option<ContainerLocation>, AmbiguousPrefix> {
     Ok(find_task(state, name, |_| true)?.and_then(|task| {
         let api_task = task.id.as_str().starts_with(name).then(|| state.api_task(task)).flatten();
         let container_name = task.full_name(state.spec(task.spec)?);
-        Some(ContainerLocation { node: task.node_id?, container_id: container_id(task)?.to_owned(), container_name, task: api_task })
+        Some(ContainerLocation {
+            node: task.node_id?,
+            container_id: container_id(task)?.to_owned(),
+            container_name,
+            task: api_task,
+        })
     }))
 }
 
-/// Accepts `SERVICE.SLOT`, `SERVICE.NODE_ID`, the full name of a task, and the id of a task or of its container, or a prefix of either.
+/// Accepts `SERVICE.SLOT`, `SERVICE.NODE_ID`, the full name of a task, and the id of a task or of
+/// its container, or a prefix of either.
 pub(crate) fn find_task<'a>(
     state: &'a State,
     name: &str,
     is_visible: impl Fn(&Task) -> bool,
 ) -> Result<Option<&'a Arc<Task>>, AmbiguousPrefix> {
-    if name.contains('.') { Ok(find_by_name(state, name).filter(|task| is_visible(task))) } else { find_by_id(state, name, is_visible) }
+    if name.contains('.') {
+        Ok(find_by_name(state, name).filter(|task| is_visible(task)))
+    } else {
+        find_by_id(state, name, is_visible)
+    }
 }
 
 fn find_by_name<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
@@ -37,18 +51,31 @@ fn find_by_name<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     if let Some(task) = TaskId::parse(end).ok().and_then(|id| state.task(id)) {
         return Some(task).filter(|task| full_name(task).as_deref() == Some(name));
     }
-    let tasks = state.tasks_of_service(state.service_named(start)?.id).filter(|task| container_id(task).is_some());
+    let tasks = state
+        .tasks_of_service(state.service_named(start)?.id)
+        .filter(|task| container_id(task).is_some());
     let in_slot = tasks.filter(|task| full_name(task) == Some(format!("{name}.{}", task.id)));
     // In a crash loop the newest task waits for its start, and the one before it has the logs.
-    in_slot.max_by_key(|task| (task.status.state == TaskState::Running, task.status.state >= TaskState::Starting, task.created_at))
+    in_slot.max_by_key(|task| {
+        (
+            task.status.state == TaskState::Running,
+            task.status.state >= TaskState::Starting,
+            task.created_at,
+        )
+    })
 }
 
-fn find_by_id<'a>(state: &'a State, prefix: &str, is_visible: impl Fn(&Task) -> bool) -> Result<Option<&'a Arc<Task>>, AmbiguousPrefix> {
+fn find_by_id<'a>(
+    state: &'a State,
+    prefix: &str,
+    is_visible: impl Fn(&Task) -> bool,
+) -> Result<Option<&'a Arc<Task>>, AmbiguousPrefix> {
     let has_prefix = |id: &str, chars_min| prefix.len() >= chars_min && id.starts_with(prefix);
     let mut tasks = state.tasks().filter(|task| {
-        container_id(task)
-            .is_some_and(|id| has_prefix(id, CONTAINER_PREFIX_CHARS_MIN) || has_prefix(task.id.as_str(), TASK_PREFIX_CHARS_MIN))
-            && is_visible(task)
+        container_id(task).is_some_and(|id| {
+            has_prefix(id, CONTAINER_PREFIX_CHARS_MIN)
+                || has_prefix(task.id.as_str(), TASK_PREFIX_CHARS_MIN)
+        }) && is_visible(task)
     });
     match (tasks.next(), tasks.next()) {
         (task, None) => Ok(task),
@@ -57,5 +84,9 @@ fn find_by_id<'a>(state: &'a State, prefix: &str, is_visible: impl Fn(&Task) -> 
 }
 
 pub(crate) fn container_id(task: &Task) -> Option<&str> {
-    task.status.container_status.as_ref().map(|status| status.container_id.as_str()).filter(|id| !id.is_empty())
+    task.status
+        .container_status
+        .as_ref()
+        .map(|status| status.container_id.as_str())
+        .filter(|id| !id.is_empty())
 }

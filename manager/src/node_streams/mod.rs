@@ -1,12 +1,15 @@
-//! Connects the local agent with the agent of any node, for remote access to containers ([`swarm_protocol::node_stream`]).
+//! Connects the local agent with the agent of any node, for remote access to containers
+//! ([`swarm_protocol::node_stream`]).
 //!
 //! The same calls carry the parts of images from node to node (`images/`).
 //!
 //! The module reads only this manager's copy of the state, so an election does not delay it.
 //!
 //! Invariants:
-//! - Only the local agent, the API or the move of a volume opens a stream to a gateway, and only the called node can accept it.
-//! - The API and the leader enter a task or reach a mount only with a proof of [`swarm_access::proofs`].
+//! - Only the local agent, the API or the move of a volume opens a stream to a gateway, and only
+//!   the called node can accept it.
+//! - The API and the leader enter a task or reach a mount only with a proof of
+//!   [`swarm_access::proofs`].
 //! - A stream ends when the cluster forbids remote access or removes the node.
 //! - This module neither parses nor queues the bytes of a stream.
 
@@ -46,7 +49,8 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Longer than a node needs to notice the loss of its manager and to open a session with another one.
+/// Longer than a node needs to notice the loss of its manager and to open a session with another
+/// one.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A call is lost if its session breaks. Each repetition costs the node a connection.
 const RESEND_DELAY: Duration = Duration::from_secs(2);
@@ -56,7 +60,12 @@ const NO_SESSION_DELAY: Duration = Duration::from_millis(200);
 /// Reaches the sessions and the event logs of all managers.
 pub trait StreamLink: Send + Sync {
     /// Asks `node` to connect to this manager.
-    fn call_node(&self, node: NodeId, id: StreamId, image: Option<ImageRequest>) -> BoxFuture<'_, CallDelivery>;
+    fn call_node(
+        &self,
+        node: NodeId,
+        id: StreamId,
+        image: Option<ImageRequest>,
+    ) -> BoxFuture<'_, CallDelivery>;
     fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch>;
     /// Sends the record to the other managers. A manager that does not respond misses it.
     fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()>;
@@ -65,7 +74,9 @@ pub trait StreamLink: Send + Sync {
 /// The texts name a node by its hostname.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OpenError {
-    #[error("remote access is off in this swarm; turn it on with \"swarm update --remote-access=on\"")]
+    #[error(
+        "remote access is off in this swarm; turn it on with \"swarm update --remote-access=on\""
+    )]
     ClusterForbids,
     #[error("node {0} forbids remote access in the configuration of its agent")]
     NodeForbids(String),
@@ -90,7 +101,8 @@ pub(crate) enum EntryError {
     Volumes(#[from] VolumeError),
 }
 
-/// What the engine of a node tells about its containers. It needs no proof, because it runs nothing in a task and reads none of its files.
+/// What the engine of a node tells about its containers. It needs no proof, because it runs nothing
+/// in a task and reads none of its files.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum NodeReport<'a> {
     Containers,
@@ -120,10 +132,18 @@ struct PendingStream {
 impl NodeStreams {
     #[must_use]
     pub fn new(store: Store, link: Arc<dyn StreamLink>, events: EventLog) -> Self {
-        Self { store, link, events, pending: Arc::default(), image_searches: Arc::default(), helpers: Arc::default() }
+        Self {
+            store,
+            link,
+            events,
+            pending: Arc::default(),
+            image_searches: Arc::default(),
+            helpers: Arc::default(),
+        }
     }
 
-    /// Opens a stream to the gateway of a task's node, for an exec or a copy. Calls `on_break` if the stream breaks.
+    /// Opens a stream to the gateway of a task's node, for an exec or a copy. Calls `on_break` if
+    /// the stream breaks.
     pub(crate) async fn enter_task(
         &self,
         proof: &TaskProof,
@@ -134,7 +154,8 @@ impl NodeStreams {
         Ok(self.connect(proof.node(), on_break).await?)
     }
 
-    /// Opens a stream to the gateway of a node, and returns it with the path that the caller may `GET`.
+    /// Opens a stream to the gateway of a node, and returns it with the path that the caller may
+    /// `GET`.
     pub(crate) async fn open_report(
         &self,
         node: NodeId,
@@ -150,29 +171,44 @@ impl NodeStreams {
         Ok((self.connect(node, on_break).await?, path))
     }
 
-    async fn connect(&self, node: NodeId, on_break: impl FnOnce(&io::Error) + Send + 'static) -> Result<Box<dyn ByteStream>, OpenError> {
+    async fn connect(
+        &self,
+        node: NodeId,
+        on_break: impl FnOnce(&io::Error) + Send + 'static,
+    ) -> Result<Box<dyn ByteStream>, OpenError> {
         let (chunks_tx, to_node) = chunk_channel();
-        Ok(byte_stream(self.open(OpenStreamQuery { node, wait: true }, to_node).await?, chunks_tx, on_break))
+        Ok(byte_stream(
+            self.open(OpenStreamQuery { node, wait: true }, to_node).await?,
+            chunks_tx,
+            on_break,
+        ))
     }
 
-    /// Opens a stream to the gateway of this manager's own node, also while the cluster forbids remote access. It is not for containers.
+    /// Opens a stream to the gateway of this manager's own node, also while the cluster forbids
+    /// remote access. It is not for containers.
     pub(crate) async fn connect_own_node(
         &self,
         node: NodeId,
         on_break: impl FnOnce(&io::Error) + Send + 'static,
     ) -> Result<Box<dyn ByteStream>, OpenError> {
         let (chunks_tx, to_node) = chunk_channel();
-        Ok(byte_stream(self.call(OpenStreamQuery { node, wait: true }, None, to_node).await?, chunks_tx, on_break))
+        Ok(byte_stream(
+            self.call(OpenStreamQuery { node, wait: true }, None, to_node).await?,
+            chunks_tx,
+            on_break,
+        ))
     }
 
     /// Opens a stream to the gateway of a node, and returns its bytes.
     async fn open(&self, query: OpenStreamQuery, to_node: Body) -> Result<Body, OpenError> {
         check_access(&self.store.state(), query.node)?;
-        let from_node = self.call(query, None, self.end_when_forbidden(query.node, to_node)).await?;
+        let from_node =
+            self.call(query, None, self.end_when_forbidden(query.node, to_node)).await?;
         Ok(self.end_when_forbidden(query.node, from_node))
     }
 
-    /// Calls the node until it connects, and returns its bytes. Dropping the future withdraws the call.
+    /// Calls the node until it connects, and returns its bytes. Dropping the future withdraws the
+    /// call.
     async fn call(
         &self,
         OpenStreamQuery { node, wait }: OpenStreamQuery,
@@ -193,7 +229,9 @@ impl NodeStreams {
                     CallDelivery::Forbidden => return OpenError::NodeForbids(hostname.clone()),
                     CallDelivery::Unsupported => return OpenError::Unsupported(hostname.clone()),
                     CallDelivery::NoSession if is_down => return OpenError::Down(hostname.clone()),
-                    CallDelivery::NoSession if !wait => return OpenError::NoSession(hostname.clone()),
+                    CallDelivery::NoSession if !wait => {
+                        return OpenError::NoSession(hostname.clone());
+                    }
                     CallDelivery::NoSession => sleep(NO_SESSION_DELAY).await,
                     CallDelivery::Sent => sleep(RESEND_DELAY).await,
                 }
@@ -215,7 +253,9 @@ impl NodeStreams {
     fn end_when_forbidden(&self, node: NodeId, body: Body) -> Body {
         let mut state_rx = self.store.watch_state();
         // The channel closes when the manager stops, which also ends the stream.
-        let forbidden = async move { drop(state_rx.wait_for(|state| check_access(state, node).is_err()).await) };
+        let forbidden = async move {
+            drop(state_rx.wait_for(|state| check_access(state, node).is_err()).await)
+        };
         Body::from_stream(body.into_data_stream().take_until(forbidden))
     }
 
@@ -223,9 +263,16 @@ impl NodeStreams {
     fn list_nodes(&self) -> Result<Vec<NodeSummary>, OpenError> {
         let state = self.store.state();
         check_cluster_setting(&state)?;
-        let nodes = state.nodes().map(|node| &node.api).filter(|node| !node.description.hostname.is_empty());
+        let nodes = state
+            .nodes()
+            .map(|node| &node.api)
+            .filter(|node| !node.description.hostname.is_empty());
         Ok(nodes
-            .map(|node| NodeSummary { id: node.id, hostname: node.description.hostname.clone(), addr: node.status.addr.clone() })
+            .map(|node| NodeSummary {
+                id: node.id,
+                hostname: node.description.hostname.clone(),
+                addr: node.status.addr.clone(),
+            })
             .collect())
     }
 
@@ -233,16 +280,32 @@ impl NodeStreams {
     fn add_event(&self, manager: NodeId, record: AccessRecord) {
         let AccessRecord { node, container_id, container_name, mut attributes } = record;
         let state = self.store.state();
-        attributes.extend([("node".into(), state.hostname(node)), ("manager".into(), state.hostname(manager))]);
+        attributes.extend([
+            ("node".into(), state.hostname(node)),
+            ("manager".into(), state.hostname(manager)),
+        ]);
         let (kind, id, name) = match container_id.is_empty() {
             true => ("node", node.to_string(), state.hostname(node)),
             false => ("container", container_id, container_name),
         };
         let mut actor = Actor { id, name, changed: attributes.into_iter().collect() };
-        actor.changed.iter_mut().map(|(_, value)| value).chain([&mut actor.id, &mut actor.name]).for_each(truncate_status_text);
+        actor
+            .changed
+            .iter_mut()
+            .map(|(_, value)| value)
+            .chain([&mut actor.id, &mut actor.name])
+            .for_each(truncate_status_text);
         let time_nano = crate::now().as_nanos();
         let time = time_nano.div_euclid(1_000_000_000);
-        self.events.add([ClusterEvent { kind, action: "remote_access", actor, scope: "swarm", time, time_nano, stack: None }]);
+        self.events.add([ClusterEvent {
+            kind,
+            action: "remote_access",
+            actor,
+            scope: "swarm",
+            time,
+            time_nano,
+            stack: None,
+        }]);
     }
 }
 
@@ -275,7 +338,8 @@ fn check_access(state: &State, node: NodeId) -> Result<(), OpenError> {
 }
 
 fn check_cluster_setting(state: &State) -> Result<(), OpenError> {
-    let is_off = state.cluster().is_some_and(|cluster| cluster.api.spec.remote_access == Some(false));
+    let is_off =
+        state.cluster().is_some_and(|cluster| cluster.api.spec.remote_access == Some(false));
     if is_off { Err(OpenError::ClusterForbids) } else { Ok(()) }
 }
 

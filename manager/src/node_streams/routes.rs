@@ -1,4 +1,5 @@
-//! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::paths`] describes the requests.
+//! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::paths`]
+//! describes the requests.
 
 use super::{
     NodeStreams, OpenError,
@@ -19,14 +20,24 @@ use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_pki::Peer;
 use swarm_protocol::{
-    images::{CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName},
-    node_stream::{AcceptStreamQuery, AccessRecord, ContainerLocation, NodeSummary, OpenStreamQuery},
+    images::{
+        CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant,
+        ImageName,
+    },
+    node_stream::{
+        AcceptStreamQuery, AccessRecord, ContainerLocation, NodeSummary, OpenStreamQuery,
+    },
     paths,
 };
 use swarm_types::{NodeId, RegistryAuth, standalone::ContainerPlacement};
 
-/// Returns the routes for the agent of `node_id`. Port 2377 must not serve them. `audit` gets each access of that agent's clients.
-pub fn private_router(streams: NodeStreams, node_id: NodeId, audit: impl Fn(&AccessRecord) + Clone + Send + Sync + 'static) -> Router {
+/// Returns the routes for the agent of `node_id`. Port 2377 must not serve them. `audit` gets each
+/// access of that agent's clients.
+pub fn private_router(
+    streams: NodeStreams,
+    node_id: NodeId,
+    audit: impl Fn(&AccessRecord) + Clone + Send + Sync + 'static,
+) -> Router {
     let record = move |streams, record: Json<AccessRecord>| {
         audit(&record);
         record_access(streams, node_id, record)
@@ -42,15 +53,27 @@ pub fn private_router(streams: NodeStreams, node_id: NodeId, audit: impl Fn(&Acc
         .with_state(streams)
 }
 
-async fn open(State(streams): State<NodeStreams>, Query(query): Query<OpenStreamQuery>, body: Body) -> Result<Body, CallError> {
+async fn open(
+    State(streams): State<NodeStreams>,
+    Query(query): Query<OpenStreamQuery>,
+    body: Body,
+) -> Result<Body, CallError> {
     Ok(streams.open(query, body).await?)
 }
 
-async fn locate(State(streams): State<NodeStreams>, Json(name): Json<String>) -> Result<Json<Option<ContainerLocation>>, CallError> {
-    find_task_container(&streams.store.state(), &name).map(Json).map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))
+async fn locate(
+    State(streams): State<NodeStreams>,
+    Json(name): Json<String>,
+) -> Result<Json<Option<ContainerLocation>>, CallError> {
+    find_task_container(&streams.store.state(), &name)
+        .map(Json)
+        .map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
-async fn list_nodes(State(streams): State<NodeStreams>, Json(()): Json<()>) -> Result<Json<Vec<NodeSummary>>, CallError> {
+async fn list_nodes(
+    State(streams): State<NodeStreams>,
+    Json(()): Json<()>,
+) -> Result<Json<Vec<NodeSummary>>, CallError> {
     Ok(Json(streams.list_nodes()?))
 }
 
@@ -62,16 +85,26 @@ async fn matching_nodes(
     nodes.map(Json).map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
-async fn place_container(State(streams): State<NodeStreams>, Json(placement): Json<ContainerPlacement>) -> Result<Json<NodeId>, CallError> {
+async fn place_container(
+    State(streams): State<NodeStreams>,
+    Json(placement): Json<ContainerPlacement>,
+) -> Result<Json<NodeId>, CallError> {
     let node = swarm_planner::place_container(&streams.store.state(), &placement);
     node.map(Json).map_err(|error| CallError::new(StatusCode::CONFLICT, error.to_string()))
 }
 
-async fn grant(State(streams): State<NodeStreams>, Json((node, name)): Json<(NodeId, ImageName)>) -> Json<Option<ImageGrant>> {
+async fn grant(
+    State(streams): State<NodeStreams>,
+    Json((node, name)): Json<(NodeId, ImageName)>,
+) -> Json<Option<ImageGrant>> {
     Json(grant_image(&streams.store.state(), node, &name))
 }
 
-async fn record_access(State(streams): State<NodeStreams>, node_id: NodeId, Json(record): Json<AccessRecord>) -> Json<()> {
+async fn record_access(
+    State(streams): State<NodeStreams>,
+    node_id: NodeId,
+    Json(record): Json<AccessRecord>,
+) -> Json<()> {
     tracing::info!(node = %record.node, container = record.container_name, attributes = ?record.attributes, "remote access");
     streams.add_event(node_id, record.clone());
     // A manager that does not respond must not delay the client.
@@ -120,9 +153,15 @@ pub(crate) async fn registry_credentials(
     Extension(peer): Extension<Peer>,
     Msgpack(request): Msgpack<CredentialsRequest>,
 ) -> Result<Msgpack<Option<Arc<RegistryAuth>>>, CallError> {
-    let Some(login) = choose_login(streams.store.state(), node_of(caller(&peer)?)?, &request) else { return Ok(Msgpack(None)) };
-    let auth =
-        streams.helpers.credentials(&login).await.map_err(|error| CallError::new(StatusCode::FAILED_DEPENDENCY, error.to_string()))?;
+    let Some(login) = choose_login(streams.store.state(), node_of(caller(&peer)?)?, &request)
+    else {
+        return Ok(Msgpack(None));
+    };
+    let auth = streams
+        .helpers
+        .credentials(&login)
+        .await
+        .map_err(|error| CallError::new(StatusCode::FAILED_DEPENDENCY, error.to_string()))?;
     Ok(Msgpack(Some(auth)))
 }
 
@@ -131,7 +170,11 @@ pub(crate) async fn needed_images(
     State(streams): State<NodeStreams>,
     Msgpack(mut names): Msgpack<BTreeSet<String>>,
 ) -> Result<Msgpack<BTreeSet<String>>, CallError> {
-    let state = streams.store.linearizable().await.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let state = streams
+        .store
+        .linearizable()
+        .await
+        .map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     retain_needed(&state, &mut names);
     Ok(Msgpack(names))
 }
@@ -141,9 +184,10 @@ impl From<OpenError> for CallError {
         let status = match error {
             OpenError::ClusterForbids | OpenError::NodeForbids(_) => StatusCode::FORBIDDEN,
             OpenError::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
-            OpenError::UnknownNode(_) | OpenError::Down(_) | OpenError::NoSession(_) | OpenError::Timeout(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            OpenError::UnknownNode(_)
+            | OpenError::Down(_)
+            | OpenError::NoSession(_)
+            | OpenError::Timeout(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())
     }

@@ -1,17 +1,22 @@
-//! Estimates how far this manager is from a majority of the voters. The timeouts between managers grow with that distance.
+//! Estimates how far this manager is from a majority of the voters. The timeouts between managers
+//! grow with that distance.
 //!
-//! A distant minority does not count. Managers that form a majority on one LAN therefore keep their fast failover.
+//! A distant minority does not count. Managers that form a majority on one LAN therefore keep their
+//! fast failover.
 
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-/// The lowest of this many samples counts, so that a handshake, a lost packet or a busy moment changes no timeout.
+/// The lowest of this many samples counts, so that a handshake, a lost packet or a busy moment
+/// changes no timeout.
 const SAMPLES: usize = 3;
-/// TCP needs up to two round trips to replace a lost packet, and may lose it several times in a row.
+/// TCP needs up to two round trips to replace a lost packet, and may lose it several times in a
+/// row.
 const ROUND_TRIPS_PER_MARGIN: u32 = 8;
-/// From this round trip on, waiting for the previous entry costs a write more than a larger batch saves.
+/// From this round trip on, waiting for the previous entry costs a write more than a larger batch
+/// saves.
 const DISTANT_ROUND_TRIP_MIN: Duration = Duration::from_millis(50);
 
 /// Cheap to clone. The latency is zero until enough samples exist.
@@ -19,9 +24,13 @@ const DISTANT_ROUND_TRIP_MIN: Duration = Duration::from_millis(50);
 pub(crate) struct QuorumLatency(Arc<Mutex<[Duration; SAMPLES]>>);
 
 impl QuorumLatency {
-    /// Records the round trips to the other voters that responded, in ascending order. Without a quorum the estimate stays.
+    /// Records the round trips to the other voters that responded, in ascending order. Without a
+    /// quorum the estimate stays.
     pub(crate) fn record(&self, round_trips: &[Duration], voters: usize) {
-        let Some(sample) = std::iter::once(&Duration::ZERO).chain(round_trips).nth(voters / 2) else { return };
+        let Some(sample) = std::iter::once(&Duration::ZERO).chain(round_trips).nth(voters / 2)
+        else {
+            return;
+        };
         let mut samples = self.0.lock().expect("the lock is not poisoned");
         samples.rotate_right(1);
         samples[0] = *sample;
@@ -48,7 +57,8 @@ mod tests {
     fn estimate_ms(rounds: &[&[u64]], voters: usize) -> u128 {
         let latency = QuorumLatency::default();
         for round in rounds {
-            latency.record(&Vec::from_iter(round.iter().copied().map(Duration::from_millis)), voters);
+            latency
+                .record(&Vec::from_iter(round.iter().copied().map(Duration::from_millis)), voters);
         }
         latency.round_trip().as_millis()
     }

@@ -1,8 +1,10 @@
 //! Adapts the log to openraft: saves syncs, and guards the purge.
 //!
 //! Invariants:
-//! - The log is purged only up to the newest snapshot file. openraft treats the in-memory state as a snapshot, but a restart loses it.
-//! - A vote costs one sync. Its committed flag is synced with the next write, unless earlier entries still wait for the disk.
+//! - The log is purged only up to the newest snapshot file. openraft treats the in-memory state as
+//!   a snapshot, but a restart loses it.
+//! - A vote costs one sync. Its committed flag is synced with the next write, unless earlier
+//!   entries still wait for the disk.
 
 use super::{Entry, TypeConfig};
 use openraft::{
@@ -12,8 +14,9 @@ use openraft::{
 use std::{io, sync::Arc};
 use swarm_raftlog::{LogId, LogReader, RaftLog, SnapshotStore, Vote};
 
-/// The commit index is saved once per this many entries. A stale index only makes a restarted manager apply the last entries later. After a
-/// membership change every commit is saved for this many entries, because a restarted manager must know of demotions before it accepts Raft
+/// The commit index is saved once per this many entries. A stale index only makes a restarted
+/// manager apply the last entries later. After a membership change every commit is saved for this
+/// many entries, because a restarted manager must know of demotions before it accepts Raft
 /// messages.
 const COMMIT_SAVE_ENTRIES: u64 = 64;
 
@@ -44,7 +47,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         if vote.is_committed() {
-            // A committed vote names an elected leader. It becomes durable no later than the entries that this manager acknowledges next.
+            // A committed vote names an elected leader. It becomes durable no later than the
+            // entries that this manager acknowledges next.
             self.log.save_vote_with_next_sync(vote).await
         } else {
             self.log.save_vote(vote).await
@@ -53,7 +57,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let is_due = |saved_committed: LogId, now: LogId| {
-            now.index >= saved_committed.index + COMMIT_SAVE_ENTRIES || saved_committed.index < self.membership_index + COMMIT_SAVE_ENTRIES
+            now.index >= saved_committed.index + COMMIT_SAVE_ENTRIES
+                || saved_committed.index < self.membership_index + COMMIT_SAVE_ENTRIES
         };
         if let (Some(saved_committed), Some(now)) = (self.saved_committed, committed)
             && !is_due(saved_committed, now)
@@ -74,7 +79,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        if let Some(entry) = entries.iter().rfind(|entry| matches!(entry.payload, EntryPayload::Membership(_))) {
+        if let Some(entry) =
+            entries.iter().rfind(|entry| matches!(entry.payload, EntryPayload::Membership(_)))
+        {
             self.membership_index = entry.log_id.index;
         }
         self.log.append(entries, callback).await
@@ -87,7 +94,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let covered_end = self.snapshots.covered_end();
         if log_id.index >= covered_end {
-            tracing::error!(index = log_id.index, covered_end, "the log keeps entries that no snapshot file holds");
+            tracing::error!(
+                index = log_id.index,
+                covered_end,
+                "the log keeps entries that no snapshot file holds"
+            );
             return Ok(());
         }
         self.log.purge(log_id).await

@@ -1,10 +1,12 @@
 //! Replicates the cluster state with openraft, over the encrypted log and HTTP/2 between managers.
 //!
 //! Invariants:
-//! - All proposals go through one [`replication::proposer`], which packs queued batches into one log entry.
+//! - All proposals go through one [`replication::proposer`], which packs queued batches into one
+//!   log entry.
 //! - The state lives in memory. A restart restores it from the newest snapshot and the log.
 //! - A snapshot is sent as a stream of objects, so neither side holds it twice.
-//! - The leader sends entries while its own disk writes them, so a restarted leader never continues its term.
+//! - The leader sends entries while its own disk writes them, so a restarted leader never continues
+//!   its term.
 //! - The messages have the encoding of openraft 0.9, which release 0.1.0 uses.
 //! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
 //! - A member is its Raft id and its certificate, so its address may change at any time.

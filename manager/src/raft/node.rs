@@ -108,10 +108,26 @@ impl RaftNode {
         out.add_gauge("raft_term", "The current term", raft.current_term);
         out.add_gauge("raft_last_log_index", "The index of the last entry in the log", last);
         out.add_gauge("raft_applied_index", "The index of the last applied entry", applied);
-        out.add_gauge("raft_log_bytes", "The size of the entries in the log", self.log_usage.bytes(0..u64::MAX));
-        out.add_gauge("raft_log_sync_seconds", "The moving average of the time to sync the log", self.sync_time.average().as_secs_f64());
-        out.add_gauge("raft_snapshot_index", "The index of the last entry in the newest snapshot", raft.snapshot.map_or(0, |id| id.index));
-        out.add_gauge("raft_snapshot_bytes", "The size of the newest snapshot", self.snapshots.newest_bytes()?);
+        out.add_gauge(
+            "raft_log_bytes",
+            "The size of the entries in the log",
+            self.log_usage.bytes(0..u64::MAX),
+        );
+        out.add_gauge(
+            "raft_log_sync_seconds",
+            "The moving average of the time to sync the log",
+            self.sync_time.average().as_secs_f64(),
+        );
+        out.add_gauge(
+            "raft_snapshot_index",
+            "The index of the last entry in the newest snapshot",
+            raft.snapshot.map_or(0, |id| id.index),
+        );
+        out.add_gauge(
+            "raft_snapshot_bytes",
+            "The size of the newest snapshot",
+            self.snapshots.newest_bytes()?,
+        );
         Ok(())
     }
 
@@ -121,9 +137,11 @@ impl RaftNode {
         *self.clock_fault.borrow()
     }
 
-    /// Checks for space before a snapshot is received, so that a snapshot that did not fit is not transferred repeatedly.
+    /// Checks for space before a snapshot is received, so that a snapshot that did not fit is not
+    /// transferred repeatedly.
     pub fn check_space_for_snapshot(&self) -> Result<(), DiskFull> {
-        self.disk_space.check(WriteClass::Maintenance, self.rejected_snapshot_bytes.load(Ordering::Relaxed))
+        self.disk_space
+            .check(WriteClass::Maintenance, self.rejected_snapshot_bytes.load(Ordering::Relaxed))
     }
 
     /// Records the size of a received snapshot that did not fit.
@@ -139,8 +157,9 @@ impl RaftNode {
 
     /// Writes a snapshot from the leader to disk, then passes it to openraft.
     ///
-    /// openraft purges the log without waiting for the installation, so in the other order a crash could lose both. A snapshot holds only
-    /// committed entries, so a stored snapshot that openraft rejects is harmless.
+    /// openraft purges the log without waiting for the installation, so in the other order a crash
+    /// could lose both. A snapshot holds only committed entries, so a stored snapshot that openraft
+    /// rejects is harmless.
     pub async fn install_snapshot(
         &self,
         vote: Vote,
@@ -171,27 +190,42 @@ impl RaftNode {
     #[must_use]
     pub fn is_voter(&self) -> bool {
         let metrics = self.raft.metrics();
-        metrics.borrow_watched().membership_config.membership().voter_ids().any(|id| id == self.raft_id)
+        metrics
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .voter_ids()
+            .any(|id| id == self.raft_id)
     }
 
-    /// The addresses of the other voters and learners in the newest membership that this member has.
+    /// The addresses of the other voters and learners in the newest membership that this member
+    /// has.
     #[must_use]
     pub fn other_member_addrs(&self) -> Vec<String> {
-        self.store.peers().into_iter().filter(|peer| peer.raft_id != self.raft_id).map(|peer| peer.addr).collect()
+        self.store
+            .peers()
+            .into_iter()
+            .filter(|peer| peer.raft_id != self.raft_id)
+            .map(|peer| peer.addr)
+            .collect()
     }
 
     /// Whether this member is the leader and has not removed itself.
     pub(super) fn is_leading_member(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        metrics.state == ServerState::Leader && metrics.membership_config.membership().get_node(&self.raft_id).is_some()
+        metrics.state == ServerState::Leader
+            && metrics.membership_config.membership().get_node(&self.raft_id).is_some()
     }
 
-    /// Waits until this member has applied a membership that includes it. While it catches up, it sees older memberships without it.
+    /// Waits until this member has applied a membership that includes it. While it catches up, it
+    /// sees older memberships without it.
     pub async fn until_member(&self) -> Result<(), OpenError> {
         let mut metrics = self.raft.metrics();
-        let known =
-            metrics.wait_until(|m| m.membership_config.membership().get_node(&self.raft_id).is_some() && is_membership_committed(m));
+        let known = metrics.wait_until(|m| {
+            m.membership_config.membership().get_node(&self.raft_id).is_some()
+                && is_membership_committed(m)
+        });
         known.await.map(|_| ()).map_err(|_| OpenError::Raft("consensus stopped".into()))
     }
 
@@ -224,7 +258,13 @@ impl RaftNode {
 
     /// Returns the error that stopped consensus, or `otherwise` if there is none.
     fn stop_reason(&self, otherwise: &str) -> String {
-        self.raft.metrics().borrow_watched().running_state.as_ref().err().map_or_else(|| otherwise.to_owned(), ToString::to_string)
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .running_state
+            .as_ref()
+            .err()
+            .map_or_else(|| otherwise.to_owned(), ToString::to_string)
     }
 
     /// Stops Raft. All acknowledged writes are already on disk.

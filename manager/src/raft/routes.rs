@@ -1,5 +1,5 @@
-//! Handles the Raft requests on port 2377. The route table in [`crate::server`] admits only managers. Raft messages must also come from the
-//! member that their vote names.
+//! Handles the Raft requests on port 2377. The route table in [`crate::server`] admits only
+//! managers. Raft messages must also come from the member that their vote names.
 
 use super::{
     AppendResponse, Entry, MembershipError, RaftNode, TypeConfig, election,
@@ -29,7 +29,9 @@ use openraft::{
 };
 use std::{net::SocketAddr, time::SystemTime};
 use swarm_pki::{Peer, PermissionDenied, RoleInState};
-use swarm_protocol::{AnnounceResponse, ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
+use swarm_protocol::{
+    AnnounceResponse, ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember,
+};
 use swarm_raftlog::Vote;
 use swarm_types::NodeId;
 
@@ -42,10 +44,12 @@ pub struct RaftRoutes {
 
 type RaftResponse<T> = Result<Msgpack<Result<T, RaftError<TypeConfig>>>, CallError>;
 
-/// Rejects a request for an earlier Raft id of this node. The new member must not vote or acknowledge entries for the old one.
+/// Rejects a request for an earlier Raft id of this node. The new member must not vote or
+/// acknowledge entries for the old one.
 fn require_raft_id(routes: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
     if to.to != routes.node.raft_id {
-        // The error omits the current id, so that only managers that received the join request can address a new member.
+        // The error omits the current id, so that only managers that received the join request can
+        // address a new member.
         return Err(CallError::new(StatusCode::GONE, format!("member {} is not here", to.to)));
     }
     Ok(())
@@ -55,14 +59,18 @@ fn require_raft_id(routes: &RaftRoutes, to: &TargetMember) -> Result<(), CallErr
 fn require_active_target(routes: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
     require_raft_id(routes, to)?;
     if routes.node.is_suspended() {
-        return Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "this manager is starting and has not confirmed its membership"));
+        return Err(CallError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this manager is starting and has not confirmed its membership",
+        ));
     }
     Ok(())
 }
 
 /// Rejects a message unless its sender is the manager that its vote names.
 ///
-/// A message with an outdated vote has no effect and is always accepted. The response informs a removed leader of its successor.
+/// A message with an outdated vote has no effect and is always accepted. The response informs a
+/// removed leader of its successor.
 fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote) -> Result<(), CallError> {
     let raft_id = vote.leader_id.node_id;
     let (own_vote, known, is_committed) = {
@@ -78,17 +86,24 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote) -> Result<(), C
     let identity = caller(peer)?;
     let store = routes.node.store();
     if authorization::role_in_state(&store, identity) != RoleInState::Manager {
-        return forbidden(PermissionDenied::Demoted { node_id: identity.node_id.clone() }.to_string());
+        return forbidden(
+            PermissionDenied::Demoted { node_id: identity.node_id.clone() }.to_string(),
+        );
     }
     let sender = node_of(identity)?;
     let is_member = match known {
         Some(member) => member.node_id == sender,
         // The sender's removal may still be overwritten, and the sender may then lead.
         None if !is_committed => true,
-        // The sender may have joined recently. The state records a Raft id only after the join, so a recorded id means a removed member.
+        // The sender may have joined recently. The state records a Raft id only after the join, so
+        // a recorded id means a removed member.
         None => store.state().node(sender).is_none_or(|node| node.raft_id != Some(raft_id)),
     };
-    if is_member { Ok(()) } else { forbidden(format!("node {sender} is not the Raft member {raft_id}")) }
+    if is_member {
+        Ok(())
+    } else {
+        forbidden(format!("node {sender} is not the Raft member {raft_id}"))
+    }
 }
 
 fn log_position(routes: &RaftRoutes) -> LogPosition {
@@ -105,20 +120,24 @@ impl From<ImpossibleMessage> for CallError {
 /// Checks that all entries can be applied. Any other entry would stop this manager once it commits.
 /// Returns their size in bytes.
 async fn decode_entries(entries: &[Entry]) -> Result<usize, CallError> {
-    let proposals =
-        entries.iter().filter_map(|entry| if let EntryPayload::Normal(proposal) = &entry.payload { Some(proposal) } else { None });
+    let proposals = entries.iter().filter_map(|entry| {
+        if let EntryPayload::Normal(proposal) = &entry.payload { Some(proposal) } else { None }
+    });
     let proposals: Vec<Proposal> = proposals.cloned().collect();
     let bytes = proposals.iter().map(Proposal::byte_count).sum();
     let is_slow = proposals.iter().any(Proposal::is_compressed) || bytes > INLINE_DECODE_BYTES_MAX;
     let decode = move || proposals.iter().try_for_each(Proposal::decode).map(|()| bytes);
-    let bad = |error: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, error.to_string());
-    if is_slow { blocking::run(decode).await.map_err(|error| bad(&error))? } else { decode() }.map_err(|error| bad(&error))
+    let bad =
+        |error: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, error.to_string());
+    if is_slow { blocking::run(decode).await.map_err(|error| bad(&error))? } else { decode() }
+        .map_err(|error| bad(&error))
 }
 
 /// Handles entries and heartbeats from the leader.
 ///
 /// # Errors
-/// 400 for an impossible message, 403 for a wrong sender, 410 for another Raft id, 503 during startup, 507 on a full disk.
+/// 400 for an impossible message, 403 for a wrong sender, 410 for another Raft id, 503 during
+/// startup, 507 on a full disk.
 pub async fn append(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
@@ -130,14 +149,23 @@ pub async fn append(
     let bytes = decode_entries(&rpc.entries).await?;
     log_position(&routes).check_append(&rpc)?;
     match routes.node.disk_space.check_entries(WriteClass::Removal, bytes as u64) {
-        Err(error) if !rpc.entries.is_empty() => Err(append_as_heartbeat(&routes.node, rpc, &error).await),
+        Err(error) if !rpc.entries.is_empty() => {
+            Err(append_as_heartbeat(&routes.node, rpc, &error).await)
+        }
         _ => Ok(Msgpack(routes.node.raft.append_entries(rpc).await.map(AppendResponse::from))),
     }
 }
 
-/// Handles the request as a heartbeat and drops its entries, because a failed write would stop the log. The leader retries after a delay.
-async fn append_as_heartbeat(node: &RaftNode, rpc: AppendEntriesRequest<TypeConfig>, error: &DiskFull) -> CallError {
-    if let Err(stopped) = node.raft.append_entries(AppendEntriesRequest { entries: Vec::new(), ..rpc }).await {
+/// Handles the request as a heartbeat and drops its entries, because a failed write would stop the
+/// log. The leader retries after a delay.
+async fn append_as_heartbeat(
+    node: &RaftNode,
+    rpc: AppendEntriesRequest<TypeConfig>,
+    error: &DiskFull,
+) -> CallError {
+    if let Err(stopped) =
+        node.raft.append_entries(AppendEntriesRequest { entries: Vec::new(), ..rpc }).await
+    {
         tracing::debug!(%stopped, "could not handle an append as a heartbeat");
     }
     CallError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
@@ -156,7 +184,8 @@ pub async fn vote(
     Ok(Msgpack(election::vote(&routes.node, rpc).await))
 }
 
-/// Receives and installs a snapshot stream. Fails like [`append`], and with 400 for a broken stream.
+/// Receives and installs a snapshot stream. Fails like [`append`], and with 400 for a broken
+/// stream.
 pub async fn snapshot(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
@@ -164,9 +193,12 @@ pub async fn snapshot(
     body: Body,
 ) -> Result<Msgpack<Result<SnapshotResponse<TypeConfig>, Fatal<TypeConfig>>>, CallError> {
     require_active_target(&routes, &to)?;
-    let disk_full = |e: &dyn std::fmt::Display| CallError::new(StatusCode::INSUFFICIENT_STORAGE, e.to_string());
+    let disk_full =
+        |e: &dyn std::fmt::Display| CallError::new(StatusCode::INSUFFICIENT_STORAGE, e.to_string());
     routes.node.check_space_for_snapshot().map_err(|e| disk_full(&e))?;
-    let received = receive_snapshot(body).await.map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
+    let received = receive_snapshot(body)
+        .await
+        .map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
     require_member(&routes, &peer, &received.header.vote)?;
     log_position(&routes).check_snapshot(&received.header.vote, &received.header.meta)?;
     routes.node.record_snapshot_size(received.bytes, false);
@@ -191,7 +223,10 @@ pub async fn read_index(
     let index = routes.node.reads.get().await;
     let is_out = |id: u64| routes.node.store().peers().iter().all(|peer| peer.raft_id != id);
     if index.is_ok() && raft_id.is_some_and(is_out) {
-        return Err(CallError::new(StatusCode::GONE, "this manager was removed from the Raft group"));
+        return Err(CallError::new(
+            StatusCode::GONE,
+            "this manager was removed from the Raft group",
+        ));
     }
     index.map(Msgpack).map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
 }
@@ -220,20 +255,32 @@ pub async fn status(
     }))
 }
 
-/// Returns whether the group has a member with this id. Fails with 503 without a quorum or on a follower, which names the leader if it can.
-pub async fn is_member(State(routes): State<RaftRoutes>, Msgpack(raft_id): Msgpack<u64>) -> Result<Msgpack<bool>, CallError> {
+/// Returns whether the group has a member with this id. Fails with 503 without a quorum or on a
+/// follower, which names the leader if it can.
+pub async fn is_member(
+    State(routes): State<RaftRoutes>,
+    Msgpack(raft_id): Msgpack<u64>,
+) -> Result<Msgpack<bool>, CallError> {
     let known = routes.node.has_member(raft_id).await;
     known.map(Msgpack).map_err(|e| {
         let leader = match &*routes.node.store().leadership().borrow() {
             Leadership::Other(leader) => Some(leader.addr.clone()),
             Leadership::Local { .. } | Leadership::None => None,
         };
-        CallError { status: StatusCode::SERVICE_UNAVAILABLE, message: e.to_string(), leader, code: None }
+        CallError {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            message: e.to_string(),
+            leader,
+            code: None,
+        }
     })
 }
 
 /// Handles the notification that a member was removed.
-pub async fn member_removed(State(routes): State<RaftRoutes>, Msgpack(raft_id): Msgpack<u64>) -> Msgpack<()> {
+pub async fn member_removed(
+    State(routes): State<RaftRoutes>,
+    Msgpack(raft_id): Msgpack<u64>,
+) -> Msgpack<()> {
     if raft_id == routes.node.raft_id {
         routes.node.notify_removed();
     }
@@ -243,7 +290,8 @@ pub async fn member_removed(State(routes): State<RaftRoutes>, Msgpack(raft_id): 
 /// Adds the calling manager to the group, and returns its recorded address.
 ///
 /// # Errors
-/// 403 for a request about another node or from too old a release, 421 with the leader's address on a follower.
+/// 403 for a request about another node or from too old a release, 421 with the leader's address on
+/// a follower.
 pub async fn join(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
@@ -259,16 +307,22 @@ pub async fn join(
     Ok(Msgpack(request.addr))
 }
 
-/// Accepts the current address of the calling member. Fails with 403 for a request about another node.
+/// Accepts the current address of the calling member. Fails with 403 for a request about another
+/// node.
 pub async fn announce(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Msgpack(request): Msgpack<RaftJoinRequest>,
 ) -> Result<Msgpack<AnnounceResponse>, CallError> {
     if node_of(caller(&peer)?)? != request.node_id {
-        return Err(CallError::new(StatusCode::FORBIDDEN, "a node can announce only its own address"));
+        return Err(CallError::new(
+            StatusCode::FORBIDDEN,
+            "a node can announce only its own address",
+        ));
     }
-    Ok(Msgpack(AnnounceResponse { contacts: routes.membership.accept_address(&request).await.map_err(membership_status)? }))
+    Ok(Msgpack(AnnounceResponse {
+        contacts: routes.membership.accept_address(&request).await.map_err(membership_status)?,
+    }))
 }
 
 /// Removes the calling manager from the group. Fails like [`join`].
@@ -287,7 +341,9 @@ pub async fn leave(
 /// Replaces an unspecified IP in the advertised address with the source address of the connection.
 fn reachable_addr(advertised: &str, from: SocketAddr) -> String {
     match advertised.parse::<SocketAddr>() {
-        Ok(addr) if addr.ip().is_unspecified() => SocketAddr::new(from.ip(), addr.port()).to_string(),
+        Ok(addr) if addr.ip().is_unspecified() => {
+            SocketAddr::new(from.ip(), addr.port()).to_string()
+        }
         _ => advertised.to_owned(),
     }
 }
@@ -298,7 +354,9 @@ fn membership_status(error: MembershipError) -> CallError {
         MembershipError::UnknownNode(_) => StatusCode::NOT_FOUND,
         MembershipError::TooOld(_) => StatusCode::FORBIDDEN,
         MembershipError::Demoted(_) => StatusCode::CONFLICT,
-        MembershipError::Unreachable { .. } | MembershipError::LastManager | MembershipError::LosesQuorum => StatusCode::BAD_REQUEST,
+        MembershipError::Unreachable { .. }
+        | MembershipError::LastManager
+        | MembershipError::LosesQuorum => StatusCode::BAD_REQUEST,
         MembershipError::CatchUpTimeout
         | MembershipError::DemotedVoter(_)
         | MembershipError::NoQuorum
@@ -329,7 +387,8 @@ mod tests {
         const EMPTY_ARRAY: u8 = 0x90;
         const NEVER_USED: u8 = 0xc1;
         for (content, is_accepted) in [(EMPTY_ARRAY, true), (NEVER_USED, false)] {
-            let proposal = rmp_serde::from_slice(&[&BINARY_OF_ONE_BYTE[..], &[content]].concat()).unwrap();
+            let proposal =
+                rmp_serde::from_slice(&[&BINARY_OF_ONE_BYTE[..], &[content]].concat()).unwrap();
             let entry = Entry { log_id: log_id(1, 1, 0), payload: EntryPayload::Normal(proposal) };
             assert_eq!(decode_entries(&[entry]).await.is_ok(), is_accepted);
         }

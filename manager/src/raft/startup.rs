@@ -1,8 +1,11 @@
-//! Starts a Raft member: loads its state from disk, starts openraft, and spawns the supporting loops.
+//! Starts a Raft member: loads its state from disk, starts openraft, and spawns the supporting
+//! loops.
 
 use super::{
     OpenError, Raft, RaftNode, Tuning, TypeConfig,
-    election::{self, clock_check, leadership::watch_leadership, leadership_transfer, quorum_check},
+    election::{
+        self, clock_check, leadership::watch_leadership, leadership_transfer, quorum_check,
+    },
     log_store::LogStore,
     replication::{
         network::{Network, VOTE_TIMEOUT},
@@ -25,7 +28,8 @@ use swarm_raftlog::{Keys, LogError, LogStatus, RaftLog, SnapshotStore};
 use tokio::sync::{Notify, watch};
 
 impl RaftNode {
-    /// Opens the state in `dir` and starts Raft. The member participates once it is initialized or added to a group.
+    /// Opens the state in `dir` and starts Raft. The member participates once it is initialized or
+    /// added to a group.
     pub fn open<'a>(
         dir: &'a Path,
         keys: &'a Keys,
@@ -46,7 +50,14 @@ impl RaftNode {
         peers: Arc<Peers>,
         tuning: &'a Tuning,
     ) -> BoxFuture<'a, Result<Self, OpenError>> {
-        Box::pin(Self::start(Box::pin(std::future::ready(Ok(log))), dir, keys, raft_id, peers, tuning))
+        Box::pin(Self::start(
+            Box::pin(std::future::ready(Ok(log))),
+            dir,
+            keys,
+            raft_id,
+            peers,
+            tuning,
+        ))
     }
 
     async fn start(
@@ -59,7 +70,8 @@ impl RaftNode {
     ) -> Result<Self, OpenError> {
         let disk_space = DiskSpace::new(dir);
         let opening_snapshots = async {
-            let snapshots = Arc::new(SnapshotStore::open_without_cleanup(dir, keys, NonZeroUsize::MIN)?);
+            let snapshots =
+                Arc::new(SnapshotStore::open_without_cleanup(dir, keys, NonZeroUsize::MIN)?);
             let store = Arc::clone(&snapshots);
             let disk_space = disk_space.clone();
             let intact = blocking::run(move || StateMachine::load_intact(store, disk_space)).await;
@@ -74,7 +86,10 @@ impl RaftNode {
         let loading = async {
             let (snapshots, intact) = opened?;
             snapshots.remove_unfinished()?;
-            Ok((load_machine(intact, Arc::clone(&snapshots), &disk_space, &mut log).await?, snapshots))
+            Ok((
+                load_machine(intact, Arc::clone(&snapshots), &disk_space, &mut log).await?,
+                snapshots,
+            ))
         };
         let (mut machine, snapshots) = match loading.await {
             Ok(loaded) => loaded,
@@ -92,19 +107,42 @@ impl RaftNode {
         let network = Network::new(Arc::clone(&peers));
         let log = LogStore::new(log, Arc::clone(&snapshots));
         let loaded_snapshot = machine.pin_snapshot();
-        let raft = Raft::new(raft_id, Arc::new(config), network.clone(), log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
+        let raft = Raft::new(raft_id, Arc::new(config), network.clone(), log, machine)
+            .await
+            .map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(loaded_snapshot);
         let (roles_tx, roles) = watch::channel(raft.server_metrics().borrow_watched().clone());
         let removal_hint = Arc::new(Notify::new());
         let loops = Loops::default();
-        let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), Arc::clone(&snapshots), Arc::clone(&peers));
+        let proposer = Proposer::start(
+            &loops,
+            raft.clone(),
+            disk_space.clone(),
+            Arc::clone(&snapshots),
+            Arc::clone(&peers),
+        );
         let is_transferring = Arc::default();
         let (leadership_tx, leadership_rx) = watch::channel(Leadership::None);
         loops.spawn(
             "leadership",
-            watch_leadership(raft.clone(), raft_id, leadership_tx, roles_tx, peers.latency().clone(), Arc::clone(&is_transferring)),
+            watch_leadership(
+                raft.clone(),
+                raft_id,
+                leadership_tx,
+                roles_tx,
+                peers.latency().clone(),
+                Arc::clone(&is_transferring),
+            ),
         );
-        let (store, reads) = create_store(leadership_rx, &raft, raft_id, &publisher, network.clone(), Arc::clone(&removal_hint), proposer);
+        let (store, reads) = create_store(
+            leadership_rx,
+            &raft,
+            raft_id,
+            &publisher,
+            network.clone(),
+            Arc::clone(&removal_hint),
+            proposer,
+        );
         let rejected_snapshot_bytes = Arc::default();
         let is_suspended = Arc::default();
         let may_campaign = Arc::new(watch::Sender::new(true));
@@ -131,11 +169,18 @@ impl RaftNode {
             clock_fault,
             rejected_snapshot_bytes,
         };
-        node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone(), changes_since_snapshot));
-        node.loops.spawn("elections", election::run(node.clone(), tuning.election_ms.clone(), network.vote_requests));
+        node.loops.spawn(
+            "log compaction",
+            compaction::run(node.clone(), tuning.clone(), changes_since_snapshot),
+        );
+        node.loops.spawn(
+            "elections",
+            election::run(node.clone(), tuning.election_ms.clone(), network.vote_requests),
+        );
         node.loops.spawn("quorum check", quorum_check::run(node.clone(), network.is_paused));
         node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
-        node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
+        node.loops
+            .spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)
     }
 }
@@ -145,19 +190,25 @@ fn build_config(tuning: &Tuning) -> Result<Config, OpenError> {
         cluster_name: "swarm".into(),
         heartbeat_interval: tuning.heartbeat_ms,
         install_snapshot_timeout: 5_000,
-        // openraft cannot change these limits while it runs, so `compaction` applies those of the cluster spec.
+        // openraft cannot change these limits while it runs, so `compaction` applies those of the
+        // cluster spec.
         snapshot_policy: if tuning.snapshot_interval == 0 {
             SnapshotPolicy::Never
         } else {
             SnapshotPolicy::LogsSinceLast(tuning.snapshot_interval)
         },
-        max_in_snapshot_log_to_keep: if tuning.entries_for_slow_followers == 0 { u64::MAX } else { tuning.entries_for_slow_followers },
+        max_in_snapshot_log_to_keep: if tuning.entries_for_slow_followers == 0 {
+            u64::MAX
+        } else {
+            tuning.entries_for_slow_followers
+        },
         // The log then keeps at most twice this many entries before the snapshot.
         purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
         max_payload_entries: 64,
         allow_log_reversion: Some(tuning.allows_log_reversion),
         replication_lag_threshold: CATCH_UP_LAG_MAX,
-        // The `election` module has its own timer and its own lease, so these must never take effect.
+        // The `election` module has its own timer and its own lease, so these must never take
+        // effect.
         enable_elect: false,
         enable_leader_restore: Some(false),
         election_timeout_min: VOTE_TIMEOUT.as_millis() as u64,
@@ -185,9 +236,11 @@ async fn load_machine(
     })
     .await;
     let mut machine = machine.map_err(|e| failed(&e))??;
-    // A crash during `install_snapshot` can leave a log that conflicts with the snapshot. The snapshot holds the committed entries.
+    // A crash during `install_snapshot` can leave a log that conflicts with the snapshot. The
+    // snapshot holds the committed entries.
     if let (Some(last), _) = machine.applied_state().await.map_err(|e| failed(&e))? {
-        let logged = log.try_get_log_entries(last.index..=last.index).await.map_err(|e| failed(&e))?;
+        let logged =
+            log.try_get_log_entries(last.index..=last.index).await.map_err(|e| failed(&e))?;
         if logged.first().is_some_and(|entry| entry.log_id != last) {
             log.truncate_from(last.index).await?;
         }

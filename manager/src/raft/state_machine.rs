@@ -1,4 +1,5 @@
-//! Implements openraft's state machine: applies committed entries, and builds and installs snapshots.
+//! Implements openraft's state machine: applies committed entries, and builds and installs
+//! snapshots.
 
 use super::{Outcome, Snapshot, SnapshotMeta, StateSnapshot, StoredMembership, TypeConfig};
 use crate::{
@@ -48,8 +49,13 @@ pub enum LoadError {
 }
 
 impl StateMachine {
-    /// Starts from the newest snapshot, or empty. `log` is the index range of the log. Blocks on the disk.
-    pub fn load(snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace, log: &Range<u64>) -> Result<Self, LoadError> {
+    /// Starts from the newest snapshot, or empty. `log` is the index range of the log. Blocks on
+    /// the disk.
+    pub fn load(
+        snapshots: Arc<SnapshotStore<TypeConfig>>,
+        disk_space: DiskSpace,
+        log: &Range<u64>,
+    ) -> Result<Self, LoadError> {
         let (state, meta) = match snapshots.newest(log)? {
             None => (State::default(), SnapshotMeta::default()),
             Some(stored) => (State::read_from(&mut stored.reader())?, stored.meta().clone()),
@@ -57,13 +63,22 @@ impl StateMachine {
         Ok(Self::new(state, meta, snapshots, disk_space))
     }
 
-    /// Starts from the newest snapshot file if that is intact, which needs no log. Blocks on the disk.
-    pub(super) fn load_intact(snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace) -> Option<Self> {
+    /// Starts from the newest snapshot file if that is intact, which needs no log. Blocks on the
+    /// disk.
+    pub(super) fn load_intact(
+        snapshots: Arc<SnapshotStore<TypeConfig>>,
+        disk_space: DiskSpace,
+    ) -> Option<Self> {
         let (state, meta) = snapshots.decode_newest(|reader| State::read_from(reader).ok())?;
         Some(Self::new(state, meta, snapshots, disk_space))
     }
 
-    fn new(state: State, meta: SnapshotMeta, snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace) -> Self {
+    fn new(
+        state: State,
+        meta: SnapshotMeta,
+        snapshots: Arc<SnapshotStore<TypeConfig>>,
+        disk_space: DiskSpace,
+    ) -> Self {
         let publisher = Arc::new(Publisher::new(state.clone()));
         let last_applied = meta.last_log_id;
         let membership = meta.last_membership;
@@ -84,10 +99,12 @@ impl StateMachine {
         Arc::clone(&self.publisher)
     }
 
-    /// Reports the current state as the newest snapshot until the result is dropped. openraft replays the log when it starts, then asks
-    /// for the snapshot, and takes the result for the one on the disk.
+    /// Reports the current state as the newest snapshot until the result is dropped. openraft
+    /// replays the log when it starts, then asks for the snapshot, and takes the result for the one
+    /// on the disk.
     pub(super) fn pin_snapshot(&mut self) -> Arc<Snapshot> {
-        let snapshot = Arc::new(Snapshot { meta: self.meta(), snapshot: StateSnapshot(self.state.clone()) });
+        let snapshot =
+            Arc::new(Snapshot { meta: self.meta(), snapshot: StateSnapshot(self.state.clone()) });
         self.pinned = Arc::downgrade(&snapshot);
         snapshot
     }
@@ -110,13 +127,22 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         match try_save(&self.snapshots, &self.meta, &self.state, &self.disk_space).await {
-            Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: StateSnapshot(self.state.clone()) }),
-            // An error would stop Raft. openraft ignores an empty snapshot and purges nothing. The next attempt uses the then current
-            // state, which may be smaller.
+            Ok(()) => Ok(Snapshot {
+                meta: self.meta.clone(),
+                snapshot: StateSnapshot(self.state.clone()),
+            }),
+            // An error would stop Raft. openraft ignores an empty snapshot and purges nothing. The
+            // next attempt uses the then current state, which may be smaller.
             Err(error) if disk_space::is_full(&*error) => {
-                tracing::warn!(error = crate::chain(&*error), "the disk has no space for a snapshot");
+                tracing::warn!(
+                    error = crate::chain(&*error),
+                    "the disk has no space for a snapshot"
+                );
                 tokio::time::sleep(SNAPSHOT_RETRY).await;
-                Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: StateSnapshot(State::default()) })
+                Ok(Snapshot {
+                    meta: SnapshotMeta::default(),
+                    snapshot: StateSnapshot(State::default()),
+                })
             }
             Err(error) => Err(io::Error::other(error)),
         }
@@ -173,7 +199,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: StateSnapshot) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: StateSnapshot,
+    ) -> io::Result<()> {
         // `RaftNode::install_snapshot` has normally written the file already.
         save(&self.snapshots, meta, &snapshot.0, &self.disk_space).await?;
         self.state = snapshot.0;

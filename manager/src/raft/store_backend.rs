@@ -63,15 +63,19 @@ struct RaftBackedLog {
 impl Log for RaftBackedLog {
     fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
         Box::pin(async move {
-            // A leader without a quorum must not append, because the entry could commit after the client received an error.
+            // A leader without a quorum must not append, because the entry could commit after the
+            // client received an error.
             if !self.leadership.borrow().is_own() {
-                let leader = match leadership_of(&self.raft.metrics().borrow_watched(), self.raft_id) {
-                    Leadership::Other(leader) => Some(leader),
-                    Leadership::Local { .. } | Leadership::None => None,
-                };
+                let leader =
+                    match leadership_of(&self.raft.metrics().borrow_watched(), self.raft_id) {
+                        Leadership::Other(leader) => Some(leader),
+                        Leadership::Local { .. } | Leadership::None => None,
+                    };
                 return Err(ProposeError::NotLeader(leader));
             }
-            tokio::time::timeout(QUORUM_TIMEOUT, self.proposer.propose(batch)).await.unwrap_or(Err(ProposeError::Unconfirmed))
+            tokio::time::timeout(QUORUM_TIMEOUT, self.proposer.propose(batch))
+                .await
+                .unwrap_or(Err(ProposeError::Unconfirmed))
         })
     }
 
@@ -83,7 +87,8 @@ impl Log for RaftBackedLog {
                     Ok(Ok(index)) => return Ok(index),
                     Ok(Err(ReadError::Closed(reason))) => return Err(ReadError::Closed(reason)),
                     Err(_) => return Err(ReadError::NoLeader),
-                    // An election may be in progress. Retries when the metrics change, or after the delay.
+                    // An election may be in progress. Retries when the metrics change, or after the
+                    // delay.
                     Ok(Err(ReadError::NoLeader)) => {
                         let mut metrics = self.raft.metrics();
                         metrics.borrow_and_update();
@@ -125,8 +130,16 @@ impl Log for RaftBackedLog {
                 return Some(env!("CARGO_PKG_VERSION").to_owned());
             }
             let path = status_path(peer.raft_id);
-            let response = tokio::time::timeout(VERSION_TIMEOUT, self.peers.call::<_, MemberStatus>(&peer.addr, &path, &())).await.ok()?;
-            response.inspect_err(|error| tracing::debug!(%error, "the version query failed")).ok().map(|status| status.version)
+            let response = tokio::time::timeout(
+                VERSION_TIMEOUT,
+                self.peers.call::<_, MemberStatus>(&peer.addr, &path, &()),
+            )
+            .await
+            .ok()?;
+            response
+                .inspect_err(|error| tracing::debug!(%error, "the version query failed"))
+                .ok()
+                .map(|status| status.version)
         })
     }
 }
@@ -141,7 +154,11 @@ impl RaftBackedLog {
         let Leadership::Other(leader) = leader else { return Err(ReadError::NoLeader) };
         let mut metrics = self.raft.metrics();
         let queried_leader = metrics.borrow_watched().current_leader;
-        let has_moved = |m: &Metrics| m.membership_config.nodes().any(|(_, n)| n.node_id == leader.node_id && n.addr != leader.addr);
+        let has_moved = |m: &Metrics| {
+            m.membership_config
+                .nodes()
+                .any(|(_, n)| n.node_id == leader.node_id && n.addr != leader.addr)
+        };
         let request = ReadIndexRequest { raft_id: Some(self.raft_id) };
         let response = tokio::select! {
             response = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => response,
@@ -161,25 +178,40 @@ impl RaftBackedLog {
     }
 }
 
-/// Each read yields a quorum-confirmed index that covers all writes acknowledged before it. It fails with [`ReadError::NoLeader`] on a
-/// follower or without a quorum.
-fn leader_reads(raft: Raft, network: Network, leadership: watch::Receiver<Leadership>) -> Arc<ReadIndexQuery> {
-    SingleFlight::new(move || Box::pin(leader_read_index(raft.clone(), network.clone(), leadership.borrow().is_own())))
+/// Each read yields a quorum-confirmed index that covers all writes acknowledged before it. It
+/// fails with [`ReadError::NoLeader`] on a follower or without a quorum.
+fn leader_reads(
+    raft: Raft,
+    network: Network,
+    leadership: watch::Receiver<Leadership>,
+) -> Arc<ReadIndexQuery> {
+    SingleFlight::new(move || {
+        Box::pin(leader_read_index(raft.clone(), network.clone(), leadership.borrow().is_own()))
+    })
 }
 
-/// Implements the read index of Raft (Ongaro, *Consensus*, section 6.4). That of openraft waits for the pending heartbeat before it sends
-/// another one, which doubles the time between distant managers.
+/// Implements the read index of Raft (Ongaro, *Consensus*, section 6.4). That of openraft waits for
+/// the pending heartbeat before it sends another one, which doubles the time between distant
+/// managers.
 async fn leader_read_index(raft: Raft, network: Network, leads: bool) -> Result<u64, ReadError> {
     if !leads {
         return Err(ReadError::NoLeader);
     }
     let observed = raft.with_raft_state(|state| {
         let vote = *state.vote_ref();
-        // Until an entry of its own is committed, a leader does not know how far its predecessors have committed.
-        let committed = state.local_committed().filter(|id| state.server_state == ServerState::Leader && id.leader_id == vote.leader_id)?;
+        // Until an entry of its own is committed, a leader does not know how far its predecessors
+        // have committed.
+        let committed = state.local_committed().filter(|id| {
+            state.server_state == ServerState::Leader && id.leader_id == vote.leader_id
+        })?;
         Some((vote, committed.index, Arc::clone(state.membership_state.effective())))
     });
-    let (vote, index, membership) = observed.await.map_err(|fatal| ReadError::Closed(fatal.to_string()))?.ok_or(ReadError::NoLeader)?;
-    let confirmed = ask_quorum(&membership, vote.leader_id.node_id, |raft_id, member| network.confirms_leader(raft_id, member, vote));
+    let (vote, index, membership) = observed
+        .await
+        .map_err(|fatal| ReadError::Closed(fatal.to_string()))?
+        .ok_or(ReadError::NoLeader)?;
+    let confirmed = ask_quorum(&membership, vote.leader_id.node_id, |raft_id, member| {
+        network.confirms_leader(raft_id, member, vote)
+    });
     if confirmed.await { Ok(index) } else { Err(ReadError::NoLeader) }
 }

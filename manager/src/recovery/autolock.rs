@@ -1,14 +1,17 @@
-//! Implements autolock: wraps this manager's data key with the cluster's unlock key, and makes a locked manager wait for that key.
+//! Implements autolock: wraps this manager's data key with the cluster's unlock key, and makes a
+//! locked manager wait for that key.
 //!
-//! The unlock key is in the replicated state. Each manager rewraps its data key as soon as it applies a newer autolock setting. Enabling
-//! autolock also adds a data key and triggers a snapshot, because the old key was stored in the clear. The old key stays, wrapped, to
-//! decrypt older data.
+//! The unlock key is in the replicated state. Each manager rewraps its data key as soon as it
+//! applies a newer autolock setting. Enabling autolock also adds a data key and triggers a
+//! snapshot, because the old key was stored in the clear. The old key stays, wrapped, to decrypt
+//! older data.
 //!
-//! The private key of the node's certificate would let a thief of the disk act as a manager. So the agent renews it, and encrypts it with a
-//! key that is derived from the data key. The derived key stays in a tmpfs until the host reboots.
+//! The private key of the node's certificate would let a thief of the disk act as a manager. So the
+//! agent renews it, and encrypts it with a key that is derived from the data key. The derived key
+//! stays in a tmpfs until the host reboots.
 //!
-//! Autolock does not protect the keys of workers or WireGuard keys. A certificate that was copied earlier stays valid until it expires or
-//! its node is removed.
+//! Autolock does not protect the keys of workers or WireGuard keys. A certificate that was copied
+//! earlier stays valid until it expires or its node is removed.
 
 use crate::{control, raft::RaftNode};
 use anyhow::{Context, Result};
@@ -39,9 +42,13 @@ struct UnlockHandler {
     stop: Arc<Notify>,
 }
 
-/// Returns the key that opens the data key in `state_dir`. If the data key is locked, serves the private socket until the operator sends
-/// the right unlock key or the manager is stopped.
-pub(crate) async fn until_unlocked(state_dir: &Path, socket: &Path, stopped: impl Future<Output = Result<()>>) -> Result<UnlockOutcome> {
+/// Returns the key that opens the data key in `state_dir`. If the data key is locked, serves the
+/// private socket until the operator sends the right unlock key or the manager is stopped.
+pub(crate) async fn until_unlocked(
+    state_dir: &Path,
+    socket: &Path,
+    stopped: impl Future<Output = Result<()>>,
+) -> Result<UnlockOutcome> {
     match Keys::is_locked(state_dir) {
         Ok(Some(true)) => {}
         // An unreadable key file is reported later, when the state is opened.
@@ -50,22 +57,33 @@ pub(crate) async fn until_unlocked(state_dir: &Path, socket: &Path, stopped: imp
     tracing::warn!("this manager is locked and waits for the unlock key");
     let (attempts, mut attempts_rx) = mpsc::channel(1);
     let stop = Arc::new(Notify::new());
-    let listener = control::listen(socket).with_context(|| format!("could not listen on {}", socket.display()))?;
+    let listener = control::listen(socket)
+        .with_context(|| format!("could not listen on {}", socket.display()))?;
     let routes = Router::new()
-        .route(paths::INTERNAL_STATUS, get(async || Json(ManagerStatus { state: ManagerPhase::Locked, ..ManagerStatus::default() })))
-        .route(paths::INTERNAL_STOP, post(async |State(handler): State<UnlockHandler>| handler.stop.notify_one()))
+        .route(
+            paths::INTERNAL_STATUS,
+            get(async || {
+                Json(ManagerStatus { state: ManagerPhase::Locked, ..ManagerStatus::default() })
+            }),
+        )
+        .route(
+            paths::INTERNAL_STOP,
+            post(async |State(handler): State<UnlockHandler>| handler.stop.notify_one()),
+        )
         .route(paths::INTERNAL_UNLOCK, post(unlock))
         .with_state(UnlockHandler { attempts, stop: Arc::clone(&stop) });
     let opened = Arc::new(Notify::new());
     let closing = Arc::clone(&opened);
     // The graceful shutdown sends the unlock response before the socket closes.
-    let server = axum::serve(listener, routes).with_graceful_shutdown(async move { closing.notified().await });
+    let server = axum::serve(listener, routes)
+        .with_graceful_shutdown(async move { closing.notified().await });
     let server = tokio::spawn(server.into_future());
     let attempts = async {
         while let Some((kek, result_tx)) = attempts_rx.recv().await {
             let dir = state_dir.to_owned();
             let candidate = kek.clone();
-            let result = crate::blocking::run(move || Keys::open(&dir, Some(&candidate)).map(drop)).await?;
+            let result =
+                crate::blocking::run(move || Keys::open(&dir, Some(&candidate)).map(drop)).await?;
             let is_open = result.is_ok();
             // The key is valid even if the client has disconnected.
             drop(result_tx.send(result));
@@ -94,26 +112,43 @@ pub(crate) enum UnlockOutcome {
     Stopped,
 }
 
-async fn unlock(State(handler): State<UnlockHandler>, Json(request): Json<UnlockRequest>) -> Result<(), (StatusCode, String)> {
-    let kek = parse_kek(&request.unlock_key).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+async fn unlock(
+    State(handler): State<UnlockHandler>,
+    Json(request): Json<UnlockRequest>,
+) -> Result<(), (StatusCode, String)> {
+    let kek = parse_kek(&request.unlock_key)
+        .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
     let (result_tx, result_rx) = oneshot::channel();
     let stopping = || (StatusCode::SERVICE_UNAVAILABLE, "the manager is stopping".to_owned());
     handler.attempts.send((kek, result_tx)).await.map_err(|_| stopping())?;
     match result_rx.await.map_err(|_| stopping())? {
         Ok(()) => Ok(()),
-        Err(KeysError::WrongKek { .. }) => Err((StatusCode::UNAUTHORIZED, "swarm could not be unlocked: invalid key provided".to_owned())),
+        Err(KeysError::WrongKek { .. }) => Err((
+            StatusCode::UNAUTHORIZED,
+            "swarm could not be unlocked: invalid key provided".to_owned(),
+        )),
         Err(error) => Err((StatusCode::INTERNAL_SERVER_ERROR, crate::chain(&error))),
     }
 }
 
-/// The label for deriving the key that encrypts the node's private key. A different text derives a different key.
+/// The label for deriving the key that encrypts the node's private key. A different text derives a
+/// different key.
 const DERIVATION_LABEL: &str = "the key of the node's certificate";
 
-/// Publishes the keys that decrypt the node's private key, if autolock is on or was being changed when the manager stopped. After a reboot
-/// no process can read the private key before this call.
-pub(crate) fn unseal_certificate(state_dir: &Path, kek: Option<&Kek>, certs: &CertStore) -> Result<()> {
-    let is_sealed = || Ok::<_, StoreError>(certs.sealed_with()?.is_some() || certs.active_wrapping_key()?.is_some());
-    let uses_autolock = kek.is_some() || is_sealed().context("could not inspect this node's key")?;
+/// Publishes the keys that decrypt the node's private key, if autolock is on or was being changed
+/// when the manager stopped. After a reboot no process can read the private key before this call.
+pub(crate) fn unseal_certificate(
+    state_dir: &Path,
+    kek: Option<&Kek>,
+    certs: &CertStore,
+) -> Result<()> {
+    let is_sealed = || {
+        Ok::<_, StoreError>(
+            certs.sealed_with()?.is_some() || certs.active_wrapping_key()?.is_some(),
+        )
+    };
+    let uses_autolock =
+        kek.is_some() || is_sealed().context("could not inspect this node's key")?;
     // `Keys::open` would create a missing data key, which must not happen here.
     if !uses_autolock || !matches!(Keys::is_locked(state_dir), Ok(Some(_))) {
         return Ok(());
@@ -122,7 +157,10 @@ pub(crate) fn unseal_certificate(state_dir: &Path, kek: Option<&Kek>, certs: &Ce
         Ok(keys) => publish_sealing_keys(&keys, certs),
         // Opening the state hits the same error and handles it.
         Err(error) => {
-            tracing::warn!(error = crate::chain(&error), "could not derive the key that decrypts this node's key");
+            tracing::warn!(
+                error = crate::chain(&error),
+                "could not derive the key that decrypts this node's key"
+            );
             Ok(())
         }
     }
@@ -130,8 +168,11 @@ pub(crate) fn unseal_certificate(state_dir: &Path, kek: Option<&Kek>, certs: &Ce
 
 /// The agent renews the node's private key when the active sealing key changes or disappears.
 fn publish_sealing_keys(keys: &Keys, certs: &CertStore) -> Result<()> {
-    let seals: Vec<WrappingKey> = keys.derive_keys(DERIVATION_LABEL).into_iter().map(WrappingKey::from_bytes).collect();
-    certs.add_wrapping_keys(&seals, keys.are_locked()).context("could not publish the key that decrypts this node's key")
+    let seals: Vec<WrappingKey> =
+        keys.derive_keys(DERIVATION_LABEL).into_iter().map(WrappingKey::from_bytes).collect();
+    certs
+        .add_wrapping_keys(&seals, keys.are_locked())
+        .context("could not publish the key that decrypts this node's key")
 }
 
 /// Applies each new autolock setting to the data keys and the node's private key.
@@ -168,7 +209,11 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
         };
         match result {
             Ok(()) => {
-                tracing::info!(is_locked, has_new_key, "applied the autolock setting to the data key");
+                tracing::info!(
+                    is_locked,
+                    has_new_key,
+                    "applied the autolock setting to the data key"
+                );
                 backoff.reset();
                 applied_version = version;
                 // A new snapshot replaces the data that is encrypted with the old key.
@@ -179,7 +224,10 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
                 }
             }
             Err(error) => {
-                tracing::error!(error = format!("{error:#}"), "could not apply the autolock setting to the data key");
+                tracing::error!(
+                    error = format!("{error:#}"),
+                    "could not apply the autolock setting to the data key"
+                );
                 tokio::time::sleep(backoff.next_delay()).await;
             }
         }
@@ -187,9 +235,23 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
 }
 
 /// Applies an autolock setting. Idempotent.
-fn reseal(keys: &mut Keys, desired: &Autolock, certs: &CertStore, has_new_key: &mut bool) -> Result<()> {
-    let kek = desired.key.as_deref().map(parse_kek).transpose().context("the unlock key in the state is unreadable")?;
+fn reseal(
+    keys: &mut Keys,
+    desired: &Autolock,
+    certs: &CertStore,
+    has_new_key: &mut bool,
+) -> Result<()> {
+    let kek = desired
+        .key
+        .as_deref()
+        .map(parse_kek)
+        .transpose()
+        .context("the unlock key in the state is unreadable")?;
     *has_new_key |= keys.reseal(kek.as_ref(), desired.version)?;
     // A cluster that never used autolock has no sealing keys to update.
-    if keys.are_locked() || certs.active_wrapping_key()?.is_some() { publish_sealing_keys(keys, certs) } else { Ok(()) }
+    if keys.are_locked() || certs.active_wrapping_key()?.is_some() {
+        publish_sealing_keys(keys, certs)
+    } else {
+        Ok(())
+    }
 }

@@ -1,5 +1,5 @@
-//! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged log can rejoin. Keeps the
-//! epoch of the state in a file for the agent.
+//! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged
+//! log can rejoin. Keeps the epoch of the state in a file for the agent.
 
 use crate::{raft::RaftNode, recovery::member, store::Store};
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,10 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
             // A removed member keeps its last list.
             membership.get_node(&raft.raft_id).is_some().then(|| {
                 let others = membership.nodes().filter(|(_, member)| member.node_id != node_id);
-                let others = others.map(|(_, member)| RemoteManager { node_id: member.node_id, addr: member.addr.clone() });
+                let others = others.map(|(_, member)| RemoteManager {
+                    node_id: member.node_id,
+                    addr: member.addr.clone(),
+                });
                 KnownManagers { node_id, others: others.collect() }
             })
         };
@@ -74,12 +77,17 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
     }
 }
 
-/// Keeps [`EPOCH_FILE`] up to date until the store stops. The epoch in the file never decreases, although a restart replays older ones.
+/// Keeps [`EPOCH_FILE`] up to date until the store stops. The epoch in the file never decreases,
+/// although a restart replays older ones.
 pub(crate) async fn save_epoch(dir: PathBuf, store: Store) {
     let mut cluster_rx = store.watch_cluster();
     // An unreadable file is replaced.
     let mut written: Option<u64> = member::load(&dir.join(EPOCH_FILE)).unwrap_or_default();
-    while let Ok(Some(epoch)) = cluster_rx.wait_for(|c| c.as_ref().map(|c| c.epoch) > written).await.map(|c| c.as_ref().map(|c| c.epoch)) {
+    while let Ok(Some(epoch)) = cluster_rx
+        .wait_for(|c| c.as_ref().map(|c| c.epoch) > written)
+        .await
+        .map(|c| c.as_ref().map(|c| c.epoch))
+    {
         match save(&dir, EPOCH_FILE, epoch).await {
             Ok(()) => written = Some(epoch),
             Err(error) => {
@@ -90,7 +98,13 @@ pub(crate) async fn save_epoch(dir: PathBuf, store: Store) {
     }
 }
 
-async fn save(dir: &Path, name: &'static str, value: impl Serialize + Send + 'static) -> io::Result<()> {
+async fn save(
+    dir: &Path,
+    name: &'static str,
+    value: impl Serialize + Send + 'static,
+) -> io::Result<()> {
     let dir = dir.to_owned();
-    tokio::task::spawn_blocking(move || member::save(&dir, name, &value)).await.map_err(io::Error::other)?
+    tokio::task::spawn_blocking(move || member::save(&dir, name, &value))
+        .await
+        .map_err(io::Error::other)?
 }

@@ -1,7 +1,7 @@
 //! Stores this manager's Raft id and its progress in joining or rebuilding, in `member.json`.
 //!
-//! The file is replaced atomically. An unfinished cluster creation restarts from scratch. An unfinished join or rebuild is retried under
-//! the same id.
+//! The file is replaced atomically. An unfinished cluster creation restarts from scratch. An
+//! unfinished join or rebuild is retried under the same id.
 
 use serde::{
     Deserialize, Serialize,
@@ -15,8 +15,9 @@ pub const FILE: &str = "member.json";
 
 /// The newest format of the state directory that this release reads.
 ///
-/// A release writes a higher `format` to the member file before it stores anything that the previous release cannot read. The previous
-/// release could not otherwise distinguish a new cipher or snapshot header from damage. Format 2 keeps large log entries outside sled.
+/// A release writes a higher `format` to the member file before it stores anything that the
+/// previous release cannot read. The previous release could not otherwise distinguish a new cipher
+/// or snapshot header from damage. Format 2 keeps large log entries outside sled.
 const DIRECTORY_FORMAT: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
@@ -71,12 +72,14 @@ impl MemberFile {
         Self { raft_id: rand::random::<u64>() >> 1 | 1, finished: false, rebuild, forcing: false }
     }
 
-    /// Returns `None` before the first start, and [`io::ErrorKind::InvalidData`] for a malformed file. Returns
-    /// [`io::ErrorKind::Unsupported`] for a directory of a newer format.
+    /// Returns `None` before the first start, and [`io::ErrorKind::InvalidData`] for a malformed
+    /// file. Returns [`io::ErrorKind::Unsupported`] for a directory of a newer format.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
         let format = stored_format(dir)?;
         if format > DIRECTORY_FORMAT {
-            let message = format!("a newer release wrote this state in format {format}: install that release again");
+            let message = format!(
+                "a newer release wrote this state in format {format}: install that release again"
+            );
             return Err(io::Error::new(io::ErrorKind::Unsupported, message));
         }
         load(&dir.join(FILE))
@@ -87,16 +90,20 @@ impl MemberFile {
         save(dir, FILE, &WithFormat { format: Some(DIRECTORY_FORMAT), fields: self })
     }
 
-    /// Saves the file if an earlier release wrote it. Must precede any other write to the directory.
+    /// Saves the file if an earlier release wrote it. Must precede any other write to the
+    /// directory.
     pub fn raise_format(&self, dir: &Path) -> io::Result<()> {
         if stored_format(dir)? < DIRECTORY_FORMAT { self.save(dir) } else { Ok(()) }
     }
 }
 
-/// Reads a JSON file. Returns `None` if it is missing, and [`io::ErrorKind::InvalidData`] if it is malformed.
+/// Reads a JSON file. Returns `None` if it is missing, and [`io::ErrorKind::InvalidData`] if it is
+/// malformed.
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match fs::read(path) {
-        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
+        Ok(bytes) => serde_json::from_slice(&bytes)
+            .map(Some)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

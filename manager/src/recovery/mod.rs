@@ -1,5 +1,5 @@
-//! Decides what a manager does with its state directory at startup: unlock it, rebuild it, force a new cluster from it, or fill it from a
-//! backup.
+//! Decides what a manager does with its state directory at startup: unlock it, rebuild it, force a
+//! new cluster from it, or fill it from a backup.
 
 pub(crate) mod autolock;
 pub mod force_new;

@@ -1,8 +1,9 @@
 //! Recovers from a damaged state directory by rejoining as a new Raft member.
 //!
-//! A damaged log, vote, mark, snapshot, key file or member file is never partly used. The member may have lost votes or acknowledgements,
-//! so it must not reuse its Raft id. The new id is stored before the old state is moved aside, and an interrupted rebuild continues at the
-//! next start. A manager that knows no other manager exits with an error and changes nothing.
+//! A damaged log, vote, mark, snapshot, key file or member file is never partly used. The member
+//! may have lost votes or acknowledgements, so it must not reuse its Raft id. The new id is stored
+//! before the old state is moved aside, and an interrupted rebuild continues at the next start. A
+//! manager that knows no other manager exits with an error and changes nothing.
 
 use crate::{
     config::Config,
@@ -39,14 +40,19 @@ pub fn key_damage(error: &KeysError) -> Option<String> {
     error.needs_rebuild().then(|| crate::chain(error))
 }
 
-/// Describes the damage if the error requires a rebuild. A wrong data key counts too, because the old state is kept.
+/// Describes the damage if the error requires a rebuild. A wrong data key counts too, because the
+/// old state is kept.
 #[must_use]
 pub fn state_damage(error: &OpenError) -> Option<String> {
-    let snapshot = |error: &SnapshotError| error.needs_rebuild() || matches!(error, SnapshotError::WrongKey { .. });
+    let snapshot = |error: &SnapshotError| {
+        error.needs_rebuild() || matches!(error, SnapshotError::WrongKey { .. })
+    };
     let is_damage = match error {
         OpenError::Log(log) => log.needs_rebuild() || matches!(log, LogError::WrongKey { .. }),
         OpenError::Gap { .. } => true,
-        OpenError::Snapshots(error) | OpenError::Load(LoadError::Snapshot(error)) => snapshot(error),
+        OpenError::Snapshots(error) | OpenError::Load(LoadError::Snapshot(error)) => {
+            snapshot(error)
+        }
         // The data is authentic but from another version, or openraft failed.
         OpenError::Load(LoadError::State(_)) | OpenError::Raft(_) => false,
     };
@@ -55,11 +61,18 @@ pub fn state_damage(error: &OpenError) -> Option<String> {
 
 /// Loads or creates the member file. `founder` is set if this node should create a cluster.
 ///
-/// An interrupted rebuild continues. An interrupted cluster creation restarts from scratch, because its root key was only in memory.
-pub fn ensure_member(config: &Config, founder: Option<NodeId>, certs: &CertStore) -> Result<MemberFile> {
+/// An interrupted rebuild continues. An interrupted cluster creation restarts from scratch, because
+/// its root key was only in memory.
+pub fn ensure_member(
+    config: &Config,
+    founder: Option<NodeId>,
+    certs: &CertStore,
+) -> Result<MemberFile> {
     let dir = &config.state_dir;
     let loaded = match MemberFile::load(dir) {
-        Ok(Some(mut member)) if member.finished || member.rebuild.is_some() || founder.is_none() => {
+        Ok(Some(mut member))
+            if member.finished || member.rebuild.is_some() || founder.is_none() =>
+        {
             member.raise_format(dir).context("could not write the member file")?;
             move_damaged_state(dir, &mut member)?;
             return Ok(member);
@@ -68,7 +81,8 @@ pub fn ensure_member(config: &Config, founder: Option<NodeId>, certs: &CertStore
             let reason = format!("{} is malformed: {error}", dir.join(member::FILE).display());
             return begin(config, None, reason);
         }
-        loaded => loaded.with_context(|| format!("could not read {}", dir.join(member::FILE).display()))?,
+        loaded => loaded
+            .with_context(|| format!("could not read {}", dir.join(member::FILE).display()))?,
     };
     if loaded.is_some() {
         tracing::warn!("creating the cluster was interrupted; starting over");
@@ -80,7 +94,8 @@ pub fn ensure_member(config: &Config, founder: Option<NodeId>, certs: &CertStore
     }
     // Any files here remain from an earlier membership, and must not be used under the new id.
     wipe(dir).context("could not wipe an unfinished state")?;
-    KnownManagers::remove(dir).context("could not remove the previous cluster's list of managers")?;
+    KnownManagers::remove(dir)
+        .context("could not remove the previous cluster's list of managers")?;
     if founder.is_some() {
         certs.wipe().context("could not wipe unfinished certificates")?;
     }
@@ -89,18 +104,22 @@ pub fn ensure_member(config: &Config, founder: Option<NodeId>, certs: &CertStore
     Ok(member)
 }
 
-/// Whether this manager has joined or is rebuilding, so that `--init` must be ignored. A malformed member file counts as missing.
+/// Whether this manager has joined or is rebuilding, so that `--init` must be ignored. A malformed
+/// member file counts as missing.
 pub fn is_initialized(dir: &Path) -> Result<bool> {
     match MemberFile::load(dir) {
         Ok(member) => Ok(member.is_some_and(|member| member.finished || member.rebuild.is_some())),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(false),
-        Err(error) => Err(error).with_context(|| format!("could not read {}", dir.join(member::FILE).display())),
+        Err(error) => Err(error)
+            .with_context(|| format!("could not read {}", dir.join(member::FILE).display())),
     }
 }
 
-/// Whether this node was a member although its member file is missing. A founder must not create its cluster twice.
+/// Whether this node was a member although its member file is missing. A founder must not create
+/// its cluster twice.
 fn is_member_lost(dir: &Path, founder: Option<NodeId>, certs: &CertStore) -> Result<bool> {
-    let Some(known) = KnownManagers::load(dir).context("could not read the list of managers")? else {
+    let Some(known) = KnownManagers::load(dir).context("could not read the list of managers")?
+    else {
         // Only a manager that was ready has written its epoch.
         return Ok(founder.is_none() && dir.join(EPOCH_FILE).exists());
     };
@@ -117,7 +136,8 @@ fn is_member_lost(dir: &Path, founder: Option<NodeId>, certs: &CertStore) -> Res
 /// Gives the member a new id, and moves its damaged state aside.
 ///
 /// # Errors
-/// [`NoOtherManager`] or a file error. The old state is then untouched, or the next start continues the rebuild.
+/// [`NoOtherManager`] or a file error. The old state is then untouched, or the next start continues
+/// the rebuild.
 pub fn begin(config: &Config, former: Option<&MemberFile>, reason: String) -> Result<MemberFile> {
     let dir = &config.state_dir;
     let managers = join_addresses(config, former)?;
@@ -133,7 +153,8 @@ pub fn begin(config: &Config, former: Option<&MemberFile>, reason: String) -> Re
         "the state is damaged: this manager rejoins as a new member and copies the state from the other managers"
     );
     let keep = former.is_none_or(|former| former.finished);
-    member.rebuild = Some(Rebuild { reason, managers, set_aside: Some(SetAsideTarget { directory, keep }) });
+    member.rebuild =
+        Some(Rebuild { reason, managers, set_aside: Some(SetAsideTarget { directory, keep }) });
     member.save(dir).context("could not write the member file")?;
     move_damaged_state(dir, &mut member)?;
     Ok(member)
@@ -141,9 +162,13 @@ pub fn begin(config: &Config, former: Option<&MemberFile>, reason: String) -> Re
 
 /// Collects addresses from `--join`, from `managers.json` and from an unfinished rebuild.
 fn join_addresses(config: &Config, former: Option<&MemberFile>) -> Result<Vec<String>> {
-    let known = KnownManagers::load(&config.state_dir).context("could not read the list of managers")?;
+    let known =
+        KnownManagers::load(&config.state_dir).context("could not read the list of managers")?;
     let known = known.into_iter().flat_map(|known| known.others).map(|manager| manager.addr);
-    let previous = former.and_then(|f| f.rebuild.as_ref()).into_iter().flat_map(|rebuild| rebuild.managers.iter().cloned());
+    let previous = former
+        .and_then(|f| f.rebuild.as_ref())
+        .into_iter()
+        .flat_map(|rebuild| rebuild.managers.iter().cloned());
     let own = config.advertise_addr.clone();
     let mut managers: Vec<String> = Vec::new();
     for addr in config.join.iter().cloned().chain(known).chain(previous) {
@@ -156,12 +181,15 @@ fn join_addresses(config: &Config, former: Option<&MemberFile>) -> Result<Vec<St
 
 /// Moves the damaged state aside, if that is pending. The state must not be open.
 fn move_damaged_state(dir: &Path, member: &mut MemberFile) -> Result<()> {
-    let Some(SetAsideTarget { directory, keep }) = member.rebuild.as_ref().and_then(|rebuild| rebuild.set_aside.clone()) else {
+    let Some(SetAsideTarget { directory, keep }) =
+        member.rebuild.as_ref().and_then(|rebuild| rebuild.set_aside.clone())
+    else {
         return Ok(());
     };
     set_aside(dir, &directory).context("could not set the damaged state aside")?;
     if !keep {
-        fs::remove_dir_all(dir.join(&directory)).with_context(|| format!("could not remove {}", dir.join(&directory).display()))?;
+        fs::remove_dir_all(dir.join(&directory))
+            .with_context(|| format!("could not remove {}", dir.join(&directory).display()))?;
     }
     if let Some(rebuild) = &mut member.rebuild {
         rebuild.set_aside = None;

@@ -1,10 +1,12 @@
 //! Turns a backup into the state of a new Raft group whose only member is this manager.
 //!
-//! The cluster keeps its id, its root CA and its join tokens, so the surviving nodes still trust it. This host becomes a new node, and the
-//! former managers become workers. A new epoch makes the agents accept a state that is older than their assignments. The stream arrives
-//! over a socket, so its secrets reach the disk only in the encrypted snapshot.
+//! The cluster keeps its id, its root CA and its join tokens, so the surviving nodes still trust
+//! it. This host becomes a new node, and the former managers become workers. A new epoch makes the
+//! agents accept a state that is older than their assignments. The stream arrives over a socket, so
+//! its secrets reach the disk only in the encrypted snapshot.
 //!
-//! The backup lacks the later revocations, so the credentials of users stay suspended until an admin resumes them.
+//! The backup lacks the later revocations, so the credentials of users stay suspended until an
+//! admin resumes them.
 
 use crate::{
     blocking, ca, epochs,
@@ -39,11 +41,15 @@ use swarm_types::{
 /// A busy manager or a lost packet can make one probe time out. A refused probe is not repeated.
 const PROBES_MAX: u32 = 3;
 
-/// Reads the backup from `socket`, and returns its state with `node` as the only manager. Saves a certificate for that node.
+/// Reads the backup from `socket`, and returns its state with `node` as the only manager. Saves a
+/// certificate for that node.
 pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) -> Result<State> {
-    let stream = UnixStream::connect(socket).context("could not receive the backup from the agent")?;
-    let (mut state, request) = blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
-    let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(&trusted_roots(&state)?))));
+    let stream =
+        UnixStream::connect(socket).context("could not receive the backup from the agent")?;
+    let (mut state, request) =
+        blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
+    let peers =
+        Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(&trusted_roots(&state)?))));
     if request.as_ref().is_none_or(|request| request.rehearsal.is_none()) {
         require_managers_gone(&state, &peers).await?;
     }
@@ -51,8 +57,12 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     let roots = trusted_roots(&state)?;
 
     let key = NodeKey::generate().context("could not create this node's key")?;
-    let signed = ca::issue_with_root_key_first(&peers, &state, &key.csr_pem()?, node.id(), Role::Manager).await;
-    let chain = signed.map_err(|error| anyhow::anyhow!("could not sign this node's certificate: {}", error.message))?;
+    let signed =
+        ca::issue_with_root_key_first(&peers, &state, &key.csr_pem()?, node.id(), Role::Manager)
+            .await;
+    let chain = signed.map_err(|error| {
+        anyhow::anyhow!("could not sign this node's certificate: {}", error.message)
+    })?;
     node.key_digest = Some(key.digest());
     let credentials = Credentials::new(&chain, key)?;
     node.certificate_until = Timestamp::from_system(credentials.identity().not_after);
@@ -63,10 +73,13 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
 }
 
 fn trusted_roots(state: &State) -> Result<RootBundle> {
-    Ok(RootBundle::from_pem(&state.cluster().context("the backup contains no cluster")?.api.tls_info.trust_root)?)
+    Ok(RootBundle::from_pem(
+        &state.cluster().context("the backup contains no cluster")?.api.tls_info.trust_root,
+    )?)
 }
 
-/// The agent appends the request to a backup from a target. An older manager rejects that, so it never mistakes a rehearsal for a restore.
+/// The agent appends the request to a backup from a target. An older manager rejects that, so it
+/// never mistakes a rehearsal for a restore.
 fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>)> {
     const DAMAGED: &str = "the backup is damaged or incomplete";
     let header = BackupHeader::read(&mut input)?;
@@ -82,9 +95,18 @@ fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>
     Ok((state, request))
 }
 
-/// Prepares the state for the node `own`, which it does not contain yet. With a `request`, the volumes come back too.
-pub(super) fn start_epoch(state: &mut State, own: NodeId, request: Option<ClusterRestore>, now: Timestamp) -> Result<()> {
-    let restored = Cluster { restored_at: Some(now), ..Cluster::clone(state.cluster().context("the backup contains no cluster")?) };
+/// Prepares the state for the node `own`, which it does not contain yet. With a `request`, the
+/// volumes come back too.
+pub(super) fn start_epoch(
+    state: &mut State,
+    own: NodeId,
+    request: Option<ClusterRestore>,
+    now: Timestamp,
+) -> Result<()> {
+    let restored = Cluster {
+        restored_at: Some(now),
+        ..Cluster::clone(state.cluster().context("the backup contains no cluster")?)
+    };
     apply(state, |_| vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
     apply(state, swarm_access::plan_suspension)?;
     apply(state, |state| force_new::plan_new_cluster(state, own, 0, "", epochs::unix_time()))?;
@@ -94,12 +116,14 @@ pub(super) fn start_epoch(state: &mut State, own: NodeId, request: Option<Cluste
     rehearsal.map_or(Ok(()), |stacks| rehearsal::isolate(state, stacks, now))
 }
 
-/// A running manager has a newer state than the backup, and two clusters with one identity would compete for the workers.
+/// A running manager has a newer state than the backup, and two clusters with one identity would
+/// compete for the workers.
 async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
     let probe = async |addr| {
         for _ in 0..PROBES_MAX {
             let started = Instant::now();
-            let request = Request::get(paths::CA_ROOT).body(Body::empty()).expect("the path is a constant");
+            let request =
+                Request::get(paths::CA_ROOT).body(Body::empty()).expect("the path is a constant");
             // TLS verifies that the server belongs to this cluster.
             match peers.send(addr, request).await {
                 Ok(_) => return Some((addr, None)),
@@ -128,20 +152,29 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
 /// Acts as the planner, the only actor that may orphan tasks.
 pub(super) fn apply(state: &mut State, plan: impl FnOnce(&State) -> Vec<Change>) -> Result<()> {
     let changes = plan(state);
-    let applied = state.apply(state.applied() + 1, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);
-    applied.results.into_iter().try_for_each(|result| result.map(drop)).context("the state in the backup is inconsistent")
+    let applied = state
+        .apply(state.applied() + 1, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);
+    applied
+        .results
+        .into_iter()
+        .try_for_each(|result| result.map(drop))
+        .context("the state in the backup is inconsistent")
 }
 
-/// Installs the state as the snapshot of a former leader, and waits until this manager has succeeded it.
+/// Installs the state as the snapshot of a former leader, and waits until this manager has
+/// succeeded it.
 pub(crate) async fn install(raft: &RaftNode, state: State, member: Member) -> Result<()> {
     // No real member has the id zero.
     let term = 1;
     let former_leader = 0;
     let last_log_id = Some(log_id(term, former_leader, state.applied()));
     let group = Membership::from(BTreeMap::from([(raft.raft_id, member)]));
-    let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, group) };
+    let meta =
+        SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, group) };
     let snapshot = Snapshot { meta, snapshot: StateSnapshot(state) };
-    raft.install_snapshot(Vote::new_committed(term, former_leader), snapshot).await.context("could not store the restored state")??;
+    raft.install_snapshot(Vote::new_committed(term, former_leader), snapshot)
+        .await
+        .context("could not store the restored state")??;
     raft.store().leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Turns a stored login into credentials. A helper speaks the protocol of Docker's credential helpers.
+//! Turns a stored login into credentials. A helper speaks the protocol of Docker's credential
+//! helpers.
 
 use futures_util::{
     FutureExt as _,
@@ -47,7 +48,14 @@ impl CredentialHelpers {
             let mut runs = self.0.lock().expect("the lock is not poisoned");
             runs.retain(|_, (started_at, _)| started_at.elapsed() < RESULT_LIFETIME);
             let own = Arc::clone(login);
-            let start = || (Instant::now(), async move { current_credentials(&own.registry, &own.auth).await }.boxed().shared());
+            let start = || {
+                (
+                    Instant::now(),
+                    async move { current_credentials(&own.registry, &own.auth).await }
+                        .boxed()
+                        .shared(),
+                )
+            };
             runs.entry((login.registry.clone(), helper)).or_insert_with(start).1.clone()
         };
         run.await
@@ -61,16 +69,22 @@ struct HelperResponse {
     secret: String,
 }
 
-/// Runs the helper that `auth` names, which must come from a stored login. Dropping the future kills the helper.
+/// Runs the helper that `auth` names, which must come from a stored login. Dropping the future
+/// kills the helper.
 pub(crate) async fn current_credentials(registry: &str, auth: &Arc<RegistryAuth>) -> HelperResult {
     let Some(helper) = auth.helper() else { return Ok(Arc::clone(auth)) };
     let mut reason = match timeout(HELPER_TIMEOUT, run_helper(&helper, registry)).await {
         Err(_) => format!("no response within {} s", HELPER_TIMEOUT.as_secs()),
         Ok(Err(error)) => error.to_string(),
         Ok(Ok(output)) => match serde_json::from_slice::<HelperResponse>(&output.stdout) {
-            Ok(it) if output.status.success() => return Ok(Arc::new(RegistryAuth::of_password(registry, &it.username, &it.secret))),
-            // The protocol puts the error on the standard output. Any other text there may hold a secret.
-            Err(_) if !output.status.success() => format!("{}: {}", output.status, String::from_utf8_lossy(&output.stdout).trim()),
+            Ok(it) if output.status.success() => {
+                return Ok(Arc::new(RegistryAuth::of_password(registry, &it.username, &it.secret)));
+            }
+            // The protocol puts the error on the standard output. Any other text there may hold a
+            // secret.
+            Err(_) if !output.status.success() => {
+                format!("{}: {}", output.status, String::from_utf8_lossy(&output.stdout).trim())
+            }
             _ => "its response is invalid".to_owned(),
         },
     };
@@ -80,8 +94,18 @@ pub(crate) async fn current_credentials(registry: &str, auth: &Arc<RegistryAuth>
 
 async fn run_helper(helper: &str, registry: &str) -> io::Result<Output> {
     let mut command = Command::new(format!("docker-credential-{helper}"));
-    let mut child = command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-    let written = child.stdin.take().expect("the input is piped").write_all(server_address(registry).as_bytes()).await;
+    let mut child = command
+        .arg("get")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let written = child
+        .stdin
+        .take()
+        .expect("the input is piped")
+        .write_all(server_address(registry).as_bytes())
+        .await;
     match written {
         // A helper for one registry need not read its input.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),

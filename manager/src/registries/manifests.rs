@@ -1,6 +1,8 @@
-//! Reads from a registry which configs the digest of an image stands for. The Engine API does not tell, and an engine keeps no manifest.
+//! Reads from a registry which configs the digest of an image stands for. The Engine API does not
+//! tell, and an engine keeps no manifest.
 //!
-//! Each manifest must have the digest under which it was requested, so the result does not depend on the transport.
+//! Each manifest must have the digest under which it was requested, so the result does not depend
+//! on the transport.
 
 use crate::outbound_tls::{HttpClient, build_http_client, load_host_roots};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -62,15 +64,27 @@ pub(crate) struct RegistryClient {
 
 impl RegistryClient {
     /// Trusts the roots of the host, and those that the engine has for this registry. Blocks.
-    pub(crate) fn new(image: ImageReference, auth: Option<Arc<RegistryAuth>>, is_insecure: bool) -> Self {
-        let files = std::fs::read_dir(format!("/etc/docker/certs.d/{}", image.domain)).into_iter().flatten().flatten();
-        let files = files.map(|file| file.path()).filter(|path| path.extension().is_some_and(|extension| extension == "crt"));
+    pub(crate) fn new(
+        image: ImageReference,
+        auth: Option<Arc<RegistryAuth>>,
+        is_insecure: bool,
+    ) -> Self {
+        let files = std::fs::read_dir(format!("/etc/docker/certs.d/{}", image.domain))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let files = files
+            .map(|file| file.path())
+            .filter(|path| path.extension().is_some_and(|extension| extension == "crt"));
         let mut roots = load_host_roots();
-        roots.add_parsable_certificates(files.filter_map(|path| CertificateDer::pem_file_iter(path).ok()).flatten().flatten());
+        roots.add_parsable_certificates(
+            files.filter_map(|path| CertificateDer::pem_file_iter(path).ok()).flatten().flatten(),
+        );
         Self { http: build_http_client(roots), image, auth, is_insecure, authorization: None }
     }
 
-    /// Returns the digests of the configs. It reads only the platforms that `is_needed` accepts, because registries count each manifest.
+    /// Returns the digests of the configs. It reads only the platforms that `is_needed` accepts,
+    /// because registries count each manifest.
     pub(crate) async fn read_configs(
         mut self,
         digest: &str,
@@ -82,8 +96,11 @@ impl RegistryClient {
         for entry in manifests[0]["manifests"].as_array().into_iter().flatten() {
             let text = |key: &str| entry["platform"][key].as_str().unwrap_or_default().to_owned();
             // Nodes report a variant of `arm`.
-            let architecture = Some(text("architecture")).filter(|word| word != "arm").unwrap_or_default();
-            digests.extend(read_digest(entry).filter(|_| is_needed(Platform { architecture, os: text("os") })));
+            let architecture =
+                Some(text("architecture")).filter(|word| word != "arm").unwrap_or_default();
+            digests.extend(
+                read_digest(entry).filter(|_| is_needed(Platform { architecture, os: text("os") })),
+            );
         }
         digests.truncate(PLATFORMS_MAX);
         for digest in digests {
@@ -92,18 +109,39 @@ impl RegistryClient {
         Ok(manifests.iter().filter_map(|manifest| read_digest(&manifest["config"])).collect())
     }
 
-    /// Fails once half of the limit is used. Docker Hub announces it as in `ratelimit-limit: 100;w=21600`, and counts no `HEAD`.
+    /// Fails once half of the limit is used. Docker Hub announces it as in
+    /// `ratelimit-limit: 100;w=21600`, and counts no `HEAD`.
     async fn check_pull_limit(&mut self, digest: &str) -> Result<(), ManifestError> {
         let response = self.request_with_login(Method::HEAD, digest).await?;
-        let count = |name: &str| response.headers().get(name)?.to_str().ok()?.split(';').next()?.trim().parse::<u64>().ok();
-        let is_scarce = count("ratelimit-remaining").zip(count("ratelimit-limit")).is_some_and(|(remaining, limit)| remaining <= limit / 2);
+        let count = |name: &str| {
+            response
+                .headers()
+                .get(name)?
+                .to_str()
+                .ok()?
+                .split(';')
+                .next()?
+                .trim()
+                .parse::<u64>()
+                .ok()
+        };
+        let is_scarce = count("ratelimit-remaining")
+            .zip(count("ratelimit-limit"))
+            .is_some_and(|(remaining, limit)| remaining <= limit / 2);
         if is_scarce { Err(ManifestError::PullLimit) } else { Ok(()) }
     }
 
-    async fn request_with_login(&mut self, method: Method, digest: &str) -> Result<Response<Bytes>, ManifestError> {
+    async fn request_with_login(
+        &mut self,
+        method: Method,
+        digest: &str,
+    ) -> Result<Response<Bytes>, ManifestError> {
         let mut response = self.request_manifest(&method, digest).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
-            let challenge = response.headers().get(header::WWW_AUTHENTICATE).and_then(|value| value.to_str().ok());
+            let challenge = response
+                .headers()
+                .get(header::WWW_AUTHENTICATE)
+                .and_then(|value| value.to_str().ok());
             self.authorization = self.authorize(challenge.unwrap_or_default()).await?;
             response = self.request_manifest(&method, digest).await?;
         }
@@ -112,45 +150,81 @@ impl RegistryClient {
 
     async fn read_manifest(&mut self, expected: &str) -> Result<Value, ManifestError> {
         let body = body_of(self.request_with_login(Method::GET, expected).await?)?;
-        let hex = digest(&SHA256, &body).as_ref().iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+        let hex = digest(&SHA256, &body)
+            .as_ref()
+            .iter()
+            .fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
         if expected != format!("sha256:{hex}") {
             return Err(ManifestError::Digest(expected.to_owned()));
         }
         serde_json::from_slice(&body).map_err(request_error)
     }
 
-    async fn request_manifest(&self, method: &Method, digest: &str) -> Result<Response<Bytes>, ManifestError> {
-        let host = if self.image.domain == "docker.io" { "registry-1.docker.io" } else { self.image.domain.as_str() };
-        let url = |scheme: &str| Url::parse(&format!("{scheme}://{host}/v2/{}/manifests/{digest}", self.image.path)).map_err(request_error);
+    async fn request_manifest(
+        &self,
+        method: &Method,
+        digest: &str,
+    ) -> Result<Response<Bytes>, ManifestError> {
+        let host = if self.image.domain == "docker.io" {
+            "registry-1.docker.io"
+        } else {
+            self.image.domain.as_str()
+        };
+        let url = |scheme: &str| {
+            Url::parse(&format!("{scheme}://{host}/v2/{}/manifests/{digest}", self.image.path))
+                .map_err(request_error)
+        };
         let authorization = self.authorization.as_deref();
         match self.send(method, url("https")?, authorization, None).await {
-            Err(_) if self.is_insecure => self.send(method, url("http")?, authorization, None).await,
+            Err(_) if self.is_insecure => {
+                self.send(method, url("http")?, authorization, None).await
+            }
             response => response,
         }
     }
 
-    /// Returns the header for a challenge such as `Bearer realm="https://auth.example/token",service="registry.example"`.
+    /// Returns the header for a challenge such as
+    /// `Bearer realm="https://auth.example/token",service="registry.example"`.
     async fn authorize(&self, challenge: &str) -> Result<Option<String>, ManifestError> {
         use base64::{Engine as _, engine::general_purpose::STANDARD};
         let field = |name: &str| self.auth.as_ref()?.field(name);
-        let account = field("username").zip(field("password")).map(|(user, password)| STANDARD.encode(format!("{user}:{password}")));
+        let account = field("username")
+            .zip(field("password"))
+            .map(|(user, password)| STANDARD.encode(format!("{user}:{password}")));
         let basic = account.or_else(|| field("auth")).map(|encoded| format!("Basic {encoded}"));
-        let parameter = |name: &str| Some(challenge.split_once(&format!("{name}=\""))?.1.split_once('"')?.0);
-        let Some(realm) = parameter("realm").filter(|_| challenge.to_ascii_lowercase().starts_with("bearer")) else { return Ok(basic) };
+        let parameter =
+            |name: &str| Some(challenge.split_once(&format!("{name}=\""))?.1.split_once('"')?.0);
+        let Some(realm) =
+            parameter("realm").filter(|_| challenge.to_ascii_lowercase().starts_with("bearer"))
+        else {
+            return Ok(basic);
+        };
         let mut url = Url::parse(realm).map_err(request_error)?;
         let scope = format!("repository:{}:pull", self.image.path);
-        let pairs = [("service", parameter("service").unwrap_or_default()), ("scope", scope.as_str())];
+        let pairs =
+            [("service", parameter("service").unwrap_or_default()), ("scope", scope.as_str())];
         let form = field("identitytoken").map(|token| {
-            let grant = [("grant_type", "refresh_token"), ("client_id", "swarm"), ("refresh_token", token.as_str())];
-            url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).extend_pairs(grant).finish()
+            let grant = [
+                ("grant_type", "refresh_token"),
+                ("client_id", "swarm"),
+                ("refresh_token", token.as_str()),
+            ];
+            url::form_urlencoded::Serializer::new(String::new())
+                .extend_pairs(pairs)
+                .extend_pairs(grant)
+                .finish()
         });
         url.query_pairs_mut().extend_pairs(pairs);
         let body = body_of(self.send(&Method::GET, url, basic.as_deref(), form).await?)?;
         let issued: Value = serde_json::from_slice(&body).map_err(request_error)?;
-        Ok(issued["token"].as_str().or(issued["access_token"].as_str()).map(|token| format!("Bearer {token}")))
+        Ok(issued["token"]
+            .as_str()
+            .or(issued["access_token"].as_str())
+            .map(|token| format!("Bearer {token}")))
     }
 
-    /// Posts the `form` if there is one. Follows redirects, and sends no credentials to another origin.
+    /// Posts the `form` if there is one. Follows redirects, and sends no credentials to another
+    /// origin.
     async fn send(
         &self,
         method: &Method,
@@ -173,16 +247,23 @@ impl RegistryClient {
             }
             let form = form.clone().filter(|_| url.origin() == origin);
             if form.is_some() {
-                request = request.method(Method::POST).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+                request = request
+                    .method(Method::POST)
+                    .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
             }
-            let request = request.body(Full::from(form.unwrap_or_default())).map_err(request_error)?;
-            let (head, body) = self.http.request(request).await.map_err(request_error)?.into_parts();
+            let request =
+                request.body(Full::from(form.unwrap_or_default())).map_err(request_error)?;
+            let (head, body) =
+                self.http.request(request).await.map_err(request_error)?.into_parts();
             if head.status == StatusCode::TOO_MANY_REQUESTS {
                 return Err(ManifestError::PullLimit);
             }
             let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
             let Some(location) = location.filter(|_| head.status.is_redirection()) else {
-                let body = Limited::new(body, MANIFEST_BYTES_MAX).collect().await.map_err(ManifestError::Request)?;
+                let body = Limited::new(body, MANIFEST_BYTES_MAX)
+                    .collect()
+                    .await
+                    .map_err(ManifestError::Request)?;
                 return Ok(Response::from_parts(head, body.to_bytes()));
             };
             url = url.join(location).map_err(request_error)?;
@@ -192,7 +273,11 @@ impl RegistryClient {
 }
 
 fn body_of(response: Response<Bytes>) -> Result<Bytes, ManifestError> {
-    if response.status().is_success() { Ok(response.into_body()) } else { Err(ManifestError::Status(response.status())) }
+    if response.status().is_success() {
+        Ok(response.into_body())
+    } else {
+        Err(ManifestError::Status(response.status()))
+    }
 }
 
 /// Ignores a malformed digest, because it becomes a part of a URL or of the state.
@@ -207,7 +292,10 @@ mod tests {
     use serde_json::json;
 
     fn digest_of(text: &str) -> String {
-        digest(&SHA256, text.as_bytes()).as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+        digest(&SHA256, text.as_bytes())
+            .as_ref()
+            .iter()
+            .fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
     }
 
     #[tokio::test]
@@ -218,13 +306,21 @@ mod tests {
         let image = format!("{}/shop", listener.local_addr().unwrap());
         let serve = |method: Method| {
             let remaining = REMAINING.fetch_sub(u32::from(method == Method::GET), Relaxed);
-            std::future::ready(([("ratelimit-limit", "4;w=60".to_owned()), ("ratelimit-remaining", format!("{remaining};w=60"))], "{}"))
+            std::future::ready((
+                [
+                    ("ratelimit-limit", "4;w=60".to_owned()),
+                    ("ratelimit-remaining", format!("{remaining};w=60")),
+                ],
+                "{}",
+            ))
         };
-        let _server =
-            tokio_util::task::AbortOnDropHandle::new(tokio::spawn(axum::serve(listener, Router::new().fallback(serve)).into_future()));
+        let _server = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(
+            axum::serve(listener, Router::new().fallback(serve)).into_future(),
+        ));
         for is_postponed in [false, false, true] {
-            let read =
-                RegistryClient::new(ImageReference::parse(&image).unwrap(), None, true).read_configs(&digest_of("{}"), |_| true).await;
+            let read = RegistryClient::new(ImageReference::parse(&image).unwrap(), None, true)
+                .read_configs(&digest_of("{}"), |_| true)
+                .await;
             assert_eq!(matches!(read, Err(ManifestError::PullLimit)), is_postponed, "{read:?}");
         }
         assert_eq!(REMAINING.load(Relaxed), 2);
@@ -233,32 +329,49 @@ mod tests {
     #[tokio::test]
     async fn an_index_behind_a_token_yields_the_configs_of_the_needed_platforms() {
         let manifest = json!({"config": {"digest": digest_of("config")}}).to_string();
-        let entry =
-            |text: &str, architecture: &str| json!({"digest": digest_of(text), "platform": {"architecture": architecture, "os": "linux"}});
-        let index = json!({"manifests": [entry("missing", "s390x"), entry(&manifest, "amd64")]}).to_string();
+        let entry = |text: &str, architecture: &str| json!({"digest": digest_of(text), "platform": {"architecture": architecture, "os": "linux"}});
+        let index = json!({"manifests": [entry("missing", "s390x"), entry(&manifest, "amd64")]})
+            .to_string();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let texts = [index.clone(), manifest];
         let serve = move |request: Request| {
-            let authorization = request.headers().get(header::AUTHORIZATION).map(|value| value.to_str().unwrap());
-            let challenge = [(header::WWW_AUTHENTICATE, format!("Bearer realm=\"http://{address}/token\",service=\"s\""))];
+            let authorization =
+                request.headers().get(header::AUTHORIZATION).map(|value| value.to_str().unwrap());
+            let challenge = [(
+                header::WWW_AUTHENTICATE,
+                format!("Bearer realm=\"http://{address}/token\",service=\"s\""),
+            )];
             std::future::ready(match (request.uri().path(), authorization) {
-                ("/token", Some("Basic bWU6cHc=")) => json!({"token": "t"}).to_string().into_response(),
+                ("/token", Some("Basic bWU6cHc=")) => {
+                    json!({"token": "t"}).to_string().into_response()
+                }
                 // An unknown digest gets the index.
-                (path, Some("Bearer t")) => texts[usize::from(path.ends_with(&digest_of(&texts[1])))].clone().into_response(),
+                (path, Some("Bearer t")) => texts
+                    [usize::from(path.ends_with(&digest_of(&texts[1])))]
+                .clone()
+                .into_response(),
                 _ => (StatusCode::UNAUTHORIZED, challenge).into_response(),
             })
         };
-        let _server =
-            tokio_util::task::AbortOnDropHandle::new(tokio::spawn(axum::serve(listener, Router::new().fallback(serve)).into_future()));
+        let _server = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(
+            axum::serve(listener, Router::new().fallback(serve)).into_future(),
+        ));
         let read = async |password: &str, text: &str, is_insecure: bool| {
             let image = ImageReference::parse(&format!("{address}/shop")).unwrap();
-            let client = RegistryClient::new(image, Some(Arc::new(RegistryAuth::of_password("r", "me", password))), is_insecure);
+            let client = RegistryClient::new(
+                image,
+                Some(Arc::new(RegistryAuth::of_password("r", "me", password))),
+                is_insecure,
+            );
             client.read_configs(&digest_of(text), |platform| platform.architecture == "amd64").await
         };
         assert_eq!(read("pw", &index, true).await.unwrap(), BTreeSet::from([digest_of("config")]));
         assert!(matches!(read("pw", "other", true).await, Err(ManifestError::Digest(_))));
-        assert!(matches!(read("wrong", &index, true).await, Err(ManifestError::Status(StatusCode::UNAUTHORIZED))));
+        assert!(matches!(
+            read("wrong", &index, true).await,
+            Err(ManifestError::Status(StatusCode::UNAUTHORIZED))
+        ));
         assert!(matches!(read("pw", &index, false).await, Err(ManifestError::Request(_))));
     }
 }

@@ -18,13 +18,20 @@ pub(crate) fn compile_routes_for(state: &State, shows: Visibility<'_>) -> RouteS
     let Some(proxy) = state.proxy() else { return RouteSet::default() };
     let mut services: Vec<_> = state.services().collect();
     services.sort_by_key(|service| (service.created_at, service.id));
-    let specs: Vec<_> = services.iter().map(|service| (service.id, &*service.current.spec)).collect();
+    let specs: Vec<_> =
+        services.iter().map(|service| (service.id, &*service.current.spec)).collect();
     compile_specs(state, &specs, proxy, shows)
 }
 
-pub(crate) fn compile_specs(state: &State, specs: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec, shows: Visibility<'_>) -> RouteSet {
+pub(crate) fn compile_specs(
+    state: &State,
+    specs: &[(ServiceId, &ServiceSpec)],
+    proxy: &ProxySpec,
+    shows: Visibility<'_>,
+) -> RouteSet {
     let restriction = &|labels: &Labels| state.access().restriction(labels).map(|policy| &**policy);
-    let mut routes = swarm_routing::compile_within(specs, proxy, StackBoundaries { restriction, shows });
+    let mut routes =
+        swarm_routing::compile_within(specs, proxy, StackBoundaries { restriction, shows });
     if let Some((host, managers)) = web_ui(state) {
         routes.add_web_ui(&host, &managers, proxy);
     }
@@ -34,9 +41,17 @@ pub(crate) fn compile_specs(state: &State, specs: &[(ServiceId, &ServiceSpec)], 
 /// Returns the host of the web UI and its destination, while the proxy serves it.
 pub(crate) fn web_ui(state: &State) -> Option<(String, ManagerPorts)> {
     let host = state.ui_host()?.to_owned();
-    let addresses = state.managers().filter_map(|node| node.manager_addr.as_ref()?.rsplit_once(':'));
+    let addresses =
+        state.managers().filter_map(|node| node.manager_addr.as_ref()?.rsplit_once(':'));
     let hosts = addresses.map(|(host, _)| host.trim_matches(['[', ']']).to_owned()).collect();
-    Some((host, ManagerPorts { hosts, port: state.api_port()?.port, ca_certificate: state.cluster()?.user_ca.as_ref()?.chain.clone() }))
+    Some((
+        host,
+        ManagerPorts {
+            hosts,
+            port: state.api_port()?.port,
+            ca_certificate: state.cluster()?.user_ca.as_ref()?.chain.clone(),
+        },
+    ))
 }
 
 /// Ignores a policy that a write under a quota has only renewed.
@@ -50,12 +65,18 @@ pub(crate) fn changes_restriction(event: &Event) -> bool {
 
 /// Whether the node should run a proxy. A drained node does, because DNS still points to it.
 pub(crate) fn runs_on(proxy: &ProxySpec, node: &Node) -> bool {
-    proxy.enabled && proxy.constraints.iter().all(|text| Constraint::parse(text).is_ok_and(|constraint| constraint.matches(node)))
+    proxy.enabled
+        && proxy
+            .constraints
+            .iter()
+            .all(|text| Constraint::parse(text).is_ok_and(|constraint| constraint.matches(node)))
 }
 
 /// Whether the proxies split and count the requests of the service.
 pub(crate) fn has_routed_canary(state: &State, service: &swarm_state::Service) -> bool {
-    service.canary.is_some() && state.proxy().is_some() && swarm_routing::has_routing_labels(&service.current.spec.labels)
+    service.canary.is_some()
+        && state.proxy().is_some()
+        && swarm_routing::has_routing_labels(&service.current.spec.labels)
 }
 
 pub(crate) fn has_ready_node(state: &State, proxy: &ProxySpec) -> bool {
@@ -64,6 +85,8 @@ pub(crate) fn has_ready_node(state: &State, proxy: &ProxySpec) -> bool {
 
 /// Returns the addresses that the managers know. A node may have more, for example behind NAT.
 pub(crate) fn node_addresses(state: &State) -> BTreeMap<IpAddr, &Node> {
-    let addresses = |node: &Node| node.api.status.addr.parse::<IpAddr>().ok().into_iter().chain(node.data_path_addr);
+    let addresses = |node: &Node| {
+        node.api.status.addr.parse::<IpAddr>().ok().into_iter().chain(node.data_path_addr)
+    };
     state.nodes().flat_map(|node| addresses(node).map(move |address| (address, &**node))).collect()
 }

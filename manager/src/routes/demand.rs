@@ -8,7 +8,8 @@ use swarm_routing::{Route, is_host_granted};
 use swarm_state::State;
 use swarm_types::{CERTIFICATE_LABEL, SecretId, Timestamp, Version};
 
-/// The names of the routes and the domains of the DNS zones, each with the newest spec version of the cluster and of the name's services.
+/// The names of the routes and the domains of the DNS zones, each with the newest spec version of
+/// the cluster and of the name's services.
 pub(super) type RoutedNames = BTreeMap<String, Version>;
 
 pub(super) fn routed_names(state: &State, routes: &[Route]) -> RoutedNames {
@@ -16,7 +17,8 @@ pub(super) fn routed_names(state: &State, routes: &[Route]) -> RoutedNames {
     let mut names = RoutedNames::from([(String::new(), of_cluster)]);
     names.extend(list_domains(state).map(|name| (name.clone(), of_cluster)));
     for route in routes {
-        let of_service = state.service(route.service).map(|service| service.spec_version).unwrap_or_default();
+        let of_service =
+            state.service(route.service).map(|service| service.spec_version).unwrap_or_default();
         for name in route.certificate_names().into_iter().filter(|name| is_certifiable(name)) {
             let version = names.entry(name).or_insert(of_cluster);
             *version = of_service.max(*version);
@@ -26,7 +28,8 @@ pub(super) fn routed_names(state: &State, routes: &[Route]) -> RoutedNames {
 }
 
 pub(super) fn is_certifiable(name: &str) -> bool {
-    ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok() && !name.contains(char::is_uppercase)
+    ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok()
+        && !name.contains(char::is_uppercase)
 }
 
 /// The order of the fields is the order of preference.
@@ -55,9 +58,13 @@ impl SecretIndex {
     pub(super) fn new(state: &State) -> Self {
         let mut index = Self { ui_host: state.ui_host().map(str::to_owned), ..Self::default() };
         let mut counts = Vec::new();
-        for secret in state.secrets().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL)) {
+        for secret in
+            state.secrets().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL))
+        {
             // Admission rejects a secret that does not parse.
-            let Ok(parsed) = ServerCertificate::from_pem(secret.spec.data.bytes()) else { continue };
+            let Ok(parsed) = ServerCertificate::from_pem(secret.spec.data.bytes()) else {
+                continue;
+            };
             let restriction = state.access().restriction(&secret.spec.labels);
             let certificate = SecretCertificate {
                 expires_at: Timestamp::from_system(parsed.not_after),
@@ -66,8 +73,11 @@ impl SecretIndex {
                 starts_at: Timestamp::from_system(parsed.not_before),
                 is_restricted: restriction.is_some(),
             };
-            let is_granted = |name: &str| restriction.is_none_or(|policy| is_host_granted(&policy.grants, name));
-            let names = Vec::from_iter(parsed.names.into_iter().filter(|name| is_certifiable(name) && is_granted(name)));
+            let is_granted =
+                |name: &str| restriction.is_none_or(|policy| is_host_granted(&policy.grants, name));
+            let names = Vec::from_iter(
+                parsed.names.into_iter().filter(|name| is_certifiable(name) && is_granted(name)),
+            );
             counts.push((&**secret, names.len()));
             for name in names {
                 index.by_name.entry(name).or_default().push(certificate);
@@ -86,15 +96,27 @@ impl SecretIndex {
     }
 
     /// Includes the secrets that are not valid now. A wildcard covers one label.
-    pub(super) fn covering(&self, name: &str) -> impl Iterator<Item = &SecretCertificate> + use<'_> {
-        let by_wildcard = name.split_once('.').and_then(|(_, parent)| self.by_name.get(&format!("*.{parent}")));
+    pub(super) fn covering(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = &SecretCertificate> + use<'_> {
+        let by_wildcard =
+            name.split_once('.').and_then(|(_, parent)| self.by_name.get(&format!("*.{parent}")));
         let is_ui_host = self.ui_host.as_deref() == Some(name);
-        self.by_name.get(name).into_iter().chain(by_wildcard).flatten().filter(move |secret| !(is_ui_host && secret.is_restricted))
+        self.by_name
+            .get(name)
+            .into_iter()
+            .chain(by_wildcard)
+            .flatten()
+            .filter(move |secret| !(is_ui_host && secret.is_restricted))
     }
 
     pub(super) fn best(&self, name: &str, now: Timestamp) -> Option<&SecretCertificate> {
         self.covering(name)
-            .filter(|secret| (secret.starts_at..secret.expires_at).contains(&now) && !self.excluded.contains(&secret.id))
+            .filter(|secret| {
+                (secret.starts_at..secret.expires_at).contains(&now)
+                    && !self.excluded.contains(&secret.id)
+            })
             .max()
     }
 }

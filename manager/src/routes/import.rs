@@ -1,4 +1,5 @@
-//! Takes over the certificates that another ACME client has obtained. The leader then renews them like its own.
+//! Takes over the certificates that another ACME client has obtained. The leader then renews them
+//! like its own.
 
 use super::{
     acme::{schedule::default_renewal, settings::directory_url},
@@ -22,30 +23,44 @@ pub(crate) fn import_certificates(
     for (title, pem) in pems {
         match parse_valid(pem, now) {
             Ok(certificate) => valid.push(certificate),
-            Err(reason) => plan.warnings.push(format!("the certificate {title} is left out: {reason}")),
+            Err(reason) => {
+                plan.warnings.push(format!("the certificate {title} is left out: {reason}"))
+            }
         }
     }
     if acme.email.is_empty() && !valid.is_empty() {
         plan.warnings.push("the certificates will not be renewed until you run `swarm update --acme-email ADDRESS`".to_owned());
     }
     valid.sort_by_key(|(_, keyed)| keyed.expires_at);
-    let latest = BTreeMap::from_iter(valid.iter().flat_map(|(names, keyed)| names.iter().map(move |name| (name, keyed))));
+    let latest = BTreeMap::from_iter(
+        valid.iter().flat_map(|(names, keyed)| names.iter().map(move |name| (name, keyed))),
+    );
     let directory = directory_url(acme);
     let mut changes = Vec::new();
     for (name, keyed) in latest.into_iter().filter(|(name, _)| is_certifiable(name)) {
         let stored = state.certificate_named(name);
-        if stored
-            .and_then(|stored| stored.acme.as_ref())
-            .is_some_and(|own| own.directory == directory && own.keyed.expires_at >= keyed.expires_at)
-        {
+        if stored.and_then(|stored| stored.acme.as_ref()).is_some_and(|own| {
+            own.directory == directory && own.keyed.expires_at >= keyed.expires_at
+        }) {
             continue;
         }
         plan.changes.push(format!("certificate of {name}, valid until {}", keyed.expires_at));
         let create = || Certificate::new(CertificateId::from_random(rand::random()), name.clone());
-        let acme = Some(AcmeCertificate { keyed: keyed.clone(), directory: directory.to_owned(), renew_at: default_renewal(keyed) });
-        let object =
-            Object::Certificate(Arc::new(Certificate { acme, failure: None, ..stored.map_or_else(create, |stored| (**stored).clone()) }));
-        changes.push(if stored.is_some() { Change::update(object) } else { Change::create(object) });
+        let acme = Some(AcmeCertificate {
+            keyed: keyed.clone(),
+            directory: directory.to_owned(),
+            renew_at: default_renewal(keyed),
+        });
+        let object = Object::Certificate(Arc::new(Certificate {
+            acme,
+            failure: None,
+            ..stored.map_or_else(create, |stored| (**stored).clone())
+        }));
+        changes.push(if stored.is_some() {
+            Change::update(object)
+        } else {
+            Change::create(object)
+        });
     }
     changes
 }

@@ -80,8 +80,14 @@ struct Jobs {
 }
 
 impl Issuer {
-    pub(crate) fn new(store: Store, settings: AcmeSpec, wait_for_proxies: ProxyBarrier, records: Arc<RecordWriter>) -> Self {
-        let client = Arc::new(AcmeClient::new(store.clone(), settings.clone(), wait_for_proxies, records));
+    pub(crate) fn new(
+        store: Store,
+        settings: AcmeSpec,
+        wait_for_proxies: ProxyBarrier,
+        records: Arc<RecordWriter>,
+    ) -> Self {
+        let client =
+            Arc::new(AcmeClient::new(store.clone(), settings.clone(), wait_for_proxies, records));
         Self { store, settings, client, inputs: CachedInputs::default(), jobs: Jobs::default() }
     }
 
@@ -104,7 +110,9 @@ impl Issuer {
     }
 
     /// Returns the time until the next pass.
-    pub(crate) async fn run_pass(&mut self) -> Result<Duration, impl std::error::Error + Send + Sync + use<>> {
+    pub(crate) async fn run_pass(
+        &mut self,
+    ) -> Result<Duration, impl std::error::Error + Send + Sync + use<>> {
         match self.plan_and_commit().await {
             // The conflicting change may be one that causes no pass.
             Err(AcmeError::Store(ProposeError::Conflict(_))) => Ok(RETRY_DELAY),
@@ -115,13 +123,22 @@ impl Issuer {
     async fn plan_and_commit(&mut self) -> Result<Duration, AcmeError> {
         let state = self.store.state();
         // With other settings, the caller is about to drop this issuer.
-        let Some((cluster, proxy)) = state.cluster().zip(state.proxy().filter(|proxy| proxy.acme == self.settings)) else {
+        let Some((cluster, proxy)) =
+            state.cluster().zip(state.proxy().filter(|proxy| proxy.acme == self.settings))
+        else {
             return Ok(IDLE_MAX);
         };
         self.inputs.refresh(&state);
         let now = crate::now();
         let CachedInputs { names, secrets, .. } = &self.inputs;
-        let input = PlanInput { state: &state, proxy, names, secrets, running: &self.jobs.ordering_names, now };
+        let input = PlanInput {
+            state: &state,
+            proxy,
+            names,
+            secrets,
+            running: &self.jobs.ordering_names,
+            now,
+        };
         let plan = plan_certificates(&input, &mut rand::random::<[u8; 16]>);
         let changes = sign_changes(cluster, &plan, now)?;
         if !changes.is_empty() {
@@ -132,47 +149,76 @@ impl Issuer {
             let client = Arc::clone(&self.client);
             self.jobs.orders.spawn(async move {
                 if let Err(error) = run_order(&client, &name, spec_version).await {
-                    tracing::warn!(name, error = crate::chain(&error), "could not store the progress of a certificate order");
+                    tracing::warn!(
+                        name,
+                        error = crate::chain(&error),
+                        "could not store the progress of a certificate order"
+                    );
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
                 name
             });
         }
-        Ok(self.start_checks(&state, proxy).min(plan.wake_at.map_or(IDLE_MAX, |time| time.since(now))))
+        Ok(self
+            .start_checks(&state, proxy)
+            .min(plan.wake_at.map_or(IDLE_MAX, |time| time.since(now))))
     }
 
     /// Returns the time until the next check, at most [`IDLE_MAX`].
     fn start_checks(&mut self, state: &State, proxy: &ProxySpec) -> Duration {
         let now = Instant::now();
         let previous = std::mem::take(&mut self.jobs.next_checks);
-        let certificates = state.certificates().filter(|certificate| needs_acme(state, proxy, &self.inputs.names, certificate));
+        let certificates = state
+            .certificates()
+            .filter(|certificate| needs_acme(state, proxy, &self.inputs.names, certificate));
         let checks = certificates.filter_map(|certificate| {
-            let key = (certificate.name.clone(), checked_result(certificate, directory_url(&proxy.acme))?);
+            let key = (
+                certificate.name.clone(),
+                checked_result(certificate, directory_url(&proxy.acme))?,
+            );
             Some((previous.get(&key).copied().unwrap_or(Some(now)), key, Arc::clone(certificate)))
         });
         let mut checks: Vec<_> = checks.collect();
         checks.sort_by_key(|(due, ..)| *due);
         for (mut due, key, certificate) in checks {
-            if due.take_if(|due| *due <= now && self.jobs.checks.len() < RUNNING_CHECKS_MAX).is_some() {
+            if due
+                .take_if(|due| *due <= now && self.jobs.checks.len() < RUNNING_CHECKS_MAX)
+                .is_some()
+            {
                 let client = Arc::clone(&self.client);
                 let key = key.clone();
-                self.jobs.checks.spawn(async move { (key, run_check(&client, &certificate).await) });
+                self.jobs
+                    .checks
+                    .spawn(async move { (key, run_check(&client, &certificate).await) });
             }
             self.jobs.next_checks.insert(key, due);
         }
-        self.jobs.next_checks.values().flatten().filter(|due| **due > now).map(|due| *due - now).fold(IDLE_MAX, Duration::min)
+        self.jobs
+            .next_checks
+            .values()
+            .flatten()
+            .filter(|due| **due > now)
+            .map(|due| *due - now)
+            .fold(IDLE_MAX, Duration::min)
     }
 }
 
 /// Turns a plan into changes, and creates the cluster's CA for routes if it has none.
-pub(super) fn sign_changes(cluster: &Cluster, plan: &CertificatePlan, now: Timestamp) -> Result<Vec<Change>, IssueError> {
+pub(super) fn sign_changes(
+    cluster: &Cluster,
+    plan: &CertificatePlan,
+    now: Timestamp,
+) -> Result<Vec<Change>, IssueError> {
     let time = UNIX_EPOCH + now.since(Timestamp::default());
     let mut changes = Vec::new();
     let root = match &cluster.route_ca {
         Some(root) => root.clone(),
         None => {
             let root = to_stored(ServerCertificate::create_root(cluster.id().as_str(), time)?, now);
-            changes.push(Change::update(Object::Cluster(Arc::new(Cluster { route_ca: Some(root.clone()), ..cluster.clone() }))));
+            changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
+                route_ca: Some(root.clone()),
+                ..cluster.clone()
+            }))));
             root
         }
     };
@@ -180,11 +226,18 @@ pub(super) fn sign_changes(cluster: &Cluster, plan: &CertificatePlan, now: Times
         let mut certificate = certificate.clone();
         if *needs_signature {
             let name = if certificate.name.is_empty() { FALLBACK_NAME } else { &certificate.name };
-            certificate.cluster_signed = Some(to_stored(ServerCertificate::issue(name, &root.chain, &root.key.0, time)?, now));
+            certificate.cluster_signed = Some(to_stored(
+                ServerCertificate::issue(name, &root.chain, &root.key.0, time)?,
+                now,
+            ));
         }
         changes.push(Change::update(Object::Certificate(Arc::new(certificate))));
     }
-    changes.extend(plan.deletions.iter().map(|certificate| Change::delete(&Object::Certificate(Arc::clone(certificate)))));
+    changes.extend(
+        plan.deletions
+            .iter()
+            .map(|certificate| Change::delete(&Object::Certificate(Arc::clone(certificate)))),
+    );
     Ok(changes)
 }
 

@@ -1,11 +1,15 @@
-//! Derives the routes of the reverse proxy from the state, obtains their certificates, and reports their status.
+//! Derives the routes of the reverse proxy from the state, obtains their certificates, and reports
+//! their status.
 //!
 //! Invariants:
 //! - While the proxy is off, the module only removes the remaining records of challenges.
-//! - Keys leave the managers only in backups and in the sessions of the nodes that run a proxy. The keys of the CA and of the ACME account
-//!   reach no proxy, and neither do the credentials of DNS zones.
-//! - An order is stored before its first request, so the back-off and the rate limits hold over restarts and elections.
-//! - The CA for routes is apart from that of the nodes, so no route can name the identity of a node.
+//! - Keys leave the managers only in backups and in the sessions of the nodes that run a proxy. The
+//!   keys of the CA and of the ACME account reach no proxy, and neither do the credentials of DNS
+//!   zones.
+//! - An order is stored before its first request, so the back-off and the rate limits hold over
+//!   restarts and elections.
+//! - The CA for routes is apart from that of the nodes, so no route can name the identity of a
+//!   node.
 
 mod compile;
 mod secret_budget;
@@ -26,7 +30,9 @@ mod status;
 mod tests;
 
 pub(crate) use acme::client::ProxyBarrier;
-pub(crate) use compile::{changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui};
+pub(crate) use compile::{
+    changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui,
+};
 pub(crate) use dns::{provider::check_dns_variables, records::RecordCleaner};
 pub(crate) use import::import_certificates;
 pub(crate) use monitoring::{add_route_metrics, check_proxy};

@@ -17,13 +17,16 @@ use swarm_types::{CertificateId, IdSource, ProxySpec, Timestamp, Version};
 
 /// Each order polls once a second. Further names wait for the end of an order.
 const RUNNING_ORDERS_MAX: usize = 8;
-/// Names that have failed leave the other slots to new names, because their validations may take until the timeout.
+/// Names that have failed leave the other slots to new names, because their validations may take
+/// until the timeout.
 const RUNNING_RETRIES_MAX: usize = 5;
 /// Bounds the size of a batch and the time for signing. The commit causes the next pass.
 const WRITES_PER_PASS_MAX: usize = 64;
-/// With more names that no route has, a certificate of the cluster's CA is deleted with its route. A stack could otherwise fill the state.
+/// With more names that no route has, a certificate of the cluster's CA is deleted with its route.
+/// A stack could otherwise fill the state.
 const UNROUTED_NAMES_MAX: usize = 256;
-/// After this many failures of a wildcard, its hosts order their own certificates. A short outage must not use up the weekly limit.
+/// After this many failures of a wildcard, its hosts order their own certificates. A short outage
+/// must not use up the weekly limit.
 const WILDCARD_FAILURES_MAX: u32 = 3;
 
 pub(super) struct PlanInput<'a> {
@@ -66,10 +69,13 @@ impl CertificatePlan {
 pub(super) fn plan_certificates(input: &PlanInput<'_>, ids: &mut dyn IdSource) -> CertificatePlan {
     let mut plan = CertificatePlan::default();
     let stored_names = input.state.certificates().map(|certificate| &certificate.name);
-    let unrouted =
-        input.state.certificates().filter(|certificate| certificate.secret.is_none() && !input.names.contains_key(&certificate.name));
+    let unrouted = input.state.certificates().filter(|certificate| {
+        certificate.secret.is_none() && !input.names.contains_key(&certificate.name)
+    });
     let keeps_unrouted = unrouted.count() <= UNROUTED_NAMES_MAX;
-    for name in input.names.keys().chain(input.secrets.names()).chain(stored_names).collect::<BTreeSet<_>>() {
+    for name in
+        input.names.keys().chain(input.secrets.names()).chain(stored_names).collect::<BTreeSet<_>>()
+    {
         let stored = input.state.certificate_named(name);
         let create = || Certificate::new(CertificateId::from_random(ids.random()), name.clone());
         let mut certificate = stored.map_or_else(create, |stored| (**stored).clone());
@@ -84,23 +90,33 @@ pub(super) fn plan_certificates(input: &PlanInput<'_>, ids: &mut dyn IdSource) -
             break;
         }
     }
-    // Orders follow in the next pass, so that they start from stored objects. A validation without a proxy would fail.
-    if plan.puts.is_empty() && plan.deletions.is_empty() && has_ready_node(input.state, input.proxy) {
+    // Orders follow in the next pass, so that they start from stored objects. A validation without
+    // a proxy would fail.
+    if plan.puts.is_empty() && plan.deletions.is_empty() && has_ready_node(input.state, input.proxy)
+    {
         plan_orders(input, &mut plan);
     }
     plan
 }
 
 /// Returns whether the cluster's CA must sign a certificate.
-fn choose_source(input: &PlanInput<'_>, certificate: &mut Certificate, plan: &mut CertificatePlan) -> bool {
+fn choose_source(
+    input: &PlanInput<'_>,
+    certificate: &mut Certificate,
+    plan: &mut CertificatePlan,
+) -> bool {
     let PlanInput { names, secrets, now, .. } = *input;
     let is_routed = names.contains_key(&certificate.name);
-    for time in secrets.covering(&certificate.name).flat_map(|secret| [secret.starts_at, secret.expires_at]) {
+    for time in
+        secrets.covering(&certificate.name).flat_map(|secret| [secret.starts_at, secret.expires_at])
+    {
         plan.is_due(time, now);
     }
     let is_served = is_routed || secrets.has_name(&certificate.name);
-    certificate.secret = secrets.best(&certificate.name, now).filter(|_| is_served).map(|secret| secret.id);
-    let has_acme = latest_acme(input.state, certificate).is_some_and(|keyed| !plan.is_due(keyed.expires_at, now));
+    certificate.secret =
+        secrets.best(&certificate.name, now).filter(|_| is_served).map(|secret| secret.id);
+    let has_acme = latest_acme(input.state, certificate)
+        .is_some_and(|keyed| !plan.is_due(keyed.expires_at, now));
     if certificate.secret.is_some() || has_acme {
         certificate.cluster_signed = None;
         return false;
@@ -108,35 +124,53 @@ fn choose_source(input: &PlanInput<'_>, certificate: &mut Certificate, plan: &mu
     // A leader with a clock in the future has signed a certificate that no client accepts yet.
     let is_postdated = |issued_at| issued_at > now.after(swarm_pki::NODE_BACKDATE);
     let signed = certificate.cluster_signed.as_ref();
-    is_routed && signed.is_none_or(|keyed| is_postdated(keyed.issued_at) || plan.is_due(default_renewal(keyed), now))
+    is_routed
+        && signed.is_none_or(|keyed| {
+            is_postdated(keyed.issued_at) || plan.is_due(default_renewal(keyed), now)
+        })
 }
 
 /// Whether the name needs its own certificate from ACME.
-pub(super) fn needs_acme(state: &State, proxy: &ProxySpec, names: &RoutedNames, certificate: &Certificate) -> bool {
+pub(super) fn needs_acme(
+    state: &State,
+    proxy: &ProxySpec,
+    names: &RoutedNames,
+    certificate: &Certificate,
+) -> bool {
     certificate.secret.is_none()
         && names.contains_key(&certificate.name)
         && uses_acme(state, &proxy.acme, &certificate.name)
         && ordered_wildcard(state, proxy, names, certificate).is_none()
 }
 
-/// Returns the wildcard whose orders replace those of a host. A failed renewal leaves the operator half of the remaining time.
+/// Returns the wildcard whose orders replace those of a host. A failed renewal leaves the operator
+/// half of the remaining time.
 pub(super) fn ordered_wildcard<'a>(
     state: &'a State,
     proxy: &ProxySpec,
     names: &RoutedNames,
     host: &Certificate,
 ) -> Option<&'a Certificate> {
-    let wildcard = wildcard_of(state, host).filter(|wildcard| host.secret.is_none() && needs_acme(state, proxy, names, wildcard))?;
-    let has_failed = schedule::failure_at(wildcard, directory_url(&proxy.acme)).is_some_and(|failure| {
-        let has_time = wildcard.acme.as_ref().is_some_and(|acme| failure.at.since(acme.renew_at) < acme.keyed.expires_at.since(failure.at));
-        failure.count >= WILDCARD_FAILURES_MAX && !has_time
-    });
+    let wildcard = wildcard_of(state, host)
+        .filter(|wildcard| host.secret.is_none() && needs_acme(state, proxy, names, wildcard))?;
+    let has_failed =
+        schedule::failure_at(wildcard, directory_url(&proxy.acme)).is_some_and(|failure| {
+            let has_time = wildcard.acme.as_ref().is_some_and(|acme| {
+                failure.at.since(acme.renew_at) < acme.keyed.expires_at.since(failure.at)
+            });
+            failure.count >= WILDCARD_FAILURES_MAX && !has_time
+        });
     (!has_failed).then_some(wildcard)
 }
 
-/// An order without a URL may have reached the server under an earlier leader, so it counts against the limits.
+/// An order without a URL may have reached the server under an earlier leader, so it counts against
+/// the limits.
 fn end_abandoned_order(input: &PlanInput<'_>, certificate: &mut Certificate) {
-    let Some(order) = certificate.order.as_ref().filter(|_| !input.running.contains(&certificate.name)) else { return };
+    let Some(order) =
+        certificate.order.as_ref().filter(|_| !input.running.contains(&certificate.name))
+    else {
+        return;
+    };
     let can_continue = order.url.is_some() && order.directory == directory_url(&input.proxy.acme);
     if !can_continue || !needs_acme(input.state, input.proxy, input.names, certificate) {
         let may_be_issued = order.key.is_some();
@@ -144,14 +178,25 @@ fn end_abandoned_order(input: &PlanInput<'_>, certificate: &mut Certificate) {
     }
 }
 
-/// The object outlives its routes while it has a valid certificate or a history, so that a new deployment cannot exceed a limit.
-fn is_obsolete(input: &PlanInput<'_>, certificate: &Certificate, keeps_unrouted: bool, plan: &mut CertificatePlan) -> bool {
+/// The object outlives its routes while it has a valid certificate or a history, so that a new
+/// deployment cannot exceed a limit.
+fn is_obsolete(
+    input: &PlanInput<'_>,
+    certificate: &Certificate,
+    keeps_unrouted: bool,
+    plan: &mut CertificatePlan,
+) -> bool {
     let is_busy = certificate.order.is_some() || certificate.dns_record.is_some();
     if input.names.contains_key(&certificate.name) || certificate.secret.is_some() || is_busy {
         return false;
     }
     let cluster_signed = certificate.cluster_signed.as_ref().filter(|_| keeps_unrouted);
-    let expiries = certificate.acme.iter().map(|acme| &acme.keyed).chain(cluster_signed).map(|keyed| keyed.expires_at);
+    let expiries = certificate
+        .acme
+        .iter()
+        .map(|acme| &acme.keyed)
+        .chain(cluster_signed)
+        .map(|keyed| keyed.expires_at);
     let history = certificate.ended_orders.iter().map(|order| order.ended_at.after(WEEK));
     expiries.chain(history).max().is_none_or(|end| plan.is_due(end, input.now))
 }
@@ -160,15 +205,23 @@ fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
     let PlanInput { state, proxy, names, running, now, .. } = *input;
     let directory = directory_url(&proxy.acme);
     let mut limits = RateLimits::new(state, directory, now);
-    let is_candidate =
-        |certificate: &&Arc<Certificate>| needs_acme(state, proxy, names, certificate) && !running.contains(&certificate.name);
+    let is_candidate = |certificate: &&Arc<Certificate>| {
+        needs_acme(state, proxy, names, certificate) && !running.contains(&certificate.name)
+    };
     let mut candidates: Vec<_> = state.certificates().filter(is_candidate).collect();
-    candidates
-        .sort_by_key(|certificate| (certificate.acme.is_none(), certificate.failure.as_ref().map(|failure| failure.at), &certificate.name));
+    candidates.sort_by_key(|certificate| {
+        (
+            certificate.acme.is_none(),
+            certificate.failure.as_ref().map(|failure| failure.at),
+            &certificate.name,
+        )
+    });
     for certificate in candidates {
         let spec_version = names[&certificate.name];
-        let start = schedule::next_attempt(certificate, directory, spec_version).max(limits.earliest_order(certificate).0);
-        let running_max = if certificate.failure.is_some() { RUNNING_RETRIES_MAX } else { RUNNING_ORDERS_MAX };
+        let start = schedule::next_attempt(certificate, directory, spec_version)
+            .max(limits.earliest_order(certificate).0);
+        let running_max =
+            if certificate.failure.is_some() { RUNNING_RETRIES_MAX } else { RUNNING_ORDERS_MAX };
         if !plan.is_due(start, now) || running.len() + plan.orders.len() >= running_max {
             continue;
         }
@@ -176,8 +229,17 @@ fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
         if certificate.order.is_none() {
             let is_renewal = schedule::issued_by(certificate, directory).is_some();
             limits.count_order(&certificate.name, now, !is_renewal);
-            let order = Some(AcmeOrder { directory: directory.to_owned(), is_renewal, url: None, challenge: None, key: None });
-            plan.puts.push(CertificatePut { certificate: Certificate { order, ..(**certificate).clone() }, needs_signature: false });
+            let order = Some(AcmeOrder {
+                directory: directory.to_owned(),
+                is_renewal,
+                url: None,
+                challenge: None,
+                key: None,
+            });
+            plan.puts.push(CertificatePut {
+                certificate: Certificate { order, ..(**certificate).clone() },
+                needs_signature: false,
+            });
         }
     }
 }

@@ -1,11 +1,13 @@
-//! Bounds the certificates that secrets add to the proxies' table, which has one copy of a secret for each of its names.
+//! Bounds the certificates that secrets add to the proxies' table, which has one copy of a secret
+//! for each of its names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_routing::{STACK_BYTES_MAX, find_fair_share, select_fitting};
 use swarm_state::{Certificate, State};
 use swarm_types::{Labels, Secret, SecretId, access::stack_of};
 
-/// Beyond it, the largest secrets of the largest stacks are not served. Together with the routes it fits a frame.
+/// Beyond it, the largest secrets of the largest stacks are not served. Together with the routes it
+/// fits a frame.
 const TABLE_BYTES_MAX: usize = 16 << 20;
 /// The name and the fields of one copy.
 const ENTRY_BYTES: usize = 512;
@@ -16,7 +18,12 @@ pub(super) struct SecretSizes<'a>(Vec<(&'a Secret, usize)>);
 impl<'a> SecretSizes<'a> {
     /// Takes the number of names of each secret.
     pub(super) fn new(counts: impl IntoIterator<Item = (&'a Secret, usize)>) -> Self {
-        Self(counts.into_iter().map(|(secret, names)| (secret, measure_copies(secret.spec.data.bytes(), names))).collect())
+        Self(
+            counts
+                .into_iter()
+                .map(|(secret, names)| (secret, measure_copies(secret.spec.data.bytes(), names)))
+                .collect(),
+        )
     }
 
     /// Counts the names that the leader has given to each secret, so it parses no secret.
@@ -68,22 +75,38 @@ fn measure_copies(data: &[u8], names: usize) -> usize {
 
 /// Whether the wildcard of the name has the same secret. The proxy then needs no copy for the name.
 pub(super) fn is_served_by_wildcard(state: &State, certificate: &Certificate) -> bool {
-    certificate.secret.is_some() && wildcard_of(state, certificate).is_some_and(|wildcard| wildcard.secret == certificate.secret)
+    certificate.secret.is_some()
+        && wildcard_of(state, certificate)
+            .is_some_and(|wildcard| wildcard.secret == certificate.secret)
 }
 
 /// Returns the wildcard that covers a host.
-pub(super) fn wildcard_of<'a>(state: &'a State, certificate: &Certificate) -> Option<&'a Certificate> {
+pub(super) fn wildcard_of<'a>(
+    state: &'a State,
+    certificate: &Certificate,
+) -> Option<&'a Certificate> {
     let (_, parent) = certificate.name.split_once('.').filter(|(label, _)| *label != "*")?;
     state.certificate_named(&format!("*.{parent}")).map(|wildcard| &**wildcard)
 }
 
-/// Checks a secret whose certificate has `names` names. A stored secret beyond a limit can still be renewed.
-pub(crate) fn check_secret_size(state: &State, name: &str, labels: &Labels, data: &[u8], names: usize) -> Result<(), String> {
+/// Checks a secret whose certificate has `names` names. A stored secret beyond a limit can still be
+/// renewed.
+pub(crate) fn check_secret_size(
+    state: &State,
+    name: &str,
+    labels: &Labels,
+    data: &[u8],
+    names: usize,
+) -> Result<(), String> {
     if names == 0 {
         return Ok(());
     }
     let mut sizes = SecretSizes::of_stored_names(state);
-    let former: usize = sizes.0.extract_if(.., |(secret, _)| secret.spec.name == name).map(|(_, bytes)| bytes).sum();
+    let former: usize = sizes
+        .0
+        .extract_if(.., |(secret, _)| secret.spec.name == name)
+        .map(|(_, bytes)| bytes)
+        .sum();
     let stack = stack_of(labels);
     let mut totals = BTreeMap::<_, usize>::new();
     for (stack, bytes) in sizes.by_stack() {

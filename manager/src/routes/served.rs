@@ -21,36 +21,67 @@ pub(super) enum Selection<'a> {
     ClusterCa(&'a KeyedChain),
 }
 
-pub(super) fn select<'a>(state: &'a State, certificate: &'a Certificate, now: Timestamp) -> Option<Selection<'a>> {
-    let secret = certificate.secret.and_then(|id| state.secret(id)).map(|secret| Selection::Secret(secret));
+pub(super) fn select<'a>(
+    state: &'a State,
+    certificate: &'a Certificate,
+    now: Timestamp,
+) -> Option<Selection<'a>> {
+    let secret =
+        certificate.secret.and_then(|id| state.secret(id)).map(|secret| Selection::Secret(secret));
     let stand_in = certificate.cluster_signed.as_ref();
-    // The leader signs a stand-in at the expiry. Until then, a wrong clock on this manager removes no certificate.
-    let acme = latest_acme(state, certificate).filter(|keyed| stand_in.is_none() || now < keyed.expires_at);
+    // The leader signs a stand-in at the expiry. Until then, a wrong clock on this manager removes
+    // no certificate.
+    let acme = latest_acme(state, certificate)
+        .filter(|keyed| stand_in.is_none() || now < keyed.expires_at);
     secret.or(acme.map(Selection::Acme)).or(stand_in.map(Selection::ClusterCa))
 }
 
 /// Returns the name's own certificate from ACME or that of its wildcard, whichever lasts longer.
-pub(super) fn latest_acme<'a>(state: &'a State, certificate: &'a Certificate) -> Option<&'a KeyedChain> {
+pub(super) fn latest_acme<'a>(
+    state: &'a State,
+    certificate: &'a Certificate,
+) -> Option<&'a KeyedChain> {
     let of_wildcard = wildcard_of(state, certificate).and_then(|wildcard| wildcard.acme.as_ref());
-    of_wildcard.into_iter().chain(&certificate.acme).map(|acme| &acme.keyed).max_by_key(|keyed| keyed.expires_at)
+    of_wildcard
+        .into_iter()
+        .chain(&certificate.acme)
+        .map(|acme| &acme.keyed)
+        .max_by_key(|keyed| keyed.expires_at)
 }
 
-/// Returns the certificates by name. The caller needs no timer, because the leader turns each expiry into a change of the state.
-pub(crate) fn served_certificates(state: &State, routes: &[Route], now: Timestamp) -> BTreeMap<String, Arc<KeyedCertificate>> {
+/// Returns the certificates by name. The caller needs no timer, because the leader turns each
+/// expiry into a change of the state.
+pub(crate) fn served_certificates(
+    state: &State,
+    routes: &[Route],
+    now: Timestamp,
+) -> BTreeMap<String, Arc<KeyedCertificate>> {
     if state.proxy().is_none() {
         return BTreeMap::new();
     }
-    let names: BTreeSet<_> =
-        routes.iter().flat_map(Route::certificate_names).chain(list_domains(state).cloned()).chain([String::new()]).collect();
+    let names: BTreeSet<_> = routes
+        .iter()
+        .flat_map(Route::certificate_names)
+        .chain(list_domains(state).cloned())
+        .chain([String::new()])
+        .collect();
     // All names of a secret are served, because a route with a regular expression lists no names.
-    let certificates = state.certificates().filter(|certificate| certificate.secret.is_some() || names.contains(&certificate.name));
+    let certificates = state
+        .certificates()
+        .filter(|certificate| certificate.secret.is_some() || names.contains(&certificate.name));
     // The leader gives no name to such a secret, but an earlier release may have.
     let excluded = SecretSizes::of_stored_names(state).list_excluded();
     let mut secrets = BTreeMap::new();
     let served = certificates.filter_map(|certificate| {
         let keyed = match select(state, certificate, now)? {
-            Selection::Secret(secret) if excluded.contains(&secret.id) || is_served_by_wildcard(state, certificate) => return None,
-            Selection::Secret(secret) => secrets.entry(secret.id).or_insert_with(|| split_secret(secret)).clone()?,
+            Selection::Secret(secret)
+                if excluded.contains(&secret.id) || is_served_by_wildcard(state, certificate) =>
+            {
+                return None;
+            }
+            Selection::Secret(secret) => {
+                secrets.entry(secret.id).or_insert_with(|| split_secret(secret)).clone()?
+            }
             Selection::Acme(keyed) | Selection::ClusterCa(keyed) => Arc::new(to_message(keyed)),
         };
         Some((certificate.name.clone(), keyed))
@@ -68,13 +99,16 @@ fn to_message(keyed: &KeyedChain) -> KeyedCertificate {
 }
 
 pub(crate) fn pending_challenges(state: &State) -> BTreeMap<String, Arc<Challenge>> {
-    let challenges = state.proxy().into_iter().flat_map(|_| state.certificates()).filter_map(|certificate| {
-        let challenge = match certificate.order.as_ref()?.challenge.clone()? {
-            ChallengeResponse::Http01 { token, key_authorization } => Challenge::Http01 { token, key_authorization },
-            ChallengeResponse::TlsAlpn01(keyed) => Challenge::TlsAlpn01(to_message(&keyed)),
-        };
-        Some((certificate.name.clone(), Arc::new(challenge)))
-    });
+    let challenges =
+        state.proxy().into_iter().flat_map(|_| state.certificates()).filter_map(|certificate| {
+            let challenge = match certificate.order.as_ref()?.challenge.clone()? {
+                ChallengeResponse::Http01 { token, key_authorization } => {
+                    Challenge::Http01 { token, key_authorization }
+                }
+                ChallengeResponse::TlsAlpn01(keyed) => Challenge::TlsAlpn01(to_message(&keyed)),
+            };
+            Some((certificate.name.clone(), Arc::new(challenge)))
+        });
     challenges.collect()
 }
 

@@ -1,4 +1,5 @@
-//! Describes the routes and their problems for `swarm route ls`, `swarm doctor` and the metrics. It reads only the state.
+//! Describes the routes and their problems for `swarm route ls`, `swarm doctor` and the metrics. It
+//! reads only the state.
 
 use super::{
     acme::{
@@ -23,13 +24,15 @@ use swarm_routing::{Backend, HIDDEN_NAME, Problem, Route};
 use swarm_state::{Certificate, Node, State};
 use swarm_template::human;
 use swarm_types::{
-    CERTIFICATE_LABEL, DnsZoneStatus, Finding, NodeState, ProxySpec, SecretId, ServiceId, Severity, Timestamp,
+    CERTIFICATE_LABEL, DnsZoneStatus, Finding, NodeState, ProxySpec, SecretId, ServiceId, Severity,
+    Timestamp,
     routes::{CertificateSource, CertificateStatus, RouteList, RouteStatus},
 };
 
 pub(super) const ROUTE_CHECK: &str = "route";
 pub(super) const CERTIFICATE_CHECK: &str = Finding::ROUTE_CERTIFICATE;
-const ZONE_ADVICE: &str = "Correct the DNS zone or its credentials. `swarm route zone set` retries at once";
+const ZONE_ADVICE: &str =
+    "Correct the DNS zone or its credentials. `swarm route zone set` retries at once";
 const LABEL_ADVICE: &str = "Correct the labels of the service";
 /// Only the operator can renew a secret. Certbot renews 30 days before the expiry.
 const SECRET_TIME_LEFT_MIN: Duration = Duration::from_secs(14 * 86_400);
@@ -41,16 +44,24 @@ pub(super) fn list_routes(state: &State, now: Timestamp) -> RouteList {
 pub(crate) fn visible_routes(view: &View, now: Timestamp) -> RouteList {
     let mut list = list_routes_for(&view.state, now, &|labels| view.covers(labels));
     list.routes.retain(|route| {
-        view.state.service_named(&route.service).map_or(view.principal.rights.cluster, |service| view.shows_service(service))
+        view.state
+            .service_named(&route.service)
+            .map_or(view.principal.rights.cluster, |service| view.shows_service(service))
     });
     list.dns_zones.retain(|_| view.principal.is_cluster_admin());
     list
 }
 
 fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> RouteList {
-    let ca_cert = state.cluster().and_then(|cluster| cluster.route_ca.as_ref()).map(|root| root.chain.clone()).unwrap_or_default();
+    let ca_cert = state
+        .cluster()
+        .and_then(|cluster| cluster.route_ca.as_ref())
+        .map(|root| root.chain.clone())
+        .unwrap_or_default();
     let mut dns_zones: Vec<_> = list_zones(state).map(|zone| describe_zone(state, zone)).collect();
-    let Some(proxy) = state.proxy() else { return RouteList { ca_cert, dns_zones, ..RouteList::default() } };
+    let Some(proxy) = state.proxy() else {
+        return RouteList { ca_cert, dns_zones, ..RouteList::default() };
+    };
     let compiled = compile_routes_for(state, shows);
     let mut services = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
     for route in compiled.routes.iter().filter(|route| !route.is_redirect_twin()) {
@@ -71,11 +82,17 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
         nodes: node_addresses(state),
         now,
     };
-    let mut routes: Vec<_> = services.into_iter().flat_map(|(id, (routes, problems))| view.list_rows(id, &routes, problems)).collect();
+    let mut routes: Vec<_> = services
+        .into_iter()
+        .flat_map(|(id, (routes, problems))| view.list_rows(id, &routes, problems))
+        .collect();
     routes.sort_by(|a, b| (&a.host, &a.service, &a.name).cmp(&(&b.host, &b.service, &b.name)));
     for zone in &mut dns_zones {
         for certificate in zone.domains.iter().filter_map(|name| state.certificate_named(name)) {
-            zone.problems.extend(view.describe_certificate(certificate).and_then(|served| view.check_acme(certificate, served.source)));
+            zone.problems.extend(
+                view.describe_certificate(certificate)
+                    .and_then(|served| view.check_acme(certificate, served.source)),
+            );
         }
     }
     RouteList { enabled: true, ca_cert, routes, dns_zones }
@@ -84,7 +101,11 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
 fn describe_zone(state: &State, (name, spec): NamedZone<'_>) -> DnsZoneStatus {
     let problems = state.certificates().filter_map(|certificate| {
         let record = certificate.dns_record.as_ref().filter(|record| record.zone == *name)?;
-        let message = format!("the TXT record {} may remain in DNS: {}", record.name, record.removal_error.as_ref()?);
+        let message = format!(
+            "the TXT record {} may remain in DNS: {}",
+            record.name,
+            record.removal_error.as_ref()?
+        );
         Some(Finding::warning(CERTIFICATE_CHECK, message, ZONE_ADVICE))
     });
     let problems = problems.collect();
@@ -98,9 +119,17 @@ fn describe_zone(state: &State, (name, spec): NamedZone<'_>) -> DnsZoneStatus {
 }
 
 pub(super) fn check_nodes(state: &State, proxy: &ProxySpec) -> Option<Finding> {
-    let message = format!("no ready node satisfies the proxy's constraints [{}]", proxy.constraints.join(", "));
-    (!has_ready_node(state, proxy))
-        .then(|| Finding::error(ROUTE_CHECK, message, "Label a node, or change `swarm update --proxy-constraint`"))
+    let message = format!(
+        "no ready node satisfies the proxy's constraints [{}]",
+        proxy.constraints.join(", ")
+    );
+    (!has_ready_node(state, proxy)).then(|| {
+        Finding::error(
+            ROUTE_CHECK,
+            message,
+            "Label a node, or change `swarm update --proxy-constraint`",
+        )
+    })
 }
 
 struct StatusView<'a> {
@@ -118,42 +147,74 @@ struct StatusView<'a> {
 }
 
 impl StatusView<'_> {
-    /// A route shows only its own problems. The other problems of the service get a row without a host.
-    fn list_rows(&self, id: ServiceId, routes: &[&Route], mut problems: Vec<&Problem>) -> Vec<RouteStatus> {
-        let has_one_router = routes.windows(2).all(|pair| pair[0].router_name() == pair[1].router_name());
+    /// A route shows only its own problems. The other problems of the service get a row without a
+    /// host.
+    fn list_rows(
+        &self,
+        id: ServiceId,
+        routes: &[&Route],
+        mut problems: Vec<&Problem>,
+    ) -> Vec<RouteStatus> {
+        let has_one_router =
+            routes.windows(2).all(|pair| pair[0].router_name() == pair[1].router_name());
         let concerns = |problem: &Problem, route: &Route| {
-            problem.routers.contains(route.router_name()) || (problem.routers.is_empty() && has_one_router)
+            problem.routers.contains(route.router_name())
+                || (problem.routers.is_empty() && has_one_router)
         };
         // A closed route states its reason itself.
-        let closes = |problem: &Problem, route: &Route| route.closed.as_ref().is_some_and(|reason| problem.message.contains(reason));
+        let closes = |problem: &Problem, route: &Route| {
+            route.closed.as_ref().is_some_and(|reason| problem.message.contains(reason))
+        };
         let describe = |route: &&Route| {
-            let own = problems.iter().copied().filter(|problem| concerns(problem, route) && !closes(problem, route));
+            let own = problems
+                .iter()
+                .copied()
+                .filter(|problem| concerns(problem, route) && !closes(problem, route));
             self.describe_route(route, &Vec::from_iter(own))
         };
         let mut rows = Vec::from_iter(routes.iter().map(describe));
-        problems.retain(|problem| !routes.iter().any(|route| concerns(problem, route) || closes(problem, route)));
-        rows.extend((!problems.is_empty()).then(|| self.describe_service(id, [id].into(), &problems)));
+        problems.retain(|problem| {
+            !routes.iter().any(|route| concerns(problem, route) || closes(problem, route))
+        });
+        rows.extend(
+            (!problems.is_empty()).then(|| self.describe_service(id, [id].into(), &problems)),
+        );
         rows
     }
 
-    fn describe_service(&self, id: ServiceId, backends: BTreeSet<ServiceId>, problems: &[&Problem]) -> RouteStatus {
-        let mut status = RouteStatus { service: self.service_name(id).to_owned(), ..RouteStatus::default() };
+    fn describe_service(
+        &self,
+        id: ServiceId,
+        backends: BTreeSet<ServiceId>,
+        problems: &[&Problem],
+    ) -> RouteStatus {
+        let mut status =
+            RouteStatus { service: self.service_name(id).to_owned(), ..RouteStatus::default() };
         // A task with a health check is running only after the check has passed.
-        for tasks in backends.into_iter().filter_map(|id| Some(service_status(self.state, self.state.service(id)?))) {
+        for tasks in backends
+            .into_iter()
+            .filter_map(|id| Some(service_status(self.state, self.state.service(id)?)))
+        {
             status.healthy_tasks += tasks.running_tasks;
             status.desired_tasks += tasks.desired_tasks;
         }
         for problem in problems {
             let message = format!("service {}: {}", status.service, problem.message);
-            status.problems.push(Finding { severity: problem.severity, ..Finding::error(ROUTE_CHECK, message, LABEL_ADVICE) });
+            status.problems.push(Finding {
+                severity: problem.severity,
+                ..Finding::error(ROUTE_CHECK, message, LABEL_ADVICE)
+            });
         }
         status
     }
 
     fn describe_route(&self, route: &Route, problems: &[&Problem]) -> RouteStatus {
         let pool: BTreeSet<_> = route.backends.iter().map(|backend| backend.service).collect();
-        let mut status =
-            RouteStatus { name: route.name.clone(), host: route.summary(), ..self.describe_service(route.service, pool.clone(), problems) };
+        let mut status = RouteStatus {
+            name: route.name.clone(),
+            host: route.summary(),
+            ..self.describe_service(route.service, pool.clone(), problems)
+        };
         if route.managers.is_some() {
             status.service.clone_from(&route.service_name);
             for node in self.state.managers() {
@@ -162,28 +223,54 @@ impl StatusView<'_> {
             }
         }
         if let Some(reason) = &route.closed {
-            status.problems.insert(0, Finding::error(ROUTE_CHECK, format!("the route {} is closed: {reason}", status.host), LABEL_ADVICE));
+            status.problems.insert(
+                0,
+                Finding::error(
+                    ROUTE_CHECK,
+                    format!("the route {} is closed: {reason}", status.host),
+                    LABEL_ADVICE,
+                ),
+            );
         }
         status.problems.extend(self.node_problem.clone());
         // One task serves the pool. A middleware needs a task of its own service.
-        let required = route.all_backends().map(|backend| backend.service).filter(|id| status.healthy_tasks == 0 || !pool.contains(id));
-        status.problems.extend(required.collect::<BTreeSet<_>>().into_iter().filter_map(|id| self.check_tasks(id)));
-        status.problems.extend(route.all_backends().filter_map(|backend| self.check_port(route, backend)));
+        let required = route
+            .all_backends()
+            .map(|backend| backend.service)
+            .filter(|id| status.healthy_tasks == 0 || !pool.contains(id));
+        status.problems.extend(
+            required.collect::<BTreeSet<_>>().into_iter().filter_map(|id| self.check_tasks(id)),
+        );
+        status
+            .problems
+            .extend(route.all_backends().filter_map(|backend| self.check_port(route, backend)));
         let mut names = route.certificate_names();
-        // The proxy selects the certificate by the client's name, so any secret may serve a route without names.
+        // The proxy selects the certificate by the client's name, so any secret may serve a route
+        // without names.
         if route.is_tls() && names.is_empty() {
-            let is_shown = |name: &&String| self.secrets.best(name, self.now).is_some_and(|best| self.secret_name(best.id) != HIDDEN_NAME);
+            let is_shown = |name: &&String| {
+                self.secrets
+                    .best(name, self.now)
+                    .is_some_and(|best| self.secret_name(best.id) != HIDDEN_NAME)
+            };
             names.extend(self.secrets.names().filter(is_shown).cloned().chain([String::new()]));
         }
         for name in &names {
             let Some(certificate) = self.state.certificate_named(name) else {
                 let advice = "If this lasts, check the spelling of the name and the leader's log";
-                status.problems.push(Finding::warning(CERTIFICATE_CHECK, format!("{name} has no certificate yet"), advice));
+                status.problems.push(Finding::warning(
+                    CERTIFICATE_CHECK,
+                    format!("{name} has no certificate yet"),
+                    advice,
+                ));
                 continue;
             };
             let Some(served) = self.describe_certificate(certificate) else { continue };
-            let ordered = ordered_wildcard(self.state, self.proxy, &self.names, certificate).unwrap_or(certificate);
-            let of_acme = self.check_acme(ordered, served.source).filter(|problem| !status.problems.contains(problem));
+            let ordered = ordered_wildcard(self.state, self.proxy, &self.names, certificate)
+                .unwrap_or(certificate);
+            let of_acme = self
+                .check_acme(ordered, served.source)
+                .filter(|problem| !status.problems.contains(problem));
             status.problems.extend(self.check_source(&served).into_iter().chain(of_acme));
             status.certificates.push(served);
         }
@@ -195,7 +282,8 @@ impl StatusView<'_> {
         let name = self.service_name(id);
         let finding = if tasks.desired_tasks == 0 { Finding::warning } else { Finding::error };
         let advice = format!("See `swarm service ps --no-trunc {name}`");
-        (tasks.running_tasks == 0).then(|| finding(Finding::TASKS, format!("service {name} has no healthy task"), advice))
+        (tasks.running_tasks == 0)
+            .then(|| finding(Finding::TASKS, format!("service {name} has no healthy task"), advice))
     }
 
     fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {
@@ -212,11 +300,20 @@ impl StatusView<'_> {
     fn describe_certificate(&self, certificate: &Certificate) -> Option<CertificateStatus> {
         let (source, secret, expires_at) = match select(self.state, certificate, self.now)? {
             Selection::Secret(secret) => {
-                let parsed = self.secrets.covering(&certificate.name).find(|parsed| parsed.id == secret.id)?;
-                (CertificateSource::Secret, self.secret_name(secret.id).to_owned(), parsed.expires_at)
+                let parsed = self
+                    .secrets
+                    .covering(&certificate.name)
+                    .find(|parsed| parsed.id == secret.id)?;
+                (
+                    CertificateSource::Secret,
+                    self.secret_name(secret.id).to_owned(),
+                    parsed.expires_at,
+                )
             }
             Selection::Acme(keyed) => (CertificateSource::Acme, String::new(), keyed.expires_at),
-            Selection::ClusterCa(keyed) => (CertificateSource::ClusterCa, String::new(), keyed.expires_at),
+            Selection::ClusterCa(keyed) => {
+                (CertificateSource::ClusterCa, String::new(), keyed.expires_at)
+            }
         };
         Some(CertificateStatus { name: certificate.name.clone(), source, secret, expires_at })
     }
@@ -225,34 +322,62 @@ impl StatusView<'_> {
     fn check_source(&self, served: &CertificateStatus) -> Option<Finding> {
         let CertificateStatus { name, source, secret, expires_at } = served;
         let acme = &self.proxy.acme;
-        let advice = format!("Create a secret with a valid certificate and the label {CERTIFICATE_LABEL}");
+        let advice =
+            format!("Create a secret with a valid certificate and the label {CERTIFICATE_LABEL}");
         let size_advice = "Remove unused certificates, or use certificates with fewer names";
         let lacks_zone = name.starts_with('*') && validating_zone(self.state, name).is_none();
         match (source, self.secrets.covering(name).max()) {
             (_, Some(newest)) if self.secrets.excluded.contains(&newest.id) => {
-                let message = format!("the certificate in the secret {} does not fit the proxy's table", self.secret_name(newest.id));
+                let message = format!(
+                    "the certificate in the secret {} does not fit the proxy's table",
+                    self.secret_name(newest.id)
+                );
                 Some(Finding::error(CERTIFICATE_CHECK, message, size_advice))
             }
-            (CertificateSource::Secret, Some(newest)) if self.secrets.excessive.contains(&newest.id) => {
-                let message = format!("the certificate in the secret {} exceeds the limit of its stack", self.secret_name(newest.id));
-                check_secret_expiry(secret, *expires_at, self.now).or(Some(Finding::warning(CERTIFICATE_CHECK, message, size_advice)))
+            (CertificateSource::Secret, Some(newest))
+                if self.secrets.excessive.contains(&newest.id) =>
+            {
+                let message = format!(
+                    "the certificate in the secret {} exceeds the limit of its stack",
+                    self.secret_name(newest.id)
+                );
+                check_secret_expiry(secret, *expires_at, self.now).or(Some(Finding::warning(
+                    CERTIFICATE_CHECK,
+                    message,
+                    size_advice,
+                )))
             }
             (CertificateSource::Secret, _) => check_secret_expiry(secret, *expires_at, self.now),
-            (CertificateSource::ClusterCa, Some(unused)) if self.secrets.best(name, self.now).is_none() => {
-                let reason = if unused.expires_at <= self.now { "has expired" } else { "is not valid yet" };
+            (CertificateSource::ClusterCa, Some(unused))
+                if self.secrets.best(name, self.now).is_none() =>
+            {
+                let reason =
+                    if unused.expires_at <= self.now { "has expired" } else { "is not valid yet" };
                 Some(Finding::error(
                     CERTIFICATE_CHECK,
-                    format!("the certificate in the secret {} {reason}", self.secret_name(unused.id)),
+                    format!(
+                        "the certificate in the secret {} {reason}",
+                        self.secret_name(unused.id)
+                    ),
                     advice,
                 ))
             }
             _ if lacks_zone && !acme.email.is_empty() && !is_internal(acme, name) => {
                 let advice = "Add its DNS zone with `swarm route zone set`, or provide the certificate in a secret";
-                Some(Finding::warning(CERTIFICATE_CHECK, format!("ACME cannot validate the wildcard {name}"), advice))
+                Some(Finding::warning(
+                    CERTIFICATE_CHECK,
+                    format!("ACME cannot validate the wildcard {name}"),
+                    advice,
+                ))
             }
             (CertificateSource::Acme, _) if acme.email.is_empty() => {
-                let message = format!("the certificate of {name} will not be renewed, because ACME is off");
-                Some(Finding::warning(CERTIFICATE_CHECK, message, "Run `swarm update --acme-email ADDRESS`"))
+                let message =
+                    format!("the certificate of {name} will not be renewed, because ACME is off");
+                Some(Finding::warning(
+                    CERTIFICATE_CHECK,
+                    message,
+                    "Run `swarm update --acme-email ADDRESS`",
+                ))
             }
             _ => None,
         }
@@ -268,36 +393,65 @@ impl StatusView<'_> {
         let (allowed, limit) = self.limits.earliest_order(certificate);
         let is_limited = allowed > due.max(self.now);
         let next = match due > self.now {
-            _ if is_limited => format!("next attempt in {}, because of the limit of {limit}", format_delay(allowed, self.now)),
+            _ if is_limited => format!(
+                "next attempt in {}, because of the limit of {limit}",
+                format_delay(allowed, self.now)
+            ),
             true => format!("next attempt in {}", format_delay(due, self.now)),
             false => "next attempt now".to_owned(),
         };
         let Some(failure) = failure_at(certificate, directory) else {
-            let is_waiting = issued_by(certificate, directory).is_none() || (is_limited && due <= self.now);
-            let message =
-                format!("{name} waits for a certificate from ACME{}", if is_limited { format!("; {next}") } else { String::new() });
-            return is_waiting.then(|| Finding::warning(CERTIFICATE_CHECK, message, "Wait, or provide the certificate in a secret"));
+            let is_waiting =
+                issued_by(certificate, directory).is_none() || (is_limited && due <= self.now);
+            let message = format!(
+                "{name} waits for a certificate from ACME{}",
+                if is_limited { format!("; {next}") } else { String::new() }
+            );
+            return is_waiting.then(|| {
+                Finding::warning(
+                    CERTIFICATE_CHECK,
+                    message,
+                    "Wait, or provide the certificate in a secret",
+                )
+            });
         };
-        let explanation = failure.addresses.as_ref().and_then(|addresses| self.explain_addresses(addresses));
-        let subject = explanation.map_or_else(|| format!("{name}:"), |explanation| format!("{name} {explanation};"));
+        let explanation =
+            failure.addresses.as_ref().and_then(|addresses| self.explain_addresses(addresses));
+        let subject = explanation
+            .map_or_else(|| format!("{name}:"), |explanation| format!("{name} {explanation};"));
         let of_dns = failure.dns_message.as_ref().filter(|message| **message != failure.message);
         let of_dns = of_dns.map(|message| format!("; with DNS-01: {message}")).unwrap_or_default();
         let advice = match failure.addresses {
             _ if failure.dns_message.is_some() => ZONE_ADVICE,
-            Some(_) => "Point the name to the proxy's nodes, and open port 80 or 443. `swarm update --proxy=on` retries at once",
-            None => "Check the ACME settings and the leader's path to the server. `swarm update --proxy=on` retries at once",
+            Some(_) => {
+                "Point the name to the proxy's nodes, and open port 80 or 443. `swarm update --proxy=on` retries at once"
+            }
+            None => {
+                "Check the ACME settings and the leader's path to the server. `swarm update --proxy=on` retries at once"
+            }
         };
-        let severity = if source == CertificateSource::Acme { Severity::Warning } else { Severity::Error };
-        Some(Finding { severity, ..Finding::error(CERTIFICATE_CHECK, format!("{subject} {}{of_dns}; {next}", failure.message), advice) })
+        let severity =
+            if source == CertificateSource::Acme { Severity::Warning } else { Severity::Error };
+        Some(Finding {
+            severity,
+            ..Finding::error(
+                CERTIFICATE_CHECK,
+                format!("{subject} {}{of_dns}; {next}", failure.message),
+                advice,
+            )
+        })
     }
 
-    /// The addresses only explain a failure. They never prevent an order, because NAT or a load balancer may lead to the nodes.
+    /// The addresses only explain a failure. They never prevent an order, because NAT or a load
+    /// balancer may lead to the nodes.
     fn explain_addresses(&self, addresses: &BTreeSet<IpAddr>) -> Option<String> {
         if addresses.is_empty() {
             return Some("does not resolve".to_owned());
         }
         addresses.iter().find_map(|address| {
-            let Some(node) = self.nodes.get(address) else { return Some(format!("resolves to {address}, which is no node")) };
+            let Some(node) = self.nodes.get(address) else {
+                return Some(format!("resolves to {address}, which is no node"));
+            };
             let reason = match node.api.status.state {
                 _ if !runs_on(self.proxy, node) => "runs no proxy".to_owned(),
                 NodeState::Ready => return None,
@@ -308,20 +462,31 @@ impl StatusView<'_> {
     }
 
     fn service_name(&self, id: ServiceId) -> &str {
-        self.state
-            .service(id)
-            .map_or("", |service| if (self.shows)(&service.current.spec.labels) { &service.current.spec.name } else { HIDDEN_NAME })
+        self.state.service(id).map_or("", |service| {
+            if (self.shows)(&service.current.spec.labels) {
+                &service.current.spec.name
+            } else {
+                HIDDEN_NAME
+            }
+        })
     }
 
     fn secret_name(&self, id: SecretId) -> &str {
-        self.state.secret(id).map_or("", |secret| if (self.shows)(&secret.spec.labels) { &secret.spec.name } else { HIDDEN_NAME })
+        self.state.secret(id).map_or("", |secret| {
+            if (self.shows)(&secret.spec.labels) { &secret.spec.name } else { HIDDEN_NAME }
+        })
     }
 }
 
 fn check_secret_expiry(secret: &str, expires_at: Timestamp, now: Timestamp) -> Option<Finding> {
-    let message = format!("the certificate in the secret {secret} expires in {}", format_delay(expires_at, now));
-    let advice = format!("Create a secret with a new certificate and the label {CERTIFICATE_LABEL}");
-    (expires_at.since(now) < SECRET_TIME_LEFT_MIN).then(|| Finding::warning(CERTIFICATE_CHECK, message, advice))
+    let message = format!(
+        "the certificate in the secret {secret} expires in {}",
+        format_delay(expires_at, now)
+    );
+    let advice =
+        format!("Create a secret with a new certificate and the label {CERTIFICATE_LABEL}");
+    (expires_at.since(now) < SECRET_TIME_LEFT_MIN)
+        .then(|| Finding::warning(CERTIFICATE_CHECK, message, advice))
 }
 
 fn format_delay(time: Timestamp, now: Timestamp) -> String {

@@ -7,11 +7,21 @@ use swarm_state::{Batch, Certificate, Change, Cluster, KeyedChain, Object, Priva
 use swarm_types::{Actor, Timestamp};
 
 /// Commits nothing if the object is gone or stays equal.
-pub(super) async fn commit_certificate(store: &Store, name: &str, edit: impl Fn(&mut Certificate)) -> Result<(), ProposeError> {
-    commit(store, move |state| edited(state.certificate_named(name)?, &edit).map(Object::Certificate)).await
+pub(super) async fn commit_certificate(
+    store: &Store,
+    name: &str,
+    edit: impl Fn(&mut Certificate),
+) -> Result<(), ProposeError> {
+    commit(store, move |state| {
+        edited(state.certificate_named(name)?, &edit).map(Object::Certificate)
+    })
+    .await
 }
 
-pub(super) async fn commit_cluster(store: &Store, edit: impl Fn(&mut Cluster)) -> Result<(), ProposeError> {
+pub(super) async fn commit_cluster(
+    store: &Store,
+    edit: impl Fn(&mut Cluster),
+) -> Result<(), ProposeError> {
     commit(store, move |state| edited(state.cluster()?, &edit).map(Object::Cluster)).await
 }
 
@@ -21,11 +31,21 @@ fn edited<T: Clone + PartialEq>(stored: &Arc<T>, edit: impl Fn(&mut T)) -> Optio
     (object != **stored).then(|| Arc::new(object))
 }
 
-async fn commit(store: &Store, plan: impl Fn(&State) -> Option<Object>) -> Result<(), ProposeError> {
+async fn commit(
+    store: &Store,
+    plan: impl Fn(&State) -> Option<Object>,
+) -> Result<(), ProposeError> {
     let mut conflicts = 0;
     loop {
         let Some(object) = plan(&store.state()) else { return Ok(()) };
-        match store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![Change::update(object)] }).await {
+        match store
+            .propose(Batch {
+                by: Actor::Planner,
+                guards: vec![],
+                changes: vec![Change::update(object)],
+            })
+            .await
+        {
             Err(ProposeError::Conflict(_)) if conflicts < CONFLICT_RETRIES_MAX => conflicts += 1,
             result => return result.map(drop),
         }
@@ -34,5 +54,10 @@ async fn commit(store: &Store, plan: impl Fn(&State) -> Option<Object>) -> Resul
 
 pub(super) fn to_stored(certificate: ServerCertificate, issued_at: Timestamp) -> KeyedChain {
     let expires_at = Timestamp::from_system(certificate.not_after);
-    KeyedChain { chain: certificate.chain, key: PrivateKey(certificate.key.to_string()), issued_at, expires_at }
+    KeyedChain {
+        chain: certificate.chain,
+        key: PrivateKey(certificate.key.to_string()),
+        issued_at,
+        expires_at,
+    }
 }

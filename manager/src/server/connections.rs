@@ -1,9 +1,12 @@
 //! Accepts connections on port 2377 and limits them.
 //!
 //! Invariants:
-//! - File descriptors stay free for the log, however many peers connect. A log that cannot open a file stops the manager.
-//! - Peers without a certificate share a small number of short connections. They never evict a connection with a certificate.
-//! - Each stage before the authentication has its own pool, so a connection that stays silent or anonymous never evicts a handshake.
+//! - File descriptors stay free for the log, however many peers connect. A log that cannot open a
+//!   file stops the manager.
+//! - Peers without a certificate share a small number of short connections. They never evict a
+//!   connection with a certificate.
+//! - Each stage before the authentication has its own pool, so a connection that stays silent or
+//!   anonymous never evicts a handshake.
 //! - One node has at most a quarter of all connections.
 
 use crate::{
@@ -35,7 +38,8 @@ use tower::ServiceExt;
 
 /// The size of each pool. A join needs two short requests.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 256;
-/// Connections of one node; more are closed. An agent has one for its session, and one for each client of its logs or containers.
+/// Connections of one node; more are closed. An agent has one for its session, and one for each
+/// client of its logs or containers.
 const NODE_CONNECTIONS_MAX: usize = 1100;
 /// A client that does not finish the TLS handshake by then is dropped.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,8 +49,9 @@ const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
 const EXPIRED_GRACE: Duration = Duration::from_secs(10);
 /// Bounds the lifetime of a connection even if the clock is wrong. The client reconnects.
 const LIFETIME_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
-/// Calls that another manager cancelled before they were accepted; more end the connection. Raft cancels calls after one heartbeat, so
-/// hyper's default of 20 would break the connection to a busy manager.
+/// Calls that another manager cancelled before they were accepted; more end the connection. Raft
+/// cancels calls after one heartbeat, so hyper's default of 20 would break the connection to a busy
+/// manager.
 const CANCELLED_CALLS_MAX: usize = 1024;
 /// The interval of HTTP/2 pings on an idle connection.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,8 +67,15 @@ pub type LiveTls = Arc<RwLock<Arc<ServerConfig>>>;
 pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
     let connections_max = descriptors::connections_max();
     let share = |divisor: usize, count_max: usize| (connections_max / divisor).clamp(1, count_max);
-    let [silent, handshakes, anonymous] = [(); 3].map(|()| HostPool::new(share(6, ANONYMOUS_CONNECTIONS_MAX)));
-    let server = Arc::new(Server { tls, router, handshakes, anonymous, node_connections: Quota::new(share(4, NODE_CONNECTIONS_MAX)) });
+    let [silent, handshakes, anonymous] =
+        [(); 3].map(|()| HostPool::new(share(6, ANONYMOUS_CONNECTIONS_MAX)));
+    let server = Arc::new(Server {
+        tls,
+        router,
+        handshakes,
+        anonymous,
+        node_connections: Quota::new(share(4, NODE_CONNECTIONS_MAX)),
+    });
     loop {
         let (tcp, from, permit) = descriptors::accept(&listener).await;
         let lease = silent.lease(from.ip()).await;
@@ -91,29 +103,47 @@ struct Server {
 }
 
 impl Server {
-    async fn serve_connection(&self, tcp: TcpStream, from: SocketAddr, mut silent: Lease) -> Result<(), CloseReason> {
+    async fn serve_connection(
+        &self,
+        tcp: TcpStream,
+        from: SocketAddr,
+        mut silent: Lease,
+    ) -> Result<(), CloseReason> {
         const TOO_MANY: &str = "the peer has too many connections";
         tcp.set_nodelay(true)?;
-        // Without the boxes this future would hold several copies of the TLS state for as long as the connection lives.
+        // Without the boxes this future would hold several copies of the TLS state for as long as
+        // the connection lives.
         let accept = Box::pin(async move {
-            let hello = silent.run(LazyConfigAcceptor::new(Acceptor::default(), tcp)).await.ok_or(TOO_MANY)??;
-            let mut handshake = silent.run(self.handshakes.lease(from.ip())).await.ok_or(TOO_MANY)?;
+            let hello = silent
+                .run(LazyConfigAcceptor::new(Acceptor::default(), tcp))
+                .await
+                .ok_or(TOO_MANY)??;
+            let mut handshake =
+                silent.run(self.handshakes.lease(from.ip())).await.ok_or(TOO_MANY)?;
             drop(silent);
             let tls = Arc::clone(&self.tls.read().expect("the lock is not poisoned"));
             let stream = handshake.run(hello.into_stream(tls)).await.ok_or(TOO_MANY)??;
             Ok::<_, CloseReason>((Box::new(stream), handshake))
         });
         let (stream, mut handshake) = timeout(HANDSHAKE_TIMEOUT, accept).await??;
-        let peer = Peer::from_chain(stream.get_ref().1.peer_certificates())
-            .inspect_err(|error| tracing::warn!(%from, %error, "refused a certificate that is not a node's"))?;
+        let peer = Peer::from_chain(stream.get_ref().1.peer_certificates()).inspect_err(
+            |error| tracing::warn!(%from, %error, "refused a certificate that is not a node's"),
+        )?;
         let Some(identity) = peer.identity() else {
             // The connection counts as a handshake while it waits here.
-            let mut lease = timeout(HANDSHAKE_TIMEOUT, handshake.run(self.anonymous.lease(from.ip()))).await?.ok_or(TOO_MANY)?;
+            let mut lease =
+                timeout(HANDSHAKE_TIMEOUT, handshake.run(self.anonymous.lease(from.ip())))
+                    .await?
+                    .ok_or(TOO_MANY)?;
             drop(handshake);
-            return lease.run(Box::pin(self.serve_http(stream, peer, from, ANONYMOUS_LIFETIME))).await.ok_or(TOO_MANY)?;
+            return lease
+                .run(Box::pin(self.serve_http(stream, peer, from, ANONYMOUS_LIFETIME)))
+                .await
+                .ok_or(TOO_MANY)?;
         };
         drop(handshake);
-        let _reservation = self.node_connections.reserve(identity.node_id.clone(), 1).ok_or(TOO_MANY)?;
+        let _reservation =
+            self.node_connections.reserve(identity.node_id.clone(), 1).ok_or(TOO_MANY)?;
         // A duration instead of a wall-clock time, so that setting the clock closes no connection.
         let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
         self.serve_http(stream, peer, from, (valid_for + EXPIRED_GRACE).min(LIFETIME_MAX)).await
@@ -141,7 +171,9 @@ impl Server {
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes)
             .max_frame_size(peer.identity().map(|_| DATA_FRAME_BYTES_MAX))
-            .max_pending_accept_reset_streams(matches!(peer, Peer::Manager(_)).then_some(CANCELLED_CALLS_MAX))
+            .max_pending_accept_reset_streams(
+                matches!(peer, Peer::Manager(_)).then_some(CANCELLED_CALLS_MAX),
+            )
             .max_concurrent_streams(streams_max);
         if matches!(peer, Peer::Manager(_)) {
             // Managers forward API requests with the client's query and headers.
@@ -149,11 +181,12 @@ impl Server {
         }
         // Not `Router::layer`, which copies every route for each connection.
         let router = self.router.clone();
-        let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
-            request.extensions_mut().insert(peer.clone());
-            request.extensions_mut().insert(PeerAddr(from));
-            router.clone().oneshot(request.map(Body::new))
-        });
+        let service =
+            hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
+                request.extensions_mut().insert(peer.clone());
+                request.extensions_mut().insert(PeerAddr(from));
+                router.clone().oneshot(request.map(Body::new))
+            });
         timeout(lifetime, server.serve_connection(TokioIo::new(stream), service)).await?
     }
 }

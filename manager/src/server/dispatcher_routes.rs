@@ -1,4 +1,5 @@
-//! The dispatcher's handlers on port 2377. [`swarm_protocol::paths`] describes the requests, and [`crate::server`] authorizes them.
+//! The dispatcher's handlers on port 2377. [`swarm_protocol::paths`] describes the requests, and
+//! [`crate::server`] authorizes them.
 
 use crate::{
     call::{CallError, Msgpack, PeerAddr, caller, node_of},
@@ -9,15 +10,16 @@ use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_pki::Peer;
 use swarm_protocol::{
-    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
-    LeaderMessage, LeaderResponse, LogSubscriptionRelay,
+    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved,
+    FindNetworkRequest, FindNetworkResponse, LeaderMessage, LeaderResponse, LogSubscriptionRelay,
     images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCallRelay},
     usage::{NodeReport, UsageRequest},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
 
-/// Bounds the memory of a decoded attach request, which stays queued for the leader even after its caller disconnects.
+/// Bounds the memory of a decoded attach request, which stays queued for the leader even after its
+/// caller disconnects.
 const ATTACH_BYTES_MAX: usize = 64 << 10;
 
 pub(super) async fn session(
@@ -30,7 +32,10 @@ pub(super) async fn session(
 }
 
 /// Marks the calling node as down.
-pub(super) async fn leave(State(dispatcher): State<Dispatcher>, Extension(peer): Extension<Peer>) -> Result<(), CallError> {
+pub(super) async fn leave(
+    State(dispatcher): State<Dispatcher>,
+    Extension(peer): Extension<Peer>,
+) -> Result<(), CallError> {
     dispatcher.node_left(node_of(caller(&peer)?)?).await;
     Ok(())
 }
@@ -44,7 +49,10 @@ pub(super) async fn leader_message(
     Ok(Msgpack(dispatcher.handle_leader_message(from, message).await))
 }
 
-pub(super) async fn has_leader(State(dispatcher): State<Dispatcher>, Msgpack(()): Msgpack<()>) -> Msgpack<bool> {
+pub(super) async fn has_leader(
+    State(dispatcher): State<Dispatcher>,
+    Msgpack(()): Msgpack<()>,
+) -> Msgpack<bool> {
     Msgpack(dispatcher.has_leader())
 }
 
@@ -64,7 +72,8 @@ pub(super) async fn attach(
 ) -> Result<Msgpack<AttachResponse>, CallError> {
     let node = node_of(caller(&peer)?)?;
     let texts = request.aliases.iter().chain([&request.container, &request.name, &request.network]);
-    let bytes = texts.map(|text| size_of::<String>() + text.len()).sum::<usize>() + size_of_val(&*request.addresses);
+    let bytes = texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
+        + size_of_val(&*request.addresses);
     if bytes > ATTACH_BYTES_MAX {
         return Ok(Msgpack(AttachResponse::Refused(format!(
             "the names and addresses of the container take more than {ATTACH_BYTES_MAX} bytes"
@@ -80,14 +89,20 @@ pub(super) async fn detach(
     Msgpack(request): Msgpack<DetachRequest>,
 ) -> Result<Msgpack<()>, CallError> {
     let result = dispatcher.detach(node_of(caller(&peer)?)?, request).await;
-    result.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    result
+        .map(Msgpack)
+        .map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
 pub(super) async fn connected_nodes(
     State(dispatcher): State<Dispatcher>,
     Msgpack(nodes): Msgpack<BTreeSet<NodeId>>,
 ) -> Result<Msgpack<BTreeMap<NodeId, String>>, CallError> {
-    dispatcher.connected_nodes(nodes).await.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    dispatcher
+        .connected_nodes(nodes)
+        .await
+        .map(Msgpack)
+        .map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
 pub(super) async fn endpoints_removed(
@@ -134,6 +149,9 @@ pub(super) async fn find_image(
     Msgpack(dispatcher.find_image(&request).await)
 }
 
-pub(super) async fn usage(State(dispatcher): State<Dispatcher>, Msgpack(request): Msgpack<UsageRequest>) -> Msgpack<Vec<NodeReport>> {
+pub(super) async fn usage(
+    State(dispatcher): State<Dispatcher>,
+    Msgpack(request): Msgpack<UsageRequest>,
+) -> Msgpack<Vec<NodeReport>> {
     Msgpack(dispatcher.usage_reports(&request))
 }

@@ -1,4 +1,5 @@
-//! Limits the memory and the time that requests take until their responses are read. Managers are trusted with more.
+//! Limits the memory and the time that requests take until their responses are read. Managers are
+//! trusted with more.
 
 use crate::{
     call::CallError,
@@ -13,10 +14,11 @@ use swarm_types::limits::NODE_MESSAGE_BYTES_MAX;
 
 /// Bytes of all pending requests of one node. Further requests are rejected.
 const NODE_BYTES_MAX: usize = 8 * NODE_MESSAGE_BYTES_MAX;
-/// The cost of a request without its body. It limits a node to 2,048 requests, including log streams.
+/// The cost of a request without its body. It limits a node to 2,048 requests, including log
+/// streams.
 const OVERHEAD_BYTES: usize = 8 << 10;
-/// Bytes of a request without a certificate. A certificate request with its token has less than a tenth of this. The limits on
-/// connections and streams bound the number of such requests.
+/// Bytes of a request without a certificate. A certificate request with its token has less than a
+/// tenth of this. The limits on connections and streams bound the number of such requests.
 const ANONYMOUS_BODY_BYTES_MAX: usize = 32 << 10;
 /// A request whose body has not arrived by then is refused.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,17 +37,33 @@ impl RequestLimits {
     }
 }
 
-/// Reads the body of a request into memory, and adds it to the node's reservation. A caller without a certificate has none.
-pub(super) async fn buffer_body(body: &mut Body, mut reservation: Option<&mut Reservation<String>>) -> Result<(), CallError> {
-    let bytes_max = if reservation.is_some() { NODE_MESSAGE_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
+/// Reads the body of a request into memory, and adds it to the node's reservation. A caller without
+/// a certificate has none.
+pub(super) async fn buffer_body(
+    body: &mut Body,
+    mut reservation: Option<&mut Reservation<String>>,
+) -> Result<(), CallError> {
+    let bytes_max =
+        if reservation.is_some() { NODE_MESSAGE_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
     let deadline = tokio::time::Instant::now() + BODY_TIMEOUT;
-    let too_slow = |_| CallError::new(StatusCode::REQUEST_TIMEOUT, format!("the request did not end within {BODY_TIMEOUT:?}"));
+    let too_slow = |_| {
+        CallError::new(
+            StatusCode::REQUEST_TIMEOUT,
+            format!("the request did not end within {BODY_TIMEOUT:?}"),
+        )
+    };
     let mut chunks = std::mem::take(body).into_data_stream();
     let mut bytes = Vec::new();
-    while let Some(chunk) = tokio::time::timeout_at(deadline, chunks.next()).await.map_err(too_slow)? {
-        let chunk = chunk.map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+    while let Some(chunk) =
+        tokio::time::timeout_at(deadline, chunks.next()).await.map_err(too_slow)?
+    {
+        let chunk =
+            chunk.map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         if bytes.len() + chunk.len() > bytes_max {
-            return Err(CallError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the request has more than {bytes_max} bytes")));
+            return Err(CallError::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("the request has more than {bytes_max} bytes"),
+            ));
         }
         if reservation.as_mut().is_some_and(|reservation| !reservation.grow(chunk.len())) {
             return Err(too_many());
@@ -59,7 +77,9 @@ pub(super) async fn buffer_body(body: &mut Body, mut reservation: Option<&mut Re
 /// Keeps the reservation until the caller has read the body of the response.
 pub(super) fn reserve_until_sent(body: Body, reservation: Option<Reservation<String>>) -> Body {
     let reservation = Arc::new(reservation);
-    Body::new(body.map_frame(move |frame| frame.map_data(|bytes| guard_bytes(bytes, Arc::clone(&reservation)))))
+    Body::new(body.map_frame(move |frame| {
+        frame.map_data(|bytes| guard_bytes(bytes, Arc::clone(&reservation)))
+    }))
 }
 
 fn too_many() -> CallError {
@@ -84,12 +104,20 @@ mod tests {
     async fn unfinished_requests_of_one_node_are_limited_in_bytes_and_time() {
         let limits = RequestLimits::new();
         let unfinished = async |node_id: Option<&str>, bytes| {
-            let mut body = Body::from_stream(stream::iter([std::io::Result::Ok(vec![0; bytes])]).chain(stream::pending()));
-            let mut reservation = node_id.map(|id| limits.reserve(id).expect("there are few requests"));
-            buffer_body(&mut body, reservation.as_mut()).await.expect_err("it never ends").status.as_u16()
+            let mut body = Body::from_stream(
+                stream::iter([std::io::Result::Ok(vec![0; bytes])]).chain(stream::pending()),
+            );
+            let mut reservation =
+                node_id.map(|id| limits.reserve(id).expect("there are few requests"));
+            buffer_body(&mut body, reservation.as_mut())
+                .await
+                .expect_err("it never ends")
+                .status
+                .as_u16()
         };
         let nodes = ["a"; 9].into_iter().chain(["b"]);
-        let statuses = join_all(nodes.map(|node_id| unfinished(Some(node_id), NODE_MESSAGE_BYTES_MAX))).await;
+        let statuses =
+            join_all(nodes.map(|node_id| unfinished(Some(node_id), NODE_MESSAGE_BYTES_MAX))).await;
         assert_eq!(statuses, [408, 408, 408, 408, 408, 408, 408, 429, 429, 408]);
         assert_eq!(unfinished(Some("a"), NODE_MESSAGE_BYTES_MAX + 1).await, 413);
         assert_eq!(unfinished(None, ANONYMOUS_BODY_BYTES_MAX + 1).await, 413);

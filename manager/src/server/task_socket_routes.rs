@@ -24,11 +24,18 @@ pub(super) async fn serve_task(
 ) -> Result<Body, CallError> {
     let node = node_of(caller(&peer)?)?;
     // A task never changes its node, so only a refusal needs the newest state.
-    let is_assigned = |state: swarm_state::State| state.task(task).is_some_and(|task| task.node_id == Some(node));
+    let is_assigned =
+        |state: swarm_state::State| state.task(task).is_some_and(|task| task.node_id == Some(node));
     if !is_assigned(store.state()) {
-        let newest = store.linearizable().await.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+        let newest = store
+            .linearizable()
+            .await
+            .map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
         if !is_assigned(newest) {
-            return Err(CallError::new(StatusCode::FORBIDDEN, format!("task {task} is not assigned to node {node}")));
+            return Err(CallError::new(
+                StatusCode::FORBIDDEN,
+                format!("task {task} is not assigned to node {node}"),
+            ));
         }
     }
     let (chunks_tx, to_task) = chunk_channel();

@@ -66,7 +66,10 @@ impl ShareBudget {
     /// Returns the limit for the next backup.
     #[must_use]
     pub fn limit(&self) -> GrowthLimit {
-        GrowthLimit { bytes: self.spare.bytes.saturating_sub(self.added_bytes.load(Relaxed)), refusal: self.spare.refusal.clone() }
+        GrowthLimit {
+            bytes: self.spare.bytes.saturating_sub(self.added_bytes.load(Relaxed)),
+            refusal: self.spare.refusal.clone(),
+        }
     }
 
     pub fn charge(&self, snapshot: &Snapshot) {
@@ -76,24 +79,43 @@ impl ShareBudget {
 
 pub type BackupFuture<'a, T> = BoxFuture<'a, Result<T, CopyError>>;
 
-/// Every call may be dropped or repeated, which ends its work on the node. A returned snapshot is complete in the target.
+/// Every call may be dropped or repeated, which ends its work on the node. A returned snapshot is
+/// complete in the target.
 pub trait BackupRunner: Send + Sync {
     /// Returns one snapshot for each of `order.data`, in that order.
     fn save_data<'a>(&'a self, order: &'a BackupOrder) -> BackupFuture<'a, Vec<Snapshot>>;
 
-    fn save_images<'a>(&'a self, order: &'a RepositoryOrder, time: Timestamp) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)>;
+    fn save_images<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        time: Timestamp,
+    ) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)>;
 
     /// Saves the output of [`write_state_backup`].
-    fn save_state<'a>(&'a self, order: &'a RepositoryOrder, state: State, time: Timestamp) -> BackupFuture<'a, Snapshot>;
+    fn save_state<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        state: State,
+        time: Timestamp,
+    ) -> BackupFuture<'a, Snapshot>;
 
     /// Runs an operation without a transfer.
-    fn maintain<'a>(&'a self, order: &'a RepositoryOrder, operation: Operation) -> BackupFuture<'a, Report>;
+    fn maintain<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        operation: Operation,
+    ) -> BackupFuture<'a, Report>;
 
-    /// Returns the time of the snapshot that `swarm restore` would take. An interrupted step may have left that one without a record.
-    fn find_latest_time<'a>(&'a self, order: &'a RepositoryOrder) -> BackupFuture<'a, Option<Timestamp>> {
+    /// Returns the time of the snapshot that `swarm restore` would take. An interrupted step may
+    /// have left that one without a record.
+    fn find_latest_time<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+    ) -> BackupFuture<'a, Option<Timestamp>> {
         Box::pin(async move {
             match self.maintain(order, Operation::List).await {
-                // A missing or damaged repository still gets its backup. The prune after it reports the listing's error.
+                // A missing or damaged repository still gets its backup. The prune after it reports
+                // the listing's error.
                 Err(CopyError::Refused(_)) => Ok(None),
                 listing => Ok(listing?.snapshots.iter().map(|snapshot| snapshot.time).max()),
             }
@@ -101,13 +123,17 @@ pub trait BackupRunner: Send + Sync {
     }
 }
 
-/// Writes the stream that [`swarm_types::backup`] describes. It blocks, and makes many small writes.
+/// Writes the stream that [`swarm_types::backup`] describes. It blocks, and makes many small
+/// writes.
 pub fn write_state_backup(state: &State, time: Timestamp, out: &mut impl Write) -> io::Result<()> {
     let header = BackupHeader {
         format: FORMAT,
         version: VERSION.to_owned(),
         created_at: time,
-        cluster_id: state.cluster().ok_or_else(|| io::Error::other("the state has no cluster"))?.id(),
+        cluster_id: state
+            .cluster()
+            .ok_or_else(|| io::Error::other("the state has no cluster"))?
+            .id(),
         index: state.applied(),
         nodes: state.node_count(),
         services: state.services().count(),
@@ -135,7 +161,12 @@ impl BackupProgress {
     /// Returns `None` unless a step works on the source.
     #[must_use]
     pub fn of(&self, id: BackupSourceId) -> Option<Progress> {
-        self.steps.lock().expect("the lock is not poisoned").get(&id)?.upgrade().map(|progress_tx| *progress_tx.borrow())
+        self.steps
+            .lock()
+            .expect("the lock is not poisoned")
+            .get(&id)?
+            .upgrade()
+            .map(|progress_tx| *progress_tx.borrow())
     }
 
     pub(crate) fn start(&self, id: BackupSourceId) -> Arc<watch::Sender<Progress>> {

@@ -48,16 +48,30 @@ impl From<Denial> for CopyError {
     }
 }
 
-/// Every call is idempotent and may be dropped. A copy fails by itself when it stalls. No call changes the data on the source.
+/// Every call is idempotent and may be dropped. A copy fails by itself when it stalls. No call
+/// changes the data on the source.
 pub trait VolumeCopier: VolumeRestorer {
     /// Returns those of the names that are local volumes on the node.
-    fn find<'a>(&'a self, node: NodeId, names: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, CopyError>>;
+    fn find<'a>(
+        &'a self,
+        node: NodeId,
+        names: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<String>, CopyError>>;
 
     /// Copies the volume while its tasks run.
-    fn warm_copy<'a>(&'a self, order: &'a CopyOrder, copied_bytes: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>>;
+    fn warm_copy<'a>(
+        &'a self,
+        order: &'a CopyOrder,
+        copied_bytes: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>>;
 
-    /// Copies the rest, verifies it, and installs the volume on the target. A later call for an installed attempt changes nothing.
-    fn final_copy<'a>(&'a self, order: &'a CopyOrder, copied_bytes: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>>;
+    /// Copies the rest, verifies it, and installs the volume on the target. A later call for an
+    /// installed attempt changes nothing.
+    fn final_copy<'a>(
+        &'a self,
+        order: &'a CopyOrder,
+        copied_bytes: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>>;
 
     /// Removes what a failed attempt has left on the target.
     fn abort<'a>(&'a self, order: &'a UndoOrder) -> BoxFuture<'a, Result<(), CopyError>>;

@@ -1,4 +1,5 @@
-//! Declares what the leader needs from the nodes to find and to move volumes, and counts that work. `controllers/` drives it.
+//! Declares what the leader needs from the nodes to find and to move volumes, and counts that work.
+//! `controllers/` drives it.
 
 mod backup_metrics;
 mod backups;
@@ -7,7 +8,10 @@ mod monitoring;
 mod restorer;
 
 pub(crate) use backup_metrics::add_backup_metrics;
-pub use backups::{BackupFuture, BackupOrder, BackupProgress, BackupRunner, DataOrder, RepositoryOrder, ShareBudget, write_state_backup};
+pub use backups::{
+    BackupFuture, BackupOrder, BackupProgress, BackupRunner, DataOrder, RepositoryOrder,
+    ShareBudget, write_state_backup,
+};
 pub use copier::{CopyError, CopyOrder, UndoOrder, VolumeCopier};
 pub use monitoring::MoveProgress;
 pub(crate) use monitoring::add_volume_metrics;

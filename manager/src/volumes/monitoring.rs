@@ -17,7 +17,11 @@ pub struct MoveProgress(Arc<Mutex<BTreeMap<VolumeMoveId, Arc<AtomicU64>>>>);
 
 impl MoveProgress {
     pub(crate) fn copied_bytes(&self, id: VolumeMoveId) -> u64 {
-        self.0.lock().expect("the lock is not poisoned").get(&id).map_or(0, |bytes| bytes.load(Ordering::Relaxed))
+        self.0
+            .lock()
+            .expect("the lock is not poisoned")
+            .get(&id)
+            .map_or(0, |bytes| bytes.load(Ordering::Relaxed))
     }
 
     pub(crate) fn start(&self, state: &State, id: VolumeMoveId) -> Arc<AtomicU64> {
@@ -30,7 +34,12 @@ impl MoveProgress {
 pub(crate) fn add_volume_metrics(out: &mut Exposition, state: &State) {
     let mut counts = BTreeMap::from([("available", 0_u64), ("kept", 0), ("unreachable", 0)]);
     counts.extend([("lost", 0_u64), ("outdated", 0), ("left behind", 0)]);
-    for (node, copy) in state.volumes().iter().filter(|volume| !is_bind_path(&volume.name)).flat_map(|volume| &volume.copies) {
+    for (node, copy) in state
+        .volumes()
+        .iter()
+        .filter(|volume| !is_bind_path(&volume.name))
+        .flat_map(|volume| &volume.copies)
+    {
         let word = match state.node(*node).map(|node| node.api.status.state) {
             _ if copy.state == CopyState::Kept => "kept",
             None | Some(NodeState::Down) => "unreachable",
@@ -43,5 +52,9 @@ pub(crate) fn add_volume_metrics(out: &mut Exposition, state: &State) {
         "Recorded local volumes by state",
         counts.into_iter().map(|(word, count)| (LabelSet::new(&[("state", word)]), count)),
     );
-    out.add_gauge("volume_moves", "Moves of volumes that have not ended", state.volumes().active_moves().count());
+    out.add_gauge(
+        "volume_moves",
+        "Moves of volumes that have not ended",
+        state.volumes().active_moves().count(),
+    );
 }

@@ -19,16 +19,25 @@ pub struct RestoreOrder {
     pub snapshot: String,
     /// The size of the files.
     pub bytes: u64,
-    /// Whether the node keeps the present files under another name. Otherwise it refuses a volume that has files.
+    /// Whether the node keeps the present files under another name. Otherwise it refuses a volume
+    /// that has files.
     pub sets_aside: bool,
     pub proof: RestoreProof,
 }
 
-/// Every call is idempotent and may be dropped. No call deletes a file that a task has written. The abort of a move undoes both.
+/// Every call is idempotent and may be dropped. No call deletes a file that a task has written. The
+/// abort of a move undoes both.
 pub trait VolumeRestorer: Send + Sync {
     /// Writes the snapshot beside the volume while its tasks run.
-    fn stage_snapshot<'a>(&'a self, order: &'a RestoreOrder, copied_bytes: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>>;
+    fn stage_snapshot<'a>(
+        &'a self,
+        order: &'a RestoreOrder,
+        copied_bytes: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>>;
 
     /// Gives the staged files to the volume, whose tasks have stopped.
-    fn install_snapshot<'a>(&'a self, order: &'a RestoreOrder) -> BoxFuture<'a, Result<(), CopyError>>;
+    fn install_snapshot<'a>(
+        &'a self,
+        order: &'a RestoreOrder,
+    ) -> BoxFuture<'a, Result<(), CopyError>>;
 }

@@ -15,17 +15,32 @@ const PRIVILEGED_FLAGS: &str = "--env B=2 --env A=1 --env C --mount type=bind,sr
 
 pub(super) fn operator_scales_any_service(cluster: &Cluster) -> Result<()> {
     let create = "docker service create --detach --no-resolve-image --label com.docker.stack.namespace=mill --constraint node.labels.z==b";
-    admin(cluster, "docker network create --driver overlay mill_z; docker network create --driver overlay mill_a")?;
-    admin(cluster, &format!("{create} --name mill_plain swarm-test/sleep; {create} --name mill_full {PRIVILEGED_FLAGS} swarm-test/sleep"))?;
+    admin(
+        cluster,
+        "docker network create --driver overlay mill_z; docker network create --driver overlay mill_a",
+    )?;
+    admin(
+        cluster,
+        &format!(
+            "{create} --name mill_plain swarm-test/sleep; {create} --name mill_full {PRIVILEGED_FLAGS} swarm-test/sleep"
+        ),
+    )?;
     let operator = User::create(cluster, "mill", "--role operator --stack mill")?;
-    let inspect = || admin(cluster, "swarm service inspect --format '{{json .Spec.TaskTemplate.ContainerSpec}}' mill_plain mill_full");
+    let inspect = || {
+        admin(
+            cluster,
+            "swarm service inspect --format '{{json .Spec.TaskTemplate.ContainerSpec}}' mill_plain mill_full",
+        )
+    };
     let before = inspect()?;
     for (client, replicas) in [("docker", 2), ("swarm", 3)] {
         for name in ["mill_plain", "mill_full"] {
             operator.run(&format!("{client} service scale --detach {name}={replicas}"))?.ok()?;
             operator.run(&format!("{client} service update --detach --force {name}"))?.ok()?;
         }
-        operator.run(&format!("{client} service update --detach --env-add A=1 mill_full"))?.fails_with("'deploy'")?;
+        operator
+            .run(&format!("{client} service update --detach --env-add A=1 mill_full"))?
+            .fails_with("'deploy'")?;
     }
     ensure!(inspect()? == before, "the operator changed a container");
     admin(cluster, "swarm service rm mill_plain mill_full").map(drop)
@@ -37,7 +52,10 @@ pub(super) fn routes_follow_grants(cluster: &Cluster) -> Result<()> {
     deployer.deploy("orchard", yaml)?.fails_with("--host orchard.test")?;
     admin(cluster, "swarm stack grant orchard --host orchard.test; swarm update --proxy=on")?;
     deployer.deploy("orchard", yaml)?.ok()?;
-    let request = format!("curl --silent --include --noproxy '*' --header 'Host: orchard.test' http://{}/", cluster.host(1).ip());
+    let request = format!(
+        "curl --silent --include --noproxy '*' --header 'Host: orchard.test' http://{}/",
+        cluster.host(1).ip()
+    );
     let wait_for = |status: &str| {
         cluster.until(status, TIMEOUT, || {
             let response = deployer.run(&request)?.ok()?;

@@ -17,8 +17,10 @@ pub(super) fn a_dump_needs_the_right_to_enter(cluster: &Cluster) -> Result<()> {
     let find_marker = "swarm service exec vault_db ls /data";
 
     // The new spec is harmless and fits no node, so the old task stays.
-    let flags = "--cap-drop SYS_ADMIN --constraint-add node.labels.absent==1 --update-order start-first";
-    user.run(&format!("swarm service update --detach {flags} --label-add {dump} vault_db"))?.ok()?;
+    let flags =
+        "--cap-drop SYS_ADMIN --constraint-add node.labels.absent==1 --update-order start-first";
+    user.run(&format!("swarm service update --detach {flags} --label-add {dump} vault_db"))?
+        .ok()?;
     user.run("swarm backup run vault_data")?.fails_with("the dump command is refused")?;
     ensure!(!admin(cluster, find_marker)?.contains("marker"));
 
@@ -37,43 +39,67 @@ pub(super) fn a_volume_that_is_a_path_stays_out_of_reach(cluster: &Cluster) -> R
         .ok()?;
     create_network(cluster, "attic")?;
     start_service(cluster, "attic_web", "--cap-drop NET_RAW --mount src=attic_files,dst=/files")?;
-    start_service(cluster, "attic_db", "--mount src=attic_data,dst=/data,volume-label=com.docker.stack.namespace=attic")?;
+    start_service(
+        cluster,
+        "attic_db",
+        "--mount src=attic_data,dst=/data,volume-label=com.docker.stack.namespace=attic",
+    )?;
     enable_backups(cluster)?;
     let user = User::deployer(cluster, "attic")?;
     admin(cluster, "swarm service exec attic_db touch /data/rows; swarm backup run --stack attic")?;
     run_on_host(cluster, WORKER, "echo new >attic-host/file")?.ok()?;
 
-    user.run("swarm volume restore attic_files --as attic_copy")?.fails_with("needs an admin of the cluster")?;
+    user.run("swarm volume restore attic_files --as attic_copy")?
+        .fails_with("needs an admin of the cluster")?;
     user.run("swarm volume restore attic_files")?.fails_with("needs an admin of the cluster")?;
     user.run("docker exec attic_web.1 cat /files/file")?.fails_with("driver options")?;
-    expect_stdout(run_on_host(cluster, WORKER, "cat attic-host/file; docker volume ls --quiet --filter name=attic_copy")?, "new")?;
+    expect_stdout(
+        run_on_host(
+            cluster,
+            WORKER,
+            "cat attic-host/file; docker volume ls --quiet --filter name=attic_copy",
+        )?,
+        "new",
+    )?;
 
     // A sidecar with the processes of the task would find the volume in /proc/1/root.
     let sidecar = "--name attic_side --label com.docker.stack.namespace=attic --sidecar-of attic_web --sidecar-namespaces pid";
-    user.run(&format!("swarm service create --detach --no-resolve-image {sidecar} {BUSYBOX} sleep infinity"))?.ok()?;
+    user.run(&format!(
+        "swarm service create --detach --no-resolve-image {sidecar} {BUSYBOX} sleep infinity"
+    ))?
+    .ok()?;
     cluster.until("the refusal of the sidecar", TIMEOUT, || {
         admin(cluster, "swarm service ps --no-trunc attic_side | grep 'volume attic_files has a driver or driver options'")
     })?;
     admin(cluster, "swarm service rm attic_side")?;
 
-    user.run("swarm volume restore attic_data --as attic_rows; docker exec attic_db.1 true")?.ok()?;
-    admin(cluster, "swarm volume restore attic_files --as attic_copy; swarm service rm attic_web attic_db").map(drop)
+    user.run("swarm volume restore attic_data --as attic_rows; docker exec attic_db.1 true")?
+        .ok()?;
+    admin(
+        cluster,
+        "swarm volume restore attic_files --as attic_copy; swarm service rm attic_web attic_db",
+    )
+    .map(drop)
 }
 
 pub(super) fn a_reader_pauses_no_other_stack(cluster: &Cluster) -> Result<()> {
-    let ledger = run_on_host(cluster, WORKER, "mkdir ledger; touch ledger/rows; realpath ledger")?.ok()?;
+    let ledger =
+        run_on_host(cluster, WORKER, "mkdir ledger; touch ledger/rows; realpath ledger")?.ok()?;
     let ledger = ledger.trim();
     let user = set_up_stack(cluster, "audit")?;
     admin(cluster, &format!("swarm stack grant audit --bind {ledger}:ro"))?;
     create_network(cluster, "teller")?;
     start_service(cluster, "teller_db", &format!("--mount type=bind,src={ledger},dst=/ledger"))?;
 
-    let mounts = format!("--mount type=bind,src={ledger},dst=/ledger,readonly --mount src=audit_data,dst=/data");
+    let mounts = format!(
+        "--mount type=bind,src={ledger},dst=/ledger,readonly --mount src=audit_data,dst=/data"
+    );
     let labels = "--label swarm.backup.include=/ledger --label swarm.backup.max-freeze=10m";
     user.run(&create_command("audit_reader", &format!("{mounts} {labels}")))?.ok()?;
     cluster.wait_running("audit_reader", 1, TIMEOUT)?;
 
-    user.run(&format!("swarm backup run {ledger}"))?.fails_with("a container outside the stack writes the data")?;
+    user.run(&format!("swarm backup run {ledger}"))?
+        .fails_with("a container outside the stack writes the data")?;
     user.run("swarm backup run audit_data")?.ok()?;
 
     admin(cluster, "swarm service rm audit_reader teller_db").map(drop)
@@ -88,7 +114,11 @@ fn set_up_stack<'a>(cluster: &'a Cluster, stack: &'a str) -> Result<User<'a>> {
 
 /// The schedule starts no run during the checks.
 fn enable_backups(cluster: &Cluster) -> Result<()> {
-    admin(cluster, "swarm backup enable file://$PWD/backups --key-file backups.key --schedule '0 0 29 2 *'").map(drop)
+    admin(
+        cluster,
+        "swarm backup enable file://$PWD/backups --key-file backups.key --schedule '0 0 29 2 *'",
+    )
+    .map(drop)
 }
 
 fn create_network(cluster: &Cluster, stack: &str) -> Result<()> {
@@ -103,7 +133,10 @@ fn start_service(cluster: &Cluster, name: &str, flags: &str) -> Result<()> {
 
 fn create_command(name: &str, flags: &str) -> String {
     let stack = name.split('_').next().unwrap_or_default();
-    let common =
-        format!("--label com.docker.stack.namespace={stack} --network {stack}_net --constraint node.role==worker --stop-signal KILL");
-    format!("swarm service create --detach --no-resolve-image --name {name} {common} {flags} {BUSYBOX} sleep infinity")
+    let common = format!(
+        "--label com.docker.stack.namespace={stack} --network {stack}_net --constraint node.role==worker --stop-signal KILL"
+    );
+    format!(
+        "swarm service create --detach --no-resolve-image --name {name} {common} {flags} {BUSYBOX} sleep infinity"
+    )
 }

@@ -1,10 +1,12 @@
-//! Tests what the nodes enforce for the restricted stack `jail`. The unrestricted stack `jail_x` is the control. An admin deploys both, so
-//! admission hides nothing.
+//! Tests what the nodes enforce for the restricted stack `jail`. The unrestricted stack `jail_x` is
+//! the control. An admin deploys both, so admission hides nothing.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, DockerRelease, WEB_1, WEB_2};
 use swarm_tests::registry::{self, Registry};
-use swarm_tests::services::{TaskContainer, create, remove, swarm, swarm_stdout, wait_for_container};
+use swarm_tests::services::{
+    TaskContainer, create, remove, swarm, swarm_stdout, wait_for_container,
+};
 use swarm_tests::{TIMEOUT, text_at};
 
 use super::WORKER;
@@ -20,7 +22,8 @@ const INTERNET: &str = "203.0.113.1";
 const SECOND_ADDRESS: &str = "203.0.113.2";
 /// Only the first host has this tag.
 const OWN_IMAGE: &str = "jail/web:1";
-/// Gives the worker the newer engine with the containerd store. Set it only when this check runs alone.
+/// Gives the worker the newer engine with the containerd store. Set it only when this check runs
+/// alone.
 const NEWER_ENGINE_VARIABLE: &str = "SWARM_ISOLATION_ON_NEWER_ENGINE";
 
 pub(super) fn nodes_isolate_a_stack(cluster: &Cluster) -> Result<()> {
@@ -38,7 +41,10 @@ fn switch_to_newer_engine(cluster: &Cluster) -> Result<()> {
     let archive = host.dir().join("images.tar").display().to_string();
     host.docker(&["save", "--output", &archive, WEB_1, WEB_2])?.ok()?;
     host.stop_dockerd()?;
-    host.start_dockerd_from(Some(&binaries), &["--feature=containerd-snapshotter", "--storage-driver=overlayfs"])?;
+    host.start_dockerd_from(
+        Some(&binaries),
+        &["--feature=containerd-snapshotter", "--storage-driver=overlayfs"],
+    )?;
     host.docker(&["load", "--input", &archive])?.ok().map(drop)
 }
 
@@ -46,16 +52,35 @@ fn switch_to_newer_engine(cluster: &Cluster) -> Result<()> {
 fn check_network(cluster: &Cluster) -> Result<()> {
     set_up_hosts(cluster)?;
     let [manager, worker] = [1, WORKER].map(|number| cluster.host(number).ip().to_string());
-    let closed = [&manager, &worker, METADATA, SECOND_ADDRESS].map(|host| format!("{host}:{HOST_PORT}"));
-    let open = [(INTERNET, HOST_PORT), (&manager, MESH_PORT), (&worker, MESH_PORT), (&worker, HOST_MODE_PORT), ("jail_x_web", 8080)];
+    let closed =
+        [&manager, &worker, METADATA, SECOND_ADDRESS].map(|host| format!("{host}:{HOST_PORT}"));
+    let open = [
+        (INTERNET, HOST_PORT),
+        (&manager, MESH_PORT),
+        (&worker, MESH_PORT),
+        (&worker, HOST_MODE_PORT),
+        ("jail_x_web", 8080),
+    ];
     let open = open.map(|(host, port)| format!("{host}:{port}"));
-    let control = run(cluster, "jail_x_web", &format!("--network jail-edge -p mode=host,published={HOST_MODE_PORT},target=8080 {WEB_1}"))?;
-    let old = run(cluster, "jail_old", &format!("--network name=jail-edge,alias=old,alias=jail_alias {WEB_1}"))?;
+    let control = run(
+        cluster,
+        "jail_x_web",
+        &format!("--network jail-edge -p mode=host,published={HOST_MODE_PORT},target=8080 {WEB_1}"),
+    )?;
+    let old = run(
+        cluster,
+        "jail_old",
+        &format!("--network name=jail-edge,alias=old,alias=jail_alias {WEB_1}"),
+    )?;
     let sidecar = run(cluster, "jail_side", &format!("--sidecar-of old --env PORT=8081 {WEB_1}"))?;
     wait_for_paths(cluster, &old, &closed, true)?;
     wait_for_paths(cluster, &control, &["old:8080"], true)?;
     swarm_stdout(cluster, "user create jailer --role deployer --stack jail --token")?;
-    let public = run(cluster, "jail_public", &format!("--network jail-edge --hostname a.example -p {MESH_PORT}:8080 {OWN_IMAGE}"))?;
+    let public = run(
+        cluster,
+        "jail_public",
+        &format!("--network jail-edge --hostname a.example -p {MESH_PORT}:8080 {OWN_IMAGE}"),
+    )?;
     for task in [&old, &sidecar, &public] {
         wait_for_paths(cluster, task, &open, true)?;
         wait_for_paths(cluster, task, &closed, false)?;
@@ -63,7 +88,11 @@ fn check_network(cluster: &Cluster) -> Result<()> {
     wait_for_paths(cluster, &control, &closed, true)?;
     wait_for_paths(cluster, &control, &["jail_alias:8080", "jail_public:8080"], true)?;
     wait_for_paths(cluster, &control, &["old:8080", "a.example:8080"], false)?;
-    ensure!(text_at(&public.container, "/HostConfig/CapDrop/0").as_deref() == Some("CAP_NET_RAW"), "{}", public.container["HostConfig"]);
+    ensure!(
+        text_at(&public.container, "/HostConfig/CapDrop/0").as_deref() == Some("CAP_NET_RAW"),
+        "{}",
+        public.container["HostConfig"]
+    );
     first_packets_are_filtered(cluster, &closed[1])?;
 
     for (command, is_open) in [("grant", true), ("revoke", false)] {
@@ -78,19 +107,36 @@ fn check_network(cluster: &Cluster) -> Result<()> {
     cluster.agent(WORKER).start_again()?;
     ensure!(without_agent?.is_empty(), "the rules ended with the agent");
     cluster.wait_ready(WORKER - 1, 1)?;
-    remove(cluster, &["jail_x_web", "jail_old", "jail_side", "jail_public", "jail_first", "jail_bridge"])?;
-    [1, WORKER].iter().try_for_each(|number| cluster.host(*number).docker(&["rm", "--force", "jail-host"])?.ok().map(drop))
+    remove(
+        cluster,
+        &["jail_x_web", "jail_old", "jail_side", "jail_public", "jail_first", "jail_bridge"],
+    )?;
+    [1, WORKER].iter().try_for_each(|number| {
+        cluster.host(*number).docker(&["rm", "--force", "jail-host"])?.ok().map(drop)
+    })
 }
 
 fn set_up_hosts(cluster: &Cluster) -> Result<()> {
-    for (command, address) in [("route add local", METADATA), ("route add local", INTERNET), ("addr add", SECOND_ADDRESS)] {
+    for (command, address) in
+        [("route add local", METADATA), ("route add local", INTERNET), ("addr add", SECOND_ADDRESS)]
+    {
         cluster.host(1).sh(&format!("ip {command} {address} dev lo"))?.ok()?;
-        cluster.testbed().change_routes(cluster.host(WORKER), &format!("ip route add {address} via {}", cluster.host(1).ip()))?;
+        cluster.testbed().change_routes(
+            cluster.host(WORKER),
+            &format!("ip route add {address} via {}", cluster.host(1).ip()),
+        )?;
     }
     for number in [1, WORKER] {
         cluster
             .host(number)
-            .docker(&["run", "-d", "--name=jail-host", "--network=host", &format!("--env=PORT={HOST_PORT}"), WEB_1])?
+            .docker(&[
+                "run",
+                "-d",
+                "--name=jail-host",
+                "--network=host",
+                &format!("--env=PORT={HOST_PORT}"),
+                WEB_1,
+            ])?
             .ok()?;
     }
     cluster.host(1).docker(&["tag", WEB_1, OWN_IMAGE])?.ok()?;
@@ -98,10 +144,14 @@ fn set_up_hosts(cluster: &Cluster) -> Result<()> {
 }
 
 fn first_packets_are_filtered(cluster: &Cluster, closed: &str) -> Result<()> {
-    let script = format!("timeout 2 wget -qO- {closed} && exit 1; wget -qO- {INTERNET}:{HOST_PORT}");
+    let script =
+        format!("timeout 2 wget -qO- {closed} && exit 1; wget -qO- {INTERNET}:{HOST_PORT}");
     let services = [("jail_first", "--network jail-edge"), ("jail_bridge", "")];
     for (name, network) in services {
-        create(cluster, &flags(cluster, name, &format!("{network} --entrypoint sh {OWN_IMAGE} -c '{script}'")))?;
+        create(
+            cluster,
+            &flags(cluster, name, &format!("{network} --entrypoint sh {OWN_IMAGE} -c '{script}'")),
+        )?;
     }
     services.iter().try_for_each(|(name, _)| wait_for_status(cluster, name, "complete", ""))
 }
@@ -114,12 +164,31 @@ fn check_mounts(cluster: &Cluster) -> Result<()> {
     let link = format!("--mount type=bind,src={dir}/jail-link,dst=/a");
     let foreign = "--mount src=jail_x_foreign,dst=/b";
     expect_start(cluster, "jail_x_mounts", &format!("{link} {foreign} {WEB_1}"))?;
-    expect_rejection(cluster, "jail_link", &format!("{link} {OWN_IMAGE}"), &format!("the real path is {dir}/jail-real"))?;
-    expect_rejection(cluster, "jail_foreign", &format!("{foreign} {OWN_IMAGE}"), "swarm stack grant jail --volume jail_x_foreign")?;
+    expect_rejection(
+        cluster,
+        "jail_link",
+        &format!("{link} {OWN_IMAGE}"),
+        &format!("the real path is {dir}/jail-real"),
+    )?;
+    expect_rejection(
+        cluster,
+        "jail_foreign",
+        &format!("{foreign} {OWN_IMAGE}"),
+        "swarm stack grant jail --volume jail_x_foreign",
+    )?;
     swarm_stdout(cluster, "stack grant jail --volume jail_x_foreign")?;
     let own = "--mount src=jail_x_{{.Task.Slot}},dst=/c";
-    expect_start(cluster, "jail_mounts", &format!("--mount type=bind,src={dir}/jail-real,dst=/a {foreign} {own} {OWN_IMAGE}"))?;
-    expect_rejection(cluster, "jail_x_taken", &format!("{own} {WEB_1}"), "volume jail_x_1 belongs to the restricted stack jail")
+    expect_start(
+        cluster,
+        "jail_mounts",
+        &format!("--mount type=bind,src={dir}/jail-real,dst=/a {foreign} {own} {OWN_IMAGE}"),
+    )?;
+    expect_rejection(
+        cluster,
+        "jail_x_taken",
+        &format!("{own} {WEB_1}"),
+        "volume jail_x_1 belongs to the restricted stack jail",
+    )
 }
 
 fn check_images(cluster: &Cluster) -> Result<()> {
@@ -132,19 +201,40 @@ fn check_images(cluster: &Cluster) -> Result<()> {
     host.docker(&["tag", WEB_2, &private])?.ok()?;
     let copy = id_of(&private)?;
     expect_start(cluster, "jail_x_copy", &private)?;
-    expect_rejection(cluster, "jail_copy", &private, &format!("swarm stack grant jail --image {}", private.trim_end_matches(":1")))?;
+    expect_rejection(
+        cluster,
+        "jail_copy",
+        &private,
+        &format!("swarm stack grant jail --image {}", private.trim_end_matches(":1")),
+    )?;
     expect_rejection(cluster, "jail_id", &copy, "needs a repository")?;
-    let by_digest = format!("jail/web@{}", cluster.host(1).docker(&["inspect", "--format={{.Id}}", WEB_2])?.ok()?);
+    let by_digest = format!(
+        "jail/web@{}",
+        cluster.host(1).docker(&["inspect", "--format={{.Id}}", WEB_2])?.ok()?
+    );
     expect_rejection(cluster, "jail_digest", &by_digest, "No such image")?;
     expect_start(cluster, "jail_x_digest", &by_digest)?;
-    let line = format!("service create --detach --no-resolve-image --with-registry-auth {}", flags(cluster, "jail_pull", &private));
+    let line = format!(
+        "service create --detach --no-resolve-image --with-registry-auth {}",
+        flags(cluster, "jail_pull", &private)
+    );
     with_login(cluster, &line)?.ok()?;
-    ensure!(wait_for_container(cluster, "jail_pull")?.container["Image"] != copy, "the task runs the node's copy");
+    ensure!(
+        wait_for_container(cluster, "jail_pull")?.container["Image"] != copy,
+        "the task runs the node's copy"
+    );
     ensure!(id_of(&private)? == copy, "the pull has moved the tag");
     drop(registry);
-    ensure!(run(cluster, "jail_outage", &private)?.container["Image"] != copy, "the task runs the node's copy");
-    swarm(cluster, &format!("stack grant jail --image {}", private.trim_end_matches(":1")))?.ok()?;
-    ensure!(run(cluster, "jail_granted", &private)?.container["Image"] == copy, "the grant has no effect");
+    ensure!(
+        run(cluster, "jail_outage", &private)?.container["Image"] != copy,
+        "the task runs the node's copy"
+    );
+    swarm(cluster, &format!("stack grant jail --image {}", private.trim_end_matches(":1")))?
+        .ok()?;
+    ensure!(
+        run(cluster, "jail_granted", &private)?.container["Image"] == copy,
+        "the grant has no effect"
+    );
     remove(cluster, &["jail_pull", "jail_outage", "jail_granted"])
 }
 
@@ -152,7 +242,9 @@ fn check_images(cluster: &Cluster) -> Result<()> {
 fn flags(cluster: &Cluster, name: &str, rest: &str) -> String {
     let (stack, _) = name.rsplit_once('_').unwrap_or_default();
     let worker = cluster.host(WORKER).hostname();
-    format!("--name {name} -l com.docker.stack.namespace={stack} --constraint node.hostname=={worker} --restart-condition none {rest}")
+    format!(
+        "--name {name} -l com.docker.stack.namespace={stack} --constraint node.hostname=={worker} --restart-condition none {rest}"
+    )
 }
 
 fn run(cluster: &Cluster, name: &str, rest: &str) -> Result<TaskContainer> {
@@ -174,22 +266,47 @@ fn expect_rejection(cluster: &Cluster, name: &str, rest: &str, error: &str) -> R
 fn wait_for_status(cluster: &Cluster, name: &str, state: &str, error: &str) -> Result<()> {
     cluster.until(&format!("a {state} task of {name}"), TIMEOUT, || {
         let status = cluster.tasks(name)?.pop().unwrap_or_default()["Status"].clone();
-        ensure!(status["State"] == state && text_at(&status, "/Err").unwrap_or_default().contains(error), "{status}");
+        ensure!(
+            status["State"] == state
+                && text_at(&status, "/Err").unwrap_or_default().contains(error),
+            "{status}"
+        );
         Ok(())
     })
 }
 
-fn wait_for_paths(cluster: &Cluster, task: &TaskContainer, targets: &[impl AsRef<str>], is_open: bool) -> Result<()> {
+fn wait_for_paths(
+    cluster: &Cluster,
+    task: &TaskContainer,
+    targets: &[impl AsRef<str>],
+    is_open: bool,
+) -> Result<()> {
     cluster.until(if is_open { "open paths" } else { "closed paths" }, TIMEOUT, || {
         let reached = reached(cluster, task, targets)?;
-        ensure!(reached.len() == if is_open { targets.len() } else { 0 }, "{} reaches {reached:?}", task.container["Name"]);
+        ensure!(
+            reached.len() == if is_open { targets.len() } else { 0 },
+            "{} reaches {reached:?}",
+            task.container["Name"]
+        );
         Ok(())
     })
 }
 
 /// Tries all targets at once.
-fn reached(cluster: &Cluster, task: &TaskContainer, targets: &[impl AsRef<str>]) -> Result<Vec<String>> {
+fn reached(
+    cluster: &Cluster,
+    task: &TaskContainer,
+    targets: &[impl AsRef<str>],
+) -> Result<Vec<String>> {
     let targets = Vec::from_iter(targets.iter().map(AsRef::as_ref)).join(" ");
-    let script = format!("for to in {targets}; do timeout 2 wget -qO- $to >/dev/null 2>&1 && echo $to & done; wait");
-    Ok(cluster.host(WORKER).docker(&["exec", &task.id()?, "sh", "-c", &script])?.ok()?.lines().map(str::to_owned).collect())
+    let script = format!(
+        "for to in {targets}; do timeout 2 wget -qO- $to >/dev/null 2>&1 && echo $to & done; wait"
+    );
+    Ok(cluster
+        .host(WORKER)
+        .docker(&["exec", &task.id()?, "sh", "-c", &script])?
+        .ok()?
+        .lines()
+        .map(str::to_owned)
+        .collect())
 }

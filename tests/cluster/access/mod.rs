@@ -28,17 +28,38 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a foreign stack is invisible", roles::foreign_stack_is_invisible),
     ("a removal and a rotation end open streams", roles::revocation_ends_streams),
     ("the command in a refusal makes the deploy pass", policies::printed_command_grants),
-    ("admission lets both clients scale and restart any service", admission::operator_scales_any_service),
+    (
+        "admission lets both clients scale and restart any service",
+        admission::operator_scales_any_service,
+    ),
     ("admission and the proxy follow the grant of a host", admission::routes_follow_grants),
     ("a quota limits growth only", policies::quota_limits_growth),
     ("the guide passes", deploying::guide_passes),
     ("containers: only an operator enters a task", containers::only_an_operator_enters_a_task),
-    ("containers: a deployer pins only its own images", containers::a_deployer_pins_only_its_own_images),
-    ("service accounts: Prometheus discovers its stack from a worker", service_accounts::prometheus_discovers_its_stack),
-    ("service accounts: a socket has the rights of the label", service_accounts::a_socket_has_the_rights_of_the_label),
-    ("backups: a dump enters only a task that its author may enter", backups::a_dump_needs_the_right_to_enter),
-    ("backups: a volume that is a path stays out of reach", backups::a_volume_that_is_a_path_stays_out_of_reach),
-    ("backups: a reader pauses no writer of another stack", backups::a_reader_pauses_no_other_stack),
+    (
+        "containers: a deployer pins only its own images",
+        containers::a_deployer_pins_only_its_own_images,
+    ),
+    (
+        "service accounts: Prometheus discovers its stack from a worker",
+        service_accounts::prometheus_discovers_its_stack,
+    ),
+    (
+        "service accounts: a socket has the rights of the label",
+        service_accounts::a_socket_has_the_rights_of_the_label,
+    ),
+    (
+        "backups: a dump enters only a task that its author may enter",
+        backups::a_dump_needs_the_right_to_enter,
+    ),
+    (
+        "backups: a volume that is a path stays out of reach",
+        backups::a_volume_that_is_a_path_stays_out_of_reach,
+    ),
+    (
+        "backups: a reader pauses no writer of another stack",
+        backups::a_reader_pauses_no_other_stack,
+    ),
     // This check removes a manager, so it is the last.
     ("an election and a restore change no right", policies::election_and_restore_keep_rights),
 ];
@@ -49,7 +70,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(2, 1)?;
-    // The worker must keep its tasks while a check restarts its agent, however long that takes under load.
+    // The worker must keep its tasks while a check restarts its agent, however long that takes
+    // under load.
     shell::admin(&cluster, "swarm update --api=on --dispatcher-heartbeat 30s")?;
     (1..WORKER).try_for_each(|manager| shell::wait_for_port(&cluster, manager))?;
     Ok(cluster)

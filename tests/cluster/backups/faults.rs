@@ -1,4 +1,5 @@
-//! Injects a fault into a running upload. Hosts 1 to 3 are managers, and the volume is on the worker.
+//! Injects a fault into a running upload. Hosts 1 to 3 are managers, and the volume is on the
+//! worker.
 
 use super::ClusterWithBucket;
 use crate::faults::failover::leader;
@@ -10,8 +11,12 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 const WORKER: u8 = 4;
 const CHECKS: &[Check<ClusterWithBucket>] = &[
     ("commands start in the task while it freezes", commands_start_during_freezes),
-    ("the process of the worker crashes", |site| interrupt_upload(site, || kill_backup_process(site, WORKER))),
-    ("the process of the leader crashes", |site| interrupt_upload(site, || kill_backup_process(site, leader(&site.cluster)?.0))),
+    ("the process of the worker crashes", |site| {
+        interrupt_upload(site, || kill_backup_process(site, WORKER))
+    }),
+    ("the process of the leader crashes", |site| {
+        interrupt_upload(site, || kill_backup_process(site, leader(&site.cluster)?.0))
+    }),
     ("the agent of the worker crashes", the_agent_crashes),
     ("the leader crashes", the_leader_crashes),
     ("a deposed leader still reaches the bucket", the_leader_is_deposed),
@@ -39,7 +44,8 @@ fn set_up() -> Result<ClusterWithBucket> {
     Ok(site)
 }
 
-/// The engine does not respond for a container whose new process is frozen, so a thaw must not need it.
+/// The engine does not respond for a container whose new process is frozen, so a thaw must not need
+/// it.
 fn commands_start_during_freezes(site: &ClusterWithBucket) -> Result<()> {
     let script = "touch busy; trap 'rm busy; wait' EXIT
         while [ -e busy ]; do swarm service exec db true || continue; done >/dev/null 2>&1 &
@@ -49,16 +55,27 @@ fn commands_start_during_freezes(site: &ClusterWithBucket) -> Result<()> {
 }
 
 /// Afterwards the earlier snapshots must be intact, and the next backup must work without a repair.
-fn interrupt_upload(site: &ClusterWithBucket, inject_and_heal: impl FnOnce() -> Result<()>) -> Result<()> {
+fn interrupt_upload(
+    site: &ClusterWithBucket,
+    inject_and_heal: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     let cluster = &site.cluster;
     let repository = site.find_repository("rows")?;
     let snapshots = site.restic(&repository, "list snapshots")?;
-    let count_packs = || anyhow::Ok(site.list_objects()?.iter().filter(|(key, _)| key.starts_with(&format!("{repository}/data/"))).count());
+    let count_packs = || {
+        anyhow::Ok(
+            site.list_objects()?
+                .iter()
+                .filter(|(key, _)| key.starts_with(&format!("{repository}/data/")))
+                .count(),
+        )
+    };
     let packs = count_packs()?;
     let dir = site.volume_dir(WORKER, "rows");
     site.shell(WORKER, &format!("head -c 48MB /dev/urandom >'{dir}/table'"))?.ok()?;
     // The slow link leaves many seconds between the first pack and the last.
-    site.shell(WORKER, "tc qdisc add dev eth0 root tbf rate 16mbit burst 256kb latency 50ms")?.ok()?;
+    site.shell(WORKER, "tc qdisc add dev eth0 root tbf rate 16mbit burst 256kb latency 50ms")?
+        .ok()?;
     site.shell(1, "swarm backup run --detach rows")?.ok()?;
     cluster.until("the first pack", LONG_TIMEOUT, || {
         ensure!(count_packs()? > packs, "the repository has no new pack");
@@ -68,11 +85,18 @@ fn interrupt_upload(site: &ClusterWithBucket, inject_and_heal: impl FnOnce() -> 
     site.shell(WORKER, "tc qdisc del dev eth0 root")?.ok()?;
     cluster.wait_ready(3, 1)?;
     wait_for_success(site, 1, "swarm service exec db true")?;
-    wait_for_success(site, 1, "swarm backup ls --format '{{.Status}}' >states; ! grep 'running\\|pending' states")?;
+    wait_for_success(
+        site,
+        1,
+        "swarm backup ls --format '{{.Status}}' >states; ! grep 'running\\|pending' states",
+    )?;
 
     site.shell(1, "swarm backup run rows; rm -rf restored")?.ok()?;
     let remaining = site.restic(&repository, "list snapshots")?;
-    ensure!(snapshots.lines().all(|id| remaining.contains(id)), "of {snapshots}, only {remaining} remain");
+    ensure!(
+        snapshots.lines().all(|id| remaining.contains(id)),
+        "of {snapshots}, only {remaining} remain"
+    );
     for repository in site.list_repositories()? {
         site.restic(&repository, "check --read-data")?;
     }
@@ -87,7 +111,11 @@ fn wait_for_success(site: &ClusterWithBucket, host: u8, script: &str) -> Result<
 
 fn kill_backup_process(site: &ClusterWithBucket, host: u8) -> Result<()> {
     let processes = site.cluster.host(host).processes();
-    processes.iter().find(|process| process.program() == "swarm-backup").context("the backup has already ended")?.kill()
+    processes
+        .iter()
+        .find(|process| process.program() == "swarm-backup")
+        .context("the backup has already ended")?
+        .kill()
 }
 
 fn the_agent_crashes(site: &ClusterWithBucket) -> Result<()> {
@@ -121,8 +149,13 @@ fn the_bucket_is_unreachable(site: &ClusterWithBucket) -> Result<()> {
         run(command)?.ok().map(drop)
     };
     interrupt_upload(site, || {
-        run_nft("add table ip lost; add chain ip lost bucket { type filter hook input priority 0; }")?;
-        run_nft(&format!("add rule ip lost bucket tcp dport {} reject with tcp reset", S3Server::PORT))?;
+        run_nft(
+            "add table ip lost; add chain ip lost bucket { type filter hook input priority 0; }",
+        )?;
+        run_nft(&format!(
+            "add rule ip lost bucket tcp dport {} reject with tcp reset",
+            S3Server::PORT
+        ))?;
         wait_for_success(site, 1, "swarm doctor | grep 'backup.*rows.*failed'")?;
         run_nft("delete table ip lost")
     })
@@ -131,7 +164,13 @@ fn the_bucket_is_unreachable(site: &ClusterWithBucket) -> Result<()> {
 fn the_disk_of_the_worker_is_full(site: &ClusterWithBucket) -> Result<()> {
     site.shell(WORKER, "mkdir small; mount -t tmpfs -o size=20m small small; head -c 15MB /dev/urandom >small/table")?.ok()?;
     let flags = "--constraint node.role==worker --init --label swarm.backup.include=/data --mount type=bind,src=$PWD/small,dst=/data";
-    site.shell(1, &format!("swarm service create --name bound --no-resolve-image {flags} {BUSYBOX} sleep infinity"))?.ok()?;
+    site.shell(
+        1,
+        &format!(
+            "swarm service create --name bound --no-resolve-image {flags} {BUSYBOX} sleep infinity"
+        ),
+    )?
+    .ok()?;
     site.shell(1, "swarm backup run")?.fails_with("a consistent copy needs")?;
     site.shell(WORKER, "mount -o remount,size=40m small")?.ok()?;
     site.shell(1, "swarm backup run; swarm service rm bound")?.ok().map(drop)
@@ -139,7 +178,11 @@ fn the_disk_of_the_worker_is_full(site: &ClusterWithBucket) -> Result<()> {
 
 fn a_dead_host_returns(site: &ClusterWithBucket) -> Result<()> {
     let cluster = &site.cluster;
-    site.shell(1, "swarm service exec db touch /data/newer; swarm node update --label-add disk=ssd h1")?.ok()?;
+    site.shell(
+        1,
+        "swarm service exec db touch /data/newer; swarm node update --label-add disk=ssd h1",
+    )?
+    .ok()?;
     cluster.host(WORKER).power_off()?;
     wait_for_success(site, 1, "swarm doctor | grep 'swarm volume restore'")?;
     site.shell(1, "swarm volume restore --node h1 rows")?.ok()?;
@@ -151,7 +194,9 @@ fn a_dead_host_returns(site: &ClusterWithBucket) -> Result<()> {
     ensure!(matches!(containers[..], [(1, _)]), "{containers:?}");
     let files = site.restic(&site.find_repository("rows")?, "ls latest")?;
     ensure!(!files.contains("newer"), "the outdated copy was saved: {files}");
-    site.shell(WORKER, &format!("test -e '{}/newer'", site.volume_dir(WORKER, "rows")))?.ok().map(drop)
+    site.shell(WORKER, &format!("test -e '{}/newer'", site.volume_dir(WORKER, "rows")))?
+        .ok()
+        .map(drop)
 }
 
 /// The hosts share no mount, so only one manager remains.
@@ -165,7 +210,9 @@ fn a_directory_is_full_and_unmounted(site: &ClusterWithBucket) -> Result<()> {
     )?;
     succeed("swarm service exec db sh -c 'head -c 48000000 /dev/urandom >/data/table'")?;
     site.shell(1, "swarm backup run rows")?.fails_with("could not write")?;
-    succeed("restic --repo disk/volumes/rows* --password-file prod.key --no-lock --no-cache check --read-data")?;
+    succeed(
+        "restic --repo disk/volumes/rows* --password-file prod.key --no-lock --no-cache check --read-data",
+    )?;
     succeed("mount -o remount,size=200m disk; swarm backup run; swarm backup verify; umount disk")?;
     site.shell(1, "swarm backup run rows")?.fails_with("has no backups")?;
     // This fails if a backup went to the bare mount point.

@@ -7,11 +7,17 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
 const CHECKS: &[Check<Cluster>] = &[
     ("the agent thaws after a crash of the copy", |cluster| {
-        run_script(cluster, "start_hanging_backup; wait_until check_has_failed; signal_copy KILL; expect_healthy_task")
+        run_script(
+            cluster,
+            "start_hanging_backup; wait_until check_has_failed; signal_copy KILL; expect_healthy_task",
+        )
     }),
     ("the next agent thaws after a crash of both", both_processes_crash),
     ("the limit ends a freeze while a read hangs", |cluster| {
-        run_script(cluster, "set_label max-freeze=20s; start_hanging_backup; wait_until task_runs; read_hangs; expect_healthy_task")
+        run_script(
+            cluster,
+            "set_label max-freeze=20s; start_hanging_backup; wait_until task_runs; read_hangs; expect_healthy_task",
+        )
     }),
     ("only a complete dump is a backup", |cluster| run_script(cluster, "check_dumps")),
 ];
@@ -37,6 +43,8 @@ fn both_processes_crash(cluster: &Cluster) -> Result<()> {
 fn run_script(cluster: &Cluster, script: &str) -> Result<()> {
     let mut command = cluster.host(1).command("sh");
     command.args(["-ec", &format!("{}\ncd; {script}", include_str!("freezes.sh"))]);
-    command.env("DOCKER_HOST", cluster.agent(1).url()).env("STATE_DIR", cluster.agent(1).state_dir());
+    command
+        .env("DOCKER_HOST", cluster.agent(1).url())
+        .env("STATE_DIR", cluster.agent(1).state_dir());
     run_with_timeout(command, LONG_TIMEOUT, None)?.ok().map(drop)
 }

@@ -45,14 +45,21 @@ impl ClusterWithBucket {
     /// Runs a script in the home directory, against the agent of the host.
     fn shell(&self, host: u8, script: &str) -> Result<Output> {
         let mut command = self.cluster.host(host).command("sh");
-        command.args(["-ec", &format!("cd; {script}")]).env("DOCKER_HOST", self.cluster.agent(host).url());
+        command
+            .args(["-ec", &format!("cd; {script}")])
+            .env("DOCKER_HOST", self.cluster.agent(host).url());
         run_with_timeout(command, LONG_TIMEOUT, None)
     }
 
     fn restic(&self, repository: &str, arguments: &str) -> Result<String> {
         let url = self.server.restic_url(repository);
         let mut command = self.cluster.testbed().outside_command("sh");
-        command.args(["-ec", &format!("cd; restic --repo {url} --password-file prod.key --no-lock --no-cache {arguments}")]);
+        command.args([
+            "-ec",
+            &format!(
+                "cd; restic --repo {url} --password-file prod.key --no-lock --no-cache {arguments}"
+            ),
+        ]);
         run_with_timeout(command, LONG_TIMEOUT, None)?.ok()
     }
 
@@ -63,12 +70,21 @@ impl ClusterWithBucket {
     /// Fails if one of them has a lock.
     fn list_repositories(&self) -> Result<Vec<String>> {
         let objects = self.list_objects()?;
-        ensure!(!objects.iter().any(|(key, _)| key.contains("/locks/")), "a lock remains: {objects:?}");
-        Ok(objects.iter().filter_map(|(key, _)| Some(key.strip_suffix("/config")?.to_owned())).collect())
+        ensure!(
+            !objects.iter().any(|(key, _)| key.contains("/locks/")),
+            "a lock remains: {objects:?}"
+        );
+        Ok(objects
+            .iter()
+            .filter_map(|(key, _)| Some(key.strip_suffix("/config")?.to_owned()))
+            .collect())
     }
 
     fn find_repository(&self, volume: &str) -> Result<String> {
-        self.list_repositories()?.into_iter().find(|path| path.contains(volume)).with_context(|| format!("{volume} has no repository"))
+        self.list_repositories()?
+            .into_iter()
+            .find(|path| path.contains(volume))
+            .with_context(|| format!("{volume} has no repository"))
     }
 
     fn volume_dir(&self, host: u8, volume: &str) -> String {
@@ -78,7 +94,9 @@ impl ClusterWithBucket {
     /// Compares the contents, owners, modes and times of all entries.
     fn expect_same_trees(&self, host: u8, left: &str, right: &str) -> Result<()> {
         let list = r#"list() { find "$1" -printf '%P %y %U:%G %m %T@\n' | sort; }"#;
-        let compare = format!("{list}; diff -r '{left}' '{right}'; list '{left}' >entries; list '{right}' | diff entries -");
+        let compare = format!(
+            "{list}; diff -r '{left}' '{right}'; list '{left}' >entries; list '{right}' | diff entries -"
+        );
         self.shell(host, &compare)?.ok().map(drop)
     }
 }

@@ -1,4 +1,5 @@
-//! A deployer of the stack `shop` tries to erase its backups, and to fill the target. The target is the directory `~/target`.
+//! A deployer of the stack `shop` tries to erase its backups, and to fill the target. The target is
+//! the directory `~/target`.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster};
@@ -21,7 +22,9 @@ fn set_up() -> Result<Cluster> {
     let schedule = "\"0 $(date -ud '12 hours' +%-H) * * *\"";
     admin(
         &cluster,
-        &format!("swarm update --api=on; swarm backup enable file://$PWD/target --key-file key --schedule {schedule} --keep last=2"),
+        &format!(
+            "swarm update --api=on; swarm backup enable file://$PWD/target --key-file key --schedule {schedule} --keep last=2"
+        ),
     )?;
     wait_for_port(&cluster, 1)?;
     Ok(cluster)
@@ -32,7 +35,9 @@ fn deploy<'a>(cluster: &'a Cluster, stack: &'a str) -> Result<User<'a>> {
     let user = User::deployer(cluster, stack)?;
     admin(cluster, &format!("swarm stack grant {stack} --managers"))?;
 
-    let service = format!("{{image: '{BUSYBOX}', command: sleep infinity, init: true, volumes: ['data:/data']}}");
+    let service = format!(
+        "{{image: '{BUSYBOX}', command: sleep infinity, init: true, volumes: ['data:/data']}}"
+    );
     user.deploy(stack, &format!("services: {{db: {service}}}\nvolumes: {{data: {{}}}}"))?.ok()?;
     cluster.wait_running(&format!("{stack}_db"), 1, TIMEOUT)?;
     Ok(user)
@@ -51,7 +56,8 @@ fn a_deployer_erases_no_snapshot(cluster: &Cluster) -> Result<()> {
 
     let shorten = "swarm service update --detach --label-add swarm.backup.keep=last=1 shop_db";
     user.run(shorten)?.fails_with("swarm stack grant shop --field BackupRetention")?;
-    user.run("swarm backup accept shop_data")?.fails_with("swarm stack grant shop --field BackupRetention")?;
+    user.run("swarm backup accept shop_data")?
+        .fails_with("swarm stack grant shop --field BackupRetention")?;
 
     admin(cluster, "swarm stack grant shop --field BackupRetention")?;
     user.run(&format!("{shorten}; swarm backup run"))?.ok()?;
@@ -75,7 +81,8 @@ fn failed_dumps_end_at_the_quota(cluster: &Cluster) -> Result<()> {
     run_dump("head -c 30000000 /dev/urandom; exit 1")?.fails_with("the dump command exited")?;
     let left_bytes = stored_bytes()?;
     cluster.until("the bytes of the failed dump", TIMEOUT, || {
-        let counted = user.run("swarm stack inspect --format '{{json .Backups.UsedBytes}}' blog")?.ok()?;
+        let counted =
+            user.run("swarm stack inspect --format '{{json .Backups.UsedBytes}}' blog")?.ok()?;
         let stored = stored_bytes()?;
         ensure!(counted == stored.to_string(), "the stack is charged {counted} of {stored} bytes");
         Ok(())

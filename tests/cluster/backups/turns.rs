@@ -6,9 +6,15 @@ use swarm_tests::LONG_TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("a file of 4 TiB of holes is saved and restored", |cluster| run_script(cluster, "check_holes")),
-    ("too many holes fail only their volume", |cluster| run_script(cluster, "check_too_many_holes")),
-    ("a silent dump holds up nothing else, and ends with its step", |cluster| run_script(cluster, "check_silent_dumps")),
+    ("a file of 4 TiB of holes is saved and restored", |cluster| {
+        run_script(cluster, "check_holes")
+    }),
+    ("too many holes fail only their volume", |cluster| {
+        run_script(cluster, "check_too_many_holes")
+    }),
+    ("a silent dump holds up nothing else, and ends with its step", |cluster| {
+        run_script(cluster, "check_silent_dumps")
+    }),
 ];
 
 pub(super) fn scenario() -> Scenario {

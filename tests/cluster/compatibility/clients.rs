@@ -1,4 +1,5 @@
-//! Runs unmodified third-party clients on one host. The host has a service and a standalone container on the network `shared`.
+//! Runs unmodified third-party clients on one host. The host has a service and a standalone
+//! container on the network `shared`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -26,7 +27,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 0)?;
     docker(&cluster, "network create --driver overlay --attachable shared")?;
-    docker(&cluster, &format!("service create --detach --no-resolve-image --name web --network shared {WEB_1}"))?;
+    docker(
+        &cluster,
+        &format!("service create --detach --no-resolve-image --name web --network shared {WEB_1}"),
+    )?;
     docker(&cluster, &format!("run --detach --name standalone --network shared {WEB_1}"))?;
     cluster.wait_running("web", 1, TIMEOUT)?;
     Ok(cluster)
@@ -39,7 +43,10 @@ fn docker(cluster: &Cluster, line: &str) -> Result<String> {
 /// Runs a client on the host, with the agent as its Docker daemon.
 fn run_client(cluster: &Cluster, script: &str) -> Result<String> {
     let mut command = cluster.host(1).command("sh");
-    command.args(["-ec", script]).env("DOCKER_HOST", cluster.agent(1).url()).env("HOME", cluster.host(1).dir());
+    command
+        .args(["-ec", script])
+        .env("DOCKER_HOST", cluster.agent(1).url())
+        .env("HOME", cluster.host(1).dir());
     command.env("FILES", FILES).env("TARGET", target_dir()).env("LC_ALL", "C.UTF-8");
     run_with_timeout(command, 2 * LONG_TIMEOUT, None)?.ok()
 }
@@ -48,19 +55,32 @@ fn prometheus(cluster: &Cluster) -> Result<()> {
     build_images(&["prometheus"])?;
     run_client(cluster, r#"docker load --input "$TARGET/examples/prometheus.tar""#)?;
     let job = |name: &str, kind: &str, mut discovery: serde_json::Value| {
-        (discovery["host"], discovery["refresh_interval"]) = ("unix:///docker.sock".into(), "2s".into());
+        (discovery["host"], discovery["refresh_interval"]) =
+            ("unix:///docker.sock".into(), "2s".into());
         json!({"job_name": name, kind: [discovery]})
     };
-    let mut jobs = ["tasks", "services", "nodes"].map(|role| job(role, "dockerswarm_sd_configs", json!({"role": role}))).to_vec();
-    jobs.push(job("containers", "docker_sd_configs", json!({"filters": [{"name": "is-task", "values": ["true"]}]})));
+    let mut jobs = ["tasks", "services", "nodes"]
+        .map(|role| job(role, "dockerswarm_sd_configs", json!({"role": role})))
+        .to_vec();
+    jobs.push(job(
+        "containers",
+        "docker_sd_configs",
+        json!({"filters": [{"name": "is-task", "values": ["true"]}]}),
+    ));
     let host = cluster.host(1);
     let socket = cluster.agent(1).socket();
     let config = host.dir().join("prometheus.yml");
     fs::write(&config, json!({"scrape_configs": jobs}).to_string())?;
-    let mounts = format!("--volume {}:/docker.sock --volume {}:/config.yml", socket.display(), config.display());
+    let mounts = format!(
+        "--volume {}:/docker.sock --volume {}:/config.yml",
+        socket.display(),
+        config.display()
+    );
     docker(
         cluster,
-        &format!("run -d --name prometheus --network host {mounts} swarm-example/prometheus:1 prometheus --config.file /config.yml"),
+        &format!(
+            "run -d --name prometheus --network host {mounts} swarm-example/prometheus:1 prometheus --config.file /config.yml"
+        ),
     )?;
     cluster.until("one target of each job", TIMEOUT, || {
         let response = host.http_get((host.ip(), 9090), "/api/v1/targets")?.json()?;
@@ -72,8 +92,12 @@ fn prometheus(cluster: &Cluster) -> Result<()> {
             ("nodes", "__meta_dockerswarm_node_hostname", "h1"),
             ("containers", "__meta_docker_container_label_com_docker_swarm_service_name", "web"),
         ] {
-            let of_job: Vec<_> = targets.iter().filter(|target| target["scrapePool"] == job).collect();
-            ensure!(of_job.len() == 1 && of_job[0]["discoveredLabels"][label] == value, "{job} need {label}={value}: {of_job:?}");
+            let of_job: Vec<_> =
+                targets.iter().filter(|target| target["scrapePool"] == job).collect();
+            ensure!(
+                of_job.len() == 1 && of_job[0]["discoveredLabels"][label] == value,
+                "{job} need {label}={value}: {of_job:?}"
+            );
         }
         Ok(())
     })?;
@@ -83,7 +107,12 @@ fn prometheus(cluster: &Cluster) -> Result<()> {
 /// Debian 12's skopeo always uses API 1.22.
 fn skopeo(cluster: &Cluster) -> Result<()> {
     let hosts = r#"--src-daemon-host "$DOCKER_HOST" --dest-daemon-host "$DOCKER_HOST""#;
-    run_client(cluster, &format!(r#"skopeo --tmpdir "$HOME" copy {hosts} docker-daemon:{BUSYBOX} docker-daemon:copied:1"#))?;
+    run_client(
+        cluster,
+        &format!(
+            r#"skopeo --tmpdir "$HOME" copy {hosts} docker-daemon:{BUSYBOX} docker-daemon:copied:1"#
+        ),
+    )?;
     docker(cluster, "image inspect copied:1").map(drop)
 }
 
@@ -93,18 +122,29 @@ pub(crate) fn find_dockerode() -> Result<PathBuf> {
 }
 
 fn dockerode(cluster: &Cluster) -> Result<()> {
-    run_client(cluster, &format!(r#"NODE_PATH='{}' node "$FILES/drive.js""#, find_dockerode()?.display())).map(drop)
+    run_client(
+        cluster,
+        &format!(r#"NODE_PATH='{}' node "$FILES/drive.js""#, find_dockerode()?.display()),
+    )
+    .map(drop)
 }
 
 fn ansible(cluster: &Cluster) -> Result<()> {
     let play = r#"ANSIBLE_COLLECTIONS_PATH=. ANSIBLE_PIPELINING=1 bin/python -m ansible playbook "$FILES/playbook.yml""#;
-    run_client(cluster, &format!("cd '{}'; {play}", tool_dir("python-clients")?.display())).map(drop)
+    run_client(cluster, &format!("cd '{}'; {play}", tool_dir("python-clients")?.display()))
+        .map(drop)
 }
 
 fn a_reused_address_stays_with_its_holder(cluster: &Cluster) -> Result<()> {
-    docker(cluster, &format!("service create --detach --no-resolve-image --name ended --restart-condition none --network shared {SLEEP}"))?;
+    docker(
+        cluster,
+        &format!(
+            "service create --detach --no-resolve-image --name ended --restart-condition none --network shared {SLEEP}"
+        ),
+    )?;
     let task = cluster.wait_running("ended", 1, TIMEOUT)?.remove(0);
-    let container = text_at(&task, "/Status/ContainerStatus/ContainerID").context("no container")?;
+    let container =
+        text_at(&task, "/Status/ContainerStatus/ContainerID").context("no container")?;
     let address = text_at(&task, "/NetworksAttachments/0/Addresses/0").context("no address")?;
     let (address, _) = address.split_once('/').context("no prefix length")?;
     docker(cluster, &format!("kill {container}"))?;
@@ -112,6 +152,9 @@ fn a_reused_address_stays_with_its_holder(cluster: &Cluster) -> Result<()> {
     cluster.until("the address is free", TIMEOUT, || docker(cluster, "start holder"))?;
     let started = cluster.docker(1, &["start", &container])?;
     ensure!(started.stderr.contains("address already in use"), "{started}");
-    ensure!(docker(cluster, "exec holder ip address")?.contains(address), "the holder lost its link");
+    ensure!(
+        docker(cluster, "exec holder ip address")?.contains(address),
+        "the holder lost its link"
+    );
     Ok(())
 }

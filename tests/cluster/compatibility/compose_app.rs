@@ -1,13 +1,19 @@
-//! Runs the application in `compose_app/` under real Compose and Traefik on one host, and as a stack on three. The responses must be equal.
+//! Runs the application in `compose_app/` under real Compose and Traefik on one host, and as a
+//! stack on three. The responses must be equal.
 //!
-//! `make test-long PART=compose` runs it. `SWARM_COMPOSE_TOOLS` names the folder with `docker-compose` and `traefik`.
+//! `make test-long PART=compose` runs it. `SWARM_COMPOSE_TOOLS` names the folder with
+//! `docker-compose` and `traefik`.
 
 use super::compose_data;
 use anyhow::{Context, Result, ensure};
 use std::net::Ipv4Addr;
-use swarm_testkit::{Cluster, DockerRelease, Output, Request, Testbed, bin_dir, repository_root, run_with_timeout};
+use swarm_testkit::{
+    Cluster, DockerRelease, Output, Request, Testbed, bin_dir, repository_root, run_with_timeout,
+};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::services::{swarm_stdout, wait_for_container, wait_for_no_containers, wait_for_replacement};
+use swarm_tests::services::{
+    swarm_stdout, wait_for_container, wait_for_no_containers, wait_for_replacement,
+};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
 const TOOLS_VARIABLE: &str = "SWARM_COMPOSE_TOOLS";
@@ -45,16 +51,31 @@ port 9100: 1 on loopback, 1 from outside";
 const CHECKS: &[Check<Cluster>] = &[
     ("docker compose up gives the expected responses", compose_responds),
     ("a deployment from a node gives the same responses", stack_responds),
-    ("a second deployment remembers the mode, and runs nothing again", redeployment_changes_nothing),
+    (
+        "a second deployment remembers the mode, and runs nothing again",
+        redeployment_changes_nothing,
+    ),
     ("an update by docker and a rollback keep the port on its address", port_stays_bound),
     ("a deployment from elsewhere gives the same responses", remote_stack_responds),
-    ("a stack takes the databases that Compose has left on a node", compose_data::stack_takes_the_data_of_compose),
-    ("another folder, a rollback and a drain keep those databases", compose_data::later_commands_keep_the_data),
-    ("the volume of a project with another name is found after its removal", compose_data::volume_of_a_removed_project_is_found),
+    (
+        "a stack takes the databases that Compose has left on a node",
+        compose_data::stack_takes_the_data_of_compose,
+    ),
+    (
+        "another folder, a rollback and a drain keep those databases",
+        compose_data::later_commands_keep_the_data,
+    ),
+    (
+        "the volume of a project with another name is found after its removal",
+        compose_data::volume_of_a_removed_project_is_found,
+    ),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    Vec::from_iter(std::env::var_os(TOOLS_VARIABLE).map(|_| Scenario::new("compose application", CheckOrder::Sequence, set_up, CHECKS)))
+    Vec::from_iter(
+        std::env::var_os(TOOLS_VARIABLE)
+            .map(|_| Scenario::new("compose application", CheckOrder::Sequence, set_up, CHECKS)),
+    )
 }
 
 /// Each host gets its own `/srv`.
@@ -67,13 +88,16 @@ fn set_up() -> Result<Cluster> {
         testbed.host(number).sh("mkdir /srv/photos && echo sand >/srv/photos/beach")?.ok()?;
     }
     testbed.host(COMPOSE_HOST).stop_dockerd()?;
-    testbed.host(COMPOSE_HOST).start_dockerd_from(Some(&DockerRelease::Newest.engine_dir()?), &[])?;
+    testbed
+        .host(COMPOSE_HOST)
+        .start_dockerd_from(Some(&DockerRelease::Newest.engine_dir()?), &[])?;
     let cluster = Cluster::on(testbed)?.form(1, 2)?;
     swarm_stdout(&cluster, "update --proxy=on")?;
     Ok(cluster)
 }
 
-/// Runs a script with the tools and `swarm` in its path. `$PROJECT` is the folder of the application.
+/// Runs a script with the tools and `swarm` in its path. `$PROJECT` is the folder of the
+/// application.
 pub(super) fn run_script(cluster: &Cluster, number: u8, script: &str) -> Result<Output> {
     let host = cluster.host(number);
     let url = if number == COMPOSE_HOST { host.docker_url() } else { cluster.agent(number).url() };
@@ -91,13 +115,19 @@ fn expect_responses(cluster: &Cluster, hosts: &[u8]) -> Result<()> {
     let testbed = cluster.testbed();
     let entry = cluster.host(*hosts.last().context("no host")?).ip();
     cluster.until("the expected responses", TIMEOUT, || {
-        let mut lines = vec![testbed.http_get_from_outside((entry, 8080), "/cgi-bin/report")?.ok()?];
-        let routed = Request::get("/site/index.html").send(testbed.connect_from_outside((entry, 80))?, "shop.example.com")?;
+        let mut lines =
+            vec![testbed.http_get_from_outside((entry, 8080), "/cgi-bin/report")?.ok()?];
+        let routed = Request::get("/site/index.html")
+            .send(testbed.connect_from_outside((entry, 80))?, "shop.example.com")?;
         lines.push(format!("route: {}", routed.ok()?));
         for port in [5432, 8081, 8082, 9100] {
             let all = || hosts.iter().map(|number| cluster.host(*number));
-            let local = all().filter(|host| host.http_get((Ipv4Addr::LOCALHOST, port), "/").is_ok()).count();
-            let remote = all().filter(|host| testbed.connect_from_outside((host.ip(), port)).is_ok()).count();
+            let local = all()
+                .filter(|host| host.http_get((Ipv4Addr::LOCALHOST, port), "/").is_ok())
+                .count();
+            let remote = all()
+                .filter(|host| testbed.connect_from_outside((host.ip(), port)).is_ok())
+                .count();
             lines.push(format!("port {port}: {local} on loopback, {remote} from outside"));
         }
         ensure!(lines.join("\n") == RESPONSES, "got:\n{}", lines.join("\n"));
@@ -114,9 +144,17 @@ fn compose_responds(cluster: &Cluster) -> Result<()> {
 }
 
 fn stack_responds(cluster: &Cluster) -> Result<()> {
-    let output =
-        run_script(cluster, 1, r#"cp -r "$PROJECT" /srv/shop; cd /srv/shop; swarm stack deploy --compose --resolve-image never shop"#)?;
-    ensure!(output.code() == Some(0) && output.stderr.contains("NEVER_SET") && !output.stderr.contains("Ignoring"), "{output}");
+    let output = run_script(
+        cluster,
+        1,
+        r#"cp -r "$PROJECT" /srv/shop; cd /srv/shop; swarm stack deploy --compose --resolve-image never shop"#,
+    )?;
+    ensure!(
+        output.code() == Some(0)
+            && output.stderr.contains("NEVER_SET")
+            && !output.stderr.contains("Ignoring"),
+        "{output}"
+    );
     expect_responses(cluster, &[1, 2, 3])?;
     cluster.host(1).sh("test -e /srv/shop/uploads/receipt")?.ok()?;
     cluster.host(PHOTO_HOST).sh("test -d /srv/thumbnails")?.ok().map(drop)
@@ -125,7 +163,10 @@ fn stack_responds(cluster: &Cluster) -> Result<()> {
 fn redeployment_changes_nothing(cluster: &Cluster) -> Result<()> {
     let before = swarm_stdout(cluster, "stack ps --quiet shop")?;
     run_script(cluster, 1, "cd /srv/shop; swarm stack deploy --resolve-image never shop")?.ok()?;
-    ensure!(swarm_stdout(cluster, "stack ps --quiet shop")? == before, "the deployment has started a task");
+    ensure!(
+        swarm_stdout(cluster, "stack ps --quiet shop")? == before,
+        "the deployment has started a task"
+    );
     expect_responses(cluster, &[1, 2, 3])
 }
 
@@ -145,7 +186,11 @@ fn port_stays_bound(cluster: &Cluster) -> Result<()> {
 /// Only the client's own mount namespace has the project.
 fn remote_stack_responds(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "stack rm shop")?;
-    wait_for_no_containers(cluster, &["shop_web", "shop_db-main", "shop_media", "shop_monitor"], TIMEOUT)?;
+    wait_for_no_containers(
+        cluster,
+        &["shop_web", "shop_db-main", "shop_media", "shop_monitor"],
+        TIMEOUT,
+    )?;
     let script = r#"unshare --mount sh -ec 'mount -t tmpfs laptop /srv; cp -r "$PROJECT" /srv/store; cd /srv/store
         swarm stack deploy --compose --resolve-image never store'"#;
     run_script(cluster, 1, script)?.ok()?;

@@ -1,4 +1,5 @@
-//! Takes PostgreSQL from `docker compose up` on a node into a stack with another name. These checks run in the scenario of `compose_app.rs`.
+//! Takes PostgreSQL from `docker compose up` on a node into a stack with another name. These checks
+//! run in the scenario of `compose_app.rs`.
 
 use super::compose_app::run_script;
 use anyhow::{Result, ensure};
@@ -11,18 +12,28 @@ use swarm_tests::{LONG_TIMEOUT, walkthrough::load_image};
 const DATA_HOST: u8 = 2;
 const DEPLOY: &str = "swarm stack deploy --resolve-image never ledger";
 /// The keys of the services, and their mounts.
-const DATABASES: [(&str, &str); 3] =
-    [("named", "data:/var/lib/postgresql"), ("bound", "./db:/var/lib/postgresql"), ("anonymous", "/var/lib/postgresql")];
+const DATABASES: [(&str, &str); 3] = [
+    ("named", "data:/var/lib/postgresql"),
+    ("bound", "./db:/var/lib/postgresql"),
+    ("anonymous", "/var/lib/postgresql"),
+];
 
 pub(super) fn stack_takes_the_data_of_compose(cluster: &Cluster) -> Result<()> {
     load_image(cluster, "postgres")?;
     let compose = |script: &str| {
         let engine = cluster.host(DATA_HOST).docker_url();
-        run_script(cluster, DATA_HOST, &format!("export DOCKER_HOST={engine}; {}; {script}", write_project("/srv/books")))?.ok()
+        run_script(
+            cluster,
+            DATA_HOST,
+            &format!("export DOCKER_HOST={engine}; {}; {script}", write_project("/srv/books")),
+        )?
+        .ok()
     };
     compose("mkdir -m 777 db; docker-compose up --detach")?;
     for (key, _) in DATABASES {
-        let statement = format!(r#"docker-compose exec -T {key} psql -c "create table origin as select '{key}'""#);
+        let statement = format!(
+            r#"docker-compose exec -T {key} psql -c "create table origin as select '{key}'""#
+        );
         cluster.until("the database", LONG_TIMEOUT, || compose(&statement))?;
     }
     expect(cluster, "/srv/clone/books", "--compose", 1, "run `docker compose stop`")?;
@@ -34,10 +45,20 @@ pub(super) fn stack_takes_the_data_of_compose(cluster: &Cluster) -> Result<()> {
 pub(super) fn later_commands_keep_the_data(cluster: &Cluster) -> Result<()> {
     expect(cluster, "/srv/renamed", "", 0, "uses the existing path /srv/books/db")?;
     expect_rows(cluster)?;
-    expect(cluster, "/srv/renamed", "--compose=false -c compose.yaml", 1, "would no longer have the data in books_data")?;
+    expect(
+        cluster,
+        "/srv/renamed",
+        "--compose=false -c compose.yaml",
+        1,
+        "would no longer have the data in books_data",
+    )?;
     swarm_stdout(cluster, "stack rollback ledger")?;
     swarm_stdout(cluster, &format!("node update --availability drain h{DATA_HOST}"))?;
-    wait_for_no_containers(cluster, &["ledger_named", "ledger_bound", "ledger_anonymous"], LONG_TIMEOUT)?;
+    wait_for_no_containers(
+        cluster,
+        &["ledger_named", "ledger_bound", "ledger_anonymous"],
+        LONG_TIMEOUT,
+    )?;
     swarm_stdout(cluster, &format!("node update --availability active h{DATA_HOST}"))?;
     expect_rows(cluster)?;
     swarm_stdout(cluster, "stack rm ledger")?;
@@ -46,16 +67,30 @@ pub(super) fn later_commands_keep_the_data(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn volume_of_a_removed_project_is_found(cluster: &Cluster) -> Result<()> {
     let file = json!({"volumes": {"rows": {}}, "services": {"db": {"image": POSTGRES, "volumes": ["rows:/var/lib/postgresql"]}}});
-    let run =
-        |host, script: &str| run_script(cluster, host, &format!("mkdir -p /srv/till; cd /srv/till; echo '{file}' >compose.yaml; {script}"));
+    let run = |host, script: &str| {
+        run_script(
+            cluster,
+            host,
+            &format!("mkdir -p /srv/till; cd /srv/till; echo '{file}' >compose.yaml; {script}"),
+        )
+    };
     let engine = cluster.host(DATA_HOST).docker_url();
-    let compose = |command: &str| run(DATA_HOST, &format!("DOCKER_HOST={engine} docker-compose -p live {command}"))?.ok();
+    let compose = |command: &str| {
+        run(DATA_HOST, &format!("DOCKER_HOST={engine} docker-compose -p live {command}"))?.ok()
+    };
     compose("up --detach")?;
-    cluster.until("the database", LONG_TIMEOUT, || compose(r#"exec -T db psql -c "create table origin as select 'live'""#))?;
+    cluster.until("the database", LONG_TIMEOUT, || {
+        compose(r#"exec -T db psql -c "create table origin as select 'live'""#)
+    })?;
     compose("down")?;
-    let deploy = |variables: &str| run(1, &format!("{variables} swarm stack deploy --compose --resolve-image never till"));
+    let deploy = |variables: &str| {
+        run(1, &format!("{variables} swarm stack deploy --compose --resolve-image never till"))
+    };
     let refused = deploy("")?;
-    ensure!(refused.code() == Some(1) && refused.stderr.contains("COMPOSE_PROJECT_NAME=live"), "{refused}");
+    ensure!(
+        refused.code() == Some(1) && refused.stderr.contains("COMPOSE_PROJECT_NAME=live"),
+        "{refused}"
+    );
     deploy("COMPOSE_PROJECT_NAME=live")?.ok()?;
     let found = query(cluster, "till_db", "table origin")?;
     ensure!(found == (DATA_HOST, ["live".to_owned()].into()), "{found:?}");
@@ -66,7 +101,8 @@ pub(super) fn volume_of_a_removed_project_is_found(cluster: &Cluster) -> Result<
 fn write_project(folder: &str) -> String {
     let mut file = json!({"volumes": {"data": {}}});
     for (key, mount) in DATABASES {
-        file["services"][key] = json!({"image": POSTGRES, "volumes": [mount], "environment": {"FOLDER": folder}});
+        file["services"][key] =
+            json!({"image": POSTGRES, "volumes": [mount], "environment": {"FOLDER": folder}});
     }
     format!("mkdir -p {folder}; cd {folder}; echo '{file}' >compose.yaml")
 }

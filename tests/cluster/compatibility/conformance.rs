@@ -1,7 +1,9 @@
-//! Sends the same requests and docker commands to Docker Swarm and to our agent, and compares what the client sees.
+//! Sends the same requests and docker commands to Docker Swarm and to our agent, and compares what
+//! the client sees.
 //!
-//! The cases are scripts in `cases/`, and `script.rs` describes their format. Docker must pass each case, so the cases also test our
-//! assumptions about Docker. `normalize.rs` first replaces ids, times and other variable values.
+//! The cases are scripts in `cases/`, and `script.rs` describes their format. Docker must pass each
+//! case, so the cases also test our assumptions about Docker. `normalize.rs` first replaces ids,
+//! times and other variable values.
 
 mod compare;
 mod help;
@@ -22,7 +24,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             "docker help",
             CheckOrder::Independent,
             || Ok(()),
-            &[("every command and flag of docker exists", |()| help::every_command_and_flag_of_docker_is_there())],
+            &[("every command and flag of docker exists", |()| {
+                help::every_command_and_flag_of_docker_is_there()
+            })],
         ),
         Scenario::new(
             "conformance",
@@ -31,18 +35,32 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             &[
                 ("swarm", |setup| setup.compare(include_str!("conformance/cases/swarm.txt"))),
                 ("services", |setup| setup.compare(include_str!("conformance/cases/services.txt"))),
-                ("service errors", |setup| setup.compare(include_str!("conformance/cases/service_faults.txt"))),
-                ("secrets and configs", |setup| setup.compare(include_str!("conformance/cases/payloads.txt"))),
+                ("service errors", |setup| {
+                    setup.compare(include_str!("conformance/cases/service_faults.txt"))
+                }),
+                ("secrets and configs", |setup| {
+                    setup.compare(include_str!("conformance/cases/payloads.txt"))
+                }),
                 ("networks", |setup| setup.compare(include_str!("conformance/cases/networks.txt"))),
                 ("tasks", |setup| setup.compare(include_str!("conformance/cases/tasks.txt"))),
-                ("task containers", |setup| setup.compare(include_str!("conformance/cases/task_containers.txt"))),
+                ("task containers", |setup| {
+                    setup.compare(include_str!("conformance/cases/task_containers.txt"))
+                }),
                 ("logs", |setup| setup.compare(include_str!("conformance/cases/logs.txt"))),
-                ("node-local networks", |setup| setup.compare(include_str!("conformance/cases/node_local_networks.txt"))),
+                ("node-local networks", |setup| {
+                    setup.compare(include_str!("conformance/cases/node_local_networks.txt"))
+                }),
                 ("stacks", |setup| setup.compare(include_str!("conformance/cases/stacks.txt"))),
-                ("networks of containers", |setup| setup.compare(include_str!("conformance/cases/container_networks.txt"))),
-                ("stack files", |setup| setup.compare(include_str!("conformance/cases/stack_files.txt"))),
+                ("networks of containers", |setup| {
+                    setup.compare(include_str!("conformance/cases/container_networks.txt"))
+                }),
+                ("stack files", |setup| {
+                    setup.compare(include_str!("conformance/cases/stack_files.txt"))
+                }),
                 ("events", |setup| setup.compare(include_str!("conformance/cases/events.txt"))),
-                ("certificates", |setup| setup.compare(include_str!("conformance/cases/certificates.txt"))),
+                ("certificates", |setup| {
+                    setup.compare(include_str!("conformance/cases/certificates.txt"))
+                }),
             ],
         ),
     ]
@@ -87,10 +105,23 @@ impl Setup {
         for case in Case::read_all(script)? {
             let start = Instant::now();
             let found = compare::case(&case, &self.docker, &self.ours);
-            println!("{}: {} steps, {} differences, {:?}", case.title, case.steps.len(), found.len(), start.elapsed());
-            differences.extend(found.into_iter().map(|difference| format!("{}: {difference}", case.title)));
+            println!(
+                "{}: {} steps, {} differences, {:?}",
+                case.title,
+                case.steps.len(),
+                found.len(),
+                start.elapsed()
+            );
+            differences.extend(
+                found.into_iter().map(|difference| format!("{}: {difference}", case.title)),
+            );
         }
-        ensure!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
+        ensure!(
+            differences.is_empty(),
+            "{} differences:\n{}",
+            differences.len(),
+            differences.join("\n")
+        );
         Ok(())
     }
 }

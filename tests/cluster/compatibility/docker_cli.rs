@@ -44,7 +44,10 @@ impl Setup {
 
     /// Like [`Setup::docker`], with standard input.
     fn docker_with_input(&self, number: u8, args: &[&str], input: &[u8]) -> Result<Output> {
-        let mut command = self.cluster.host(number).docker_command(&self.client, &self.cluster.agent(number).url());
+        let mut command = self
+            .cluster
+            .host(number)
+            .docker_command(&self.client, &self.cluster.agent(number).url());
         command.args(args);
         run_with_input(command, input)
     }
@@ -56,7 +59,8 @@ impl Setup {
         run(command)
     }
 
-    /// Checks that the client failed because the object does not exist. Older clients print their own message.
+    /// Checks that the client failed because the object does not exist. Older clients print their
+    /// own message.
     fn expect_not_found(&self, output: &Output, kind: &str, name: &str) -> Result<()> {
         ensure!(output.code() == Some(1), "{output}");
         if self.release == DockerRelease::Oldest {
@@ -66,7 +70,8 @@ impl Setup {
         }
     }
 
-    /// Runs the client on a host with a terminal. Both outputs come on standard output, with carriage returns.
+    /// Runs the client on a host with a terminal. Both outputs come on standard output, with
+    /// carriage returns.
     fn terminal(&self, number: u8, args: &str) -> Result<Output> {
         self.sh(number, &format!("script --quiet --return --command \"stty rows 40 cols 150; $DOCKER {args}\" /dev/null"))
     }
@@ -110,14 +115,36 @@ const ENGINE: &[Check<Setup>] = &[
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
-        Scenario::new("oldest docker cli on a cluster", CheckOrder::Sequence, || Setup::up(DockerRelease::Oldest, 2), CLUSTER),
-        Scenario::new("newest docker cli on a cluster", CheckOrder::Sequence, || Setup::up(DockerRelease::Newest, 2), CLUSTER),
-        Scenario::new("oldest docker cli on the engine", CheckOrder::Sequence, || Setup::up(DockerRelease::Oldest, 1), ENGINE),
-        Scenario::new("newest docker cli on the engine", CheckOrder::Sequence, || Setup::up(DockerRelease::Newest, 1), ENGINE),
+        Scenario::new(
+            "oldest docker cli on a cluster",
+            CheckOrder::Sequence,
+            || Setup::up(DockerRelease::Oldest, 2),
+            CLUSTER,
+        ),
+        Scenario::new(
+            "newest docker cli on a cluster",
+            CheckOrder::Sequence,
+            || Setup::up(DockerRelease::Newest, 2),
+            CLUSTER,
+        ),
+        Scenario::new(
+            "oldest docker cli on the engine",
+            CheckOrder::Sequence,
+            || Setup::up(DockerRelease::Oldest, 1),
+            ENGINE,
+        ),
+        Scenario::new(
+            "newest docker cli on the engine",
+            CheckOrder::Sequence,
+            || Setup::up(DockerRelease::Newest, 1),
+            ENGINE,
+        ),
     ]
 }
 
 /// Splits a table into cells. At least two spaces separate the columns.
 fn table(text: &str) -> Vec<Vec<&str>> {
-    text.lines().map(|line| line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect()).collect()
+    text.lines()
+        .map(|line| line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect())
+        .collect()
 }

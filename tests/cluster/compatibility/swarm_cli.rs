@@ -1,9 +1,12 @@
-//! Tests what `swarm` adds to the docker CLI's behaviour, and its commands for the objects of one host.
+//! Tests what `swarm` adds to the docker CLI's behaviour, and its commands for the objects of one
+//! host.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, HEALTH, Output, Request, Role, SLEEP};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::services::{create, expect_failure, expect_lines, remove, swarm, swarm_stdout, words};
+use swarm_tests::services::{
+    create, expect_failure, expect_lines, remove, swarm, swarm_stdout, words,
+};
 use swarm_tests::{TIMEOUT, swarm_info, text_at};
 
 const CHECKS: &[Check<Cluster>] = &[
@@ -35,9 +38,15 @@ fn engine_in_swarm_mode_is_rejected(cluster: &Cluster) -> Result<()> {
     let token = cluster.join_token(Role::Worker)?.1;
     host.docker(&["swarm", "init", "--advertise-addr", &host.ip().to_string()])?.ok()?;
     let leave = format!("docker --host {} swarm leave --force", host.docker_url());
-    for line in [format!("init --advertise-addr {}", host.ip()), format!("join --token {token} {}:2377", cluster.host(1).ip())] {
+    for line in [
+        format!("init --advertise-addr {}", host.ip()),
+        format!("join --token {token} {}:2377", cluster.host(1).ip()),
+    ] {
         swarm_on(cluster, 2, &line)?.fails_with(&leave)?;
-        ensure!(swarm_info(cluster.agent(2))?["LocalNodeState"] == "inactive" && cluster.nodes()?.len() == 1);
+        ensure!(
+            swarm_info(cluster.agent(2))?["LocalNodeState"] == "inactive"
+                && cluster.nodes()?.len() == 1
+        );
     }
     host.sh(&leave)?.ok()?;
     cluster.join(2, Role::Worker)?;
@@ -55,7 +64,19 @@ pub(crate) fn host_commands(cluster: &Cluster, host: u8) -> Result<()> {
     expect("volume create --label a=b data", "data")?;
     expect("volume create --opt type=tmpfs --opt device=tmpfs spare", "spare")?;
     let anonymous = run("volume create")?.ok()?;
-    let container = ["run", "--name", "writer", "--network", "none", "--volume", "data:/data", BUSYBOX, "sh", "-c", "echo 1234 >/data/x"];
+    let container = [
+        "run",
+        "--name",
+        "writer",
+        "--network",
+        "none",
+        "--volume",
+        "data:/data",
+        BUSYBOX,
+        "sh",
+        "-c",
+        "echo 1234 >/data/x",
+    ];
     cluster.docker(host, &container)?.ok()?;
     for line in [
         "volume ls --local --filter label=a",
@@ -65,11 +86,16 @@ pub(crate) fn host_commands(cluster: &Cluster, host: u8) -> Result<()> {
         &format!("inspect --format {{{{.Id}}}} {BUSYBOX}"),
     ] {
         let ours = run(line)?.ok()?;
-        let dockers = cluster.docker(host, &line.split(' ').filter(|word| *word != "--local").collect::<Vec<_>>())?.ok()?;
+        let dockers = cluster
+            .docker(host, &line.split(' ').filter(|word| *word != "--local").collect::<Vec<_>>())?
+            .ok()?;
         ensure!(ours == dockers, "{line}: {ours:?}, but docker prints {dockers:?}");
     }
     // The engine omits volumes that have mount options.
-    expect("system df --format '{{.Type}} {{.TotalCount}} {{.Active}} {{.Size}} {{.Reclaimable}}'", "Local Volumes 2 1 5B 0B (0%)")?;
+    expect(
+        "system df --format '{{.Type}} {{.TotalCount}} {{.Active}} {{.Size}} {{.Reclaimable}}'",
+        "Local Volumes 2 1 5B 0B (0%)",
+    )?;
     expect("system df --verbose", "writer")?;
     run("inspect nothing")?.fails_with("no such object: nothing")?;
     run("volume rm data")?.fails_with("in use")?;
@@ -87,9 +113,15 @@ pub(crate) fn host_commands(cluster: &Cluster, host: u8) -> Result<()> {
 
 fn crash_ends_the_wait(cluster: &Cluster) -> Result<()> {
     let report = "crash.1 on h2: exit 3\n  | no database\n";
-    let output = swarm(cluster, &format!("{CREATE} --name crash --constraint node.hostname==h2 {BUSYBOX} {CRASH}"))?;
+    let output = swarm(
+        cluster,
+        &format!("{CREATE} --name crash --constraint node.hostname==h2 {BUSYBOX} {CRASH}"),
+    )?;
     output.fails_with(&format!("times; the cluster keeps restarting it\n{report}"))?;
-    let output = swarm(cluster, &format!("{CREATE} --name once --restart-condition none --tty {BUSYBOX} {CRASH}"))?;
+    let output = swarm(
+        cluster,
+        &format!("{CREATE} --name once --restart-condition none --tty {BUSYBOX} {CRASH}"),
+    )?;
     output.fails_with("allows no further attempt")?;
     output.fails_with(": exit 3\n  | no database\n")?;
     remove(cluster, &["crash", "once"])
@@ -97,7 +129,8 @@ fn crash_ends_the_wait(cluster: &Cluster) -> Result<()> {
 
 /// The command of the health check comes from the image.
 fn healthy_task_needs_no_verification(cluster: &Cluster) -> Result<()> {
-    let printed = swarm_stdout(cluster, &format!("{CREATE} --name web --health-retries 100 {HEALTH}"))?;
+    let printed =
+        swarm_stdout(cluster, &format!("{CREATE} --name web --health-retries 100 {HEALTH}"))?;
     ensure!(printed.ends_with("converged") && !printed.contains("Waiting"), "{printed}");
     Ok(())
 }
@@ -105,12 +138,21 @@ fn healthy_task_needs_no_verification(cluster: &Cluster) -> Result<()> {
 fn inspect_finds_cluster_objects(cluster: &Cluster) -> Result<()> {
     let task = swarm_stdout(cluster, "service ps --quiet web")?;
     expect_lines(cluster, "inspect --format {{.Spec.Name}} web", &["web"])?;
-    expect_lines(cluster, &format!("inspect --format {{{{.Status.State}}}} h2 {task}"), &["ready", "running"])?;
+    expect_lines(
+        cluster,
+        &format!("inspect --format {{{{.Status.State}}}} h2 {task}"),
+        &["ready", "running"],
+    )?;
     expect_failure(cluster, "inspect wbe", 1, "no such object: wbe\nDid you mean 'web'?")
 }
 
 fn paused_update_names_the_reason(cluster: &Cluster) -> Result<()> {
-    let output = swarm(cluster, &format!("service update --no-resolve-image --restart-delay 1h --entrypoint \"{CRASH}\" web"))?;
+    let output = swarm(
+        cluster,
+        &format!(
+            "service update --no-resolve-image --restart-delay 1h --entrypoint \"{CRASH}\" web"
+        ),
+    )?;
     output.fails_with("early termination of a task: non-zero exit (3)")?;
     output.fails_with("\n  | no database\n")?;
     remove(cluster, &["web"])
@@ -122,13 +164,23 @@ fn drain_starts_replacements_first(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("moves", 4, TIMEOUT)?;
     cluster.wait_running("pinned", 1, TIMEOUT)?;
     let output = swarm(cluster, "node update --availability drain --wait h2")?;
-    ensure!(output.code() == Some(1) && output.stderr.contains("pinned.1 does not run: no suitable node"), "{output}");
+    ensure!(
+        output.code() == Some(1)
+            && output.stderr.contains("pinned.1 does not run: no suitable node"),
+        "{output}"
+    );
     ensure!(output.stdout.contains("Node h2 is drained."), "{output}");
     let tasks = cluster.tasks("moves")?;
-    let (new, old): (Vec<_>, Vec<_>) = tasks.iter().partition(|task| task["Status"]["State"] == "running");
+    let (new, old): (Vec<_>, Vec<_>) =
+        tasks.iter().partition(|task| task["Status"]["State"] == "running");
     ensure!(new.len() == 4 && old.len() == 2, "{tasks:?}");
     // Versions are log indexes, so they order the last reports of two tasks.
     let version = |task: &serde_json::Value| task["Version"]["Index"].as_u64();
-    ensure!(old.iter().all(|old| new.iter().any(|new| new["Slot"] == old["Slot"] && version(new) < version(old))), "{tasks:?}");
+    ensure!(
+        old.iter().all(|old| new
+            .iter()
+            .any(|new| new["Slot"] == old["Slot"] && version(new) < version(old))),
+        "{tasks:?}"
+    );
     Ok(())
 }

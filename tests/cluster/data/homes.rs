@@ -1,11 +1,16 @@
 //! A task returns to its data. If it cannot, the commands and the doctor name what stays behind.
 
-use super::{constrain, deploy, deploy_database, expect_rows, fill_volume, idle_service, sticky_service, wait_for_doctor, while_drained};
+use super::{
+    constrain, deploy, deploy_database, expect_rows, fill_volume, idle_service, sticky_service,
+    wait_for_doctor, while_drained,
+};
 use crate::deployments::{TestStack, expect_exit};
 use anyhow::{Result, ensure};
 use serde_json::json;
 use swarm_testkit::{BUSYBOX, Cluster, SLEEP};
-use swarm_tests::services::{expect_lines, wait_for_container, wait_for_pending, wait_for_replacement};
+use swarm_tests::services::{
+    expect_lines, wait_for_container, wait_for_pending, wait_for_replacement,
+};
 
 /// The hosts share all paths except `/run`, and below it only `/run/media` counts as data.
 const BIND: &str = "/run/media/uploads";
@@ -17,7 +22,11 @@ pub(super) fn a_rename_takes_over_a_host_port(cluster: &Cluster) -> Result<()> {
     service["ports"] = json!([{"mode": "host", "published": 8055, "target": 80}]);
     deploy(&stack, &json!({"old": service}))?.ok()?;
     deploy(&stack, &json!({"new": service}))?.ok()?;
-    expect_lines(cluster, "stack services --format '{{.Name}} {{.Replicas}}' port", &["port_new 1/1"])?;
+    expect_lines(
+        cluster,
+        "stack services --format '{{.Name}} {{.Replicas}}' port",
+        &["port_new 1/1"],
+    )?;
     ensure!(cluster.tasks("port_new")?.len() == 1, "a task has failed on the port");
     Ok(())
 }
@@ -27,8 +36,13 @@ pub(super) fn a_rename_without_a_prune_waits(cluster: &Cluster) -> Result<()> {
                           or `swarm stack deploy` with a file that has both services";
     let (stack, _) = deploy_database(cluster, "named", &sticky_service())?;
     let deploy_with_docker = |services| {
-        stack.write("docker.yml", &json!({"version": "3.9", "services": services, "volumes": {"data": {}}}).to_string())?;
-        stack.docker("stack deploy --detach --resolve-image never --compose-file docker.yml named")?.ok()
+        stack.write(
+            "docker.yml",
+            &json!({"version": "3.9", "services": services, "volumes": {"data": {}}}).to_string(),
+        )?;
+        stack
+            .docker("stack deploy --detach --resolve-image never --compose-file docker.yml named")?
+            .ok()
     };
     deploy_with_docker(json!({"store": sticky_service()}))?;
     wait_for_pending(cluster, "named_store", 1, REASON)?;
@@ -68,9 +82,11 @@ pub(super) fn a_new_secret_keeps_the_node(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn a_move_brings_a_left_volume(cluster: &Cluster) -> Result<()> {
-    const CAUSE: &str = "left_db.1 starts on another node without the data in left_data, which stays on node h2";
+    const CAUSE: &str =
+        "left_db.1 starts on another node without the data in left_data, which stays on node h2";
     const ADVICE: &str = "volume move --from h2 left_data h3";
-    let (stack, old) = deploy_database(cluster, "left", &constrain(idle_service(), "node.hostname==h2"))?;
+    let (stack, old) =
+        deploy_database(cluster, "left", &constrain(idle_service(), "node.hostname==h2"))?;
     let flags = "--quiet --no-resolve-image --constraint-rm node.hostname==h2 --constraint-add node.hostname==h3";
     expect_exit(&stack.swarm(&format!("service update {flags} left_db"))?, 0, &[CAUSE, ADVICE])?;
     let empty = wait_for_replacement(cluster, "left_db", &old)?;
@@ -81,7 +97,11 @@ pub(super) fn a_move_brings_a_left_volume(cluster: &Cluster) -> Result<()> {
     stack.swarm(ADVICE)?.ok()?;
     expect_rows(cluster, &wait_for_replacement(cluster, "left_db", &empty)?, 3, "first")?;
     let host = cluster.host(3);
-    host.sh(&format!("grep other '{}'/volumes/left_data.replaced.*/_data/table", host.docker_data().display()))?.ok()?;
+    host.sh(&format!(
+        "grep other '{}'/volumes/left_data.replaced.*/_data/table",
+        host.docker_data().display()
+    ))?
+    .ok()?;
     wait_for_doctor(cluster, |report| !report.contains(CAUSE))
 }
 
@@ -91,21 +111,42 @@ pub(super) fn a_bind_stays_on_its_host(cluster: &Cluster) -> Result<()> {
     service["volumes"] = json!(["data:/data", format!("{BIND}:/uploads")]);
     let (stack, old) = deploy_database(cluster, "bound", &service)?;
     expect_exit(&stack.swarm("volume move bound_data h3")?, 1, &["the data stays on h2", BIND])?;
-    ensure!(wait_for_container(cluster, "bound_db")?.id()? == old.id()?, "the failed move has replaced the task");
+    ensure!(
+        wait_for_container(cluster, "bound_db")?.id()? == old.id()?,
+        "the failed move has replaced the task"
+    );
 
     // A pinned volume would keep the task from host 3.
     cluster.host(3).sh(&format!("mkdir -p {BIND}"))?.ok()?;
     let cause = format!("without the data in {BIND}, which stays on node h2");
     let advice = format!("volume forget --node h2 {BIND}");
-    expect_exit(&deploy(&stack, &json!({"db": constrain(service, "node.hostname==h3")}))?, 0, &[&cause, &advice])?;
+    expect_exit(
+        &deploy(&stack, &json!({"db": constrain(service, "node.hostname==h3")}))?,
+        0,
+        &[&cause, &advice],
+    )?;
     expect_rows(cluster, &wait_for_replacement(cluster, "bound_db", &old)?, 3, "")?;
     wait_for_doctor(cluster, |report| report.contains(&cause))?;
     stack.swarm(&advice)?.ok()?;
-    wait_for_doctor(cluster, |report| !report.contains(&cause) && report.contains("without the data in bound_data"))
+    wait_for_doctor(cluster, |report| {
+        !report.contains(&cause) && report.contains("without the data in bound_data")
+    })
 }
 
 pub(super) fn a_drain_names_a_standalone_container(cluster: &Cluster) -> Result<()> {
-    cluster.docker(3, &["run", "--detach", "--network=none", "--name=handmade", "--volume=notes:/data", SLEEP])?.ok()?;
+    cluster
+        .docker(
+            3,
+            &[
+                "run",
+                "--detach",
+                "--network=none",
+                "--name=handmade",
+                "--volume=notes:/data",
+                SLEEP,
+            ],
+        )?
+        .ok()?;
     let result = while_drained(cluster, 3, "", |drain| expect_exit(drain, 0, &["handmade"]));
     cluster.docker(3, &["rm", "--force", "handmade"])?.ok()?;
     result
@@ -122,10 +163,20 @@ pub(super) fn a_restore_avoids_the_outdated_copy(cluster: &Cluster) -> Result<()
     moved.exec(cluster, &["sh", "-c", "echo second >>/data/table"])?;
 
     stack.swarm("leave --force")?.ok()?;
-    stack.swarm(&format!("restore swarm.backup --passphrase-file passphrase --advertise-addr {}", cluster.host(1).ip()))?.ok()?;
-    let reason = format!("{CAUSE}: name the node with the current data in `swarm volume adopt saved_data NODE`");
+    stack
+        .swarm(&format!(
+            "restore swarm.backup --passphrase-file passphrase --advertise-addr {}",
+            cluster.host(1).ip()
+        ))?
+        .ok()?;
+    let reason = format!(
+        "{CAUSE}: name the node with the current data in `swarm volume adopt saved_data NODE`"
+    );
     wait_for_pending(cluster, "saved_db", 1, &reason)?;
-    ensure!(cluster.containers("saved_db")?.iter().all(|(host, _)| *host == 3), "a task runs without the newest data");
+    ensure!(
+        cluster.containers("saved_db")?.iter().all(|(host, _)| *host == 3),
+        "a task runs without the newest data"
+    );
     stack.swarm("volume adopt saved_data h3")?.ok()?;
     expect_rows(cluster, &wait_for_replacement(cluster, "saved_db", &moved)?, 3, "first\nsecond")
 }

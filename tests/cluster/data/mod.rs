@@ -13,18 +13,36 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{TaskContainer, swarm, swarm_stdout, wait_for_container};
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("PostgreSQL keeps every row through random operations", postgres::random_operations_lose_no_row),
+    (
+        "PostgreSQL keeps every row through random operations",
+        postgres::random_operations_lose_no_row,
+    ),
     ("a renamed service takes over its host port", homes::a_rename_takes_over_a_host_port),
-    ("a service that the docker CLI renames waits for the old one", homes::a_rename_without_a_prune_waits),
-    ("a migration without the label finds a filled volume", homes::a_migration_finds_a_filled_volume),
+    (
+        "a service that the docker CLI renames waits for the old one",
+        homes::a_rename_without_a_prune_waits,
+    ),
+    (
+        "a migration without the label finds a filled volume",
+        homes::a_migration_finds_a_filled_volume,
+    ),
     ("a new secret keeps a service with its data", homes::a_new_secret_keeps_the_node),
-    ("a new constraint names the left volume, and a move brings it", homes::a_move_brings_a_left_volume),
+    (
+        "a new constraint names the left volume, and a move brings it",
+        homes::a_move_brings_a_left_volume,
+    ),
     ("a missing bind fails a move, and a left bind is forgotten", homes::a_bind_stays_on_its_host),
     ("a prune spares the volume of an idle schedule", prunes::an_idle_schedule_keeps_its_volume),
-    ("a prune on the socket of dockerd is a loss until it is forgotten", prunes::a_loss_stays_until_it_is_forgotten),
+    (
+        "a prune on the socket of dockerd is a loss until it is forgotten",
+        prunes::a_loss_stays_until_it_is_forgotten,
+    ),
     ("a drain names a standalone container", homes::a_drain_names_a_standalone_container),
     // This check is the last, because it replaces the manager.
-    ("a restored swarm starts no task on an outdated copy", homes::a_restore_avoids_the_outdated_copy),
+    (
+        "a restored swarm starts no task on an outdated copy",
+        homes::a_restore_avoids_the_outdated_copy,
+    ),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -56,11 +74,28 @@ fn deploy(stack: &TestStack<'_>, services: &Value) -> Result<Output> {
 /// Writes the row `first` through the socket of dockerd.
 fn fill_volume(cluster: &Cluster, host: u8, volume: &str) -> Result<()> {
     let mount = format!("--volume={volume}:/data");
-    cluster.host(host).docker(&["run", "--rm", "--network=none", &mount, BUSYBOX, "sh", "-c", "echo first >/data/table"])?.ok().map(drop)
+    cluster
+        .host(host)
+        .docker(&[
+            "run",
+            "--rm",
+            "--network=none",
+            &mount,
+            BUSYBOX,
+            "sh",
+            "-c",
+            "echo first >/data/table",
+        ])?
+        .ok()
+        .map(drop)
 }
 
 /// Deploys a stack whose service `db` finds a filled volume on host 2.
-fn deploy_database<'a>(cluster: &'a Cluster, name: &'a str, service: &Value) -> Result<(TestStack<'a>, TaskContainer)> {
+fn deploy_database<'a>(
+    cluster: &'a Cluster,
+    name: &'a str,
+    service: &Value,
+) -> Result<(TestStack<'a>, TaskContainer)> {
     let stack = TestStack::new(cluster, name)?;
     fill_volume(cluster, 2, &format!("{name}_data"))?;
     deploy(&stack, &json!({"db": service}))?.ok()?;
@@ -71,15 +106,28 @@ fn deploy_database<'a>(cluster: &'a Cluster, name: &'a str, service: &Value) -> 
 
 fn expect_rows(cluster: &Cluster, db: &TaskContainer, host: u8, expected: &str) -> Result<()> {
     let rows = db.exec(cluster, &["sh", "-c", "test ! -e /data/table || cat /data/table"])?;
-    ensure!(db.host == host && rows == expected, "expected {expected:?} on host {host}, found {rows:?} on host {}", db.host);
+    ensure!(
+        db.host == host && rows == expected,
+        "expected {expected:?} on host {host}, found {rows:?} on host {}",
+        db.host
+    );
     Ok(())
 }
 
 /// Passes the output of the drain to `action`, and activates the node also after a failure.
-fn while_drained(cluster: &Cluster, host: u8, flags: &str, action: impl FnOnce(&Output) -> Result<()>) -> Result<()> {
+fn while_drained(
+    cluster: &Cluster,
+    host: u8,
+    flags: &str,
+    action: impl FnOnce(&Output) -> Result<()>,
+) -> Result<()> {
     let result = swarm(cluster, &format!("node drain {flags} h{host}")).and_then(|drain| {
         // A sticky task waits for the node unless its data moves.
-        expect_exit(&drain, i32::from(flags.is_empty() && drain.stderr.contains("which is drained")), &["is drained."])?;
+        expect_exit(
+            &drain,
+            i32::from(flags.is_empty() && drain.stderr.contains("which is drained")),
+            &["is drained."],
+        )?;
         action(&drain)
     });
     swarm_stdout(cluster, &format!("node update --availability active h{host}"))?;

@@ -1,9 +1,16 @@
-//! A prune on the agent's socket spares the data of services. A prune on the socket of dockerd causes no empty start.
+//! A prune on the agent's socket spares the data of services. A prune on the socket of dockerd
+//! causes no empty start.
 
-use super::{deploy_database, expect_rows, fill_volume, prune_host, sticky_service, wait_for_doctor, while_drained};
+use super::{
+    deploy_database, expect_rows, fill_volume, prune_host, sticky_service, wait_for_doctor,
+    while_drained,
+};
 use anyhow::{Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, SLEEP};
-use swarm_tests::services::{all_containers, create, remove, swarm_stdout, wait_for_container, wait_for_pending, wait_for_replacement};
+use swarm_tests::services::{
+    all_containers, create, remove, swarm_stdout, wait_for_container, wait_for_pending,
+    wait_for_replacement,
+};
 
 pub(super) fn an_idle_schedule_keeps_its_volume(cluster: &Cluster) -> Result<()> {
     let flags = "--name yearly --schedule @yearly --constraint node.hostname==h3 --mount src=reports,dst=/data";
@@ -14,7 +21,10 @@ pub(super) fn an_idle_schedule_keeps_its_volume(cluster: &Cluster) -> Result<()>
     ensure!(all_containers(cluster, 3, "yearly")?.is_empty(), "a container still holds the volume");
     prune_host(cluster, 3)?;
     cluster.docker(3, &["volume", "rm", "reports"])?.fails_with("reports")?;
-    let volumes = cluster.host(3).docker(&["volume", "ls", "--quiet", "--filter=name=reports", "--filter=name=unrelated"])?.lines()?;
+    let volumes = cluster
+        .host(3)
+        .docker(&["volume", "ls", "--quiet", "--filter=name=reports", "--filter=name=unrelated"])?
+        .lines()?;
     ensure!(volumes == ["reports"], "the prune has left {volumes:?}");
     remove(cluster, &["yearly"])
 }
@@ -31,11 +41,17 @@ pub(super) fn a_loss_stays_until_it_is_forgotten(cluster: &Cluster) -> Result<()
         fill_volume(cluster, 2, "pruned_data")?;
         cluster.agent(2).restart()
     })?;
-    // The new agent checks its volumes, and the start of another task shows that its reports arrive.
-    create(cluster, &format!("--name probe --constraint node.hostname==h2 --stop-signal KILL {SLEEP}"))?;
+    // The new agent checks its volumes, and the start of another task shows that its reports
+    // arrive.
+    create(
+        cluster,
+        &format!("--name probe --constraint node.hostname==h2 --stop-signal KILL {SLEEP}"),
+    )?;
     wait_for_container(cluster, "probe")?;
     remove(cluster, &["probe"])?;
-    let reason = format!("volume {CAUSE}: restore it with `swarm volume import`, or start empty with `swarm {ADVICE}`");
+    let reason = format!(
+        "volume {CAUSE}: restore it with `swarm volume import`, or start empty with `swarm {ADVICE}`"
+    );
     wait_for_pending(cluster, "pruned_db", 1, &reason)?;
 
     cluster.host(2).docker(&["volume", "rm", "pruned_data"])?.ok()?;

@@ -1,4 +1,5 @@
-//! Tests `stack deploy --build`. The scenarios `image sharing` and `private registry` test the containerd store and a private base image.
+//! Tests `stack deploy --build`. The scenarios `image sharing` and `private registry` test the
+//! containerd store and a private base image.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, Output, SLEEP, run_with_timeout};
@@ -36,7 +37,11 @@ pub(super) fn a_source_folder_runs_on_all_nodes(cluster: &Cluster) -> Result<()>
         stack.write("version", version)?;
         stack.swarm(&format!("stack deploy {flags} -c stack.yml built"))
     };
-    expect_exit(&deploy("1", "--build")?, 0, &["Building built_app:latest, built_named:latest\n", "checking 1"])?;
+    expect_exit(
+        &deploy("1", "--build")?,
+        0,
+        &["Building built_app:latest, built_named:latest\n", "checking 1"],
+    )?;
     wait_for_version(cluster, "built_app", 3, 1)?;
 
     let specs = || {
@@ -46,12 +51,23 @@ pub(super) fn a_source_folder_runs_on_all_nodes(cluster: &Cluster) -> Result<()>
             .collect::<Result<Vec<_>>>()
     };
     let first = specs()?;
-    ensure!(first[1]["TaskTemplate"]["ContainerSpec"] == first[2]["TaskTemplate"]["ContainerSpec"], "{first:?}");
+    ensure!(
+        first[1]["TaskTemplate"]["ContainerSpec"] == first[2]["TaskTemplate"]["ContainerSpec"],
+        "{first:?}"
+    );
     expect_exit(&deploy("1", "--build")?, 0, &["CACHED"])?;
     expect_exit(&stack.swarm("stack plan -c stack.yml built")?, 0, &[])?;
-    expect_exit(&deploy("broken", "--build --quiet")?, 1, &["failed to build built_app", "checking broken"])?;
+    expect_exit(
+        &deploy("broken", "--build --quiet")?,
+        1,
+        &["failed to build built_app", "checking broken"],
+    )?;
     expect_exit(&deploy("2", "")?, 0, &["app: keeps its deployed build"])?;
-    expect_exit(&stack.swarm("stack plan --build --out saved -c stack.yml built")?, 2, &["built_app:latest@sha256:"])?;
+    expect_exit(
+        &stack.swarm("stack plan --build --out saved -c stack.yml built")?,
+        2,
+        &["built_app:latest@sha256:"],
+    )?;
     ensure!(specs()? == first);
 
     expect_exit(&stack.swarm("stack deploy --plan saved built")?, 0, &[])?;
@@ -71,7 +87,10 @@ pub(super) fn the_context_equals_that_of_the_docker_cli(cluster: &Cluster) -> Re
     sh(&stack, files)?.ok()?;
     stack.write("source/Dockerfile", &format!("FROM {BUSYBOX}\nCOPY . /context\n"))?;
     for (file, patterns) in [
-        (".dockerignore", "\u{feff}*.md\r\n#n\n  /logs/  \n**/z?\n*/*/.env\n./docs/../q r\n../z22\n\\[k\\]\na/**/y.log\n.dockerignore"),
+        (
+            ".dockerignore",
+            "\u{feff}*.md\r\n#n\n  /logs/  \n**/z?\n*/*/.env\n./docs/../q r\n../z22\n\\[k\\]\na/**/y.log\n.dockerignore",
+        ),
         (".dockerignore", "*\n!Dockerfile\n! a/b\na/b/c\n!a/b/c/[x-y].*\n!docs/old/z[^2]\n"),
         ("Dockerfile.dockerignore", "docs/**\na\n!a/b/x.md\n"),
     ] {
@@ -89,9 +108,11 @@ pub(super) fn the_context_equals_that_of_the_docker_cli(cluster: &Cluster) -> Re
 
 pub(super) fn only_admins_build_from_afar(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "afar")?;
-    let build = format!("{{context: source, dockerfile_inline: \"FROM {SLEEP}\\nCOPY version /\"}}");
+    let build =
+        format!("{{context: source, dockerfile_inline: \"FROM {SLEEP}\\nCOPY version /\"}}");
     let deploy = "{placement: {constraints: [node.hostname==h2]}, update_config: {monitor: 1ms}}";
-    stack.write("stack.yml", &format!("services: {{app: {{build: {build}, deploy: {deploy}}}}}"))?;
+    stack
+        .write("stack.yml", &format!("services: {{app: {{build: {build}, deploy: {deploy}}}}}"))?;
     cluster.start_sshd()?;
     swarm_stdout(cluster, "update --api=on")?;
     let host = cluster.host(1);
@@ -103,7 +124,9 @@ pub(super) fn only_admins_build_from_afar(cluster: &Cluster) -> Result<()> {
         swarm user create afar-owner --role admin --stack afar --output afar-owner.tar
         for user in afar-root afar-owner; do $DOCKER context import $user $user.tar; done";
     sh(&stack, prepare)?.ok()?;
-    let deploy = |context: &str| format!("swarm --context {context} stack deploy --build --detach -c stack.yml afar");
+    let deploy = |context: &str| {
+        format!("swarm --context {context} stack deploy --build --detach -c stack.yml afar")
+    };
     sh(&stack, &format!("DOCKER_HOST= {}", deploy("afar-ssh")))?.ok()?;
     wait_for_version(cluster, "afar_app", 1, 1)?;
 
@@ -112,11 +135,19 @@ pub(super) fn only_admins_build_from_afar(cluster: &Cluster) -> Result<()> {
     sh(&stack, &deploy("afar-root"))?.ok()?;
     wait_for_version(cluster, "afar_app", 1, 2)?;
     expect_exit(&stack.swarm("--context afar-root stack plan -c stack.yml afar")?, 0, &[])?;
-    expect_exit(&stack.swarm("audit --format '{{.User}} {{.Action}} {{.Object}}'")?, 0, &["afar-root image.build afar_app:latest"])
+    expect_exit(
+        &stack.swarm("audit --format '{{.User}} {{.Action}} {{.Object}}'")?,
+        0,
+        &["afar-root image.build afar_app:latest"],
+    )
 }
 
 /// `$DOCKER` is the older client, which uses BuildKit without a plugin.
 fn sh(stack: &TestStack<'_>, script: &str) -> Result<Output> {
-    let command = crate::one_host::remote_access::shell(stack.cluster, 1, &format!("cd '{}'; {script}", stack.dir.display()))?;
+    let command = crate::one_host::remote_access::shell(
+        stack.cluster,
+        1,
+        &format!("cd '{}'; {script}", stack.dir.display()),
+    )?;
     run_with_timeout(command, LONG_TIMEOUT, None)
 }

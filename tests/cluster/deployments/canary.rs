@@ -39,14 +39,19 @@ fn request_version(stack: &TestStack<'_>) -> Result<String> {
 fn wait_for_share(stack: &TestStack<'_>, version: &str, count: usize) -> Result<()> {
     stack.cluster.until("the share of a version", TIMEOUT, || {
         let versions = (0..10).map(|_| request_version(stack)).collect::<Result<Vec<_>>>()?;
-        ensure!(versions.iter().filter(|other| *other == version).count() == count, "expected {count} of {version}: {versions:?}");
+        ensure!(
+            versions.iter().filter(|other| *other == version).count() == count,
+            "expected {count} of {version}: {versions:?}"
+        );
         Ok(())
     })
 }
 
 pub(super) fn manual_canary_gets_its_share(cluster: &Cluster) -> Result<()> {
     let stack = deploy(cluster, "manual")?;
-    let list_tasks = || stack.swarm("service ps --filter desired-state=running --format '{{.ID}} {{.Image}}' manual_web")?.lines();
+    let list_tasks = || {
+        stack.swarm("service ps --filter desired-state=running --format '{{.ID}} {{.Image}}' manual_web")?.lines()
+    };
     stack.write("stack.yml", &STACK.replace("NAME", "manual").replace("web:1", "web:2"))?;
     stack.docker("stack deploy --resolve-image never -c stack.yml manual")?.ok()?;
     wait_for_share(&stack, "2", 2)?;
@@ -60,7 +65,11 @@ pub(super) fn manual_canary_gets_its_share(cluster: &Cluster) -> Result<()> {
     )?;
     wait_for_share(&stack, "3", 7)?;
     expect_exit(&stack.swarm("service ps manual_web")?, 0, &["manual_web.3 (canary)"])?;
-    expect_exit(&stack.swarm("service inspect --pretty manual_web")?, 0, &["\nCanary:", "3/3 tasks of swarm-test/web:1", "70%"])?;
+    expect_exit(
+        &stack.swarm("service inspect --pretty manual_web")?,
+        0,
+        &["\nCanary:", "3/3 tasks of swarm-test/web:1", "70%"],
+    )?;
     stack.docker("service rollback manual_web")?.ok()?;
     wait_for_share(&stack, "1", 10)?;
     ensure!(list_tasks()? == old_tasks, "the rollback should have kept {old_tasks:?}");
@@ -81,7 +90,9 @@ pub(super) fn responses_decide_an_automatic_canary(cluster: &Cluster) -> Result<
 
 fn update_under_traffic(stack: &TestStack<'_>, flags: &str) -> Result<Output> {
     std::thread::scope(|scope| {
-        let update = scope.spawn(|| stack.swarm(&format!("service update --canary-share 50 {flags} {}_web", stack.name)));
+        let update = scope.spawn(|| {
+            stack.swarm(&format!("service update --canary-share 50 {flags} {}_web", stack.name))
+        });
         stack.cluster.until("the verdict", LONG_TIMEOUT, || {
             let responses = [(); 4].map(|()| request_version(stack));
             ensure!(update.is_finished(), "the last responses were {responses:?}");

@@ -1,4 +1,5 @@
-//! Tests the order of a deployment, and that the leader finishes it. Files in the stack's folder decide when a step ends.
+//! Tests the order of a deployment, and that the leader finishes it. Files in the stack's folder
+//! decide when a step ends.
 
 use std::collections::BTreeSet;
 use std::{fs, thread};
@@ -23,7 +24,8 @@ pub(super) fn leader_keeps_the_order(cluster: &Cluster) -> Result<()> {
     wait_for_text(&stack, "runs", "1\n")?;
     expect_versions(&stack, "order_db order_migrate1")?;
     stack.write("exit-1", "0")?;
-    cluster.until("the end of the deployment", TIMEOUT, || stack.expect_history(&["1 Succeeded"]))?;
+    cluster
+        .until("the end of the deployment", TIMEOUT, || stack.expect_history(&["1 Succeeded"]))?;
     expect_versions(&stack, "order_db order_migrate1 order_other1 order_web1")?;
 
     let client = during_deployment(&stack, 2, || {
@@ -53,11 +55,18 @@ pub(super) fn failed_migration_changes_nothing(cluster: &Cluster) -> Result<()> 
     let client = thread::scope(|scope| {
         let client = scope.spawn(|| stack.deploy(&stack_file(&stack, 2), ""));
         while !client.is_finished() {
-            ensure!(get(cluster, 2, "failure.example.com")? == page, "the old task should serve every request");
+            ensure!(
+                get(cluster, 2, "failure.example.com")? == page,
+                "the old task should serve every request"
+            );
         }
         client.join().map_err(|_| anyhow!("the client's thread panicked"))?
     })?;
-    expect_exit(&client, 1, &["the deployment of stack failure failed", "exit 3\n  | migration 2 ends"])?;
+    expect_exit(
+        &client,
+        1,
+        &["the deployment of stack failure failed", "exit 3\n  | migration 2 ends"],
+    )?;
     expect_versions(&stack, "failure_db failure_migrate2 failure_other1 failure_web1")?;
     stack.expect_history(&["2 Failed", "1 Succeeded"])?;
     ensure!(task_ids(&stack)? == tasks, "the failed deployment has replaced tasks");
@@ -82,7 +91,9 @@ pub(super) fn newer_deployment_replaces_the_older(cluster: &Cluster) -> Result<(
 
     stack.write("exit-1", "0")?;
     stack.write("exit-3", "0")?;
-    cluster.until("the end of the deployment", TIMEOUT, || stack.expect_history(&["3 Succeeded", "2 Superseded", "1 Superseded"]))?;
+    cluster.until("the end of the deployment", TIMEOUT, || {
+        stack.expect_history(&["3 Succeeded", "2 Superseded", "1 Superseded"])
+    })?;
     expect_versions(&stack, "newer_db newer_migrate3 newer_other3 newer_web3")?;
     expect_runs(&stack, "1\n3\n")
 }
@@ -117,15 +128,23 @@ services:
     )
 }
 
-/// Runs `action` once a client shows the progress of the deployment. Returns the output of the client.
-fn during_deployment(stack: &TestStack<'_>, version: u8, action: impl FnOnce() -> Result<()>) -> Result<Output> {
+/// Runs `action` once a client shows the progress of the deployment. Returns the output of the
+/// client.
+fn during_deployment(
+    stack: &TestStack<'_>,
+    version: u8,
+    action: impl FnOnce() -> Result<()>,
+) -> Result<Output> {
     if version == 1 {
         stack.write("migrate.sh", MIGRATION)?;
         stack.write("key", "first")?;
     }
     stack.write("stack.yml", &stack_file(stack, version))?;
     stack.write("progress", "")?;
-    let command = stack.command(&format!("sh -c 'exec swarm stack deploy --resolve-image never -c stack.yml {} >progress'", stack.name));
+    let command = stack.command(&format!(
+        "sh -c 'exec swarm stack deploy --resolve-image never -c stack.yml {} >progress'",
+        stack.name
+    ));
     thread::scope(|scope| {
         let client = scope.spawn(|| run_with_timeout(command, LONG_TIMEOUT, None));
         let acted = wait_for_text(stack, "progress", "_migrate   ").and_then(|()| action());
@@ -138,7 +157,9 @@ fn during_deployment(stack: &TestStack<'_>, version: u8, action: impl FnOnce() -
 
 fn signal_client(stack: &TestStack<'_>, signal: Signal) -> Result<()> {
     let mut processes = stack.cluster.host(1).processes().into_iter();
-    let client = processes.find(|process| process.program() == "swarm" && process.args.last().is_some_and(|last| last == stack.name));
+    let client = processes.find(|process| {
+        process.program() == "swarm" && process.args.last().is_some_and(|last| last == stack.name)
+    });
     client.context("the client has exited")?.signal(signal)
 }
 
@@ -158,9 +179,11 @@ fn expect_runs(stack: &TestStack<'_>, expected: &str) -> Result<()> {
 
 /// `expected` lists the existing services, each with its label `version`.
 fn expect_versions(stack: &TestStack<'_>, expected: &str) -> Result<()> {
-    let names = stack.docker(&format!("stack services --format {{{{.Name}}}} {}", stack.name))?.ok()?;
+    let names =
+        stack.docker(&format!("stack services --format {{{{.Name}}}} {}", stack.name))?.ok()?;
     let format = r#"{{.Spec.Name}}{{index .Spec.Labels "version"}}"#;
-    let versions = stack.docker(&format!("service inspect --format '{format}' {names}"))?.lines()?.join(" ");
+    let versions =
+        stack.docker(&format!("service inspect --format '{format}' {names}"))?.lines()?.join(" ");
     ensure!(versions == expected, "the services should be {expected}, not {versions}");
     Ok(())
 }

@@ -9,26 +9,36 @@ use super::{TestStack, expect_exit};
 
 /// Both clients accept the file. `others` are further services.
 fn stack_file(image: &str, others: &str) -> String {
-    let web =
-        format!("{{image: '{image}', secrets: [key], deploy: {{update_config: {{monitor: 1ms}}, rollback_config: {{monitor: 1ms}}}}}}");
+    let web = format!(
+        "{{image: '{image}', secrets: [key], deploy: {{update_config: {{monitor: 1ms}}, rollback_config: {{monitor: 1ms}}}}}}"
+    );
     format!("version: '3.8'\nsecrets: {{key: {{file: key}}}}\nservices: {{web: {web}, {others}}}")
 }
 
 /// Checks the version of the image and the secret in the only running task.
 fn expect_web(stack: &TestStack<'_>, expected: &str) -> Result<()> {
     let container = wait_for_container(stack.cluster, &format!("{}_web", stack.name))?;
-    let found = container.exec(stack.cluster, &["sh", "-c", "echo $VERSION $(cat /run/secrets/key)"])?;
+    let found =
+        container.exec(stack.cluster, &["sh", "-c", "echo $VERSION $(cat /run/secrets/key)"])?;
     ensure!(found == expected, "the task should have {expected:?}, not {found:?}");
     Ok(())
 }
 
 pub(super) fn saved_plan_applies_or_is_refused(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "plan")?;
-    let plan = || stack.swarm("stack plan --resolve-image never --prune --out saved -c stack.yml plan");
+    let plan =
+        || stack.swarm("stack plan --resolve-image never --prune --out saved -c stack.yml plan");
     let apply = || stack.swarm("stack deploy --plan saved plan");
     stack.write("key", "first")?;
-    stack.write("stack.yml", &stack_file(WEB_1, &format!("old: {{image: '{SLEEP}', deploy: {{replicas: 0}}}}")))?;
-    expect_exit(&plan()?, 2, &["+ network plan_default", "+ secret plan_key", "+ service plan_web", "Plan: 4 to create"])?;
+    stack.write(
+        "stack.yml",
+        &stack_file(WEB_1, &format!("old: {{image: '{SLEEP}', deploy: {{replicas: 0}}}}")),
+    )?;
+    expect_exit(
+        &plan()?,
+        2,
+        &["+ network plan_default", "+ secret plan_key", "+ service plan_web", "Plan: 4 to create"],
+    )?;
     expect_lines(cluster, "secret ls --quiet --filter name=plan_key", &[])?;
     apply()?.ok()?;
     expect_exit(&plan()?, 0, &["Stack plan is up to date."])?;
@@ -38,7 +48,11 @@ pub(super) fn saved_plan_applies_or_is_refused(cluster: &Cluster) -> Result<()> 
     stack.write("key", "second")?;
     apply()?.fails_with("secret plan_key differs from the plan")?;
     stack.write("stack.yml", &stack_file(WEB_2, ""))?;
-    expect_exit(&plan()?, 2, &["~ secret plan_key", &format!("~ Image: {WEB_1} -> {WEB_2}"), "- service plan_old"])?;
+    expect_exit(
+        &plan()?,
+        2,
+        &["~ secret plan_key", &format!("~ Image: {WEB_1} -> {WEB_2}"), "- service plan_old"],
+    )?;
     stack.docker("service update --detach --label-add by=hand plan_web")?.ok()?;
     apply()?.fails_with("has changed since the plan")?;
     expect_exit(&plan()?, 2, &["- Labels.by: hand"])?;
@@ -46,10 +60,14 @@ pub(super) fn saved_plan_applies_or_is_refused(cluster: &Cluster) -> Result<()> 
     expect_web(&stack, "2 second")?;
     expect_exit(&plan()?, 0, &[])?;
 
-    let huge = format!("huge: {{image: '{SLEEP}', deploy: {{resources: {{reservations: {{cpus: '9000'}}}}}}}}");
+    let huge = format!(
+        "huge: {{image: '{SLEEP}', deploy: {{resources: {{reservations: {{cpus: '9000'}}}}}}}}"
+    );
     stack.write("stack.yml", &stack_file(WEB_2, &huge))?;
     expect_exit(&plan()?, 2, &["insufficient resources"])?;
-    stack.swarm("stack deploy --timeout 1s --plan saved plan")?.fails_with("the deployment of stack plan failed")
+    stack
+        .swarm("stack deploy --timeout 1s --plan saved plan")?
+        .fails_with("the deployment of stack plan failed")
 }
 
 pub(super) fn rollback_restores_a_revision(cluster: &Cluster) -> Result<()> {
@@ -60,7 +78,11 @@ pub(super) fn rollback_restores_a_revision(cluster: &Cluster) -> Result<()> {
     }
     stack.docker("stack deploy --resolve-image never -c stack.yml history")?.ok()?;
     stack.expect_history(&["2 Succeeded", "1 Succeeded"])?;
-    expect_exit(&stack.swarm("stack diff history")?, 0, &[&format!("~ Image: {WEB_1} -> {WEB_2}")])?;
+    expect_exit(
+        &stack.swarm("stack diff history")?,
+        0,
+        &[&format!("~ Image: {WEB_1} -> {WEB_2}")],
+    )?;
     stack.swarm("stack rollback history")?.ok()?;
     expect_web(&stack, "1 first")?;
     expect_exit(&stack.swarm("stack diff history 1 3")?, 0, &["The revisions are equal."])?;
@@ -72,14 +94,19 @@ pub(super) fn rollback_restores_a_revision(cluster: &Cluster) -> Result<()> {
 pub(super) fn failed_service_takes_the_stack_back(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "undo")?;
     let worker = |settings: &str, monitor: &str| {
-        let policy = format!("update_config: {{monitor: {monitor}}}, rollback_config: {{monitor: 1ms}}");
+        let policy =
+            format!("update_config: {{monitor: {monitor}}}, rollback_config: {{monitor: 1ms}}");
         format!("worker: {{image: '{SLEEP}', depends_on: [web], deploy: {{{policy}}}, {settings}}}")
     };
     stack.write("key", "first")?;
     stack.deploy(&stack_file(WEB_1, &worker("", "1ms")), "")?.ok()?;
     stack.write("key", "second")?;
     let broken = worker("entrypoint: sh -c 'echo no queue; exit 4'", "5m");
-    expect_exit(&stack.deploy(&stack_file(WEB_2, &broken), "--rollback=stack")?, 1, &["was rolled back", "exit 4\n  | no queue"])?;
+    expect_exit(
+        &stack.deploy(&stack_file(WEB_2, &broken), "--rollback=stack")?,
+        1,
+        &["was rolled back", "exit 4\n  | no queue"],
+    )?;
     expect_web(&stack, "1 first")?;
     stack.expect_history(&["2 Rolled back", "1 Succeeded"])?;
     cluster.wait_running("undo_worker", 1, TIMEOUT).map(drop)
@@ -92,8 +119,14 @@ pub(super) fn deployment_waits_for_a_removal(cluster: &Cluster) -> Result<()> {
     let db = "entrypoint: sh /stack/run.sh, volumes: ['.:/stack'], stop_grace_period: 5m, deploy: {update_config: {monitor: 1ms}}";
     let text = format!("services: {{db: {{image: '{SLEEP}', {db}}}}}");
     stack.deploy(&text, "")?.ok()?;
-    cluster.until("the handler of the stop signal", TIMEOUT, || Ok(stack.dir.join("started").metadata()?))?;
-    expect_lines(cluster, "stack rm again", &["Removing service again_db", "Removing network again_default"])?;
+    cluster.until("the handler of the stop signal", TIMEOUT, || {
+        Ok(stack.dir.join("started").metadata()?)
+    })?;
+    expect_lines(
+        cluster,
+        "stack rm again",
+        &["Removing service again_db", "Removing network again_default"],
+    )?;
     stack.deploy(&text, "--detach")?.ok()?;
     expect_lines(cluster, "service ls --quiet --filter name=again_db", &[])?;
     stack.write("stop", "")?;

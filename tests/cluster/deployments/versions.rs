@@ -3,13 +3,22 @@
 use super::{TestStack, expect_exit};
 use anyhow::{Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, SLEEP, WEB_1};
-use swarm_tests::services::{TaskContainer, expect_lines, swarm_lines, update, wait_for_container, wait_for_replacement};
+use swarm_tests::services::{
+    TaskContainer, expect_lines, swarm_lines, update, wait_for_container, wait_for_replacement,
+};
 use swarm_tests::{LONG_TIMEOUT, expect_stdout};
 
 const KEY: &str = "/run/secrets/key";
 
-fn expect_file(cluster: &Cluster, container: &TaskContainer, path: &str, expected: &str) -> Result<()> {
-    cluster.until(&format!("{expected:?} in {path}"), LONG_TIMEOUT, || expect_stdout(container.run(cluster, &["cat", path])?, expected))
+fn expect_file(
+    cluster: &Cluster,
+    container: &TaskContainer,
+    path: &str,
+    expected: &str,
+) -> Result<()> {
+    cluster.until(&format!("{expected:?} in {path}"), LONG_TIMEOUT, || {
+        expect_stdout(container.run(cluster, &["cat", path])?, expected)
+    })
 }
 
 pub(super) fn services_roll_once_or_stay_pinned(cluster: &Cluster) -> Result<()> {
@@ -38,13 +47,23 @@ secrets: {{key: {{file: ./key}}}}"
     let tasks = swarm_lines(cluster, "service ps -q rotate_app")?;
     ensure!(tasks.len() == 2, "the service should have rolled once: {tasks:?}");
 
-    expect_stdout(stack.swarm("secret update --quiet rotate_key key")?, "rotate_key is unchanged at version 2")?;
+    expect_stdout(
+        stack.swarm("secret update --quiet rotate_key key")?,
+        "rotate_key is unchanged at version 2",
+    )?;
     stack.write("key", "three")?;
-    expect_stdout(stack.swarm("secret update --quiet rotate_key key")?, "rotate_key is now at version 3")?;
+    expect_stdout(
+        stack.swarm("secret update --quiet rotate_key key")?,
+        "rotate_key is now at version 3",
+    )?;
     stack.docker("service update --detach --no-resolve-image --force rotate_pinned")?.ok()?;
     let app = expect_replacement("rotate_app", &app, "three")?;
     let pinned = expect_replacement("rotate_pinned", &pinned, "one")?;
-    expect_exit(&stack.swarm("secret ls")?, 0, &["VERSION", "rotate_app (v3), rotate_pinned (v1)"])?;
+    expect_exit(
+        &stack.swarm("secret ls")?,
+        0,
+        &["VERSION", "rotate_app (v3), rotate_pinned (v1)"],
+    )?;
 
     stack.swarm("service rollback --detach --to 2 rotate_app")?.ok()?;
     update(cluster, "rotate_pinned", "--pin second")?;
@@ -86,11 +105,21 @@ configs: {{settings: {{file: ./settings, template_driver: golang}}}}"
     expect_file(cluster, &app, KEY, "two")?;
 
     let errors = "service ps --no-trunc --format {{.Error}} reload_app";
-    publish("config", "settings", "{{secret \"missing\"}}")?.fails_with("reload failed: expanding config")?;
+    publish("config", "settings", "{{secret \"missing\"}}")?
+        .fails_with("reload failed: expanding config")?;
     stack.write("settings", "b={{secret \"key\"}};")?;
-    stack.deploy(&text.replace("deploy: {", "deploy: {labels: [swarm.reload=HUP], rollback_config: {monitor: 1s}, "), "")?.ok()?;
+    stack
+        .deploy(
+            &text.replace(
+                "deploy: {",
+                "deploy: {labels: [swarm.reload=HUP], rollback_config: {monitor: 1s}, ",
+            ),
+            "",
+        )?
+        .ok()?;
     expect_file(cluster, &app, "/loaded", "a=first;a=two;b=two;")?;
-    cluster.until("the end of the error", LONG_TIMEOUT, || expect_stdout(stack.swarm(errors)?, ""))?;
+    cluster
+        .until("the end of the error", LONG_TIMEOUT, || expect_stdout(stack.swarm(errors)?, ""))?;
     // Revision 2 has added the label. The rotation of the secret stays.
     stack.swarm("service rollback --detach --to 2 reload_app")?.ok()?;
     expect_file(cluster, &app, "/loaded", "a=first;a=two;b=two;a=two;")

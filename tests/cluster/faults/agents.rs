@@ -7,9 +7,14 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use swarm_testkit::{AgentOptions, AgentProcess, Cluster, Output, Request, Role, SLEEP, bin_dir, run};
+use swarm_testkit::{
+    AgentOptions, AgentProcess, Cluster, Output, Request, Role, SLEEP, bin_dir, run,
+};
 use swarm_tests::scenario::{CheckOrder, Scenario};
-use swarm_tests::{ContainerRun, TIMEOUT, create_service, node_id, service_spec, task_containers, text_at, texts_at};
+use swarm_tests::{
+    ContainerRun, TIMEOUT, create_service, node_id, service_spec, task_containers, text_at,
+    texts_at,
+};
 
 /// The replicas of the service that must stay undisturbed.
 const TASKS: usize = 4;
@@ -65,7 +70,10 @@ fn take_snapshot(cluster: &Cluster) -> Result<Snapshot> {
     let all = cluster.tasks(STEADY)?;
     ensure!(all.len() == TASKS, "more tasks than expected: {all:?}");
     let container = |task: &Value| task["Status"]["ContainerStatus"]["ContainerID"].clone();
-    let tasks = running.iter().map(|task| (text_at(task, "/ID").unwrap_or_default(), container(task))).collect();
+    let tasks = running
+        .iter()
+        .map(|task| (text_at(task, "/ID").unwrap_or_default(), container(task)))
+        .collect();
     let mut containers = BTreeMap::new();
     for host in cluster.testbed().hosts() {
         containers.extend(task_containers(host)?);
@@ -75,15 +83,22 @@ fn take_snapshot(cluster: &Cluster) -> Result<Snapshot> {
 }
 
 /// Checks that `disruption` has no effect on tasks and containers.
-fn expect_tasks_undisturbed(cluster: &Cluster, disruption: impl FnOnce() -> Result<()>) -> Result<()> {
+fn expect_tasks_undisturbed(
+    cluster: &Cluster,
+    disruption: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     let before = take_snapshot(cluster)?;
     disruption()?;
     cluster.wait_ready(1, 1)?;
     let after = take_snapshot(cluster)?;
     ensure!(before == after, "before: {before:?}\nafter: {after:?}");
     // The agent has resumed its work: it applies later changes, and only those.
-    cluster.swarm(1, &["service", "update", "--detach", "--label-add", "touched=1", STEADY])?.ok()?;
-    cluster.swarm(1, &["service", "scale", "--detach", &format!("{STEADY}={}", TASKS + 2)])?.ok()?;
+    cluster
+        .swarm(1, &["service", "update", "--detach", "--label-add", "touched=1", STEADY])?
+        .ok()?;
+    cluster
+        .swarm(1, &["service", "scale", "--detach", &format!("{STEADY}={}", TASKS + 2)])?
+        .ok()?;
     cluster.wait_running(STEADY, TASKS + 2, TIMEOUT)?;
     cluster.swarm(1, &["service", "scale", "--detach", &format!("{STEADY}={TASKS}")])?.ok()?;
     cluster.wait_running(STEADY, TASKS, TIMEOUT)?;
@@ -101,7 +116,10 @@ fn signals_stop_an_agent_gracefully(cluster: &Cluster) -> Result<()> {
             ensure!(!on_host.is_empty(), "no task runs there");
             // This also checks the exit code.
             cluster.agent(2).stop_with(signal)?;
-            ensure!(task_containers(cluster.host(2))? == on_host, "containers changed while the agent was down");
+            ensure!(
+                task_containers(cluster.host(2))? == on_host,
+                "containers changed while the agent was down"
+            );
             cluster.agent(2).start_again()
         })
         .context(signal)?;
@@ -124,12 +142,15 @@ fn a_manager_outlives_its_agent(cluster: &Cluster) -> Result<()> {
         ensure!(manager.alive(), "the manager died with its agent");
         agent.start_again()?;
         // The agent serves cluster requests again as soon as it has found the manager.
-        cluster.until("the manager behind the agent", TIMEOUT, || agent.api(&Request::get("/nodes"))?.json())?;
+        cluster.until("the manager behind the agent", TIMEOUT, || {
+            agent.api(&Request::get("/nodes"))?.json()
+        })?;
         Ok(())
     })?;
     let found = agent.manager().context("no manager process")?;
     ensure!(found.pid == manager.pid, "another manager: {manager:?} {found:?}");
-    let managers = agent.host().processes().into_iter().filter(|process| process.program() == "swarm-manager");
+    let managers =
+        agent.host().processes().into_iter().filter(|process| process.program() == "swarm-manager");
     ensure!(managers.count() == 1, "more than one manager");
     Ok(())
 }
@@ -186,16 +207,25 @@ fn a_node_describes_its_host(cluster: &Cluster) -> Result<()> {
             ("/Resources/MemoryBytes", engine["MemTotal"].clone()),
             ("/Engine/EngineVersion", engine["ServerVersion"].clone()),
         ] {
-            ensure!(description.pointer(pointer) == Some(&expected), "{pointer} should be {expected}: {description}");
+            ensure!(
+                description.pointer(pointer) == Some(&expected),
+                "{pointer} should be {expected}: {description}"
+            );
         }
         let plugins = description["Engine"]["Plugins"].as_array().context("no plugins")?;
-        let description: Vec<_> = plugins.iter().map(|plugin| (&plugin["Type"], &plugin["Name"])).collect();
+        let description: Vec<_> =
+            plugins.iter().map(|plugin| (&plugin["Type"], &plugin["Name"])).collect();
         for (kind, names) in [("Volume", "Volume"), ("Network", "Network"), ("Log", "Log")] {
             for name in engine["Plugins"][names].as_array().context("no plugins of the engine")? {
-                ensure!(description.contains(&(&json!(kind), name)), "{kind} {name} is missing: {description:?}");
+                ensure!(
+                    description.contains(&(&json!(kind), name)),
+                    "{kind} {name} is missing: {description:?}"
+                );
             }
         }
-        let shown = cluster.swarm(1, &["node", "inspect", "--pretty", cluster.host(number).hostname()])?.ok()?;
+        let shown = cluster
+            .swarm(1, &["node", "inspect", "--pretty", cluster.host(number).hostname()])?
+            .ok()?;
         for line in [
             format!("Hostname:              \t{}", cluster.host(number).hostname()),
             " Operating System:\tlinux".to_owned(),
@@ -231,7 +261,10 @@ fn wrong_settings_are_refused_by_name(cluster: &Cluster) -> Result<()> {
         (&["--config", "/nowhere.toml"], "/nowhere.toml"),
     ] {
         let output = start(&[&base, args].concat())?;
-        ensure!(!output.status.success() && output.stderr.contains(named), "{args:?} should be named: {output}");
+        ensure!(
+            !output.status.success() && output.stderr.contains(named),
+            "{args:?} should be named: {output}"
+        );
     }
     let file = host.dir().join("agent.toml");
     let path = file.to_str().context("a path that is not UTF-8")?;
@@ -290,7 +323,10 @@ fn settings_come_from_flags_and_file(cluster: &Cluster) -> Result<()> {
     }
     let log = fs::read_to_string(agent.log())?;
     for line in log.lines() {
-        ensure!(serde_json::from_str::<Value>(line).is_ok_and(|value| value.is_object()), "not JSON: {line}");
+        ensure!(
+            serde_json::from_str::<Value>(line).is_ok_and(|value| value.is_object()),
+            "not JSON: {line}"
+        );
     }
     ensure!(log.contains("\"DEBUG\""), "no line at the configured level:\n{log}");
     agent.swarm(&["leave"])?.ok()?;

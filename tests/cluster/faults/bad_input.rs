@@ -50,7 +50,9 @@ impl Setup {
                 object.as_object_mut().and_then(|object| object.remove(field));
             }
         }
-        Ok(json!({"swarm": get("/swarm")?, "nodes": nodes, "services": get("/services")?, "tasks": tasks}))
+        Ok(
+            json!({"swarm": get("/swarm")?, "nodes": nodes, "services": get("/services")?, "tasks": tasks}),
+        )
     }
 
     /// Checks that the closure has no effect on the cluster.

@@ -5,7 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, SLEEP, Testbed};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, remove_service, service_spec, swarm_info};
+use swarm_tests::{
+    LONG_TIMEOUT, TIMEOUT, create_service, remove_service, service_spec, swarm_info,
+};
 
 const DAY: i64 = 24 * 3600;
 const MANAGER: u8 = 1;
@@ -19,15 +21,28 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ("a single manager that boots a year ahead recovers", manager_ahead),
         ("a single manager that boots in 1970 recovers", manager_behind),
     ];
-    vec![Scenario::new("clocks", CheckOrder::Sequence, || Cluster::with_faults(Testbed::up(2)?)?.form(1, 1), checks)]
+    vec![Scenario::new(
+        "clocks",
+        CheckOrder::Sequence,
+        || Cluster::with_faults(Testbed::up(2)?)?.form(1, 1),
+        checks,
+    )]
 }
 
 fn worker_behind(cluster: &Cluster) -> Result<()> {
     restart_with_clock(cluster, WORKER, offset_to_1970()?)?;
     wait_for_clock_warning(cluster, WORKER)?;
-    cluster.until("the clock in the node's status", TIMEOUT, || expect_clock_warning(&cluster.node(WORKER)?["Status"].to_string()))?;
-    crate::operations::doctor::expect_findings(cluster, MANAGER, 1, &["ERROR: h2: clock: this host's clock says 1970"])?;
-    let promoted = cluster.docker(MANAGER, &["node", "promote", cluster.host(WORKER).hostname()])?;
+    cluster.until("the clock in the node's status", TIMEOUT, || {
+        expect_clock_warning(&cluster.node(WORKER)?["Status"].to_string())
+    })?;
+    crate::operations::doctor::expect_findings(
+        cluster,
+        MANAGER,
+        1,
+        &["ERROR: h2: clock: this host's clock says 1970"],
+    )?;
+    let promoted =
+        cluster.docker(MANAGER, &["node", "promote", cluster.host(WORKER).hostname()])?;
     ensure!(promoted.code() == Some(1), "{promoted}");
     expect_clock_warning(&promoted.stderr)?;
     correct_clock(cluster, WORKER)
@@ -41,7 +56,9 @@ fn worker_ahead(cluster: &Cluster) -> Result<()> {
 
 fn manager_corrected(cluster: &Cluster) -> Result<()> {
     restart_with_clock(cluster, MANAGER, -DAY / 12)?;
-    cluster.until("the clock in the node's status", TIMEOUT, || expect_clock_warning(&cluster.node(WORKER)?["Status"].to_string()))?;
+    cluster.until("the clock in the node's status", TIMEOUT, || {
+        expect_clock_warning(&cluster.node(WORKER)?["Status"].to_string())
+    })?;
     correct_clock(cluster, MANAGER)?;
     cluster.until("the end of the worker's warning", TIMEOUT, || {
         let status = &cluster.node(WORKER)?["Status"];
@@ -51,7 +68,8 @@ fn manager_corrected(cluster: &Cluster) -> Result<()> {
 }
 
 fn manager_ahead(cluster: &Cluster) -> Result<()> {
-    let renewals = || cluster.agent(MANAGER).log_tail(10_000).matches("the certificate was renewed").count();
+    let renewals =
+        || cluster.agent(MANAGER).log_tail(10_000).matches("the certificate was renewed").count();
     let wait_for_renewal = |before| {
         cluster.until("a new certificate", TIMEOUT, || {
             ensure!(renewals() > before, "there is none");
@@ -84,12 +102,17 @@ fn restart_with_clock(cluster: &Cluster, number: u8, clock_offset: i64) -> Resul
 }
 
 fn expect_clock_warning(text: &str) -> Result<()> {
-    ensure!(text.contains("this host's clock says ") && text.contains(": set the clock"), "should name the clock: {text}");
+    ensure!(
+        text.contains("this host's clock says ") && text.contains(": set the clock"),
+        "should name the clock: {text}"
+    );
     Ok(())
 }
 
 fn wait_for_clock_warning(cluster: &Cluster, number: u8) -> Result<()> {
-    cluster.until("the clock in docker info", TIMEOUT, || expect_clock_warning(&cluster.docker(number, &["info"])?.to_string()))
+    cluster.until("the clock in docker info", TIMEOUT, || {
+        expect_clock_warning(&cluster.docker(number, &["info"])?.to_string())
+    })
 }
 
 /// Corrects the clock. The warning must disappear, and both nodes must run new tasks.
@@ -97,7 +120,10 @@ fn correct_clock(cluster: &Cluster, number: u8) -> Result<()> {
     cluster.faults(number).set_clock_offset(0)?;
     cluster.until("the end of the warning", LONG_TIMEOUT, || {
         let info = swarm_info(cluster.agent(number))?;
-        ensure!(info["LocalNodeState"] == "active" && expect_clock_warning(&info.to_string()).is_err(), "{info}");
+        ensure!(
+            info["LocalNodeState"] == "active" && expect_clock_warning(&info.to_string()).is_err(),
+            "{info}"
+        );
         Ok(())
     })?;
     cluster.wait_ready(1, 1)?;

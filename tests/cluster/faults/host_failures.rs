@@ -1,4 +1,5 @@
-//! Tests failing hosts, daemons and connections. Tasks keep running or move, and are never duplicated.
+//! Tests failing hosts, daemons and connections. Tasks keep running or move, and are never
+//! duplicated.
 
 mod daemons;
 mod full_disk;
@@ -35,10 +36,19 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             recovery::set_up,
             &[
                 ("names resolve while the agent restarts", recovery::agent_restarts),
-                ("tasks reach the outside after a flush of nftables", recovery::firewall_is_flushed),
-                ("a job that completes without its agent outlasts a restart of dockerd", recovery::job_completes_unobserved),
+                (
+                    "tasks reach the outside after a flush of nftables",
+                    recovery::firewall_is_flushed,
+                ),
+                (
+                    "a job that completes without its agent outlasts a restart of dockerd",
+                    recovery::job_completes_unobserved,
+                ),
                 ("a node that returns serves until the successors run", recovery::node_returns),
-                ("the mesh drops a task whose exit the engine does not report", recovery::exit_is_unreported),
+                (
+                    "the mesh drops a task whose exit the engine does not report",
+                    recovery::exit_is_unreported,
+                ),
             ],
         ),
         Scenario::new(
@@ -46,7 +56,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             CheckOrder::Sequence,
             full_disk::set_up,
             &[
-                ("disk pressure removes only fetched images", full_disk::pressure_removes_only_fetched_images),
+                (
+                    "disk pressure removes only fetched images",
+                    full_disk::pressure_removes_only_fetched_images,
+                ),
                 ("a task that keeps writing is named and removed", full_disk::task_keeps_writing),
                 ("the daemons start without a free byte", full_disk::daemons_restart),
             ],
@@ -69,7 +82,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             &[
                 ("dockerd stops and starts", daemons::dockerd_stops_and_starts),
                 ("dockerd stays down", daemons::dockerd_stays_down),
-                ("the agent is killed while its service grows", daemons::agent_killed_while_scaling_up),
+                (
+                    "the agent is killed while its service grows",
+                    daemons::agent_killed_while_scaling_up,
+                ),
                 ("the agent is restarted", daemons::agent_is_restarted),
                 ("the only manager is killed", daemons::only_manager_is_killed),
                 ("dockerd hangs with live-restore", daemons::dockerd_hangs_with_live_restore),
@@ -90,15 +106,26 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 }
 
 /// Checks that all containers of `before` still run on these hosts and were not restarted.
-fn expect_no_restarts(cluster: &Cluster, numbers: &[u8], before: &BTreeMap<String, ContainerRun>) -> Result<()> {
+fn expect_no_restarts(
+    cluster: &Cluster,
+    numbers: &[u8],
+    before: &BTreeMap<String, ContainerRun>,
+) -> Result<()> {
     let after = task_containers_on(cluster, numbers.iter().copied())?;
     let same = before.iter().all(|(id, run)| after.get(id) == Some(run));
     ensure!(same, "containers were stopped or restarted:\n{before:?}\n{after:?}");
     Ok(())
 }
 
-/// Waits until `count` tasks of a service run, none of them on `node`. Returns the time since `start`.
-fn wait_for_tasks_off_node(cluster: &Cluster, name: &str, count: usize, node: &str, start: Instant) -> Result<Duration> {
+/// Waits until `count` tasks of a service run, none of them on `node`. Returns the time since
+/// `start`.
+fn wait_for_tasks_off_node(
+    cluster: &Cluster,
+    name: &str,
+    count: usize,
+    node: &str,
+    start: Instant,
+) -> Result<Duration> {
     cluster.until(&format!("{count} tasks of {name} elsewhere"), LONG_TIMEOUT, || {
         let tasks = cluster.running_tasks(name)?;
         let elsewhere = tasks.iter().filter(|task| task["NodeID"] != node).count();
@@ -109,7 +136,8 @@ fn wait_for_tasks_off_node(cluster: &Cluster, name: &str, count: usize, node: &s
     Ok(start.elapsed())
 }
 
-/// Checks that exactly `count` tasks of a service run, none of them on `node`. Tasks never move back by themselves.
+/// Checks that exactly `count` tasks of a service run, none of them on `node`. Tasks never move
+/// back by themselves.
 fn expect_no_task_on_node(cluster: &Cluster, name: &str, count: usize, node: &str) -> Result<()> {
     let tasks = cluster.wait_running(name, count, TIMEOUT)?;
     let away = tasks.iter().all(|task| task["NodeID"] != node);
@@ -137,8 +165,18 @@ fn wait_for_cleanup(cluster: &Cluster, number: u8, names: &[&str]) -> Result<()>
 }
 
 /// Runs `check` while the process is frozen.
-fn while_frozen(cluster: &Cluster, number: u8, program: &str, check: impl FnOnce() -> Result<()>) -> Result<()> {
-    let process = cluster.host(number).processes().into_iter().find(|process| process.program() == program).context("no such process")?;
+fn while_frozen(
+    cluster: &Cluster,
+    number: u8,
+    program: &str,
+    check: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let process = cluster
+        .host(number)
+        .processes()
+        .into_iter()
+        .find(|process| process.program() == program)
+        .context("no such process")?;
     process.signal(Signal::SIGSTOP)?;
     let result = check();
     result.and(process.signal(Signal::SIGCONT))
@@ -151,7 +189,12 @@ fn boot(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 /// Waits until exactly `count` tasks of a service run and all satisfy `is_new`.
-fn wait_for_new_tasks(cluster: &Cluster, name: &str, count: usize, is_new: impl Fn(&Value) -> bool) -> Result<()> {
+fn wait_for_new_tasks(
+    cluster: &Cluster,
+    name: &str,
+    count: usize,
+    is_new: impl Fn(&Value) -> bool,
+) -> Result<()> {
     cluster.until(&format!("{count} new tasks of {name}"), LONG_TIMEOUT, || {
         let tasks = cluster.running_tasks(name)?;
         let all = tasks.len() == count && tasks.iter().all(&is_new);

@@ -1,4 +1,5 @@
-//! The operator's machine: outside the cluster, with an ssh key, without an agent and without a terminal.
+//! The operator's machine: outside the cluster, with an ssh key, without an agent and without a
+//! terminal.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, Output, run};
@@ -17,7 +18,8 @@ pub(super) fn expect_no_processes(cluster: &Cluster) -> Result<()> {
     let variable = format!("LAPTOP={}", cluster.testbed().dir().join("home").display());
     cluster.until("the end of ssh", TIMEOUT, || {
         for process in std::fs::read_dir("/proc")?.flatten() {
-            let read = |file| std::fs::read_to_string(process.path().join(file)).unwrap_or_default();
+            let read =
+                |file| std::fs::read_to_string(process.path().join(file)).unwrap_or_default();
             ensure!(!read("environ").contains(&variable), "{:?} still runs", read("cmdline"));
         }
         Ok(())

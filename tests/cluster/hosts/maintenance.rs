@@ -1,9 +1,12 @@
-//! `swarm host ls` and `rm`, and the refusals of `upgrade` and `reboot`. Those two need systemd, so `make test-packages` runs them.
+//! `swarm host ls` and `rm`, and the refusals of `upgrade` and `reboot`. Those two need systemd, so
+//! `make test-packages` runs them.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use swarm_testkit::{BUSYBOX, Cluster, Output};
-use swarm_tests::services::{create, node_id_of, swarm_stdout, wait_for_container, wait_for_replacement};
+use swarm_tests::services::{
+    create, node_id_of, swarm_stdout, wait_for_container, wait_for_replacement,
+};
 use swarm_tests::{LONG_TIMEOUT, expect_stdout};
 
 use super::laptop::on_laptop;
@@ -21,7 +24,8 @@ pub(super) fn only_the_right_host_is_touched(cluster: &Cluster) -> Result<()> {
     }
     host(cluster, &format!("rm {worker}"))?.fails_with("root@h2 is another node")?;
     swarm_stdout(cluster, &format!("node update --label-add swarm.ssh=root@h4 {worker}"))?;
-    host(cluster, "upgrade --dry-run --package swarm.tar.gz root@h4")?.fails_with("upgrade it by hand")?;
+    host(cluster, "upgrade --dry-run --package swarm.tar.gz root@h4")?
+        .fails_with("upgrade it by hand")?;
     // The test hosts share the kernel of the laptop.
     host(cluster, "reboot --dry-run root@h4")?.fails_with("the reboot would end this command")?;
     host(cluster, "rm ops@h1 ops@h2 ops@h3")?.fails_with("the last manager cannot be removed")
@@ -34,11 +38,20 @@ pub(super) fn removal_keeps_the_data(cluster: &Cluster) -> Result<()> {
     let db = wait_for_container(cluster, "db")?;
     db.exec(cluster, &["sh", "-c", "echo row >/data/table"])?;
     host(cluster, "rm root@h4")?.fails_with("the volume leaves with the host")?;
-    ensure!(cluster.node(4)?["Spec"]["Availability"] == "active", "the refused removal has drained the node");
+    ensure!(
+        cluster.node(4)?["Spec"]["Availability"] == "active",
+        "the refused removal has drained the node"
+    );
 
     host(cluster, "rm --move-volumes root@h4")?.ok()?;
-    expect_stdout(wait_for_replacement(cluster, "db", &db)?.run(cluster, &["cat", "/data/table"])?, "row")?;
-    expect_stdout(cluster.swarm(4, &["info", "--format", "{{.Swarm.LocalNodeState}}"])?, "inactive")?;
+    expect_stdout(
+        wait_for_replacement(cluster, "db", &db)?.run(cluster, &["cat", "/data/table"])?,
+        "row",
+    )?;
+    expect_stdout(
+        cluster.swarm(4, &["info", "--format", "{{.Swarm.LocalNodeState}}"])?,
+        "inactive",
+    )?;
     swarm_stdout(cluster, "service rm db").map(drop)
 }
 
@@ -47,8 +60,15 @@ pub(super) fn removal_keeps_the_quorum_and_the_context(cluster: &Cluster) -> Res
     cluster.agent(3).kill()?;
     manager.signal(Signal::SIGKILL)?;
     cluster.until("the loss of a manager", LONG_TIMEOUT, || {
-        let nodes = cluster.swarm(1, &["node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"])?.ok()?;
-        ensure!(nodes.contains("Down Unreachable") && nodes.contains("Ready Reachable") && nodes.contains("Ready Leader"), "{nodes}");
+        let nodes = cluster
+            .swarm(1, &["node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"])?
+            .ok()?;
+        ensure!(
+            nodes.contains("Down Unreachable")
+                && nodes.contains("Ready Reachable")
+                && nodes.contains("Ready Leader"),
+            "{nodes}"
+        );
         Ok(())
     })?;
     host(cluster, "rm ops@h2")?.fails_with("the quorum needs 2 of the other managers")?;

@@ -36,14 +36,18 @@ fn set_up() -> Result<Cluster> {
         docker create --name stopped --network back --network-alias archive {WEB_1}"
     );
     sh(&cluster, &script)?.ok()?;
-    cluster.until("Docker attaches the container", LONG_TIMEOUT, || sh(&cluster, "docker start fixed")?.ok())?;
+    cluster.until("Docker attaches the container", LONG_TIMEOUT, || {
+        sh(&cluster, "docker start fixed")?.ok()
+    })?;
     let script = format!(
         "docker exec fixed sh -c 'echo kept >/www/note'
         docker service create --detach --no-resolve-image --name web --network back --endpoint-mode dnsrr \
             --constraint engine.labels.rack==r1 {WEB_1}"
     );
     sh(&cluster, &script)?.ok()?;
-    cluster.until("Docker's task runs", LONG_TIMEOUT, || sh(&cluster, "docker service ls | grep 1/1")?.ok())?;
+    cluster.until("Docker's task runs", LONG_TIMEOUT, || {
+        sh(&cluster, "docker service ls | grep 1/1")?.ok()
+    })?;
     Ok(cluster)
 }
 
@@ -53,7 +57,13 @@ fn adopt(cluster: &Cluster) -> Result<()> {
     let output = sh(cluster, "swarm adopt --yes 2>&1")?.ok()?;
     ensure!(output.contains("swarm unlock-key") && !output.contains("SWMKEY"), "{output}");
     let info = sh(cluster, "swarm info")?.ok()?;
-    for setting in ["Autolock Managers: true", "10.44.0.0/16", "Data Path Port: 4790", "Expiry Duration: 2 days", ":2378"] {
+    for setting in [
+        "Autolock Managers: true",
+        "10.44.0.0/16",
+        "Data Path Port: 4790",
+        "Expiry Duration: 2 days",
+        ":2378",
+    ] {
         ensure!(info.contains(setting), "{setting} is missing: {info}");
     }
     ensure!(read_pid()? == pid, "the container has restarted");
@@ -62,7 +72,13 @@ fn adopt(cluster: &Cluster) -> Result<()> {
 }
 
 fn finish_refuses_a_new_service(cluster: &Cluster) -> Result<()> {
-    sh(cluster, &format!("docker service create --detach --no-resolve-image --name late --replicas 0 {BUSYBOX}"))?.ok()?;
+    sh(
+        cluster,
+        &format!(
+            "docker service create --detach --no-resolve-image --name late --replicas 0 {BUSYBOX}"
+        ),
+    )?
+    .ok()?;
     sh(cluster, "swarm adopt finish --yes")?.fails_with("late")?;
     sh(cluster, "docker service rm late")?.ok().map(drop)
 }
@@ -74,19 +90,26 @@ fn finish(cluster: &Cluster) -> Result<()> {
     ensure!(state.trim() == "inactive", "Docker's node is {state}");
     let node = cluster.node(1)?;
     ensure!(node["ManagerStatus"]["Addr"] == format!("{}:2377", cluster.host(1).ip()), "{node}");
-    ensure!(cluster.running_tasks("web")?.pop().map(|task| task["ID"].clone()) == task, "the task was replaced");
+    ensure!(
+        cluster.running_tasks("web")?.pop().map(|task| task["ID"].clone()) == task,
+        "the task was replaced"
+    );
     let objects =
         sh(cluster, "docker ps --all; docker images; ls /run; swarm info --format '{{json .Swarm.Cluster.Spec.Labels}}'")?.ok()?;
     ensure!(!objects.contains("adopt"), "{objects}");
-    let drivers = sh(cluster, "swarm network ls --filter name=back --format '{{.Driver}}'")?.lines()?;
+    let drivers =
+        sh(cluster, "swarm network ls --filter name=back --format '{{.Driver}}'")?.lines()?;
     ensure!(drivers == ["overlay"], "{drivers:?}");
     Ok(())
 }
 
 fn containers_start_again(cluster: &Cluster) -> Result<()> {
-    sh(cluster, "docker network prune --force; docker restart fixed; docker start stopped")?.ok()?;
+    sh(cluster, "docker network prune --force; docker restart fixed; docker start stopped")?
+        .ok()?;
     check_fixed_container(cluster)?;
-    cluster.until("the alias resolves", TIMEOUT, || sh(cluster, "docker exec fixed timeout 5 wget -qO- archive:8080")?.ok().map(drop))
+    cluster.until("the alias resolves", TIMEOUT, || {
+        sh(cluster, "docker exec fixed timeout 5 wget -qO- archive:8080")?.ok().map(drop)
+    })
 }
 
 fn check_fixed_container(cluster: &Cluster) -> Result<()> {
@@ -95,11 +118,15 @@ fn check_fixed_container(cluster: &Cluster) -> Result<()> {
         for target in reports {FIXED_ADDRESS}; do docker exec $(docker ps -qf name=web.1) timeout 5 wget -qO- $target:8080/note; done
         curl --silent --max-time 5 h1:8081/note"
     );
-    cluster.until("the container has its names, its address, its port and its file", TIMEOUT, || {
-        let notes = sh(cluster, &script)?.lines()?;
-        ensure!(notes == ["kept"; 3], "{notes:?}");
-        Ok(())
-    })
+    cluster.until(
+        "the container has its names, its address, its port and its file",
+        TIMEOUT,
+        || {
+            let notes = sh(cluster, &script)?.lines()?;
+            ensure!(notes == ["kept"; 3], "{notes:?}");
+            Ok(())
+        },
+    )
 }
 
 /// In the script, `docker` talks to dockerd and `swarm` to the agent.

@@ -1,4 +1,5 @@
-//! Changes the addresses of three managers and a worker under write load. No acknowledged write is lost, and no container restarts.
+//! Changes the addresses of three managers and a worker under write load. No acknowledged write is
+//! lost, and no container restarts.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -21,12 +22,22 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         CheckOrder::Sequence,
         set_up,
         &[
-            ("each manager moves in turn", |cluster| without_loss(cluster, "each", each_manager_moves)),
+            ("each manager moves in turn", |cluster| {
+                without_loss(cluster, "each", each_manager_moves)
+            }),
             ("a worker moves", |cluster| without_loss(cluster, "worker", worker_moves)),
-            ("a moved manager restores the quorum", |cluster| without_loss(cluster, "quorum", moved_manager_restores_quorum)),
-            ("all managers move at once", |cluster| without_loss(cluster, "all", all_managers_move)),
-            ("a manager advertises a host name", |cluster| without_loss(cluster, "name", manager_advertises_name)),
-            ("the last of three managers starts over", |cluster| without_loss(cluster, "last", last_manager_starts_over)),
+            ("a moved manager restores the quorum", |cluster| {
+                without_loss(cluster, "quorum", moved_manager_restores_quorum)
+            }),
+            ("all managers move at once", |cluster| {
+                without_loss(cluster, "all", all_managers_move)
+            }),
+            ("a manager advertises a host name", |cluster| {
+                without_loss(cluster, "name", manager_advertises_name)
+            }),
+            ("the last of three managers starts over", |cluster| {
+                without_loss(cluster, "last", last_manager_starts_over)
+            }),
             ("the only manager moves", |cluster| without_loss(cluster, "only", only_manager_moves)),
         ],
     )]
@@ -36,12 +47,19 @@ fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(3, 1)?;
     swarm_stdout(&cluster, "network create --driver overlay plain")?;
     swarm_stdout(&cluster, "network create --driver overlay --opt encrypted private")?;
-    create(&cluster, &format!("--name web --mode global --network plain --network private {WEB_1}"))?;
+    create(
+        &cluster,
+        &format!("--name web --mode global --network plain --network private {WEB_1}"),
+    )?;
     cluster.wait_running("web", 4, TIMEOUT)?;
     Ok(cluster)
 }
 
-fn without_loss(cluster: &Cluster, prefix: &str, change: fn(&Cluster, &WriteRecorder) -> Result<()>) -> Result<()> {
+fn without_loss(
+    cluster: &Cluster,
+    prefix: &str,
+    change: fn(&Cluster, &WriteRecorder) -> Result<()>,
+) -> Result<()> {
     let containers = task_containers_on(cluster, 1..=WORKER)?;
     let writes = WriteRecorder::default();
     writes.during(cluster, prefix, || change(cluster, &writes))?;
@@ -59,7 +77,10 @@ fn address(cluster: &Cluster, number: u8, round: u8) -> Ipv4Addr {
 
 fn move_host(cluster: &Cluster, number: u8, round: u8) -> Result<Ipv4Addr> {
     let ip = address(cluster, number, round);
-    cluster.testbed().change_routes(cluster.host(number), &format!("ip -4 addr flush dev eth0 && ip addr add {ip}/24 dev eth0"))?;
+    cluster.testbed().change_routes(
+        cluster.host(number),
+        &format!("ip -4 addr flush dev eth0 && ip addr add {ip}/24 dev eth0"),
+    )?;
     Ok(ip)
 }
 
@@ -102,7 +123,8 @@ fn stop_manager_host(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 fn moved_manager_restores_quorum(cluster: &Cluster, _: &WriteRecorder) -> Result<()> {
-    // This check and the next ones stop agents. On a busy machine they would stay away for longer than the default grace period.
+    // This check and the next ones stop agents. On a busy machine they would stay away for longer
+    // than the default grace period.
     swarm_stdout(cluster, "update --dispatcher-heartbeat 60s")?;
     stop_manager_host(cluster, 3)?;
     wait_for_manager_at(cluster, 2, move_host(cluster, 2, 2)?)?;
@@ -116,7 +138,9 @@ fn all_managers_move(cluster: &Cluster, _: &WriteRecorder) -> Result<()> {
     (1..=3).try_for_each(|number| cluster.host(number).disconnect())?;
     (1..=3).try_for_each(|number| move_host(cluster, number, 3).map(drop))?;
     (1..=3).try_for_each(|number| cluster.host(number).reconnect())?;
-    cluster.swarm(2, &["reconnect", "127.0.0.1:9"])?.fails_with("no manager of this swarm responds")?;
+    cluster
+        .swarm(2, &["reconnect", "127.0.0.1:9"])?
+        .fails_with("no manager of this swarm responds")?;
     for number in [2, 3] {
         cluster.swarm(number, &["reconnect", &address(cluster, 1, 3).to_string()])?.ok()?;
     }
@@ -126,7 +150,9 @@ fn all_managers_move(cluster: &Cluster, _: &WriteRecorder) -> Result<()> {
 fn manager_advertises_name(cluster: &Cluster, _: &WriteRecorder) -> Result<()> {
     let hosts = cluster.testbed().dir().join("hosts");
     let original = fs::read_to_string(&hosts)?;
-    let resolve_to = |round| fs::write(&hosts, format!("{original}\n{} second.example\n", address(cluster, 2, round)));
+    let resolve_to = |round| {
+        fs::write(&hosts, format!("{original}\n{} second.example\n", address(cluster, 2, round)))
+    };
     let advertise = || cluster.swarm(2, &["reconnect", "--advertise-addr", "second.example"]);
     advertise()?.fails_with("advertise address must be")?;
     resolve_to(3)?;

@@ -8,8 +8,9 @@ use swarm_pki::RootCa;
 use swarm_testkit::{Cluster, Output, Request, Role, SLEEP, run_with_input};
 use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
 use swarm_tests::{
-    ContainerRun, LONG_TIMEOUT, TIMEOUT, create_service, expect_api_error, expect_daemon_error, expect_stderr, expect_stdout, node_id,
-    service_spec, swarm_info, task_containers, task_containers_on, text,
+    ContainerRun, LONG_TIMEOUT, TIMEOUT, create_service, expect_api_error, expect_daemon_error,
+    expect_stderr, expect_stdout, node_id, service_spec, swarm_info, task_containers,
+    task_containers_on, text,
 };
 
 const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";
@@ -25,14 +26,22 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("a manager that starts is locked", |setup| a_manager_is_locked(&setup.cluster)),
             ("the key is rotated", |setup| the_key_is_rotated(&setup.cluster)),
             ("autolock is turned off", |setup| autolock_is_turned_off(&setup.cluster)),
-            ("the root is shown, and invalid rotations are rejected", |setup| the_root_is_shown(&setup.cluster)),
+            ("the root is shown, and invalid rotations are rejected", |setup| {
+                the_root_is_shown(&setup.cluster)
+            }),
             ("the root is replaced", |setup| the_root_is_replaced(&setup.cluster)),
-            ("rotation to a custom root survives failover", |setup| rotation_to_a_custom_root_survives_failover(&setup.cluster)),
+            ("rotation to a custom root survives failover", |setup| {
+                rotation_to_a_custom_root_survives_failover(&setup.cluster)
+            }),
             ("all agents start again", |setup| all_nodes_restart(&setup.cluster)),
             ("no container was restarted", |setup| setup.expect_no_restarts()),
-            ("a host of a locked manager loses its power", |setup| a_locked_host_boots(&setup.cluster)),
+            ("a host of a locked manager loses its power", |setup| {
+                a_locked_host_boots(&setup.cluster)
+            }),
             ("force-new-cluster from one manager", |setup| force_new_cluster(&setup.cluster)),
-            ("force-new-cluster from a manager that is behind a worker", |setup| force_new_cluster_from_a_stale_manager(&setup.cluster)),
+            ("force-new-cluster from a manager that is behind a worker", |setup| {
+                force_new_cluster_from_a_stale_manager(&setup.cluster)
+            }),
         ],
     )]
 }
@@ -70,7 +79,11 @@ impl Setup {
 
     fn expect_no_restarts(&self) -> Result<()> {
         let after = task_containers_on(&self.cluster, 1..=4)?;
-        ensure!(self.before == after, "containers were stopped or restarted: {:?} {after:?}", self.before);
+        ensure!(
+            self.before == after,
+            "containers were stopped or restarted: {:?} {after:?}",
+            self.before
+        );
         Ok(())
     }
 }
@@ -84,23 +97,30 @@ fn kill_agent_and_manager(cluster: &Cluster, number: u8) -> Result<()> {
 
 /// Whether the node's key is unencrypted on disk. The host's tmpfs is not visible from outside.
 pub(crate) fn is_node_key_plaintext(cluster: &Cluster, number: u8) -> Result<bool> {
-    let key = fs::read_to_string(cluster.agent(number).state_dir().join("certificates/swarm-node.key"))?;
+    let key =
+        fs::read_to_string(cluster.agent(number).state_dir().join("certificates/swarm-node.key"))?;
     ensure!(key.contains("PRIVATE KEY"), "no key of host {number}");
     Ok(key.contains("BEGIN PRIVATE KEY"))
 }
 
-/// The disk reveals neither the state nor the node's key. The node rejoins when its manager is unlocked.
+/// The disk reveals neither the state nor the node's key. The node rejoins when its manager is
+/// unlocked.
 fn a_locked_host_boots(cluster: &Cluster) -> Result<()> {
     cluster.swarm(1, &["update", "--autolock"])?.ok()?;
     wait_for_data_keys_sealed(cluster, true)?;
     cluster.until("the keys of the managers' nodes sealed", TIMEOUT, || {
         ensure!(
-            !is_node_key_plaintext(cluster, 1)? && !is_node_key_plaintext(cluster, 2)? && !is_node_key_plaintext(cluster, 3)?,
+            !is_node_key_plaintext(cluster, 1)?
+                && !is_node_key_plaintext(cluster, 2)?
+                && !is_node_key_plaintext(cluster, 3)?,
             "a key is in plaintext"
         );
         Ok(())
     })?;
-    ensure!(is_node_key_plaintext(cluster, 4)?, "a worker's key is sealed, but a worker cannot be unlocked");
+    ensure!(
+        is_node_key_plaintext(cluster, 4)?,
+        "a worker's key is sealed, but a worker cannot be unlocked"
+    );
     cluster.host(3).power_off()?;
     cluster.host(3).power_on()?;
     cluster.agent(3).start_again()?;
@@ -111,11 +131,16 @@ fn a_locked_host_boots(cluster: &Cluster) -> Result<()> {
     ensure!(response.status == 200, "{response}");
     expect_serving(cluster, 3)?;
     cluster.wait_ready(3, 1)?;
-    // Demotion removes the data key, so the node's key is stored in plaintext. Promotion encrypts it with a new data key.
+    // Demotion removes the data key, so the node's key is stored in plaintext. Promotion encrypts
+    // it with a new data key.
     for (role, managers, is_open) in [("demote", 2, true), ("promote", 3, false)] {
         cluster.swarm(1, &["node", role, "h3"])?.ok()?;
         cluster.until(&format!("the node's key after `node {role}`"), TIMEOUT, || {
-            ensure!(is_node_key_plaintext(cluster, 3)? == is_open && cluster.agent(3).manager().is_some() != is_open, "not yet");
+            ensure!(
+                is_node_key_plaintext(cluster, 3)? == is_open
+                    && cluster.agent(3).manager().is_some() != is_open,
+                "not yet"
+            );
             Ok(())
         })?;
         cluster.wait_ready(managers, 4 - managers)?;
@@ -123,7 +148,9 @@ fn a_locked_host_boots(cluster: &Cluster) -> Result<()> {
     expect_stdout(cluster.swarm(1, &["update", "--autolock=false"])?, "Swarm updated.")?;
     cluster.until("the keys in plaintext again", TIMEOUT, || {
         ensure!(
-            is_node_key_plaintext(cluster, 1)? && is_node_key_plaintext(cluster, 2)? && is_node_key_plaintext(cluster, 3)?,
+            is_node_key_plaintext(cluster, 1)?
+                && is_node_key_plaintext(cluster, 2)?
+                && is_node_key_plaintext(cluster, 3)?,
             "one is sealed"
         );
         Ok(())
@@ -133,7 +160,10 @@ fn a_locked_host_boots(cluster: &Cluster) -> Result<()> {
 
 fn force_new_cluster(cluster: &Cluster) -> Result<()> {
     let before = [task_containers(cluster.host(1))?, task_containers(cluster.host(4))?];
-    expect_daemon_error(&cluster.docker(5, &["swarm", "init", "--force-new-cluster"])?, text::NOT_IN_SWARM)?;
+    expect_daemon_error(
+        &cluster.docker(5, &["swarm", "init", "--force-new-cluster"])?,
+        text::NOT_IN_SWARM,
+    )?;
     let mut command = cluster.agent(2).swarm_command()?;
     command.args(["config", "create", "last", "-"]);
     run_with_input(command, b"written last")?.ok()?;
@@ -149,22 +179,32 @@ fn force_new_cluster(cluster: &Cluster) -> Result<()> {
     wait_for_tasks_on_survivors(cluster)?;
     for (before, number) in before.iter().zip([1, 4]) {
         let after = task_containers(cluster.host(number))?;
-        ensure!(before.iter().all(|(id, run)| after.get(id) == Some(run)), "containers of host {number} were stopped or restarted");
+        ensure!(
+            before.iter().all(|(id, run)| after.get(id) == Some(run)),
+            "containers of host {number} were stopped or restarted"
+        );
     }
     // The former managers come back as workers, and can become managers again.
     cluster.agent(2).start_again()?;
     cluster.agent(3).start_again()?;
     cluster.wait_ready(1, 3)?;
     cluster.until("the exit of the former managers", LONG_TIMEOUT, || {
-        ensure!(cluster.agent(2).manager().is_none() && cluster.agent(3).manager().is_none(), "one runs");
+        ensure!(
+            cluster.agent(2).manager().is_none() && cluster.agent(3).manager().is_none(),
+            "one runs"
+        );
         Ok(())
     })?;
     cluster.swarm(1, &["node", "promote", "h2", "h3"])?.ok()?;
     cluster.wait_ready(3, 1)?;
-    // The nodes are listed as managers while they catch up. They serve requests once they are voters.
+    // The nodes are listed as managers while they catch up. They serve requests once they are
+    // voters.
     cluster.until("the promoted managers to vote", LONG_TIMEOUT, || {
         for number in 2..=3 {
-            ensure!(swarm_info(cluster.agent(number))?["ControlAvailable"] == true, "host {number} does not yet");
+            ensure!(
+                swarm_info(cluster.agent(number))?["ControlAvailable"] == true,
+                "host {number} does not yet"
+            );
         }
         Ok(())
     })?;
@@ -174,18 +214,21 @@ fn force_new_cluster(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Waits until all tasks run on hosts 1 and 4. The other hosts have no agent, so their containers keep running unmanaged.
+/// Waits until all tasks run on hosts 1 and 4. The other hosts have no agent, so their containers
+/// keep running unmanaged.
 fn wait_for_tasks_on_survivors(cluster: &Cluster) -> Result<()> {
     cluster.until("the service on the hosts that are left", LONG_TIMEOUT, || {
         let running = cluster.running_tasks("steady")?;
         let left = [node_id(cluster.agent(1))?, node_id(cluster.agent(4))?];
-        let here = running.iter().filter(|task| left.iter().any(|id| task["NodeID"] == **id)).count();
+        let here =
+            running.iter().filter(|task| left.iter().any(|id| task["NodeID"] == **id)).count();
         ensure!(here == 4, "{here} of 4 tasks run there");
         Ok(())
     })
 }
 
-/// Host 1 has been down since the previous check. The other managers are lost, with every write since then.
+/// Host 1 has been down since the previous check. The other managers are lost, with every write
+/// since then.
 fn force_new_cluster_from_a_stale_manager(cluster: &Cluster) -> Result<()> {
     for n in 0..200 {
         let config = json!({"Name": format!("lost{n}"), "Data": "eA=="});
@@ -194,7 +237,11 @@ fn force_new_cluster_from_a_stale_manager(cluster: &Cluster) -> Result<()> {
     }
     create_service(cluster, 2, &service_spec("lost", SLEEP, 6))?;
     cluster.wait_running("lost", 6, LONG_TIMEOUT)?;
-    let on_worker = || Ok::<_, anyhow::Error>(cluster.containers("lost")?.iter().filter(|(number, _)| *number == 4).count());
+    let on_worker = || {
+        Ok::<_, anyhow::Error>(
+            cluster.containers("lost")?.iter().filter(|(number, _)| *number == 4).count(),
+        )
+    };
     ensure!(on_worker()? > 0, "the worker has none of the tasks");
     kill_agent_and_manager(cluster, 2)?;
     kill_agent_and_manager(cluster, 3)?;
@@ -216,7 +263,10 @@ fn nothing_is_locked(cluster: &Cluster) -> Result<()> {
         Ok(())
     };
     failed(&cluster.swarm(1, &["unlock-key"])?, "no unlock key is set")?;
-    failed(&cluster.swarm(1, &["unlock-key", "--rotate"])?, "cannot rotate because autolock is not turned on")?;
+    failed(
+        &cluster.swarm(1, &["unlock-key", "--rotate"])?,
+        "cannot rotate because autolock is not turned on",
+    )?;
     failed(&cluster.swarm(1, &["unlock"])?, "swarm is not locked")?;
     failed(&cluster.swarm(5, &["unlock"])?, "this node is not part of a swarm")?;
     expect_api_error(&unlock(cluster, 1, "SWMKEY-1-x")?, 409, "swarm is not locked")
@@ -225,7 +275,9 @@ fn nothing_is_locked(cluster: &Cluster) -> Result<()> {
 /// Whether the manager's data key on a host is sealed.
 pub(crate) fn is_sealed(cluster: &Cluster, number: u8) -> Result<bool> {
     let path = cluster.agent(number).state_dir().join("manager/dek.json");
-    let file: Value = serde_json::from_slice(&fs::read(&path).with_context(|| format!("could not read {}", path.display()))?)?;
+    let file: Value = serde_json::from_slice(
+        &fs::read(&path).with_context(|| format!("could not read {}", path.display()))?,
+    )?;
     file["sealed"].as_bool().context("no such field")
 }
 
@@ -278,7 +330,10 @@ fn a_manager_is_locked(cluster: &Cluster) -> Result<()> {
     let updated = cluster.docker(1, &["swarm", "update", "--autolock=true"])?.ok()?;
     let key = unlock_key(cluster)?;
     ensure!(updated.contains("Swarm updated.") && updated.contains(&key), "{updated}");
-    ensure!(cluster.swarm(2, &["unlock-key"])?.ok()?.contains(&format!("\n    {key}\n")), "no key was shown");
+    ensure!(
+        cluster.swarm(2, &["unlock-key"])?.ok()?.contains(&format!("\n    {key}\n")),
+        "no key was shown"
+    );
     wait_for_data_keys_sealed(cluster, true)?;
     restart_locked(cluster, 2)?;
     expect_daemon_error(&cluster.docker(2, &["node", "ls"])?, LOCKED)?;
@@ -287,13 +342,25 @@ fn a_manager_is_locked(cluster: &Cluster) -> Result<()> {
     expect_daemon_error(&cluster.docker(2, &["swarm", "init", "--force-new-cluster"])?, LOCKED)?;
     expect_api_error(&unlock(cluster, 2, "nonsense")?, 400, "invalid key string")?;
     let wrong = format!("SWMKEY-1-{}", "A".repeat(43));
-    expect_api_error(&unlock(cluster, 2, &wrong)?, 401, "swarm could not be unlocked: invalid key provided")?;
+    expect_api_error(
+        &unlock(cluster, 2, &wrong)?,
+        401,
+        "swarm could not be unlocked: invalid key provided",
+    )?;
     // The cluster keeps working while this manager is locked.
-    cluster.until("the locked manager seen as unreachable, its node as ready", LONG_TIMEOUT, || {
-        let node = cluster.node(2)?;
-        ensure!(node["ManagerStatus"]["Reachability"] == "unreachable" && node["Status"]["State"] == "ready", "{node}");
-        Ok(())
-    })?;
+    cluster.until(
+        "the locked manager seen as unreachable, its node as ready",
+        LONG_TIMEOUT,
+        || {
+            let node = cluster.node(2)?;
+            ensure!(
+                node["ManagerStatus"]["Reachability"] == "unreachable"
+                    && node["Status"]["State"] == "ready",
+                "{node}"
+            );
+            Ok(())
+        },
+    )?;
     let mut command = cluster.agent(2).swarm_command()?;
     command.arg("unlock");
     expect_stdout(run_with_input(command, format!("{key}\n").as_bytes())?, "")?;
@@ -306,7 +373,11 @@ fn the_key_is_rotated(cluster: &Cluster) -> Result<()> {
     // A manager that missed the rotation unlocks with the previous key.
     let new = cluster.swarm(1, &["unlock-key", "--rotate", "--quiet"])?.ok()?.trim().to_owned();
     ensure!(new != old && new == unlock_key(cluster)?, "{old} {new}");
-    expect_api_error(&unlock(cluster, 3, &new)?, 401, "swarm could not be unlocked: invalid key provided")?;
+    expect_api_error(
+        &unlock(cluster, 3, &new)?,
+        401,
+        "swarm could not be unlocked: invalid key provided",
+    )?;
     ensure!(unlock(cluster, 3, &old)?.status == 200, "the previous key was rejected");
     expect_serving(cluster, 3)?;
     cluster.until("the new key to unlock the manager", TIMEOUT, || {
@@ -341,13 +412,18 @@ fn the_root_is_shown(cluster: &Cluster) -> Result<()> {
     fs::write(&path, root(cluster, 1)?)?;
     let path = path.to_str().context("a path")?;
     let message = "the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well";
-    expect_stderr(&cluster.docker(1, &["swarm", "ca", "--rotate", "--ca-cert", path])?, 1, message)?;
+    expect_stderr(
+        &cluster.docker(1, &["swarm", "ca", "--rotate", "--ca-cert", path])?,
+        1,
+        message,
+    )?;
     expect_stderr(&cluster.swarm(1, &["ca", "--rotate", "--ca-cert", path])?, 1, message)?;
     let swarm = cluster.query(&Request::get("/swarm"))?;
     let mut spec = swarm["Spec"].clone();
     spec["CAConfig"]["SigningCACert"] = json!(root(cluster, 1)?);
     let version = swarm["Version"]["Index"].to_string();
-    let response = cluster.agent(1).api(&Request::post("/swarm/update", &spec).query("version", &version))?;
+    let response =
+        cluster.agent(1).api(&Request::post("/swarm/update", &spec).query("version", &version))?;
     let message = "there must be at least one valid, reachable external CA corresponding to the desired CA certificate";
     expect_api_error(&response, 400, &format!("rpc error: code = InvalidArgument desc = {message}"))
 }
@@ -375,12 +451,19 @@ fn the_root_is_replaced(cluster: &Cluster) -> Result<()> {
     expect_stdout(cluster.docker(3, &["swarm", "ca"])?, &new)?;
     let remote = format!("{}:2377", cluster.host(1).ip());
     let refused = cluster.swarm(5, &["join", "--token", &token, &remote])?;
-    ensure!(refused.code() == Some(1) && refused.stderr.contains("remote CA does not match fingerprint"), "{refused}");
+    ensure!(
+        refused.code() == Some(1)
+            && refused.stderr.contains("remote CA does not match fingerprint"),
+        "{refused}"
+    );
     cluster.join(5, Role::Worker)?;
     cluster.wait_ready(3, 2)?;
     expect_stdout(cluster.swarm(5, &["leave"])?, "Node left the swarm.")?;
     cluster.until("the node seen as down", LONG_TIMEOUT, || {
-        ensure!(cluster.nodes()?.iter().any(|node| node["Status"]["State"] == "down"), "none is down");
+        ensure!(
+            cluster.nodes()?.iter().any(|node| node["Status"]["State"] == "down"),
+            "none is down"
+        );
         Ok(())
     })?;
     let nodes = cluster.nodes()?;
@@ -400,12 +483,21 @@ fn rotation_to_a_custom_root_survives_failover(cluster: &Cluster) -> Result<()> 
     let key = key.to_str().context("a path")?;
     // A node that is down blocks the rotation.
     cluster.agent(4).stop()?;
-    cluster.docker(1, &["swarm", "ca", "--rotate", "--detach", "--ca-cert", cert, "--ca-key", key])?.ok()?;
+    cluster
+        .docker(1, &["swarm", "ca", "--rotate", "--detach", "--ca-cert", cert, "--ca-key", key])?
+        .ok()?;
     let shown = cluster.swarm(1, &["system", "info"])?.ok()?;
     ensure!(shown.contains("Root Rotation In Progress: true"), "{shown}");
     let nodes = cluster.nodes()?;
-    let leader = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true).context("there is no leader")?;
-    let leader = leader["Description"]["Hostname"].as_str().and_then(|name| name.strip_prefix('h')).context("a host's name")?.parse()?;
+    let leader = nodes
+        .iter()
+        .find(|node| node["ManagerStatus"]["Leader"] == true)
+        .context("there is no leader")?;
+    let leader = leader["Description"]["Hostname"]
+        .as_str()
+        .and_then(|name| name.strip_prefix('h'))
+        .context("a host's name")?
+        .parse()?;
     let manager = cluster.agent(leader).manager().context("the leader has no manager")?;
     cluster.agent(leader).kill()?;
     manager.signal(Signal::SIGKILL)?;
@@ -425,6 +517,7 @@ fn all_nodes_restart(cluster: &Cluster) -> Result<()> {
         restart(cluster, number)?;
     }
     cluster.wait_ready(3, 1)?;
-    cluster
-        .until("a response from a worker too", TIMEOUT, || expect_daemon_error(&cluster.docker(4, &["node", "ls"])?, text::NOT_A_MANAGER))
+    cluster.until("a response from a worker too", TIMEOUT, || {
+        expect_daemon_error(&cluster.docker(4, &["node", "ls"])?, text::NOT_A_MANAGER)
+    })
 }

@@ -62,9 +62,15 @@ impl Drop for ExternalCa {
 }
 
 impl ExternalCa {
-    /// Creates a root and starts an HTTPS server for it. `words` builds the server's command line from its directory. `clients` holds
-    /// additional PEM roots whose client certificates the server accepts.
-    fn start(cluster: &Cluster, name: &str, clients: &str, words: impl Fn(&str) -> Vec<String>) -> Result<Self> {
+    /// Creates a root and starts an HTTPS server for it. `words` builds the server's command line
+    /// from its directory. `clients` holds additional PEM roots whose client certificates the
+    /// server accepts.
+    fn start(
+        cluster: &Cluster,
+        name: &str,
+        clients: &str,
+        words: impl Fn(&str) -> Vec<String>,
+    ) -> Result<Self> {
         let host = cluster.host(1);
         let directory = host.dir().join(name);
         fs::create_dir_all(&directory)?;
@@ -93,14 +99,26 @@ impl ExternalCa {
             .stderr(File::create(directory.join("log"))?);
         let running = command.spawn().with_context(|| words[0].clone())?;
         let url = format!("https://{}:{PORT}/api/v1/cfssl/sign", host.ip());
-        let authority = Self { host: Arc::clone(host), directory, root: root.cert_pem().to_owned(), url, running };
-        cluster.until("the authority's port", TIMEOUT, || host.connect((host.ip(), PORT), TIMEOUT).map(drop))?;
+        let authority = Self {
+            host: Arc::clone(host),
+            directory,
+            root: root.cert_pem().to_owned(),
+            url,
+            running,
+        };
+        cluster.until("the authority's port", TIMEOUT, || {
+            host.connect((host.ip(), PORT), TIMEOUT).map(drop)
+        })?;
         Ok(authority)
     }
 
     /// Returns the value for `--external-ca`.
     fn flag(&self) -> String {
-        format!("protocol=cfssl,url={},cacert={}", self.url, self.directory.join("ca.pem").display())
+        format!(
+            "protocol=cfssl,url={},cacert={}",
+            self.url,
+            self.directory.join("ca.pem").display()
+        )
     }
 
     fn stdout(&self) -> Result<String> {
@@ -112,11 +130,15 @@ fn an_unreachable_ca_is_rejected(cluster: &Cluster) -> Result<()> {
     let root = cluster.host(1).dir().join("keyless.pem");
     fs::write(&root, RootCa::create(SystemTime::now())?.cert_pem())?;
     let nowhere = format!("protocol=cfssl,url=https://{}:{PORT}/sign", cluster.host(1).ip());
-    let output = cluster.swarm(1, &["ca", "--rotate", "--ca-cert", &root.display().to_string(), "--external-ca", &nowhere])?;
+    let output = cluster.swarm(
+        1,
+        &["ca", "--rotate", "--ca-cert", &root.display().to_string(), "--external-ca", &nowhere],
+    )?;
     output.fails_with("there must be at least one valid, reachable external CA corresponding to the desired CA certificate")
 }
 
-/// Waits until no rotation is in progress and every node is ready, trusts `root` and has a certificate from it.
+/// Waits until no rotation is in progress and every node is ready, trusts `root` and has a
+/// certificate from it.
 pub(crate) fn wait_for_root(cluster: &Cluster, root: &str, nodes: usize) -> Result<()> {
     cluster.until("the root on every node", LONG_TIMEOUT, || {
         let swarm = cluster.query(&swarm_testkit::Request::get("/swarm"))?;
@@ -135,21 +157,29 @@ pub(crate) fn wait_for_root(cluster: &Cluster, root: &str, nodes: usize) -> Resu
 
 fn rotation_to_an_external_root_and_back(cluster: &Cluster) -> Result<()> {
     let old = cluster.swarm(1, &["ca"])?.ok()?;
-    let start =
-        |path: &str| ["python3", "-c", AUTHORITY, path, &cluster.host(1).ip().to_string(), &PORT.to_string()].map(String::from).into();
+    let start = |path: &str| {
+        ["python3", "-c", AUTHORITY, path, &cluster.host(1).ip().to_string(), &PORT.to_string()]
+            .map(String::from)
+            .into()
+    };
     let authority = ExternalCa::start(cluster, "own", &old, start)?;
     let certificate = authority.directory.join("ca.pem").display().to_string();
     let without_root = format!("protocol=cfssl,url={}", authority.url);
-    let change = ["ca", "--rotate", "--quiet", "--ca-cert", &certificate, "--external-ca", &without_root];
+    let change =
+        ["ca", "--rotate", "--quiet", "--ca-cert", &certificate, "--external-ca", &without_root];
     cluster.swarm(1, &change)?.ok()?;
     wait_for_root(cluster, &authority.root, 2)?;
     cluster.join(3, Role::Manager)?;
     cluster.wait_ready(2, 1)?;
     wait_for_root(cluster, &authority.root, 3)?;
     let stdout = authority.stdout()?;
-    ensure!(stdout.lines().filter(|line| *line == "signs node for swarm-manager").count() >= 3, "{stdout}");
+    ensure!(
+        stdout.lines().filter(|line| *line == "signs node for swarm-manager").count() >= 3,
+        "{stdout}"
+    );
 
-    // The cluster does not have the key of the current root, so the external CA cross-signs the next root.
+    // The cluster does not have the key of the current root, so the external CA cross-signs the
+    // next root.
     let own = cluster.swarm(1, &["ca", "--rotate", "--quiet"])?.ok()?;
     wait_for_root(cluster, &own, 3)?;
     ensure!(authority.stdout()?.contains("signs CA for swarm-manager"), "{}", authority.stdout()?);
@@ -163,14 +193,25 @@ fn init_with_cfssl(cluster: &Cluster) -> Result<()> {
     let address = cluster.host(1).ip().to_string();
     let start = |path: &str| {
         let file = |name: &str| format!("{path}/{name}");
-        let flags =
-            [("ca", "ca.pem"), ("ca-key", "ca.key"), ("config", "config.json"), ("tls-cert", "server.pem"), ("tls-key", "server.key")];
+        let flags = [
+            ("ca", "ca.pem"),
+            ("ca-key", "ca.key"),
+            ("config", "config.json"),
+            ("tls-cert", "server.pem"),
+            ("tls-key", "server.key"),
+        ];
         let files = flags.map(|(flag, name)| format!("-{flag}={}", file(name)));
         let listen_flags = [format!("-address={address}"), format!("-port={PORT}")];
-        ["cfssl".to_owned(), "serve".to_owned()].into_iter().chain(files).chain(listen_flags).collect()
+        ["cfssl".to_owned(), "serve".to_owned()]
+            .into_iter()
+            .chain(files)
+            .chain(listen_flags)
+            .collect()
     };
     let authority = ExternalCa::start(cluster, "cfssl", "", start)?;
-    cluster.swarm(1, &["init", "--advertise-addr", &address, "--external-ca", &authority.flag()])?.ok()?;
+    cluster
+        .swarm(1, &["init", "--advertise-addr", &address, "--external-ca", &authority.flag()])?
+        .ok()?;
     cluster.join(2, Role::Worker)?;
     cluster.wait_ready(1, 1)?;
     wait_for_root(cluster, &authority.root, 2)?;
@@ -178,10 +219,15 @@ fn init_with_cfssl(cluster: &Cluster) -> Result<()> {
     ensure!(shown.contains("Is Manager: false"), "{shown}");
     let shown = cluster.docker(1, &["info"])?.ok()?;
     ensure!(shown.contains(&format!("cfssl: {}", authority.url)), "{shown}");
-    // Without the CA no node can join, and existing nodes keep working. The joining node keeps retrying, as with Docker.
+    // Without the CA no node can join, and existing nodes keep working. The joining node keeps
+    // retrying, as with Docker.
     drop(authority);
     let (_, token) = cluster.join_token(Role::Worker)?;
     let refused = cluster.swarm(3, &["join", "--token", &token, &format!("{address}:2377")])?;
-    ensure!(refused.code() == Some(1) && refused.stderr.contains("Timeout was reached before node joined"), "{refused}");
+    ensure!(
+        refused.code() == Some(1)
+            && refused.stderr.contains("Timeout was reached before node joined"),
+        "{refused}"
+    );
     cluster.wait_ready(1, 1)
 }

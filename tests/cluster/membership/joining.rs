@@ -37,7 +37,11 @@ impl Setup {
         let cluster = Cluster::up(hosts)?;
         let fresh = state_files(cluster.agent(1))?;
         for agent in cluster.agents() {
-            ensure!(state_files(agent)? == fresh, "fresh agents differ: {:?} {fresh:?}", state_files(agent)?);
+            ensure!(
+                state_files(agent)? == fresh,
+                "fresh agents differ: {:?} {fresh:?}",
+                state_files(agent)?
+            );
         }
         Ok(Self { cluster, fresh })
     }
@@ -59,7 +63,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             CheckOrder::Sequence,
             || Setup::up(3),
             &[
-                ("cluster requests fail outside a swarm", init::cluster_requests_fail_outside_a_swarm),
+                (
+                    "cluster requests fail outside a swarm",
+                    init::cluster_requests_fail_outside_a_swarm,
+                ),
                 ("a bad init leaves nothing", init::a_bad_init_leaves_nothing),
                 ("init prints what Docker prints", init::init_prints_what_docker_prints),
                 ("join-token", tokens::join_token_prints_what_docker_prints),
@@ -72,7 +79,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("the cluster port", certificates::the_cluster_port_speaks_tls),
                 ("a worker leaves", leaving::a_worker_leaves_and_comes_back),
                 ("a worker is removed", leaving::a_worker_is_removed),
-                ("former tasks stop first", former_tasks::former_tasks_stop_before_their_replacements),
+                (
+                    "former tasks stop first",
+                    former_tasks::former_tasks_stop_before_their_replacements,
+                ),
                 ("restore in place", former_tasks::a_restore_in_place_stops_the_former_tasks),
             ],
         ),
@@ -87,7 +97,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("a worker rejects cluster requests", managers::a_worker_rejects_cluster_requests),
                 ("agents learn new managers", managers::agents_learn_new_managers),
                 ("a killed manager is back", managers::a_killed_manager_is_back),
-                ("the first manager's host dies", managers::workers_get_tasks_without_the_first_manager),
+                (
+                    "the first manager's host dies",
+                    managers::workers_get_tasks_without_the_first_manager,
+                ),
                 ("the first manager's host is back", managers::the_first_host_comes_back),
                 ("a manager leaves with force only", leaving::a_manager_leaves_with_force_only),
                 ("a join without a leader", managers::a_join_waits_for_a_leader),

@@ -34,7 +34,10 @@ fn set_up() -> Result<Cluster> {
         cluster.testbed().change_routes(host, &format!("ip route add unreachable {ADVERTISED}"))?;
     }
     let ip = cluster.host(1).ip();
-    swarm_stdout(&cluster, &format!("init --advertise-addr {ADVERTISED} --listen-addr {ip} --data-path-addr {ip}"))?;
+    swarm_stdout(
+        &cluster,
+        &format!("init --advertise-addr {ADVERTISED} --listen-addr {ip} --data-path-addr {ip}"),
+    )?;
     Ok(cluster)
 }
 
@@ -42,7 +45,12 @@ fn worker_keeps_join_address(cluster: &Cluster) -> Result<()> {
     cluster.join(2, Role::Worker)?;
     ensure!(cluster.nodes()?.len() == 2, "{:?}", cluster.nodes()?);
     cluster.agent(2).restart()?;
-    create(cluster, &format!("--name far --constraint node.role==worker --entrypoint sh {SLEEP} -c 'echo hello; exec sleep 999'"))?;
+    create(
+        cluster,
+        &format!(
+            "--name far --constraint node.role==worker --entrypoint sh {SLEEP} -c 'echo hello; exec sleep 999'"
+        ),
+    )?;
     cluster.wait_running("far", 1, TIMEOUT)?;
     cluster.until("the log of the worker's task", TIMEOUT, || {
         let log = cluster.swarm(1, &["service", "logs", "--raw", "far"])?.ok()?;
@@ -52,8 +60,7 @@ fn worker_keeps_join_address(cluster: &Cluster) -> Result<()> {
 }
 
 fn nodes_renew(cluster: &Cluster) -> Result<()> {
-    let script =
-        "cd /run && openssl genrsa -traditional -out ca.key 2048 && openssl req -x509 -key ca.key -days 999 -subj /CN=own | tee ca.pem";
+    let script = "cd /run && openssl genrsa -traditional -out ca.key 2048 && openssl req -x509 -key ca.key -days 999 -subj /CN=own | tee ca.pem";
     let root = cluster.host(1).sh(script)?.ok()?;
     swarm_stdout(cluster, "ca --rotate --detach --ca-cert /run/ca.pem --ca-key /run/ca.key")?;
     crate::membership::external_ca::wait_for_root(cluster, &root, 2)

@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Request, SLEEP};
 use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::services::{
-    create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of, remove, service, swarm, swarm_lines, swarm_stdout,
-    tasks_per_host, update, wait_for_container, wait_for_no_containers, wait_for_pending,
+    create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of, remove, service,
+    swarm, swarm_lines, swarm_stdout, tasks_per_host, update, wait_for_container,
+    wait_for_no_containers, wait_for_pending,
 };
 use swarm_tests::{TIMEOUT, expect_stderr, expect_stdout, text_at, texts_at};
 
@@ -76,7 +77,11 @@ fn filters_and_formats(cluster: &Cluster) -> Result<()> {
         (&format!("id={id}"), &["h3"]),
         (&format!("id={}", &id[..10]), &["h3"]),
     ] {
-        expect_lines(cluster, &format!("node ls --format {{{{.Hostname}}}} --filter {filters}"), expected)?;
+        expect_lines(
+            cluster,
+            &format!("node ls --format {{{{.Hostname}}}} --filter {filters}"),
+            expected,
+        )?;
     }
     let line = "node ls --filter name=h1 --format '{{.Self}} {{.ManagerStatus}} {{.TLSStatus}}'";
     expect_lines(cluster, line, &["true Leader Ready"])?;
@@ -108,14 +113,25 @@ fn description(cluster: &Cluster) -> Result<()> {
         });
         expect_fields(&node, &expected)?;
         let plugins = &node["Description"]["Engine"]["Plugins"];
-        for (kind, name) in [("Volume", "local"), ("Network", "bridge"), ("Network", "overlay"), ("Log", "json-file")] {
+        for (kind, name) in [
+            ("Volume", "local"),
+            ("Network", "bridge"),
+            ("Network", "overlay"),
+            ("Log", "json-file"),
+        ] {
             let plugin = json!({"Type": kind, "Name": name});
-            ensure!(plugins.as_array().is_some_and(|all| all.contains(&plugin)), "{plugin} is missing: {plugins}");
+            ensure!(
+                plugins.as_array().is_some_and(|all| all.contains(&plugin)),
+                "{plugin} is missing: {plugins}"
+            );
         }
         let tls = &node["Description"]["TLSInfo"];
         let root = tls["TrustRoot"].as_str().unwrap_or_default();
         ensure!(root.starts_with("-----BEGIN CERTIFICATE-----"), "{tls}");
-        ensure!(tls["CertIssuerSubject"].as_str().is_some_and(|subject| !subject.is_empty()), "{tls}");
+        ensure!(
+            tls["CertIssuerSubject"].as_str().is_some_and(|subject| !subject.is_empty()),
+            "{tls}"
+        );
     }
     let address = format!("{}:2377", cluster.host(1).ip());
     let expected = json!({"Leader": true, "Reachability": "reachable", "Addr": address});
@@ -127,7 +143,8 @@ fn description(cluster: &Cluster) -> Result<()> {
 fn inspect(cluster: &Cluster) -> Result<()> {
     let id = node_id_of(cluster, 1)?;
     for word in ["self", "h1", &id, &id[..12]] {
-        let line = format!("node inspect --format '{{{{.ID}}}} {{{{.Description.Hostname}}}}' {word}");
+        let line =
+            format!("node inspect --format '{{{{.ID}}}} {{{{.Description.Hostname}}}}' {word}");
         expect_lines(cluster, &line, &[&format!("{id} h1")])?;
     }
     let all = swarm(cluster, "node inspect h2 h3")?.json()?;
@@ -143,8 +160,13 @@ fn pretty(cluster: &Cluster) -> Result<()> {
     let text = swarm_stdout(cluster, "node inspect --pretty self")?;
     let ip = cluster.host(1).ip();
     // The padding between key and value is ignored.
-    let shown: Vec<_> =
-        text.lines().map(|line| line.split_once(':').map_or((line.trim(), ""), |(key, value)| (key.trim(), value.trim()))).collect();
+    let shown: Vec<_> = text
+        .lines()
+        .map(|line| {
+            line.split_once(':')
+                .map_or((line.trim(), ""), |(key, value)| (key.trim(), value.trim()))
+        })
+        .collect();
     for line in [
         ("ID", node_id_of(cluster, 1)?.as_str()),
         ("Hostname", "h1"),
@@ -173,13 +195,18 @@ fn pretty(cluster: &Cluster) -> Result<()> {
 
 fn labels(cluster: &Cluster) -> Result<()> {
     let update = |flags: &str| expect_lines(cluster, &format!("node update {flags} h2"), &["h2"]);
-    let expect_labels = |labels: Value| expect_fields(&cluster.node(2)?, &json!({"/Spec/Labels": labels}));
+    let expect_labels =
+        |labels: Value| expect_fields(&cluster.node(2)?, &json!({"/Spec/Labels": labels}));
     update("--label-add zone=east --label-add disk=ssd --label-add bare")?;
     expect_labels(json!({"zone": "east", "disk": "ssd", "bare": ""}))?;
     let pretty = swarm_stdout(cluster, "node inspect --pretty h2")?;
     ensure!(pretty.contains("Labels:\n - bare\n - disk=ssd\n - zone=east\n"), "{pretty}");
     for (filter, expected) in [("zone=east", &["h2"][..]), ("zone", &["h2"]), ("zone=west", &[])] {
-        expect_lines(cluster, &format!("node ls --format {{{{.Hostname}}}} --filter node.label={filter}"), expected)?;
+        expect_lines(
+            cluster,
+            &format!("node ls --format {{{{.Hostname}}}} --filter node.label={filter}"),
+            expected,
+        )?;
     }
     update("--label-add zone=west --label-rm bare")?;
     expect_labels(json!({"zone": "west", "disk": "ssd"}))?;
@@ -191,11 +218,22 @@ fn labels(cluster: &Cluster) -> Result<()> {
 
 fn refused_updates(cluster: &Cluster) -> Result<()> {
     let before = cluster.node(2)?;
-    expect_failure(cluster, "node update --availability gone h2", 1, "invalid Availability: \"gone\"")?;
+    expect_failure(
+        cluster,
+        "node update --availability gone h2",
+        1,
+        "invalid Availability: \"gone\"",
+    )?;
     expect_failure(cluster, "node update --role king h2", 1, "invalid Role: \"king\"")?;
-    expect_failure(cluster, "node update --availability drain nothing", 1, "node nothing not found")?;
+    expect_failure(
+        cluster,
+        "node update --availability drain nothing",
+        1,
+        "node nothing not found",
+    )?;
     ensure!(cluster.node(2)?["Spec"] == before["Spec"]);
-    let update = Request::post(&format!("/nodes/{}/update", node_id_of(cluster, 2)?), &before["Spec"]);
+    let update =
+        Request::post(&format!("/nodes/{}/update", node_id_of(cluster, 2)?), &before["Spec"]);
     let response = cluster.api(1, &update.clone().query("version", "1"))?;
     response.expect_error(500, "update out of sequence")?;
     let response = cluster.api(1, &update.query("version", "x"))?;
@@ -232,7 +270,11 @@ fn drained_node_empties(cluster: &Cluster) -> Result<()> {
         ensure!(containers.iter().all(|(host, _)| *host != 3), "{name}: {containers:?}");
     }
     expect_lines(cluster, "service ls --format {{.Replicas}} --filter name=every", &["2/2"])?;
-    expect_lines(cluster, "node ls --format '{{.Status}} {{.Availability}}' --filter name=h3", &["Ready Drain"])?;
+    expect_lines(
+        cluster,
+        "node ls --format '{{.Status}} {{.Availability}}' --filter name=h3",
+        &["Ready Drain"],
+    )?;
     create(cluster, &format!("--name there --constraint node.hostname==h3 {SLEEP}"))?;
     let reason = "no suitable node (scheduling constraints not satisfied on 2 nodes; 1 node not available for new tasks)";
     wait_for_pending(cluster, "there", 1, reason)?;
@@ -284,7 +326,8 @@ fn tasks_of_nodes(cluster: &Cluster) -> Result<()> {
         expect_lines(cluster, &format!("node ps --format '{format}' {words}"), expected)?;
     }
     let table = swarm_lines(cluster, "node ps h2")?;
-    let expected = ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
+    let expected =
+        ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
     ensure!(headings(&table) == expected && table.len() == 3, "{table:?}");
     expect_failure(cluster, "node ps nothing", 1, "node nothing not found")?;
     remove(cluster, &["mine", "yours"])
@@ -296,7 +339,9 @@ fn refused_removals(cluster: &Cluster) -> Result<()> {
     let reason = format!("node {id} is not down and can't be removed");
     expect_stderr(&swarm(cluster, "node rm h3")?, 1, &refused(&reason))?;
     let id = node_id_of(cluster, 1)?;
-    let reason = format!("node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal");
+    let reason = format!(
+        "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"
+    );
     expect_stderr(&swarm(cluster, "node rm --force h1")?, 1, &refused(&reason))?;
     expect_failure(cluster, "node rm nothing", 1, "node nothing not found")?;
     ensure!(cluster.nodes()?.len() == 3);
@@ -309,7 +354,9 @@ fn node_that_left_is_removed(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("kept", 3, TIMEOUT)?;
     let start = Instant::now();
     expect_stdout(cluster.swarm(3, &["leave"])?, "Node left the swarm.")?;
-    cluster.until("a node that is down", TIMEOUT, || expect_fields(&cluster.node(3)?, &json!({"/Status/State": "down"})))?;
+    cluster.until("a node that is down", TIMEOUT, || {
+        expect_fields(&cluster.node(3)?, &json!({"/Status/State": "down"}))
+    })?;
     println!("a node that left is down after {:?}", start.elapsed());
     cluster.wait_running("kept", 3, TIMEOUT)?;
     expect_lines(cluster, "node rm h3", &["h3"])?;

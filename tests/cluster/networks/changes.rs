@@ -1,4 +1,5 @@
-//! Tests cluster networks under load, during partitions and agent kills, and on hosts with strict firewalls.
+//! Tests cluster networks under load, during partitions and agent kills, and on hosts with strict
+//! firewalls.
 
 mod convergence;
 
@@ -23,21 +24,27 @@ use swarm_tests::{
 /// Port of the web server, and the one that the mesh publishes for it.
 const PORT: u16 = 8080;
 const PUBLISHED_PORT: u16 = 18_081;
-/// The number of services that are created and removed on one network. Every `TASKS_EVERY`th gets a task.
+/// The number of services that are created and removed on one network. Every `TASKS_EVERY`th gets a
+/// task.
 const CHURN_SERVICES: usize = 200;
 const TASKS_EVERY: usize = 24;
 /// The allocatable addresses of a /24: all but the network, gateway and broadcast addresses.
 const ADDRESSES: usize = 253;
 
-/// A web server that keeps serving for one second after SIGTERM, like a server that finishes its open requests.
-const GRACEFUL_SERVER: &str = "httpd -p 8080 -h /www; trap 'sleep 1; exit 0' TERM; while :; do sleep 1000 & wait $!; done";
+/// A web server that keeps serving for one second after SIGTERM, like a server that finishes its
+/// open requests.
+const GRACEFUL_SERVER: &str =
+    "httpd -p 8080 -h /www; trap 'sleep 1; exit 0' TERM; while :; do sleep 1000 & wait $!; done";
 
 const CHECKS: &[Check<Cluster>] = &[
     ("published ports work behind Docker's own DROP and strict filters", strict_hosts),
     ("an operator's own rules for published ports apply", operators_rules),
     ("DNS drops an exited task", convergence::dns_drops_an_exited_task),
     ("internal networks have DNS and peers, but no default route", internal_network),
-    ("DNS works at container start with custom settings, and a hostname hides no service", resolver_settings),
+    (
+        "DNS works at container start with custom settings, and a hostname hides no service",
+        resolver_settings,
+    ),
     ("idle connections are tracked for hours", idle_connections),
     ("no request fails while a service is updated, scaled and drained", no_request_fails),
     ("a node converges after a partition", convergence::a_node_converges_after_a_partition),
@@ -50,7 +57,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 2)?;
-    for (name, more) in [("front", json!({"Attachable": true})), ("inner", json!({"Internal": true}))] {
+    for (name, more) in
+        [("front", json!({"Attachable": true})), ("inner", json!({"Internal": true}))]
+    {
         create_network(&cluster, name, &more)?;
     }
     let ports = json!([{"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": PUBLISHED_PORT, "PublishMode": "ingress"}]);
@@ -65,7 +74,8 @@ fn set_up() -> Result<Cluster> {
     create_service(&cluster, 1, &spec)?;
     let mut client = spec_on_network("client", "front", &json!({"Image": SLEEP}), 1);
     // The client must survive the drain of the last host.
-    client["TaskTemplate"]["Placement"] = json!({"Constraints": [format!("node.hostname=={}", cluster.host(1).hostname())]});
+    client["TaskTemplate"]["Placement"] =
+        json!({"Constraints": [format!("node.hostname=={}", cluster.host(1).hostname())]});
     create_service(&cluster, 1, &client)?;
     create_service(&cluster, 1, &spec_on_network("inside", "inner", &json!({"Image": WEB_1}), 2))?;
     for (name, count) in [("web", 3), ("client", 1), ("inside", 2)] {
@@ -95,7 +105,8 @@ fn spec_on_network(name: &str, network: &str, container: &Value, replicas: usize
 
 /// Returns the hostname of the task that responds at the published port of a host.
 fn responder_via(cluster: &Cluster, host: u8) -> Result<String> {
-    let response = cluster.testbed().http_get_from_outside((cluster.host(host).ip(), PUBLISHED_PORT), "/")?;
+    let response =
+        cluster.testbed().http_get_from_outside((cluster.host(host).ip(), PUBLISHED_PORT), "/")?;
     ensure!(response.status == 200, "{response}");
     let body = String::from_utf8_lossy(&response.body);
     Ok(body.split_whitespace().next().context("an empty response")?.to_owned())
@@ -106,7 +117,10 @@ fn service_vip(cluster: &Cluster, name: &str, network: &str) -> Result<String> {
     let id = cluster.query(&Request::get(&format!("/networks/{network}")))?["Id"].clone();
     let service = service(cluster, name)?;
     let addresses = service["Endpoint"]["VirtualIPs"].as_array().context("no VIPs")?;
-    let own = addresses.iter().find(|a| a["NetworkID"] == id).with_context(|| format!("{name} is not on {network}: {service}"))?;
+    let own = addresses
+        .iter()
+        .find(|a| a["NetworkID"] == id)
+        .with_context(|| format!("{name} is not on {network}: {service}"))?;
     Ok(own["Addr"].as_str().context("an address")?.split('/').next().unwrap_or_default().to_owned())
 }
 
@@ -119,15 +133,22 @@ fn strict_hosts(cluster: &Cluster) -> Result<()> {
     for host in cluster.testbed().hosts() {
         // Three requests reach each task once, local and remote ones.
         for _ in 0..3 {
-            let response = cluster.testbed().http_get_from_outside((host.ip(), PUBLISHED_PORT), "/cgi-bin/client")?;
+            let response = cluster
+                .testbed()
+                .http_get_from_outside((host.ip(), PUBLISHED_PORT), "/cgi-bin/client")?;
             let observed = String::from_utf8_lossy(&response.body).into_owned();
-            ensure!(response.status == 200 && observed.contains(&outside), "by {} a task saw {observed}, not {outside}", host.name());
+            ensure!(
+                response.status == 200 && observed.contains(&outside),
+                "by {} a task saw {observed}, not {outside}",
+                host.name()
+            );
         }
     }
     Ok(())
 }
 
-/// Uses the rule from the documentation, with `reject` instead of `drop` so that the client fails fast.
+/// Uses the rule from the documentation, with `reject` instead of `drop` so that the client fails
+/// fast.
 fn operators_rules(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     let rule = format!(
@@ -144,12 +165,18 @@ fn operators_rules(cluster: &Cluster) -> Result<()> {
 }
 
 fn internal_network(cluster: &Cluster) -> Result<()> {
-    let tasks = cluster.running_tasks("inside")?.iter().map(|task| inspect(cluster, task)).collect::<Result<Vec<_>>>()?;
+    let tasks = cluster
+        .running_tasks("inside")?
+        .iter()
+        .map(|task| inspect(cluster, task))
+        .collect::<Result<Vec<_>>>()?;
     for task in &tasks {
         let routes = task.exec(cluster, &["ip", "route"])?;
         ensure!(!routes.contains("default"), "a default route exists: {routes}");
         let found = task.exec(cluster, &["nslookup", "tasks.inside"])?;
-        for address in tasks.iter().map(|peer| text_at(&peer.task, "/NetworksAttachments/0/Addresses/0").context("an address")) {
+        for address in tasks.iter().map(|peer| {
+            text_at(&peer.task, "/NetworksAttachments/0/Addresses/0").context("an address")
+        }) {
             let address = address?;
             let address = address.split('/').next().unwrap_or_default();
             ensure!(found.contains(address), "{found}");
@@ -171,14 +198,22 @@ fn get(cluster: &Cluster, from: &TaskContainer, address: &str) -> Result<String>
 fn resolver_settings(cluster: &Cluster) -> Result<()> {
     let dns = json!({"Nameservers": ["192.0.2.53"], "Search": ["one.test", "two.test"], "Options": ["ndots:2", "timeout:1"]});
     let vip = service_vip(cluster, "web", "front")?;
-    let first = format!("(nslookup web.; printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {vip} {PORT}) > /tmp/first 2>&1; exec rest");
+    let first = format!(
+        "(nslookup web.; printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {vip} {PORT}) > /tmp/first 2>&1; exec rest"
+    );
     let container = json!({"Image": SLEEP, "Command": ["sh", "-c", first], "Hostname": "web", "DNSConfig": dns});
     create_service(cluster, 1, &spec_on_network("asker", "front", &container, 1))?;
     let client = wait_for_container(cluster, "asker")?;
     let file = client.exec(cluster, &["cat", "/etc/resolv.conf"])?;
-    ensure!(file.contains("search one.test two.test") && file.contains("ndots:2") && file.contains("timeout:1"), "{file}");
+    ensure!(
+        file.contains("search one.test two.test")
+            && file.contains("ndots:2")
+            && file.contains("timeout:1"),
+        "{file}"
+    );
     ensure!(client.exec(cluster, &["hostname"])? == "web", "the hostname differs from the spec");
-    // The lookup needs the trailing dot. Without it the resolver first tries the search domains, for which no server answers.
+    // The lookup needs the trailing dot. Without it the resolver first tries the search domains,
+    // for which no server answers.
     let first = cluster.until("the task's first request", TIMEOUT, || {
         let first = client.exec(cluster, &["cat", "/tmp/first"])?;
         ensure!(first.contains(" 200 "), "{first}");
@@ -207,7 +242,8 @@ fn idle_connections(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Runs `work` under continuous requests: from outside to every host, and from a container to the VIP.
+/// Runs `work` under continuous requests: from outside to every host, and from a container to the
+/// VIP.
 fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let client = wait_for_container(cluster, "client")?;
     let address = service_vip(cluster, "web", "front")?;
@@ -215,7 +251,10 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()
         "rm -f /tmp/stop /tmp/done; while [ ! -e /tmp/stop ]; do printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {address} {PORT} | \
          grep -q ' 200 ' && echo good || echo bad; usleep 10000; done > /tmp/answers; touch /tmp/done"
     );
-    cluster.host(client.host).docker(&["exec", "--detach", &client.id()?, "sh", "-c", &script])?.ok()?;
+    cluster
+        .host(client.host)
+        .docker(&["exec", "--detach", &client.id()?, "sh", "-c", &script])?
+        .ok()?;
     let stop = AtomicBool::new(false);
     let good = AtomicUsize::new(0);
     let bad = Mutex::new(Vec::new());
@@ -223,7 +262,10 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()
         while !stop.load(Ordering::Relaxed) {
             match responder_via(cluster, host) {
                 Ok(_) => drop(good.fetch_add(1, Ordering::Relaxed)),
-                Err(error) => bad.lock().expect("the lock is not poisoned").push(format!("by host {host}: {error:#}")),
+                Err(error) => bad
+                    .lock()
+                    .expect("the lock is not poisoned")
+                    .push(format!("by host {host}: {error:#}")),
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -237,7 +279,9 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()
         worked
     });
     client.exec(cluster, &["touch", "/tmp/stop"])?;
-    cluster.until("the client in the container ends", TIMEOUT, || client.exec(cluster, &["cat", "/tmp/done"]))?;
+    cluster.until("the client in the container ends", TIMEOUT, || {
+        client.exec(cluster, &["cat", "/tmp/done"])
+    })?;
     worked?;
     let responses = client.exec(cluster, &["cat", "/tmp/answers"])?;
     let inside = responses.lines().filter(|l| *l == "good").count();
@@ -268,14 +312,18 @@ fn no_request_fails(cluster: &Cluster) -> Result<()> {
         cluster.wait_running("web", 5, LONG_TIMEOUT)?;
         update(cluster, "web", "--replicas 3")?;
         cluster.wait_running("web", 3, LONG_TIMEOUT)?;
-        cluster.swarm(1, &["node", "update", "--availability", "drain", cluster.host(3).hostname()])?.ok()?;
+        cluster
+            .swarm(1, &["node", "update", "--availability", "drain", cluster.host(3).hostname()])?
+            .ok()?;
         cluster.until("the drained host is empty", LONG_TIMEOUT, || {
             let left = cluster.containers("web")?;
             ensure!(left.len() == 3 && left.iter().all(|(host, _)| *host != 3), "{left:?}");
             Ok(())
         })
     })?;
-    cluster.swarm(1, &["node", "update", "--availability", "active", cluster.host(3).hostname()])?.ok()?;
+    cluster
+        .swarm(1, &["node", "update", "--availability", "active", cluster.host(3).hostname()])?
+        .ok()?;
     Ok(())
 }
 
@@ -299,9 +347,14 @@ fn remove_many<'a>(cluster: &Cluster, names: impl Iterator<Item = &'a String>) -
 fn network_vips(cluster: &Cluster, network: &str) -> Result<BTreeSet<String>> {
     let id = cluster.query(&Request::get(&format!("/networks/{network}")))?["Id"].clone();
     let services = cluster.query(&Request::get("/services"))?;
-    let all =
-        services.as_array().context("a list")?.iter().flat_map(|s| s["Endpoint"]["VirtualIPs"].as_array().cloned().unwrap_or_default());
-    let own = all.filter(|a| a["NetworkID"] == id).filter_map(|a| a["Addr"].as_str()?.split('/').next().map(str::to_owned));
+    let all = services
+        .as_array()
+        .context("a list")?
+        .iter()
+        .flat_map(|s| s["Endpoint"]["VirtualIPs"].as_array().cloned().unwrap_or_default());
+    let own = all
+        .filter(|a| a["NetworkID"] == id)
+        .filter_map(|a| a["Addr"].as_str()?.split('/').next().map(str::to_owned));
     Ok(own.collect())
 }
 
@@ -312,13 +365,18 @@ fn expect_vips_in_kernels(cluster: &Cluster) -> Result<()> {
     for host in cluster.testbed().hosts() {
         let mut found = BTreeSet::new();
         for namespace in namespaces(host)? {
-            let list =
-                format!("ip -n {namespace} -4 -o address show dev lo | sed 's,.* inet \\([0-9.]*\\)/.*,\\1,' | grep '^10[.]99[.]' || true");
+            let list = format!(
+                "ip -n {namespace} -4 -o address show dev lo | sed 's,.* inet \\([0-9.]*\\)/.*,\\1,' | grep '^10[.]99[.]' || true"
+            );
             found.extend(host.sh(&list)?.lines()?);
         }
         let missing = expected.difference(&found).count();
         let extra = found.difference(&expected).count();
-        ensure!(missing + extra == 0, "{} lacks {missing} addresses and has {extra} too many", host.name());
+        ensure!(
+            missing + extra == 0,
+            "{} lacks {missing} addresses and has {extra} too many",
+            host.name()
+        );
     }
     Ok(())
 }
@@ -343,13 +401,22 @@ fn churn(cluster: &Cluster) -> Result<()> {
     for name in &with_task {
         cluster.wait_running(name, 1, LONG_TIMEOUT)?;
     }
-    cluster.until("every kernel has the addresses of the services that are there", TIMEOUT, || expect_vips_in_kernels(cluster))?;
+    cluster.until(
+        "every kernel has the addresses of the services that are there",
+        TIMEOUT,
+        || expect_vips_in_kernels(cluster),
+    )?;
     remove_many(cluster, names.iter().step_by(2))?;
     // Every released address can be allocated again.
     let free = ADDRESSES - 1 - 3;
     cluster.until("the tasks of removed services are gone", LONG_TIMEOUT, || {
         let left = cluster.query(&Request::get("/tasks"))?;
-        let left = left.as_array().context("a list")?.iter().filter(|t| t["Status"]["State"] == "running").count();
+        let left = left
+            .as_array()
+            .context("a list")?
+            .iter()
+            .filter(|t| t["Status"]["State"] == "running")
+            .count();
         // The tasks of `anchor`, `web`, `client` and `inside` remain.
         ensure!(left == 3 + 3 + 1 + 2, "{left} tasks run");
         Ok(())
@@ -362,5 +429,7 @@ fn churn(cluster: &Cluster) -> Result<()> {
         Ok(())
     })?;
     cluster.until("every kernel has all of them", TIMEOUT, || expect_vips_in_kernels(cluster))?;
-    cluster.until("nothing is missing nor left over", TIMEOUT, || diagnose_network(cluster, "busy", 3).map(drop))
+    cluster.until("nothing is missing nor left over", TIMEOUT, || {
+        diagnose_network(cluster, "busy", 3).map(drop)
+    })
 }

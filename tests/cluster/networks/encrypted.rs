@@ -35,9 +35,12 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::with_faults(Testbed::up(2)?)?.form(1, 1)?;
-    // The worker has the userspace tunnel on every machine. The manager has the kernel's WireGuard where that exists.
+    // The worker has the userspace tunnel on every machine. The manager has the kernel's WireGuard
+    // where that exists.
     cluster.faults(2).hide_wireguard()?;
-    cluster.docker(1, &["network", "create", "--driver", "overlay", "--opt", "encrypted", "sealed"])?.ok()?;
+    cluster
+        .docker(1, &["network", "create", "--driver", "overlay", "--opt", "encrypted", "sealed"])?
+        .ok()?;
     cluster.docker(1, &["network", "create", "--driver", "overlay", "plain"])?.ok()?;
     for network in ["sealed", "plain"] {
         create_service(&cluster, 1, &spec(&format!("on-{network}"), network, &[]))?;
@@ -64,21 +67,26 @@ fn spec(name: &str, network: &str, constraints: &[&str]) -> Value {
 /// The tasks of a service on hosts 1 and 2.
 fn task_pair(cluster: &Cluster, service: &str) -> Result<(TaskContainer, TaskContainer)> {
     let tasks = cluster.running_tasks(service)?;
-    let mut containers = tasks.iter().map(|task| inspect(cluster, task)).collect::<Result<Vec<_>>>()?;
+    let mut containers =
+        tasks.iter().map(|task| inspect(cluster, task)).collect::<Result<Vec<_>>>()?;
     containers.sort_by_key(|container| container.host);
-    let [one, two] = <[TaskContainer; 2]>::try_from(containers).map_err(|containers| anyhow::anyhow!("two tasks, not {containers:?}"))?;
+    let [one, two] = <[TaskContainer; 2]>::try_from(containers)
+        .map_err(|containers| anyhow::anyhow!("two tasks, not {containers:?}"))?;
     ensure!((one.host, two.host) == (1, 2), "{one:?} {two:?}");
     Ok((one, two))
 }
 
 fn address(container: &TaskContainer) -> Result<String> {
-    let address = text_at(&container.task, "/NetworksAttachments/0/Addresses/0").context("an address")?;
+    let address =
+        text_at(&container.task, "/NetworksAttachments/0/Addresses/0").context("an address")?;
     Ok(address.split('/').next().unwrap_or_default().to_owned())
 }
 
-/// Sends a request that contains the marker. The response contains the client address that the server saw.
+/// Sends a request that contains the marker. The response contains the client address that the
+/// server saw.
 fn send_marker(cluster: &Cluster, from: &TaskContainer, to: &str) -> Result<String> {
-    let script = format!("printf 'GET /cgi-bin/client?{MARKER} HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {to} {PORT}");
+    let script =
+        format!("printf 'GET /cgi-bin/client?{MARKER} HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {to} {PORT}");
     let response = from.exec(cluster, &["sh", "-c", &script])?;
     ensure!(response.contains(" 200 "), "{response}");
     Ok(response)
@@ -92,31 +100,49 @@ fn check_connectivity(cluster: &Cluster, service: &str) -> Result<()> {
 fn check_pair(cluster: &Cluster, (one, two): &(TaskContainer, TaskContainer)) -> Result<()> {
     for (from, to) in [(one, two), (two, one)] {
         let observed = send_marker(cluster, from, &address(to)?)?;
-        ensure!(observed.contains(&address(from)?), "the task saw {observed}, not {}", address(from)?);
+        ensure!(
+            observed.contains(&address(from)?),
+            "the task saw {observed}, not {}",
+            address(from)?
+        );
     }
     Ok(())
 }
 
 fn vni(cluster: &Cluster, network: &str) -> Result<u32> {
     let shown = cluster.query(&Request::get(&format!("/networks/{network}")))?;
-    let list = shown["Options"]["com.docker.network.driver.overlay.vxlanid_list"].as_str().with_context(|| shown.to_string())?;
+    let list = shown["Options"]["com.docker.network.driver.overlay.vxlanid_list"]
+        .as_str()
+        .with_context(|| shown.to_string())?;
     Ok(list.parse()?)
 }
 
-/// Counts packets since the previous call: plain VXLAN packets of `network`, WireGuard packets, and packets with the marker.
-fn count_packets(cluster: &Cluster, wire: &Capture, network: &str) -> Result<(usize, usize, usize)> {
+/// Counts packets since the previous call: plain VXLAN packets of `network`, WireGuard packets, and
+/// packets with the marker.
+fn count_packets(
+    cluster: &Cluster,
+    wire: &Capture,
+    network: &str,
+) -> Result<(usize, usize, usize)> {
     let frames = wire.frames()?;
     let vni = vni(cluster, network)?;
-    let count = |is: &dyn Fn(&swarm_testkit::Frame) -> bool| frames.iter().filter(|frame| is(frame)).count();
+    let count = |is: &dyn Fn(&swarm_testkit::Frame) -> bool| {
+        frames.iter().filter(|frame| is(frame)).count()
+    };
     Ok((
         count(&|frame| frame.vni(VXLAN_PORT) == Some(vni)),
-        count(&|frame| frame.udp().is_some_and(|(port, _)| port == WIREGUARD_PORT) && !frame.contains(PROBE_MAGIC)),
+        count(&|frame| {
+            frame.udp().is_some_and(|(port, _)| port == WIREGUARD_PORT)
+                && !frame.contains(PROBE_MAGIC)
+        }),
         count(&|frame| frame.contains(MARKER.as_bytes())),
     ))
 }
 
 fn dns_and_vips_work(cluster: &Cluster) -> Result<()> {
-    cluster.until("the tasks reach each other", TIMEOUT, || check_connectivity(cluster, "on-sealed"))?;
+    cluster.until("the tasks reach each other", TIMEOUT, || {
+        check_connectivity(cluster, "on-sealed")
+    })?;
     let (one, two) = task_pair(cluster, "on-sealed")?;
     let shown = cluster.query(&Request::get("/services/on-sealed"))?;
     let vip = text_at(&shown, "/Endpoint/VirtualIPs/0/Addr").context("a VIP")?;
@@ -127,8 +153,13 @@ fn dns_and_vips_work(cluster: &Cluster) -> Result<()> {
         send_marker(cluster, &one, vip)?;
         send_marker(cluster, &two, "on-sealed")?;
     }
-    let mtu = |container: &TaskContainer| container.exec(cluster, &["cat", "/sys/class/net/eth0/mtu"]);
-    ensure!(mtu(&one)?.trim() == "1370", "the MTU should allow for WireGuard's overhead: {}", mtu(&one)?);
+    let mtu =
+        |container: &TaskContainer| container.exec(cluster, &["cat", "/sys/class/net/eth0/mtu"]);
+    ensure!(
+        mtu(&one)?.trim() == "1370",
+        "the MTU should allow for WireGuard's overhead: {}",
+        mtu(&one)?
+    );
     for number in [1, 2] {
         let key = cluster.agent(number).state_dir().join("tunnel.key");
         let mode = std::fs::metadata(&key).context("the node's key")?.permissions().mode();
@@ -141,7 +172,10 @@ fn no_plaintext_is_on_the_wire(cluster: &Cluster) -> Result<()> {
     let wire = cluster.testbed().capture()?;
     check_connectivity(cluster, "on-sealed")?;
     let (plain, encrypted, marked) = count_packets(cluster, &wire, "sealed")?;
-    ensure!(plain == 0 && marked == 0 && encrypted > 0, "{plain} plain, {marked} with the marker, {encrypted} encrypted");
+    ensure!(
+        plain == 0 && marked == 0 && encrypted > 0,
+        "{plain} plain, {marked} with the marker, {encrypted} encrypted"
+    );
     // As a control, the capture does see unencrypted traffic.
     check_connectivity(cluster, "on-plain")?;
     let (plain, _, marked) = count_packets(cluster, &wire, "plain")?;
@@ -155,33 +189,43 @@ fn agent_restarts_lose_no_packet(cluster: &Cluster) -> Result<()> {
     let (one, two) = task_pair(cluster, "on-sealed")?;
     let begin = format!("ping -i 0.1 {} >/tmp/pings 2>&1 & echo $! >/tmp/ping.pid", address(&two)?);
     one.exec(cluster, &["sh", "-c", &begin])?;
-    let tunnels = || [1, 2].map(|number| tunnel_process(cluster, number).map(|process| process.pid));
+    let tunnels =
+        || [1, 2].map(|number| tunnel_process(cluster, number).map(|process| process.pid));
     let before = tunnels();
-    // A node is down 3 s after its agent is killed, so the requests run while the other agent is stopped.
+    // A node is down 3 s after its agent is killed, so the requests run while the other agent is
+    // stopped.
     cluster.agent(2).kill()?;
     cluster.agent(2).start_again()?;
     cluster.agent(1).stop()?;
     check_pair(cluster, &(one, two)).context("without the agent")?;
     cluster.agent(1).start_again()?;
     cluster.wait_ready(1, 1)?;
-    cluster.until("both agents have reconciled their networks", TIMEOUT, || check_connectivity(cluster, "on-sealed"))?;
+    cluster.until("both agents have reconciled their networks", TIMEOUT, || {
+        check_connectivity(cluster, "on-sealed")
+    })?;
     ensure!(tunnels() == before, "the tunnel processes changed: {before:?}, {:?}", tunnels());
     let (one, _) = task_pair(cluster, "on-sealed")?;
-    let end = "kill -INT $(cat /tmp/ping.pid); until grep -q loss /tmp/pings; do :; done; cat /tmp/pings";
+    let end =
+        "kill -INT $(cat /tmp/ping.pid); until grep -q loss /tmp/pings; do :; done; cat /tmp/pings";
     let pings = one.exec(cluster, &["sh", "-c", end])?;
     let summary = pings.lines().find(|line| line.contains("loss")).context("no summary")?;
     let sent: usize = summary.split(' ').next().unwrap_or_default().parse()?;
     // The signal can arrive between the last request and its reply.
     ensure!(sent > 1 && (0..sent - 1).all(|seq| pings.contains(&format!("seq={seq} "))), "{pings}");
     let (plain, encrypted, marked) = count_packets(cluster, &wire, "sealed")?;
-    ensure!(plain == 0 && marked == 0 && encrypted > 0, "{plain} plain, {marked} with the marker, {encrypted} encrypted");
+    ensure!(
+        plain == 0 && marked == 0 && encrypted > 0,
+        "{plain} plain, {marked} with the marker, {encrypted} encrypted"
+    );
     println!("during the agent restarts: {summary}");
     Ok(())
 }
 
 /// Returns the userspace WireGuard process of a host. There is none if the kernel has WireGuard.
 fn tunnel_process(cluster: &Cluster, number: u8) -> Option<Process> {
-    let is_tunnel = |process: &Process| process.args.get(1).is_some_and(|word| word == "tunnel") && !process.zombie;
+    let is_tunnel = |process: &Process| {
+        process.args.get(1).is_some_and(|word| word == "tunnel") && !process.zombie
+    };
     cluster.host(number).processes().into_iter().find(is_tunnel)
 }
 
@@ -193,8 +237,14 @@ fn a_dead_tunnel_leaks_nothing(cluster: &Cluster) -> Result<()> {
     // The agent dies too, because it would restart the process at once.
     cluster.agent(2).kill()?;
     process.kill()?;
-    ensure!(send_marker(cluster, &one, &address(&two)?).is_err(), "a task without a tunnel was reachable");
-    ensure!(send_marker(cluster, &two, &address(&one)?).is_err(), "a task without a tunnel reached its peer");
+    ensure!(
+        send_marker(cluster, &one, &address(&two)?).is_err(),
+        "a task without a tunnel was reachable"
+    );
+    ensure!(
+        send_marker(cluster, &two, &address(&one)?).is_err(),
+        "a task without a tunnel reached its peer"
+    );
     check_pair(cluster, &plain_pair).context("the plain network beside it")?;
     let (plain, _, _) = count_packets(cluster, &wire, "sealed")?;
     ensure!(plain == 0, "{plain} plain packets without a tunnel");
@@ -208,7 +258,8 @@ fn a_dead_tunnel_leaks_nothing(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A node without kernel or userspace WireGuard rejects the task with the reason and sends no plaintext.
+/// A node without kernel or userspace WireGuard rejects the task with the reason and sends no
+/// plaintext.
 fn a_node_without_wireguard_rejects_the_task(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     remove_service(cluster, 1, "on-sealed")?;
@@ -222,11 +273,16 @@ fn a_node_without_wireguard_rejects_the_task(cluster: &Cluster) -> Result<()> {
     create_service(cluster, 1, &spec("on-sealed", "sealed", &["node.role==worker"]))?;
     let rejected = until("the task is rejected", TIMEOUT, || {
         let tasks = cluster.tasks("on-sealed")?;
-        let rejected = tasks.iter().find(|task| text_at(task, "/Status/State").as_deref() == Some("rejected"));
+        let rejected =
+            tasks.iter().find(|task| text_at(task, "/Status/State").as_deref() == Some("rejected"));
         rejected.cloned().with_context(|| format!("{tasks:?}"))
     })?;
     let reason = text_at(&rejected, "/Status/Err").unwrap_or_default();
-    ensure!(reason.contains("network sealed: encrypted networks are unavailable") && reason.contains("/dev/net/tun"), "{reason}");
+    ensure!(
+        reason.contains("network sealed: encrypted networks are unavailable")
+            && reason.contains("/dev/net/tun"),
+        "{reason}"
+    );
     check_connectivity(cluster, "on-plain")?;
     let (plain, _, _) = count_packets(cluster, &wire, "sealed")?;
     ensure!(plain == 0, "{plain} plain packets");

@@ -1,4 +1,5 @@
-//! Boots a node with the agent before dockerd, as the units do. A neighbour then tries to route through it, to a LAN and to containers.
+//! Boots a node with the agent before dockerd, as the units do. A neighbour then tries to route
+//! through it, to a LAN and to containers.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -7,12 +8,22 @@ use swarm_tests::TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("only containers pass a node with the oldest engine, also after a leave and a flush", only_containers_pass_the_oldest_engine),
-    ("the doctor asks about the forwarding of an old release, and both answers work", the_doctor_asks),
-    ("only containers pass a node whose engine has no rules", only_containers_pass_an_engine_without_rules),
+    (
+        "only containers pass a node with the oldest engine, also after a leave and a flush",
+        only_containers_pass_the_oldest_engine,
+    ),
+    (
+        "the doctor asks about the forwarding of an old release, and both answers work",
+        the_doctor_asks,
+    ),
+    (
+        "only containers pass a node whose engine has no rules",
+        only_containers_pass_an_engine_without_rules,
+    ),
 ];
 
-/// Each machine has the node as its router. The node's own sysctl.d hides that of the machine that runs the test.
+/// Each machine has the node as its router. The node's own sysctl.d hides that of the machine that
+/// runs the test.
 const SITE: &str = "
     sysctl --quiet net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0 net.ipv6.conf.default.accept_dad=0
     mount -t tmpfs sysctl /etc/sysctl.d
@@ -36,16 +47,21 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("forwarding", CheckOrder::Independent, || Cluster::up(1), CHECKS)]
 }
 
-/// Gives the node a new swarm whose ingress network has IPv6, and reboots it up to the start of dockerd.
+/// Gives the node a new swarm whose ingress network has IPv6, and reboots it up to the start of
+/// dockerd.
 fn boot_agent(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(1);
     if cluster.swarm(1, &["node", "ls"])?.ok().is_err() {
         cluster.init(1)?;
-        cluster
-            .until("the removal of the ingress network", TIMEOUT, || cluster.api(1, &Request::new("DELETE", "/networks/ingress"))?.ok())?;
-        let ingress = json!({"Name": "ingress", "Driver": "overlay", "Ingress": true, "EnableIPv6": true});
+        cluster.until("the removal of the ingress network", TIMEOUT, || {
+            cluster.api(1, &Request::new("DELETE", "/networks/ingress"))?.ok()
+        })?;
+        let ingress =
+            json!({"Name": "ingress", "Driver": "overlay", "Ingress": true, "EnableIPv6": true});
         cluster.api(1, &Request::post("/networks/create", &ingress))?.ok()?;
-        cluster.until("an uplink with IPv6", TIMEOUT, || host.sh("ip -6 address | grep fdfe:7377:72")?.ok())?;
+        cluster.until("an uplink with IPv6", TIMEOUT, || {
+            host.sh("ip -6 address | grep fdfe:7377:72")?.ok()
+        })?;
     }
 
     host.power_off()?;
@@ -53,25 +69,35 @@ fn boot_agent(cluster: &Cluster) -> Result<()> {
     cluster.testbed().change_routes(host, &format!("set -e; {SITE}"))?;
     cluster.agent(1).start_again()?;
 
-    let is_on = "grep 1 /proc/sys/net/ipv4/ip_forward && grep 1 /proc/sys/net/ipv6/conf/all/forwarding";
+    let is_on =
+        "grep 1 /proc/sys/net/ipv4/ip_forward && grep 1 /proc/sys/net/ipv6/conf/all/forwarding";
     cluster.until("forwarding by the agent", TIMEOUT, || host.sh(is_on)?.ok()).map(drop)
 }
 
 fn neighbour_reaches(cluster: &Cluster, address: &str) -> Result<bool> {
-    Ok(cluster.host(1).sh(&format!("ip netns exec neighbour busybox ping -c 1 -W 1 {address}"))?.status.success())
+    Ok(cluster
+        .host(1)
+        .sh(&format!("ip netns exec neighbour busybox ping -c 1 -W 1 {address}"))?
+        .status
+        .success())
 }
 
 /// Waits until the neighbour reaches exactly the expected ones of an IPv4 and an IPv6 address.
 fn expect_routes(cluster: &Cluster, addresses: [&str; 2], expected: [bool; 2]) -> Result<()> {
     cluster.until("the expected routing", TIMEOUT, || {
-        ensure!(neighbour_reaches(cluster, "172.20.1.1")? && neighbour_reaches(cluster, "fd20:1::1")?, "the node does not respond");
-        let reached = [neighbour_reaches(cluster, addresses[0])?, neighbour_reaches(cluster, addresses[1])?];
+        ensure!(
+            neighbour_reaches(cluster, "172.20.1.1")? && neighbour_reaches(cluster, "fd20:1::1")?,
+            "the node does not respond"
+        );
+        let reached =
+            [neighbour_reaches(cluster, addresses[0])?, neighbour_reaches(cluster, addresses[1])?];
         ensure!(reached == expected, "the neighbour reaches {addresses:?}: {reached:?}");
         Ok(())
     })
 }
 
-/// Starts one container on the default bridge, and one with a published port on a new bridge with IPv6.
+/// Starts one container on the default bridge, and one with a published port on a new bridge with
+/// IPv6.
 fn start_containers(cluster: &Cluster) -> Result<()> {
     let script = format!(
         "set -e; docker rm --force default own; docker network prune --force
@@ -86,9 +112,13 @@ fn expect_that_only_containers_pass(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(1);
     for (container, address) in [("default", LAN[0]), ("own", LAN[0]), ("own", LAN[1])] {
         let ping = ["exec", container, "ping", "-c", "1", "-W", "1", address];
-        cluster.until(&format!("a reply from {address} to {container}"), TIMEOUT, || host.docker(&ping)?.ok())?;
+        cluster.until(&format!("a reply from {address} to {container}"), TIMEOUT, || {
+            host.docker(&ping)?.ok()
+        })?;
     }
-    cluster.until("the published port", TIMEOUT, || cluster.testbed().http_get_from_outside((host.ip(), 8081), "/")?.ok())?;
+    cluster.until("the published port", TIMEOUT, || {
+        cluster.testbed().http_get_from_outside((host.ip(), 8081), "/")?.ok()
+    })?;
 
     // The replies have shown that both targets are up.
     for address in [LAN, CONTAINER].concat() {
@@ -133,9 +163,13 @@ fn the_doctor_asks(cluster: &Cluster) -> Result<()> {
 
     // The first command of the advice drops, and the second one declares a router.
     let find_command = |findings: &str, protocol: &str, index: usize| {
-        let question = findings.lines().find(|line| line.contains(&format!("forwarding: the host may route {protocol}")));
+        let question = findings
+            .lines()
+            .find(|line| line.contains(&format!("forwarding: the host may route {protocol}")));
         let command = question.and_then(|line| line.split('`').skip(1).step_by(2).nth(index));
-        command.map(str::to_owned).with_context(|| format!("no question about {protocol}: {findings}"))
+        command
+            .map(str::to_owned)
+            .with_context(|| format!("no question about {protocol}: {findings}"))
     };
     let findings = cluster.swarm(1, &["doctor", "--local"])?.stdout;
     let answers = [find_command(&findings, "IPv4", 0)?, find_command(&findings, "IPv6", 1)?];

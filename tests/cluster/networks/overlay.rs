@@ -1,4 +1,5 @@
-//! Tests cluster networks with real containers on three hosts: reachability, client addresses, daemon failures and cleanup.
+//! Tests cluster networks with real containers on three hosts: reachability, client addresses,
+//! daemon failures and cleanup.
 
 mod attachable;
 mod faults;
@@ -29,7 +30,10 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a VIP balances load, and backends see the client", a_vip_balances_load),
     ("names resolve to VIPs and tasks", names_resolve),
     ("a task is on two networks at once", two_networks),
-    ("a published port preserves the client address on every node", the_mesh_preserves_client_addresses),
+    (
+        "a published port preserves the client address on every node",
+        the_mesh_preserves_client_addresses,
+    ),
     ("every cell of the isolation table holds", isolation::the_isolation_table_holds),
     ("the list merges engine and cluster networks", networks_are_one_list),
     ("external changes are repaired", faults::external_changes_are_repaired),
@@ -56,7 +60,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 2)?;
     for name in ["front", "back"] {
-        let response = cluster.api(1, &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay"})))?;
+        let response = cluster.api(
+            1,
+            &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay"})),
+        )?;
         ensure!(response.status == 201, "{response}");
     }
     create_service(&cluster, 1, &spec("web", 3, &["front"], &[]))?;
@@ -92,7 +99,8 @@ fn http_get(cluster: &Cluster, from: &Endpoint, address: IpAddr, path: &str) -> 
 fn expect_reachable(cluster: &Cluster, from: &[Endpoint], to: &[Endpoint]) -> Result<()> {
     for (a, b) in from.iter().flat_map(|a| to.iter().map(move |b| (a, b))) {
         let address = *b.addresses.first().context("an address")?;
-        let observed = http_get(cluster, a, address.into(), "/cgi-bin/client").with_context(|| format!("from {a:?} to {b:?}"))?;
+        let observed = http_get(cluster, a, address.into(), "/cgi-bin/client")
+            .with_context(|| format!("from {a:?} to {b:?}"))?;
         let own = a.addresses.iter().map(ToString::to_string);
         // A task's request to itself does not leave its namespace.
         ensure!(own.into_iter().any(|own| observed == own), "{b:?} saw {observed}, not {a:?}");
@@ -114,7 +122,8 @@ fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
 /// Returns the VIP of a service on its first network.
 fn service_vip(cluster: &Cluster, service: &str) -> Result<IpAddr> {
     let shown = cluster.query(&Request::get(&format!("/services/{service}")))?;
-    let address = text_at(&shown, "/Endpoint/VirtualIPs/0/Addr").with_context(|| format!("no VIP: {shown}"))?;
+    let address = text_at(&shown, "/Endpoint/VirtualIPs/0/Addr")
+        .with_context(|| format!("no VIP: {shown}"))?;
     Ok(address.split('/').next().unwrap_or_default().parse()?)
 }
 
@@ -122,12 +131,16 @@ fn a_vip_balances_load(cluster: &Cluster) -> Result<()> {
     let vip = service_vip(cluster, "web")?;
     let both = one_endpoint(cluster, "both")?;
     cluster.until("responses from all three tasks", TIMEOUT, || {
-        let names = (0..6).map(|_| http_get(cluster, &both, vip, "/")).collect::<Result<BTreeSet<_>>>()?;
+        let names =
+            (0..6).map(|_| http_get(cluster, &both, vip, "/")).collect::<Result<BTreeSet<_>>>()?;
         ensure!(names.len() == 3, "{names:?}");
         Ok(())
     })?;
     let observed = http_get(cluster, &both, vip, "/cgi-bin/client")?;
-    ensure!(both.addresses.iter().any(|own| own.to_string() == observed), "the backend saw {observed}, not {both:?}");
+    ensure!(
+        both.addresses.iter().any(|own| own.to_string() == observed),
+        "the backend saw {observed}, not {both:?}"
+    );
     // A client that is its own backend works as well.
     let web = task_endpoints(cluster, "web")?;
     for _ in 0..3 {
@@ -139,7 +152,9 @@ fn a_vip_balances_load(cluster: &Cluster) -> Result<()> {
 fn names_resolve(cluster: &Cluster) -> Result<()> {
     let vip = service_vip(cluster, "web")?.to_string();
     let both = one_endpoint(cluster, "both")?;
-    let look_up = |name: &str| cluster.host(both.host).docker(&["exec", &both.container, "nslookup", name])?.ok();
+    let look_up = |name: &str| {
+        cluster.host(both.host).docker(&["exec", &both.container, "nslookup", name])?.ok()
+    };
     let service = look_up("web")?;
     ensure!(service.contains(&vip), "{service}");
     let tasks = look_up("tasks.web")?;
@@ -163,7 +178,11 @@ fn the_mesh_preserves_client_addresses(cluster: &Cluster) -> Result<()> {
     for host in cluster.testbed().hosts() {
         for _ in 0..2 {
             let observed = get_from_outside(cluster, host.number())?;
-            ensure!(observed == outside, "by {} the task saw {observed}, not {outside}", host.name());
+            ensure!(
+                observed == outside,
+                "by {} the task saw {observed}, not {outside}",
+                host.name()
+            );
         }
         let own = host.http_get((host.ip(), PUBLISHED_PORT), "/")?;
         let local = host.http_get((Ipv4Addr::LOCALHOST, PUBLISHED_PORT), "/")?;
@@ -171,13 +190,25 @@ fn the_mesh_preserves_client_addresses(cluster: &Cluster) -> Result<()> {
     }
     let web = one_endpoint(cluster, "web")?;
     get_from(cluster, &web, cluster.host(1).ip().into(), PUBLISHED_PORT, "/")?;
-    let taken = cluster.host(2).docker(&["run", "--rm", "--publish", &format!("{PUBLISHED_PORT}:80"), BUSYBOX, "true"])?;
-    ensure!(taken.stderr.contains("address already in use"), "the published port is free for others: {taken}");
+    let taken = cluster.host(2).docker(&[
+        "run",
+        "--rm",
+        "--publish",
+        &format!("{PUBLISHED_PORT}:80"),
+        BUSYBOX,
+        "true",
+    ])?;
+    ensure!(
+        taken.stderr.contains("address already in use"),
+        "the published port is free for others: {taken}"
+    );
     Ok(())
 }
 
 fn get_from_outside(cluster: &Cluster, host: u8) -> Result<String> {
-    let response = cluster.testbed().http_get_from_outside((cluster.host(host).ip(), PUBLISHED_PORT), "/cgi-bin/client")?;
+    let response = cluster
+        .testbed()
+        .http_get_from_outside((cluster.host(host).ip(), PUBLISHED_PORT), "/cgi-bin/client")?;
     ensure!(response.status == 200, "{response}");
     Ok(normalize_address(&String::from_utf8_lossy(&response.body)))
 }
@@ -186,19 +217,36 @@ fn networks_are_one_list(cluster: &Cluster) -> Result<()> {
     let names = |number: u8| -> Result<Vec<(String, String)>> {
         let list = cluster.api(number, &Request::get("/networks"))?.json()?;
         let list = list.as_array().context("a list")?.iter();
-        Ok(list.map(|n| (text_at(n, "/Name").unwrap_or_default(), text_at(n, "/Driver").unwrap_or_default())).collect())
+        Ok(list
+            .map(|n| {
+                (text_at(n, "/Name").unwrap_or_default(), text_at(n, "/Driver").unwrap_or_default())
+            })
+            .collect())
     };
     for number in [1, 2] {
         let shown = names(number)?;
-        let of = |name: &str| shown.iter().filter(|(n, _)| n == name).map(|(_, driver)| driver.as_str()).collect::<Vec<_>>();
-        ensure!(of("front") == ["overlay"] && of("bridge") == ["bridge"], "host {number}: {shown:?}");
+        let of = |name: &str| {
+            shown
+                .iter()
+                .filter(|(n, _)| n == name)
+                .map(|(_, driver)| driver.as_str())
+                .collect::<Vec<_>>()
+        };
+        ensure!(
+            of("front") == ["overlay"] && of("bridge") == ["bridge"],
+            "host {number}: {shown:?}"
+        );
     }
     let one = cluster.api(2, &Request::get("/networks/front"))?.json()?;
     let other = cluster.api(1, &Request::get("/networks/front"))?.json()?;
     ensure!(one["Id"] == other["Id"] && one["Scope"] == "swarm", "{one} {other}");
-    let local = cluster.api(1, &Request::post("/networks/create", &json!({"Name": "local", "Driver": "bridge"})))?;
+    let local = cluster.api(
+        1,
+        &Request::post("/networks/create", &json!({"Name": "local", "Driver": "bridge"})),
+    )?;
     ensure!(local.status == 201, "{local}");
-    let refused = cluster.api(2, &Request::post("/networks/create", &json!({"Name": "x", "Driver": "overlay"})))?;
+    let refused = cluster
+        .api(2, &Request::post("/networks/create", &json!({"Name": "x", "Driver": "overlay"})))?;
     ensure!(refused.status == 403, "{refused}");
     let removed = cluster.api(1, &Request::new("DELETE", "/networks/local"))?;
     ensure!(removed.status == 204, "{removed}");
@@ -222,7 +270,10 @@ fn traffic_survives_agent_restarts(cluster: &Cluster) -> Result<()> {
     })?;
     let outside = cluster.testbed().outside_address().to_string();
     for number in 1..=3 {
-        ensure!(get_from_outside(cluster, number)? == outside, "the client's address is lost on host {number}");
+        ensure!(
+            get_from_outside(cluster, number)? == outside,
+            "the client's address is lost on host {number}"
+        );
     }
     Ok(())
 }
@@ -264,7 +315,8 @@ fn nothing_is_left(cluster: &Cluster) -> Result<()> {
     }
     for network in ["front", "back"] {
         cluster.until("the network can be removed", TIMEOUT, || {
-            let response = cluster.api(1, &Request::new("DELETE", &format!("/networks/{network}")))?;
+            let response =
+                cluster.api(1, &Request::new("DELETE", &format!("/networks/{network}")))?;
             ensure!(response.status == 204, "{response}");
             Ok(())
         })?;
@@ -277,13 +329,25 @@ fn nothing_is_left(cluster: &Cluster) -> Result<()> {
             let links = host.sh("ip -o link | cut -d: -f2 | grep '^ *sw' || true")?.lines()?;
             let is_of_mesh = |link: &String| link.contains("up@") || link.ends_with("in");
             ensure!(links.len() <= 2 && links.iter().all(is_of_mesh), "links: {links:?}");
-            let engine_networks = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
+            let engine_networks = host
+                .docker(&[
+                    "network",
+                    "ls",
+                    "--quiet",
+                    "--filter",
+                    "label=com.docker.swarm.network",
+                ])?
+                .lines()?;
             ensure!(engine_networks.is_empty(), "the engine's networks: {engine_networks:?}");
             Ok(())
         })?;
     }
     for number in 1..=3 {
-        if cluster.testbed().http_get_from_outside((cluster.host(number).ip(), PUBLISHED_PORT), "/").is_ok() {
+        if cluster
+            .testbed()
+            .http_get_from_outside((cluster.host(number).ip(), PUBLISHED_PORT), "/")
+            .is_ok()
+        {
             bail!("the port of a removed service responds on host {number}");
         }
     }

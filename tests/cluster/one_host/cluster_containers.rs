@@ -1,4 +1,5 @@
-//! Tests `docker run` and Compose on the cluster socket. The third host has the containerd store, and none of the test images.
+//! Tests `docker run` and Compose on the cluster socket. The third host has the containerd store,
+//! and none of the test images.
 
 use std::fs;
 
@@ -26,7 +27,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("containers on the cluster socket", CheckOrder::Independent, set_up, CHECKS)]
 }
 
-/// `docker` is the newest client, `node_of` prints the nodes of containers, and `on HOST` prints a constraint.
+/// `docker` is the newest client, `node_of` prints the nodes of containers, and `on HOST` prints a
+/// constraint.
 fn sh(cluster: &Cluster, script: &str) -> Result<Output> {
     let functions = r#"export DOCKER_HOST=unix:///run/swarm/cluster.sock
         docker() { $NEW_DOCKER "$@"; }
@@ -51,7 +53,8 @@ fn containers_are_spread(cluster: &Cluster) -> Result<()> {
         node_of app-a app-b app-c | sort; docker ps --format '{{.Image}}' | sort -u";
     expect_stdout(sh(cluster, script)?, "h1\nh2\nh3\nshop")?;
     for name in ["a", "b", "c"] {
-        sh(cluster, &format!("docker create --name app-{name} shop"))?.fails_with("is already in use by container")?;
+        sh(cluster, &format!("docker create --name app-{name} shop"))?
+            .fails_with("is already in use by container")?;
     }
     sh(cluster, "docker rename app-a app-b")?.fails_with("is already in use by container")?;
     // A worker does not decide what the image of a registry is.
@@ -60,7 +63,10 @@ fn containers_are_spread(cluster: &Cluster) -> Result<()> {
     // A new build replaces the copies of the other nodes.
     build(cluster, 2, "shop", 2)?;
     for client in ["$DOCKER", "docker"] {
-        let output = sh(cluster, &format!("echo in | {client} run --rm -i $(on h3) shop sh -c 'cat /version -; exit 6'"))?;
+        let output = sh(
+            cluster,
+            &format!("echo in | {client} run --rm -i $(on h3) shop sh -c 'cat /version -; exit 6'"),
+        )?;
         ensure!(output.code() == Some(6) && output.stdout == "2\nin\n", "{output}");
     }
     let script = "docker network create blue >/dev/null; docker network inspect -f '{{.Driver}}' blue
@@ -74,7 +80,10 @@ fn containers_are_spread(cluster: &Cluster) -> Result<()> {
     sh(cluster, "docker run --pull never nowhere")?.fails_with("No such image: nowhere")?;
     sh(cluster, "docker network create -d macvlan red")?.fails_with("belongs to one node")?;
     remove_all(cluster)?;
-    expect_stdout(sh(cluster, "docker network rm blue; docker rmi shop | head -n 1")?, "blue\nUntagged: shop:latest")
+    expect_stdout(
+        sh(cluster, "docker network rm blue; docker rmi shop | head -n 1")?,
+        "blue\nUntagged: shop:latest",
+    )
 }
 
 fn filters_apply(cluster: &Cluster) -> Result<()> {
@@ -92,7 +101,8 @@ fn filters_apply(cluster: &Cluster) -> Result<()> {
         sh(cluster, &format!("docker create {flags} {BUSYBOX}"))?.fails_with(reason)?;
     }
     sh(cluster, "docker node update --availability pause h2")?.ok()?;
-    sh(cluster, &format!("docker create $(on h2) {BUSYBOX}"))?.fails_with("1 node not available for new tasks")?;
+    sh(cluster, &format!("docker create $(on h2) {BUSYBOX}"))?
+        .fails_with("1 node not available for new tasks")?;
     sh(cluster, "docker node update --availability active h2")?.ok()?;
     remove_all(cluster)
 }
@@ -112,15 +122,27 @@ fn data_decides_the_node(cluster: &Cluster) -> Result<()> {
     expect_stdout(sh(cluster, &script)?, "data\ndata\nb\ndata h3\nkept\nkept\nbound")?;
     sh(cluster, &format!("docker run -v data:/data -v /run/app:/app {BUSYBOX}"))?
         .fails_with("volume data is on h3; path /run/app is on h2")?;
-    sh(cluster, &format!("docker run -v data:/data $(on h1) {BUSYBOX}"))?.fails_with("volume data is on h3")?;
+    sh(cluster, &format!("docker run -v data:/data $(on h1) {BUSYBOX}"))?
+        .fails_with("volume data is on h3")?;
     cluster.host(2).docker(&["volume", "create", "data"])?.ok()?;
     sh(cluster, "docker volume rm data")?.fails_with("volume data is on the nodes h2, h3")?;
-    sh(cluster, &format!("docker run -v data:/data {BUSYBOX}"))?.fails_with("choose one with a constraint")?;
-    expect_stdout(sh(cluster, &format!("docker run $(on h3) -v data:/data {BUSYBOX} cat /data/file"))?, "kept")?;
+    sh(cluster, &format!("docker run -v data:/data {BUSYBOX}"))?
+        .fails_with("choose one with a constraint")?;
+    expect_stdout(
+        sh(cluster, &format!("docker run $(on h3) -v data:/data {BUSYBOX} cat /data/file"))?,
+        "kept",
+    )?;
     cluster.host(2).docker(&["volume", "rm", "data"])?.ok()?;
     // Compose creates all containers before the start of the first one creates the directory.
-    let create = |path: &str, flags: &str| format!("$(docker create {flags} -v /run/{path}:/new {BUSYBOX})");
-    let script = format!("node_of {} {} {} {}", create("a", ""), create("a", ""), create("b", "$(on h3)"), create("b", ""));
+    let create =
+        |path: &str, flags: &str| format!("$(docker create {flags} -v /run/{path}:/new {BUSYBOX})");
+    let script = format!(
+        "node_of {} {} {} {}",
+        create("a", ""),
+        create("a", ""),
+        create("b", "$(on h3)"),
+        create("b", "")
+    );
     expect_stdout(sh(cluster, &script)?, "h1\nh1\nh3\nh3")?;
     remove_all(cluster)
 }
@@ -182,7 +204,13 @@ fn compose_stays_together(cluster: &Cluster) -> Result<()> {
         cluster.host(1).dir().join("compose.yml"),
         json!({"name": "cloud", "services": services, "volumes": {"site": {}}}).to_string(),
     )?;
-    expect_stdout(compose(cluster, "compose create; node_of $(compose ps -aq) | xargs; compose down --volumes")?, "h1 h1 h1 h1 h1")?;
+    expect_stdout(
+        compose(
+            cluster,
+            "compose create; node_of $(compose ps -aq) | xargs; compose down --volumes",
+        )?,
+        "h1 h1 h1 h1 h1",
+    )?;
     remove_all(cluster)
 }
 
@@ -197,16 +225,24 @@ fn compose_spans_the_nodes(cluster: &Cluster) -> Result<()> {
         });
         fs::write(
             cluster.host(1).dir().join("compose.yml"),
-            json!({"name": "shop", "services": services, "volumes": {"data": {}, "logs": {}}}).to_string(),
+            json!({"name": "shop", "services": services, "volumes": {"data": {}, "logs": {}}})
+                .to_string(),
         )
     };
     let compose = |script: &str| compose(cluster, script);
     let expect_version = |version: &str| {
         let script = "for index in 1 2 3; do compose exec -T --index $index web wget -qO- db:8080 | grep -o '.$'; done";
-        cluster.until("the name on all nodes", TIMEOUT, || expect_stdout(compose(script)?, &[version; 3].join("\n")))
+        cluster.until("the name on all nodes", TIMEOUT, || {
+            expect_stdout(compose(script)?, &[version; 3].join("\n"))
+        })
     };
     write_file("1")?;
-    expect_stdout(compose("compose up -d; node_of $(compose ps -q web) | sort; compose exec -T db touch /data/kept")?, "h1\nh2\nh3")?;
+    expect_stdout(
+        compose(
+            "compose up -d; node_of $(compose ps -q web) | sort; compose exec -T db touch /data/kept",
+        )?,
+        "h1\nh2\nh3",
+    )?;
     expect_version("1")?;
     let ids = compose("compose ps -q | sort")?.ok()?;
     expect_stdout(compose("compose up -d; compose ps -q | sort")?, &ids)?;
@@ -215,7 +251,12 @@ fn compose_spans_the_nodes(cluster: &Cluster) -> Result<()> {
     compose("compose up -d; compose logs")?.ok()?;
     expect_version("2")?;
     expect_stdout(compose("compose down; compose run --rm -T --entrypoint ls db /data")?, "kept")?;
-    expect_stdout(compose("compose down --volumes; docker ps -aq; docker volume ls -q; docker network ls -q -f name=shop")?, "")
+    expect_stdout(
+        compose(
+            "compose down --volumes; docker ps -aq; docker volume ls -q; docker network ls -q -f name=shop",
+        )?,
+        "",
+    )
 }
 
 fn objects_of_all_nodes_count(cluster: &Cluster) -> Result<()> {
@@ -230,21 +271,30 @@ fn objects_of_all_nodes_count(cluster: &Cluster) -> Result<()> {
     sh(cluster, "docker ps -f since=any")?.fails_with("is not supported on the cluster socket")?;
     sh(cluster, "docker rmi mail")?.fails_with("(on node h1)")?;
     remove_all(cluster)?;
-    let remove = "docker rmi mail >/dev/null; docker images --format '{{.Tag}}' mail | cut -c 1-6 | sort -u";
+    let remove =
+        "docker rmi mail >/dev/null; docker images --format '{{.Tag}}' mail | cut -c 1-6 | sort -u";
     expect_stdout(sh(cluster, &format!("docker network rm green; {remove}"))?, "green")?;
     build(cluster, 2, "mail", 2)?;
     sh(cluster, "docker run --rm $(on h1) mail cat /version")?.ok()?;
-    let script = format!("docker service create -d --name mail --replicas 0 mail >/dev/null; {remove}; docker service rm mail");
+    let script = format!(
+        "docker service create -d --name mail --replicas 0 mail >/dev/null; {remove}; docker service rm mail"
+    );
     expect_stdout(sh(cluster, &script)?, "pinned\nmail")
 }
 
 fn a_silent_node_blocks_only_its_data(cluster: &Cluster) -> Result<()> {
-    sh(cluster, &format!("docker run --rm $(on h2) -v far:/data {BUSYBOX} touch /data/file"))?.ok()?;
+    sh(cluster, &format!("docker run --rm $(on h2) -v far:/data {BUSYBOX} touch /data/file"))?
+        .ok()?;
     cluster.host(2).disconnect()?;
     let run = format!("docker run --rm -v far:/data {BUSYBOX} ls /data");
     sh(cluster, &run)?.fails_with("node h2 does not respond, and may have volume far")?;
     expect_stdout(
-        sh(cluster, &format!("docker run --rm {BUSYBOX} echo a; docker run --rm $(on h1) -v near:/data {BUSYBOX} echo b"))?,
+        sh(
+            cluster,
+            &format!(
+                "docker run --rm {BUSYBOX} echo a; docker run --rm $(on h1) -v near:/data {BUSYBOX} echo b"
+            ),
+        )?,
         "a\nb",
     )?;
     for removal in ["docker volume rm --force far", "docker rm --force anything"] {

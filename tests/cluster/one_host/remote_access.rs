@@ -1,5 +1,5 @@
-//! Tests the access to containers of other nodes, on two managers and a worker. Unless noted, the client runs on the second manager and the
-//! container on the worker.
+//! Tests the access to containers of other nodes, on two managers and a worker. Unless noted, the
+//! client runs on the second manager and the container on the worker.
 
 mod cluster_socket;
 mod commands;
@@ -12,7 +12,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, BUSYBOX, Cluster, DockerRelease, Host, Output, Testbed, bin_dir, run};
+use swarm_testkit::{
+    AgentOptions, BUSYBOX, Cluster, DockerRelease, Host, Output, Testbed, bin_dir, run,
+};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, wait_for_container};
 use swarm_tests::{TIMEOUT, expect_stdout, text_at};
@@ -35,21 +37,34 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("remote access", CheckOrder::Independent, set_up, CHECKS)]
 }
 
-/// `web.1` runs on the worker. The agent of the first manager forbids remote access to its own containers.
+/// `web.1` runs on the worker. The agent of the first manager forbids remote access to its own
+/// containers.
 fn set_up() -> Result<Cluster> {
     let options = |host: &Host| {
-        let cluster_host = format!("--cluster-host=unix://{}", cluster_socket::socket(host).display());
-        AgentOptions { extra_args: vec![cluster_host, format!("--remote-access={}", host.number() != 1)], ..AgentOptions::default() }
+        let cluster_host =
+            format!("--cluster-host=unix://{}", cluster_socket::socket(host).display());
+        AgentOptions {
+            extra_args: vec![cluster_host, format!("--remote-access={}", host.number() != 1)],
+            ..AgentOptions::default()
+        }
     };
     let cluster = Cluster::with_options(Testbed::up(3)?, options)?.form(2, 1)?;
     let script = "echo started; exec sleep infinity";
-    create(&cluster, &format!("--name web --constraint node.role==worker --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
+    create(
+        &cluster,
+        &format!(
+            "--name web --constraint node.role==worker --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"
+        ),
+    )?;
     wait_for_container(&cluster, "web")?;
-    cluster.until("the task on the second manager", TIMEOUT, || sh(&cluster, "$DOCKER top web.1")?.ok())?;
+    cluster.until("the task on the second manager", TIMEOUT, || {
+        sh(&cluster, "$DOCKER top web.1")?.ok()
+    })?;
     Ok(cluster)
 }
 
-/// Returns a shell on a host in which `$DOCKER` is the oldest client, `$NEW_DOCKER` the newest, and `$SWARM` ours.
+/// Returns a shell on a host in which `$DOCKER` is the oldest client, `$NEW_DOCKER` the newest, and
+/// `$SWARM` ours.
 pub(crate) fn shell(cluster: &Cluster, number: u8, script: &str) -> Result<Command> {
     let mut command = cluster.host(number).command("sh");
     command
@@ -66,8 +81,19 @@ fn sh(cluster: &Cluster, script: &str) -> Result<Output> {
 }
 
 /// Runs a container that is not a task, directly on the engine of a host.
-fn run_standalone(cluster: &Cluster, number: u8, name: &str, flags: &[&str], script: &str) -> Result<String> {
-    cluster.host(number).docker(&[&["run", "--detach", "--name", name], flags, &[BUSYBOX, "sh", "-c", script]].concat())?.ok()
+fn run_standalone(
+    cluster: &Cluster,
+    number: u8,
+    name: &str,
+    flags: &[&str],
+    script: &str,
+) -> Result<String> {
+    cluster
+        .host(number)
+        .docker(
+            &[&["run", "--detach", "--name", name], flags, &[BUSYBOX, "sh", "-c", script]].concat(),
+        )?
+        .ok()
 }
 
 /// A script in the background. Its input stays open, and both outputs go to a file.
@@ -82,13 +108,23 @@ impl<'a> Client<'a> {
         let directory = cluster.host(number).dir();
         let output = directory.join(format!("client-{}.txt", fs::read_dir(directory)?.count()));
         let file = File::create(&output)?;
-        let child =
-            shell(cluster, number, script)?.process_group(0).stdin(Stdio::piped()).stdout(file.try_clone()?).stderr(file).spawn()?;
+        let child = shell(cluster, number, script)?
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(file.try_clone()?)
+            .stderr(file)
+            .spawn()?;
         Ok(Self { cluster, child, output })
     }
 
     fn on_terminal(cluster: &'a Cluster, command: &str) -> Result<Self> {
-        Self::start(cluster, 2, &format!("script --quiet --return --command 'tty >tty.txt; stty rows 40 cols 150; {command}' /dev/null"))
+        Self::start(
+            cluster,
+            2,
+            &format!(
+                "script --quiet --return --command 'tty >tty.txt; stty rows 40 cols 150; {command}' /dev/null"
+            ),
+        )
     }
 
     fn send(&mut self, keys: &str) -> Result<()> {
@@ -104,18 +140,28 @@ impl<'a> Client<'a> {
     }
 
     fn expect_exit(mut self, code: i32, expected: &str) -> Result<()> {
-        let status = self.cluster.until("the end of the client", TIMEOUT, || self.child.try_wait()?.context("it still runs"))?;
+        let status = self.cluster.until("the end of the client", TIMEOUT, || {
+            self.child.try_wait()?.context("it still runs")
+        })?;
         let output = fs::read_to_string(&self.output)?;
-        ensure!(status.code() == Some(code) && output.contains(expected), "not {code} and {expected:?}: {status}, {output:?}");
+        ensure!(
+            status.code() == Some(code) && output.contains(expected),
+            "not {code} and {expected:?}: {status}, {output:?}"
+        );
         Ok(())
     }
 }
 
 impl Drop for Client<'_> {
     fn drop(&mut self) {
-        // The script is a descendant of the child. A client that has already exited needs no signal.
+        // The script is a descendant of the child. A client that has already exited needs no
+        // signal.
         if let Ok(None) = self.child.try_wait() {
-            drop(Command::new("sh").args(["-c", &format!("kill -KILL -{}", self.child.id())]).status());
+            drop(
+                Command::new("sh")
+                    .args(["-c", &format!("kill -KILL -{}", self.child.id())])
+                    .status(),
+            );
             drop(self.child.wait());
         }
     }
@@ -125,12 +171,16 @@ fn names_and_ids_reach_the_container(cluster: &Cluster) -> Result<()> {
     let task = cluster.running_tasks("web")?.pop().context("no task")?;
     let task_id = text_at(&task, "/ID").context("no id")?;
     let id = text_at(&task, "/Status/ContainerStatus/ContainerID").context("no container")?;
-    for name in ["web.1", &format!("web.1.{task_id}"), &task_id, &task_id[..8], &id, &id[..12], &id[..8]] {
+    for name in
+        ["web.1", &format!("web.1.{task_id}"), &task_id, &task_id[..8], &id, &id[..12], &id[..8]]
+    {
         expect_stdout(sh(cluster, &format!("$DOCKER exec {name} hostname"))?, &id[..12])?;
     }
     // The id of a task still inspects the task.
     for client in ["$DOCKER", "$NEW_DOCKER", "$SWARM"] {
-        let script = format!("{client} inspect -f '{{{{.ID}}}} {{{{.Status.ContainerStatus.ContainerID}}}}' {task_id}");
+        let script = format!(
+            "{client} inspect -f '{{{{.ID}}}} {{{{.Status.ContainerStatus.ContainerID}}}}' {task_id}"
+        );
         expect_stdout(sh(cluster, &script)?, &format!("{task_id} {id}"))?;
     }
     expect_stdout(sh(cluster, &format!("$NEW_DOCKER logs {task_id}"))?, "started")?;
@@ -139,12 +189,17 @@ fn names_and_ids_reach_the_container(cluster: &Cluster) -> Result<()> {
     sh(cluster, "$DOCKER exec web.2 true")?.fails_with("No such container: web.2")?;
 
     let far = run_standalone(cluster, 3, "twin", &["--publish", "8099:80"], "exec sleep infinity")?;
-    expect_stdout(sh(cluster, "$DOCKER exec twin hostname; $DOCKER port twin 80 | head -1")?, &format!("{far:.12}\n0.0.0.0:8099"))?;
+    expect_stdout(
+        sh(cluster, "$DOCKER exec twin hostname; $DOCKER port twin 80 | head -1")?,
+        &format!("{far:.12}\n0.0.0.0:8099"),
+    )?;
     sh(cluster, "$DOCKER container rm twin")?.fails_with("No such container")?;
     let near = run_standalone(cluster, 2, "twin", &[], "exec sleep infinity")?;
     expect_stdout(sh(cluster, "$DOCKER exec twin hostname")?, &near[..12])?;
     cluster.docker(1, &["kill", "twin"])?.fails_with("twin is ambiguous")?;
-    [2, 3].into_iter().try_for_each(|number| cluster.host(number).docker(&["rm", "--force", "twin"])?.ok().map(drop))
+    [2, 3].into_iter().try_for_each(|number| {
+        cluster.host(number).docker(&["rm", "--force", "twin"])?.ok().map(drop)
+    })
 }
 
 fn streams_and_files_pass(cluster: &Cluster) -> Result<()> {
@@ -157,9 +212,14 @@ fn streams_and_files_pass(cluster: &Cluster) -> Result<()> {
         $DOCKER top web.1 | grep -c 'sleep infinity'";
     expect_stdout(sh(cluster, script)?, "1\n1")?;
     // The client prints dashes if the engine needs more than two seconds for a sample.
-    cluster.until("a sample", TIMEOUT, || expect_stdout(sh(cluster, "$DOCKER stats --no-stream --format '{{.PIDs}}' web.1")?, "1"))?;
+    cluster.until("a sample", TIMEOUT, || {
+        expect_stdout(sh(cluster, "$DOCKER stats --no-stream --format '{{.PIDs}}' web.1")?, "1")
+    })?;
     let output = sh(cluster, "$NEW_DOCKER exec web.1 sh -c 'echo out; echo err >&2; exit 5'")?;
-    ensure!(output.code() == Some(5) && output.stdout == "out\n" && output.stderr == "err\n", "{output}");
+    ensure!(
+        output.code() == Some(5) && output.stdout == "out\n" && output.stderr == "err\n",
+        "{output}"
+    );
     sh(cluster, "$DOCKER cp web.1:/absent .")?.fails_with("/absent")
 }
 
@@ -167,7 +227,8 @@ fn terminals_work(cluster: &Cluster) -> Result<()> {
     for command in ["$DOCKER exec -it web.1", "$SWARM service exec -it web"] {
         let script = "trap \"exit 9\" INT; while sleep 0.1; do stty size; done";
         fs::write(cluster.host(2).dir().join("sizes.sh"), script)?;
-        let mut client = Client::on_terminal(cluster, &format!("{command} sh -c \"$(cat sizes.sh)\""))?;
+        let mut client =
+            Client::on_terminal(cluster, &format!("{command} sh -c \"$(cat sizes.sh)\""))?;
         client.wait_for("40 150")?;
         sh(cluster, "stty -F $(cat tty.txt) rows 31 cols 99")?.ok()?;
         client.wait_for("31 99")?;
@@ -193,17 +254,36 @@ fn signals_reach_the_container_and_the_events(cluster: &Cluster) -> Result<()> {
     let follower = Client::start(cluster, 2, "$DOCKER logs --follow job")?;
     let waiter = Client::start(cluster, 2, "$DOCKER wait job")?;
     follower.wait_for("ready")?;
-    expect_stdout(sh(cluster, "$DOCKER exec job echo a b; $DOCKER kill --signal USR1 job")?, "a b\njob")?;
+    expect_stdout(
+        sh(cluster, "$DOCKER exec job echo a b; $DOCKER kill --signal USR1 job")?,
+        "a b\njob",
+    )?;
     follower.wait_for("signal")?;
     expect_stdout(sh(cluster, "$DOCKER stop --time 100 job")?, "job")?;
     follower.expect_exit(0, "ready\nsignal\n")?;
     waiter.expect_exit(0, "7")?;
-    expect_stdout(sh(cluster, "$DOCKER restart job; $DOCKER inspect -f '{{.State.Running}}' job")?, "job\ntrue")?;
+    expect_stdout(
+        sh(cluster, "$DOCKER restart job; $DOCKER inspect -f '{{.State.Running}}' job")?,
+        "job\ntrue",
+    )?;
 
     let format = "{{with .Actor.Attributes}}{{.client}} {{.manager}} {{.node}} {{.operation}} {{or .command .signal \"-\"}}{{end}}";
-    let events = ["events", "--since", "1h", "--until", "0s", "-f", "event=remote_access", "-f", "container=job", "--format", format];
+    let events = [
+        "events",
+        "--since",
+        "1h",
+        "--until",
+        "0s",
+        "-f",
+        "event=remote_access",
+        "-f",
+        "container=job",
+        "--format",
+        format,
+    ];
     let hosts = format!("uid 0 {} {}", cluster.host(2).hostname(), cluster.host(3).hostname());
-    let expected = ["exec echo a b", "kill USR1", "logs -", "restart -", "stop -"].map(|operation| format!("{hosts} {operation}"));
+    let expected = ["exec echo a b", "kill USR1", "logs -", "restart -", "stop -"]
+        .map(|operation| format!("{hosts} {operation}"));
     cluster.until("the events on the other manager", TIMEOUT, || {
         let mut lines = cluster.docker(1, &events)?.lines()?;
         lines.sort();

@@ -1,4 +1,5 @@
-//! Backs up three managers under write load, and restores the backup on another host. Also runs the commands of `docs/guides/backup.md`.
+//! Backs up three managers under write load, and restores the backup on another host. Also runs the
+//! commands of `docs/guides/backup.md`.
 
 use std::fs;
 
@@ -35,7 +36,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             "backup guide",
             CheckOrder::Sequence,
             || Cluster::up(6)?.form(3, 2),
-            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "docs/guides/backup.md"))],
+            &[("the walkthrough passes", |cluster| {
+                run_walkthrough(cluster, "docs/guides/backup.md")
+            })],
         ),
     ]
 }
@@ -89,8 +92,10 @@ fn rejected_restore_changes_nothing(cluster: &Cluster) -> Result<()> {
         ensure!(output.stderr.lines().count() == 1, "{output}");
         expect_not_in_swarm(cluster.agent(NEW_MANAGER), &files).context(arguments)?;
     }
-    shell(cluster, WORKER, "swarm restore --identity key whole")?.fails_with("already part of a swarm")?;
-    shell(cluster, WORKER, "swarm backup --passphrase-file passphrase none")?.fails_with("not a swarm manager")
+    shell(cluster, WORKER, "swarm restore --identity key whole")?
+        .fails_with("already part of a swarm")?;
+    shell(cluster, WORKER, "swarm backup --passphrase-file passphrase none")?
+        .fails_with("not a swarm manager")
 }
 
 /// Returns the objects that the writers do not change.
@@ -123,7 +128,12 @@ fn another_host_takes_over(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("late", 1, TIMEOUT)?;
     (1..=3).try_for_each(|number| cluster.host(number).power_off())?;
 
-    shell(cluster, NEW_MANAGER, "swarm restore last --passphrase-file passphrase --advertise-addr h5")?.ok()?;
+    shell(
+        cluster,
+        NEW_MANAGER,
+        "swarm restore last --passphrase-file passphrase --advertise-addr h5",
+    )?
+    .ok()?;
     let restored = objects(cluster, NEW_MANAGER)?;
     ensure!(restored == expected, "expected {expected}\nrestored {restored}");
     let lost = &acknowledged - &config_names(cluster, NEW_MANAGER)?;
@@ -131,7 +141,10 @@ fn another_host_takes_over(cluster: &Cluster) -> Result<()> {
     cluster.until("the worker in the restored swarm", TIMEOUT, || {
         let managers = &swarm_info(cluster.agent(WORKER))?["RemoteManagers"];
         ensure!(managers[0]["Addr"] == "h5:2377", "{managers}");
-        ensure!(cluster.containers("late")?.is_empty(), "the service that is newer than the backup still runs");
+        ensure!(
+            cluster.containers("late")?.is_empty(),
+            "the service that is newer than the backup still runs"
+        );
         Ok(())
     })?;
 
@@ -139,11 +152,18 @@ fn another_host_takes_over(cluster: &Cluster) -> Result<()> {
     cluster.agent(NEW_MANAGER).manager().context("no manager runs")?.kill()?;
     cluster.until("the restarted manager", TIMEOUT, || config_names(cluster, NEW_MANAGER))?;
     cluster.swarm(NEW_WORKER, &["join", "--token", &token, "h5"])?.ok()?;
-    cluster.swarm(NEW_MANAGER, &["node", "update", "--label-add", "zone=east", "--role", "manager", "h6"])?.ok()?;
+    cluster
+        .swarm(
+            NEW_MANAGER,
+            &["node", "update", "--label-add", "zone=east", "--role", "manager", "h6"],
+        )?
+        .ok()?;
     cluster.until("a second manager", TIMEOUT, || config_names(cluster, NEW_WORKER))?;
     cluster.wait_running("web", 2, TIMEOUT)?;
     wait_until_tasks_connect(cluster, "web")?;
-    let secret = shell(cluster, NEW_WORKER, "docker exec $(docker ps -q) cat /run/secrets/password")?.ok()?;
+    let secret =
+        shell(cluster, NEW_WORKER, "docker exec $(docker ps -q) cat /run/secrets/password")?
+            .ok()?;
     ensure!(secret == SECRET, "the new task reads {secret:?}");
     expect_no_restarts(cluster, &containers)
 }

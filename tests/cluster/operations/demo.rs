@@ -15,12 +15,18 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         "demo",
         CheckOrder::Independent,
         || Ok(()),
-        &[("three managers survive the suggested commands", |()| run_demo("3")), ("one node runs the shop", |()| run_demo("1"))],
+        &[
+            ("three managers survive the suggested commands", |()| run_demo("3")),
+            ("one node runs the shop", |()| run_demo("1")),
+        ],
     )]
 }
 
 fn run_demo(nodes: &str) -> Result<()> {
     let mut command = Command::new("unshare");
-    command.args(["--net", "--mount", "sh", SCRIPT]).env("SWARM_DEMO_NODES", nodes).env("SWARM_BIN_DIR", bin_dir()?);
+    command
+        .args(["--net", "--mount", "sh", SCRIPT])
+        .env("SWARM_DEMO_NODES", nodes)
+        .env("SWARM_BIN_DIR", bin_dir()?);
     run_with_timeout(command, TIMEOUT, None)?.ok().map(drop)
 }

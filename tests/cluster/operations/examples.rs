@@ -11,31 +11,41 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             "example vote",
             CheckOrder::Sequence,
             || with_images(&["vote"]),
-            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "examples/vote/README.md"))],
+            &[("the walkthrough passes", |cluster| {
+                run_walkthrough(cluster, "examples/vote/README.md")
+            })],
         ),
         Scenario::new(
             "example tomcat",
             CheckOrder::Sequence,
             || with_images(&["tomcat"]),
-            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "examples/tomcat/README.md"))],
+            &[("the walkthrough passes", |cluster| {
+                run_walkthrough(cluster, "examples/tomcat/README.md")
+            })],
         ),
         Scenario::new(
             "example etcd",
             CheckOrder::Sequence,
             || with_images(&["etcd"]),
-            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "examples/etcd/README.md"))],
+            &[("the walkthrough passes", |cluster| {
+                run_walkthrough(cluster, "examples/etcd/README.md")
+            })],
         ),
         Scenario::new(
             "example galera-wordpress",
             CheckOrder::Sequence,
             || with_images(&["etcd", "galera", "wordpress"]),
-            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "examples/galera-wordpress/README.md"))],
+            &[("the walkthrough passes", |cluster| {
+                run_walkthrough(cluster, "examples/galera-wordpress/README.md")
+            })],
         ),
         Scenario::new(
             "example observability",
             CheckOrder::Sequence,
             || with_images(&["node-exporter", "prometheus"]),
-            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "examples/observability/README.md"))],
+            &[("the walkthrough passes", |cluster| {
+                run_walkthrough(cluster, "examples/observability/README.md")
+            })],
         ),
     ]
 }

@@ -1,4 +1,5 @@
-//! Tests that the recovery from wrong clocks, a long shutdown, a forced cluster and a restore loses no node and no state.
+//! Tests that the recovery from wrong clocks, a long shutdown, a forced cluster and a restore loses
+//! no node and no state.
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, Role, SLEEP, Testbed, run_with_input};
@@ -22,7 +23,12 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ("a manager exits when its state directory is deleted", manager_exits_without_its_state),
         ("a wrong clock does not defeat a restore", restore_after_a_wrong_clock),
     ];
-    vec![Scenario::new("recovery", CheckOrder::Sequence, || Cluster::with_faults(Testbed::up(HOSTS)?)?.form(3, 1), checks)]
+    vec![Scenario::new(
+        "recovery",
+        CheckOrder::Sequence,
+        || Cluster::with_faults(Testbed::up(HOSTS)?)?.form(3, 1),
+        checks,
+    )]
 }
 
 fn kill_daemons(cluster: &Cluster, number: u8) -> Result<()> {
@@ -50,7 +56,10 @@ fn wait_for_sessions(cluster: &Cluster) -> Result<()> {
 fn wait_for_role(cluster: &Cluster, number: u8, is_manager: bool) -> Result<()> {
     cluster.until("the role of the host", TIMEOUT, || {
         let info = swarm_info(cluster.agent(number))?;
-        ensure!(info["LocalNodeState"] == "active" && info["ControlAvailable"] == is_manager, "h{number}: {info}");
+        ensure!(
+            info["LocalNodeState"] == "active" && info["ControlAvailable"] == is_manager,
+            "h{number}: {info}"
+        );
         Ok(())
     })
 }
@@ -59,14 +68,21 @@ fn wait_for_refused_writes(cluster: &Cluster, number: u8, successor: u8) -> Resu
     let advice = format!("run `swarm reconnect {}:2377`", cluster.host(successor).ip());
     let hostname = cluster.host(number).hostname();
     cluster.until("a refused write", TIMEOUT, || {
-        cluster.docker(number, &["node", "update", "--label-add", "a=b", hostname])?.fails_with(&advice)
+        cluster
+            .docker(number, &["node", "update", "--label-add", "a=b", hostname])?
+            .fails_with(&advice)
     })
 }
 
 fn wait_for_sealed_key(cluster: &Cluster, number: u8, is_sealed: bool) -> Result<()> {
     cluster.until("the effect of autolock", TIMEOUT, || {
-        let text = std::fs::read_to_string(cluster.agent(number).state_dir().join("certificates/swarm-node.key"))?;
-        ensure!(text.contains("BEGIN PRIVATE KEY") != is_sealed, "the key of h{number} is unchanged");
+        let text = std::fs::read_to_string(
+            cluster.agent(number).state_dir().join("certificates/swarm-node.key"),
+        )?;
+        ensure!(
+            text.contains("BEGIN PRIVATE KEY") != is_sealed,
+            "the key of h{number} is unchanged"
+        );
         Ok(())
     })
 }
@@ -116,13 +132,18 @@ fn forced_in_a_partition(cluster: &Cluster) -> Result<()> {
             Ok(())
         })
     };
-    create(cluster, &format!("--name single --constraint node.hostname==h1 --stop-grace-period 0s {SLEEP}"))?;
+    create(
+        cluster,
+        &format!("--name single --constraint node.hostname==h1 --stop-grace-period 0s {SLEEP}"),
+    )?;
     cluster.wait_running("single", 1, TIMEOUT)?;
-    // The old side replaces the task within seconds. The new side would wait a minute, because it loses most of its nodes.
+    // The old side replaces the task within seconds. The new side would wait a minute, because it
+    // loses most of its nodes.
     swarm_stdout(cluster, "service update --detach --constraint-rm node.hostname==h1 single")?;
     cluster.host(1).disconnect()?;
     cluster.docker(1, &["swarm", "init", "--force-new-cluster"])?.ok()?;
-    cluster.until("a write on the old side", TIMEOUT, || write_one(cluster, 2, "old-side")?.ok())?;
+    cluster
+        .until("a write on the old side", TIMEOUT, || write_one(cluster, 2, "old-side")?.ok())?;
     wait_for_containers(2)?;
     cluster.host(1).reconnect()?;
 
@@ -130,7 +151,10 @@ fn forced_in_a_partition(cluster: &Cluster) -> Result<()> {
     wait_for_containers(1)?;
     ensure!(config_names(cluster, 2)?.contains("old-side"), "the old side lost a write");
     expect_findings(cluster, 2, 1, &["ERROR: h2: epoch: this swarm accepts no writes"])?;
-    let still_runs = format!("the manager at {}:2377 still runs the swarm that this one replaced", cluster.host(3).ip());
+    let still_runs = format!(
+        "the manager at {}:2377 still runs the swarm that this one replaced",
+        cluster.host(3).ip()
+    );
     cluster.until("the warning on the new side", TIMEOUT, || {
         let info = cluster.docker(1, &["info"])?.to_string();
         ensure!(info.contains(&still_runs), "{info}");
@@ -141,12 +165,19 @@ fn forced_in_a_partition(cluster: &Cluster) -> Result<()> {
         wait_for_role(cluster, number, false)?;
     }
     cluster.wait_ready(1, 3)?;
-    expect_findings(cluster, 1, 2, &["WARNING: h2: epoch: ", "WARNING: h3: epoch: ", "set-aside-1 holds the state"]).map(drop)
+    expect_findings(
+        cluster,
+        1,
+        2,
+        &["WARNING: h2: epoch: ", "WARNING: h3: epoch: ", "set-aside-1 holds the state"],
+    )
+    .map(drop)
 }
 
 fn restore_beside_a_locked_manager(cluster: &Cluster) -> Result<()> {
     let home = cluster.testbed().dir().join("home");
-    let [backup, passphrase] = ["backup", "passphrase"].map(|name| home.join(name).display().to_string());
+    let [backup, passphrase] =
+        ["backup", "passphrase"].map(|name| home.join(name).display().to_string());
     std::fs::write(&passphrase, "passphrase")?;
     swarm_stdout(cluster, &format!("backup --passphrase-file {passphrase} {backup}"))?;
     write_one(cluster, 1, "after-the-backup")?.ok()?;
@@ -159,15 +190,23 @@ fn restore_beside_a_locked_manager(cluster: &Cluster) -> Result<()> {
 
     let advice = format!("run `swarm reconnect {}:2377`", cluster.host(3).ip());
     cluster.until("the refused hint", TIMEOUT, || {
-        ensure!(cluster.agent(1).log_tail(100).contains(&advice), "the agent has not met the restored swarm");
+        ensure!(
+            cluster.agent(1).log_tail(100).contains(&advice),
+            "the agent has not met the restored swarm"
+        );
         Ok(())
     })?;
     unlock(cluster, 1, &key)?;
     wait_for_refused_writes(cluster, 1, 3)?;
-    ensure!(config_names(cluster, 1)?.contains("after-the-backup"), "the locked manager lost a write");
+    ensure!(
+        config_names(cluster, 1)?.contains("after-the-backup"),
+        "the locked manager lost a write"
+    );
 
     // The operator keeps the state of h1, which supersedes the restored swarm in turn.
-    cluster.swarm(1, &["init", "--force-new-cluster"])?.fails_with("run `swarm unlock` to finish")?;
+    cluster
+        .swarm(1, &["init", "--force-new-cluster"])?
+        .fails_with("run `swarm unlock` to finish")?;
     unlock(cluster, 1, &key)?;
     cluster.until("a write", TIMEOUT, || write_one(cluster, 1, "kept")?.ok())?;
     expect_findings(cluster, 3, 1, &["epoch: this swarm accepts no writes"])?;
@@ -177,7 +216,10 @@ fn restore_beside_a_locked_manager(cluster: &Cluster) -> Result<()> {
 fn wait_for_worker_of(cluster: &Cluster, manager: u8) -> Result<()> {
     cluster.until("the worker in the swarm that was kept", LONG_TIMEOUT, || {
         let managers = &swarm_info(cluster.agent(HOSTS))?["RemoteManagers"];
-        ensure!(managers[0]["Addr"] == format!("{}:2377", cluster.host(manager).ip()), "{managers}");
+        ensure!(
+            managers[0]["Addr"] == format!("{}:2377", cluster.host(manager).ip()),
+            "{managers}"
+        );
         Ok(())
     })
 }
@@ -202,7 +244,10 @@ fn manager_exits_without_its_state(cluster: &Cluster) -> Result<()> {
     // The tmpfs of the secrets and that of the unlocked keys are mount points, and stay.
     cluster
         .host(2)
-        .sh(&format!("find '{}' -mindepth 1 ! -name files ! -name certificates.open -delete", agent.state_dir().display()))?
+        .sh(&format!(
+            "find '{}' -mindepth 1 ! -name files ! -name certificates.open -delete",
+            agent.state_dir().display()
+        ))?
         .ok()?;
     cluster.until("the end of the manager", TIMEOUT, || {
         ensure!(!manager.alive(), "it still runs");
@@ -214,20 +259,26 @@ fn manager_exits_without_its_state(cluster: &Cluster) -> Result<()> {
 
 fn restore_after_a_wrong_clock(cluster: &Cluster) -> Result<()> {
     let home = cluster.testbed().dir().join("home");
-    let [backup, passphrase] = ["older-backup", "passphrase"].map(|name| home.join(name).display().to_string());
-    let restore = |number| cluster.swarm(number, &["restore", "--passphrase-file", &passphrase, &backup]);
+    let [backup, passphrase] =
+        ["older-backup", "passphrase"].map(|name| home.join(name).display().to_string());
+    let restore =
+        |number| cluster.swarm(number, &["restore", "--passphrase-file", &passphrase, &backup]);
     let leave = |number| cluster.swarm(number, &["leave", "--force"])?.ok().map(drop);
     cluster.host(2).reconnect()?;
     (1..=HOSTS).rev().try_for_each(leave)?;
     restart_all_with_clock(cluster, 0)?;
     cluster.init(1)?;
     cluster.join(HOSTS, Role::Worker)?;
-    create(cluster, &format!("--name kept --constraint node.hostname!=h1 --stop-grace-period 0s {SLEEP}"))?;
+    create(
+        cluster,
+        &format!("--name kept --constraint node.hostname!=h1 --stop-grace-period 0s {SLEEP}"),
+    )?;
     cluster.wait_running("kept", 1, TIMEOUT)?;
     let containers = task_containers_on(cluster, 1..=HOSTS)?;
     swarm_stdout(cluster, &format!("backup --passphrase-file {passphrase} {backup}"))?;
 
-    let read_certificate = || std::fs::read(cluster.agent(HOSTS).state_dir().join("certificates/swarm-node.crt"));
+    let read_certificate =
+        || std::fs::read(cluster.agent(HOSTS).state_dir().join("certificates/swarm-node.crt"));
     let certificate = read_certificate()?;
     cluster.faults(1).set_clock_offset(30 * 60)?;
     swarm_stdout(cluster, "init --force-new-cluster")?;
@@ -248,7 +299,12 @@ fn restore_after_a_wrong_clock(cluster: &Cluster) -> Result<()> {
     restore(3)?.ok()?;
     cluster.agent(3).manager().context("no manager runs")?.kill()?;
     cluster.agent(HOSTS).start_again()?;
-    expect_findings(cluster, 3, 1, &["epoch: node h4 gets no session", "run `swarm init --force-new-cluster`"])?;
+    expect_findings(
+        cluster,
+        3,
+        1,
+        &["epoch: node h4 gets no session", "run `swarm init --force-new-cluster`"],
+    )?;
     cluster.swarm(3, &["init", "--force-new-cluster"])?.ok()?;
     wait_for_worker_of(cluster, 3)?;
     let remaining = task_containers_on(cluster, 1..=HOSTS)?;

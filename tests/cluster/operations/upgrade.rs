@@ -1,7 +1,9 @@
-//! Tests a rolling upgrade of three managers and two workers under writes and requests, in the order of `docs/guides/upgrade.md`.
+//! Tests a rolling upgrade of three managers and two workers under writes and requests, in the
+//! order of `docs/guides/upgrade.md`.
 //!
-//! `SWARM_UPGRADE_FROM` and `SWARM_UPGRADE_TO` name the directories of the old and the new programs. Both default to the current build.
-//! `tests/system/upgrade.sh` runs this scenario with two different builds. `SWARM_UPGRADE_LABEL` names a label that only the new one knows.
+//! `SWARM_UPGRADE_FROM` and `SWARM_UPGRADE_TO` name the directories of the old and the new
+//! programs. Both default to the current build. `tests/system/upgrade.sh` runs this scenario with
+//! two different builds. `SWARM_UPGRADE_LABEL` names a label that only the new one knows.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -12,11 +14,14 @@ use std::{env, fs, thread};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::json;
-use swarm_testkit::{AgentOptions, Cluster, Process, SLEEP, Testbed, WEB_1, bin_dir, run_with_timeout};
+use swarm_testkit::{
+    AgentOptions, Cluster, Process, SLEEP, Testbed, WEB_1, bin_dir, run_with_timeout,
+};
 use swarm_tests::networks::{get_from, task_endpoints};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{
-    create, expect_failure, remove, service, swarm_stdout, update, wait_for_container, wait_for_no_containers, wait_for_replacement,
+    create, expect_failure, remove, service, swarm_stdout, update, wait_for_container,
+    wait_for_no_containers, wait_for_replacement,
 };
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers_on};
 
@@ -38,8 +43,14 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 
 const CHECKS: &[Check<Cluster>] = &[
     ("containers and writes survive", containers_and_writes_survive),
-    ("agents replace their managers one at a time, and only with a quorum", agents_replace_their_managers),
-    ("a clean-up leaves nothing running, and the next agent resumes", clean_up_keeps_the_membership),
+    (
+        "agents replace their managers one at a time, and only with a quorum",
+        agents_replace_their_managers,
+    ),
+    (
+        "a clean-up leaves nothing running, and the next agent resumes",
+        clean_up_keeps_the_membership,
+    ),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -53,8 +64,11 @@ fn set_up() -> Result<Cluster> {
     for host in testbed.hosts() {
         symlink(testbed.dir().join(OLD_BUILD), host.dir().join(INSTALLED_BUILD))?;
     }
-    Cluster::with_options(testbed, |host| AgentOptions { bin_dir: Some(host.dir().join(INSTALLED_BUILD)), ..AgentOptions::default() })?
-        .form(MANAGERS, WORKERS)
+    Cluster::with_options(testbed, |host| AgentOptions {
+        bin_dir: Some(host.dir().join(INSTALLED_BUILD)),
+        ..AgentOptions::default()
+    })?
+    .form(MANAGERS, WORKERS)
 }
 
 fn copy_build(variable: &str, destination: &Path) -> Result<()> {
@@ -70,18 +84,33 @@ fn copy_build(variable: &str, destination: &Path) -> Result<()> {
 
 fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "network create --driver overlay front")?;
-    create(cluster, &format!("--name steady --mode global --network front --publish {PUBLISHED_PORT}:8080 {WEB_1}"))?;
+    create(
+        cluster,
+        &format!(
+            "--name steady --mode global --network front --publish {PUBLISHED_PORT}:8080 {WEB_1}"
+        ),
+    )?;
     cluster.wait_running("steady", HOSTS.into(), TIMEOUT)?;
     for (name, flags) in DATA_SERVICES {
-        create(cluster, &format!("--name {name} {flags} --mount src={name},dst=/data --constraint node.role==worker {SLEEP}"))?;
+        create(
+            cluster,
+            &format!(
+                "--name {name} {flags} --mount src={name},dst=/data --constraint node.role==worker {SLEEP}"
+            ),
+        )?;
         wait_for_container(cluster, name)?.exec(cluster, &["touch", "/data/table"])?;
     }
     let containers = task_containers_on(cluster, 1..=HOSTS)?;
-    create(cluster, &format!("--name changing --mode global --network front --update-parallelism 0 {SLEEP}"))?;
+    create(
+        cluster,
+        &format!("--name changing --mode global --network front --update-parallelism 0 {SLEEP}"),
+    )?;
     cluster.wait_running("changing", HOSTS.into(), TIMEOUT)?;
 
     let recorder = &WriteRecorder::default();
-    recorder.during(cluster, "upgrade", || with_requests(cluster, || upgrade_hosts(cluster, recorder)))?;
+    recorder.during(cluster, "upgrade", || {
+        with_requests(cluster, || upgrade_hosts(cluster, recorder))
+    })?;
     if let Some(command) = command_with_new_label() {
         swarm_stdout(cluster, &command)?;
     }
@@ -104,18 +133,29 @@ fn expect_adopted_data(cluster: &Cluster, name: &str) -> Result<()> {
     remove(cluster, &[name])
 }
 
-/// Sends requests to the published port of each host in turn while `action` runs. Fails if one of them fails.
+/// Sends requests to the published port of each host in turn while `action` runs. Fails if one of
+/// them fails.
 fn with_requests(cluster: &Cluster, action: impl FnOnce() -> Result<()>) -> Result<()> {
     let request = |number: u8| {
-        let response = cluster.host(number % HOSTS + 1).http_get((cluster.host(number).ip(), PUBLISHED_PORT), "/");
-        response.and_then(|response| response.ok()).map(drop).with_context(|| format!("a request through h{number} failed"))
+        let response = cluster
+            .host(number % HOSTS + 1)
+            .http_get((cluster.host(number).ip(), PUBLISHED_PORT), "/");
+        response
+            .and_then(|response| response.ok())
+            .map(drop)
+            .with_context(|| format!("a request through h{number} failed"))
     };
-    // A task without a health check runs before it listens, so each host completes a whole turn first.
-    cluster.until("the routing mesh", TIMEOUT, || (1..=HOSTS).flat_map(|number| [number; HOSTS as usize]).try_for_each(request))?;
+    // A task without a health check runs before it listens, so each host completes a whole turn
+    // first.
+    cluster.until("the routing mesh", TIMEOUT, || {
+        (1..=HOSTS).flat_map(|number| [number; HOSTS as usize]).try_for_each(request)
+    })?;
     thread::scope(|scope| {
         let (stop_tx, stop_rx) = mpsc::channel::<()>();
-        let is_running = move |_: &u8| stop_rx.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout);
-        let client = scope.spawn(move || (1..=HOSTS).cycle().take_while(is_running).try_for_each(request));
+        let is_running =
+            move |_: &u8| stop_rx.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout);
+        let client =
+            scope.spawn(move || (1..=HOSTS).cycle().take_while(is_running).try_for_each(request));
         let result = action();
         drop(stop_tx);
         result.and(client.join().expect("the client does not panic"))
@@ -124,7 +164,9 @@ fn with_requests(cluster: &Cluster, action: impl FnOnce() -> Result<()>) -> Resu
 
 fn command_with_new_label() -> Option<String> {
     let label = env::var("SWARM_UPGRADE_LABEL").ok()?;
-    Some(format!("service create --detach --no-resolve-image --name gated --replicas 0 --label {label}=true {SLEEP}"))
+    Some(format!(
+        "service create --detach --no-resolve-image --name gated --replicas 0 --label {label}=true {SLEEP}"
+    ))
 }
 
 /// Checks the version gate while only the last manager runs the old build.
@@ -138,10 +180,15 @@ fn expect_rejected_label(cluster: &Cluster) -> Result<()> {
 }
 
 fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
-    let manager_pids = || Vec::from_iter((1..=MANAGERS).map(|number| cluster.agent(number).manager().map(|manager| manager.pid)));
+    let manager_pids = || {
+        Vec::from_iter(
+            (1..=MANAGERS).map(|number| cluster.agent(number).manager().map(|manager| manager.pid)),
+        )
+    };
     let before = manager_pids();
     let containers = task_containers_on(cluster, 1..=HOSTS)?;
-    // Each call of the doctor waits for the paused manager. The nodes with a session there must not count as down meanwhile.
+    // Each call of the doctor waits for the paused manager. The nodes with a session there must not
+    // count as down meanwhile.
     swarm_stdout(cluster, "update --dispatcher-heartbeat 30s")?;
     // A node keeps its old deadline until the leader next hears of its session.
     (1..=HOSTS).rev().try_for_each(|number| cluster.agent(number).restart())?;
@@ -156,7 +203,12 @@ fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
     let postponed = cluster.agent(1).restart().and_then(|()| {
         cluster.until("the reason for the delay", LONG_TIMEOUT, || {
             let findings = cluster.swarm(1, &["doctor", "--local"])?;
-            ensure!(findings.stdout.contains("still runs its previous build: 1 other managers are up to date, and 2 are"), "{findings}");
+            ensure!(
+                findings.stdout.contains(
+                    "still runs its previous build: 1 other managers are up to date, and 2 are"
+                ),
+                "{findings}"
+            );
             Ok(())
         })
     });
@@ -167,7 +219,10 @@ fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
 
     (2..=MANAGERS).try_for_each(|number| cluster.agent(number).restart())?;
     cluster.until("new manager processes", LONG_TIMEOUT, || {
-        ensure!(manager_pids().iter().all(|pid| pid.is_some() && !before.contains(pid)), "some managers are old");
+        ensure!(
+            manager_pids().iter().all(|pid| pid.is_some() && !before.contains(pid)),
+            "some managers are old"
+        );
         Ok(())
     })?;
     wait_for_cluster(cluster)?;
@@ -184,7 +239,12 @@ fn clean_up_keeps_the_membership(cluster: &Cluster) -> Result<()> {
     };
     ensure!(!clean_up()?.status.success(), "a clean-up ran beside the agent");
     swarm_stdout(cluster, "network create --driver overlay --attachable front-door")?;
-    cluster.docker(2, &["run", "--detach", "--name", "disconnected", "--network", "front-door", SLEEP])?.ok()?;
+    cluster
+        .docker(
+            2,
+            &["run", "--detach", "--name", "disconnected", "--network", "front-door", SLEEP],
+        )?
+        .ok()?;
     cluster.docker(2, &["network", "disconnect", "front-door", "disconnected"])?.ok()?;
     agent.stop()?;
     clean_up()?.ok()?;
@@ -192,8 +252,15 @@ fn clean_up_keeps_the_membership(cluster: &Cluster) -> Result<()> {
     host.docker(&["rm", "--force", "disconnected"])?.ok()?;
     let objects =
         host.sh("{ ip -o link; ip netns; nft list ruleset; iptables-save; ls /run/docker/plugins; } | grep -E 'sw[0-9a-f]{6}' || true")?;
-    let left = [objects, host.docker(&["ps", "--all", "--quiet"])?, host.docker(&["network", "ls", "--quiet", "--filter", "name=front"])?];
-    ensure!(left.iter().all(|output| output.status.success() && output.stdout.is_empty()), "{left:?}");
+    let left = [
+        objects,
+        host.docker(&["ps", "--all", "--quiet"])?,
+        host.docker(&["network", "ls", "--quiet", "--filter", "name=front"])?,
+    ];
+    ensure!(
+        left.iter().all(|output| output.status.success() && output.stdout.is_empty()),
+        "{left:?}"
+    );
     agent.start_again()?;
     wait_for_cluster(cluster)?;
     update_service(cluster, "reinstalled")?;
@@ -241,7 +308,11 @@ fn upgrade_agent(cluster: &Cluster, number: u8) -> Result<()> {
 
 fn expect_build(process: Option<Process>, build: &str) -> Result<()> {
     let executable = process.and_then(|process| process.exe).context("the program does not run")?;
-    ensure!(executable.parent().is_some_and(|dir| dir.ends_with(build)), "{} is not in {build}", executable.display());
+    ensure!(
+        executable.parent().is_some_and(|dir| dir.ends_with(build)),
+        "{} is not in {build}",
+        executable.display()
+    );
     Ok(())
 }
 
@@ -250,14 +321,20 @@ fn restart_manager(cluster: &Cluster, number: u8, signal: Signal) -> Result<()> 
     let previous = cluster.agent(number).manager().context("the manager does not run")?;
     previous.signal(signal)?;
     cluster.until("a new manager process", TIMEOUT, || {
-        cluster.agent(number).manager().filter(|manager| manager.pid != previous.pid).context("the agent has not started one")
+        cluster
+            .agent(number)
+            .manager()
+            .filter(|manager| manager.pid != previous.pid)
+            .context("the agent has not started one")
     })?;
     wait_for_cluster(cluster)
 }
 
 fn wait_for_cluster(cluster: &Cluster) -> Result<()> {
     for number in 1..=MANAGERS {
-        cluster.until(&format!("a read through h{number}"), TIMEOUT, || config_names(cluster, number))?;
+        cluster.until(&format!("a read through h{number}"), TIMEOUT, || {
+            config_names(cluster, number)
+        })?;
     }
     cluster.wait_ready(MANAGERS, WORKERS)
 }
@@ -280,8 +357,9 @@ fn update_service(cluster: &Cluster, stage: &str) -> Result<()> {
 fn expect_overlay_traffic(cluster: &Cluster) -> Result<()> {
     let client = task_endpoints(cluster, "changing")?.pop().context("no task runs")?;
     for server in task_endpoints(cluster, "steady")? {
-        cluster
-            .until("a response over the overlay network", TIMEOUT, || get_from(cluster, &client, server.addresses[0].into(), 8080, "/"))?;
+        cluster.until("a response over the overlay network", TIMEOUT, || {
+            get_from(cluster, &client, server.addresses[0].into(), 8080, "/")
+        })?;
     }
     Ok(())
 }

@@ -7,12 +7,15 @@ use swarm_testkit::Cluster;
 use swarm_tests::services::{swarm, swarm_stdout, update};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, texts_at};
 
-use super::client::{OK, Traffic, during_long_request, expect_response, wait_for, wait_on_all_nodes};
+use super::client::{
+    OK, Traffic, during_long_request, expect_response, wait_for, wait_on_all_nodes,
+};
 use super::{NODES, SHOP, proxies, wait_for_proxies};
 use crate::faults::failover::leader;
 
 pub(super) fn service_changes_fail_no_request(cluster: &Cluster) -> Result<()> {
-    let changed = change_shop_under_traffic(cluster).and_then(|()| during_long_request(cluster, || scale_shop(cluster, 0)));
+    let changed = change_shop_under_traffic(cluster)
+        .and_then(|()| during_long_request(cluster, || scale_shop(cluster, 0)));
     scale_shop(cluster, 0)?;
     wait_on_all_nodes(cluster, SHOP, "HTTP/2 503")?;
     expect_response(cluster, 1, SHOP, &["content-type: text/plain", "Service Unavailable"])?;
@@ -29,13 +32,17 @@ fn change_shop_under_traffic(cluster: &Cluster) -> Result<()> {
             replace_tasks(
                 cluster,
                 replicas,
-                &format!("service update --detach --force --update-parallelism 2 --update-order {order} shop"),
+                &format!(
+                    "service update --detach --force --update-parallelism 2 --update-order {order} shop"
+                ),
             )?;
             traffic.expect_no_failure(&format!("a {order} update of {replicas}"))?;
         }
     }
     let (host, _) = cluster.containers("shop")?.pop().context("no task runs")?;
-    during_long_request(cluster, || replace_tasks(cluster, 1, &format!("node update --availability drain h{host}")))?;
+    during_long_request(cluster, || {
+        replace_tasks(cluster, 1, &format!("node update --availability drain h{host}"))
+    })?;
     swarm_stdout(cluster, &format!("node update --availability active h{host}"))?;
     // The drain follows the order of the last update, so no task runs for a moment.
     traffic.expect_no_failure("a drain")
@@ -59,8 +66,14 @@ fn replace_tasks(cluster: &Cluster, replicas: usize, command: &str) -> Result<()
 }
 
 pub(super) fn control_plane_failures_fail_no_request(cluster: &Cluster) -> Result<()> {
-    let proxy_pids = || NODES.into_iter().map(|node| wait_for_proxies(cluster, node).map(|[proxy]| proxy.pid)).collect::<Result<Vec<_>>>();
-    let kill_manager = |node| cluster.agent(node).manager().context("the manager does not run")?.kill();
+    let proxy_pids = || {
+        NODES
+            .into_iter()
+            .map(|node| wait_for_proxies(cluster, node).map(|[proxy]| proxy.pid))
+            .collect::<Result<Vec<_>>>()
+    };
+    let kill_manager =
+        |node| cluster.agent(node).manager().context("the manager does not run")?.kill();
     let before = proxy_pids()?;
     let mut traffic = Traffic::start(cluster, &NODES, "GET POST")?;
 
@@ -76,7 +89,9 @@ pub(super) fn control_plane_failures_fail_no_request(cluster: &Cluster) -> Resul
     NODES.into_iter().try_for_each(kill_manager)?;
     let without_managers = traffic.expect_no_failure("the loss of all agents and managers");
     cluster.agent(1).start_again()?;
-    cluster.until("a manager without a quorum", TIMEOUT, || swarm(cluster, "node ls")?.fails_with("does not have a leader"))?;
+    cluster.until("a manager without a quorum", TIMEOUT, || {
+        swarm(cluster, "node ls")?.fails_with("does not have a leader")
+    })?;
     let without_quorum = traffic.expect_no_failure("the start of an agent without a quorum");
     [2, 3].into_iter().try_for_each(|node| cluster.agent(node).start_again())?;
     expect_proxies_follow_changes(cluster)?;
@@ -89,7 +104,9 @@ pub(super) fn control_plane_failures_fail_no_request(cluster: &Cluster) -> Resul
 /// Waits for all managers, and checks that a new route and its removal reach every proxy.
 pub(super) fn expect_proxies_follow_changes(cluster: &Cluster) -> Result<()> {
     for node in NODES {
-        cluster.until("a manager with a leader", TIMEOUT, || cluster.swarm(node, &["node", "ls"])?.ok())?;
+        cluster.until("a manager with a leader", TIMEOUT, || {
+            cluster.swarm(node, &["node", "ls"])?.ok()
+        })?;
     }
     cluster.wait_ready(3, 0)?;
     update(cluster, "shop", "--route-add outlet.example.com:8080")?;
@@ -133,7 +150,12 @@ pub(super) fn get_survives_lost_tasks(cluster: &Cluster) -> Result<()> {
     let mut traffic = Traffic::start(cluster, &others, "GET")?;
     cluster.host(silent).disconnect()?;
     let down = cluster.until("the silent node is down", LONG_TIMEOUT, || {
-        let state = cluster.swarm(others[0], &["node", "inspect", "--format", "{{.Status.State}}", &format!("h{silent}")])?.ok()?;
+        let state = cluster
+            .swarm(
+                others[0],
+                &["node", "inspect", "--format", "{{.Status.State}}", &format!("h{silent}")],
+            )?
+            .ok()?;
         ensure!(state == "down", "{state}");
         Ok(())
     });

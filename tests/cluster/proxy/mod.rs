@@ -1,6 +1,7 @@
 //! The reverse proxy on three managers.
 //!
-//! Each check starts with the proxy on, with its default settings, and with three tasks of `shop` behind [`SHOP`]. It restores that state.
+//! Each check starts with the proxy on, with its default settings, and with three tasks of `shop`
+//! behind [`SHOP`]. It restores that state.
 
 mod availability;
 mod avoidance;
@@ -30,23 +31,50 @@ const SHOP: &str = "https://shop.example.com";
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/proxy/files");
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("every node serves a route over HTTPS and redirects plain HTTP", protocols::every_node_serves_https),
+    (
+        "every node serves a route over HTTPS and redirects plain HTTP",
+        protocols::every_node_serves_https,
+    ),
     ("gRPC, WebSocket, events, large bodies and a browser work", protocols::real_clients_work),
     ("the process has no privileges", settings::process_has_no_privileges),
     ("requests appear in the metrics and in the access log", settings::requests_are_recorded),
-    ("only a trusted balancer can name the client", settings::only_a_trusted_balancer_names_the_client),
+    (
+        "only a trusted balancer can name the client",
+        settings::only_a_trusted_balancer_names_the_client,
+    ),
     ("constraints and ports apply", settings::constraints_and_ports_apply),
-    ("a port has one holder, and nothing runs while the setting is off", settings::ports_have_one_holder),
+    (
+        "a port has one holder, and nothing runs while the setting is off",
+        settings::ports_have_one_holder,
+    ),
     ("a stack with Traefik's labels works unchanged", traefik::stack_works_unchanged),
     ("mistakes in labels are reported at deploy", traefik::mistakes_are_reported_at_deploy),
-    ("a route restarts no task, and keeps isolation and encryption", isolation::routes_keep_networks_intact),
+    (
+        "a route restarts no task, and keeps isolation and encryption",
+        isolation::routes_keep_networks_intact,
+    ),
     ("the guide passes", guide_passes),
     ("a secret and ACME provide certificates", certificates::secrets_and_acme_provide_certificates),
-    ("no request fails during updates, a drain and a scale-down", availability::service_changes_fail_no_request),
-    ("no request fails during an election or without managers", availability::control_plane_failures_fail_no_request),
-    ("no request fails during an upgrade, and a killed process returns", availability::process_is_replaced),
-    ("routes, the mesh, VIPs and DNS avoid a broken data path", avoidance::traffic_avoids_a_broken_data_path),
-    ("one address survives a dead host, with keepalived and with HAProxy", one_address::addresses_survive_a_dead_host),
+    (
+        "no request fails during updates, a drain and a scale-down",
+        availability::service_changes_fail_no_request,
+    ),
+    (
+        "no request fails during an election or without managers",
+        availability::control_plane_failures_fail_no_request,
+    ),
+    (
+        "no request fails during an upgrade, and a killed process returns",
+        availability::process_is_replaced,
+    ),
+    (
+        "routes, the mesh, VIPs and DNS avoid a broken data path",
+        avoidance::traffic_avoids_a_broken_data_path,
+    ),
+    (
+        "one address survives a dead host, with keepalived and with HAProxy",
+        one_address::addresses_survive_a_dead_host,
+    ),
     ("GET survives a killed task and a silent host", availability::get_survives_lost_tasks),
 ];
 
@@ -71,22 +99,28 @@ fn set_up() -> Result<Cluster> {
     let cluster = Cluster::with_options(testbed, |_| options.clone())?.form(3, 0)?;
     create_server(&cluster, "--name shop --replicas 3 --route shop.example.com:8080")?;
     cluster.wait_running("shop", 3, TIMEOUT)?;
-    ensure!(NODES.iter().all(|node| proxies(&cluster, *node).is_empty()), "the proxy should be off by default");
+    ensure!(
+        NODES.iter().all(|node| proxies(&cluster, *node).is_empty()),
+        "the proxy should be off by default"
+    );
 
     let printed = swarm_stdout(&cluster, "update --proxy=on")?;
     ensure!(printed.contains("swarm route ls"), "{printed}");
-    let root = cluster.until("the CA for routes", TIMEOUT, || swarm_stdout(&cluster, "route ca"))?;
+    let root =
+        cluster.until("the CA for routes", TIMEOUT, || swarm_stdout(&cluster, "route ca"))?;
     fs::write(client::root_file(&cluster), root)?;
     client::wait_on_all_nodes(&cluster, SHOP, client::OK)?;
     Ok(cluster)
 }
 
-/// Copies the proxy, so that a check can replace it, and the agent, which looks for the proxy beside itself.
+/// Copies the proxy, so that a check can replace it, and the agent, which looks for the proxy
+/// beside itself.
 fn install_build(testbed: &Testbed) -> Result<PathBuf> {
     let build = testbed.dir().join("build");
     fs::create_dir(&build)?;
     for program in ["swarm-agent", "swarm-proxy"] {
-        fs::copy(bin_dir()?.join(program), build.join(program)).with_context(|| format!("could not copy {program}"))?;
+        fs::copy(bin_dir()?.join(program), build.join(program))
+            .with_context(|| format!("could not copy {program}"))?;
     }
     symlink(bin_dir()?.join("swarm-manager"), build.join("swarm-manager"))?;
     Ok(build)
@@ -94,15 +128,30 @@ fn install_build(testbed: &Testbed) -> Result<PathBuf> {
 
 /// Creates a service that runs `server.py` with the machine's Python.
 fn create_server(cluster: &Cluster, flags: &str) -> Result<()> {
-    let directories = ["/usr", "/lib", "/lib64", FILES].into_iter().filter(|path| Path::new(path).exists());
-    let mounts: Vec<_> = directories.map(|path| format!("--mount 'type=bind,src={path},dst={path},readonly'")).collect();
+    let directories =
+        ["/usr", "/lib", "/lib64", FILES].into_iter().filter(|path| Path::new(path).exists());
+    let mounts: Vec<_> = directories
+        .map(|path| format!("--mount 'type=bind,src={path},dst={path},readonly'"))
+        .collect();
     let health = "--health-cmd 'test -e /tmp/ready' --health-interval 1s --health-start-period 5m --health-start-interval 1s";
     let policy = "--update-monitor 1ms --restart-delay 1ms";
-    create(cluster, &format!("{flags} {} {health} {policy} {BUSYBOX} /usr/bin/python3 '{FILES}/server.py'", mounts.join(" "))).map(drop)
+    create(
+        cluster,
+        &format!(
+            "{flags} {} {health} {policy} {BUSYBOX} /usr/bin/python3 '{FILES}/server.py'",
+            mounts.join(" ")
+        ),
+    )
+    .map(drop)
 }
 
 fn proxies(cluster: &Cluster, node: u8) -> Vec<Process> {
-    cluster.host(node).processes().into_iter().filter(|process| process.program() == "swarm-proxy" && !process.zombie).collect()
+    cluster
+        .host(node)
+        .processes()
+        .into_iter()
+        .filter(|process| process.program() == "swarm-proxy" && !process.zombie)
+        .collect()
 }
 
 /// Waits until a node runs exactly `COUNT` proxy processes.

@@ -1,4 +1,5 @@
-//! Runs keepalived and HAProxy with the configurations in `docs/guides/one-address.md`. Only the addresses differ.
+//! Runs keepalived and HAProxy with the configurations in `docs/guides/one-address.md`. Only the
+//! addresses differ.
 
 use std::fs;
 use std::process::{Child, Command};
@@ -28,14 +29,19 @@ pub(super) fn addresses_survive_a_dead_host(cluster: &Cluster) -> Result<()> {
             &["--dont-fork", "--vrrp", "--no-syslog"],
         )?);
     }
-    let mut haproxy = start_tool(cluster, cluster.testbed().outside_command("unshare"), "haproxy", &["-q"])?;
+    let mut haproxy =
+        start_tool(cluster, cluster.testbed().outside_command("unshare"), "haproxy", &["-q"])?;
     let survived = fail_holders(cluster);
 
     haproxy.kill()?;
     haproxy.wait()?;
     for (node, mut nsenter) in NODES.into_iter().zip(keepalived) {
         let processes = cluster.host(node).processes();
-        processes.iter().find(|process| process.parent == nsenter.id()).context("keepalived has exited")?.signal(Signal::SIGTERM)?;
+        processes
+            .iter()
+            .find(|process| process.parent == nsenter.id())
+            .context("keepalived has exited")?
+            .signal(Signal::SIGTERM)?;
         nsenter.wait()?;
     }
     let reset = "update --proxy-trusted-ips '' --proxy-protocol=off --proxy-constraint ''";
@@ -65,8 +71,15 @@ fn fail_holders(cluster: &Cluster) -> Result<()> {
 fn wait_on_both_addresses(cluster: &Cluster) -> Result<()> {
     // The client shares the balancer's machine, so it uses another address there.
     for (address, client) in [(SPARE_ADDRESS, BALANCER_ADDRESS), (BALANCER_ADDRESS, "127.0.0.9")] {
-        let line = format!("--connect-timeout 5 --interface {client} --connect-to ::{address}: --location http://shop.example.com");
-        wait_for(cluster, 1, &replace_addresses(cluster, &line), &replace_addresses(cluster, &format!("x-forwarded-for: {client}\n")))?;
+        let line = format!(
+            "--connect-timeout 5 --interface {client} --connect-to ::{address}: --location http://shop.example.com"
+        );
+        wait_for(
+            cluster,
+            1,
+            &replace_addresses(cluster, &line),
+            &replace_addresses(cluster, &format!("x-forwarded-for: {client}\n")),
+        )?;
     }
     Ok(())
 }
@@ -83,8 +96,14 @@ fn find_holder(cluster: &Cluster) -> Result<u8> {
     })
 }
 
-/// `unshare` runs that program on the tool's host. The tool gets a read-only `/etc`, because keepalived would add a file to the machine's.
-fn start_tool(cluster: &Cluster, mut unshare: Command, name: &str, flags: &[&str]) -> Result<Child> {
+/// `unshare` runs that program on the tool's host. The tool gets a read-only `/etc`, because
+/// keepalived would add a file to the machine's.
+fn start_tool(
+    cluster: &Cluster,
+    mut unshare: Command,
+    name: &str,
+    flags: &[&str],
+) -> Result<Child> {
     let config = cluster.testbed().dir().join(format!("{name}.conf"));
     // Another host may be reading the file.
     if !config.exists() {
@@ -92,15 +111,25 @@ fn start_tool(cluster: &Cluster, mut unshare: Command, name: &str, flags: &[&str
     }
     let tools = tool_dir("balancers")?;
     unshare.args(["--mount", "sh", "-ec", r#"mount --bind --read-only /etc /etc; exec "$0" "$@""#]);
-    Ok(unshare.env("LD_LIBRARY_PATH", &tools).arg(tools.join(name)).args(flags).arg("-f").arg(config).spawn()?)
+    Ok(unshare
+        .env("LD_LIBRARY_PATH", &tools)
+        .arg(tools.join(name))
+        .args(flags)
+        .arg("-f")
+        .arg(config)
+        .spawn()?)
 }
 
 fn read_block(cluster: &Cluster, language: &str) -> Result<String> {
     let block = GUIDE.split("```").find_map(|block| block.strip_prefix(language));
-    Ok(replace_addresses(cluster, block.with_context(|| format!("the guide has no block of {language}"))?))
+    Ok(replace_addresses(
+        cluster,
+        block.with_context(|| format!("the guide has no block of {language}"))?,
+    ))
 }
 
 fn replace_addresses(cluster: &Cluster, text: &str) -> String {
     let balancer = cluster.testbed().outside_address().to_string();
-    text.replace(BALANCER_ADDRESS, &balancer).replace("192.0.2.", balancer.trim_end_matches(char::is_numeric))
+    text.replace(BALANCER_ADDRESS, &balancer)
+        .replace("192.0.2.", balancer.trim_end_matches(char::is_numeric))
 }

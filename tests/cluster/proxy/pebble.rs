@@ -34,8 +34,13 @@ pub(super) fn shell(cluster: &Cluster, script: &str) -> Result<String> {
 }
 
 /// Writes `NAME.pem` and `NAME.key`.
-pub(super) fn create_self_signed(cluster: &Cluster, name: &str, alternative_name: &str) -> Result<()> {
-    let extensions = format!("-addext 'subjectAltName={alternative_name}' -addext basicConstraints=CA:FALSE");
+pub(super) fn create_self_signed(
+    cluster: &Cluster,
+    name: &str,
+    alternative_name: &str,
+) -> Result<()> {
+    let extensions =
+        format!("-addext 'subjectAltName={alternative_name}' -addext basicConstraints=CA:FALSE");
     shell(cluster, &format!("openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} {extensions} -out {name}.pem -keyout {name}.key"))
         .map(drop)
 }
@@ -43,12 +48,16 @@ pub(super) fn create_self_signed(cluster: &Cluster, name: &str, alternative_name
 /// Makes Pebble and all hosts resolve `name` to `address`.
 pub(super) fn set_address(cluster: &Cluster, name: &str, address: Ipv4Addr) -> Result<()> {
     let file = cluster.testbed().dir().join("hosts");
-    let others: String = fs::read_to_string(&file)?.split_inclusive('\n').filter(|line| !line.ends_with(&format!(" {name}\n"))).collect();
+    let others: String = fs::read_to_string(&file)?
+        .split_inclusive('\n')
+        .filter(|line| !line.ends_with(&format!(" {name}\n")))
+        .collect();
     Ok(fs::write(file, format!("{others}{address} {name}\n"))?)
 }
 
 impl<'a> Pebble<'a> {
-    /// Starts the server, and makes it the cluster's ACME server. The root of its certificates is in `root.pem`.
+    /// Starts the server, and makes it the cluster's ACME server. The root of its certificates is
+    /// in `root.pem`.
     pub(super) fn start(cluster: &'a Cluster) -> Result<Self> {
         let address = cluster.testbed().outside_address();
         create_self_signed(cluster, "server", &format!("IP:{address}"))?;
@@ -57,11 +66,16 @@ impl<'a> Pebble<'a> {
         command.arg(std::env::var_os("SWARM_NEWER_PEBBLE").unwrap_or_else(|| "pebble".into()));
         let pebble = Self { cluster, child: command.stdin(Stdio::piped()).spawn()? };
         let directory = format!("https://{address}:14000/dir");
-        cluster.until("Pebble", TIMEOUT, || pebble.manage(&format!("roots/0 --output root.pem {directory}")))?;
+        cluster.until("Pebble", TIMEOUT, || {
+            pebble.manage(&format!("roots/0 --output root.pem {directory}"))
+        })?;
         let ca_cert = path(cluster, "server.pem");
         swarm_stdout(
             cluster,
-            &format!("update --acme-email ops@example.com --acme-directory {directory} --acme-ca-cert '{}'", ca_cert.display()),
+            &format!(
+                "update --acme-email ops@example.com --acme-directory {directory} --acme-ca-cert '{}'",
+                ca_cert.display()
+            ),
         )?;
         Ok(pebble)
     }
@@ -71,7 +85,9 @@ impl<'a> Pebble<'a> {
         let address = self.cluster.testbed().outside_address();
         shell(
             self.cluster,
-            &format!("curl -sS --fail-with-body --fail-early --max-time 20 --cacert server.pem https://{address}:15000/{line}"),
+            &format!(
+                "curl -sS --fail-with-body --fail-early --max-time 20 --cacert server.pem https://{address}:15000/{line}"
+            ),
         )
     }
 
@@ -81,7 +97,10 @@ impl<'a> Pebble<'a> {
 
     pub(super) fn expect_in_log(&self, text: &str, count: usize) -> Result<()> {
         let log = self.log()?;
-        ensure!(log.matches(text).count() == count, "Pebble should have logged {text:?} {count} times:\n{log}");
+        ensure!(
+            log.matches(text).count() == count,
+            "Pebble should have logged {text:?} {count} times:\n{log}"
+        );
         Ok(())
     }
 
@@ -92,7 +111,11 @@ impl<'a> Pebble<'a> {
 
     pub(super) fn wait_until_held(&self) -> Result<()> {
         self.cluster.until("a held request", TIMEOUT, || {
-            ensure!(fs::read(path(self.cluster, "held"))? == fs::read(path(self.cluster, "hold"))?, "{}", self.log()?);
+            ensure!(
+                fs::read(path(self.cluster, "held"))? == fs::read(path(self.cluster, "hold"))?,
+                "{}",
+                self.log()?
+            );
             Ok(())
         })
     }

@@ -13,7 +13,15 @@ const WIKI: &str = "https://wiki.example.com";
 pub(super) fn stack_works_unchanged(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "network create --driver overlay accounts")?;
     create_server(cluster, "--name accounts --network accounts")?;
-    let deploy = ["stack", "deploy", "--resolve-image", "never", "--compose-file", &format!("{FILES}/traefik.yml"), "wiki"];
+    let deploy = [
+        "stack",
+        "deploy",
+        "--resolve-image",
+        "never",
+        "--compose-file",
+        &format!("{FILES}/traefik.yml"),
+        "wiki",
+    ];
     cluster.docker(1, &deploy)?.ok()?;
     // Docker's client prints the warnings of a stack's service only when it updates the service.
     for output in [cluster.docker(1, &deploy)?, cluster.swarm(1, &deploy)?] {
@@ -26,7 +34,10 @@ pub(super) fn stack_works_unchanged(cluster: &Cluster) -> Result<()> {
         ("http://wiki.example.com".to_owned(), "HTTP/1.1 301"),
         (WIKI.to_owned(), "strict-transport-security: max-age=600"),
         (format!("{WIKI}/admin"), "HTTP/2 401"),
-        (format!("--user admin:example {WIKI}/admin/cgi-bin/env"), "HTTP_X_FORWARDED_PREFIX=/admin"),
+        (
+            format!("--user admin:example {WIKI}/admin/cgi-bin/env"),
+            "HTTP_X_FORWARDED_PREFIX=/admin",
+        ),
         (format!("{WIKI}/members"), "sign in first"),
         (format!("{WIKI}/office"), "HTTP/2 403"),
         (format!("{WIKI}/staff"), "HTTP/2 503"),
@@ -49,17 +60,23 @@ pub(super) fn stack_works_unchanged(cluster: &Cluster) -> Result<()> {
 /// The cookie of one node selects the same task on all nodes.
 fn expect_sticky_cookie(cluster: &Cluster) -> Result<()> {
     let jar = cluster.testbed().dir().join("cookies");
-    let task = curl(cluster, 1, &format!("--fail --cookie-jar '{}' {WIKI}", jar.display()))?.ok()?;
+    let task =
+        curl(cluster, 1, &format!("--fail --cookie-jar '{}' {WIKI}", jar.display()))?.ok()?;
     for node in NODES {
         wait_for(cluster, node, WIKI, &task)?;
-        let tasks = curl(cluster, node, &format!("--cookie '{}' {WIKI}/?[1-4]", jar.display()))?.lines()?;
+        let tasks =
+            curl(cluster, node, &format!("--cookie '{}' {WIKI}/?[1-4]", jar.display()))?.lines()?;
         ensure!(tasks == [task.as_str(); 4], "the cookie of {task} led h{node} to {tasks:?}");
     }
     Ok(())
 }
 
 pub(super) fn mistakes_are_reported_at_deploy(cluster: &Cluster) -> Result<()> {
-    let create = |flags: &str| format!("service create --detach --no-resolve-image --name draft --replicas 0 {flags} {WEB_1}");
+    let create = |flags: &str| {
+        format!(
+            "service create --detach --no-resolve-image --name draft --replicas 0 {flags} {WEB_1}"
+        )
+    };
     let router = "--label traefik.enable=true --label traefik.http.services.draft.loadbalancer.server.port=8080 \
         --label traefik.http.routers.draft.tls=true --label traefik.http.routers.draft";
     for (flags, text) in [
@@ -72,7 +89,10 @@ pub(super) fn mistakes_are_reported_at_deploy(cluster: &Cluster) -> Result<()> {
     ] {
         expect_failure(cluster, &create(&flags), 1, text)?;
     }
-    let warned = swarm(cluster, &create("--route draft.example.com --label swarm.route.middlewares=undefined-guard"))?;
+    let warned = swarm(
+        cluster,
+        &create("--route draft.example.com --label swarm.route.middlewares=undefined-guard"),
+    )?;
     ensure!(warned.status.success() && warned.stderr.contains("undefined-guard"), "{warned}");
     let routes = swarm_stdout(cluster, "route ls --format '{{.Error}}'")?;
     ensure!(routes.contains("undefined-guard"), "{routes}");

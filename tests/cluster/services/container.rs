@@ -1,4 +1,5 @@
-//! Tests that every container flag of `service create` and `service update` reaches the host's dockerd.
+//! Tests that every container flag of `service create` and `service update` reaches the host's
+//! dockerd.
 
 mod create;
 mod mounts;

@@ -13,15 +13,19 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, remove, swarm, update, words};
 use swarm_tests::{TIMEOUT, expect_stderr, expect_stdout, node_id, text_at};
 
-/// The size and number of the lines of the flooding service. Together they far exceed all buffers on the path.
+/// The size and number of the lines of the flooding service. Together they far exceed all buffers
+/// on the path.
 const LINE_BYTES: usize = 200;
 const LINES: usize = 120_000;
-/// The number of tasks that start on one node at once: several times the node's limit of concurrent starts.
+/// The number of tasks that start on one node at once: several times the node's limit of concurrent
+/// starts.
 const CONCURRENT_TASKS: usize = 24;
-/// How much a daemon may grow for a stalled reader, including its other work and allocator overhead.
+/// How much a daemon may grow for a stalled reader, including its other work and allocator
+/// overhead.
 const GROWTH_KIB_MAX: u64 = 24 << 10;
 
-/// Runs a command with our client on the first host and with docker on the second, whose node has its session elsewhere.
+/// Runs a command with our client on the first host and with docker on the second, whose node has
+/// its session elsewhere.
 fn run_both_clients(cluster: &Cluster, line: &str) -> Result<[swarm_testkit::Output; 2]> {
     let words = words(line);
     let words: Vec<_> = words.iter().map(String::as_str).collect();
@@ -36,9 +40,10 @@ fn sorted(text: &str) -> Vec<&str> {
 }
 
 fn lines_name_their_task_and_node(cluster: &Cluster) -> Result<()> {
-    // Only three of ten slots can run, and short slot numbers are padded. The sleep orders stdout and stderr, which the engine reads
-    // concurrently.
-    let script = "for n in 1 2 3; do echo line $n; done; sleep 1; echo oops >&2; exec sleep infinity";
+    // Only three of ten slots can run, and short slot numbers are padded. The sleep orders stdout
+    // and stderr, which the engine reads concurrently.
+    let script =
+        "for n in 1 2 3; do echo line $n; done; sleep 1; echo oops >&2; exec sleep infinity";
     create(
         cluster,
         &format!(
@@ -51,28 +56,54 @@ fn lines_name_their_task_and_node(cluster: &Cluster) -> Result<()> {
     for task in &tasks {
         let id = text_at(task, "/ID").context("a task without id")?;
         let nodes = cluster.nodes()?;
-        let node = nodes.iter().find(|node| node["ID"] == task["NodeID"]).context("a task without node")?;
+        let node = nodes
+            .iter()
+            .find(|node| node["ID"] == task["NodeID"])
+            .context("a task without node")?;
         let host = text_at(node, "/Description/Hostname").context("a node without name")?;
         let slot = task["Slot"].to_string();
         let spaces = " ".repeat(6 - slot.len());
-        expected.extend((1..=3).map(|n| format!("talk.{slot}.{}@{host}{spaces}| line {n}", &id[..12])));
+        expected
+            .extend((1..=3).map(|n| format!("talk.{slot}.{}@{host}{spaces}| line {n}", &id[..12])));
     }
     expected.sort();
     // A container that has just started may not have written all its lines.
     cluster.until("all lines", TIMEOUT, || {
         for output in run_both_clients(cluster, "service logs talk")? {
-            ensure!(output.status.success() && sorted(&output.stdout) == expected, "not {expected:?}: {output}");
-            ensure!(output.stderr.lines().count() == 3 && output.stderr.lines().all(|line| line.ends_with("    | oops")), "{output}");
+            ensure!(
+                output.status.success() && sorted(&output.stdout) == expected,
+                "not {expected:?}: {output}"
+            );
+            ensure!(
+                output.stderr.lines().count() == 3
+                    && output.stderr.lines().all(|line| line.ends_with("    | oops")),
+                "{output}"
+            );
         }
         Ok(())
     })?;
-    for flags in ["--raw", "--tail 1", "-n 0", "--no-trunc", "--no-task-ids", "--no-resolve", "--details", "-t", "--since 1h", "-t --raw"] {
+    for flags in [
+        "--raw",
+        "--tail 1",
+        "-n 0",
+        "--no-trunc",
+        "--no-task-ids",
+        "--no-resolve",
+        "--details",
+        "-t",
+        "--since 1h",
+        "-t --raw",
+    ] {
         let [ours, dockers] = run_both_clients(cluster, &format!("service logs {flags} talk"))?;
-        let same = sorted(&ours.stdout) == sorted(&dockers.stdout) && sorted(&ours.stderr) == sorted(&dockers.stderr);
+        let same = sorted(&ours.stdout) == sorted(&dockers.stdout)
+            && sorted(&ours.stderr) == sorted(&dockers.stderr);
         ensure!(ours.status.success() && same, "{flags}: {ours}\n{dockers}");
     }
     let [details, _] = run_both_clients(cluster, "service logs --details --raw --tail 1 talk")?;
-    ensure!(details.stdout.lines().all(|line| line.starts_with("COLOR=red,com.docker.swarm.node.id=")), "{details}");
+    ensure!(
+        details.stdout.lines().all(|line| line.starts_with("COLOR=red,com.docker.swarm.node.id=")),
+        "{details}"
+    );
     Ok(())
 }
 
@@ -81,7 +112,10 @@ fn one_task_is_read_alone(cluster: &Cluster) -> Result<()> {
     let id = text_at(&task, "/ID").context("a task without id")?;
     for output in run_both_clients(cluster, &format!("service logs --raw --tail 2 {id}"))? {
         // `--tail` counts the lines of stdout and stderr together.
-        ensure!((output.stdout.as_str(), output.stderr.as_str()) == ("line 3\n", "oops\n"), "{output}");
+        ensure!(
+            (output.stdout.as_str(), output.stderr.as_str()) == ("line 3\n", "oops\n"),
+            "{output}"
+        );
     }
     let since = text_at(&task, "/Status/Timestamp").context("a task without time")?;
     let later = format!("service logs --raw --since {}9-12-31 {id}", &since[..3]);
@@ -94,15 +128,25 @@ fn one_task_is_read_alone(cluster: &Cluster) -> Result<()> {
 
 fn unreadable_logs_report_the_reason(cluster: &Cluster) -> Result<()> {
     let sleep = "exec sleep infinity";
-    create(cluster, &format!("--name screen --tty --stop-grace-period 0s {BUSYBOX} sh -c 'echo seen; {sleep}'"))?;
-    create(cluster, &format!("--name silent --log-driver none --stop-grace-period 0s {BUSYBOX} sh -c '{sleep}'"))?;
+    create(
+        cluster,
+        &format!("--name screen --tty --stop-grace-period 0s {BUSYBOX} sh -c 'echo seen; {sleep}'"),
+    )?;
+    create(
+        cluster,
+        &format!(
+            "--name silent --log-driver none --stop-grace-period 0s {BUSYBOX} sh -c '{sleep}'"
+        ),
+    )?;
     cluster.wait_running("screen", 1, TIMEOUT)?;
     cluster.wait_running("silent", 1, TIMEOUT)?;
     for output in run_both_clients(cluster, "service logs screen")? {
         expect_stderr(&output, 1, "tty service logs only supported with --raw")?;
     }
     cluster.until("the terminal's line", TIMEOUT, || {
-        run_both_clients(cluster, "service logs --raw screen")?.into_iter().try_for_each(|output| expect_stdout(output, "seen"))
+        run_both_clients(cluster, "service logs --raw screen")?
+            .into_iter()
+            .try_for_each(|output| expect_stdout(output, "seen"))
     })?;
     for output in run_both_clients(cluster, "service logs silent")? {
         ensure!(output.code() == Some(1), "{output}");
@@ -114,22 +158,34 @@ fn unreadable_logs_report_the_reason(cluster: &Cluster) -> Result<()> {
 fn nodes_search_files_and_other_drivers(cluster: &Cluster) -> Result<()> {
     let flags = "--stop-grace-period 0s --constraint node.hostname==h3";
     let script = "seq 3000; exec sleep infinity";
-    for (name, log) in [("rotated", "--log-opt max-size=50k --log-opt max-file=9"), ("binary", "--log-driver local")] {
+    for (name, log) in [
+        ("rotated", "--log-opt max-size=50k --log-opt max-file=9"),
+        ("binary", "--log-driver local"),
+    ] {
         create(cluster, &format!("--name {name} {flags} {log} {BUSYBOX} sh -c '{script}'"))?;
     }
     for name in ["rotated", "binary"] {
         let search = |flags: &str| swarm(cluster, &format!("service logs --raw {flags} {name}"));
-        cluster.until("the first and the last line", TIMEOUT, || expect_stdout(search("--grep '^(1|3000)$'")?, "1\n3000"))?;
+        cluster.until("the first and the last line", TIMEOUT, || {
+            expect_stdout(search("--grep '^(1|3000)$'")?, "1\n3000")
+        })?;
         expect_stdout(search("--grep 999 --tail 2 --since 1h --until 0s")?, "1999\n2999")?;
         expect_stdout(search("--until 1h")?, "")?;
     }
-    let [piped, found] = ["", "--grep 'line 2'"].map(|grep| swarm(cluster, &format!("service logs -t --details {grep} talk"))?.ok());
-    let expected = Vec::from_iter(piped?.lines().filter(|line| line.ends_with("line 2")).map(str::to_owned)).join("\n");
+    let [piped, found] = ["", "--grep 'line 2'"]
+        .map(|grep| swarm(cluster, &format!("service logs -t --details {grep} talk"))?.ok());
+    let expected =
+        Vec::from_iter(piped?.lines().filter(|line| line.ends_with("line 2")).map(str::to_owned))
+            .join("\n");
     let found = found?;
-    ensure!(sorted(&found) == sorted(&expected) && found.lines().count() == 3, "{found}\nis not\n{expected}");
+    ensure!(
+        sorted(&found) == sorted(&expected) && found.lines().count() == 3,
+        "{found}\nis not\n{expected}"
+    );
 
     let mut command = cluster.agent(1).swarm_command()?;
-    command.args(["service", "logs", "--follow", "--raw", "--tail", "1", "--grep", "999", "rotated"]);
+    command
+        .args(["service", "logs", "--follow", "--raw", "--tail", "1", "--grep", "999", "rotated"]);
     let follower = LogFollower::start(cluster, "searched", command)?;
     follower.wait_for_text(cluster, "2999\n")?;
     swarm(cluster, "service exec rotated sh -c 'seq 9998 9999 >/proc/1/fd/1'")?.ok()?;
@@ -139,27 +195,42 @@ fn nodes_search_files_and_other_drivers(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["rotated", "binary"])?;
     ["rotated", "binary"].into_iter().try_for_each(|name| {
         cluster.until("the kept log", TIMEOUT, || {
-            expect_stdout(swarm(cluster, &format!("service logs --all --raw --grep '^(1|3000)$' {name}"))?, "1\n3000")
+            expect_stdout(
+                swarm(cluster, &format!("service logs --all --raw --grep '^(1|3000)$' {name}"))?,
+                "1\n3000",
+            )
         })
     })
 }
 
 fn the_first_cause_of_a_crash_loop_outlives_its_stack(cluster: &Cluster) -> Result<()> {
     let flags = "--name shop_db --label com.docker.stack.namespace=shop --constraint node.hostname==h3 --restart-delay 1ms";
-    let script = "[ -e /data/broken ] && echo repeated || echo first cause; touch /data/broken; exit 1";
+    let script =
+        "[ -e /data/broken ] && echo repeated || echo first cause; touch /data/broken; exit 1";
     create(cluster, &format!("{flags} --mount src=crash,dst=/data {BUSYBOX} sh -c '{script}'"))?;
     cluster.until("a history without the first task", TIMEOUT, || {
         let all = swarm(cluster, "service logs --all --raw shop_db")?.ok()?;
         let of_history = swarm(cluster, "service logs --raw shop_db")?.ok()?;
-        ensure!(all.matches("first cause").count() == 1 && of_history.starts_with("repeated") && !of_history.contains("first"), "{all}");
+        ensure!(
+            all.matches("first cause").count() == 1
+                && of_history.starts_with("repeated")
+                && !of_history.contains("first"),
+            "{all}"
+        );
         Ok(())
     })?;
     swarm(cluster, "stack rm shop")?.ok()?;
-    ensure!(swarm(cluster, "stack logs shop")?.ok()?.contains("| repeated"), "the logs are missing while their containers are removed");
+    ensure!(
+        swarm(cluster, "stack logs shop")?.ok()?.contains("| repeated"),
+        "the logs are missing while their containers are removed"
+    );
     cluster.agent(3).restart()?;
     for command in ["service logs --all shop_db", "stack logs shop"] {
         cluster.until(command, TIMEOUT, || {
-            expect_stdout(swarm(cluster, &format!("{command} --no-task-ids --grep cause"))?, "shop_db.1@h3    | first cause")
+            expect_stdout(
+                swarm(cluster, &format!("{command} --no-task-ids --grep cause"))?,
+                "shop_db.1@h3    | first cause",
+            )
         })?;
     }
     swarm(cluster, "stack logs forum")?.fails_with("nothing found in stack: forum")?;
@@ -182,11 +253,15 @@ impl LogFollower {
         let client = &DockerRelease::Oldest.client()?;
         let mut dockers = cluster.host(2).docker_command(client, &cluster.agent(2).url());
         dockers.args(&follow);
-        Ok([Self::start(cluster, &format!("{service}-ours"), ours)?, Self::start(cluster, &format!("{service}-dockers"), dockers)?])
+        Ok([
+            Self::start(cluster, &format!("{service}-ours"), ours)?,
+            Self::start(cluster, &format!("{service}-dockers"), dockers)?,
+        ])
     }
 
     fn start(cluster: &Cluster, name: &str, mut command: Command) -> Result<Self> {
-        let [out, errors] = ["out", "errors"].map(|kind| cluster.host(1).dir().join(format!("{name}.{kind}")));
+        let [out, errors] =
+            ["out", "errors"].map(|kind| cluster.host(1).dir().join(format!("{name}.{kind}")));
         command.stdin(Stdio::null()).stdout(File::create(&out)?).stderr(File::create(&errors)?);
         Ok(Self { child: command.spawn()?, out, errors })
     }
@@ -206,7 +281,8 @@ impl LogFollower {
     /// Waits until the client exits. Returns its exit code and standard error.
     fn wait_for_exit(&mut self, cluster: &Cluster) -> Result<(Option<i32>, String)> {
         let what = format!("the end of the client that writes to {}", self.out.display());
-        let status = cluster.until(&what, TIMEOUT, || self.child.try_wait()?.context("it still follows"))?;
+        let status =
+            cluster.until(&what, TIMEOUT, || self.child.try_wait()?.context("it still follows"))?;
         Ok((status.code(), fs::read_to_string(&self.errors)?))
     }
 }
@@ -226,13 +302,21 @@ fn followers_see_tasks_that_move(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("wander", 1, TIMEOUT)?;
     let mut followers = LogFollower::both(cluster, "wander", &["--tail", "0"])?;
     // `--tail 0` skips existing lines but shows all lines of new tasks.
-    update(cluster, "wander", "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3")?;
+    update(
+        cluster,
+        "wander",
+        "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3",
+    )?;
     for follower in &followers {
         follower.wait_for_text(cluster, "@h3    | here\n")?;
     }
     // A restart of the node's agent neither loses nor repeats a line.
     cluster.agent(3).restart()?;
-    update(cluster, "wander", "--constraint-rm node.hostname==h3 --constraint-add node.hostname==h1")?;
+    update(
+        cluster,
+        "wander",
+        "--constraint-rm node.hostname==h3 --constraint-add node.hostname==h1",
+    )?;
     for follower in &followers {
         follower.wait_for_text(cluster, "@h1    | here\n")?;
         let stdout = follower.stdout()?;
@@ -247,7 +331,8 @@ fn followers_see_tasks_that_move(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A node limits concurrent starts, and the engine ends the log stream of a container that has not started yet.
+/// A node limits concurrent starts, and the engine ends the log stream of a container that has not
+/// started yet.
 fn followers_see_tasks_that_start_together(cluster: &Cluster) -> Result<()> {
     let script = "echo here; exec sleep infinity";
     let flags = "--name crowd --replicas 0 --constraint node.hostname==h3 --stop-grace-period 0s";
@@ -274,10 +359,16 @@ fn ticks(follower: &LogFollower) -> Result<usize> {
     Ok(whole.lines().count())
 }
 
-/// A client of the killed manager gets an error and can retry. Other clients are unaffected, whichever manager was the leader.
+/// A client of the killed manager gets an error and can retry. Other clients are unaffected,
+/// whichever manager was the leader.
 fn a_killed_manager_breaks_only_its_own_streams(cluster: &Cluster) -> Result<()> {
     let script = "n=0; while sleep 0.1; do n=$((n+1)); echo tick $n; done";
-    create(cluster, &format!("--name clock --constraint node.hostname==h3 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
+    create(
+        cluster,
+        &format!(
+            "--name clock --constraint node.hostname==h3 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"
+        ),
+    )?;
     cluster.wait_running("clock", 1, TIMEOUT)?;
     let mut followers = LogFollower::both(cluster, "clock", &["--raw"])?;
     let wait_for_more = |follower: &LogFollower, from: usize| {
@@ -291,7 +382,11 @@ fn a_killed_manager_breaks_only_its_own_streams(cluster: &Cluster) -> Result<()>
         wait_for_more(follower, 0)?;
     }
     for (dies, number) in [1, 2].into_iter().enumerate() {
-        cluster.agent(number).manager().with_context(|| format!("h{number} has no manager"))?.kill()?;
+        cluster
+            .agent(number)
+            .manager()
+            .with_context(|| format!("h{number} has no manager"))?
+            .kill()?;
         let (code, errors) = followers[dies].wait_for_exit(cluster)?;
         ensure!(code == Some(1) && errors.trim_end() == "unexpected EOF", "{code:?}: {errors}");
         ticks(&followers[dies])?;
@@ -315,10 +410,17 @@ fn resident_kib(process: &Process) -> Result<u64> {
 }
 
 fn a_slow_reader_blocks_no_other_and_gets_everything(cluster: &Cluster) -> Result<()> {
-    let script = format!("yes $(printf %0{}d 7) | head -n {LINES}; exec sleep infinity", LINE_BYTES - 1);
-    create(cluster, &format!("--name flood --constraint node.hostname==h3 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
+    let script =
+        format!("yes $(printf %0{}d 7) | head -n {LINES}; exec sleep infinity", LINE_BYTES - 1);
+    create(
+        cluster,
+        &format!(
+            "--name flood --constraint node.hostname==h3 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"
+        ),
+    )?;
     cluster.wait_running("flood", 1, TIMEOUT)?;
-    let daemons = [cluster.agent(1).process(), cluster.agent(1).manager(), cluster.agent(3).process()];
+    let daemons =
+        [cluster.agent(1).process(), cluster.agent(1).manager(), cluster.agent(3).process()];
     let daemons: Vec<Process> = daemons.into_iter().flatten().collect();
     let resident = || daemons.iter().map(resident_kib).collect::<Result<Vec<_>>>();
     let fast = || -> Result<Duration> {
@@ -342,7 +444,11 @@ fn a_slow_reader_blocks_no_other_and_gets_everything(cluster: &Cluster) -> Resul
     let beside = fast()?;
     println!("{beside:?} with a stalled reader, {alone:?} alone");
     for (daemon, (before, now)) in daemons.iter().zip(before.iter().zip(resident()?)) {
-        ensure!(now < before + GROWTH_KIB_MAX, "{} grew from {before} to {now} KiB", daemon.program());
+        ensure!(
+            now < before + GROWTH_KIB_MAX,
+            "{} grew from {before} to {now} KiB",
+            daemon.program()
+        );
     }
     // Reads slowly at first, then to the end.
     while read < 1 << 20 {
@@ -370,11 +476,17 @@ const CHECKS: &[Check<Cluster>] = &[
     ("one task is read alone", one_task_is_read_alone),
     ("unreadable logs report the reason", unreadable_logs_report_the_reason),
     ("nodes search files and other drivers", nodes_search_files_and_other_drivers),
-    ("the first cause of a crash loop outlives its stack", the_first_cause_of_a_crash_loop_outlives_its_stack),
+    (
+        "the first cause of a crash loop outlives its stack",
+        the_first_cause_of_a_crash_loop_outlives_its_stack,
+    ),
     ("followers see tasks that move", followers_see_tasks_that_move),
     ("followers see tasks that start together", followers_see_tasks_that_start_together),
     ("a killed manager breaks only its own streams", a_killed_manager_breaks_only_its_own_streams),
-    ("a slow reader blocks no other and gets everything", a_slow_reader_blocks_no_other_and_gets_everything),
+    (
+        "a slow reader blocks no other and gets everything",
+        a_slow_reader_blocks_no_other_and_gets_everything,
+    ),
     ("an unavailable node is reported", an_unavailable_node_is_reported),
 ];
 

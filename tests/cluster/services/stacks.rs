@@ -34,7 +34,8 @@ fn write_stack_files(cluster: &Cluster, text: &str) -> Result<String> {
     let directory = cluster.host(1).run_dir().join("stack");
     fs::create_dir_all(&directory).context("could not create the stack's directory")?;
     for (name, content) in [("key.txt", "hush"), ("text.txt", "hello"), ("stack.yml", text)] {
-        fs::write(directory.join(name), content).with_context(|| format!("could not write {name}"))?;
+        fs::write(directory.join(name), content)
+            .with_context(|| format!("could not write {name}"))?;
     }
     directory.join("stack.yml").to_str().map(str::to_owned).context("the path is not UTF-8")
 }
@@ -50,19 +51,35 @@ fn wait_for_published_port(cluster: &Cluster) -> Result<()> {
 
 fn deploy_creates_all_objects(cluster: &Cluster) -> Result<()> {
     let path = write_stack_files(cluster, FILE)?;
-    let run = cluster.swarm(1, &["stack", "deploy", "--quiet", "--resolve-image", "never", "-c", &path, "shop"])?;
+    let run = cluster.swarm(
+        1,
+        &["stack", "deploy", "--quiet", "--resolve-image", "never", "-c", &path, "shop"],
+    )?;
     let lines = run.lines()?;
-    let created = ["Creating network shop_default", "Creating secret shop_key", "Creating config shop_text"];
+    let created =
+        ["Creating network shop_default", "Creating secret shop_key", "Creating config shop_text"];
     ensure!(created.iter().all(|created| lines.iter().any(|line| line == created)), "{lines:?}");
     cluster.wait_running("shop_web", 2, TIMEOUT)?;
     wait_for_published_port(cluster)?;
-    expect_stdout(cluster.swarm(1, &["stack", "ls", "--format", "{{.Name}} {{.Services}}"])?, "shop 2")?;
-    expect_stdout(cluster.docker(1, &["stack", "ls", "--format", "{{.Name}} {{.Services}}"])?, "shop 2")?;
+    expect_stdout(
+        cluster.swarm(1, &["stack", "ls", "--format", "{{.Name}} {{.Services}}"])?,
+        "shop 2",
+    )?;
+    expect_stdout(
+        cluster.docker(1, &["stack", "ls", "--format", "{{.Name}} {{.Services}}"])?,
+        "shop 2",
+    )?;
     let own = ["ps", "--quiet", "--filter", "label=com.docker.swarm.service.name=shop_web"];
     let (number, container) = (1..=2)
-        .find_map(|number| Some((number, cluster.host(number).docker(&own).ok()?.lines().ok()?.into_iter().next()?)))
+        .find_map(|number| {
+            Some((
+                number,
+                cluster.host(number).docker(&own).ok()?.lines().ok()?.into_iter().next()?,
+            ))
+        })
         .context("no container of the stack")?;
-    let shown = cluster.host(number).docker(&["exec", &container, "cat", "/run/secrets/key", "/text"])?;
+    let shown =
+        cluster.host(number).docker(&["exec", &container, "cat", "/run/secrets/key", "/text"])?;
     expect_stdout(shown, "hushhello")
 }
 
@@ -75,7 +92,11 @@ fn a_removed_stack_can_be_redeployed_at_once(cluster: &Cluster) -> Result<()> {
             expect_stdout(cluster.swarm(1, &[kind, "ls", "--quiet"])?, "")?;
         }
         let client = if round % 2 == 0 { Cluster::docker } else { Cluster::swarm };
-        let deployed = client(cluster, 1, &["stack", "deploy", "--resolve-image", "never", "-c", &path, "shop"])?;
+        let deployed = client(
+            cluster,
+            1,
+            &["stack", "deploy", "--resolve-image", "never", "-c", &path, "shop"],
+        )?;
         ensure!(deployed.code() == Some(0), "round {round}: {deployed}");
         cluster.wait_running("shop_web", 2, TIMEOUT)?;
         wait_for_published_port(cluster)?;
@@ -84,17 +105,43 @@ fn a_removed_stack_can_be_redeployed_at_once(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_second_file_changes_and_prunes(cluster: &Cluster) -> Result<()> {
-    let path = write_stack_files(cluster, "services: {web: {image: 'swarm-test/web:1', deploy: {replicas: 1}}}")?;
-    let deployed = cluster.swarm(1, &["stack", "deploy", "--detach", "--prune", "--resolve-image", "never", "-c", &path, "shop"])?;
+    let path = write_stack_files(
+        cluster,
+        "services: {web: {image: 'swarm-test/web:1', deploy: {replicas: 1}}}",
+    )?;
+    let deployed = cluster.swarm(
+        1,
+        &[
+            "stack",
+            "deploy",
+            "--detach",
+            "--prune",
+            "--resolve-image",
+            "never",
+            "-c",
+            &path,
+            "shop",
+        ],
+    )?;
     let lines = deployed.lines()?;
     ensure!(lines.last().is_some_and(|line| line == "Removing service shop_other"), "{lines:?}");
     cluster.wait_running("shop_web", 1, TIMEOUT)?;
     cluster.until("the pruned stack", TIMEOUT, || {
-        expect_stdout(cluster.swarm(1, &["stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop"])?, "shop_web 1/1")
+        expect_stdout(
+            cluster
+                .swarm(1, &["stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop"])?,
+            "shop_web 1/1",
+        )
     })?;
     let removed = cluster.docker(1, &["stack", "rm", "shop"])?;
     ensure!(removed.code() == Some(0), "{removed}");
-    expect_stdout(cluster.swarm(1, &["network", "ls", "--quiet", "--filter", "label=com.docker.stack.namespace=shop"])?, "")
+    expect_stdout(
+        cluster.swarm(
+            1,
+            &["network", "ls", "--quiet", "--filter", "label=com.docker.stack.namespace=shop"],
+        )?,
+        "",
+    )
 }
 
 /// Has the options in which the two clients once differed.
@@ -124,19 +171,44 @@ fn both_clients_deploy_the_same_tasks(cluster: &Cluster) -> Result<()> {
     let deploy = ["stack", "deploy", "--resolve-image", "never", "-c", &path, "turns"];
     cluster.swarm(1, &deploy)?.ok()?;
     let first = cluster.wait_running("turns_app", 1, TIMEOUT)?;
-    let clients = [Some(DockerRelease::Oldest.client()?), Some(DockerRelease::Newest.client()?), None];
+    let clients =
+        [Some(DockerRelease::Oldest.client()?), Some(DockerRelease::Newest.client()?), None];
     for (client, replicas) in clients.into_iter().zip(2..) {
-        let deployed = client.map_or_else(|| cluster.swarm(1, &deploy), |client| cluster.agent(1).docker_with(&client, &deploy))?;
-        ensure!(deployed.code() == Some(0) && !deployed.stderr.contains("changed settings"), "{deployed}");
+        let deployed = client.map_or_else(
+            || cluster.swarm(1, &deploy),
+            |client| cluster.agent(1).docker_with(&client, &deploy),
+        )?;
+        ensure!(
+            deployed.code() == Some(0) && !deployed.stderr.contains("changed settings"),
+            "{deployed}"
+        );
         // A new slot shows that the planner has seen the deployment.
-        cluster.swarm(1, &["service", "scale", "--detach", &format!("turns_app={replicas}")])?.ok()?;
+        cluster
+            .swarm(1, &["service", "scale", "--detach", &format!("turns_app={replicas}")])?
+            .ok()?;
         cluster.wait_running("turns_app", replicas, TIMEOUT)?;
         let tasks = cluster.tasks("turns_app")?;
-        ensure!(tasks.iter().filter(|task| task["Slot"] == 1).map(|task| &task["ID"]).eq([&first[0]["ID"]]), "{tasks:?}");
+        ensure!(
+            tasks
+                .iter()
+                .filter(|task| task["Slot"] == 1)
+                .map(|task| &task["ID"])
+                .eq([&first[0]["ID"]]),
+            "{tasks:?}"
+        );
     }
-    let path = write_stack_files(cluster, &format!("{UNTIDY_FILE}networks: {{default: {{attachable: true}}}}"))?;
-    let changed = cluster.swarm(1, &["stack", "deploy", "--detach", "--resolve-image", "never", "-c", &path, "turns"])?;
-    ensure!(changed.stderr.contains("Ignoring the changed settings of network turns_default"), "{changed}");
+    let path = write_stack_files(
+        cluster,
+        &format!("{UNTIDY_FILE}networks: {{default: {{attachable: true}}}}"),
+    )?;
+    let changed = cluster.swarm(
+        1,
+        &["stack", "deploy", "--detach", "--resolve-image", "never", "-c", &path, "turns"],
+    )?;
+    ensure!(
+        changed.stderr.contains("Ignoring the changed settings of network turns_default"),
+        "{changed}"
+    );
     Ok(())
 }
 

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use swarm_testkit::{Cluster, EXIT, HEALTH, Request, SLEEP};
 use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::services::{
-    create, expect_lines, format_tasks, inspect, remove, swarm_stdout, update, wait_for_container, wait_for_replacement,
+    create, expect_lines, format_tasks, inspect, remove, swarm_stdout, update, wait_for_container,
+    wait_for_replacement,
 };
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, text_at};
 
@@ -33,7 +34,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 /// Returns the current state of the replaced task `before`.
 fn predecessor(cluster: &Cluster, name: &str, before: &Value) -> Result<Value> {
     let old = cluster.tasks(name)?.into_iter().find(|task| task["ID"] == before["ID"]);
-    old.with_context(|| format!("the old task is gone: {}", format_tasks(cluster, name).unwrap_or_default()))
+    old.with_context(|| {
+        format!("the old task is gone: {}", format_tasks(cluster, name).unwrap_or_default())
+    })
 }
 
 fn killed_container_is_replaced(cluster: &Cluster) -> Result<()> {
@@ -45,7 +48,10 @@ fn killed_container_is_replaced(cluster: &Cluster) -> Result<()> {
     let after = cluster.until("a successor", TIMEOUT, || {
         let running = cluster.running_tasks("killed")?;
         ensure!(running.len() == 3, "{} run", running.len());
-        let new: Vec<_> = running.into_iter().filter(|task| !tasks.iter().any(|old| old["ID"] == task["ID"])).collect();
+        let new: Vec<_> = running
+            .into_iter()
+            .filter(|task| !tasks.iter().any(|old| old["ID"] == task["ID"]))
+            .collect();
         ensure!(new.len() == 1, "{} are new: {}", new.len(), format_tasks(cluster, "killed")?);
         Ok(new[0].clone())
     })?;
@@ -80,7 +86,10 @@ fn stopped_container_is_replaced(cluster: &Cluster) -> Result<()> {
     wait_for_replacement(cluster, "stopped", &before)?;
     let old = predecessor(cluster, "stopped", &before.task)?;
     // The container exited with code 0, but the cluster had not requested a shutdown.
-    ensure!(old["Status"]["State"] == "complete" && old["Status"]["Message"] == "finished", "{old}");
+    ensure!(
+        old["Status"]["State"] == "complete" && old["Status"]["Message"] == "finished",
+        "{old}"
+    );
     remove(cluster, &["stopped"])
 }
 
@@ -105,11 +114,22 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
     before.exec(cluster, &["touch", "/tmp/sick"])?;
     let start = Instant::now();
     let after = wait_for_replacement(cluster, "ill", &before)?;
-    println!("an unhealthy container is replaced after {:?} (2 checks of 1 s, delay 500 ms)", start.elapsed());
-    ensure!(after.container["State"]["Health"]["Status"] == "healthy", "{}", after.container["State"]);
+    println!(
+        "an unhealthy container is replaced after {:?} (2 checks of 1 s, delay 500 ms)",
+        start.elapsed()
+    );
+    ensure!(
+        after.container["State"]["Health"]["Status"] == "healthy",
+        "{}",
+        after.container["State"]
+    );
     let old = predecessor(cluster, "ill", &before.task)?;
     // The container stopped gracefully, but the task still failed because it was unhealthy.
-    ensure!(old["Status"]["State"] == "failed" && old["Status"]["Err"] == "dockerexec: unhealthy container", "{old}");
+    ensure!(
+        old["Status"]["State"] == "failed"
+            && old["Status"]["Err"] == "dockerexec: unhealthy container",
+        "{old}"
+    );
     remove(cluster, &["ill"])?;
 
     // A task that never becomes healthy never runs. This one also ignores the stop signal.
@@ -121,21 +141,32 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
     create(cluster, &line)?;
     cluster.until("two failures", TIMEOUT, || {
         let tasks = cluster.tasks("never")?;
-        ensure!(tasks.iter().all(|task| task["Status"]["State"] != "running"), "{}", format_tasks(cluster, "never")?);
+        ensure!(
+            tasks.iter().all(|task| task["Status"]["State"] != "running"),
+            "{}",
+            format_tasks(cluster, "never")?
+        );
         let reason = "task: non-zero exit (137): dockerexec: unhealthy container";
-        let failed = tasks.iter().filter(|task| task["Status"]["State"] == "failed" && task["Status"]["Err"] == reason);
+        let failed = tasks
+            .iter()
+            .filter(|task| task["Status"]["State"] == "failed" && task["Status"]["Err"] == reason);
         ensure!(failed.count() == 2, "{}", format_tasks(cluster, "never")?);
         Ok(())
     })?;
     remove(cluster, &["never"])
 }
 
-/// Parses a dockerd timestamp as nanoseconds since midnight, which is enough to compare times within one test.
+/// Parses a dockerd timestamp as nanoseconds since midnight, which is enough to compare times
+/// within one test.
 fn nanos(container: &Value, pointer: &str) -> Result<i64> {
-    let text = text_at(container, pointer).with_context(|| format!("no {pointer} in {container}"))?;
-    let clock = text.split_once('T').and_then(|(_, rest)| rest.strip_suffix('Z')).context("not in UTC")?;
+    let text =
+        text_at(container, pointer).with_context(|| format!("no {pointer} in {container}"))?;
+    let clock =
+        text.split_once('T').and_then(|(_, rest)| rest.strip_suffix('Z')).context("not in UTC")?;
     let (hms, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    let seconds = hms.split(':').try_fold(0_i64, |sum, part| Ok::<_, anyhow::Error>(sum * 60 + part.parse::<i64>()?))?;
+    let seconds = hms
+        .split(':')
+        .try_fold(0_i64, |sum, part| Ok::<_, anyhow::Error>(sum * 60 + part.parse::<i64>()?))?;
     Ok(seconds * 1_000_000_000 + format!("{fraction:0<9}").parse::<i64>()?)
 }
 
@@ -148,13 +179,17 @@ fn the_restart_delay_applies(cluster: &Cluster) -> Result<()> {
     // The replacement is prepared during the delay.
     cluster.until("a task that is ready", TIMEOUT, || {
         let tasks = cluster.tasks("slow")?;
-        let is_ready = |task: &Value| task["Status"]["State"] == "ready" && task["DesiredState"] == "ready";
+        let is_ready =
+            |task: &Value| task["Status"]["State"] == "ready" && task["DesiredState"] == "ready";
         ensure!(tasks.iter().any(is_ready), "{}", format_tasks(cluster, "slow")?);
         Ok(())
     })?;
     let after = wait_for_replacement(cluster, "slow", &before)?;
-    let ended = host.docker_api(&Request::get(&format!("/containers/{}/json", before.id()?)))?.json()?;
-    let waited = (nanos(&after.container, "/State/StartedAt")? - nanos(&ended, "/State/FinishedAt")?).rem_euclid(DAY);
+    let ended =
+        host.docker_api(&Request::get(&format!("/containers/{}/json", before.id()?)))?.json()?;
+    let waited = (nanos(&after.container, "/State/StartedAt")?
+        - nanos(&ended, "/State/FinishedAt")?)
+    .rem_euclid(DAY);
     println!("restarted {} ms after the end (delay 3 s)", waited / 1_000_000);
     ensure!((2_990_000_000..8_000_000_000).contains(&waited), "it waited for {waited} ns");
     remove(cluster, &["slow"])
@@ -206,7 +241,9 @@ fn restart_conditions(cluster: &Cluster) -> Result<()> {
         })?;
     }
     // By now the other services would have been restarted too.
-    for (name, state) in [("on-failure-good", "complete"), ("none-good", "complete"), ("none-bad", "failed")] {
+    for (name, state) in
+        [("on-failure-good", "complete"), ("none-good", "complete"), ("none-bad", "failed")]
+    {
         let tasks = cluster.tasks(name)?;
         let ended = tasks.len() == 1 && tasks[0]["Status"]["State"] == state;
         ensure!(ended, "{name}: {}", format_tasks(cluster, name)?);
@@ -234,12 +271,19 @@ fn global_task_is_replaced_on_its_node(cluster: &Cluster) -> Result<()> {
 }
 
 fn image_that_cannot_start(cluster: &Cluster) -> Result<()> {
-    let line = format!("--name broken --restart-delay 100ms --restart-max-attempts 1 --entrypoint /not/there {SLEEP}");
+    let line = format!(
+        "--name broken --restart-delay 100ms --restart-max-attempts 1 --entrypoint /not/there {SLEEP}"
+    );
     create(cluster, &line)?;
     cluster.until("two tasks that report the reason", Duration::from_secs(30), || {
         let tasks = cluster.tasks("broken")?;
-        let names_path = |task: &Value| text_at(task, "/Status/Err").is_some_and(|text| text.contains("/not/there"));
-        let failed = tasks.iter().filter(|task| task["Status"]["State"] == "failed" && names_path(task)).count();
+        let names_path = |task: &Value| {
+            text_at(task, "/Status/Err").is_some_and(|text| text.contains("/not/there"))
+        };
+        let failed = tasks
+            .iter()
+            .filter(|task| task["Status"]["State"] == "failed" && names_path(task))
+            .count();
         ensure!(failed == 2 && tasks.len() == 2, "{}", format_tasks(cluster, "broken")?);
         Ok(())
     })?;

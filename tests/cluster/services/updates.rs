@@ -39,11 +39,21 @@ fn swarm_on(cluster: &Cluster, number: u8, line: &str) -> Result<String> {
 
 /// Returns the ids of the running tasks.
 fn running_task_ids(cluster: &Cluster, name: &str) -> Result<BTreeSet<String>> {
-    cluster.running_tasks(name)?.iter().map(|task| text_at(task, "/ID").context("a task without an id")).collect()
+    cluster
+        .running_tasks(name)?
+        .iter()
+        .map(|task| text_at(task, "/ID").context("a task without an id"))
+        .collect()
 }
 
-/// Waits until the update reaches one of `states`, and returns the state and its message. At least `running_min` tasks must run throughout.
-fn wait_for_update_state(cluster: &Cluster, name: &str, states: &[&str], running_min: usize) -> Result<(String, String)> {
+/// Waits until the update reaches one of `states`, and returns the state and its message. At least
+/// `running_min` tasks must run throughout.
+fn wait_for_update_state(
+    cluster: &Cluster,
+    name: &str,
+    states: &[&str],
+    running_min: usize,
+) -> Result<(String, String)> {
     let mut fewest = usize::MAX;
     let end = cluster.until(&format!("{name} {states:?}"), LONG_TIMEOUT, || {
         fewest = fewest.min(running_task_ids(cluster, name)?.len());

@@ -16,7 +16,11 @@ pub(super) fn run(cluster: &Cluster, check: &str) -> Result<()> {
     // Chromium cancels its requests when a network device changes, so it runs outside the hosts.
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/{}-sw", testbed.name())).args(["node", RUNNER, check]);
-    command.env_clear().env("PATH", std::env::var("PATH")? + ":/usr/sbin").env("SWARM_BIN_DIR", bin_dir()?).env("SWARM_BED", testbed.dir());
+    command
+        .env_clear()
+        .env("PATH", std::env::var("PATH")? + ":/usr/sbin")
+        .env("SWARM_BIN_DIR", bin_dir()?)
+        .env("SWARM_BED", testbed.dir());
     command.envs(["HOME", "TMPDIR"].map(|name| (name, testbed.dir().join("home"))));
     let result = run_with_timeout(command, CHECK_TIMEOUT, None).and_then(|output| output.ok());
     result.and(reset_cluster(cluster))

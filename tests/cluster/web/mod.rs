@@ -1,6 +1,7 @@
 //! The web UI on three managers.
 //!
-//! The API port and the proxy are on. Each check removes its services, and leaves all managers running.
+//! The API port and the proxy are on. Each check removes its services, and leaves all managers
+//! running.
 
 mod browser;
 mod node_reports;
@@ -15,17 +16,36 @@ const API_PORT: u16 = 2376;
 
 const CHECKS: &[Check<Cluster>] = &[
     ("a link logs one browser in, and the page is small", |cluster| browser::run(cluster, "login")),
-    ("dialogs deploy, update, roll back and scale a service", |cluster| browser::run(cluster, "deploy")),
-    ("the editor plans and deploys a stack, with its history and a canary", |cluster| browser::run(cluster, "stacks")),
-    ("the overview shows a failure, its cause and its log", |cluster| browser::run(cluster, "failure")),
+    ("dialogs deploy, update, roll back and scale a service", |cluster| {
+        browser::run(cluster, "deploy")
+    }),
+    ("the editor plans and deploys a stack, with its history and a canary", |cluster| {
+        browser::run(cluster, "stacks")
+    }),
+    ("the overview shows a failure, its cause and its log", |cluster| {
+        browser::run(cluster, "failure")
+    }),
     ("logs are text, and the terminal takes input", |cluster| browser::run(cluster, "logs")),
-    ("every manager has the usage, the volumes and the logs of all nodes", node_reports::reach_every_manager),
+    (
+        "every manager has the usage, the volumes and the logs of all nodes",
+        node_reports::reach_every_manager,
+    ),
     ("a drain does what its preview says", |cluster| browser::run(cluster, "drain")),
-    ("every screen is accessible, and the keyboard searches", |cluster| browser::run(cluster, "screens")),
-    ("a viewer and a deployer get only what their roles allow", |cluster| browser::run(cluster, "roles")),
-    ("dialogs run a job, autoscale a service, and move and restore a volume", |cluster| browser::run(cluster, "workloads")),
-    ("the page survives an election, a lost quorum and a restart", |cluster| browser::run(cluster, "outages")),
-    ("the proxy serves the page and a terminal, and avoids a lost manager", |cluster| browser::run(cluster, "proxy")),
+    ("every screen is accessible, and the keyboard searches", |cluster| {
+        browser::run(cluster, "screens")
+    }),
+    ("a viewer and a deployer get only what their roles allow", |cluster| {
+        browser::run(cluster, "roles")
+    }),
+    ("dialogs run a job, autoscale a service, and move and restore a volume", |cluster| {
+        browser::run(cluster, "workloads")
+    }),
+    ("the page survives an election, a lost quorum and a restart", |cluster| {
+        browser::run(cluster, "outages")
+    }),
+    ("the proxy serves the page and a terminal, and avoids a lost manager", |cluster| {
+        browser::run(cluster, "proxy")
+    }),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

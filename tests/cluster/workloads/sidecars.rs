@@ -3,22 +3,31 @@
 use crate::deployments::{TestStack, expect_exit};
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, WEB_1};
-use swarm_tests::services::{TaskContainer, expect_lines, wait_for_container, wait_for_replacement};
+use swarm_tests::services::{
+    TaskContainer, expect_lines, wait_for_container, wait_for_replacement,
+};
 use swarm_tests::{LONG_TIMEOUT, expect_stdout};
 
-/// Returns the container of the sidecar, once it is in the namespace of the only task of the primary.
+/// Returns the container of the sidecar, once it is in the namespace of the only task of the
+/// primary.
 fn wait_for_pair(cluster: &Cluster) -> Result<TaskContainer> {
     cluster.until("a sidecar in the namespace of its primary", LONG_TIMEOUT, || {
-        let namespace = |container: &TaskContainer| container.run(cluster, &["readlink", "/proc/self/ns/net"])?.ok();
+        let namespace = |container: &TaskContainer| {
+            container.run(cluster, &["readlink", "/proc/self/ns/net"])?.ok()
+        };
         let sidecar = wait_for_container(cluster, "pair_log")?;
-        ensure!(namespace(&sidecar)? == namespace(&wait_for_container(cluster, "pair_web")?)?, "the namespaces differ");
+        ensure!(
+            namespace(&sidecar)? == namespace(&wait_for_container(cluster, "pair_web")?)?,
+            "the namespaces differ"
+        );
         Ok(sidecar)
     })
 }
 
 pub(super) fn a_sidecar_lives_with_its_primary(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "pair")?;
-    let policies = "restart_policy: {delay: 100ms}, update_config: {monitor: 100ms, parallelism: 2}";
+    let policies =
+        "restart_policy: {delay: 100ms}, update_config: {monitor: 100ms, parallelism: 2}";
     let text = format!(
         "version: '3.8'
 services:
@@ -38,19 +47,22 @@ secrets: {{key: {{file: ./key}}}}"
     stack.write("key", "secret")?;
     stack.docker("stack deploy --resolve-image never -c stack.yml pair")?.ok()?;
     let first = wait_for_pair(cluster)?;
-    let script =
-        "test -e /started && ! touch /logs/x 2>/dev/null && ! test -e /run/secrets/key -o -e /var/run/docker.sock && cat /logs/web";
-    cluster.until("only the volume of the primary", LONG_TIMEOUT, || expect_stdout(first.run(cluster, &["sh", "-c", script])?, "first"))?;
+    let script = "test -e /started && ! touch /logs/x 2>/dev/null && ! test -e /run/secrets/key -o -e /var/run/docker.sock && cat /logs/web";
+    cluster.until("only the volume of the primary", LONG_TIMEOUT, || {
+        expect_stdout(first.run(cluster, &["sh", "-c", script])?, "first")
+    })?;
     expect_exit(&stack.swarm("stack plan --resolve-image never -c stack.yml pair")?, 0, &[])?;
 
     stack.docker("service update --detach --no-resolve-image --force pair_web")?.ok()?;
     wait_for_replacement(cluster, "pair_log", &first)?;
-    cluster
-        .until("the last line of the primary", LONG_TIMEOUT, || expect_exit(&stack.docker("service logs pair_log")?, 0, &["last words"]))?;
+    cluster.until("the last line of the primary", LONG_TIMEOUT, || {
+        expect_exit(&stack.docker("service logs pair_log")?, 0, &["last words"])
+    })?;
 
     // The engine leaves the sidecar in the dead namespace, and the agent sees no event.
     let second = wait_for_pair(cluster)?;
-    let (host, primary) = cluster.containers("pair_web")?.pop().context("the primary has no container")?;
+    let (host, primary) =
+        cluster.containers("pair_web")?.pop().context("the primary has no container")?;
     cluster.agent(host).stop()?;
     let killed = cluster.host(host).docker(&["kill", &primary]);
     cluster.agent(host).start_again()?;
@@ -60,15 +72,23 @@ secrets: {{key: {{file: ./key}}}}"
     wait_for_pair(cluster)?;
 
     stack.swarm("service scale pair_web=2")?.ok()?;
-    // Without a new task there is no update status, so the docker CLI ends only once its count is complete.
-    expect_exit(&stack.docker("service update --no-resolve-image --label-add A pair_log")?, 0, &["2 out of 2 tasks"])?;
+    // Without a new task there is no update status, so the docker CLI ends only once its count is
+    // complete.
+    expect_exit(
+        &stack.docker("service update --no-resolve-image --label-add A pair_log")?,
+        0,
+        &["2 out of 2 tasks"],
+    )?;
     expect_lines(cluster, "service ls --filter name=pair_log --format {{.Replicas}}", &["2/2"])?;
     stack.docker("service rm pair_web")?.ok()?;
     cluster.wait_running("pair_log", 0, LONG_TIMEOUT).map(drop)
 }
 
-/// The check of the primary needs the name of its service. The sidecar needs the healthy primary, and serves the published port.
-pub(super) fn a_proxy_sidecar_starts_in_order_and_is_updated_under_requests(cluster: &Cluster) -> Result<()> {
+/// The check of the primary needs the name of its service. The sidecar needs the healthy primary,
+/// and serves the published port.
+pub(super) fn a_proxy_sidecar_starts_in_order_and_is_updated_under_requests(
+    cluster: &Cluster,
+) -> Result<()> {
     const PORT: u16 = 18_431;
     let stack = TestStack::new(cluster, "front")?;
     let timing = "interval: 500ms, start_period: 60s";
@@ -95,10 +115,21 @@ pub(super) fn a_proxy_sidecar_starts_in_order_and_is_updated_under_requests(clus
     cluster.until("a response of a sidecar", LONG_TIMEOUT, request)?;
     let update_under_requests = |flags: &str| {
         std::thread::scope(|scope| {
-            let update = scope.spawn(|| stack.swarm(&format!("service update --no-resolve-image --force {flags} front_proxy"))?.ok());
+            let update = scope.spawn(|| {
+                stack
+                    .swarm(&format!(
+                        "service update --no-resolve-image --force {flags} front_proxy"
+                    ))?
+                    .ok()
+            });
             while !update.is_finished() {
                 let sent_at = std::time::Instant::now();
-                request().with_context(|| format!("a request failed after {:?} in the update with {flags}", sent_at.elapsed()))?;
+                request().with_context(|| {
+                    format!(
+                        "a request failed after {:?} in the update with {flags}",
+                        sent_at.elapsed()
+                    )
+                })?;
             }
             update.join().expect("the update does not panic").map(drop)
         })

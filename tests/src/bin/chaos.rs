@@ -5,7 +5,8 @@ use clap::{Parser, ValueEnum};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use swarm_tests::chaos;
 
-/// Breaks processes, links, disks and clocks of a cluster at random, heals them and checks that nothing was lost.
+/// Breaks processes, links, disks and clocks of a cluster at random, heals them and checks that
+/// nothing was lost.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Runs only this part.
@@ -37,14 +38,18 @@ fn main() -> Result<()> {
         None => SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
     };
     println!("seed {seed}");
-    let span = Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes is not a valid duration")?;
+    let span = Duration::try_from_secs_f64(arguments.minutes * 60.0)
+        .context("--minutes is not a valid duration")?;
     if arguments.part != Some(Part::Application) {
-        chaos::run(arguments.managers, span, seed, |what| println!("{what}")).with_context(|| format!("seed {seed}"))?;
+        chaos::run(arguments.managers, span, seed, |what| println!("{what}"))
+            .with_context(|| format!("seed {seed}"))?;
         println!("every acknowledged write is there, and the containers are as desired");
     }
     if arguments.part != Some(Part::Cluster) {
         chaos::application::run(span, seed).with_context(|| format!("seed {seed}"))?;
-        println!("no committed row is lost, everything works, and each lasting outage sent an alert");
+        println!(
+            "no committed row is lost, everything works, and each lasting outage sent an alert"
+        );
     }
     Ok(())
 }

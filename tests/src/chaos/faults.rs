@@ -25,7 +25,8 @@ impl SeededRng {
     }
 
     pub fn choose<T: Copy>(&mut self, items: &[T]) -> T {
-        items[usize::try_from(self.below(items.len() as u64)).expect("the index is below the length")]
+        items[usize::try_from(self.below(items.len() as u64))
+            .expect("the index is below the length")]
     }
 
     /// Returns a duration within a range of milliseconds.
@@ -38,7 +39,8 @@ impl SeededRng {
 pub(super) enum FaultKind {
     /// SIGKILL to the manager. The agent restarts it.
     ManagerKilled,
-    /// SIGKILL to the agent, which is restarted when the fault ends. Its containers and manager keep running.
+    /// SIGKILL to the agent, which is restarted when the fault ends. Its containers and manager
+    /// keep running.
     AgentKilled,
     /// SIGKILL to the agent and then to the manager, so that the agent cannot restart it.
     BothKilled,
@@ -63,11 +65,16 @@ pub(super) enum FaultKind {
 }
 
 /// The faults that only hosts with a manager can have.
-const MANAGER_FAULTS: [FaultKind; 4] =
-    [FaultKind::ManagerKilled, FaultKind::ManagerTerminated, FaultKind::BothKilled, FaultKind::ManagerStopped];
+const MANAGER_FAULTS: [FaultKind; 4] = [
+    FaultKind::ManagerKilled,
+    FaultKind::ManagerTerminated,
+    FaultKind::BothKilled,
+    FaultKind::ManagerStopped,
+];
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
-/// A wrong time zone, shortly before the certificates expire, after they expire, and decades before they are valid.
+/// A wrong time zone, shortly before the certificates expire, after they expire, and decades before
+/// they are valid.
 const CLOCK_OFFSETS: [i64; 5] = [-2 * HOUR, 2 * HOUR, 80 * DAY, 365 * DAY, -50 * 365 * DAY];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +114,14 @@ impl Fault {
     pub(super) fn draw(rng: &mut SeededRng, host: u8, managers: u8) -> Self {
         let slow = FaultKind::DiskSlow(rng.duration(130..=2_000));
         let wrong = FaultKind::ClockWrong(rng.choose(&CLOCK_OFFSETS));
-        let mut kinds = vec![FaultKind::AgentKilled, FaultKind::AgentTerminated, FaultKind::Partition, FaultKind::DiskFull, slow, wrong];
+        let mut kinds = vec![
+            FaultKind::AgentKilled,
+            FaultKind::AgentTerminated,
+            FaultKind::Partition,
+            FaultKind::DiskFull,
+            slow,
+            wrong,
+        ];
         kinds.push(rng.choose(&[FaultKind::CannotSend, FaultKind::CannotReceive]));
         if host <= managers {
             kinds.extend(MANAGER_FAULTS);
@@ -135,13 +149,19 @@ impl Fault {
                 }
             }
             FaultKind::Partition => cluster.host(self.host).disconnect()?,
-            FaultKind::CannotSend | FaultKind::CannotReceive => self.change_links(cluster, Host::block_to)?,
+            FaultKind::CannotSend | FaultKind::CannotReceive => {
+                self.change_links(cluster, Host::block_to)?
+            }
             FaultKind::AgentTerminated => agent.stop()?,
-            FaultKind::ManagerTerminated => manager.map_or(Ok(()), |manager| manager.signal(Signal::SIGTERM))?,
+            FaultKind::ManagerTerminated => {
+                manager.map_or(Ok(()), |manager| manager.signal(Signal::SIGTERM))?
+            }
             // `cat` fails when the disk is full.
             FaultKind::DiskFull => self.in_state_dir(cluster, "! cat /dev/zero >filler")?,
             FaultKind::DiskSlow(delay) => cluster.faults(self.host).set_sync_delay(delay)?,
-            FaultKind::ClockWrong(seconds) => cluster.faults(self.host).set_clock_offset(seconds)?,
+            FaultKind::ClockWrong(seconds) => {
+                cluster.faults(self.host).set_clock_offset(seconds)?
+            }
         }
         Ok(None)
     }
@@ -150,11 +170,17 @@ impl Fault {
     pub(super) fn undo(self, cluster: &Cluster, stopped: Option<Process>) -> Result<()> {
         match self.kind {
             FaultKind::ManagerKilled | FaultKind::ManagerTerminated => Ok(()),
-            FaultKind::AgentKilled | FaultKind::BothKilled | FaultKind::AgentTerminated => cluster.agent(self.host).start_again(),
+            FaultKind::AgentKilled | FaultKind::BothKilled | FaultKind::AgentTerminated => {
+                cluster.agent(self.host).start_again()
+            }
             // The agent may have killed the unresponsive manager.
-            FaultKind::ManagerStopped => stopped.filter(Process::alive).map_or(Ok(()), |manager| manager.signal(Signal::SIGCONT)),
+            FaultKind::ManagerStopped => stopped
+                .filter(Process::alive)
+                .map_or(Ok(()), |manager| manager.signal(Signal::SIGCONT)),
             FaultKind::Partition => cluster.host(self.host).reconnect(),
-            FaultKind::CannotSend | FaultKind::CannotReceive => self.change_links(cluster, Host::unblock_to),
+            FaultKind::CannotSend | FaultKind::CannotReceive => {
+                self.change_links(cluster, Host::unblock_to)
+            }
             FaultKind::DiskFull => self.in_state_dir(cluster, "rm filler"),
             FaultKind::DiskSlow(_) => cluster.faults(self.host).set_sync_delay(Duration::ZERO),
             FaultKind::ClockWrong(_) => cluster.faults(self.host).set_clock_offset(0),
@@ -164,8 +190,15 @@ impl Fault {
     /// Calls `change` with the sender and the receiver of each link of a one-way partition.
     fn change_links(self, cluster: &Cluster, change: fn(&Host, &Host) -> Result<()>) -> Result<()> {
         let host = cluster.host(self.host);
-        let mut others = cluster.testbed().hosts().iter().filter(|other| other.number() != self.host);
-        others.try_for_each(|other| if self.kind == FaultKind::CannotSend { change(host, other) } else { change(other, host) })
+        let mut others =
+            cluster.testbed().hosts().iter().filter(|other| other.number() != self.host);
+        others.try_for_each(|other| {
+            if self.kind == FaultKind::CannotSend {
+                change(host, other)
+            } else {
+                change(other, host)
+            }
+        })
     }
 
     fn in_state_dir(self, cluster: &Cluster, script: &str) -> Result<()> {

@@ -1,8 +1,9 @@
-//! Injects random process, link, disk and clock faults into a cluster while clients write and a service runs. Between the
-//! faults it breaks single paths, deletes state directories, forces new clusters and restores backups.
+//! Injects random process, link, disk and clock faults into a cluster while clients write and a
+//! service runs. Between the faults it breaks single paths, deletes state directories, forces new
+//! clusters and restores backups.
 //!
-//! After all faults are undone, every manager must have every acknowledged write, and exactly the desired containers must run. The
-//! VIP and the mesh port of each host must lead to all hosts.
+//! After all faults are undone, every manager must have every acknowledged write, and exactly the
+//! desired containers must run. The VIP and the mesh port of each host must lead to all hosts.
 //!
 //! [`application`] is the second part of the test.
 
@@ -47,7 +48,8 @@ const ROUNDS_PER_RECOVERY: usize = 5;
 /// A broken path follows this many rounds of faults.
 const ROUNDS_PER_PATH_FAULT: usize = 2;
 
-/// Injects faults for `duration`, then checks that the cluster recovers and has lost nothing. `progress` receives status lines.
+/// Injects faults for `duration`, then checks that the cluster recovers and has lost nothing.
+/// `progress` receives status lines.
 pub fn run(managers: u8, duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
     let cluster = form_cluster(managers, duration)?;
     let spec = json!({
@@ -68,10 +70,17 @@ pub fn run(managers: u8, duration: Duration, seed: u64, progress: impl Fn(&str))
             let stop = &stop;
             scope.spawn(move || recorder.write(cluster, through, stop));
         }
-        let watchers: Vec<_> = cluster.testbed().hosts().iter().map(|host| scope.spawn(|| slots::watch(host, &stop))).collect();
+        let watchers: Vec<_> = cluster
+            .testbed()
+            .hosts()
+            .iter()
+            .map(|host| scope.spawn(|| slots::watch(host, &stop)))
+            .collect();
         let broken = inject_faults(&cluster, &recorder, duration, seed, &progress);
         stop.store(true, Ordering::Relaxed);
-        watchers.into_iter().try_for_each(|watcher| watcher.join().expect("a watcher does not panic"))?;
+        watchers
+            .into_iter()
+            .try_for_each(|watcher| watcher.join().expect("a watcher does not panic"))?;
         broken
     });
     let checked = broken.and_then(|faults| {
@@ -93,7 +102,11 @@ fn form_cluster(managers: u8, duration: Duration) -> Result<Cluster> {
     let disk_mb = 512 + duration.as_secs() * u64::from(managers) / 6;
     for host in testbed.hosts() {
         let dir = host.dir().join(AgentOptions::default().name);
-        host.sh(&format!("mkdir -p '{0}' && mount -t tmpfs -o mode=700,size={disk_mb}m state '{0}'", dir.display()))?.ok()?;
+        host.sh(&format!(
+            "mkdir -p '{0}' && mount -t tmpfs -o mode=700,size={disk_mb}m state '{0}'",
+            dir.display()
+        ))?
+        .ok()?;
     }
     Cluster::with_faults(testbed)?.form(managers, WORKERS)
 }
@@ -107,12 +120,19 @@ fn manager_count(cluster: &Cluster) -> u8 {
 }
 
 /// Injects faults for `duration` and returns their number. On success all of them have been undone.
-fn inject_faults(cluster: &Cluster, recorder: &WriteRecorder, duration: Duration, seed: u64, progress: &impl Fn(&str)) -> Result<usize> {
+fn inject_faults(
+    cluster: &Cluster,
+    recorder: &WriteRecorder,
+    duration: Duration,
+    seed: u64,
+    progress: &impl Fn(&str),
+) -> Result<usize> {
     let mut rng = SeededRng::new(seed);
     let started_at = Instant::now();
     let mut count = 0;
     for round in (1..).take_while(|_| started_at.elapsed() < duration) {
-        // One round in four hits as many hosts as a quorum has. If all are managers, writes stop until one is back.
+        // One round in four hits as many hosts as a quorum has. If all are managers, writes stop
+        // until one is back.
         let fault_count = if rng.below(4) == 0 { manager_count(cluster) / 2 + 1 } else { 1 };
         let mut hosts: Vec<u8> = (1..=host_count(cluster)).collect();
         let mut broken = Vec::new();
@@ -129,10 +149,14 @@ fn inject_faults(cluster: &Cluster, recorder: &WriteRecorder, duration: Duration
         }
         thread::sleep(rng.duration(PAUSE_MS));
         if round % ROUNDS_PER_PATH_FAULT == 0 {
-            let fault = PathFault::draw(&mut rng, round / ROUNDS_PER_PATH_FAULT, host_count(cluster));
+            let fault =
+                PathFault::draw(&mut rng, round / ROUNDS_PER_PATH_FAULT, host_count(cluster));
             progress(&format!("{:>6.1?} {fault}", started_at.elapsed()));
             let outage = fault.run(cluster, recorder).with_context(|| fault.to_string())?;
-            progress(&format!("{:>6.1?} repaired; requests kept failing for {outage:.1?}", started_at.elapsed()));
+            progress(&format!(
+                "{:>6.1?} repaired; requests kept failing for {outage:.1?}",
+                started_at.elapsed()
+            ));
             count += 1;
         }
         if round % ROUNDS_PER_RECOVERY == 0 {
@@ -154,27 +178,49 @@ fn check(cluster: &Cluster, acknowledged: &[String], progress: &impl Fn(&str)) -
             ensure!(response.status == 200, "{response}");
             response.json()
         })?;
-        let configs = listed.as_array().into_iter().flatten().filter_map(|o| o["Spec"]["Name"].as_str().zip(o["Spec"]["Data"].as_str()));
-        let names: BTreeSet<&str> = configs.filter(|(name, data)| writer::is_intact(name, data)).map(|(name, _)| name).collect();
-        let lost: Vec<&String> = acknowledged.iter().filter(|name| !names.contains(name.as_str())).collect();
-        ensure!(lost.is_empty(), "manager {number} lacks {} acknowledged writes: {lost:?}", lost.len());
+        let configs = listed
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|o| o["Spec"]["Name"].as_str().zip(o["Spec"]["Data"].as_str()));
+        let names: BTreeSet<&str> = configs
+            .filter(|(name, data)| writer::is_intact(name, data))
+            .map(|(name, _)| name)
+            .collect();
+        let lost: Vec<&String> =
+            acknowledged.iter().filter(|name| !names.contains(name.as_str())).collect();
+        ensure!(
+            lost.is_empty(),
+            "manager {number} lacks {} acknowledged writes: {lost:?}",
+            lost.len()
+        );
         progress(&format!("manager {number} has all {} acknowledged writes", acknowledged.len()));
     }
     let tasks = wait_for_tasks(cluster)?;
     progress(&format!("recovered {:.1?} after the last fault", started_at.elapsed()));
     // Each task runs in the container that the cluster reports, and no other task container runs.
-    let known: BTreeSet<&str> = tasks.iter().filter_map(|t| t["Status"]["ContainerStatus"]["ContainerID"].as_str()).collect();
+    let known: BTreeSet<&str> = tasks
+        .iter()
+        .filter_map(|t| t["Status"]["ContainerStatus"]["ContainerID"].as_str())
+        .collect();
     let mut found = BTreeSet::new();
     for number in 1..=host_count(cluster) {
         found.extend(task_containers(cluster.host(number))?.into_keys());
     }
-    ensure!(found.iter().map(String::as_str).eq(known.iter().copied()), "containers that run: {found:?}, that should: {known:?}");
+    ensure!(
+        found.iter().map(String::as_str).eq(known.iter().copied()),
+        "containers that run: {found:?}, that should: {known:?}"
+    );
     paths::check_all_paths(cluster)
 }
 
 /// Waits until both services run completely, and returns their tasks.
 fn wait_for_tasks(cluster: &Cluster) -> Result<Vec<Value>> {
     let mut tasks = cluster.wait_running(SERVICE, REPLICAS, RECOVERY_TIMEOUT)?;
-    tasks.extend(cluster.wait_running(paths::WEB_SERVICE, host_count(cluster).into(), RECOVERY_TIMEOUT)?);
+    tasks.extend(cluster.wait_running(
+        paths::WEB_SERVICE,
+        host_count(cluster).into(),
+        RECOVERY_TIMEOUT,
+    )?);
     Ok(tasks)
 }

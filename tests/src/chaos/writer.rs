@@ -23,7 +23,9 @@ fn content(number: u64) -> String {
 
 /// Whether a config has the content that its writer gave it.
 pub(super) fn is_intact(name: &str, data: &str) -> bool {
-    name.split_once('-').and_then(|(_, number)| number.parse().ok()).is_some_and(|number| content(number) == data)
+    name.split_once('-')
+        .and_then(|(_, number)| number.parse().ok())
+        .is_some_and(|number| content(number) == data)
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +49,10 @@ impl WriteRecorder {
             let response = cluster.api(through, &Request::post("/configs/create", &body));
             drop(running);
             if response.is_ok_and(|response| response.status == 201) {
-                self.acknowledged.lock().expect("the lock is not poisoned").push((Instant::now(), name));
+                self.acknowledged
+                    .lock()
+                    .expect("the lock is not poisoned")
+                    .push((Instant::now(), name));
             } else {
                 self.unknown.fetch_add(1, Ordering::Relaxed);
             }
@@ -63,7 +68,12 @@ impl WriteRecorder {
 
     /// Returns the names of the configs whose creation returned 201.
     pub(super) fn acknowledged(&self) -> Vec<String> {
-        self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(_, name)| name.clone()).collect()
+        self.acknowledged
+            .lock()
+            .expect("the lock is not poisoned")
+            .iter()
+            .map(|(_, name)| name.clone())
+            .collect()
     }
 
     /// Counts the writes that were rejected or got no response. They may or may not be stored.
@@ -73,7 +83,13 @@ impl WriteRecorder {
 
     /// The longest time between two acknowledged writes.
     pub(super) fn longest_gap(&self) -> Duration {
-        let mut times: Vec<_> = self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(at, _)| *at).collect();
+        let mut times: Vec<_> = self
+            .acknowledged
+            .lock()
+            .expect("the lock is not poisoned")
+            .iter()
+            .map(|(at, _)| *at)
+            .collect();
         times.sort();
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }

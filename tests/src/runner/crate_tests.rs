@@ -1,6 +1,7 @@
 //! Lists and runs the `#[test]` functions of the programs that Cargo has built.
 //!
-//! `cargo test` must pass for any user, so a test that needs more has an `#[ignore]` attribute. Its reason says what runs the test:
+//! `cargo test` must pass for any user, so a test that needs more has an `#[ignore]` attribute. Its
+//! reason says what runs the test:
 //!
 //! | Reason | Runs in |
 //! |---|---|
@@ -46,8 +47,15 @@ struct TestProgram {
 /// Reads Cargo's messages until its build ends, and asks each program for its tests.
 pub(super) fn list(messages: impl BufRead, selection: Selection) -> Result<Vec<CrateTest>> {
     let mut programs = read_programs(messages)?;
-    // The slowest tests start first: those of the manager's processes, and then the other integration tests.
-    programs.sort_by_key(|program| (!program.is_integration_test, !program.crate_dir.ends_with("manager"), program.path.clone()));
+    // The slowest tests start first: those of the manager's processes, and then the other
+    // integration tests.
+    programs.sort_by_key(|program| {
+        (
+            !program.is_integration_test,
+            !program.crate_dir.ends_with("manager"),
+            program.path.clone(),
+        )
+    });
     let mut tests = Vec::new();
     for program in programs {
         let ignored = program.list_names(&["--ignored"])?;
@@ -57,11 +65,20 @@ pub(super) fn list(messages: impl BufRead, selection: Selection) -> Result<Vec<C
                 (true, Selection::Unit) => continue,
                 (true, Selection::All) => match program.read_ignore_reason(&name)? {
                     reason if reason.starts_with("needs ") => None,
-                    reason if reason.starts_with("long: ") || reason.starts_with("not a test: ") => continue,
+                    reason
+                        if reason.starts_with("long: ") || reason.starts_with("not a test: ") =>
+                    {
+                        continue;
+                    }
                     reason => Some(reason),
                 },
             };
-            tests.push(CrateTest { program: program.clone(), is_ignored: ignored.contains(&name), name, skip_reason });
+            tests.push(CrateTest {
+                program: program.clone(),
+                is_ignored: ignored.contains(&name),
+                name,
+                skip_reason,
+            });
         }
     }
     Ok(tests)
@@ -75,9 +92,20 @@ fn read_programs(messages: impl BufRead) -> Result<Vec<TestProgram>> {
             ensure!(message["success"] == true, "their build has failed, see above");
             return Ok(programs);
         }
-        if let Some(path) = message["executable"].as_str().filter(|_| message["profile"]["test"] == true) {
-            let crate_dir = message["manifest_path"].as_str().map(Path::new).and_then(Path::parent).context("no manifest")?.into();
-            programs.push(TestProgram { path: path.into(), crate_dir, is_integration_test: message["target"]["kind"][0] == "test" });
+        if let Some(path) =
+            message["executable"].as_str().filter(|_| message["profile"]["test"] == true)
+        {
+            let crate_dir = message["manifest_path"]
+                .as_str()
+                .map(Path::new)
+                .and_then(Path::parent)
+                .context("no manifest")?
+                .into();
+            programs.push(TestProgram {
+                path: path.into(),
+                crate_dir,
+                is_integration_test: message["target"]["kind"][0] == "test",
+            });
         }
     }
     bail!("their build has not finished")
@@ -94,19 +122,25 @@ impl CrateTest {
         let started_at = Instant::now();
         let outcome = match &self.skip_reason {
             Some(reason) => Outcome::Skipped(format!("{} is ignored: {reason:?}", self.name)),
-            None => self.run_process().map_or_else(|error| Outcome::Failed(format!("{error:#}")), |()| Outcome::Passed),
+            None => self
+                .run_process()
+                .map_or_else(|error| Outcome::Failed(format!("{error:#}")), |()| Outcome::Passed),
         };
         results.record(self.full_name(), outcome, started_at.elapsed());
         results.record_time(self.full_name(), started_at.elapsed());
     }
 
     fn run_process(&self) -> Result<()> {
-        let mut command = self.program.command(&["--exact", "--include-ignored", "--nocapture", &self.name]);
+        let mut command =
+            self.program.command(&["--exact", "--include-ignored", "--nocapture", &self.name]);
         if !self.is_ignored && nix::unistd::geteuid().is_root() {
             command = without_admin_capabilities(&command, &self.program.crate_dir);
         }
         let printed = run_with_timeout(command, CHECK_TIMEOUT, None)?.ok()?;
-        ensure!(printed.contains("test result: ok. 1 passed"), "the program ended before its test:\n{printed}");
+        ensure!(
+            printed.contains("test result: ok. 1 passed"),
+            "the program ended before its test:\n{printed}"
+        );
         Ok(())
     }
 }
@@ -114,21 +148,28 @@ impl CrateTest {
 /// Lets root notice a test that would fail for other users.
 fn without_admin_capabilities(command: &Command, dir: &Path) -> Command {
     let mut limited = Command::new("setpriv");
-    limited.args(["--inh-caps=-all", "--bounding-set=-sys_admin,-net_admin,-net_raw,-net_bind_service"]);
+    limited.args([
+        "--inh-caps=-all",
+        "--bounding-set=-sys_admin,-net_admin,-net_raw,-net_bind_service",
+    ]);
     limited.arg(command.get_program()).args(command.get_args()).current_dir(dir);
     limited
 }
 
 impl TestProgram {
     fn list_names(&self, flags: &[&str]) -> Result<Vec<String>> {
-        let lines = run(self.command(&[&["--list", "--format", "terse"], flags].concat()))?.lines()?;
+        let lines =
+            run(self.command(&[&["--list", "--format", "terse"], flags].concat()))?.lines()?;
         Ok(lines.iter().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 
     /// A program prints the reason only when it is asked to run the test.
     fn read_ignore_reason(&self, name: &str) -> Result<String> {
         let lines = run(self.command(&["--exact", name]))?.lines()?;
-        Ok(lines.iter().find_map(|line| Some(line.split_once(" ... ignored, ")?.1.to_owned())).unwrap_or_default())
+        Ok(lines
+            .iter()
+            .find_map(|line| Some(line.split_once(" ... ignored, ")?.1.to_owned()))
+            .unwrap_or_default())
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -146,7 +187,10 @@ mod tests {
     fn list_own_tests(last_message: &str, selection: Selection) -> Result<Vec<String>> {
         let program = json!({"executable": std::env::current_exe()?, "manifest_path": "/Cargo.toml", "profile": {"test": true}});
         let tests = list(format!("{program}\n{last_message}").as_bytes(), selection)?;
-        Ok(tests.iter().filter_map(|test| Some(test.name.split_once("::sample_")?.1.to_owned())).collect())
+        Ok(tests
+            .iter()
+            .filter_map(|test| Some(test.name.split_once("::sample_")?.1.to_owned()))
+            .collect())
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Runs the scenarios and the tests of all crates, each in its own process. `scripts/test.sh` builds them and starts this runner.
+//! Runs the scenarios and the tests of all crates, each in its own process. `scripts/test.sh`
+//! builds them and starts this runner.
 //!
-//! A run passes only if it has run something, and nothing has failed or was skipped. It needs no tool besides Cargo, so a fresh machine
-//! runs the same tests as that of a developer.
+//! A run passes only if it has run something, and nothing has failed or was skipped. It needs no
+//! tool besides Cargo, so a fresh machine runs the same tests as that of a developer.
 
 mod crate_tests;
 mod results;
@@ -18,11 +19,13 @@ use crate::scenario::{Outcome, Scenario, full_name};
 use crate_tests::Selection;
 use results::Results;
 
-/// A cluster spends CPU time on health checks and heartbeats while it exists, so more of them at once only take longer.
+/// A cluster spends CPU time on health checks and heartbeats while it exists, so more of them at
+/// once only take longer.
 const SCENARIOS_PER_TWO_CORES: usize = 3;
 /// The largest scenarios, such as Galera on three hosts, use about this much memory.
 const SCENARIO_KIB: usize = 2 << 20;
-/// The hosts share limits of the kernel, such as the size of the neighbour table and the number of inotify instances.
+/// The hosts share limits of the kernel, such as the size of the neighbour table and the number of
+/// inotify instances.
 const SCENARIOS_MAX: usize = 12;
 
 /// Runs checks on hosts made of namespaces, each with its own dockerd and agent.
@@ -34,13 +37,15 @@ struct Options {
     /// Prints the full names of the checks and runs nothing.
     #[arg(long)]
     list: bool,
-    /// Also runs the tests of the crates. The standard input is the output of `cargo build --tests --message-format json`.
+    /// Also runs the tests of the crates. The standard input is the output of
+    /// `cargo build --tests --message-format json`.
     #[arg(long)]
     crates: bool,
     /// Runs only the tests that `cargo test` runs, and no scenario.
     #[arg(long, requires = "crates")]
     unit: bool,
-    /// The number of scenarios that run at the same time [default: as many as the cores and the memory allow].
+    /// The number of scenarios that run at the same time [default: as many as the cores and the
+    /// memory allow].
     #[arg(long)]
     jobs: Option<usize>,
     /// Runs everything this many times.
@@ -62,10 +67,16 @@ pub fn main(all: &[Scenario]) -> ExitCode {
     if let Some(name) = &options.scenario {
         return scenarios::run_in_this_process(all, name, filter);
     }
-    let selected: Vec<_> = all.iter().filter(|scenario| !options.unit && !scenario.select(filter).is_empty()).collect();
+    let selected: Vec<_> = all
+        .iter()
+        .filter(|scenario| !options.unit && !scenario.select(filter).is_empty())
+        .collect();
     if options.list {
         for scenario in selected {
-            scenario.select(filter).iter().for_each(|check| println!("{}", full_name(scenario.name(), check)));
+            scenario
+                .select(filter)
+                .iter()
+                .for_each(|check| println!("{}", full_name(scenario.name(), check)));
         }
         return ExitCode::SUCCESS;
     }
@@ -76,9 +87,12 @@ pub fn main(all: &[Scenario]) -> ExitCode {
             scope.spawn(|| run_crate_tests(&options, cores, &results));
         }
         let jobs = options.jobs.unwrap_or_else(|| count_scenario_jobs(cores, read_available_kib()));
-        run_in_parallel(&selected, options.repeat, jobs, |scenario| scenarios::run_process(scenario, filter, &results));
+        run_in_parallel(&selected, options.repeat, jobs, |scenario| {
+            scenarios::run_process(scenario, filter, &results)
+        });
     });
-    let summary = results.summarize(if options.unit { "unit" } else { "test" }, options.allow_skips);
+    let summary =
+        results.summarize(if options.unit { "unit" } else { "test" }, options.allow_skips);
     println!("\n{}", summary.text);
     if summary.has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -92,17 +106,25 @@ fn run_crate_tests(options: &Options, cores: usize, results: &Results) {
             tests.retain(|test| test.full_name().contains(&options.filter));
             run_in_parallel(&tests, options.repeat, jobs, |test| test.run(results));
         }
-        Err(error) => results.record("the tests of the crates".into(), Outcome::Failed(format!("{error:#}")), Duration::ZERO),
+        Err(error) => results.record(
+            "the tests of the crates".into(),
+            Outcome::Failed(format!("{error:#}")),
+            Duration::ZERO,
+        ),
     }
 }
 
 /// Starts the items in their order, `jobs` at a time.
 fn run_in_parallel<T: Sync>(items: &[T], rounds: usize, jobs: usize, run: impl Fn(&T) + Sync) {
     let started = AtomicUsize::new(0);
-    let next_index = || Some(started.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < rounds * items.len());
+    let next_index = || {
+        Some(started.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < rounds * items.len())
+    };
     thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
-            scope.spawn(|| std::iter::from_fn(next_index).for_each(|index| run(&items[index % items.len()])));
+            scope.spawn(|| {
+                std::iter::from_fn(next_index).for_each(|index| run(&items[index % items.len()]))
+            });
         }
     });
 }
@@ -113,7 +135,14 @@ fn count_scenario_jobs(cores: usize, available_kib: Option<usize>) -> usize {
 }
 
 fn read_available_kib() -> Option<usize> {
-    fs::read_to_string("/proc/meminfo").ok()?.split_once("MemAvailable:")?.1.split_whitespace().next()?.parse().ok()
+    fs::read_to_string("/proc/meminfo")
+        .ok()?
+        .split_once("MemAvailable:")?
+        .1
+        .split_whitespace()
+        .next()?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]

@@ -31,8 +31,12 @@ impl Results {
         let seconds = took.as_secs_f32();
         match &outcome {
             Outcome::Passed => println!("        PASS [{seconds:>8.3}s] {name}"),
-            Outcome::Skipped(reason) => println!("        SKIP [{seconds:>8.3}s] {name}: {}", reason.trim()),
-            Outcome::Failed(text) => println!("        FAIL [{seconds:>8.3}s] {name}\n{}\n", text.trim_end()),
+            Outcome::Skipped(reason) => {
+                println!("        SKIP [{seconds:>8.3}s] {name}: {}", reason.trim())
+            }
+            Outcome::Failed(text) => {
+                println!("        FAIL [{seconds:>8.3}s] {name}\n{}\n", text.trim_end())
+            }
         }
         self.outcomes.lock().expect(UNPOISONED).push((name, outcome));
     }
@@ -42,7 +46,8 @@ impl Results {
         self.times.lock().expect(UNPOISONED).push((took, name));
     }
 
-    /// Lists the slowest parts, the reasons of skips, the start of each failure with the command that repeats it, and the totals.
+    /// Lists the slowest parts, the reasons of skips, the start of each failure with the command
+    /// that repeats it, and the totals.
     pub(super) fn summarize(self, make_target: &str, allow_skips: bool) -> Summary {
         let mut passed = 0;
         let mut failures = BTreeMap::<String, Vec<String>>::new();
@@ -57,17 +62,32 @@ impl Results {
         let failed: usize = failures.values().map(Vec::len).sum();
         let skipped: usize = skips.values().sum();
         if passed + failed + skipped == 0 {
-            return Summary { text: "No test and no check has such a name.".into(), has_passed: false };
+            return Summary {
+                text: "No test and no check has such a name.".into(),
+                has_passed: false,
+            };
         }
 
         let mut times = self.times.into_inner().expect(UNPOISONED);
         times.sort_by_key(|(took, _)| Reverse(*took));
         let mut lines = vec!["The slowest scenarios and tests:".to_owned()];
-        lines.extend(times.iter().take(SLOWEST_COUNT).map(|(took, name)| format!("{:>6} s  {name}", took.as_secs())));
-        lines.extend(skips.iter().map(|(reason, count)| format!("SKIPPED {count}x: {}", reason.trim())));
+        lines.extend(
+            times
+                .iter()
+                .take(SLOWEST_COUNT)
+                .map(|(took, name)| format!("{:>6} s  {name}", took.as_secs())),
+        );
+        lines.extend(
+            skips.iter().map(|(reason, count)| format!("SKIPPED {count}x: {}", reason.trim())),
+        );
         for (name, texts) in &failures {
-            lines.push(format!("FAILED {}x: {name}\n    make {make_target} ONLY='{}'", texts.len(), name.replace('\'', "'\\''")));
-            let cause = texts[0].find("panicked at ").map_or(texts[0].as_str(), |at| &texts[0][at..]);
+            lines.push(format!(
+                "FAILED {}x: {name}\n    make {make_target} ONLY='{}'",
+                texts.len(),
+                name.replace('\'', "'\\''")
+            ));
+            let cause =
+                texts[0].find("panicked at ").map_or(texts[0].as_str(), |at| &texts[0][at..]);
             let start = cause.lines().filter(|line| !line.trim().is_empty()).take(FAILURE_LINES);
             lines.extend(start.map(|line| format!("    | {line:.FAILURE_LINE_CHARS$}")));
         }
@@ -86,7 +106,9 @@ mod tests {
 
     fn summarize(outcomes: &[Outcome], allow_skips: bool) -> Summary {
         let results = Results::default();
-        outcomes.iter().for_each(|outcome| results.record("a check".into(), outcome.clone(), Duration::ZERO));
+        outcomes
+            .iter()
+            .for_each(|outcome| results.record("a check".into(), outcome.clone(), Duration::ZERO));
         results.summarize("test", allow_skips)
     }
 
@@ -94,7 +116,11 @@ mod tests {
     fn a_skip_fails_the_run_unless_the_caller_allows_it() {
         let outcomes = [Outcome::Passed, Outcome::Skipped("no client".into())];
         let strict = summarize(&outcomes, false);
-        assert!(!strict.has_passed && strict.text.contains("SKIPPED 1x: no client"), "{}", strict.text);
+        assert!(
+            !strict.has_passed && strict.text.contains("SKIPPED 1x: no client"),
+            "{}",
+            strict.text
+        );
         assert!(summarize(&outcomes, true).has_passed);
     }
 
@@ -107,7 +133,8 @@ mod tests {
 
     #[test]
     fn the_summary_shows_a_panic_after_long_output() {
-        let output = "progress\n".repeat(FAILURE_LINES) + "thread 'test' panicked at a.rs:1:1:\nthe cause";
+        let output =
+            "progress\n".repeat(FAILURE_LINES) + "thread 'test' panicked at a.rs:1:1:\nthe cause";
         assert!(summarize(&[Outcome::Failed(output)], false).text.contains("| the cause\n"));
     }
 }

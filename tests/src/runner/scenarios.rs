@@ -34,7 +34,8 @@ pub(super) fn run_in_this_process(scenarios: &[Scenario], name: &str, filter: &s
     ExitCode::SUCCESS
 }
 
-/// Runs a scenario in a child process. The first check that it does not report has failed, and the rest are skipped.
+/// Runs a scenario in a child process. The first check that it does not report has failed, and the
+/// rest are skipped.
 pub(super) fn run_process(scenario: &Scenario, filter: &str, results: &Results) {
     let started_at = Instant::now();
     let mut unreported: VecDeque<_> = scenario.select(filter).into();
@@ -57,10 +58,17 @@ pub(super) fn run_process(scenario: &Scenario, filter: &str, results: &Results) 
     if let Err(error) = &ended
         && unreported.is_empty()
     {
-        results.record(full_name(scenario.name(), ""), Outcome::Failed(format!("{output}{error:#}")), Duration::ZERO);
+        results.record(
+            full_name(scenario.name(), ""),
+            Outcome::Failed(format!("{output}{error:#}")),
+            Duration::ZERO,
+        );
     }
     for (position, check) in unreported.into_iter().enumerate() {
-        let reason = ended.as_ref().err().map_or_else(|| "its process ended".to_owned(), |error| format!("{error:#}"));
+        let reason = ended
+            .as_ref()
+            .err()
+            .map_or_else(|| "its process ended".to_owned(), |error| format!("{error:#}"));
         let outcome = match position {
             0 => Outcome::Failed(format!("{output}{reason}")),
             _ => Outcome::Skipped(reason),
@@ -76,7 +84,11 @@ fn read_reports(scenario: &str, filter: &str, mut on_line: impl FnMut(&str)) -> 
     // In its own session the scenario gets the same share of the CPU as each of its daemons.
     let mut command = Command::new("setsid");
     command.arg(std::env::current_exe()?);
-    command.args(["--scenario", scenario, "--", filter]).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+    command
+        .args(["--scenario", scenario, "--", filter])
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer);
     let mut child = command.spawn().context("could not start the scenario")?;
     // The command holds the write ends of the pipe. The reader sees EOF only after they are closed.
     drop(command);

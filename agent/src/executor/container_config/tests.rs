@@ -1,7 +1,9 @@
 //! Tests template expansion, mount validation and defaults.
 
 use super::*;
-use swarm_types::{BindOptions, EndpointSpec, NetworkAttachmentConfig, SpecId, TaskSpec, VolumeOptions};
+use swarm_types::{
+    BindOptions, EndpointSpec, NetworkAttachmentConfig, SpecId, TaskSpec, VolumeOptions,
+};
 
 fn task(slot: u64) -> AssignedTask {
     swarm_fixtures::assigned_task(TaskId::from_random([1; 16]), SpecId::from_random([2; 16]), slot)
@@ -32,7 +34,10 @@ fn node_id() -> NodeId {
     NodeId::from_random([4; 16])
 }
 
-fn config(task: &AssignedTask, shared: &SharedSpec) -> Result<ContainerConfig, ContainerConfigError> {
+fn config(
+    task: &AssignedTask,
+    shared: &SharedSpec,
+) -> Result<ContainerConfig, ContainerConfigError> {
     ContainerConfig::new(task, shared, node_id(), &node(), &NetworkView::default(), false)
 }
 
@@ -40,34 +45,50 @@ fn config(task: &AssignedTask, shared: &SharedSpec) -> Result<ContainerConfig, C
 fn a_job_has_a_health_check_only_if_its_spec_configures_one() {
     let disabled = Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
     let tuned = Some(HealthConfig { retries: 9, ..HealthConfig::default() });
-    for (is_job, healthcheck, expected) in
-        [(false, None, None), (true, None, disabled.clone()), (true, Some(HealthConfig::default()), disabled), (true, tuned.clone(), tuned)]
-    {
+    for (is_job, healthcheck, expected) in [
+        (false, None, None),
+        (true, None, disabled.clone()),
+        (true, Some(HealthConfig::default()), disabled),
+        (true, tuned.clone(), tuned),
+    ] {
         let shared = shared(ContainerSpec { healthcheck, ..image() });
-        assert_eq!(config(&AssignedTask { is_job, ..task(1) }, &shared).unwrap().spec.healthcheck, expected);
+        assert_eq!(
+            config(&AssignedTask { is_job, ..task(1) }, &shared).unwrap().spec.healthcheck,
+            expected
+        );
     }
 }
 
 #[test]
 fn only_the_assignment_gives_privileges_and_cdi_devices() {
-    let labels =
-        BTreeMap::from([("swarm.privileged", "true"), ("swarm.device", "a/gpu=all")].map(|(name, value)| (name.into(), value.into())));
+    let labels = BTreeMap::from(
+        [("swarm.privileged", "true"), ("swarm.device", "a/gpu=all")]
+            .map(|(name, value)| (name.into(), value.into())),
+    );
     let on_container = shared(ContainerSpec { labels: labels.clone(), ..image() });
     let on_service = SharedSpec { service_labels: labels, ..shared(image()) };
     let mut allowed = AssignedTask { has_host_access: true, ..task(1) };
     assert_eq!(config(&task(1), &on_service).unwrap().host_settings, HostSettings::default());
     assert_eq!(config(&allowed, &on_container).unwrap().host_settings, HostSettings::default());
-    allowed.generic_resources.push(GenericResource::Named { kind: NodeDevice::KIND.into(), value: "a/gpu=0".into() });
-    let expected = HostSettings { privileged: true, cdi_devices: ["a/gpu=0".into()].into(), ..HostSettings::default() };
+    allowed
+        .generic_resources
+        .push(GenericResource::Named { kind: NodeDevice::KIND.into(), value: "a/gpu=0".into() });
+    let expected = HostSettings {
+        privileged: true,
+        cdi_devices: ["a/gpu=0".into()].into(),
+        ..HostSettings::default()
+    };
     assert_eq!(config(&allowed, &on_service).unwrap().host_settings, expected);
 }
 
 #[test]
 fn generic_resources_become_environment_variables() {
     let named = |value: &str| GenericResource::Named { kind: "gpu".into(), value: value.into() };
-    let given = vec![named("a"), named("b"), GenericResource::Discrete { kind: "SSD".into(), value: 2 }];
+    let given =
+        vec![named("a"), named("b"), GenericResource::Discrete { kind: "SSD".into(), value: 2 }];
     let spec = ContainerSpec { env: vec!["A=1".into()], ..image() };
-    let made = config(&AssignedTask { generic_resources: given, ..task(1) }, &shared(spec)).expect("an order");
+    let made = config(&AssignedTask { generic_resources: given, ..task(1) }, &shared(spec))
+        .expect("an order");
     assert_eq!(made.spec.env, ["A=1", "DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=2"]);
 }
 
@@ -127,7 +148,10 @@ fn global_tasks_have_their_node_for_a_slot() {
 fn a_bad_template_refuses_the_task_and_names_the_field() {
     let spec = ContainerSpec { env: vec!["A={{.Service.Nope}}".into()], ..image() };
     let text = config(&task(1), &shared(spec)).expect_err("refused").to_string();
-    assert!(text.starts_with("expanding env failed: expanding env \"A={{.Service.Nope}}\": template: "), "{text}");
+    assert!(
+        text.starts_with("expanding env failed: expanding env \"A={{.Service.Nope}}\": template: "),
+        "{text}"
+    );
     assert!(text.contains("Nope"), "{text}");
     let spec = ContainerSpec { env: vec!["A={{.Service.Labels.missing}}".into()], ..image() };
     let text = config(&task(1), &shared(spec)).expect_err("refused").to_string();
@@ -140,16 +164,32 @@ fn a_bad_template_refuses_the_task_and_names_the_field() {
 #[test]
 fn mounts_are_checked_with_dockers_texts() {
     let refusal = |kind, source: &str, target: &str| {
-        let mount = Mount { kind, source: source.into(), target: target.into(), ..Mount::default() };
+        let mount =
+            Mount { kind, source: source.into(), target: target.into(), ..Mount::default() };
         let spec = ContainerSpec { mounts: vec![mount], ..image() };
         config(&task(1), &shared(spec)).err().map(|error| error.to_string())
     };
     let says = |text: &str| Some(text.to_owned());
-    assert_eq!(refusal(MountType::Volume, "v", "data"), says("invalid mount target, must be an absolute path: data"));
-    assert_eq!(refusal(MountType::Bind, "x", "/x"), says("invalid bind mount source, must be an absolute path: x"));
-    assert_eq!(refusal(MountType::Volume, "/v", "/x"), says("invalid volume mount source, must not be an absolute path: /v"));
-    assert_eq!(refusal(MountType::Tmpfs, "v", "/x"), says("invalid tmpfs source, source must be empty"));
-    assert_eq!(refusal(MountType::Npipe, "", "x"), says("invalid npipe source, source must not be empty"));
+    assert_eq!(
+        refusal(MountType::Volume, "v", "data"),
+        says("invalid mount target, must be an absolute path: data")
+    );
+    assert_eq!(
+        refusal(MountType::Bind, "x", "/x"),
+        says("invalid bind mount source, must be an absolute path: x")
+    );
+    assert_eq!(
+        refusal(MountType::Volume, "/v", "/x"),
+        says("invalid volume mount source, must not be an absolute path: /v")
+    );
+    assert_eq!(
+        refusal(MountType::Tmpfs, "v", "/x"),
+        says("invalid tmpfs source, source must be empty")
+    );
+    assert_eq!(
+        refusal(MountType::Npipe, "", "x"),
+        says("invalid npipe source, source must not be empty")
+    );
     assert_eq!(refusal(MountType::Image, "i", "/x"), says("invalid mount type: image"));
     assert_eq!(refusal(MountType::Volume, "", "/x"), None);
     assert_eq!(refusal(MountType::Bind, "/v", "/x"), None);
@@ -173,17 +213,30 @@ fn mounts_are_checked_after_expansion() {
 fn log_driver_network_and_ports_come_from_template_and_defaults() {
     let driver = |name: &str| Some(Driver { name: name.into(), ..Driver::default() });
     let mut shared = shared(image());
-    let port = |mode| PortConfig { target_port: 80, published_port: 8080, publish_mode: mode, ..PortConfig::default() };
-    shared.endpoint = Some(EndpointSpec { mode: None, ports: vec![port(PublishMode::Ingress), port(PublishMode::Host)] });
+    let port = |mode| PortConfig {
+        target_port: 80,
+        published_port: 8080,
+        publish_mode: mode,
+        ..PortConfig::default()
+    };
+    shared.endpoint = Some(EndpointSpec {
+        mode: None,
+        ports: vec![port(PublishMode::Ingress), port(PublishMode::Host)],
+    });
     let mut node = node();
     node.task_defaults.log_driver = driver("local");
-    let config = |shared: &SharedSpec| ContainerConfig::new(&task(1), shared, node_id(), &node, &NetworkView::default(), false);
+    let config = |shared: &SharedSpec| {
+        ContainerConfig::new(&task(1), shared, node_id(), &node, &NetworkView::default(), false)
+    };
     let got = config(&shared).expect("fine");
     assert_eq!(got.log_driver, driver("local"));
     assert_eq!(got.network, None);
     assert_eq!(got.host_ports, [port(PublishMode::Host)]);
     shared.template.log_driver = driver("none");
-    let on = |target: &str| NetworkAttachmentConfig { target: target.into(), ..NetworkAttachmentConfig::default() };
+    let on = |target: &str| NetworkAttachmentConfig {
+        target: target.into(),
+        ..NetworkAttachmentConfig::default()
+    };
     shared.template.networks = vec![on("host")];
     let got = config(&shared).expect("fine");
     assert_eq!((got.log_driver, got.network.as_deref()), (driver("none"), Some("host")));
@@ -201,7 +254,8 @@ fn a_template_without_a_container_or_image_is_refused() {
 
 #[test]
 fn grace_is_cut_to_whole_seconds() {
-    let grace = |nanos| stop_grace(&ContainerSpec { stop_grace_period: nanos, ..ContainerSpec::default() });
+    let grace =
+        |nanos| stop_grace(&ContainerSpec { stop_grace_period: nanos, ..ContainerSpec::default() });
     assert_eq!(grace(None), Duration::from_secs(10));
     assert_eq!(grace(Some(0)), Duration::ZERO);
     assert_eq!(grace(Some(2_999_999_999)), Duration::from_secs(2));
@@ -211,7 +265,12 @@ fn grace_is_cut_to_whole_seconds() {
 #[test]
 fn the_templates_of_a_restricted_task_share_one_limit() {
     let restricted = AssignedTask { restriction: Some(Arc::default()), ..task(1) };
-    let with_megabytes = |count| shared(ContainerSpec { env: vec![format!("A={}{{{{1}}}}", "a".repeat(1 << 20)); count], ..image() });
+    let with_megabytes = |count| {
+        shared(ContainerSpec {
+            env: vec![format!("A={}{{{{1}}}}", "a".repeat(1 << 20)); count],
+            ..image()
+        })
+    };
     assert!(config(&restricted, &with_megabytes(1)).is_ok());
     assert!(config(&restricted, &with_megabytes(4)).is_err());
     assert!(config(&task(1), &with_megabytes(4)).is_ok());

@@ -1,7 +1,7 @@
 //! Pulls an image with credentials, without bollard.
 //!
-//! bollard encodes `X-Registry-Auth` in standard base64, but the engine accepts only the URL-safe alphabet. The engine would ignore some
-//! passwords that contain `?` or `~`.
+//! bollard encodes `X-Registry-Auth` in standard base64, but the engine accepts only the URL-safe
+//! alphabet. The engine would ignore some passwords that contain `?` or `~`.
 
 use super::{
     client::{Engine, EngineClient},
@@ -27,8 +27,16 @@ struct ProgressLine {
     error: Option<String>,
 }
 
-pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, auth: &RegistryAuth, idle_timeout: Duration) -> PullResult {
-    let lost = |error: Box<dyn Error + Send + Sync>| PullError::EngineLost(Arc::new(client.connection_lost(engine, error)));
+pub(super) async fn pull(
+    client: &EngineClient,
+    engine: &Engine,
+    image: &str,
+    auth: &RegistryAuth,
+    idle_timeout: Duration,
+) -> PullResult {
+    let lost = |error: Box<dyn Error + Send + Sync>| {
+        PullError::EngineLost(Arc::new(client.connection_lost(engine, error)))
+    };
     // `:` and `@` are the only characters of an image reference that need escaping.
     let name = image.replace(':', "%3A").replace('@', "%40");
     let request = Request::builder()
@@ -39,16 +47,21 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
         .body(Empty::<Bytes>::new())
         .map_err(|error| PullError::Rejected(error.to_string()))?;
     let stalled = |_| PullError::Stalled(idle_timeout);
-    let sent = timeout(idle_timeout, backend::send(&client.endpoint, request)).await.map_err(stalled)?;
+    let sent =
+        timeout(idle_timeout, backend::send(&client.endpoint, request)).await.map_err(stalled)?;
     let (head, body) = sent.map_err(|error| lost(Box::new(error)))?.into_parts();
     let mut body = body.into_data_stream();
     let mut rest = BytesMut::new();
     let mut time_limit = idle_timeout;
     while let Some(frame) = timeout(time_limit, body.next()).await.map_err(stalled)? {
         rest.extend_from_slice(&frame.map_err(|error| lost(Box::new(error)))?);
-        while let Some(end) = rest.iter().position(|byte| *byte == b'\n').filter(|_| head.status.is_success()) {
-            let line: ProgressLine = serde_json::from_slice(&rest.split_to(end + 1)).unwrap_or_default();
-            time_limit = time_limit_after(line.status.as_deref(), idle_timeout).unwrap_or(time_limit);
+        while let Some(end) =
+            rest.iter().position(|byte| *byte == b'\n').filter(|_| head.status.is_success())
+        {
+            let line: ProgressLine =
+                serde_json::from_slice(&rest.split_to(end + 1)).unwrap_or_default();
+            time_limit =
+                time_limit_after(line.status.as_deref(), idle_timeout).unwrap_or(time_limit);
             // The engine reports a failed download inside the progress stream.
             if let Some(error) = line.error {
                 return Err(PullError::Rejected(error));
@@ -61,6 +74,7 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
     if head.status.is_success() {
         return Ok(());
     }
-    let message = serde_json::from_slice::<ErrorBody>(&rest).map_or_else(|_| head.status.to_string(), |refusal| refusal.message);
+    let message = serde_json::from_slice::<ErrorBody>(&rest)
+        .map_or_else(|_| head.status.to_string(), |refusal| refusal.message);
     Err(PullError::Rejected(message))
 }

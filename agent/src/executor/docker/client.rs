@@ -1,7 +1,7 @@
 //! Connects to the engine on demand, and classifies its errors.
 //!
-//! The agent may start before the engine, and a restarted engine may have another version. Each new connection therefore negotiates the API
-//! version.
+//! The agent may start before the engine, and a restarted engine may have another version. Each new
+//! connection therefore negotiates the API version.
 
 use super::super::ExecutorError;
 use crate::{
@@ -9,8 +9,8 @@ use crate::{
     backend::{ENGINE_REQUEST_TIMEOUT, ping_engine, unless_engine_hangs},
 };
 use bollard::{
-    API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error as BollardError, models::ContainerInspectResponse,
-    query_parameters::InspectContainerOptions,
+    API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error as BollardError,
+    models::ContainerInspectResponse, query_parameters::InspectContainerOptions,
 };
 use futures_util::{
     FutureExt as _,
@@ -60,7 +60,8 @@ pub(super) struct EngineClient {
 #[derive(Default)]
 struct ConnectionSlot {
     engine: Option<Engine>,
-    /// All callers share one request, and none cancels it, because the engine starts processes for it.
+    /// All callers share one request, and none cancels it, because the engine starts processes for
+    /// it.
     negotiation: Option<Negotiation>,
     serial: u64,
 }
@@ -69,8 +70,13 @@ type Negotiation = Shared<BoxFuture<'static, Result<Docker, Arc<BollardError>>>>
 
 impl EngineClient {
     pub(super) fn new(host: &str) -> Result<Self, InvalidEngineAddress> {
-        let known = ["unix://", "tcp://"].iter().any(|scheme| host.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()));
-        let endpoint = Endpoint::parse(host, DEFAULT_PORT).ok().filter(|_| known).ok_or_else(|| InvalidEngineAddress(host.to_owned()))?;
+        let known = ["unix://", "tcp://"]
+            .iter()
+            .any(|scheme| host.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()));
+        let endpoint = Endpoint::parse(host, DEFAULT_PORT)
+            .ok()
+            .filter(|_| known)
+            .ok_or_else(|| InvalidEngineAddress(host.to_owned()))?;
         Ok(Self { host: host.into(), endpoint, current: Arc::default() })
     }
 
@@ -84,13 +90,18 @@ impl EngineClient {
         if let Some(engine) = self.current().engine.clone() {
             return Ok(engine);
         }
-        let negotiation = self.current().negotiation.get_or_insert_with(|| self.negotiate()).clone();
+        let negotiation =
+            self.current().negotiation.get_or_insert_with(|| self.negotiate()).clone();
         let result = negotiation.clone().await;
         let mut current = self.current();
-        let is_first = current.negotiation.take_if(|pending| pending.ptr_eq(&negotiation)).is_some();
+        let is_first =
+            current.negotiation.take_if(|pending| pending.ptr_eq(&negotiation)).is_some();
         let docker = result.map_err(|error| self.unreachable(error))?;
         let ClientVersion { major_version, minor_version } = docker.client_version();
-        let api = ApiVersion::new(major_version.try_into().unwrap_or(u16::MAX), minor_version.try_into().unwrap_or(u16::MAX));
+        let api = ApiVersion::new(
+            major_version.try_into().unwrap_or(u16::MAX),
+            minor_version.try_into().unwrap_or(u16::MAX),
+        );
         current.serial += u64::from(is_first);
         let engine = Engine { docker, api, serial: current.serial };
         if is_first {
@@ -106,12 +117,21 @@ impl EngineClient {
     }
 
     /// For the first request of a caller that must not wait for an engine that hangs.
-    pub(super) async fn unless_hanging<T>(&self, request: impl Future<Output = Result<T, ExecutorError>>) -> Result<T, ExecutorError> {
-        unless_engine_hangs(&self.endpoint, request).await.map_err(|error| self.unreachable(error))?
+    pub(super) async fn unless_hanging<T>(
+        &self,
+        request: impl Future<Output = Result<T, ExecutorError>>,
+    ) -> Result<T, ExecutorError> {
+        unless_engine_hangs(&self.endpoint, request)
+            .await
+            .map_err(|error| self.unreachable(error))?
     }
 
     /// Returns `None` if no container has this id or name.
-    pub(super) async fn inspect_container(&self, engine: &Engine, name: &str) -> Result<Option<ContainerInspectResponse>, ExecutorError> {
+    pub(super) async fn inspect_container(
+        &self,
+        engine: &Engine,
+        name: &str,
+    ) -> Result<Option<ContainerInspectResponse>, ExecutorError> {
         let inspected = engine.docker().inspect_container(name, None::<InspectContainerOptions>);
         match inspected.await {
             Ok(inspected) => Ok(Some(inspected)),
@@ -125,7 +145,8 @@ impl EngineClient {
     }
 
     fn negotiate(&self) -> Negotiation {
-        let connect = if self.is_local() { Docker::connect_with_unix } else { Docker::connect_with_http };
+        let connect =
+            if self.is_local() { Docker::connect_with_unix } else { Docker::connect_with_http };
         let docker = connect(&self.host, ENGINE_REQUEST_TIMEOUT.as_secs(), API_DEFAULT_VERSION);
         async move { Ok(docker?.negotiate_version().await?) }.boxed().shared()
     }
@@ -137,7 +158,9 @@ impl EngineClient {
             self.drop_connection(engine);
         }
         match (class, error) {
-            (ErrorClass::Rejected, BollardError::DockerResponseServerError { message, .. }) => ExecutorError::Rejected(message),
+            (ErrorClass::Rejected, BollardError::DockerResponseServerError { message, .. }) => {
+                ExecutorError::Rejected(message)
+            }
             (ErrorClass::Transient, error) => ExecutorError::Transient {
                 what: "the container engine could not complete the request".into(),
                 source: Some(Box::new(error)),
@@ -146,8 +169,13 @@ impl EngineClient {
         }
     }
 
-    /// Converts the transport error of a request that bypassed bollard, and drops the shared connection.
-    pub(super) fn connection_lost(&self, engine: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> ExecutorError {
+    /// Converts the transport error of a request that bypassed bollard, and drops the shared
+    /// connection.
+    pub(super) fn connection_lost(
+        &self,
+        engine: &Engine,
+        error: Box<dyn std::error::Error + Send + Sync>,
+    ) -> ExecutorError {
         self.drop_connection(engine);
         ExecutorError::Unreachable { host: self.host.to_string(), source: error }
     }
@@ -176,14 +204,20 @@ enum ErrorClass {
 impl ErrorClass {
     fn of(error: &BollardError) -> Self {
         match error {
-            BollardError::DockerResponseServerError { status_code: 400, message } if message.contains("API version") => {
+            BollardError::DockerResponseServerError { status_code: 400, message }
+                if message.contains("API version") =>
+            {
                 // "client version 1.53 is too new" means that the engine was replaced.
                 Self::ConnectionLost
             }
             // These come from a proxy, or from an engine that is shutting down.
-            BollardError::DockerResponseServerError { status_code: 502..=504, .. } => Self::Transient,
+            BollardError::DockerResponseServerError { status_code: 502..=504, .. } => {
+                Self::Transient
+            }
             BollardError::DockerResponseServerError { .. } => Self::Rejected,
-            BollardError::JsonDataError { .. } | BollardError::RequestTimeoutError => Self::Transient,
+            BollardError::JsonDataError { .. } | BollardError::RequestTimeoutError => {
+                Self::Transient
+            }
             // The rest are transport errors. A truncated response appears as a JSON error.
             _ => Self::ConnectionLost,
         }
@@ -218,9 +252,13 @@ mod tests {
     #[test]
     fn errors_are_classified() {
         assert_eq!(ErrorClass::of(&response(404, "No such image: x")), ErrorClass::Rejected);
-        assert_eq!(ErrorClass::of(&response(500, "port is already allocated")), ErrorClass::Rejected);
+        assert_eq!(
+            ErrorClass::of(&response(500, "port is already allocated")),
+            ErrorClass::Rejected
+        );
         assert_eq!(ErrorClass::of(&response(503, "")), ErrorClass::Transient);
-        let old = response(400, "client version 1.53 is too new. Maximum supported API version is 1.41");
+        let old =
+            response(400, "client version 1.53 is too new. Maximum supported API version is 1.41");
         assert_eq!(ErrorClass::of(&old), ErrorClass::ConnectionLost);
         let gone = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
         assert_eq!(ErrorClass::of(&gone.into()), ErrorClass::ConnectionLost);
@@ -231,6 +269,9 @@ mod tests {
         let client = EngineClient::new("unix:///nonexistent/docker.sock").expect("a good address");
         let error = client.engine().await.err().expect("the socket does not exist");
         assert!(error.is_temporary());
-        assert_eq!(error.to_string(), "cannot reach the container engine at unix:///nonexistent/docker.sock");
+        assert_eq!(
+            error.to_string(),
+            "cannot reach the container engine at unix:///nonexistent/docker.sock"
+        );
     }
 }

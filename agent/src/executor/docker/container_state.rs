@@ -1,12 +1,16 @@
 //! Converts the engine's inspect and list responses into the executor's container types.
 
 use super::super::{
-    Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus, container_config::DEFAULT_STOP_GRACE,
+    Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus,
+    container_config::DEFAULT_STOP_GRACE,
 };
-use crate::task_labels::{LABEL_CREATOR, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, creator_text, parse_ports};
+use crate::task_labels::{
+    LABEL_CREATOR, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, creator_text,
+    parse_ports,
+};
 use bollard::models::{
-    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, HealthStatusEnum,
-    HealthcheckResult, PortBinding, PortMap,
+    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary,
+    ContainerSummaryStateEnum, HealthStatusEnum, HealthcheckResult, PortBinding, PortMap,
 };
 use std::{collections::BTreeMap, time::Duration};
 use swarm_types::{NodeId, PortConfig, PublishMode, TaskId};
@@ -15,24 +19,44 @@ use swarm_types::{NodeId, PortConfig, PublishMode, TaskId};
 const ENGINE_RETRIES: i64 = 3;
 
 pub(super) fn is_task(summary: &ContainerSummary) -> bool {
-    summary.labels.as_ref().and_then(|labels| labels.get(LABEL_TASK_ID)).is_some_and(|id| !id.is_empty())
+    summary
+        .labels
+        .as_ref()
+        .and_then(|labels| labels.get(LABEL_TASK_ID))
+        .is_some_and(|id| !id.is_empty())
 }
 
-/// Whether the agent with this driver name created the container, and did so as another node than `current`.
-pub(super) fn is_of_former_node(summary: &ContainerSummary, driver: &str, current: Option<NodeId>) -> bool {
+/// Whether the agent with this driver name created the container, and did so as another node than
+/// `current`.
+pub(super) fn is_of_former_node(
+    summary: &ContainerSummary,
+    driver: &str,
+    current: Option<NodeId>,
+) -> bool {
     let label = |name| summary.labels.as_ref().and_then(|labels| labels.get(name));
-    let mut creators = summary.names.iter().flatten().map(|name| creator_text(driver, name.trim_start_matches('/')));
+    let mut creators = summary
+        .names
+        .iter()
+        .flatten()
+        .map(|name| creator_text(driver, name.trim_start_matches('/')));
     let node = label(LABEL_NODE_ID).and_then(|id| NodeId::parse(id).ok());
-    creators.any(|creator| label(LABEL_CREATOR) == Some(&creator)) && node.is_some() && node != current
+    creators.any(|creator| label(LABEL_CREATOR) == Some(&creator))
+        && node.is_some()
+        && node != current
 }
 
 pub(super) fn stop_grace(inspected: &ContainerInspectResponse) -> Duration {
-    let seconds = inspected.config.as_ref().and_then(|config| u64::try_from(config.stop_timeout?).ok());
+    let seconds =
+        inspected.config.as_ref().and_then(|config| u64::try_from(config.stop_timeout?).ok());
     seconds.map_or(DEFAULT_STOP_GRACE, Duration::from_secs)
 }
 
 fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = PortConfig> {
-    let text = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_PORTS)).map_or("", String::as_str);
+    let text = inspected
+        .config
+        .as_ref()
+        .and_then(|config| config.labels.as_ref()?.get(LABEL_PORTS))
+        .map_or("", String::as_str);
     parse_ports(text)
 }
 
@@ -42,15 +66,23 @@ fn has_anonymous_volume(inspected: &ContainerInspectResponse) -> bool {
     names.any(|name| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit()))
 }
 
-/// Old engines create a container with one network, and the executor connects the others afterwards.
+/// Old engines create a container with one network, and the executor connects the others
+/// afterwards.
 fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
-    let label = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_NETWORKS)?.parse::<usize>().ok());
-    let connected =
-        inspected.network_settings.as_ref().and_then(|settings| settings.networks.as_ref()).map_or(0, |networks| networks.len());
+    let label = inspected
+        .config
+        .as_ref()
+        .and_then(|config| config.labels.as_ref()?.get(LABEL_NETWORKS)?.parse::<usize>().ok());
+    let connected = inspected
+        .network_settings
+        .as_ref()
+        .and_then(|settings| settings.networks.as_ref())
+        .map_or(0, |networks| networks.len());
     label.is_some_and(|required| connected < required)
 }
 
-/// Returns `None` for a container that is being removed or still lacks networks. A repeated create adopts and completes the latter.
+/// Returns `None` for a container that is being removed or still lacks networks. A repeated create
+/// adopts and completes the latter.
 pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Container> {
     let id = ContainerId::new(inspected.id.clone()?);
     let state = inspected.state.as_ref()?;
@@ -90,7 +122,8 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
 /// Whether the container never ran and no start has failed.
 pub(super) fn awaits_start(inspected: &ContainerInspectResponse) -> bool {
     let Some(state) = &inspected.state else { return false };
-    state.status == Some(ContainerStateStatusEnum::CREATED) && state.error.as_deref().unwrap_or_default().is_empty()
+    state.status == Some(ContainerStateStatusEnum::CREATED)
+        && state.error.as_deref().unwrap_or_default().is_empty()
 }
 
 pub(super) fn task_of(inspected: &ContainerInspectResponse) -> Option<TaskId> {
@@ -105,22 +138,37 @@ pub(super) fn listed_container(summary: &ContainerSummary) -> Option<ListedConta
     if state == Some(ContainerSummaryStateEnum::REMOVING) {
         return None;
     }
-    let running = matches!(state, Some(ContainerSummaryStateEnum::RUNNING | ContainerSummaryStateEnum::PAUSED));
+    let running = matches!(
+        state,
+        Some(ContainerSummaryStateEnum::RUNNING | ContainerSummaryStateEnum::PAUSED)
+    );
     // Before API 1.52 the health appears only in the status text.
     let unhealthy = summary.status.as_deref().is_some_and(|text| text.ends_with("(unhealthy)"));
     Some(ListedContainer { id: ContainerId::new(summary.id.clone()?), task, running, unhealthy })
 }
 
-/// The engine says `unhealthy` from a pause until the next check, and `docker commit` pauses too. Only failed checks count here.
+/// The engine says `unhealthy` from a pause until the next check, and `docker commit` pauses too.
+/// Only failed checks count here.
 fn health(inspected: &ContainerInspectResponse, state: &ContainerState) -> Health {
-    let retries = inspected.config.as_ref().and_then(|config| config.healthcheck.as_ref()?.retries).filter(|retries| *retries > 0);
-    let failures = state.health.as_ref().and_then(|health| health.failing_streak).unwrap_or_default();
+    let retries = inspected
+        .config
+        .as_ref()
+        .and_then(|config| config.healthcheck.as_ref()?.retries)
+        .filter(|retries| *retries > 0);
+    let failures =
+        state.health.as_ref().and_then(|health| health.failing_streak).unwrap_or_default();
     match state.health.as_ref().and_then(|health| health.status) {
         None | Some(HealthStatusEnum::EMPTY | HealthStatusEnum::NONE) => Health::Unchecked,
         Some(HealthStatusEnum::STARTING) => Health::Starting,
         Some(HealthStatusEnum::HEALTHY) => Health::Healthy,
-        Some(HealthStatusEnum::UNHEALTHY) if failures >= retries.unwrap_or(ENGINE_RETRIES) => Health::Unhealthy,
-        Some(HealthStatusEnum::UNHEALTHY) if last_check(state).is_some_and(|check| check.exit_code == Some(0)) => Health::Healthy,
+        Some(HealthStatusEnum::UNHEALTHY) if failures >= retries.unwrap_or(ENGINE_RETRIES) => {
+            Health::Unhealthy
+        }
+        Some(HealthStatusEnum::UNHEALTHY)
+            if last_check(state).is_some_and(|check| check.exit_code == Some(0)) =>
+        {
+            Health::Healthy
+        }
         Some(HealthStatusEnum::UNHEALTHY) => Health::Starting,
     }
 }
@@ -129,9 +177,11 @@ fn last_check(state: &ContainerState) -> Option<&HealthcheckResult> {
     state.health.as_ref()?.log.as_ref()?.last()
 }
 
-/// Returns one entry per container port. Engine 20.10 may choose different host ports for IPv4 and IPv6; IPv4 then wins.
+/// Returns one entry per container port. Engine 20.10 may choose different host ports for IPv4 and
+/// IPv6; IPv4 then wins.
 ///
-/// Omits the bound ports. The status has no field for an address, so clients and task filters would take them as open on all.
+/// Omits the bound ports. The status has no field for an address, so clients and task filters would
+/// take them as open on all.
 fn open_ports(map: &PortMap, inspected: &ContainerInspectResponse) -> Vec<PortConfig> {
     let requested = inspected.host_config.as_ref().and_then(|host| host.port_bindings.as_ref());
     let mut open: BTreeMap<(u32, &str), PortConfig> = BTreeMap::new();
@@ -144,13 +194,24 @@ fn open_ports(map: &PortMap, inspected: &ContainerInspectResponse) -> Vec<PortCo
         };
         let requested = requested.and_then(|ports| ports.get(name)?.as_deref()).unwrap_or_default();
         let is_bound = |binding: &PortBinding| {
-            binding.host_ip.as_ref().is_some_and(|ip| !ip.is_empty()) && requested.iter().any(|own| own.host_ip == binding.host_ip)
+            binding.host_ip.as_ref().is_some_and(|ip| !ip.is_empty())
+                && requested.iter().any(|own| own.host_ip == binding.host_ip)
         };
-        let numbers = bindings.iter().flatten().filter(|b| !is_bound(b)).filter_map(|b| Some((is_ipv6(b), number(b)?)));
+        let numbers = bindings
+            .iter()
+            .flatten()
+            .filter(|b| !is_bound(b))
+            .filter_map(|b| Some((is_ipv6(b), number(b)?)));
         let Some((_, published_port)) = numbers.min_by_key(|(ipv6, _)| *ipv6) else {
             continue;
         };
-        let port = PortConfig { name: String::new(), protocol: parsed, target_port, published_port, publish_mode: PublishMode::Host };
+        let port = PortConfig {
+            name: String::new(),
+            protocol: parsed,
+            target_port,
+            published_port,
+            publish_mode: PublishMode::Host,
+        };
         open.insert((target_port, protocol), port);
     }
     open.into_values().collect()
@@ -180,13 +241,31 @@ mod tests {
 
     #[test]
     fn states_of_the_engine_become_phases() {
-        assert_eq!(phase(json!({"Status": "created", "ExitCode": 127, "Error": "no such file"})), Some(Phase::Created));
+        assert_eq!(
+            phase(json!({"Status": "created", "ExitCode": 127, "Error": "no such file"})),
+            Some(Phase::Created)
+        );
         let ended = ExitStatus { exit_code: 3, ..ExitStatus::default() };
-        assert_eq!(phase(json!({"Status": "exited", "Running": false, "ExitCode": 3, "Error": ""})), Some(Phase::Exited(ended)));
-        let running = |health| Some(Phase::Running(RunningStatus { health, pid: 7, ..RunningStatus::default() }));
-        assert_eq!(phase(json!({"Status": "running", "Running": true, "Pid": 7})), running(Health::Unchecked));
-        assert_eq!(phase(json!({"Status": "paused", "Running": true, "Paused": true, "Pid": 7})), running(Health::Unchecked));
-        for (word, health) in [("starting", Health::Starting), ("healthy", Health::Healthy), ("unhealthy", Health::Unhealthy)] {
+        assert_eq!(
+            phase(json!({"Status": "exited", "Running": false, "ExitCode": 3, "Error": ""})),
+            Some(Phase::Exited(ended))
+        );
+        let running = |health| {
+            Some(Phase::Running(RunningStatus { health, pid: 7, ..RunningStatus::default() }))
+        };
+        assert_eq!(
+            phase(json!({"Status": "running", "Running": true, "Pid": 7})),
+            running(Health::Unchecked)
+        );
+        assert_eq!(
+            phase(json!({"Status": "paused", "Running": true, "Paused": true, "Pid": 7})),
+            running(Health::Unchecked)
+        );
+        for (word, health) in [
+            ("starting", Health::Starting),
+            ("healthy", Health::Healthy),
+            ("unhealthy", Health::Unhealthy),
+        ] {
             let state = json!({"Status": "running", "Running": true, "Pid": 7, "Health": {"Status": word, "FailingStreak": 3}});
             assert_eq!(phase(state), running(health));
         }
@@ -205,8 +284,11 @@ mod tests {
         ] {
             let log = json!([{"ExitCode": 0, "Output": "ok"}, {"ExitCode": last_code, "Output": "refused"}]);
             let state = json!({"Running": true, "Health": {"Status": "unhealthy", "FailingStreak": failures, "Log": log}});
-            let got = view(json!({"Id": "c0ffee", "State": state, "Config": {"Healthcheck": {"Retries": retries}}}));
-            let expected = RunningStatus { health, health_output: output.into(), ..RunningStatus::default() };
+            let got = view(
+                json!({"Id": "c0ffee", "State": state, "Config": {"Healthcheck": {"Retries": retries}}}),
+            );
+            let expected =
+                RunningStatus { health, health_output: output.into(), ..RunningStatus::default() };
             assert_eq!(got.unwrap().phase, Phase::Running(expected), "{failures} of {retries}");
         }
     }
@@ -232,7 +314,8 @@ mod tests {
             "9/tcp": null,
         });
         let state = json!({"Status": "running", "Running": true, "Pid": 7});
-        let got = view(json!({"Id": "c0ffee", "State": state, "NetworkSettings": {"Ports": ports}}));
+        let got =
+            view(json!({"Id": "c0ffee", "State": state, "NetworkSettings": {"Ports": ports}}));
         let port = |protocol, target_port, published_port| PortConfig {
             name: String::new(),
             protocol,
@@ -241,7 +324,8 @@ mod tests {
             publish_mode: PublishMode::Host,
         };
         let ports = vec![port(PortProtocol::Udp, 53, 5353), port(PortProtocol::Tcp, 80, 32768)];
-        let running = RunningStatus { health: Health::Unchecked, pid: 7, ports, ..RunningStatus::default() };
+        let running =
+            RunningStatus { health: Health::Unchecked, pid: 7, ports, ..RunningStatus::default() };
         assert_eq!(got.map(|c| c.phase), Some(Phase::Running(running)));
     }
 
@@ -257,8 +341,17 @@ mod tests {
         let ports = vec![port(PortProtocol::Tcp, 8080), port(PortProtocol::Udp, 61_000)];
         let config = json!({"Labels": {LABEL_PORTS: crate::task_labels::ports_text(&ports)}});
         let state = json!({"Status": "running", "Running": true, "Pid": 7});
-        let got = view(json!({"Id": "c0ffee", "State": state, "Config": config})).map(|container| container.phase);
-        assert_eq!(got, Some(Phase::Running(RunningStatus { health: Health::Unchecked, pid: 7, ports, ..RunningStatus::default() })));
+        let got = view(json!({"Id": "c0ffee", "State": state, "Config": config}))
+            .map(|container| container.phase);
+        assert_eq!(
+            got,
+            Some(Phase::Running(RunningStatus {
+                health: Health::Unchecked,
+                pid: 7,
+                ports,
+                ..RunningStatus::default()
+            }))
+        );
     }
 
     #[test]
@@ -288,7 +381,9 @@ mod tests {
             let summary = json!({"Id": "c0ffee", "State": state, "Status": status, "Labels": {LABEL_TASK_ID: task}});
             listed_container(&serde_json::from_value(summary).expect("as the engine writes it"))
         };
-        let own = |running, unhealthy| Some(ListedContainer { id: ContainerId::new("c0ffee"), task, running, unhealthy });
+        let own = |running, unhealthy| {
+            Some(ListedContainer { id: ContainerId::new("c0ffee"), task, running, unhealthy })
+        };
         assert_eq!(read("running", "Up 3 seconds"), own(true, false));
         assert_eq!(read("running", "Up 3 seconds (unhealthy)"), own(true, true));
         assert_eq!(read("exited", "Exited (1) 2 seconds ago"), own(false, false));
@@ -298,8 +393,13 @@ mod tests {
     #[test]
     fn a_volume_with_a_generated_name_is_anonymous() {
         for (name, has_anonymous_volume) in [("0f".repeat(32), true), ("db".to_owned(), false)] {
-            let got = view(json!({"Id": "c0ffee", "State": {"Running": true}, "Mounts": [{"Type": "volume", "Name": name}]}));
-            assert_eq!(got.unwrap().phase, Phase::Running(RunningStatus { has_anonymous_volume, ..RunningStatus::default() }));
+            let got = view(
+                json!({"Id": "c0ffee", "State": {"Running": true}, "Mounts": [{"Type": "volume", "Name": name}]}),
+            );
+            assert_eq!(
+                got.unwrap().phase,
+                Phase::Running(RunningStatus { has_anonymous_volume, ..RunningStatus::default() })
+            );
         }
     }
 }

@@ -7,12 +7,15 @@ mod tmpfs;
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
 use super::image::familiar_reference;
 use crate::network::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, RESOLV_CONF, Resolver};
-use crate::task_labels::{LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID, ports_text, stack_text};
+use crate::task_labels::{
+    LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID, ports_text, stack_text,
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bollard::models::{
-    ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, HostConfigIsolationEnum, HostConfigLogConfig, Mount, MountBindOptions,
-    MountBindOptionsPropagationEnum, MountTmpfsOptions, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig, NetworkingConfig,
-    PortBinding, PortMap, ResourcesUlimits,
+    ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, HostConfigIsolationEnum,
+    HostConfigLogConfig, Mount, MountBindOptions, MountBindOptionsPropagationEnum,
+    MountTmpfsOptions, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+    NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
 };
 use std::{
     collections::HashMap,
@@ -36,13 +39,20 @@ pub(super) struct NetworkSetup {
 }
 
 /// Rejects options that an engine with this API version would silently ignore.
-pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) -> Result<ContainerCreateBody, ExecutorError> {
+pub(super) fn create_body(
+    config: &ContainerConfig,
+    setup: &NetworkSetup,
+    api: ApiVersion,
+) -> Result<ContainerCreateBody, ExecutorError> {
     let spec = &config.spec;
     let mut body = ContainerCreateBody {
         hostname: text(&spec.hostname),
         user: text(&spec.user),
         exposed_ports: list(
-            engine_ports(config).map(|(_, port)| port_name(&port)).chain(config.mesh_ports.iter().map(port_name)).collect(),
+            engine_ports(config)
+                .map(|(_, port)| port_name(&port))
+                .chain(config.mesh_ports.iter().map(port_name))
+                .collect(),
         ),
         tty: flag(spec.tty),
         open_stdin: flag(spec.open_stdin),
@@ -54,7 +64,9 @@ pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: A
         working_dir: text(&spec.dir),
         labels: Some(labels(config)),
         stop_signal: text(&spec.stop_signal),
-        stop_timeout: spec.stop_grace_period.map(|_| i64::try_from(stop_grace(spec).as_secs()).unwrap_or(i64::MAX)),
+        stop_timeout: spec
+            .stop_grace_period
+            .map(|_| i64::try_from(stop_grace(spec).as_secs()).unwrap_or(i64::MAX)),
         host_config: Some(host_config(config, setup, api)?),
         networking_config: networking(config, &setup.names, api),
         ..ContainerCreateBody::default()
@@ -64,29 +76,44 @@ pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: A
 }
 
 /// Older engines accept only one network here. The executor connects the others before the start.
-fn networking(config: &ContainerConfig, networks: &[String], api: ApiVersion) -> Option<NetworkingConfig> {
+fn networking(
+    config: &ContainerConfig,
+    networks: &[String],
+    api: ApiVersion,
+) -> Option<NetworkingConfig> {
     let count = if api < MULTI_NETWORK_CREATE_API { 1 } else { usize::MAX };
     let endpoints: HashMap<_, _> = endpoints(config, networks).into_iter().take(count).collect();
     (!endpoints.is_empty()).then_some(NetworkingConfig { endpoints_config: Some(endpoints) })
 }
 
 /// Pairs the names of the engine's networks with the container's settings on them.
-pub(super) fn endpoints(config: &ContainerConfig, networks: &[String]) -> Vec<(String, EndpointSettings)> {
+pub(super) fn endpoints(
+    config: &ContainerConfig,
+    networks: &[String],
+) -> Vec<(String, EndpointSettings)> {
     let node_local = config.node_local.iter().map(|attachment| EndpointSettings {
         aliases: list(attachment.aliases.clone()),
         driver_opts: map(&attachment.driver_opts),
         ..EndpointSettings::default()
     });
-    let extra = config.extra_engine_network().map(|name| (name.to_owned(), EndpointSettings::default()));
-    networks.iter().cloned().zip(config.attachments.iter().map(endpoint).chain(node_local)).chain(extra).collect()
+    let extra =
+        config.extra_engine_network().map(|name| (name.to_owned(), EndpointSettings::default()));
+    networks
+        .iter()
+        .cloned()
+        .zip(config.attachments.iter().map(endpoint).chain(node_local))
+        .chain(extra)
+        .collect()
 }
 
-/// Passes the addresses to our driver. Aliases are omitted, because the engine's DNS server would answer them itself.
+/// Passes the addresses to our driver. Aliases are omitted, because the engine's DNS server would
+/// answer them itself.
 fn endpoint(attachment: &Attachment) -> EndpointSettings {
     let ipv4 = (OPTION_ADDRESS.to_owned(), attachment.address.to_string());
     let ipv6 = attachment.ipv6.map(|address| (OPTION_ADDRESS_IPV6.to_owned(), address.to_string()));
     let own = std::iter::once(ipv4).chain(ipv6);
-    let options = attachment.driver_opts.iter().map(|(key, value)| (key.clone(), value.clone())).chain(own);
+    let options =
+        attachment.driver_opts.iter().map(|(key, value)| (key.clone(), value.clone())).chain(own);
     EndpointSettings { driver_opts: Some(options.collect()), ..EndpointSettings::default() }
 }
 
@@ -101,30 +128,65 @@ fn labels(config: &ContainerConfig) -> HashMap<String, String> {
         ("com.docker.swarm.service.id", service_id),
         ("com.docker.swarm.service.name", config.service_name.clone()),
     ];
-    let network_count = (config.network_count() > 1).then(|| (LABEL_NETWORKS, config.network_count().to_string()));
-    let ports = (!config.mesh_ports.is_empty()).then(|| (LABEL_PORTS, ports_text(&config.mesh_ports)));
+    let network_count =
+        (config.network_count() > 1).then(|| (LABEL_NETWORKS, config.network_count().to_string()));
+    let ports =
+        (!config.mesh_ports.is_empty()).then(|| (LABEL_PORTS, ports_text(&config.mesh_ports)));
     let stack = config.stack.as_ref().map(|stack| (LABEL_STACK, stack_text(config.task_id, stack)));
-    let system = system.into_iter().chain(network_count).chain(ports).chain(stack).map(|(key, value)| (key.to_owned(), value));
+    let system = system
+        .into_iter()
+        .chain(network_count)
+        .chain(ports)
+        .chain(stack)
+        .map(|(key, value)| (key.to_owned(), value));
     config.spec.labels.clone().into_iter().chain(system).collect()
 }
 
-fn host_config(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) -> Result<HostConfig, ExecutorError> {
+fn host_config(
+    config: &ContainerConfig,
+    setup: &NetworkSetup,
+    api: ApiVersion,
+) -> Result<HostConfig, ExecutorError> {
     let spec = &config.spec;
     let mut dns = spec.dns_config.clone().unwrap_or_default();
     if let Some(resolver) = &setup.resolver {
-        dns = DnsConfig { nameservers: resolver.servers.clone(), search: resolver.search.clone(), options: resolver.options.clone() };
+        dns = DnsConfig {
+            nameservers: resolver.servers.clone(),
+            search: resolver.search.clone(),
+            options: resolver.options.clone(),
+        };
     }
-    let tmpfs: HashMap<_, _> = spec.mounts.iter().filter_map(|m| Some((m.target.clone(), tmpfs::option_text(m, api)?))).collect();
-    let mounts: Result<Vec<Mount>, _> = spec.mounts.iter().filter(|m| !tmpfs.contains_key(&m.target)).map(|m| mount(m, api)).collect();
+    let tmpfs: HashMap<_, _> = spec
+        .mounts
+        .iter()
+        .filter_map(|m| Some((m.target.clone(), tmpfs::option_text(m, api)?)))
+        .collect();
+    let mounts: Result<Vec<Mount>, _> = spec
+        .mounts
+        .iter()
+        .filter(|m| !tmpfs.contains_key(&m.target))
+        .map(|m| mount(m, api))
+        .collect();
     let mut mounts = mounts?;
-    mounts.extend(setup.resolv_conf.as_deref().filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF)).map(resolv_conf));
+    mounts.extend(
+        setup
+            .resolv_conf
+            .as_deref()
+            .filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF))
+            .map(resolv_conf),
+    );
     let mut host = HostConfig {
         port_bindings: port_bindings(config),
-        network_mode: setup.names.first().or(config.network.as_ref()).or(setup.default_network.as_ref()).cloned(),
-        log_config: config
-            .log_driver
-            .as_ref()
-            .map(|driver| HostConfigLogConfig { typ: Some(driver.name.clone()), config: map(&driver.options) }),
+        network_mode: setup
+            .names
+            .first()
+            .or(config.network.as_ref())
+            .or(setup.default_network.as_ref())
+            .cloned(),
+        log_config: config.log_driver.as_ref().map(|driver| HostConfigLogConfig {
+            typ: Some(driver.name.clone()),
+            config: map(&driver.options),
+        }),
         mounts: list(mounts),
         tmpfs: (!tmpfs.is_empty()).then_some(tmpfs),
         group_add: list(spec.groups.clone()),
@@ -172,7 +234,10 @@ fn port_name(port: &PortConfig) -> String {
 
 /// Returns the ports that the engine publishes. A port without an address is open on all.
 fn engine_ports(config: &ContainerConfig) -> impl Iterator<Item = (Option<String>, PortConfig)> {
-    let bound = config.bound_ports.iter().map(|port| (Some(port.published.ip().to_string()), port.to_host_port()));
+    let bound = config
+        .bound_ports
+        .iter()
+        .map(|port| (Some(port.published.ip().to_string()), port.to_host_port()));
     config.host_ports.iter().map(|port| (None, port.clone())).chain(bound)
 }
 
@@ -194,7 +259,9 @@ fn mount(mount: &swarm_types::Mount, api: ApiVersion) -> Result<Mount, ExecutorE
         if !is_used || api >= required {
             return Ok(());
         }
-        Err(ExecutorError::Rejected(format!("mount {target}: {what} needs Docker API {required}, the engine of this node has {api}")))
+        Err(ExecutorError::Rejected(format!(
+            "mount {target}: {what} needs Docker API {required}, the engine of this node has {api}"
+        )))
     };
     if let Some(bind) = &mount.bind_options {
         let recursive = bind.read_only_non_recursive || bind.read_only_force_recursive;
@@ -242,7 +309,9 @@ fn mount_type(kind: swarm_types::MountType) -> MountType {
 
 fn bind_options(options: &swarm_types::BindOptions) -> Result<MountBindOptions, ExecutorError> {
     let propagation: MountBindOptionsPropagationEnum =
-        options.propagation.parse().map_err(|_| ExecutorError::Rejected(format!("invalid propagation mode: {}", options.propagation)))?;
+        options.propagation.parse().map_err(|_| {
+            ExecutorError::Rejected(format!("invalid propagation mode: {}", options.propagation))
+        })?;
     Ok(MountBindOptions {
         propagation: (!options.propagation.is_empty()).then_some(propagation),
         non_recursive: flag(options.non_recursive),
@@ -284,7 +353,11 @@ fn health_config(check: &swarm_types::HealthConfig) -> HealthConfig {
 }
 
 fn ulimit(limit: &swarm_types::Ulimit) -> ResourcesUlimits {
-    ResourcesUlimits { name: Some(limit.name.clone()), soft: Some(limit.soft), hard: Some(limit.hard) }
+    ResourcesUlimits {
+        name: Some(limit.name.clone()),
+        soft: Some(limit.soft),
+        hard: Some(limit.hard),
+    }
 }
 
 /// Converts `IP name…` to `name:IP`. Like Docker, it uses only the first name.
@@ -310,13 +383,22 @@ fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, Exec
         return Ok(options);
     };
     if let Some(credentials) = &privileges.credential_spec {
-        let sources = [("file", &credentials.file), ("registry", &credentials.registry), ("config", &credentials.config)];
+        let sources = [
+            ("file", &credentials.file),
+            ("registry", &credentials.registry),
+            ("config", &credentials.config),
+        ];
         let named = sources.iter().find(|(_, name)| !name.is_empty());
         options.extend(named.map(|(scheme, name)| format!("credentialspec={scheme}://{name}")));
     }
     if let Some(labels) = &privileges.selinux_context {
         options.extend(labels.disable.then(|| "label=disable".to_owned()));
-        let parts = [("user", &labels.user), ("role", &labels.role), ("level", &labels.level), ("type", &labels.kind)];
+        let parts = [
+            ("user", &labels.user),
+            ("role", &labels.role),
+            ("level", &labels.level),
+            ("type", &labels.kind),
+        ];
         let named = parts.iter().filter(|(_, value)| !value.is_empty());
         options.extend(named.map(|(part, value)| format!("label={part}:{value}")));
     }

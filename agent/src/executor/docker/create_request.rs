@@ -23,14 +23,25 @@ pub(super) async fn create_from_image(
 ) -> Result<Result<ContainerCreateResponse, BollardError>, ExecutorError> {
     let docker = engine.docker();
     let options = CreateContainerOptionsBuilder::new().name(&config.name).build();
-    let is_missing = |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
-    let created = docker.create_container(Some(options.clone()), quick_health::with_quick_health(engine, body.clone()).await).await;
-    let copy =
-        if is_missing(&created) && config.restriction.is_none() { images.reference_of_copy(&config.spec.image).await? } else { None };
+    let is_missing =
+        |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
+    let created = docker
+        .create_container(
+            Some(options.clone()),
+            quick_health::with_quick_health(engine, body.clone()).await,
+        )
+        .await;
+    let copy = if is_missing(&created) && config.restriction.is_none() {
+        images.reference_of_copy(&config.spec.image).await?
+    } else {
+        None
+    };
     let Some(copy) = copy else { return Ok(created) };
     let reference = body.image.replace(copy).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), reference);
-    let from_copy = docker.create_container(Some(options), quick_health::with_quick_health(engine, body).await).await;
+    let from_copy = docker
+        .create_container(Some(options), quick_health::with_quick_health(engine, body).await)
+        .await;
     Ok(if is_missing(&from_copy) { created } else { from_copy })
 }
 

@@ -2,19 +2,25 @@
 
 use super::client::{Engine, EngineClient};
 use crate::disk::DiskUsage;
-use crate::{backend, blocking::run_blocking, error_chain::chain, executor::devices::observe_devices};
+use crate::{
+    backend, blocking::run_blocking, error_chain::chain, executor::devices::observe_devices,
+};
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use http::Method;
 use serde::Deserialize;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{collections::BTreeSet, error::Error};
-use swarm_types::{EngineDescription, GenericResource, NodeDescription, NodeDevice, Platform, PluginDescription, Resources, TlsInfo};
+use swarm_types::{
+    EngineDescription, GenericResource, NodeDescription, NodeDevice, Platform, PluginDescription,
+    Resources, TlsInfo,
+};
 
 /// Every node supports this driver, whether or not its engine lists it.
 const OVERLAY: &str = "overlay";
 const PLUGINS_BYTES_MAX: usize = 16 << 20;
 
-/// A plugin from `docker plugin install`. bollard's model rejects the whole list if one plugin has a setting without a value.
+/// A plugin from `docker plugin install`. bollard's model rejects the whole list if one plugin has
+/// a setting without a value.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ManagedPlugin {
@@ -58,7 +64,9 @@ impl ManagedPlugin {
 pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> Vec<ManagedPlugin> {
     let request = async {
         let path = format!("/v{}/plugins", engine.api);
-        let response = backend::fetch_from_engine(&client.endpoint, Method::GET, &path, PLUGINS_BYTES_MAX).await?;
+        let response =
+            backend::fetch_from_engine(&client.endpoint, Method::GET, &path, PLUGINS_BYTES_MAX)
+                .await?;
         let plugins: Option<Vec<ManagedPlugin>> = serde_json::from_slice(&response.body)?;
         Ok::<_, Box<dyn Error + Send + Sync>>(plugins.unwrap_or_default())
     };
@@ -73,14 +81,18 @@ pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> V
 pub(super) struct DiskState(AtomicBool);
 
 impl DiskState {
-    /// Returns whether the disk is full. The engine must run on this host. Its directory is absent if it runs in another mount namespace,
-    /// and the disk then never counts as full.
+    /// Returns whether the disk is full. The engine must run on this host. Its directory is absent
+    /// if it runs in another mount namespace, and the disk then never counts as full.
     pub(super) async fn observe(&self, info: &SystemInfo) -> bool {
         let Some(dir) = info.docker_root_dir.clone() else { return false };
         let was_full = self.0.load(Ordering::Relaxed);
-        let is_full = run_blocking(move || DiskUsage::of(dir.as_ref())).await.is_ok_and(|disk| disk.is_full(was_full));
+        let is_full = run_blocking(move || DiskUsage::of(dir.as_ref()))
+            .await
+            .is_ok_and(|disk| disk.is_full(was_full));
         match (self.0.swap(is_full, Ordering::Relaxed), is_full) {
-            (false, true) => tracing::error!("the engine's disk is full; this host gets no new tasks until it has space"),
+            (false, true) => tracing::error!(
+                "the engine's disk is full; this host gets no new tasks until it has space"
+            ),
             (true, false) => tracing::info!("the engine's disk has space again"),
             _ => {}
         }
@@ -90,7 +102,11 @@ impl DiskState {
 
 /// The engine must run on this host.
 pub(super) async fn devices(info: &SystemInfo) -> Vec<NodeDevice> {
-    let discovered = info.discovered_devices.iter().flatten().filter(|device| device.source.as_deref() == Some("cdi"));
+    let discovered = info
+        .discovered_devices
+        .iter()
+        .flatten()
+        .filter(|device| device.source.as_deref() == Some("cdi"));
     let listed = discovered.filter_map(|device| device.id.clone()).collect();
     let spec_folders = info.cdi_spec_dirs.clone().unwrap_or_default();
     run_blocking(move || observe_devices(&listed, &spec_folders)).await
@@ -99,11 +115,19 @@ pub(super) async fn devices(info: &SystemInfo) -> Vec<NodeDevice> {
 pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDescription {
     NodeDescription {
         hostname: info.name.unwrap_or_default(),
-        platform: Platform { architecture: info.architecture.unwrap_or_default(), os: info.os_type.unwrap_or_default() },
+        platform: Platform {
+            architecture: info.architecture.unwrap_or_default(),
+            os: info.os_type.unwrap_or_default(),
+        },
         resources: Resources {
             nano_cpus: info.ncpu.unwrap_or_default().saturating_mul(1_000_000_000),
             memory_bytes: info.mem_total.unwrap_or_default(),
-            generic_resources: info.generic_resources.unwrap_or_default().into_iter().filter_map(generic_resource).collect(),
+            generic_resources: info
+                .generic_resources
+                .unwrap_or_default()
+                .into_iter()
+                .filter_map(generic_resource)
+                .collect(),
         },
         engine: EngineDescription {
             unresponsive: false,
@@ -128,7 +152,9 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
 
 fn plugins(info: PluginsInfo, managed: &[ManagedPlugin]) -> Vec<PluginDescription> {
     let network = info.network.unwrap_or_default().into_iter().chain([OVERLAY.to_owned()]);
-    let of_kind = |kind: &'static str, names: Vec<String>| names.into_iter().map(move |name| PluginDescription { kind: kind.into(), name });
+    let of_kind = |kind: &'static str, names: Vec<String>| {
+        names.into_iter().map(move |name| PluginDescription { kind: kind.into(), name })
+    };
     // The set sorts and deduplicates, so that equal hosts have equal descriptions.
     of_kind("Network", network.collect())
         .chain(of_kind("Volume", info.volume.unwrap_or_default()))
@@ -167,7 +193,10 @@ mod tests {
         let got = description(serde_json::from_value(info).expect("as the engine writes it"), &[]);
         assert_eq!(got.hostname, "alpha");
         assert_eq!(got.platform, Platform { architecture: "x86_64".into(), os: "linux".into() });
-        assert_eq!((got.resources.nano_cpus, got.resources.memory_bytes), (2_000_000_000, 25_000_000_000));
+        assert_eq!(
+            (got.resources.nano_cpus, got.resources.memory_bytes),
+            (2_000_000_000, 25_000_000_000)
+        );
         assert_eq!(
             got.resources.generic_resources,
             [
@@ -177,8 +206,19 @@ mod tests {
         );
         let labels: Vec<_> = got.engine.labels.iter().map(|(k, v)| format!("{k}:{v}")).collect();
         assert_eq!(labels, ["rack:r1", "zone:a=b"]);
-        let plugins: Vec<_> = got.engine.plugins.iter().map(|p| format!("{}/{}", p.kind, p.name)).collect();
-        assert_eq!(plugins, ["Log/json-file", "Log/local", "Network/bridge", "Network/host", "Network/overlay", "Volume/local"]);
+        let plugins: Vec<_> =
+            got.engine.plugins.iter().map(|p| format!("{}/{}", p.kind, p.name)).collect();
+        assert_eq!(
+            plugins,
+            [
+                "Log/json-file",
+                "Log/local",
+                "Network/bridge",
+                "Network/host",
+                "Network/overlay",
+                "Volume/local"
+            ]
+        );
     }
     /// Disabled plugins are omitted, and a setting without a value is accepted.
     #[test]
@@ -189,15 +229,26 @@ mod tests {
         };
         let managed = json!([
             plugin("loki:latest", true, json!(["docker.logdriver/1.0"])),
-            plugin("vieux/sshfs:latest", true, json!(["docker.volumedriver/1.0", "docker.metricscollector/1.0"])),
-            plugin("both:2", true, json!(["docker.networkdriver/1.0", "docker.authz/1.0", "other.logdriver/1.0"])),
+            plugin(
+                "vieux/sshfs:latest",
+                true,
+                json!(["docker.volumedriver/1.0", "docker.metricscollector/1.0"])
+            ),
+            plugin(
+                "both:2",
+                true,
+                json!(["docker.networkdriver/1.0", "docker.authz/1.0", "other.logdriver/1.0"])
+            ),
             plugin("off:latest", false, json!(["docker.logdriver/1.0"])),
             plugin("nothing:1", true, json!(null)),
         ]);
-        let managed: Vec<ManagedPlugin> = serde_json::from_value(managed).expect("as the engine writes it");
+        let managed: Vec<ManagedPlugin> =
+            serde_json::from_value(managed).expect("as the engine writes it");
         let info = json!({"Plugins": {"Volume": ["local"], "Network": [], "Log": ["json-file"]}});
-        let got = description(serde_json::from_value(info).expect("as the engine writes it"), &managed);
-        let plugins: Vec<_> = got.engine.plugins.iter().map(|p| format!("{}/{}", p.kind, p.name)).collect();
+        let got =
+            description(serde_json::from_value(info).expect("as the engine writes it"), &managed);
+        let plugins: Vec<_> =
+            got.engine.plugins.iter().map(|p| format!("{}/{}", p.kind, p.name)).collect();
         assert_eq!(
             plugins,
             [

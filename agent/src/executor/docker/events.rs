@@ -13,8 +13,9 @@ pub(super) const EVENTS_OVERLAP_S: u64 = 2;
 
 /// Filters on the server. Otherwise every health check would produce two events.
 pub(super) fn events_options(node: NodeId) -> bollard::query_parameters::EventsOptions {
-    let since =
-        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
+    let since = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
     let filters: HashMap<String, Vec<String>> = HashMap::from([
         ("type".to_owned(), words(&["container"])),

@@ -1,4 +1,5 @@
-//! Keeps the freeze of a backup from ending a task. The engine does not know of the freeze, so a health check that overlaps it may fail.
+//! Keeps the freeze of a backup from ending a task. The engine does not know of the freeze, so a
+//! health check that overlaps it may fail.
 
 use crate::{blocking::run_blocking, executor::ExecutorError};
 use bollard::models::{ContainerInspectResponse, Health, HealthStatusEnum, HealthcheckResult};
@@ -12,11 +13,16 @@ pub(super) async fn discount_checks(
     inspected: &mut ContainerInspectResponse,
 ) -> Result<(), ExecutorError> {
     let health = inspected.state.as_mut().and_then(|state| state.health.as_mut());
-    let Some(health) = health.filter(|health| health.status == Some(HealthStatusEnum::UNHEALTHY)) else { return Ok(()) };
+    let Some(health) = health.filter(|health| health.status == Some(HealthStatusEnum::UNHEALTHY))
+    else {
+        return Ok(());
+    };
     let Some((journal, id)) = journal.cloned().zip(inspected.id.clone()) else { return Ok(()) };
-    let freezes = run_blocking(move || journal.list_freezes(&id)).await.map_err(|error| ExecutorError::Transient {
-        what: "could not read the freezes of backups".to_owned(),
-        source: Some(error.into()),
+    let freezes = run_blocking(move || journal.list_freezes(&id)).await.map_err(|error| {
+        ExecutorError::Transient {
+            what: "could not read the freezes of backups".to_owned(),
+            source: Some(error.into()),
+        }
     })?;
     health.failing_streak = Some(count_failures(health, &freezes));
     Ok(())
@@ -24,11 +30,18 @@ pub(super) async fn discount_checks(
 
 fn count_failures(health: &Health, freezes: &[Range<SystemTime>]) -> i64 {
     let was_frozen = |check: &HealthcheckResult| {
-        let [start, end] = [&check.start, &check.end].map(|time| Timestamp::parse(time.as_ref()?).ok());
-        freezes.iter().any(|freeze| start <= Some(Timestamp::from_system(freeze.end)) && end >= Some(Timestamp::from_system(freeze.start)))
+        let [start, end] =
+            [&check.start, &check.end].map(|time| Timestamp::parse(time.as_ref()?).ok());
+        freezes.iter().any(|freeze| {
+            start <= Some(Timestamp::from_system(freeze.end))
+                && end >= Some(Timestamp::from_system(freeze.start))
+        })
     };
     let later_checks = health.log.iter().flatten().rev().position(was_frozen);
-    health.failing_streak.unwrap_or_default().min(later_checks.map_or(i64::MAX, |count| count as i64))
+    health
+        .failing_streak
+        .unwrap_or_default()
+        .min(later_checks.map_or(i64::MAX, |count| count as i64))
 }
 
 #[cfg(test)]
@@ -40,9 +53,14 @@ mod tests {
     #[test]
     fn only_the_failures_after_a_frozen_check_count() {
         let check = |tens| json!({"Start": format!("1970-01-01T01:00:{tens}0+01:00"), "End": format!("1970-01-01T00:00:{tens}3Z")});
-        let health = serde_json::from_value(json!({"FailingStreak": 3, "Log": [check(1), check(2), check(3)]})).unwrap();
+        let health = serde_json::from_value(
+            json!({"FailingStreak": 3, "Log": [check(1), check(2), check(3)]}),
+        )
+        .unwrap();
         let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
-        for (start, end, failures) in [(1, 9, 3), (24, 29, 3), (34, 40, 3), (9, 11, 2), (21, 22, 1), (32, 40, 0), (1, 40, 0)] {
+        for (start, end, failures) in
+            [(1, 9, 3), (24, 29, 3), (34, 40, 3), (9, 11, 2), (21, 22, 1), (32, 40, 0), (1, 40, 0)]
+        {
             assert_eq!(count_failures(&health, &[at(start)..at(end)]), failures, "{start} {end}");
         }
     }

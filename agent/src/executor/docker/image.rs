@@ -1,10 +1,10 @@
 //! Decides when to pull an image and how long to wait for the registry.
 //!
-//! A tag can move, so it is pulled. A digest is pulled only if the image is missing. A failed or stalled pull never stops a task whose
-//! image is on the host. Concurrent tasks share one pull.
+//! A tag can move, so it is pulled. A digest is pulled only if the image is missing. A failed or
+//! stalled pull never stops a task whose image is on the host. Concurrent tasks share one pull.
 //!
-//! Other nodes come before the registry for a digest, which names the same image everywhere, and after it for a tag. The nodes of the
-//! task's service replace a registry that fails.
+//! Other nodes come before the registry for a digest, which names the same image everywhere, and
+//! after it for a tag. The nodes of the task's service replace a registry that fails.
 
 use super::super::{ContainerConfig, ExecutorError, PullFailure};
 use super::{
@@ -30,7 +30,8 @@ use swarm_protocol::images::{CredentialsRequest, FindImageRequest, ImageName, Se
 use swarm_types::{RegistryAuth, validate::ImageReference};
 use tokio::time::Instant;
 
-/// Applies when the host has a copy to fall back on. An unreachable registry delays a task by this time once.
+/// Applies when the host has a copy to fall back on. An unreachable registry delays a task by this
+/// time once.
 const IDLE_TIMEOUT_WITH_COPY: Duration = Duration::from_secs(5);
 
 /// The engine reports progress several times a second while it downloads.
@@ -39,10 +40,11 @@ const IDLE_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(120);
 /// Covers one scale-up, whose tasks arrive within seconds of each other.
 const FAILURE_CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// Normalizes a reference as the engine prints it: no default registry, and `latest` if it has neither tag nor digest. An id stays
-/// as it is.
+/// Normalizes a reference as the engine prints it: no default registry, and `latest` if it has
+/// neither tag nor digest. An id stays as it is.
 pub(super) fn familiar_reference(image: &str) -> String {
-    ImageReference::parse(image).map_or_else(|_| image.to_owned(), |reference| reference.with_default_tag().familiar())
+    ImageReference::parse(image)
+        .map_or_else(|_| image.to_owned(), |reference| reference.with_default_tag().familiar())
 }
 
 fn is_image_id(image: &str) -> bool {
@@ -91,22 +93,32 @@ pub(crate) struct PullMetrics {
 
 impl Default for PullMetrics {
     fn default() -> Self {
-        Self { durations: duration_histogram(Duration::from_millis(250)), failures: Counter::default() }
+        Self {
+            durations: duration_histogram(Duration::from_millis(250)),
+            failures: Counter::default(),
+        }
     }
 }
 
 impl PullMetrics {
     async fn measure(self, pull: impl Future<Output = PullResult>) -> PullResult {
         let started_at = Instant::now();
-        pull.await.inspect(|()| self.durations.observe(started_at.elapsed().as_secs_f64())).inspect_err(|_| {
-            self.failures.inc();
-        })
+        pull.await
+            .inspect(|()| self.durations.observe(started_at.elapsed().as_secs_f64()))
+            .inspect_err(|_| {
+                self.failures.inc();
+            })
     }
 }
 
 impl ImagePuller {
-    /// Pulls the image if necessary, and returns the reason of a failed pull. Only engine errors are errors.
-    pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<Option<PullFailure>, ExecutorError> {
+    /// Pulls the image if necessary, and returns the reason of a failed pull. Only engine errors
+    /// are errors.
+    pub(super) async fn ensure(
+        &self,
+        client: &EngineClient,
+        config: &ContainerConfig,
+    ) -> Result<Option<PullFailure>, ExecutorError> {
         let image = familiar_reference(&config.spec.image);
         if is_image_id(&image) {
             return Ok(None); // An image id cannot be pulled.
@@ -118,39 +130,56 @@ impl ImagePuller {
             return Ok(None);
         }
         let fetch = async || match (&self.shared, ImageName::parse(&image).filter(|_| !has_copy)) {
-            (Some(shared), Some(name)) => shared.ensure(&FindImageRequest::new(&name, SearchKind::ForTask)).await,
+            (Some(shared), Some(name)) => {
+                shared.ensure(&FindImageRequest::new(&name, SearchKind::ForTask)).await
+            }
             _ => Ok(false),
         };
         let fetched = if avoids_registry { Some(fetch().await) } else { None };
         if matches!(fetched, Some(Ok(true))) {
             return Ok(None);
         }
-        let pull = async { self.pull(client, &engine, (image.clone(), self.credentials(config).await?), has_copy).await };
+        let pull = async {
+            self.pull(client, &engine, (image.clone(), self.credentials(config).await?), has_copy)
+                .await
+        };
         let error = match pull.await {
             Ok(()) => return Ok(None),
             Err(PullError::EngineLost(error)) => {
                 let what = "the container engine disconnected during the image pull";
-                return Err(ExecutorError::Transient { what: what.into(), source: Some(Box::new(error)) });
+                return Err(ExecutorError::Transient {
+                    what: what.into(),
+                    source: Some(Box::new(error)),
+                });
             }
             Err(error) => error,
         };
         let failure = PullFailure::new(error.to_string());
         let fetched = match if let Some(fetched) = fetched { fetched } else { fetch().await } {
             Ok(true) => Ok(true),
-            earlier => self.fetch_from_service(config, SearchKind::ForTask).await.and_then(|found| if found { Ok(true) } else { earlier }),
+            earlier => self
+                .fetch_from_service(config, SearchKind::ForTask)
+                .await
+                .and_then(|found| if found { Ok(true) } else { earlier }),
         };
         let failure = match fetched {
             Ok(true) => return Ok(None),
-            Ok(false) if !has_copy && self.shared.is_some() => failure.with_note("no other node offers the image"),
+            Ok(false) if !has_copy && self.shared.is_some() => {
+                failure.with_note("no other node offers the image")
+            }
             Ok(false) => failure,
             Err(error) if error.is_temporary() => {
-                let what =
-                    format!("{}; waiting for a manager to search the other nodes", failure.describe(&format!("No such image: {image}")));
+                let what = format!(
+                    "{}; waiting for a manager to search the other nodes",
+                    failure.describe(&format!("No such image: {image}"))
+                );
                 return Err(ExecutorError::Transient { what, source: Some(Box::new(error)) });
             }
-            Err(error @ (ImageError::Fetch { .. } | ImageError::OnlyOnWorker { .. } | ImageError::OtherArchitecture { .. })) => {
-                failure.with_cause(chain(&error))
-            }
+            Err(
+                error @ (ImageError::Fetch { .. }
+                | ImageError::OnlyOnWorker { .. }
+                | ImageError::OtherArchitecture { .. }),
+            ) => failure.with_cause(chain(&error)),
             Err(error) => failure.with_note(&chain(&error)),
         };
         let task = config.task_id;
@@ -163,28 +192,58 @@ impl ImagePuller {
     }
 
     /// Asks a manager if a helper provides the credentials, because its tokens expire.
-    pub(super) async fn credentials(&self, config: &ContainerConfig) -> Result<Option<Arc<RegistryAuth>>, PullError> {
+    pub(super) async fn credentials(
+        &self,
+        config: &ContainerConfig,
+    ) -> Result<Option<Arc<RegistryAuth>>, PullError> {
         let has_helper = config.registry_auth.as_ref().is_some_and(|auth| auth.helper().is_some());
-        let Some(shared) = self.shared.as_ref().filter(|_| has_helper) else { return Ok(config.registry_auth.clone()) };
+        let Some(shared) = self.shared.as_ref().filter(|_| has_helper) else {
+            return Ok(config.registry_auth.clone());
+        };
         let auth = shared.request_credentials(&CredentialsRequest::Pull(config.task_id)).await;
         auth.map(|auth| auth.map(Arc::new)).map_err(|error| PullError::Rejected(chain(&error)))
     }
 
     /// Returns false for a tag, and if no node of the task's service offers the image.
-    pub(super) async fn fetch_from_service(&self, config: &ContainerConfig, kind: SearchKind) -> Result<bool, ImageError> {
-        match (&self.shared, ImageName::parse(&config.spec.image).filter(|name| name.digest().is_some()), config.service_id) {
-            (Some(shared), Some(name), Some(service)) => shared.ensure_from_service(&name, kind, service).await,
+    pub(super) async fn fetch_from_service(
+        &self,
+        config: &ContainerConfig,
+        kind: SearchKind,
+    ) -> Result<bool, ImageError> {
+        match (
+            &self.shared,
+            ImageName::parse(&config.spec.image).filter(|name| name.digest().is_some()),
+            config.service_id,
+        ) {
+            (Some(shared), Some(name), Some(service)) => {
+                shared.ensure_from_service(&name, kind, service).await
+            }
             _ => Ok(false),
         }
     }
 
-    /// Returns the reference under which the engine has an image of another node, or an image that is pinned to its config.
-    pub(super) async fn reference_of_copy(&self, image: &str) -> Result<Option<String>, ExecutorError> {
-        let Some((shared, name)) = self.shared.as_ref().zip(ImageName::parse(image)) else { return Ok(None) };
-        shared.container_reference(&name, SearchKind::ForTask).await.map_err(|error| lookup_error(&name, error))
+    /// Returns the reference under which the engine has an image of another node, or an image that
+    /// is pinned to its config.
+    pub(super) async fn reference_of_copy(
+        &self,
+        image: &str,
+    ) -> Result<Option<String>, ExecutorError> {
+        let Some((shared, name)) = self.shared.as_ref().zip(ImageName::parse(image)) else {
+            return Ok(None);
+        };
+        shared
+            .container_reference(&name, SearchKind::ForTask)
+            .await
+            .map_err(|error| lookup_error(&name, error))
     }
 
-    pub(super) async fn pull(&self, client: &EngineClient, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {
+    pub(super) async fn pull(
+        &self,
+        client: &EngineClient,
+        engine: &Engine,
+        key: PullKey,
+        has_copy: bool,
+    ) -> PullResult {
         let pull = {
             let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
             pulls.retain(|_, state| match state {
@@ -197,10 +256,16 @@ impl ImagePuller {
                 None => None,
             }
             .unwrap_or_else(|| {
-                let idle_timeout = if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
+                let idle_timeout =
+                    if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
                 let client = client.clone();
                 let engine = engine.clone();
-                let pull: Pull = self.metrics.clone().measure(pull(client, engine, key.clone(), idle_timeout)).boxed().shared();
+                let pull: Pull = self
+                    .metrics
+                    .clone()
+                    .measure(pull(client, engine, key.clone(), idle_timeout))
+                    .boxed()
+                    .shared();
                 if let Some(weak) = pull.downgrade() {
                     pulls.insert(key.clone(), PullState::InProgress(weak));
                 }
@@ -224,22 +289,32 @@ impl ImagePuller {
 
 pub(super) fn lookup_error(image: &ImageName, error: ImageError) -> ExecutorError {
     match error.is_temporary() {
-        true => ExecutorError::Transient { what: format!("could not look for the image {image}"), source: Some(Box::new(error)) },
+        true => ExecutorError::Transient {
+            what: format!("could not look for the image {image}"),
+            source: Some(Box::new(error)),
+        },
         false => ExecutorError::Rejected(chain(&error)),
     }
 }
 
-pub(super) async fn has_copy(client: &EngineClient, engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
+pub(super) async fn has_copy(
+    client: &EngineClient,
+    engine: &Engine,
+    image: &str,
+) -> Result<bool, ExecutorError> {
     match engine.docker().inspect_image(image).await {
-        // bollard cannot read the inspection of an image whose pull has skipped layers in the containerd store.
+        // bollard cannot read the inspection of an image whose pull has skipped layers in the
+        // containerd store.
         Ok(_) | Err(bollard::errors::Error::JsonDataError { .. }) => Ok(true),
-        // The image is missing or its name is invalid. The creation of the container returns the engine's message.
+        // The image is missing or its name is invalid. The creation of the container returns the
+        // engine's message.
         Err(error) if matches!(status_of(&error), Some(400 | 404)) => Ok(false),
         Err(error) => Err(client.classify_error(engine, error)),
     }
 }
 
-/// Returns the new limit for the silence of a pull. An engine is silent while it unpacks a layer, however long its disk needs.
+/// Returns the new limit for the silence of a pull. An engine is silent while it unpacks a layer,
+/// however long its disk needs.
 pub(super) fn time_limit_after(status: Option<&str>, idle_timeout: Duration) -> Option<Duration> {
     match status? {
         "Extracting" => Some(crate::backend::ENGINE_REQUEST_TIMEOUT),
@@ -248,7 +323,12 @@ pub(super) fn time_limit_after(status: Option<&str>, idle_timeout: Duration) -> 
     }
 }
 
-async fn pull(client: EngineClient, engine: Engine, (image, auth): PullKey, idle_timeout: Duration) -> PullResult {
+async fn pull(
+    client: EngineClient,
+    engine: Engine,
+    (image, auth): PullKey,
+    idle_timeout: Duration,
+) -> PullResult {
     if let Some(auth) = auth {
         return authenticated_pull::pull(&client, &engine, &image, &auth, idle_timeout).await;
     }
@@ -260,7 +340,10 @@ async fn pull(client: EngineClient, engine: Engine, (image, auth): PullKey, idle
         match tokio::time::timeout(time_limit, progress.next()).await {
             Err(_) => return Err(PullError::Stalled(idle_timeout)),
             Ok(None) => return Ok(()),
-            Ok(Some(Ok(line))) => time_limit = time_limit_after(line.status.as_deref(), idle_timeout).unwrap_or(time_limit),
+            Ok(Some(Ok(line))) => {
+                time_limit =
+                    time_limit_after(line.status.as_deref(), idle_timeout).unwrap_or(time_limit)
+            }
             // The engine reports a failed download inside the progress stream.
             Ok(Some(Err(bollard::errors::Error::DockerStreamError { error }))) => {
                 return Err(PullError::Rejected(error));
@@ -296,7 +379,10 @@ mod tests {
         }
         let pinned = format!("nginx:1.27@sha256:{hex}");
         assert_eq!(familiar_reference(&pinned), pinned);
-        assert_eq!(familiar_reference(&format!("docker.io/library/nginx@sha256:{hex}")), format!("nginx@sha256:{hex}"));
+        assert_eq!(
+            familiar_reference(&format!("docker.io/library/nginx@sha256:{hex}")),
+            format!("nginx@sha256:{hex}")
+        );
         for id in [hex.clone(), format!("sha256:{hex}")] {
             assert_eq!(familiar_reference(&id), id);
         }

@@ -28,16 +28,30 @@ use swarm_types::{
     Driver, Mount, MountType, VolumeOptions,
     claims::{Storage, is_bind_path},
 };
-use swarm_volumes::{CopyMarker, VolumeDirectory, VolumeError, import_staging_name, unfinished_import};
+use swarm_volumes::{
+    CopyMarker, VolumeDirectory, VolumeError, import_staging_name, unfinished_import,
+};
 use tokio::{sync::watch, time::timeout};
 
-/// A path that takes longer is probably on a network mount that hangs. Its thread stays until the mount responds.
+/// A path that takes longer is probably on a network mount that hangs. Its thread stays until the
+/// mount responds.
 const BIND_TIMEOUT: Duration = Duration::from_secs(1);
 /// No bind is observed while this many threads hang.
 const BIND_THREADS_MAX: usize = 16;
-/// The `statfs` types of NFS, SMB, CIFS, SMB2, Ceph, AFS, Lustre, GFS2, OCFS2 and GPFS. FUSE also serves local disks.
-const NETWORK_FILE_SYSTEMS: [u32; 10] =
-    [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x5346_414f, 0x0bd0_0bd0, 0x0116_1970, 0x7461_636f, 0x4750_4653];
+/// The `statfs` types of NFS, SMB, CIFS, SMB2, Ceph, AFS, Lustre, GFS2, OCFS2 and GPFS. FUSE also
+/// serves local disks.
+const NETWORK_FILE_SYSTEMS: [u32; 10] = [
+    0x6969,
+    0x517b,
+    0xff53_4d42,
+    0xfe53_4d42,
+    0x00c3_6400,
+    0x5346_414f,
+    0x0bd0_0bd0,
+    0x0116_1970,
+    0x7461_636f,
+    0x4750_4653,
+];
 
 pub(super) struct EngineData {
     client: EngineClient,
@@ -64,13 +78,24 @@ impl EngineData {
         match self.inspect_volume(name).await? {
             None => {
                 let staging = self.inspect_volume(&import_staging_name(name)).await?;
-                Ok(if staging.is_some() { CopyObservation::Importing } else { CopyObservation::Missing })
+                Ok(if staging.is_some() {
+                    CopyObservation::Importing
+                } else {
+                    CopyObservation::Missing
+                })
             }
-            Some(volume) if storage_of(&volume) != Some(Storage::Volume) => Ok(CopyObservation::Exempt),
-            // The files are visible only while a container mounts them, and they outlive the volume.
-            Some(volume) if volume.options.contains_key("device") => Ok(CopyObservation::Path { is_empty: false }),
+            Some(volume) if storage_of(&volume) != Some(Storage::Volume) => {
+                Ok(CopyObservation::Exempt)
+            }
+            // The files are visible only while a container mounts them, and they outlive the
+            // volume.
+            Some(volume) if volume.options.contains_key("device") => {
+                Ok(CopyObservation::Path { is_empty: false })
+            }
             Some(_) if !self.client.is_local() => Ok(CopyObservation::Hidden),
-            Some(volume) => run_blocking(move || read_volume(&volume)).await.map_err(|error| check_failure(name, error)),
+            Some(volume) => run_blocking(move || read_volume(&volume))
+                .await
+                .map_err(|error| check_failure(name, error)),
         }
     }
 
@@ -78,7 +103,10 @@ impl EngineData {
         if !self.client.is_local() {
             return Ok(CopyObservation::Hidden);
         }
-        let hangs = || ExecutorError::Transient { what: format!("the file system of {name} does not respond"), source: None };
+        let hangs = || ExecutorError::Transient {
+            what: format!("the file system of {name} does not respond"),
+            source: None,
+        };
         {
             let mut busy = self.busy_paths.lock().expect("the lock is not poisoned");
             if busy.len() >= BIND_THREADS_MAX || !busy.insert(name.to_owned()) {
@@ -99,26 +127,45 @@ impl EngineData {
 
 impl LocalData for EngineData {
     fn observe_copy<'a>(&'a self, name: &'a str) -> ExecutorFuture<'a, CopyObservation> {
-        if is_bind_path(name) { self.observe_bind(name).boxed() } else { self.observe_volume(name).boxed() }
+        if is_bind_path(name) {
+            self.observe_bind(name).boxed()
+        } else {
+            self.observe_volume(name).boxed()
+        }
     }
 
     fn mark_volume<'a>(&'a self, name: &'a str, marker: CopyMarker) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
-            let volume = self.inspect_volume(name).await?.ok_or_else(|| check_failure(name, "it was removed"))?;
-            run_blocking(move || marker.write(Path::new(&volume.mountpoint))).await.map_err(|error| check_failure(name, error))
+            let volume = self
+                .inspect_volume(name)
+                .await?
+                .ok_or_else(|| check_failure(name, "it was removed"))?;
+            run_blocking(move || marker.write(Path::new(&volume.mountpoint)))
+                .await
+                .map_err(|error| check_failure(name, error))
         })
     }
 
     fn volume_changes(&self) -> BoxStream<'_, String> {
-        let since = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
+        let since =
+            UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
         // The event of a prune has no name.
         let actions = Vec::from(["create", "unmount", "destroy", "prune"].map(str::to_owned));
-        let filters = HashMap::from([("type".to_owned(), vec!["volume".to_owned()]), ("event".to_owned(), actions)]);
-        let options = EventsOptionsBuilder::new().since(&since.to_string()).filters(&filters).build();
+        let filters = HashMap::from([
+            ("type".to_owned(), vec!["volume".to_owned()]),
+            ("event".to_owned(), actions),
+        ]);
+        let options =
+            EventsOptionsBuilder::new().since(&since.to_string()).filters(&filters).build();
         let names = async move {
-            let Ok(engine) = self.client.engine().await else { return stream::empty::<String>().boxed() };
+            let Ok(engine) = self.client.engine().await else {
+                return stream::empty::<String>().boxed();
+            };
             let events = engine.docker().events(Some(options));
-            tokio_stream::StreamExt::map_while(events, |event| Some(event.ok()?.actor.and_then(|it| it.id).unwrap_or_default())).boxed()
+            tokio_stream::StreamExt::map_while(events, |event| {
+                Some(event.ok()?.actor.and_then(|it| it.id).unwrap_or_default())
+            })
+            .boxed()
         };
         names.flatten_stream().boxed()
     }
@@ -129,21 +176,37 @@ impl LocalData for EngineData {
 }
 
 fn storage_of(volume: &Volume) -> Option<Storage> {
-    let driver_config = Some(Driver { name: volume.driver.clone(), options: volume.options.clone().into_iter().collect() });
+    let driver_config = Some(Driver {
+        name: volume.driver.clone(),
+        options: volume.options.clone().into_iter().collect(),
+    });
     let volume_options = Some(VolumeOptions { driver_config, ..VolumeOptions::default() });
-    Storage::of(&Mount { kind: MountType::Volume, source: volume.name.clone(), volume_options, ..Mount::default() })
+    Storage::of(&Mount {
+        kind: MountType::Volume,
+        source: volume.name.clone(),
+        volume_options,
+        ..Mount::default()
+    })
 }
 
 fn read_volume(volume: &Volume) -> Result<CopyObservation, VolumeError> {
     let mountpoint = Path::new(&volume.mountpoint);
     // This comes first, because an import may finish between the two reads.
     let import = unfinished_import(&volume.name, mountpoint);
-    let Some(directory) = VolumeDirectory::read(mountpoint)? else { return Ok(CopyObservation::Hidden) };
-    Ok(if import?.is_some() { CopyObservation::Importing } else { CopyObservation::Volume(directory) })
+    let Some(directory) = VolumeDirectory::read(mountpoint)? else {
+        return Ok(CopyObservation::Hidden);
+    };
+    Ok(if import?.is_some() {
+        CopyObservation::Importing
+    } else {
+        CopyObservation::Volume(directory)
+    })
 }
 
 fn read_bind(path: &Path) -> io::Result<CopyObservation> {
-    let Some(source) = ignore_not_found(Inode::resolve(path, LinkPolicy::All))? else { return Ok(CopyObservation::Missing) };
+    let Some(source) = ignore_not_found(Inode::resolve(path, LinkPolicy::All))? else {
+        return Ok(CopyObservation::Missing);
+    };
 
     let is_directory = source.metadata.is_dir();
     let file_system = nix::sys::statfs::fstatfs(&source)?.filesystem_type().0 as u32;

@@ -1,8 +1,9 @@
 //! Reads the log of a container over a dedicated HTTP/1.0 connection.
 //!
-//! In HTTP/1.1 the engine sends each line as one HTTP chunk, and handling those would dominate the cost. HTTP/1.0 lets one read return many
-//! lines, but a truncated body looks like a complete one. At EOF the reader therefore checks that the engine responds, and that a followed
-//! container has exited.
+//! In HTTP/1.1 the engine sends each line as one HTTP chunk, and handling those would dominate the
+//! cost. HTTP/1.0 lets one read return many lines, but a truncated body looks like a complete one.
+//! At EOF the reader therefore checks that the engine responds, and that a followed container has
+//! exited.
 
 pub(super) mod limit;
 pub(super) mod stored;
@@ -43,7 +44,8 @@ const INSPECT_INTERVAL: Duration = Duration::from_secs(30);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const ENGINE_ERROR_PREFIX: &str = "Error grabbing logs: ";
 
-/// Waits until a container has started or never will. The engine closes the log of a container that never ran at once, even with `follow`.
+/// Waits until a container has started or never will. The engine closes the log of a container that
+/// never ran at once, even with `follow`.
 pub(super) async fn until_started(
     client: &EngineClient,
     started_or_removed: &broadcast::Sender<ContainerId>,
@@ -53,32 +55,61 @@ pub(super) async fn until_started(
     let mut started_or_removed = started_or_removed.subscribe();
     loop {
         let engine = client.engine().await?;
-        if !client.inspect_container(&engine, id.as_str()).await?.is_some_and(|container| container_state::awaits_start(&container)) {
+        if !client
+            .inspect_container(&engine, id.as_str())
+            .await?
+            .is_some_and(|container| container_state::awaits_start(&container))
+        {
             return Ok(());
         }
         // A lagging receiver may have missed the id, so it also inspects again.
-        let this_one = async { while started_or_removed.recv().await.is_ok_and(|started_or_removed| started_or_removed != *id) {} };
+        let this_one = async {
+            while started_or_removed
+                .recv()
+                .await
+                .is_ok_and(|started_or_removed| started_or_removed != *id)
+            {}
+        };
         let _ = timeout(INSPECT_INTERVAL, this_one).await;
     }
 }
 
-pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+pub(super) async fn read(
+    client: &EngineClient,
+    id: &ContainerId,
+    options: &LogOptions,
+) -> Result<LogChunks, ExecutorError> {
     let engine = client.engine().await?;
     let lost = |error: io::Error| client.connection_lost(&engine, Box::new(error));
     let endpoint = client.endpoint.clone();
-    let mut socket = backend::connect(&endpoint).await.map_err(|error| client.connection_lost(&engine, Box::new(error)))?;
-    let request = format!("GET /v{}/containers/{id}/logs?{} HTTP/1.0\r\nHost: docker\r\n\r\n", engine.api, query(options));
+    let mut socket = backend::connect(&endpoint)
+        .await
+        .map_err(|error| client.connection_lost(&engine, Box::new(error)))?;
+    let request = format!(
+        "GET /v{}/containers/{id}/logs?{} HTTP/1.0\r\nHost: docker\r\n\r\n",
+        engine.api,
+        query(options)
+    );
     socket.write_all(request.as_bytes()).await.map_err(lost)?;
     let mut raw = BytesMut::new();
-    let head = timeout(RESPONSE_TIMEOUT, head(&mut socket, &mut raw)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let head = timeout(RESPONSE_TIMEOUT, head(&mut socket, &mut raw))
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     match head.map_err(lost)? {
         200 => {}
         // The container is removed or being removed.
         404 | 409 => return Ok(stream::empty().boxed()),
         status => return Err(read_error(status, &mut socket, raw).await),
     }
-    let log =
-        LogStream { client: client.clone(), id: id.clone(), options: options.clone(), socket, raw, chunk: BytesMut::new(), is_eof: false };
+    let log = LogStream {
+        client: client.clone(),
+        id: id.clone(),
+        options: options.clone(),
+        socket,
+        raw,
+        chunk: BytesMut::new(),
+        is_eof: false,
+    };
     let chunks = stream::unfold(Some(log), |log| async {
         let mut log = log?;
         match log.next().await {
@@ -91,11 +122,18 @@ pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogO
 }
 
 fn query(options: &LogOptions) -> String {
-    let [follow, stdout, stderr, details] = [options.follow, options.stdout, options.stderr, options.details].map(u8::from);
+    let [follow, stdout, stderr, details] =
+        [options.follow, options.stdout, options.stderr, options.details].map(u8::from);
     let tail = options.tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
     let nanos = options.since.as_nanos();
-    let since = if nanos <= 0 { String::new() } else { format!("&since={}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000) };
-    format!("timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}&tail={tail}{since}")
+    let since = if nanos <= 0 {
+        String::new()
+    } else {
+        format!("&since={}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000)
+    };
+    format!(
+        "timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}&tail={tail}{since}"
+    )
 }
 
 /// Reads the response head and returns its status. The start of the body stays in `raw`.
@@ -103,7 +141,10 @@ async fn head(socket: &mut Box<dyn ByteStream>, raw: &mut BytesMut) -> io::Resul
     loop {
         if let Some(end) = raw.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
             let head = raw.split_to(end + 4);
-            let status = head[..].split(|byte| *byte == b' ').nth(1).and_then(|status| std::str::from_utf8(status).ok()?.parse().ok());
+            let status = head[..]
+                .split(|byte| *byte == b' ')
+                .nth(1)
+                .and_then(|status| std::str::from_utf8(status).ok()?.parse().ok());
             return status.ok_or_else(|| io::ErrorKind::InvalidData.into());
         }
         if raw.len() > HEAD_BYTES_MAX {
@@ -115,11 +156,20 @@ async fn head(socket: &mut Box<dyn ByteStream>, raw: &mut BytesMut) -> io::Resul
     }
 }
 
-async fn read_error(status: u16, socket: &mut Box<dyn ByteStream>, mut text: BytesMut) -> ExecutorError {
+async fn read_error(
+    status: u16,
+    socket: &mut Box<dyn ByteStream>,
+    mut text: BytesMut,
+) -> ExecutorError {
     // After the timeout the partial body is used.
-    let rest = async { while text.len() < HEAD_BYTES_MAX && socket.read_buf(&mut text).await.is_ok_and(|read| read > 0) {} };
+    let rest = async {
+        while text.len() < HEAD_BYTES_MAX
+            && socket.read_buf(&mut text).await.is_ok_and(|read| read > 0)
+        {}
+    };
     let _ = timeout(RESPONSE_TIMEOUT, rest).await;
-    let message = serde_json::from_slice::<ErrorBody>(&text).map_or_else(|_| format!("status {status}"), |refusal| refusal.message);
+    let message = serde_json::from_slice::<ErrorBody>(&text)
+        .map_or_else(|_| format!("status {status}"), |refusal| refusal.message);
     match status {
         502..=504 => ExecutorError::Transient { what: message, source: None },
         _ => ExecutorError::Rejected(message),
@@ -178,7 +228,9 @@ impl LogStream {
                     return Ok(true); // Earlier entries precede the error.
                 }
                 let text = String::from_utf8_lossy(&self.raw[text]);
-                return Err(ExecutorError::Rejected(text.trim_start_matches(ENGINE_ERROR_PREFIX).trim_end().to_owned()));
+                return Err(ExecutorError::Rejected(
+                    text.trim_start_matches(ENGINE_ERROR_PREFIX).trim_end().to_owned(),
+                ));
             }
             if !self.chunk.is_empty() && self.chunk.len() + text.end > CHUNK_BYTES {
                 return Ok(true);
@@ -190,11 +242,14 @@ impl LogStream {
         Ok(false)
     }
 
-    /// Returns the stream number and the text range of the first entry, or `None` if it is incomplete.
+    /// Returns the stream number and the text range of the first entry, or `None` if it is
+    /// incomplete.
     fn peek_entry(&self) -> Result<Option<(u8, Range<usize>)>, ExecutorError> {
-        let unreadable = || ExecutorError::Rejected("the engine's response is malformed".to_owned());
+        let unreadable =
+            || ExecutorError::Rejected("the engine's response is malformed".to_owned());
         if self.options.tty {
-            let end = tty_entry(&self.raw, self.options.details, self.is_eof).map_err(|_| unreadable())?;
+            let end = tty_entry(&self.raw, self.options.details, self.is_eof)
+                .map_err(|_| unreadable())?;
             // An engine error has no timestamp.
             let is_failure = self.raw.starts_with(ENGINE_ERROR_PREFIX.as_bytes());
             return Ok(end.map(|end| (if is_failure { 3 } else { 1 }, 0..end)));
@@ -209,15 +264,22 @@ impl LogStream {
 
     /// Distinguishes the end of the log from a truncated response.
     async fn check_end(&mut self) -> Result<(), ExecutorError> {
-        let truncated = |what: &str| ExecutorError::Transient { what: what.to_owned(), source: None };
+        let truncated =
+            |what: &str| ExecutorError::Transient { what: what.to_owned(), source: None };
         if !self.raw.is_empty() {
             return Err(truncated("the engine closed the log in the middle of an entry"));
         }
         let engine = self.client.engine().await?;
         let container = self.client.inspect_container(&engine, self.id.as_str()).await?;
-        let runs =
-            container.as_ref().and_then(container_state::container).is_some_and(|container| matches!(container.phase, Phase::Running(_)));
-        if self.options.follow && runs { Err(truncated("the engine closed the log of a running container")) } else { Ok(()) }
+        let runs = container
+            .as_ref()
+            .and_then(container_state::container)
+            .is_some_and(|container| matches!(container.phase, Phase::Running(_)));
+        if self.options.follow && runs {
+            Err(truncated("the engine closed the log of a running container"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn connection_lost(&mut self, error: io::Error) -> ExecutorError {
@@ -230,7 +292,8 @@ impl LogStream {
 
 struct EntryTooLong;
 
-/// Returns the length of the first TTY entry: a line or a part of a long line. Each entry starts with a timestamp.
+/// Returns the length of the first TTY entry: a line or a part of a long line. Each entry starts
+/// with a timestamp.
 fn tty_entry(raw: &[u8], details: bool, is_eof: bool) -> Result<Option<usize>, EntryTooLong> {
     let mut text = 0;
     for _ in 0..if details { 2 } else { 1 } {
@@ -250,7 +313,11 @@ fn tty_entry(raw: &[u8], details: bool, is_eof: bool) -> Result<Option<usize>, E
 /// Whether the text starts with a timestamp such as `2026-01-02T03:04:05.000000006Z`.
 fn is_time(text: &[u8]) -> bool {
     let form = b"0000-00-00T00:00:00.000000000";
-    text.len() > form.len() && form.iter().zip(text).all(|(form, byte)| if *form == b'0' { byte.is_ascii_digit() } else { form == byte })
+    text.len() > form.len()
+        && form
+            .iter()
+            .zip(text)
+            .all(|(form, byte)| if *form == b'0' { byte.is_ascii_digit() } else { form == byte })
 }
 
 #[cfg(test)]
@@ -273,7 +340,18 @@ mod tests {
         let client = EngineClient::new("unix:///nonexistent/docker.sock").expect("an address");
         let raw = BytesMut::new();
         let chunk = BytesMut::new();
-        (engine, LogStream { client, id: ContainerId::new("c"), options, socket: Box::new(socket), raw, chunk, is_eof: false })
+        (
+            engine,
+            LogStream {
+                client,
+                id: ContainerId::new("c"),
+                options,
+                socket: Box::new(socket),
+                raw,
+                chunk,
+                is_eof: false,
+            },
+        )
     }
 
     fn entry(output: u8, text: &str) -> BytesMut {
@@ -284,10 +362,23 @@ mod tests {
 
     #[test]
     fn log_options_become_query_parameters() {
-        assert_eq!(query(&options(false)), "timestamps=1&follow=0&stdout=1&stderr=1&details=0&tail=all");
+        assert_eq!(
+            query(&options(false)),
+            "timestamps=1&follow=0&stdout=1&stderr=1&details=0&tail=all"
+        );
         let since = Timestamp::from_nanos(12_000_000_034);
-        let some = LogOptions { follow: true, stderr: true, details: true, tail: Some(7), since, ..LogOptions::default() };
-        assert_eq!(query(&some), "timestamps=1&follow=1&stdout=0&stderr=1&details=1&tail=7&since=12.000000034");
+        let some = LogOptions {
+            follow: true,
+            stderr: true,
+            details: true,
+            tail: Some(7),
+            since,
+            ..LogOptions::default()
+        };
+        assert_eq!(
+            query(&some),
+            "timestamps=1&follow=1&stdout=0&stderr=1&details=1&tail=7&since=12.000000034"
+        );
     }
 
     #[tokio::test]
@@ -306,7 +397,9 @@ mod tests {
             assert_eq!(log.next().await.unwrap().unwrap().len(), chunk.len());
         }
         engine.write_all(&entry(3, "Error grabbing logs: unexpected EOF\n")).await.unwrap();
-        assert!(matches!(log.next().await, Err(ExecutorError::Rejected(text)) if text == "unexpected EOF"));
+        assert!(
+            matches!(log.next().await, Err(ExecutorError::Rejected(text)) if text == "unexpected EOF")
+        );
     }
 
     #[tokio::test]
@@ -317,7 +410,10 @@ mod tests {
         assert!(log.next().await.is_err_and(|error| error.is_temporary()));
         let (engine, mut log) = self::log(options(false));
         drop(engine);
-        assert!(log.next().await.is_err_and(|error| error.is_temporary()), "the engine is gone too");
+        assert!(
+            log.next().await.is_err_and(|error| error.is_temporary()),
+            "the engine is gone too"
+        );
     }
 
     #[tokio::test]
@@ -325,15 +421,21 @@ mod tests {
         let (mut engine, mut log) = log(options(true));
         let long = format!("{TIME} {}", "x".repeat(TTY_CUT_BYTES));
         let line = format!("{TIME} a b\r\n");
-        engine.write_all([&line[..], &long, &line, &long[..200]].concat().as_bytes()).await.unwrap();
+        engine
+            .write_all([&line[..], &long, &line, &long[..200]].concat().as_bytes())
+            .await
+            .unwrap();
         drop(engine);
         let chunk = log.next().await.unwrap().unwrap();
         let mut rest = &chunk[..];
-        let lengths: Vec<usize> = std::iter::from_fn(|| Entry::take(&mut rest).unwrap().map(|entry| entry.text.len())).collect();
+        let lengths: Vec<usize> =
+            std::iter::from_fn(|| Entry::take(&mut rest).unwrap().map(|entry| entry.text.len()))
+                .collect();
         assert_eq!(lengths, [line.len(), long.len(), line.len(), 200]);
     }
 
-    /// The manager requests the log as soon as the container exists, which can be long before it starts.
+    /// The manager requests the log as soon as the container exists, which can be long before it
+    /// starts.
     #[tokio::test]
     async fn a_followed_log_waits_for_the_container_to_start() {
         let (requested_tx, mut requested_rx) = tokio::sync::watch::channel(false);
@@ -345,8 +447,14 @@ mod tests {
             }
             text if text.contains("/containers/c/") => {
                 requested_tx.send_replace(true);
-                let wrote = if status == "created" { String::new() } else { String::from_utf8(entry(1, "a\n").to_vec()).unwrap() };
-                let inspected = format!(r#"{{"Id":"c","State":{{"Status":"{status}","Running":false,"Error":""}}}}"#);
+                let wrote = if status == "created" {
+                    String::new()
+                } else {
+                    String::from_utf8(entry(1, "a\n").to_vec()).unwrap()
+                };
+                let inspected = format!(
+                    r#"{{"Id":"c","State":{{"Status":"{status}","Running":false,"Error":""}}}}"#
+                );
                 (200, if text.contains("/c/logs?") { wrote } else { inspected })
             }
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
@@ -357,7 +465,10 @@ mod tests {
         let read = async { executor.logs(&id, &follow).await.unwrap().count().await };
         let start = async {
             requested_rx.wait_for(|requested| *requested).await.unwrap();
-            executor.start(swarm_types::TaskId::from_random([1; 16]), &id, Default::default()).await.unwrap();
+            executor
+                .start(swarm_types::TaskId::from_random([1; 16]), &id, Default::default())
+                .await
+                .unwrap();
         };
         assert_eq!(tokio::join!(read, start).0, 1);
     }
@@ -365,13 +476,21 @@ mod tests {
     #[tokio::test]
     async fn errors_keep_the_engine_text_and_a_missing_container_has_an_empty_log() {
         let (_dir, address) = engine(|request| match request {
-            text if text.contains("/containers/none/") => (501, r#"{"message":"no reading"}"#.to_owned()),
-            text if text.contains("/containers/gone/") => (404, r#"{"message":"no container"}"#.to_owned()),
+            text if text.contains("/containers/none/") => {
+                (501, r#"{"message":"no reading"}"#.to_owned())
+            }
+            text if text.contains("/containers/gone/") => {
+                (404, r#"{"message":"no container"}"#.to_owned())
+            }
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });
         let client = EngineClient::new(&address).unwrap();
-        let refused = read(&client, &ContainerId::new("none"), &options(false)).await.err().unwrap();
+        let refused =
+            read(&client, &ContainerId::new("none"), &options(false)).await.err().unwrap();
         assert!(matches!(refused, ExecutorError::Rejected(text) if text == "no reading"));
-        assert_eq!(read(&client, &ContainerId::new("gone"), &options(false)).await.unwrap().count().await, 0);
+        assert_eq!(
+            read(&client, &ContainerId::new("gone"), &options(false)).await.unwrap().count().await,
+            0
+        );
     }
 }

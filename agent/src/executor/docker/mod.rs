@@ -2,7 +2,8 @@
 //!
 //! bollard's types stay inside this module. Three properties of bollard matter:
 //! - It opens a connection per call, so calls do not block each other.
-//! - Its models reject unknown enum values, so an unreadable response is a transient error and never fails a task.
+//! - Its models reject unknown enum values, so an unreadable response is a transient error and
+//!   never fails a task.
 //! - Its models drop unknown fields, so `create_body` is tested field by field.
 
 mod authenticated_pull;
@@ -28,8 +29,8 @@ pub(crate) use image::PullMetrics;
 pub(crate) use mounts::files::TaskFiles;
 
 use super::{
-    Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer, LocalData,
-    LogChunks, TaskFile,
+    Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError,
+    ExecutorFuture, ListedContainer, LocalData, LogChunks, TaskFile,
     job_standby::JobJournal,
     throttle::{LoadProbe, Throttle},
 };
@@ -46,8 +47,8 @@ use bollard::{
     errors::Error as BollardError,
     models::{ContainerSummary, Mount},
     query_parameters::{
-        KillContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
-        StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
+        KillContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
+        StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
     },
 };
 use client::{Engine, EngineClient, status_of};
@@ -71,12 +72,13 @@ use tokio::{
     time::timeout,
 };
 
-/// Limits concurrent starts. A start mostly needs CPU time, so the limit is one more than the number of cores,
-/// up to this value.
+/// Limits concurrent starts. A start mostly needs CPU time, so the limit is one more than the
+/// number of cores, up to this value.
 const CONCURRENT_STARTS_MAX: usize = 8;
 
-/// Limits concurrent creations to half the number of cores, up to this value. A creation mostly waits for the disk and for dockerd's locks.
-/// Concurrent ones finish together, and the cores would be idle until then.
+/// Limits concurrent creations to half the number of cores, up to this value. A creation mostly
+/// waits for the disk and for dockerd's locks. Concurrent ones finish together, and the cores would
+/// be idle until then.
 const CONCURRENT_CREATIONS_MAX: usize = 4;
 
 /// Protects the engine from a burst of stops and removals.
@@ -117,9 +119,13 @@ pub struct DockerExecutor {
 }
 
 impl DockerExecutor {
-    /// Accepts `unix:///path` or `tcp://host:port`. Connects lazily, because the engine may start later. `resolver_dir` receives the
-    /// generated `resolv.conf` files.
-    pub fn connect(docker_host: &str, driver: &str, resolver_dir: &Path) -> Result<Self, InvalidEngineAddress> {
+    /// Accepts `unix:///path` or `tcp://host:port`. Connects lazily, because the engine may start
+    /// later. `resolver_dir` receives the generated `resolv.conf` files.
+    pub fn connect(
+        docker_host: &str,
+        driver: &str,
+        resolver_dir: &Path,
+    ) -> Result<Self, InvalidEngineAddress> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let client = EngineClient::new(docker_host)?;
         let load = LoadProbe::new(client.endpoint.clone());
@@ -129,7 +135,10 @@ impl DockerExecutor {
             images: image::ImagePuller::default(),
             files: None,
             task_sockets: None,
-            create_throttle: Throttle::new(cores.div_ceil(2).min(CONCURRENT_CREATIONS_MAX), Some(load.clone())),
+            create_throttle: Throttle::new(
+                cores.div_ceil(2).min(CONCURRENT_CREATIONS_MAX),
+                Some(load.clone()),
+            ),
             start_throttle: Throttle::new((cores + 1).min(CONCURRENT_STARTS_MAX), Some(load)),
             // A slow stop waits for its grace period.
             stop_throttle: Throttle::new(CONCURRENT_STOPS_MAX, None),
@@ -158,7 +167,8 @@ impl DockerExecutor {
         Self { api_sockets: ApiSockets::new(endpoints), ..self }
     }
 
-    /// Sets the mount point for secrets and configs. Without one, the executor rejects tasks that use them.
+    /// Sets the mount point for secrets and configs. Without one, the executor rejects tasks that
+    /// use them.
     #[must_use]
     pub fn with_files(self, directory: PathBuf) -> Self {
         Self { files: Some(TaskFiles::new(directory)), ..self }
@@ -169,7 +179,8 @@ impl DockerExecutor {
         Self { task_sockets: Some(Arc::new(TaskSockets::new(directory))), ..self }
     }
 
-    /// Lets the executor fetch images from other nodes. The file `confirmations` lists the images that restricted stacks have pulled.
+    /// Lets the executor fetch images from other nodes. The file `confirmations` lists the images
+    /// that restricted stacks have pulled.
     pub(crate) fn with_images(mut self, images: Option<Images>, confirmations: PathBuf) -> Self {
         self.confirmed_images = ConfirmedImages::load(confirmations);
         self.images.shared = images;
@@ -181,11 +192,16 @@ impl DockerExecutor {
         Self { log_archive: Some(archive), ..self }
     }
 
-    pub(crate) fn with_journals(self, jobs: JobJournal, freezes: swarm_volumes::FreezeJournal) -> Self {
+    pub(crate) fn with_journals(
+        self,
+        jobs: JobJournal,
+        freezes: swarm_volumes::FreezeJournal,
+    ) -> Self {
         Self { job_journal: Some(jobs), freeze_journal: Some(freezes), ..self }
     }
 
-    /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
+    /// Subscribes to the status of the cluster networks, whose module is created after the
+    /// executor. Only the first call has an effect.
     pub fn watch_networks(&self, networks: &Networks) {
         self.network_status_rx.get_or_init(|| networks.status());
         self.network_prefix.get_or_init(|| networks.prefix);
@@ -198,18 +214,27 @@ impl DockerExecutor {
     }
 
     fn image_sources(&self) -> ImageSources<'_> {
-        ImageSources { client: &self.client, images: &self.images, confirmed_images: &self.confirmed_images }
+        ImageSources {
+            client: &self.client,
+            images: &self.images,
+            confirmed_images: &self.confirmed_images,
+        }
     }
 
     async fn file_mounts(&self, config: &ContainerConfig) -> Result<Vec<Mount>, ExecutorError> {
         match &self.files {
             _ if config.files.is_empty() => Ok(Vec::new()),
-            Some(files) if self.client.is_local() => files.write(config.task_id, &config.files).await,
-            _ => Err(ExecutorError::Rejected("secrets and configs need an engine on the agent's own host".into())),
+            Some(files) if self.client.is_local() => {
+                files.write(config.task_id, &config.files).await
+            }
+            _ => Err(ExecutorError::Rejected(
+                "secrets and configs need an engine on the agent's own host".into(),
+            )),
         }
     }
 
-    /// Creates a missing source on request, which Docker 20.10 cannot do. A remote engine has to check the paths itself.
+    /// Creates a missing source on request, which Docker 20.10 cannot do. A remote engine has to
+    /// check the paths itself.
     async fn ensure_bind_sources(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
         if !self.client.is_local() {
             return Ok(());
@@ -217,13 +242,19 @@ impl DockerExecutor {
         for mount in config.spec.mounts.iter().filter(|mount| mount.kind == MountType::Bind) {
             let may_create = mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint);
             let source = mount.source.clone();
-            crate::blocking::run_blocking(move || mounts::bind_source::ensure_bind_source(&source, may_create)).await?;
+            crate::blocking::run_blocking(move || {
+                mounts::bind_source::ensure_bind_source(&source, may_create)
+            })
+            .await?;
         }
         Ok(())
     }
 
     /// Checks that this host can run the container, and creates its networks.
-    async fn prepare_host(&self, config: &ContainerConfig) -> Result<(Engine, create_body::NetworkSetup), ExecutorError> {
+    async fn prepare_host(
+        &self,
+        config: &ContainerConfig,
+    ) -> Result<(Engine, create_body::NetworkSetup), ExecutorError> {
         restricted::check_task(&self.client, config).await?;
         self.ensure_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
@@ -236,12 +267,20 @@ impl DockerExecutor {
         let (engine, setup) = self.prepare_host(config).await?;
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
-        body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
+        body.labels
+            .get_or_insert_default()
+            .insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
         self.log_limit.apply(&self.client, &engine, &mut body).await?;
         if let Some(primary) = &config.primary {
             let inspected = self.client.inspect_container(&engine, &primary.name).await?;
-            create_body::sidecar::join_primary(&mut body, config, primary, inspected, &self.resolver_dir)?;
+            create_body::sidecar::join_primary(
+                &mut body,
+                config,
+                primary,
+                inspected,
+                &self.resolver_dir,
+            )?;
         }
         let mut files = self.file_mounts(config).await?;
         files.extend(mounts::service_account::socket_mount(self, config)?);
@@ -254,22 +293,35 @@ impl DockerExecutor {
                     tracing::warn!(task = %config.task_id, %warning, "the engine created a container with a warning");
                 }
                 let id = ContainerId::new(created.id);
-                if engine.api < create_body::MULTI_NETWORK_CREATE_API && config.network_count() > 1 {
+                if engine.api < create_body::MULTI_NETWORK_CREATE_API && config.network_count() > 1
+                {
                     let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
-                    let vanished = || ExecutorError::Transient { what: format!("the container {} vanished", config.name), source: None };
-                    self.connect_remaining_networks(&engine, config, names, &inspected.ok_or_else(vanished)?).await?;
+                    let vanished = || ExecutorError::Transient {
+                        what: format!("the container {} vanished", config.name),
+                        source: None,
+                    };
+                    self.connect_remaining_networks(
+                        &engine,
+                        config,
+                        names,
+                        &inspected.ok_or_else(vanished)?,
+                    )
+                    .await?;
                 }
                 Ok(Container { id, phase: super::Phase::Created })
             }
             Err(error) if is_name_taken(&error) => self.adopt(config, names, &engine, error).await,
             Err(error) => Err(match self.client.classify_error(&engine, error) {
-                ExecutorError::Rejected(text) if text.contains("No such image") => ExecutorError::NoImage(text),
+                ExecutorError::Rejected(text) if text.contains("No such image") => {
+                    ExecutorError::NoImage(text)
+                }
                 error => error,
             }),
         }
     }
 
-    /// Handles a name conflict. The agent may have created the container and crashed before it recorded the id.
+    /// Handles a name conflict. The agent may have created the container and crashed before it
+    /// recorded the id.
     async fn adopt(
         &self,
         config: &ContainerConfig,
@@ -284,19 +336,30 @@ impl DockerExecutor {
         if container_state::task_of(&present) != Some(config.task_id) {
             return Err(self.client.classify_error(engine, conflict));
         }
-        let gone = || ExecutorError::Transient { what: format!("the old container {} is being removed", config.name), source: None };
+        let gone = || ExecutorError::Transient {
+            what: format!("the old container {} is being removed", config.name),
+            source: None,
+        };
         self.connect_remaining_networks(engine, config, names, &present).await?;
-        let present = self.client.inspect_container(engine, &config.name).await?.ok_or_else(gone)?;
+        let present =
+            self.client.inspect_container(engine, &config.name).await?.ok_or_else(gone)?;
         let container = container_state::container(&present).ok_or_else(gone)?;
         tracing::info!(task = %config.task_id, container = ?container.id, "adopted a container");
         Ok(container)
     }
 
-    async fn list(&self, label: String, filter: impl Fn(&&ContainerSummary) -> bool) -> Result<Vec<ListedContainer>, ExecutorError> {
+    async fn list(
+        &self,
+        label: String,
+        filter: impl Fn(&&ContainerSummary) -> bool,
+    ) -> Result<Vec<ListedContainer>, ExecutorError> {
         let engine = self.client.unless_hanging(self.client.engine()).await?;
         let filters = HashMap::from([("label".to_owned(), vec![label])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let list = engine.docker().list_containers(Some(options)).map_err(|error| self.client.classify_error(&engine, error));
+        let list = engine
+            .docker()
+            .list_containers(Some(options))
+            .map_err(|error| self.client.classify_error(&engine, error));
         let list = self.client.unless_hanging(list).await?;
         Ok(list.iter().filter(filter).filter_map(container_state::listed_container).collect())
     }
@@ -306,7 +369,11 @@ impl DockerExecutor {
         let _ = self.started_or_removed.send(id.clone());
     }
 
-    fn ignore_not_found(&self, engine: &Engine, result: Result<(), BollardError>) -> Result<(), ExecutorError> {
+    fn ignore_not_found(
+        &self,
+        engine: &Engine,
+        result: Result<(), BollardError>,
+    ) -> Result<(), ExecutorError> {
         match result {
             Ok(()) => Ok(()),
             Err(error) if status_of(&error) == Some(404) => Ok(()),
@@ -319,11 +386,19 @@ impl Executor for DockerExecutor {
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription> {
         Box::pin(async {
             let engine = self.client.engine().await?;
-            let info = engine.docker().info().await.map_err(|error| self.client.classify_error(&engine, error))?;
+            let info = engine
+                .docker()
+                .info()
+                .await
+                .map_err(|error| self.client.classify_error(&engine, error))?;
             self.live_restore.record(info.live_restore_enabled == Some(true));
-            let devices = if self.client.is_local() { describe::devices(&info).await } else { Vec::new() };
+            let devices =
+                if self.client.is_local() { describe::devices(&info).await } else { Vec::new() };
             let disk_full = self.client.is_local() && self.disk_state.observe(&info).await;
-            let mut description = describe::description(info, &describe::managed_plugins(&self.client, &engine).await);
+            let mut description = describe::description(
+                info,
+                &describe::managed_plugins(&self.client, &engine).await,
+            );
             description.engine.disk_full = disk_full;
             Ok(NodeDescription { devices, ..description })
         })
@@ -334,7 +409,9 @@ impl Executor for DockerExecutor {
     }
 
     fn watch_process(&self, container: &str, pid: i64) -> Option<BoxFuture<'static, ()>> {
-        super::process_exit::watch_process(container, pid).inspect_err(|error| tracing::debug!(%error, pid, "cannot watch a process")).ok()
+        super::process_exit::watch_process(container, pid)
+            .inspect_err(|error| tracing::debug!(%error, pid, "cannot watch a process"))
+            .ok()
     }
 
     fn check_network_driver(&self, force: bool) -> ExecutorFuture<'_, ()> {
@@ -345,9 +422,14 @@ impl Executor for DockerExecutor {
         self.live_restore.is_on()
     }
 
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<super::PullFailure>> {
+    fn ensure_image<'a>(
+        &'a self,
+        config: &'a ContainerConfig,
+    ) -> ExecutorFuture<'a, Option<super::PullFailure>> {
         match &config.restriction {
-            Some(restriction) => Box::pin(async move { RestrictedImage::new(self.image_sources(), config, restriction)?.ensure().await }),
+            Some(restriction) => Box::pin(async move {
+                RestrictedImage::new(self.image_sources(), config, restriction)?.ensure().await
+            }),
             None => Box::pin(self.images.ensure(&self.client, config)),
         }
     }
@@ -364,34 +446,60 @@ impl Executor for DockerExecutor {
         Box::pin(async move {
             let mut without_volumes = config.clone();
             without_volumes.spec.mounts.retain(|mount| mount.kind != MountType::Volume);
-            let (engine, setup) = self.prepare_host(&without_volumes).await.map_err(|error| self.driver.detect_fault(error))?;
+            let (engine, setup) = self
+                .prepare_host(&without_volumes)
+                .await
+                .map_err(|error| self.driver.detect_fault(error))?;
             create_body::create_body(config, &setup, engine.api).map(drop)
         })
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
-        Box::pin(
-            self.create_throttle
-                .run(config.start_priority, async { self.create_container(config).await.map_err(|error| self.driver.detect_fault(error)) }),
-        )
-    }
-
-    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId, priority: StartPriority) -> ExecutorFuture<'a, ()> {
-        Box::pin(self.start_throttle.run(priority, async move {
-            let engine = self.client.engine().await?;
-            let docker = engine.docker();
-            let _permit = restricted::networks::permit_start(&self.client, self.isolation.get(), task, id).await?;
-            let started = self.start_with_files(&engine, id, docker.start_container(id.as_str(), None::<StartContainerOptions>)).await?;
-            self.notify_log_readers(id);
-            started.map_err(|error| self.driver.detect_fault(self.client.classify_error(&engine, error)))
+        Box::pin(self.create_throttle.run(config.start_priority, async {
+            self.create_container(config).await.map_err(|error| self.driver.detect_fault(error))
         }))
     }
 
-    fn count_proxy_connections<'a>(&'a self, &RoutedTask { network, address, .. }: &'a RoutedTask) -> ExecutorFuture<'a, usize> {
+    fn start<'a>(
+        &'a self,
+        task: TaskId,
+        id: &'a ContainerId,
+        priority: StartPriority,
+    ) -> ExecutorFuture<'a, ()> {
+        Box::pin(self.start_throttle.run(priority, async move {
+            let engine = self.client.engine().await?;
+            let docker = engine.docker();
+            let _permit =
+                restricted::networks::permit_start(&self.client, self.isolation.get(), task, id)
+                    .await?;
+            let started = self
+                .start_with_files(
+                    &engine,
+                    id,
+                    docker.start_container(id.as_str(), None::<StartContainerOptions>),
+                )
+                .await?;
+            self.notify_log_readers(id);
+            started.map_err(|error| {
+                self.driver.detect_fault(self.client.classify_error(&engine, error))
+            })
+        }))
+    }
+
+    fn count_proxy_connections<'a>(
+        &'a self,
+        &RoutedTask { network, address, .. }: &'a RoutedTask,
+    ) -> ExecutorFuture<'a, usize> {
         Box::pin(async move {
             let Some(&prefix) = self.network_prefix.get() else { return Ok(0) };
-            let count = crate::blocking::run_blocking(move || count_transit_connections(prefix, network.as_str(), address)).await;
-            count.map_err(|error| ExecutorError::Transient { what: crate::chain(&error), source: None })
+            let count = crate::blocking::run_blocking(move || {
+                count_transit_connections(prefix, network.as_str(), address)
+            })
+            .await;
+            count.map_err(|error| ExecutorError::Transient {
+                what: crate::chain(&error),
+                source: None,
+            })
         })
     }
 
@@ -412,7 +520,8 @@ impl Executor for DockerExecutor {
 
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration> {
         Box::pin(async move {
-            let inspected = self.client.inspect_container(&self.client.engine().await?, id.as_str()).await?;
+            let inspected =
+                self.client.inspect_container(&self.client.engine().await?, id.as_str()).await?;
             Ok(inspected.as_ref().map(container_state::stop_grace).unwrap_or_default())
         })
     }
@@ -426,7 +535,8 @@ impl Executor for DockerExecutor {
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
             let docker = engine.docker();
             let mut removed = docker.remove_container(id.as_str(), Some(options.clone())).await;
-            // Another client is removing the container. A second request reveals whether that succeeded.
+            // Another client is removing the container. A second request reveals whether that
+            // succeeded.
             if removed.as_ref().is_err_and(|error| status_of(error) == Some(409)) {
                 until_removed(docker, id).await;
                 removed = docker.remove_container(id.as_str(), Some(options)).await;
@@ -467,7 +577,10 @@ impl Executor for DockerExecutor {
             {
                 let engine = self.client.engine().await?;
                 let options = KillContainerOptionsBuilder::new().signal(signal).build();
-                self.ignore_not_found(&engine, engine.docker().kill_container(id.as_str(), Some(options)).await)?;
+                self.ignore_not_found(
+                    &engine,
+                    engine.docker().kill_container(id.as_str(), Some(options)).await,
+                )?;
                 tracing::info!(%task, signal, "reloaded the secrets and configs of a task");
             }
             directory.confirm_signal(task).await
@@ -514,11 +627,20 @@ impl Executor for DockerExecutor {
             let Some(mut inspected) = inspected else { return Ok(None) };
             frozen_health::discount_checks(self.freeze_journal.as_ref(), &mut inspected).await?;
             networks::node_local::ensure_mesh_replies(&inspected).await;
-            let Some(mut container) = self.api_sockets.container_with_health(&inspected) else { return Ok(None) };
+            let Some(mut container) = self.api_sockets.container_with_health(&inspected) else {
+                return Ok(None);
+            };
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
             if let super::Phase::Exited(exit) = &mut container.phase {
-                exit.stopped_by = stop_origin::observe_stop_origin(&self.client, &engine, &self.live_restore, &inspected).await?;
-                if let Some(journal) = self.job_journal.as_ref().filter(|_| exit.stopped_by.is_some())
+                exit.stopped_by = stop_origin::observe_stop_origin(
+                    &self.client,
+                    &engine,
+                    &self.live_restore,
+                    &inspected,
+                )
+                .await?;
+                if let Some(journal) =
+                    self.job_journal.as_ref().filter(|_| exit.stopped_by.is_some())
                     && journal.has_completed(id).await?
                 {
                     exit.stopped_by = None;
@@ -528,7 +650,11 @@ impl Executor for DockerExecutor {
         })
     }
 
-    fn logs<'a>(&'a self, id: &'a ContainerId, options: &'a LogOptions) -> ExecutorFuture<'a, LogChunks> {
+    fn logs<'a>(
+        &'a self,
+        id: &'a ContainerId,
+        options: &'a LogOptions,
+    ) -> ExecutorFuture<'a, LogChunks> {
         Box::pin(async move {
             if options.follow {
                 logs::until_started(&self.client, &self.started_or_removed, id).await?;
@@ -558,10 +684,13 @@ impl Executor for DockerExecutor {
         Box::pin(self.list(format!("{LABEL_NODE_ID}={node}"), |_| true))
     }
 
-    fn list_former_containers(&self, current: Option<NodeId>) -> ExecutorFuture<'_, Vec<ListedContainer>> {
-        Box::pin(
-            self.list(LABEL_CREATOR.to_owned(), move |summary| container_state::is_of_former_node(summary, &self.driver.name, current)),
-        )
+    fn list_former_containers(
+        &self,
+        current: Option<NodeId>,
+    ) -> ExecutorFuture<'_, Vec<ListedContainer>> {
+        Box::pin(self.list(LABEL_CREATOR.to_owned(), move |summary| {
+            container_state::is_of_former_node(summary, &self.driver.name, current)
+        }))
     }
 
     fn events(&self, node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>> {

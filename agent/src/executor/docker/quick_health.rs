@@ -1,7 +1,9 @@
-//! Makes the engine check the health of a starting container quickly, unless the spec or the image has a start interval.
+//! Makes the engine check the health of a starting container quickly, unless the spec or the image
+//! has a start interval.
 //!
-//! The engine checks quickly only in a start period, and counts no failure there. Without a start period its first check comes after one
-//! interval. A start period of exactly one interval therefore keeps the retries and the time until `unhealthy`.
+//! The engine checks quickly only in a start period, and counts no failure there. Without a start
+//! period its first check comes after one interval. A start period of exactly one interval
+//! therefore keeps the retries and the time until `unhealthy`.
 
 use super::client::Engine;
 use bollard::models::{ContainerCreateBody, HealthConfig};
@@ -16,7 +18,10 @@ const START_INTERVAL_MIN: Nanos = 250 * MILLISECOND;
 const CHECKS_PER_START_PERIOD: Nanos = 40;
 
 /// Leaves the body unchanged if the settings of its image are unknown.
-pub(super) async fn with_quick_health(engine: &Engine, mut body: ContainerCreateBody) -> ContainerCreateBody {
+pub(super) async fn with_quick_health(
+    engine: &Engine,
+    mut body: ContainerCreateBody,
+) -> ContainerCreateBody {
     if engine.api < START_INTERVAL_API {
         return body;
     }
@@ -25,22 +30,34 @@ pub(super) async fn with_quick_health(engine: &Engine, mut body: ContainerCreate
     // The containerd store shows an empty config for some images.
     if let Some(image) = image.filter(|image| image.os.as_ref().is_some_and(|os| !os.is_empty())) {
         let of_image = image.config.and_then(|config| config.healthcheck).unwrap_or_default();
-        body.healthcheck = plan_quick_checks(&body.healthcheck.clone().unwrap_or_default(), &of_image).or(body.healthcheck);
+        body.healthcheck =
+            plan_quick_checks(&body.healthcheck.clone().unwrap_or_default(), &of_image)
+                .or(body.healthcheck);
     }
     body
 }
 
-/// Returns `None` if the settings stay. The engine takes each field that the spec leaves empty from the image.
+/// Returns `None` if the settings stay. The engine takes each field that the spec leaves empty from
+/// the image.
 fn plan_quick_checks(of_spec: &HealthConfig, of_image: &HealthConfig) -> Option<HealthConfig> {
     let sources = [of_spec, of_image];
-    let setting = |field: fn(&HealthConfig) -> Option<Nanos>| sources.into_iter().filter_map(field).find(|time| *time > 0);
+    let setting = |field: fn(&HealthConfig) -> Option<Nanos>| {
+        sources.into_iter().filter_map(field).find(|time| *time > 0)
+    };
     let kind = sources.iter().find_map(|check| check.test.as_ref()?.first())?;
     if kind == "NONE" || setting(|check| check.start_interval).is_some() {
         return None;
     }
-    let period = setting(|check| check.start_period).or(setting(|check| check.interval)).unwrap_or(ENGINE_INTERVAL);
-    let interval = (period / CHECKS_PER_START_PERIOD).clamp(START_INTERVAL_MIN, ENGINE_START_INTERVAL);
-    (interval < period).then(|| HealthConfig { start_period: Some(period), start_interval: Some(interval), ..of_spec.clone() })
+    let period = setting(|check| check.start_period)
+        .or(setting(|check| check.interval))
+        .unwrap_or(ENGINE_INTERVAL);
+    let interval =
+        (period / CHECKS_PER_START_PERIOD).clamp(START_INTERVAL_MIN, ENGINE_START_INTERVAL);
+    (interval < period).then(|| HealthConfig {
+        start_period: Some(period),
+        start_interval: Some(interval),
+        ..of_spec.clone()
+    })
 }
 
 #[cfg(test)]
@@ -60,15 +77,27 @@ mod tests {
         for (of_spec, of_image, expected) in [
             (check("CMD", [5000, 0, 0]), unset(), Some(check("CMD", [5000, 5000, 250]))),
             (unset(), check("CMD", [0; 3]), Some(check("", [0, 30_000, 750]))),
-            (check("", [1000, 0, 0]), check("CMD", [9000, 0, 0]), Some(check("", [1000, 1000, 250]))),
-            (check("CMD", [5000, 0, 0]), check("CMD", [0, 600_000, 0]), Some(check("CMD", [5000, 600_000, 5000]))),
+            (
+                check("", [1000, 0, 0]),
+                check("CMD", [9000, 0, 0]),
+                Some(check("", [1000, 1000, 250])),
+            ),
+            (
+                check("CMD", [5000, 0, 0]),
+                check("CMD", [0, 600_000, 0]),
+                Some(check("CMD", [5000, 600_000, 5000])),
+            ),
             (check("CMD", [5000, 0, 2000]), unset(), None),
             (check("CMD", [5000, 0, 0]), check("CMD", [0, 0, 2000]), None),
             (check("CMD", [200, 0, 0]), unset(), None),
             (check("NONE", [0; 3]), check("CMD", [0; 3]), None),
             (check("", [5000, 0, 0]), unset(), None),
         ] {
-            assert_eq!(plan_quick_checks(&of_spec, &of_image), expected, "{of_spec:?} {of_image:?}");
+            assert_eq!(
+                plan_quick_checks(&of_spec, &of_image),
+                expected,
+                "{of_spec:?} {of_image:?}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Decides which standalone containers the agent starts or restarts, because its own absence has broken them.
+//! Decides which standalone containers the agent starts or restarts, because its own absence has
+//! broken them.
 
 use super::{DockerExecutor, client::Engine, container_state::is_task, networks::depends_on};
 use crate::{
@@ -7,12 +8,16 @@ use crate::{
     network::{NETWORK_UNAVAILABLE, StandaloneContainers},
 };
 use bollard::{
-    models::{ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummaryStateEnum, RestartPolicyNameEnum},
+    models::{
+        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummaryStateEnum,
+        RestartPolicyNameEnum,
+    },
     query_parameters::ListContainersOptionsBuilder,
 };
 use std::collections::BTreeSet;
 
-/// dockerd's error for an adopted container while Docker's network is absent: during a boot, and while the host leaves Docker's swarm.
+/// dockerd's error for an adopted container while Docker's network is absent: during a boot, and
+/// while the host leaves Docker's swarm.
 const NETWORK_MODE_MISSING: &str = "could not find a network matching network mode";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -33,12 +38,21 @@ impl StandaloneContainers for DockerExecutor {
             let mut networks = self.list_networks(&engine).await?;
             networks.retain(|network| network.driver.as_ref() == Some(&self.driver.name));
             let options = ListContainersOptionsBuilder::new().all(true).build();
-            let containers =
-                engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
+            let containers = engine
+                .docker()
+                .list_containers(Some(options))
+                .await
+                .map_err(|error| self.client.classify_error(&engine, error))?;
             for container in containers.iter().filter(|listed| !is_task(listed)) {
-                let may_lack_network = container.state == Some(ContainerSummaryStateEnum::EXITED) || !released.is_empty();
-                let is_candidate = (may_lack_network && networks.iter().any(|network| depends_on(container, network)))
-                    || container.mounts.iter().flatten().any(|mount| self.api_sockets.source_of(mount).is_some());
+                let may_lack_network = container.state == Some(ContainerSummaryStateEnum::EXITED)
+                    || !released.is_empty();
+                let is_candidate = (may_lack_network
+                    && networks.iter().any(|network| depends_on(container, network)))
+                    || container
+                        .mounts
+                        .iter()
+                        .flatten()
+                        .any(|mount| self.api_sockets.source_of(mount).is_some());
                 if is_candidate && let Some(id) = &container.id {
                     self.recover_container(&engine, id, released).await?;
                 }
@@ -49,8 +63,15 @@ impl StandaloneContainers for DockerExecutor {
 }
 
 impl DockerExecutor {
-    async fn recover_container(&self, engine: &Engine, id: &str, released: &BTreeSet<String>) -> Result<(), ExecutorError> {
-        let Some(inspected) = self.client.inspect_container(engine, id).await? else { return Ok(()) };
+    async fn recover_container(
+        &self,
+        engine: &Engine,
+        id: &str,
+        released: &BTreeSet<String>,
+    ) -> Result<(), ExecutorError> {
+        let Some(inspected) = self.client.inspect_container(engine, id).await? else {
+            return Ok(());
+        };
         let Some(fault) = self.fault_of(&inspected, released) else { return Ok(()) };
         let docker = engine.docker();
         let result = match fault {
@@ -66,8 +87,13 @@ impl DockerExecutor {
         Ok(())
     }
 
-    /// Returns `None` for a container without a restart policy, because its owner did not allow a second run.
-    fn fault_of(&self, container: &ContainerInspectResponse, released: &BTreeSet<String>) -> Option<Fault> {
+    /// Returns `None` for a container without a restart policy, because its owner did not allow a
+    /// second run.
+    fn fault_of(
+        &self,
+        container: &ContainerInspectResponse,
+        released: &BTreeSet<String>,
+    ) -> Option<Fault> {
         let policy = container.host_config.as_ref()?.restart_policy.as_ref()?.name?;
         let state = container.state.as_ref()?;
         match state.status? {
@@ -75,12 +101,22 @@ impl DockerExecutor {
             ContainerStateStatusEnum::EXITED => {
                 // dockerd keeps the error of a failed start until a start succeeds.
                 let error = state.error.as_deref()?;
-                let sockets = container.mounts.iter().flatten().filter(|mount| self.api_sockets.source_of(mount).is_some());
-                let lacked_socket = sockets.filter_map(|mount| mount.source.as_deref()).any(|source| error.contains(source));
-                let lacked_network = error.contains(NETWORK_UNAVAILABLE) || error.contains(NETWORK_MODE_MISSING);
-                (lacked_socket || lacked_network || self.driver.is_unreachable_in(error)).then_some(Fault::FailedStart)
+                let sockets = container
+                    .mounts
+                    .iter()
+                    .flatten()
+                    .filter(|mount| self.api_sockets.source_of(mount).is_some());
+                let lacked_socket = sockets
+                    .filter_map(|mount| mount.source.as_deref())
+                    .any(|source| error.contains(source));
+                let lacked_network =
+                    error.contains(NETWORK_UNAVAILABLE) || error.contains(NETWORK_MODE_MISSING);
+                (lacked_socket || lacked_network || self.driver.is_unreachable_in(error))
+                    .then_some(Fault::FailedStart)
             }
-            ContainerStateStatusEnum::RUNNING if self.api_sockets.has_stale_mount(container) => Some(Fault::StaleSocket),
+            ContainerStateStatusEnum::RUNNING if self.api_sockets.has_stale_mount(container) => {
+                Some(Fault::StaleSocket)
+            }
             ContainerStateStatusEnum::RUNNING => {
                 let endpoints = container.network_settings.as_ref()?.networks.as_ref()?.values();
                 endpoints
@@ -100,7 +136,8 @@ mod tests {
 
     #[test]
     fn only_containers_that_the_agent_broke_are_restarted() {
-        let executor = DockerExecutor::connect("unix:///nowhere", "sw1", "/nowhere".as_ref()).expect("an address");
+        let executor = DockerExecutor::connect("unix:///nowhere", "sw1", "/nowhere".as_ref())
+            .expect("an address");
         for (policy, status, error, endpoint, expected) in [
             ("always", "exited", r#"plugin "sw1" not found"#, "", Some(Fault::FailedStart)),
             ("unless-stopped", "exited", NETWORK_UNAVAILABLE, "", Some(Fault::FailedStart)),
@@ -117,8 +154,13 @@ mod tests {
                 "State": {"Status": status, "Error": error},
                 "NetworkSettings": {"Networks": {"blue": {"EndpointID": endpoint}}},
             });
-            let inspected = serde_json::from_value(container.clone()).expect("as the engine writes it");
-            assert_eq!(executor.fault_of(&inspected, &["released".to_owned()].into()), expected, "{container}");
+            let inspected =
+                serde_json::from_value(container.clone()).expect("as the engine writes it");
+            assert_eq!(
+                executor.fault_of(&inspected, &["released".to_owned()].into()),
+                expected,
+                "{container}"
+            );
         }
     }
 }

@@ -1,6 +1,8 @@
-//! Finds out who stopped a container. The exit code does not tell, because many programs exit with 0 on their stop signal.
+//! Finds out who stopped a container. The exit code does not tell, because many programs exit with
+//! 0 on their stop signal.
 //!
-//! The engine stores all the evidence, so the answer does not depend on whether the agent ran at that time.
+//! The engine stores all the evidence, so the answer does not depend on whether the agent ran at
+//! that time.
 
 #![expect(clippy::disallowed_methods, reason = "these files are the kernel's or the engine's")]
 
@@ -47,9 +49,11 @@ impl LiveRestore {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// Whether the setting has protected a container since its start. No container outlives a reboot.
+    /// Whether the setting has protected a container since its start. No container outlives a
+    /// reboot.
     fn covers(&self, started_at: Timestamp, booted_at: Option<Timestamp>) -> bool {
-        started_at.as_nanos() >= self.since.load(Ordering::Relaxed) && booted_at.is_none_or(|at| at <= started_at)
+        started_at.as_nanos() >= self.since.load(Ordering::Relaxed)
+            && booted_at.is_none_or(|at| at <= started_at)
     }
 }
 
@@ -60,15 +64,20 @@ pub(super) async fn observe_stop_origin(
     live_restore: &LiveRestore,
     inspected: &ContainerInspectResponse,
 ) -> Result<Option<StopOrigin>, ExecutorError> {
-    let Some((id, state)) = inspected.id.as_ref().zip(inspected.state.as_ref()) else { return Ok(None) };
-    let Some((started_at, finished_at)) = parse_time(state.started_at.as_deref()).zip(parse_time(state.finished_at.as_deref())) else {
+    let Some((id, state)) = inspected.id.as_ref().zip(inspected.state.as_ref()) else {
+        return Ok(None);
+    };
+    let Some((started_at, finished_at)) =
+        parse_time(state.started_at.as_deref()).zip(parse_time(state.finished_at.as_deref()))
+    else {
         return Ok(None);
     };
     let run = ContainerRun { client, engine, id, started_at, finished_at };
     if run.has_ended_with_engine(live_restore).await? {
         return Ok(Some(StopOrigin::Engine));
     }
-    Ok((state.exit_code == Some(0) && run.has_received_stop_signal().await?).then_some(StopOrigin::Client))
+    Ok((state.exit_code == Some(0) && run.has_received_stop_signal().await?)
+        .then_some(StopOrigin::Client))
 }
 
 struct ContainerRun<'a> {
@@ -80,41 +89,69 @@ struct ContainerRun<'a> {
 }
 
 impl ContainerRun<'_> {
-    /// Whether the container ended before the running engine started. That includes a program that ended by itself while the agent was
-    /// down, if the engine has restarted since: only the journal of `job_standby.rs` tells the two apart.
+    /// Whether the container ended before the running engine started. That includes a program that
+    /// ended by itself while the agent was down, if the engine has restarted since: only the
+    /// journal of `job_standby.rs` tells the two apart.
     ///
-    /// The API has no start time. Each start creates the network `bridge` anew, unless it is disabled, and the directory `runtimes`.
-    async fn has_ended_with_engine(&self, live_restore: &LiveRestore) -> Result<bool, ExecutorError> {
+    /// The API has no start time. Each start creates the network `bridge` anew, unless it is
+    /// disabled, and the directory `runtimes`.
+    async fn has_ended_with_engine(
+        &self,
+        live_restore: &LiveRestore,
+    ) -> Result<bool, ExecutorError> {
         let docker = self.engine.docker();
-        let bridge = self.unless_rejected(docker.inspect_network("bridge", None::<InspectNetworkOptions>).await)?;
+        let bridge = self.unless_rejected(
+            docker.inspect_network("bridge", None::<InspectNetworkOptions>).await,
+        )?;
         let mut engine_started_at = bridge.and_then(|bridge| parse_time(bridge.created.as_deref()));
         if engine_started_at.is_some_and(|at| at < self.finished_at) {
             return Ok(false);
         }
         let Some(info) = self.unless_rejected(docker.info().await)? else { return Ok(false) };
-        if let Some(root) = info.docker_root_dir.filter(|_| engine_started_at.is_none() && self.client.is_local()) {
-            let modified = tokio::fs::metadata(Path::new(&root).join("runtimes")).await.and_then(|directory| directory.modified());
+        if let Some(root) =
+            info.docker_root_dir.filter(|_| engine_started_at.is_none() && self.client.is_local())
+        {
+            let modified = tokio::fs::metadata(Path::new(&root).join("runtimes"))
+                .await
+                .and_then(|directory| directory.modified());
             engine_started_at = modified.ok().map(Timestamp::from_system);
         }
         let booted_at = self.client.is_local().then(read_boot_time).flatten();
-        let could_outlive_engine = info.live_restore_enabled == Some(true) && live_restore.covers(self.started_at, booted_at);
+        let could_outlive_engine = info.live_restore_enabled == Some(true)
+            && live_restore.covers(self.started_at, booted_at);
         // A start in the future means that the clock was set back, and proves nothing.
         let engine_now = parse_time(info.system_time.as_deref()).unwrap_or_else(now);
-        Ok(!could_outlive_engine && engine_started_at.is_some_and(|at| self.finished_at <= at && at <= engine_now))
+        Ok(!could_outlive_engine
+            && engine_started_at.is_some_and(|at| self.finished_at <= at && at <= engine_now))
     }
 
     /// The engine keeps only its last 256 events.
     async fn has_received_stop_signal(&self) -> Result<bool, ExecutorError> {
-        let filters = HashMap::from([("container".to_owned(), vec![self.id.to_owned()]), ("event".to_owned(), vec!["kill".to_owned()])]);
+        let filters = HashMap::from([
+            ("container".to_owned(), vec![self.id.to_owned()]),
+            ("event".to_owned(), vec!["kill".to_owned()]),
+        ]);
         // The response ends only at `until`.
         let until = now().min(self.finished_at.after(EVENT_DELAY_MAX));
-        let options = EventsOptionsBuilder::new().since(&unix_time(self.started_at)).until(&unix_time(until)).filters(&filters).build();
+        let options = EventsOptionsBuilder::new()
+            .since(&unix_time(self.started_at))
+            .until(&unix_time(until))
+            .filters(&filters)
+            .build();
         let events = self.engine.docker().events(Some(options)).try_collect::<Vec<_>>().await;
-        Ok(self.unless_rejected(events)?.iter().flatten().filter_map(signal_of).any(|signal| !RELOAD_SIGNALS.contains(&signal)))
+        Ok(self
+            .unless_rejected(events)?
+            .iter()
+            .flatten()
+            .filter_map(signal_of)
+            .any(|signal| !RELOAD_SIGNALS.contains(&signal)))
     }
 
     /// A request that the engine refuses gives no evidence, and must not keep the task from ending.
-    fn unless_rejected<T>(&self, response: Result<T, BollardError>) -> Result<Option<T>, ExecutorError> {
+    fn unless_rejected<T>(
+        &self,
+        response: Result<T, BollardError>,
+    ) -> Result<Option<T>, ExecutorError> {
         match response.map_err(|error| self.client.classify_error(self.engine, error)) {
             Err(ExecutorError::Rejected(_)) => Ok(None),
             response => response.map(Some),

@@ -9,7 +9,9 @@ use tokio::{
 pub(super) const SILENT: u16 = 0;
 
 /// Starts the server. Returns the directory of its socket and its address.
-pub(super) fn engine(mut respond: impl FnMut(&str) -> (u16, String) + Send + 'static) -> (tempfile::TempDir, String) {
+pub(super) fn engine(
+    mut respond: impl FnMut(&str) -> (u16, String) + Send + 'static,
+) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");
     let listener = UnixListener::bind(&socket).unwrap();
@@ -24,7 +26,10 @@ pub(super) fn engine(mut respond: impl FnMut(&str) -> (u16, String) + Send + 'st
                 hanging.push(client);
                 continue;
             }
-            let response = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
+            let response = format!(
+                "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+                body.len()
+            );
             client.write_all(response.as_bytes()).await.unwrap();
         }
     });

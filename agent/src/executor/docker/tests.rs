@@ -5,7 +5,10 @@ use serde_json::json;
 
 #[test]
 fn not_every_conflict_is_about_the_name_of_a_container() {
-    let conflict = |message: &str| BollardError::DockerResponseServerError { status_code: 409, message: message.into() };
+    let conflict = |message: &str| BollardError::DockerResponseServerError {
+        status_code: 409,
+        message: message.into(),
+    };
     let taken = r#"Conflict. The container name "/web.1.x" is already in use by container "c0ffee". You have to remove (or rename) that container to be able to reuse that name."#;
     assert!(is_name_taken(&conflict(taken)));
     assert!(!is_name_taken(&conflict("create data: conflict: volume name must be unique")));
@@ -27,7 +30,10 @@ async fn slow_stops_do_not_block_removals() {
     let other = ContainerId::new("other");
     let stops = (0..CONCURRENT_STOPS_MAX).map(|_| executor.stop(&slow, Duration::from_secs(600)));
     let others = async {
-        requests_rx.wait_for(|count| *count == CONCURRENT_STOPS_MAX).await.expect("the engine lives");
+        requests_rx
+            .wait_for(|count| *count == CONCURRENT_STOPS_MAX)
+            .await
+            .expect("the engine lives");
         tokio::time::pause();
         tokio::time::advance(SLOW_AFTER).await;
         tokio::time::resume();
@@ -48,7 +54,8 @@ fn engine_events_are_converted() {
             attributes["exitCode"] = code.into();
         }
         let message = json!({"Type": "container", "Action": action, "Actor": {"ID": "c0ffee", "Attributes": attributes}});
-        container_event(&serde_json::from_value(message).expect("as the engine writes it")).map(|event| event.kind)
+        container_event(&serde_json::from_value(message).expect("as the engine writes it"))
+            .map(|event| event.kind)
     };
     assert_eq!(read("start", None), Some(ContainerEventKind::Started));
     assert_eq!(read("die", Some("137")), Some(ContainerEventKind::Died { exit_code: 137 }));

@@ -1,7 +1,11 @@
-//! The named volumes of a [`FakeEngine`]. The contents of a volume are a count of writes. Every bind source exists and has files.
+//! The named volumes of a [`FakeEngine`]. The contents of a volume are a count of writes. Every
+//! bind source exists and has files.
 
 use super::{FakeEngine, Hooks};
-use crate::executor::{ContainerConfig, CopyObservation, ExecutorError, ExecutorFuture, LocalData, Phase, ProtectedVolumes};
+use crate::executor::{
+    ContainerConfig, CopyObservation, ExecutorError, ExecutorFuture, LocalData, Phase,
+    ProtectedVolumes,
+};
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::collections::BTreeMap;
 use swarm_types::{Mount, MountType, TaskId, claims::is_bind_path};
@@ -26,7 +30,12 @@ struct FakeVolume {
 impl FakeVolumes {
     pub(super) fn mount(&mut self, config: &ContainerConfig) {
         self.mounts.remove(&config.task_id);
-        for mount in config.spec.mounts.iter().filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty()) {
+        for mount in config
+            .spec
+            .mounts
+            .iter()
+            .filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())
+        {
             self.edit(&mount.source);
             self.mounts.entry(config.task_id).or_default().push(mount.clone());
         }
@@ -65,7 +74,8 @@ impl<H: Hooks> FakeEngine<H> {
 
     /// Replaces the volume and its marker, as a move or an import does.
     pub fn install_volume(&self, name: &str, writes: u64) {
-        *self.state().volumes.edit(name) = FakeVolume { writes, marker: Some(CopyMarker::default()) };
+        *self.state().volumes.edit(name) =
+            FakeVolume { writes, marker: Some(CopyMarker::default()) };
     }
 
     pub fn remove_volume(&self, name: &str) {
@@ -75,11 +85,18 @@ impl<H: Hooks> FakeEngine<H> {
     #[must_use]
     pub fn written_volumes(&self, task: TaskId) -> Vec<String> {
         let state = self.state();
-        let mounts = state.volumes.mounts.get(&task).filter(|_| state.containers.contains_key(&task));
-        mounts.into_iter().flatten().filter(|mount| !mount.read_only).map(|mount| mount.source.clone()).collect()
+        let mounts =
+            state.volumes.mounts.get(&task).filter(|_| state.containers.contains_key(&task));
+        mounts
+            .into_iter()
+            .flatten()
+            .filter(|mount| !mount.read_only)
+            .map(|mount| mount.source.clone())
+            .collect()
     }
 
-    /// Removes the volumes that `system prune --volumes` on the agent's socket removes, and returns their names.
+    /// Removes the volumes that `system prune --volumes` on the agent's socket removes, and returns
+    /// their names.
     pub fn prune_volumes(&self) -> Vec<String> {
         let Some(mut kept) = self.protected_tx.borrow().clone() else { return Vec::new() };
         let mut state = self.state();
@@ -88,7 +105,8 @@ impl<H: Hooks> FakeEngine<H> {
                 kept.extend(mounts.iter().map(|mount| mount.source.clone()));
             }
         }
-        let pruned: Vec<String> = state.volumes.by_name.keys().filter(|name| !kept.contains(*name)).cloned().collect();
+        let pruned: Vec<String> =
+            state.volumes.by_name.keys().filter(|name| !kept.contains(*name)).cloned().collect();
         pruned.iter().for_each(|name| state.volumes.remove(name));
         pruned
     }
@@ -98,7 +116,10 @@ impl<H: Hooks> LocalData for FakeEngine<H> {
     fn observe_copy<'a>(&'a self, name: &'a str) -> ExecutorFuture<'a, CopyObservation> {
         Box::pin(async move {
             Ok(match self.connect()?.volumes.by_name.get(name) {
-                Some(volume) => CopyObservation::Volume(VolumeDirectory { marker: volume.marker, is_empty: volume.writes == 0 }),
+                Some(volume) => CopyObservation::Volume(VolumeDirectory {
+                    marker: volume.marker,
+                    is_empty: volume.writes == 0,
+                }),
                 None if is_bind_path(name) => CopyObservation::Path { is_empty: false },
                 None => CopyObservation::Missing,
             })
@@ -108,13 +129,19 @@ impl<H: Hooks> LocalData for FakeEngine<H> {
     fn mark_volume<'a>(&'a self, name: &'a str, marker: CopyMarker) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let missing = || ExecutorError::Rejected(format!("get {name}: no such volume"));
-            self.connect()?.volumes.by_name.get_mut(name).ok_or_else(missing)?.marker = Some(marker);
+            self.connect()?.volumes.by_name.get_mut(name).ok_or_else(missing)?.marker =
+                Some(marker);
             Ok(())
         })
     }
 
     fn volume_changes(&self) -> BoxStream<'_, String> {
-        let changes_rx = self.state().volumes.changes_tx.get_or_insert_with(|| broadcast::Sender::new(H::EVENTS_MAX)).subscribe();
+        let changes_rx = self
+            .state()
+            .volumes
+            .changes_tx
+            .get_or_insert_with(|| broadcast::Sender::new(H::EVENTS_MAX))
+            .subscribe();
         BroadcastStream::new(changes_rx).map(Result::unwrap_or_default).boxed()
     }
 

@@ -46,8 +46,15 @@ impl Default for EngineInfo {
         Self {
             newest: NEWEST,
             oldest: OLDEST,
-            server: HeaderValue::from_static(concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)")),
-            ping: vec![(EXPERIMENTAL, HeaderValue::from_static("false")), (OS_TYPE, HeaderValue::from_static("linux"))],
+            server: HeaderValue::from_static(concat!(
+                "Swarm/",
+                env!("CARGO_PKG_VERSION"),
+                " (linux)"
+            )),
+            ping: vec![
+                (EXPERIMENTAL, HeaderValue::from_static("false")),
+                (OS_TYPE, HeaderValue::from_static("linux")),
+            ],
         }
     }
 }
@@ -55,20 +62,33 @@ impl Default for EngineInfo {
 impl EngineInfo {
     fn from_responses(ping: &HeaderMap, version: &Bytes) -> Self {
         let version: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
-        let field = |name: &str| version.get(name).and_then(serde_json::Value::as_str).and_then(ApiVersion::parse_lenient);
-        let from_ping = || ping.get(API_VERSION).and_then(|value| value.to_str().ok()).and_then(ApiVersion::parse_lenient);
+        let field = |name: &str| {
+            version
+                .get(name)
+                .and_then(serde_json::Value::as_str)
+                .and_then(ApiVersion::parse_lenient)
+        };
+        let from_ping = || {
+            ping.get(API_VERSION)
+                .and_then(|value| value.to_str().ok())
+                .and_then(ApiVersion::parse_lenient)
+        };
         let newest = field("ApiVersion").or_else(from_ping).unwrap_or(OLDEST).min(NEWEST);
         let kept = [EXPERIMENTAL, OS_TYPE, BUILDER_VERSION];
         Self {
             newest,
             oldest: field("MinAPIVersion").unwrap_or(OLDEST).min(newest),
             server: ping.get(header::SERVER).cloned().unwrap_or_else(|| Self::default().server),
-            ping: kept.into_iter().filter_map(|name| Some((name.clone(), ping.get(&name)?.clone()))).collect(),
+            ping: kept
+                .into_iter()
+                .filter_map(|name| Some((name.clone(), ping.get(&name)?.clone())))
+                .collect(),
         }
     }
 
     pub(crate) fn add_default_headers(&self, headers: &mut HeaderMap) {
-        let version = HeaderValue::try_from(self.newest.to_string()).expect("digits and a dot are a header value");
+        let version = HeaderValue::try_from(self.newest.to_string())
+            .expect("digits and a dot are a header value");
         headers.reserve(2 + self.ping.len());
         headers.entry(API_VERSION).or_insert(version);
         headers.entry(header::SERVER).or_insert_with(|| self.server.clone());
@@ -82,13 +102,15 @@ impl EngineInfo {
     }
 }
 
-/// Removes the headers that describe a manager or another node, so that clients see one consistent server.
+/// Removes the headers that describe a manager or another node, so that clients see one consistent
+/// server.
 pub(crate) fn remove_server_headers(headers: &mut HeaderMap) {
     headers.remove(API_VERSION);
     headers.remove(header::SERVER);
 }
 
-/// Probes the engine on first use. A disconnect invalidates the cache, because another version may return.
+/// Probes the engine on first use. A disconnect invalidates the cache, because another version may
+/// return.
 #[derive(Debug)]
 pub struct Engine {
     endpoint: Endpoint,
@@ -117,7 +139,12 @@ impl Engine {
     /// Does not connect yet.
     #[must_use]
     pub fn new(endpoint: Endpoint) -> Arc<Self> {
-        Arc::new(Self { endpoint, cache: RwLock::default(), probe_lock: Arc::default(), disconnects: watch::Sender::new(0) })
+        Arc::new(Self {
+            endpoint,
+            cache: RwLock::default(),
+            probe_lock: Arc::default(),
+            disconnects: watch::Sender::new(0),
+        })
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -137,10 +164,15 @@ impl Engine {
 
     /// Like [`Self::info`], for a request that must work while the engine is down or slow.
     pub(crate) async fn info_or_last(self: &Arc<Self>) -> Arc<EngineInfo> {
-        timeout(PROBE_WAIT_MAX, self.info()).await.ok().and_then(Result::ok).unwrap_or_else(|| self.last_info())
+        timeout(PROBE_WAIT_MAX, self.info())
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_else(|| self.last_info())
     }
 
-    /// Probes the engine if the cache is invalid. The probe outlives its caller, because the engine starts processes for each one.
+    /// Probes the engine if the cache is invalid. The probe outlives its caller, because the engine
+    /// starts processes for each one.
     pub(crate) async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
         if let Some(info) = self.current() {
             return Ok(info);
@@ -157,7 +189,8 @@ impl Engine {
         probe.await.map_err(|error| BackendError::broken(&self.endpoint, error))?
     }
 
-    /// Probes the engine after each disconnect, so that the gateway's own responses also carry its version. Runs until dropped.
+    /// Probes the engine after each disconnect, so that the gateway's own responses also carry its
+    /// version. Runs until dropped.
     pub async fn watch_version(self: Arc<Self>) {
         let mut disconnects = self.disconnects();
         loop {
@@ -210,9 +243,14 @@ impl Engine {
         Ok(info)
     }
 
-    async fn fetch_for_probe(&self, sender: &mut http1::SendRequest<Full<Bytes>>, path: &str) -> Result<BufferedResponse, BackendError> {
+    async fn fetch_for_probe(
+        &self,
+        sender: &mut http1::SendRequest<Full<Bytes>>,
+        path: &str,
+    ) -> Result<BufferedResponse, BackendError> {
         let broken = |source: hyper::Error| BackendError::broken(&self.endpoint, source);
-        let request = Request::builder().method(Method::GET).uri(path).header(header::HOST, "docker");
+        let request =
+            Request::builder().method(Method::GET).uri(path).header(header::HOST, "docker");
         let request = request.body(Full::default()).expect("the paths are constants");
         sender.ready().await.map_err(broken)?;
         let response = sender.send_request(request).await.map_err(broken)?;

@@ -24,15 +24,32 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 impl Engine {
     /// Streams a request over a new connection.
-    pub(crate) async fn forward(self: &Arc<Self>, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn forward(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let uri = self.uri(target).await?;
-        let response = async { proxy::forward_on(self.endpoint(), backend::connect(self.endpoint()).await?, request, uri).await };
+        let response = async {
+            proxy::forward_on(
+                self.endpoint(),
+                backend::connect(self.endpoint()).await?,
+                request,
+                uri,
+            )
+            .await
+        };
         let response = response.await.map_err(|error| self.failure(&error))?;
         self.detect_replacement(response.headers());
         Ok(response)
     }
 
-    pub(crate) async fn fetch(self: &Arc<Self>, method: Method, target: &Target, bytes: Bytes) -> Result<BufferedResponse, ApiError> {
+    pub(crate) async fn fetch(
+        self: &Arc<Self>,
+        method: Method,
+        target: &Target,
+        bytes: Bytes,
+    ) -> Result<BufferedResponse, ApiError> {
         let endpoint = self.endpoint();
         let mut request = Request::builder()
             .method(method)
@@ -41,31 +58,60 @@ impl Engine {
             .body(Full::new(bytes))
             .expect("the parts are valid");
         self.uri(target).await?.apply(&mut request);
-        let call = async { backend::collect(endpoint, backend::send(endpoint, request).await?, RESPONSE_BYTES_MAX).await };
+        let call = async {
+            backend::collect(endpoint, backend::send(endpoint, request).await?, RESPONSE_BYTES_MAX)
+                .await
+        };
         let response = call.await.map_err(|error| self.failure(&error))?;
         self.detect_replacement(&response.headers);
         Ok(response)
     }
 
-    pub(crate) async fn inspect_container(self: &Arc<Self>, container: &str) -> Result<BufferedResponse, ApiError> {
-        self.fetch(Method::GET, &Target::unversioned(format!("/containers/{container}/json")), Bytes::new()).await
+    pub(crate) async fn inspect_container(
+        self: &Arc<Self>,
+        container: &str,
+    ) -> Result<BufferedResponse, ApiError> {
+        self.fetch(
+            Method::GET,
+            &Target::unversioned(format!("/containers/{container}/json")),
+            Bytes::new(),
+        )
+        .await
     }
 
-    /// Uses the credentials in the headers of the client's request. Returns `None` after any failure.
-    pub(crate) async fn query_registry<T: DeserializeOwned>(&self, name: &ImageName, headers: &HeaderMap) -> Option<T> {
-        let mut lookup = Request::get(format!("/distribution/{name}/json")).header(header::HOST, "docker");
+    /// Uses the credentials in the headers of the client's request. Returns `None` after any
+    /// failure.
+    pub(crate) async fn query_registry<T: DeserializeOwned>(
+        &self,
+        name: &ImageName,
+        headers: &HeaderMap,
+    ) -> Option<T> {
+        let mut lookup =
+            Request::get(format!("/distribution/{name}/json")).header(header::HOST, "docker");
         if let Some(auth) = headers.get(swarm_protocol::headers::REGISTRY_AUTH) {
             lookup = lookup.header(swarm_protocol::headers::REGISTRY_AUTH, auth);
         }
         let engine = self.endpoint();
-        let response = backend::send(engine, lookup.body(Full::<Bytes>::default()).expect("the parts are valid"));
+        let response = backend::send(
+            engine,
+            lookup.body(Full::<Bytes>::default()).expect("the parts are valid"),
+        );
         let response = backend::unless_engine_hangs(engine, response).await.ok()?.ok()?;
         parse_success(&backend::collect(engine, response, RESPONSE_BYTES_MAX).await.ok()?)
     }
 
-    /// Fails a request of another node, or one for the cluster, if the engine hangs. No time limit fits all requests, because a prune may take minutes.
-    pub(crate) async fn unless_hanging<T>(&self, response: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
-        let hangs = |_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node's Docker daemon does not respond");
+    /// Fails a request of another node, or one for the cluster, if the engine hangs. No time limit
+    /// fits all requests, because a prune may take minutes.
+    pub(crate) async fn unless_hanging<T>(
+        &self,
+        response: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let hangs = |_| {
+            ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the node's Docker daemon does not respond",
+            )
+        };
         backend::unless_engine_hangs(self.endpoint(), response).await.map_err(hangs)?
     }
 
@@ -87,7 +133,9 @@ impl Engine {
         match error {
             BackendError::Connect { .. } => ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon running?"),
+                format!(
+                    "Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon running?"
+                ),
             ),
             _ => ApiError::new(
                 StatusCode::INTERNAL_SERVER_ERROR,

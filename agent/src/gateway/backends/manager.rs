@@ -1,7 +1,8 @@
 //! Sends requests to the local manager over pooled connections.
 //!
-//! The manager never receives a write twice: hyper-util retries a request only if the connection closed before any of it was sent.
-//! This module also retries a read once if its connection breaks later.
+//! The manager never receives a write twice: hyper-util retries a request only if the connection
+//! closed before any of it was sent. This module also retries a read once if its connection breaks
+//! later.
 
 use super::engine::remove_server_headers;
 use crate::gateway::http::{
@@ -44,8 +45,8 @@ const IDLE_CONNECTIONS_MAX: usize = 512;
 /// The pool closes an idle connection within twice this time, which frees the memory after a burst.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// After this time a query checks whether there is a leader. An election is shorter, and a leaderless manager would block each request for
-/// ten seconds.
+/// After this time a query checks whether there is a leader. An election is shorter, and a
+/// leaderless manager would block each request for ten seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -74,11 +75,20 @@ impl ManagerClient {
     /// Explains why this host cannot serve cluster requests, unless it has an unlocked manager.
     pub(crate) fn require_manager(&self) -> Result<(), ApiError> {
         let view = self.membership.view();
-        if matches!(view.manager, ManagerView::None | ManagerView::Locked) { Err(status::no_manager(&view)) } else { Ok(()) }
+        if matches!(view.manager, ManagerView::None | ManagerView::Locked) {
+            Err(status::no_manager(&view))
+        } else {
+            Ok(())
+        }
     }
 
     /// Streams the request of a client.
-    pub(crate) async fn forward(&self, request: Request<Incoming>, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn forward(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+        caller: &Caller,
+    ) -> Result<Response<Body>, ApiError> {
         self.forward_with_body(request.map(|body| body.boxed_unsync()), target, caller).await
     }
 
@@ -104,42 +114,73 @@ impl ManagerClient {
         Ok(response)
     }
 
-    /// Sends a request on a new connection. Returns `None` if this host has no manager or the manager does not respond.
-    pub(crate) async fn request(&self, method: Method, target: &Target, caller: &Caller, body: Bytes) -> Option<Response<Incoming>> {
+    /// Sends a request on a new connection. Returns `None` if this host has no manager or the
+    /// manager does not respond.
+    pub(crate) async fn request(
+        &self,
+        method: Method,
+        target: &Target,
+        caller: &Caller,
+        body: Bytes,
+    ) -> Option<Response<Incoming>> {
         self.require_manager().ok()?;
-        let request = Request::builder().method(method).header(header::CONTENT_TYPE, "application/json").body(Full::new(body));
+        let request = Request::builder()
+            .method(method)
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(Full::new(body));
         let mut request = request.expect("the parts are valid");
         prepare_request(&mut request, target, caller).ok()?;
         backend::send(&self.endpoint, request).await.inspect_err(log_failure).ok()
     }
 
     /// Like [`Self::request`], and buffers the response.
-    pub(crate) async fn fetch(&self, method: Method, target: &Target, caller: &Caller, body: Bytes) -> Option<BufferedResponse> {
+    pub(crate) async fn fetch(
+        &self,
+        method: Method,
+        target: &Target,
+        caller: &Caller,
+        body: Bytes,
+    ) -> Option<BufferedResponse> {
         let response = self.request(method, target, caller, body).await?;
-        backend::collect(&self.endpoint, response, RESPONSE_BYTES_MAX).await.inspect_err(log_failure).ok()
+        backend::collect(&self.endpoint, response, RESPONSE_BYTES_MAX)
+            .await
+            .inspect_err(log_failure)
+            .ok()
     }
 
-    /// Also returns `None` if there is no leader, so that the handler can fall back on the engine. Waits for a leader that is only slow.
-    pub(crate) async fn fetch_if_leader(&self, method: Method, target: &Target, caller: &Caller) -> Option<BufferedResponse> {
+    /// Also returns `None` if there is no leader, so that the handler can fall back on the engine.
+    /// Waits for a leader that is only slow.
+    pub(crate) async fn fetch_if_leader(
+        &self,
+        method: Method,
+        target: &Target,
+        caller: &Caller,
+    ) -> Option<BufferedResponse> {
         let mut call = pin!(self.fetch(method, target, caller, Bytes::new()));
         // Only the first call after the loss of the leader waits.
-        let mut pause = if self.is_leaderless.load(Ordering::Relaxed) { Duration::ZERO } else { LEADER_WAIT };
+        let mut pause =
+            if self.is_leaderless.load(Ordering::Relaxed) { Duration::ZERO } else { LEADER_WAIT };
         loop {
             if let Ok(response) = timeout(pause, &mut call).await {
                 self.is_leaderless.store(false, Ordering::Relaxed);
                 return response;
             }
-            let is_leaderless = self.membership.manager_status().await.is_some_and(|status| !status.has_leader);
+            let is_leaderless =
+                self.membership.manager_status().await.is_some_and(|status| !status.has_leader);
             self.is_leaderless.store(is_leaderless, Ordering::Relaxed);
             if is_leaderless {
-                tracing::debug!(path = target.path, "the cluster has no leader; using only the engine's networks");
+                tracing::debug!(
+                    path = target.path,
+                    "the cluster has no leader; using only the engine's networks"
+                );
                 return None;
             }
             pause = LEADER_WAIT;
         }
     }
 
-    /// Queries the manager directly, because the view lags behind a manager that has just become ready.
+    /// Queries the manager directly, because the view lags behind a manager that has just become
+    /// ready.
     async fn is_ready_now(&self) -> bool {
         let status = self.membership.manager_status().await;
         status.is_some_and(|status| status.state == ManagerPhase::Ready)
@@ -149,13 +190,15 @@ impl ManagerClient {
         log_failure(error);
         match error {
             BackendError::Connect { .. } => status::no_manager(&self.membership.view()),
-            _ => {
-                ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the manager of this node did not complete the request: {error}"))
-            }
+            _ => ApiError::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                format!("the manager of this node did not complete the request: {error}"),
+            ),
         }
     }
 
-    /// Sends a request that is not an upgrade. Dropping the future or an unfinished response closes the connection.
+    /// Sends a request that is not an upgrade. Dropping the future or an unfinished response closes
+    /// the connection.
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BackendError> {
         let (mut head, body) = request.into_parts();
         let is_read = matches!(head.method, Method::GET | Method::HEAD) && body.is_end_stream();
@@ -166,27 +209,44 @@ impl ManagerClient {
         head.uri = Uri::from_parts(uri).expect("a routed request has a path");
         let response = match (self.client.request(Request::from_parts(head, body)).await, retry) {
             (Ok(response), _) => Ok(response),
-            (Err(error), _) if error.is_connect() => {
-                Err(BackendError::Connect { endpoint: self.endpoint.clone(), source: io::Error::other(error) })
-            }
+            (Err(error), _) if error.is_connect() => Err(BackendError::Connect {
+                endpoint: self.endpoint.clone(),
+                source: io::Error::other(error),
+            }),
             (Err(error), None) => Err(BackendError::broken(&self.endpoint, error)),
             (Err(error), Some(head)) => {
                 tracing::debug!(uri = %head.uri, %error, "a pooled connection broke; retrying the read on a new one");
-                backend::send(&self.endpoint, Request::from_parts(head, Empty::<Bytes>::new())).await
+                backend::send(&self.endpoint, Request::from_parts(head, Empty::<Bytes>::new()))
+                    .await
             }
         };
         Ok(response?.map(|body| body.boxed_unsync()))
     }
 }
 
-/// Keeps only the headers that the manager reads, so that a client cannot name another caller. The manager also accepts fewer headers than
-/// the agent does.
-fn prepare_request<B>(request: &mut Request<B>, target: &Target, caller: &Caller) -> Result<(), ApiError> {
+/// Keeps only the headers that the manager reads, so that a client cannot name another caller. The
+/// manager also accepts fewer headers than the agent does.
+fn prepare_request<B>(
+    request: &mut Request<B>,
+    target: &Target,
+    caller: &Caller,
+) -> Result<(), ApiError> {
     let given = request.headers_mut();
-    let kept = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE, const { HeaderName::from_static(headers::REGISTRY_AUTH) }];
-    *given = kept.into_iter().filter_map(|name| given.remove(&name).map(|value| (name, value))).collect();
+    let kept = [
+        header::HOST,
+        header::CONTENT_LENGTH,
+        header::CONTENT_TYPE,
+        const { HeaderName::from_static(headers::REGISTRY_AUTH) },
+    ];
+    *given = kept
+        .into_iter()
+        .filter_map(|name| given.remove(&name).map(|value| (name, value)))
+        .collect();
     given.insert(headers::CONNECTION, caller.connection.into());
-    for (name, text) in [(headers::API_VERSION, target.version.unwrap_or(NEWEST).to_string()), (headers::CALLER, caller.to_header())] {
+    for (name, text) in [
+        (headers::API_VERSION, target.version.unwrap_or(NEWEST).to_string()),
+        (headers::CALLER, caller.to_header()),
+    ] {
         given.insert(name, HeaderValue::try_from(text).expect("the text is printable ASCII"));
     }
     proxy::prepare_request(request, target.manager_uri()?, false);

@@ -51,7 +51,8 @@ pub(crate) struct NodeClient {
     manager: Endpoint,
     membership: Arc<dyn Membership>,
     broken_execs: BrokenExecs,
-    /// The containers that the cluster socket has created on other nodes. The next requests for them need no search.
+    /// The containers that the cluster socket has created on other nodes. The next requests for
+    /// them need no search.
     created: Arc<Mutex<VecDeque<ContainerLocation>>>,
 }
 
@@ -61,8 +62,19 @@ impl NodeClient {
     }
 
     /// Posts to a route of the manager's private socket.
-    pub(crate) async fn call_manager<R: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<R, ApiError> {
-        let response = backend::post_json(&self.manager, path, &serde_json::json!(body), CALL_TIMEOUT, RESPONSE_BYTES_MAX).await;
+    pub(crate) async fn call_manager<R: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<R, ApiError> {
+        let response = backend::post_json(
+            &self.manager,
+            path,
+            &serde_json::json!(body),
+            CALL_TIMEOUT,
+            RESPONSE_BYTES_MAX,
+        )
+        .await;
         let response = response.map_err(|error| manager_failure(&error))?;
         if !response.status.is_success() {
             return Err(error_of(&response));
@@ -70,24 +82,38 @@ impl NodeClient {
         serde_json::from_slice(&response.body).map_err(|error| manager_failure(&error))
     }
 
-    /// Opens a stream to a node. `wait` tolerates a node between two sessions. A break of the stream fails the given `exec`.
-    pub(crate) async fn open(&self, node: NodeId, wait: bool, exec: Option<String>) -> Result<Box<dyn ByteStream>, ApiError> {
+    /// Opens a stream to a node. `wait` tolerates a node between two sessions. A break of the
+    /// stream fails the given `exec`.
+    pub(crate) async fn open(
+        &self,
+        node: NodeId,
+        wait: bool,
+        exec: Option<String>,
+    ) -> Result<Box<dyn ByteStream>, ApiError> {
         let (outgoing_tx, outgoing_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
-        let request = Request::post(format!("{}?node={node}&wait={wait}", paths::INTERNAL_STREAM)).header(header::HOST, "localhost");
+        let request = Request::post(format!("{}?node={node}&wait={wait}", paths::INTERNAL_STREAM))
+            .header(header::HOST, "localhost");
         let request = request.body(chunk_body(outgoing_rx)).expect("the parts are valid");
-        let response = timeout(OPEN_TIMEOUT, backend::send(&self.manager, request)).await.map_err(|error| manager_failure(&error))?;
+        let response = timeout(OPEN_TIMEOUT, backend::send(&self.manager, request))
+            .await
+            .map_err(|error| manager_failure(&error))?;
         let response = response.map_err(|error| manager_failure(&error))?;
         if !response.status().is_success() {
             let response = backend::collect(&self.manager, response, RESPONSE_BYTES_MAX).await;
-            return Err(response.map_or_else(|error| manager_failure(&error), |response| error_of(&response)));
+            return Err(response
+                .map_or_else(|error| manager_failure(&error), |response| error_of(&response)));
         }
         let broken_execs = self.broken_execs.clone();
-        Ok(node_stream(response.into_body().into_data_stream().map_err(io::Error::other), outgoing_tx, move |error| {
-            tracing::warn!(%node, error = %chain(error), "the stream to a node broke");
-            if let Some(id) = exec {
-                broken_execs.insert(id);
-            }
-        }))
+        Ok(node_stream(
+            response.into_body().into_data_stream().map_err(io::Error::other),
+            outgoing_tx,
+            move |error| {
+                tracing::warn!(%node, error = %chain(error), "the stream to a node broke");
+                if let Some(id) = exec {
+                    broken_execs.insert(id);
+                }
+            },
+        ))
     }
 
     pub(crate) fn own_id(&self) -> Option<NodeId> {
@@ -124,7 +150,9 @@ impl NodeClient {
         body: Bytes,
     ) -> Result<BufferedResponse, ApiError> {
         let response = self.send_on(node, stream, method, target, body).await?;
-        backend::collect(&self.manager, response, RESPONSE_BYTES_MAX).await.map_err(|error| node_failure(node, &error))
+        backend::collect(&self.manager, response, RESPONSE_BYTES_MAX)
+            .await
+            .map_err(|error| node_failure(node, &error))
     }
 
     pub(crate) async fn send_on(
@@ -135,10 +163,15 @@ impl NodeClient {
         target: &Target,
         body: Bytes,
     ) -> Result<Response<Incoming>, ApiError> {
-        let request = Request::builder().method(method).header(header::HOST, "docker").header(header::CONTENT_TYPE, "application/json");
+        let request = Request::builder()
+            .method(method)
+            .header(header::HOST, "docker")
+            .header(header::CONTENT_TYPE, "application/json");
         let mut request = request.body(Full::new(body)).expect("the parts are valid");
         node_uri(target)?.apply(&mut request);
-        backend::send_on(&self.manager, stream, request).await.map_err(|error| node_failure(node, &error))
+        backend::send_on(&self.manager, stream, request)
+            .await
+            .map_err(|error| node_failure(node, &error))
     }
 
     /// Adds an event for an operation, before the node receives it.
@@ -150,11 +183,17 @@ impl NodeClient {
         mut attributes: BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
         let Some(operation) = operation else { return Ok(()) };
-        attributes.extend([("operation".to_owned(), operation.to_owned()), ("client".to_owned(), caller.name().to_owned())]);
+        attributes.extend([
+            ("operation".to_owned(), operation.to_owned()),
+            ("client".to_owned(), caller.name().to_owned()),
+        ]);
         let container_id = container.container_id.clone();
         let container_name = container.container_name.clone();
-        self.call_manager(paths::INTERNAL_ACCESS_RECORD, &AccessRecord { node: container.node, container_id, container_name, attributes })
-            .await
+        self.call_manager(
+            paths::INTERNAL_ACCESS_RECORD,
+            &AccessRecord { node: container.node, container_id, container_name, attributes },
+        )
+        .await
     }
 
     pub(crate) fn remember_created(&self, container: ContainerLocation) {
@@ -165,11 +204,19 @@ impl NodeClient {
 
     /// A rename makes the remembered name wrong.
     pub(crate) fn forget_created(&self, id: &str) {
-        self.created.lock().expect("the lock is not poisoned").retain(|container| container.container_id != id);
+        self.created
+            .lock()
+            .expect("the lock is not poisoned")
+            .retain(|container| container.container_id != id);
     }
 
     pub(crate) fn created_container(&self, id: &str) -> Option<ContainerLocation> {
-        self.created.lock().expect("the lock is not poisoned").iter().find(|container| container.container_id == id).cloned()
+        self.created
+            .lock()
+            .expect("the lock is not poisoned")
+            .iter()
+            .find(|container| container.container_id == id)
+            .cloned()
     }
 
     pub(crate) fn is_exec_broken(&self, id: &str) -> bool {
@@ -184,14 +231,19 @@ pub(crate) fn error_of(response: &BufferedResponse) -> ApiError {
 
 fn node_failure(node: NodeId, error: &BackendError) -> ApiError {
     let message = match error {
-        BackendError::TooLong { bytes_max, .. } => format!("the response of node {node} is longer than {bytes_max} bytes"),
+        BackendError::TooLong { bytes_max, .. } => {
+            format!("the response of node {node} is longer than {bytes_max} bytes")
+        }
         _ => format!("the connection to node {node} broke; the request may have taken effect"),
     };
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
 fn manager_failure(error: &(dyn std::error::Error + 'static)) -> ApiError {
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the manager of this node does not respond: {}", chain(error)))
+    ApiError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        format!("the manager of this node does not respond: {}", chain(error)),
+    )
 }
 
 /// Keeps the version of the client. The gateway of the node clamps it to the range of its engine.
@@ -200,7 +252,10 @@ fn node_uri(target: &Target) -> Result<BackendUri, ApiError> {
 }
 
 pub(crate) async fn read_json(response: Response<Body>) -> Result<Value, ApiError> {
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|_| invalid_response())?;
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|_| invalid_response())?;
     serde_json::from_slice(&body.to_bytes()).map_err(|_| invalid_response())
 }
 

@@ -9,14 +9,17 @@ use swarm_types::{ENGINE_NETWORKS, standalone::ContainerReservation};
 
 /// Holds constraints as for a service: a JSON list, or separated by commas.
 const LABEL_CONSTRAINTS: &str = "com.docker.swarm.constraints";
-/// Holds the [`ContainerReservation`] as JSON, because the engine's list shows neither memory nor the ports of a created container.
+/// Holds the [`ContainerReservation`] as JSON, because the engine's list shows neither memory nor
+/// the ports of a created container.
 pub(super) const LABEL_RESERVATION: &str = "com.docker.swarm.reservation";
 const LABEL_COMPOSE_PROJECT: &str = "com.docker.compose.project";
 const LABEL_COMPOSE_SERVICE: &str = "com.docker.compose.service";
 const LABEL_COMPOSE_NUMBER: &str = "com.docker.compose.container-number";
 const LABEL_COMPOSE_ONE_OFF: &str = "com.docker.compose.oneoff";
-/// Together they identify a replica of a Compose service, whose successor Compose creates before it removes the replica.
-const COMPOSE_LABELS: [&str; 4] = [LABEL_COMPOSE_PROJECT, LABEL_COMPOSE_SERVICE, LABEL_COMPOSE_NUMBER, LABEL_COMPOSE_ONE_OFF];
+/// Together they identify a replica of a Compose service, whose successor Compose creates before it
+/// removes the replica.
+const COMPOSE_LABELS: [&str; 4] =
+    [LABEL_COMPOSE_PROJECT, LABEL_COMPOSE_SERVICE, LABEL_COMPOSE_NUMBER, LABEL_COMPOSE_ONE_OFF];
 
 /// An object of one host. A container that refers to it goes to a node that has it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,13 +43,20 @@ impl HostObject {
 
     /// Returns the directory that a volume with these options of the driver `local` binds.
     pub(super) fn bound_by_volume(options: &Value) -> Option<Self> {
-        let is_bind = options["o"].as_str()?.split(',').any(|option| option == "bind" || option == "rbind");
+        let is_bind =
+            options["o"].as_str()?.split(',').any(|option| option == "bind" || option == "rbind");
         options["device"].as_str().filter(|_| is_bind).map(Self::path)
     }
 
     /// Drops a slash at the end, as the engine does.
     fn path(text: &str) -> Self {
-        Self::Path(std::path::Path::new(text).components().collect::<std::path::PathBuf>().display().to_string())
+        Self::Path(
+            std::path::Path::new(text)
+                .components()
+                .collect::<std::path::PathBuf>()
+                .display()
+                .to_string(),
+        )
     }
 
     /// Whether the engine would create an empty one in its place.
@@ -63,7 +73,9 @@ impl fmt::Display for HostObject {
             Self::Path(path) => write!(f, "path {path}"),
             Self::Address(address) => write!(f, "address {address}"),
             Self::Network(name) => write!(f, "network {name}"),
-            Self::ComposeReplica(_) => f.write_str("the previous container, which must be removed for a move,"),
+            Self::ComposeReplica(_) => {
+                f.write_str("the previous container, which must be removed for a move,")
+            }
         }
     }
 }
@@ -104,27 +116,51 @@ impl ContainerNeeds {
     /// Leaves other malformed fields to the engine.
     pub(super) fn of(config: &Value) -> Result<Self, ApiError> {
         let host = &config["HostConfig"];
-        let constraints = match config["Labels"][LABEL_CONSTRAINTS].as_str().unwrap_or_default().trim() {
-            list if list.starts_with('[') => serde_json::from_str(list)
-                .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, format!("invalid label {LABEL_CONSTRAINTS}: {error}")))?,
-            text => split_constraints(text),
+        let constraints =
+            match config["Labels"][LABEL_CONSTRAINTS].as_str().unwrap_or_default().trim() {
+                list if list.starts_with('[') => serde_json::from_str(list).map_err(|error| {
+                    ApiError::new(
+                        StatusCode::BAD_REQUEST,
+                        format!("invalid label {LABEL_CONSTRAINTS}: {error}"),
+                    )
+                })?,
+                text => split_constraints(text),
+            };
+        let memory_bytes = ["MemoryReservation", "Memory"]
+            .iter()
+            .find_map(|field| host[field].as_i64().filter(|bytes| *bytes > 0));
+        let bindings =
+            host["PortBindings"].as_object().into_iter().flatten().flat_map(|(port, bindings)| {
+                let protocol = port
+                    .split_once('/')
+                    .and_then(|(_, protocol)| protocol.parse().ok())
+                    .unwrap_or_default();
+                items(bindings).filter_map(move |binding| {
+                    Some((
+                        protocol,
+                        binding["HostPort"].as_str()?.parse().ok().filter(|port| *port > 0)?,
+                    ))
+                })
+            });
+        let reservation = ContainerReservation {
+            memory_bytes: memory_bytes.unwrap_or(0),
+            ports: bindings.collect(),
         };
-        let memory_bytes = ["MemoryReservation", "Memory"].iter().find_map(|field| host[field].as_i64().filter(|bytes| *bytes > 0));
-        let bindings = host["PortBindings"].as_object().into_iter().flatten().flat_map(|(port, bindings)| {
-            let protocol = port.split_once('/').and_then(|(_, protocol)| protocol.parse().ok()).unwrap_or_default();
-            items(bindings)
-                .filter_map(move |binding| Some((protocol, binding["HostPort"].as_str()?.parse().ok().filter(|port| *port > 0)?)))
-        });
-        let reservation = ContainerReservation { memory_bytes: memory_bytes.unwrap_or(0), ports: bindings.collect() };
         Ok(Self {
             constraints,
             reservation,
             objects: objects_of(config),
             host_setting: host_setting(host),
-            has_anonymous_volume: config["Volumes"].as_object().is_some_and(|volumes| !volumes.is_empty())
-                || items(&host["Mounts"]).any(|mount| mount["Type"] == "volume" && mount["Source"].as_str().is_none_or(str::is_empty)),
+            has_anonymous_volume: config["Volumes"]
+                .as_object()
+                .is_some_and(|volumes| !volumes.is_empty())
+                || items(&host["Mounts"]).any(|mount| {
+                    mount["Type"] == "volume" && mount["Source"].as_str().is_none_or(str::is_empty)
+                }),
             compose_service: ComposeService::of(&config["Labels"]),
-            is_further_replica: config["Labels"][LABEL_COMPOSE_NUMBER].as_str().is_some_and(|number| number != "1"),
+            is_further_replica: config["Labels"][LABEL_COMPOSE_NUMBER]
+                .as_str()
+                .is_some_and(|number| number != "1"),
         })
     }
 }
@@ -132,15 +168,29 @@ impl ContainerNeeds {
 fn host_setting(host: &Value) -> Option<&'static str> {
     let settings = [
         (published_addresses(host).any(|address| address.is_loopback()), "a port on the loopback"),
-        (["NetworkMode", "PidMode", "IpcMode", "UTSMode"].iter().any(|field| host[field] == "host"), "a namespace of the host"),
-        (items(&host["ExtraHosts"]).filter_map(Value::as_str).any(|entry| entry.ends_with("host-gateway")), "host-gateway"),
+        (
+            ["NetworkMode", "PidMode", "IpcMode", "UTSMode"]
+                .iter()
+                .any(|field| host[field] == "host"),
+            "a namespace of the host",
+        ),
+        (
+            items(&host["ExtraHosts"])
+                .filter_map(Value::as_str)
+                .any(|entry| entry.ends_with("host-gateway")),
+            "host-gateway",
+        ),
         (items(&host["DeviceRequests"]).next().is_some(), "a device request"),
     ];
     settings.into_iter().find_map(|(is_set, name)| is_set.then_some(name))
 }
 
 fn published_addresses(host: &Value) -> impl Iterator<Item = IpAddr> {
-    let bindings = host["PortBindings"].as_object().into_iter().flatten().flat_map(|(_, bindings)| items(bindings));
+    let bindings = host["PortBindings"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .flat_map(|(_, bindings)| items(bindings));
     bindings.filter_map(|binding| binding["HostIp"].as_str()?.trim_matches(['[', ']']).parse().ok())
 }
 
@@ -148,20 +198,39 @@ fn objects_of(config: &Value) -> BTreeSet<HostObject> {
     let host = &config["HostConfig"];
     let texts = |field: &str| items(&host[field]).filter_map(Value::as_str);
     let first_part = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
-    let source = |name: String| if name.starts_with('/') { HostObject::path(&name) } else { HostObject::Volume(name) };
+    let source = |name: String| {
+        if name.starts_with('/') { HostObject::path(&name) } else { HostObject::Volume(name) }
+    };
     let mut objects = BTreeSet::from_iter(HostObject::compose_replica(&config["Labels"]));
     objects.extend(texts("Binds").filter(|bind| bind.contains(':')).map(first_part).map(source));
-    let mounts = items(&host["Mounts"]).filter(|mount| mount["Type"] == "bind" || mount["Type"] == "volume");
-    let paths = mounts.map(|mount| &mount["Source"]).chain(items(&host["Devices"]).map(|device| &device["PathOnHost"]));
-    objects.extend(paths.filter_map(Value::as_str).filter(|name| !name.is_empty()).map(|name| source(name.to_owned())));
-    objects
-        .extend(items(&host["Mounts"]).filter_map(|mount| HostObject::bound_by_volume(&mount["VolumeOptions"]["DriverConfig"]["Options"])));
-    objects
-        .extend(published_addresses(host).filter(|address| !address.is_loopback() && !address.is_unspecified()).map(HostObject::Address));
-    objects.extend(texts("VolumesFrom").chain(texts("Links")).map(first_part).map(HostObject::Container));
-    let modes = ["NetworkMode", "PidMode", "IpcMode"].into_iter().filter_map(|field| host[field].as_str()?.strip_prefix("container:"));
+    let mounts =
+        items(&host["Mounts"]).filter(|mount| mount["Type"] == "bind" || mount["Type"] == "volume");
+    let paths = mounts
+        .map(|mount| &mount["Source"])
+        .chain(items(&host["Devices"]).map(|device| &device["PathOnHost"]));
+    objects.extend(
+        paths
+            .filter_map(Value::as_str)
+            .filter(|name| !name.is_empty())
+            .map(|name| source(name.to_owned())),
+    );
+    objects.extend(items(&host["Mounts"]).filter_map(|mount| {
+        HostObject::bound_by_volume(&mount["VolumeOptions"]["DriverConfig"]["Options"])
+    }));
+    objects.extend(
+        published_addresses(host)
+            .filter(|address| !address.is_loopback() && !address.is_unspecified())
+            .map(HostObject::Address),
+    );
+    objects.extend(
+        texts("VolumesFrom").chain(texts("Links")).map(first_part).map(HostObject::Container),
+    );
+    let modes = ["NetworkMode", "PidMode", "IpcMode"]
+        .into_iter()
+        .filter_map(|field| host[field].as_str()?.strip_prefix("container:"));
     objects.extend(modes.map(|name| HostObject::Container(name.to_owned())));
-    let networks = networks_of(config).into_iter().filter(|name| !ENGINE_NETWORKS.contains(&name.as_str()));
+    let networks =
+        networks_of(config).into_iter().filter(|name| !ENGINE_NETWORKS.contains(&name.as_str()));
     objects.extend(networks.map(HostObject::Network));
     objects
 }
@@ -170,7 +239,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// Splits at the commas outside the list of an `in`. The value after `==` or `!=` may have an unpaired parenthesis.
+/// Splits at the commas outside the list of an `in`. The value after `==` or `!=` may have an
+/// unpaired parenthesis.
 fn split_constraints(text: &str) -> Vec<String> {
     let mut constraints: Vec<String> = Vec::new();
     let mut is_in_list = false;
@@ -179,7 +249,8 @@ fn split_constraints(text: &str) -> Vec<String> {
             Some(constraint) => constraint.extend([", ", part]),
             None => constraints.push(part.to_owned()),
         }
-        is_in_list = (is_in_list || part.contains('(') && !part.contains('=')) && !part.ends_with(')');
+        is_in_list =
+            (is_in_list || part.contains('(') && !part.contains('=')) && !part.ends_with(')');
     }
     constraints
 }
@@ -192,7 +263,10 @@ mod tests {
 
     #[test]
     fn a_comma_in_a_list_separates_no_constraints() {
-        assert_eq!(split_constraints("a==(, b in (c,d, e),f not in (g), h>1,"), ["a==(", "b in (c, d, e)", "f not in (g)", "h>1"]);
+        assert_eq!(
+            split_constraints("a==(, b in (c,d, e),f not in (g), h>1,"),
+            ["a==(", "b in (c, d, e)", "f not in (g)", "h>1"]
+        );
     }
 
     #[test]
@@ -212,9 +286,19 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(needs.constraints, ["node.role==worker", "node.labels.disk==ssd"]);
-        assert_eq!(needs.reservation, ContainerReservation { memory_bytes: 9, ports: vec![(PortProtocol::Udp, 5353)] });
-        let objects = needs.objects.iter().map(HostObject::to_string).collect::<Vec<_>>().join(", ");
-        assert_eq!(objects, "container app, container db, volume data, path /etc/app, path /srv, network blue");
-        assert!(ContainerNeeds::of(&json!({"Labels": {LABEL_CONSTRAINTS: "[a"}, "HostConfig": 7})).is_err());
+        assert_eq!(
+            needs.reservation,
+            ContainerReservation { memory_bytes: 9, ports: vec![(PortProtocol::Udp, 5353)] }
+        );
+        let objects =
+            needs.objects.iter().map(HostObject::to_string).collect::<Vec<_>>().join(", ");
+        assert_eq!(
+            objects,
+            "container app, container db, volume data, path /etc/app, path /srv, network blue"
+        );
+        assert!(
+            ContainerNeeds::of(&json!({"Labels": {LABEL_CONSTRAINTS: "[a"}, "HostConfig": 7}))
+                .is_err()
+        );
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Past events come in the order of their times, and later ones in the order of their arrival.
 //!
-//! A stream without `until` follows nodes that join or return. It resumes after a node's last event, as far as its engine remembers.
+//! A stream without `until` follows nodes that join or return. It resumes after a node's last
+//! event, as far as its engine remembers.
 
 use super::{
     container_order::now_nanos,
@@ -59,7 +60,10 @@ impl Nodes {
         let now = now_nanos();
         // `None` for an absent parameter. The engine rejects an invalid one.
         let is_past = |name| {
-            let seconds = parameter(target, name)?.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+            let seconds = parameter(target, name)?
+                .parse()
+                .ok()
+                .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
             Some(seconds.is_some_and(|seconds| seconds.as_nanos() <= now.unsigned_abs().into()))
         };
         let (past, later) = match (is_past("since"), is_past("until")) {
@@ -78,7 +82,10 @@ impl Nodes {
             },
             None => reply::empty(),
         };
-        let events = stream::once(sorted_by_time(past)).flat_map(stream::iter).map(Ok).chain(later.into_data_stream());
+        let events = stream::once(sorted_by_time(past))
+            .flat_map(stream::iter)
+            .map(Ok)
+            .chain(later.into_data_stream());
         Ok(Response::from_parts(head, StreamBody::new(events.map_ok(Frame::data)).boxed_unsync()))
     }
 
@@ -87,10 +94,18 @@ impl Nodes {
         let has_end = parameter(target, "until").is_some();
         let target = target.clone();
         let (nodes, at_nodes) = self.select(&target).await?;
-        // This host's stream also has the events of the cluster, and its engine validates the parameters.
-        let own_id = self.client.own_id().ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left"))?;
+        // This host's stream also has the events of the cluster, and its engine validates the
+        // parameters.
+        let own_id = self
+            .client
+            .own_id()
+            .ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left"))?;
         let stream = (self.connect_in_process)(Socket::Host);
-        let (mut head, own_events) = self.client.send_on(own_id, stream, Method::GET, &at_nodes, Bytes::new()).await?.into_parts();
+        let (mut head, own_events) = self
+            .client
+            .send_on(own_id, stream, Method::GET, &at_nodes, Bytes::new())
+            .await?
+            .into_parts();
         head.headers.remove(header::TRANSFER_ENCODING);
         if !head.status.is_success() {
             return Ok(Response::from_parts(head, own_events.boxed_unsync()));
@@ -102,12 +117,21 @@ impl Nodes {
                 let Some(node) = nodes.iter().find(|node| node.id == own_id).cloned() else {
                     return if has_end { Ok(()) } else { std::future::pending().await };
                 };
-                let forwarded =
-                    NodeEvents { node, target: at_nodes.clone(), events_tx: events_tx.clone(), is_own: true, has_failed: false }
-                        .forward(own_events)
-                        .await;
+                let forwarded = NodeEvents {
+                    node,
+                    target: at_nodes.clone(),
+                    events_tx: events_tx.clone(),
+                    is_own: true,
+                    has_failed: false,
+                }
+                .forward(own_events)
+                .await;
                 // As on one host, the end of the engine's stream ends the response.
-                forwarded.and(if has_end { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) })
+                forwarded.and(if has_end {
+                    Ok(())
+                } else {
+                    Err(io::ErrorKind::UnexpectedEof.into())
+                })
             };
             let others = async {
                 cluster.follow_nodes(nodes.clone(), &target, &at_nodes, &events_tx).await;
@@ -120,11 +144,21 @@ impl Nodes {
                 },
             }
         });
-        Ok(Response::from_parts(head, StreamBody::new(ReceiverStream::new(events_rx).map(|line| Ok(Frame::data(line)))).boxed_unsync()))
+        Ok(Response::from_parts(
+            head,
+            StreamBody::new(ReceiverStream::new(events_rx).map(|line| Ok(Frame::data(line))))
+                .boxed_unsync(),
+        ))
     }
 
     /// Returns only if the target has an `until`. `at_nodes` lacks the filters that select nodes.
-    async fn follow_nodes(&self, mut nodes: Vec<NodeSummary>, target: &Target, at_nodes: &Target, events_tx: &mpsc::Sender<Bytes>) {
+    async fn follow_nodes(
+        &self,
+        mut nodes: Vec<NodeSummary>,
+        target: &Target,
+        at_nodes: &Target,
+        events_tx: &mpsc::Sender<Bytes>,
+    ) {
         let mut loops = JoinSet::new();
         // `None` while the loop of the node runs.
         let mut subscriptions: HashMap<NodeId, Option<NodeEvents>> = HashMap::new();
@@ -152,12 +186,17 @@ impl Nodes {
             while let Some(ended) = loops.try_join_next() {
                 match ended {
                     Ok(events) => drop(subscriptions.insert(events.node.id, Some(events))),
-                    Err(error) => tracing::error!(%error, "the loop that follows the events of a node panicked"),
+                    Err(error) => {
+                        tracing::error!(%error, "the loop that follows the events of a node panicked")
+                    }
                 }
             }
             match self.select(target).await {
                 Ok((current, _)) => nodes = current,
-                Err(error) => tracing::debug!(error = error.message, "could not list the nodes for a stream of events"),
+                Err(error) => tracing::debug!(
+                    error = error.message,
+                    "could not list the nodes for a stream of events"
+                ),
             }
         }
     }
@@ -167,7 +206,16 @@ impl NodeEvents {
     /// Forwards events until the node's stream ends.
     async fn run(mut self, nodes: Nodes) -> Self {
         let response = async {
-            nodes.client.send_on(self.node.id, nodes.connect_to(&self.node).await?, Method::GET, &self.target, Bytes::new()).await
+            nodes
+                .client
+                .send_on(
+                    self.node.id,
+                    nodes.connect_to(&self.node).await?,
+                    Method::GET,
+                    &self.target,
+                    Bytes::new(),
+                )
+                .await
         };
         let error = match response.await {
             Ok(response) if response.status().is_success() => {
@@ -201,15 +249,20 @@ impl NodeEvents {
                 set_entry(actor, "Attributes", "node.name", &self.node.hostname);
                 set_entry(actor, "Attributes", "node.id", self.node.id.as_str());
             }
-            self.events_tx.send(format!("{event}\n").into()).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+            self.events_tx
+                .send(format!("{event}\n").into())
+                .await
+                .map_err(|_| io::ErrorKind::BrokenPipe)?;
         }
         Ok(())
     }
 }
 
-/// Leaves out the events that a node has not sent after [`NODE_TIMEOUT`], and those beyond [`RESPONSE_BYTES_MAX`].
+/// Leaves out the events that a node has not sent after [`NODE_TIMEOUT`], and those beyond
+/// [`RESPONSE_BYTES_MAX`].
 async fn sorted_by_time(events: Body) -> Vec<Bytes> {
-    let mut events = std::pin::pin!(events.into_data_stream().take_until(tokio::time::sleep(NODE_TIMEOUT)));
+    let mut events =
+        std::pin::pin!(events.into_data_stream().take_until(tokio::time::sleep(NODE_TIMEOUT)));
     let mut lines = Vec::new();
     let mut bytes = 0;
     while let Some(Ok(line)) = events.next().await.filter(|_| bytes < RESPONSE_BYTES_MAX) {
@@ -217,13 +270,18 @@ async fn sorted_by_time(events: Body) -> Vec<Bytes> {
         lines.push(line);
     }
     if events.is_stopped() || bytes >= RESPONSE_BYTES_MAX {
-        tracing::warn!("the past events of the cluster are incomplete, because a node is slow or sends too many");
+        tracing::warn!(
+            "the past events of the cluster are incomplete, because a node is slow or sends too many"
+        );
     }
-    lines.sort_by_cached_key(|line| serde_json::from_slice::<Value>(line).unwrap_or_default()["timeNano"].as_i64());
+    lines.sort_by_cached_key(|line| {
+        serde_json::from_slice::<Value>(line).unwrap_or_default()["timeNano"].as_i64()
+    });
     lines
 }
 
 fn with_time(target: &Target, name: &str, nanos: i64) -> Target {
-    let time = format!("{}.{:09}", nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
+    let time =
+        format!("{}.{:09}", nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
     target.with_query(with_parameter(&target.query, name, &time))
 }

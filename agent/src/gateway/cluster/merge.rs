@@ -30,12 +30,20 @@ impl MergedRequest {
             add(&mut merged, response);
         }
         for pointer in self.lists() {
-            let Some(items) = merged.pointer_mut(pointer).and_then(Value::as_array_mut) else { continue };
+            let Some(items) = merged.pointer_mut(pointer).and_then(Value::as_array_mut) else {
+                continue;
+            };
             // Containers and images are newest first. Volumes have only a name.
             items.sort_by_cached_key(|item| {
-                (Reverse(item[FIELD_CREATED].as_i64().or(item["Created"].as_i64())), item["Name"].as_str().map(str::to_owned))
+                (
+                    Reverse(item[FIELD_CREATED].as_i64().or(item["Created"].as_i64())),
+                    item["Name"].as_str().map(str::to_owned),
+                )
             });
-            items.iter_mut().filter_map(Value::as_object_mut).for_each(|fields| drop(fields.remove(FIELD_CREATED)));
+            items
+                .iter_mut()
+                .filter_map(Value::as_object_mut)
+                .for_each(|fields| drop(fields.remove(FIELD_CREATED)));
             match self {
                 Self::Containers => items.truncate(limit),
                 Self::Images => *items = without_repeated_images(std::mem::take(items)),
@@ -50,14 +58,23 @@ impl MergedRequest {
         match self {
             Self::Containers | Self::Images => &[""],
             Self::Volumes => &["/Volumes"],
-            Self::DiskUsage => &["/Containers", "/Images", "/Volumes", "/ContainerUsage/Items", "/ImageUsage/Items", "/VolumeUsage/Items"],
+            Self::DiskUsage => &[
+                "/Containers",
+                "/Images",
+                "/Volumes",
+                "/ContainerUsage/Items",
+                "/ImageUsage/Items",
+                "/VolumeUsage/Items",
+            ],
             Self::Prune | Self::Inspection | Self::ImageRemoval | Self::Network => &[],
         }
     }
 
     fn name_node(self, response: &mut Value, node: &NodeSummary) {
         for pointer in self.lists() {
-            for item in response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten() {
+            for item in
+                response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
+            {
                 show_as_requested(item);
                 set_entry(item, "Labels", LABEL_NODE_NAME, &node.hostname);
                 if self == Self::Containers {
@@ -71,13 +88,20 @@ impl MergedRequest {
 /// Adds the field `Node` in the form of the classic Swarm.
 pub(super) fn set_node_field(container: &mut Value, node: &NodeSummary) {
     if let Some(fields) = container.as_object_mut() {
-        fields.insert("Node".to_owned(), json!({"ID": node.id, "Name": node.hostname, "IP": node.addr, "Addr": node.addr}));
+        fields.insert(
+            "Node".to_owned(),
+            json!({"ID": node.id, "Name": node.hostname, "IP": node.addr, "Addr": node.addr}),
+        );
     }
 }
 
-/// Sets a key in the map `field` of an object. Tolerates every shape, because a node may send anything.
+/// Sets a key in the map `field` of an object. Tolerates every shape, because a node may send
+/// anything.
 pub(super) fn set_entry(object: &mut Value, field: &str, key: &str, text: &str) {
-    let Some(map) = object.as_object_mut().map(|fields| fields.entry(field).or_insert(Value::Null)) else { return };
+    let Some(map) = object.as_object_mut().map(|fields| fields.entry(field).or_insert(Value::Null))
+    else {
+        return;
+    };
     if map.is_object() || map.is_null() {
         map[key] = text.into();
     }
@@ -88,17 +112,22 @@ fn add(total: &mut Value, part: Value) {
     match (total, part) {
         (total @ Value::Null, part) => *total = part,
         (Value::Array(total), Value::Array(part)) => total.extend(part),
-        (Value::Object(total), Value::Object(part)) => {
-            part.into_iter().for_each(|(key, part)| add(total.entry(key).or_insert(Value::Null), part))
-        }
+        (Value::Object(total), Value::Object(part)) => part
+            .into_iter()
+            .for_each(|(key, part)| add(total.entry(key).or_insert(Value::Null), part)),
         (Value::Number(total), Value::Number(part)) => {
-            *total = total.as_i64().unwrap_or_default().saturating_add(part.as_i64().unwrap_or_default()).into();
+            *total = total
+                .as_i64()
+                .unwrap_or_default()
+                .saturating_add(part.as_i64().unwrap_or_default())
+                .into();
         }
         _ => {}
     }
 }
 
-/// Lists an image once for all nodes that have it, with all their tags. Its label names these nodes.
+/// Lists an image once for all nodes that have it, with all their tags. Its label names these
+/// nodes.
 fn without_repeated_images(images: Vec<Value>) -> Vec<Value> {
     let mut unique = Vec::<Value>::new();
     let mut positions = HashMap::new();
@@ -106,11 +135,20 @@ fn without_repeated_images(images: Vec<Value>) -> Vec<Value> {
         let position = *positions.entry(image["Id"].to_string()).or_insert(unique.len());
         match unique.get_mut(position) {
             Some(first) => {
-                let nodes = [&*first, &image].map(|image| image["Labels"][LABEL_NODE_NAME].as_str().unwrap_or_default()).join(",");
+                let nodes = [&*first, &image]
+                    .map(|image| image["Labels"][LABEL_NODE_NAME].as_str().unwrap_or_default())
+                    .join(",");
                 set_entry(first, "Labels", LABEL_NODE_NAME, &nodes);
                 for field in ["RepoTags", "RepoDigests"] {
-                    let names = [&*first, &image].map(|image| image[field].as_array()).into_iter().flatten().flatten();
-                    let names: BTreeSet<_> = names.filter_map(Value::as_str).filter(|name| !name.starts_with("<none>")).collect();
+                    let names = [&*first, &image]
+                        .map(|image| image[field].as_array())
+                        .into_iter()
+                        .flatten()
+                        .flatten();
+                    let names: BTreeSet<_> = names
+                        .filter_map(Value::as_str)
+                        .filter(|name| !name.starts_with("<none>"))
+                        .collect();
                     if !names.is_empty() && first.is_object() {
                         first[field] = json!(names);
                     }
@@ -127,14 +165,25 @@ mod tests {
     use super::*;
 
     fn merge(request: MergedRequest, responses: [Value; 2], limit: usize) -> Value {
-        let node = |name: &str| NodeSummary { id: swarm_types::NodeId::from_random([1; 16]), hostname: name.into(), addr: String::new() };
+        let node = |name: &str| NodeSummary {
+            id: swarm_types::NodeId::from_random([1; 16]),
+            hostname: name.into(),
+            addr: String::new(),
+        };
         request.merge([node("h1"), node("h2")].into_iter().zip(responses).collect(), limit)
     }
 
     #[test]
     fn the_limit_keeps_the_newest_containers_of_all_nodes() {
-        let merged = merge(MergedRequest::Containers, [json!([{"Created": 1}, 7]), json!([{"Created": 2, "Labels": null}])], 1);
-        assert_eq!((&merged[0]["Node"]["Name"], &merged[0]["Labels"][LABEL_NODE_NAME], merged.get(1)), (&json!("h2"), &json!("h2"), None));
+        let merged = merge(
+            MergedRequest::Containers,
+            [json!([{"Created": 1}, 7]), json!([{"Created": 2, "Labels": null}])],
+            1,
+        );
+        assert_eq!(
+            (&merged[0]["Node"]["Name"], &merged[0]["Labels"][LABEL_NODE_NAME], merged.get(1)),
+            (&json!("h2"), &json!("h2"), None)
+        );
     }
 
     #[test]
@@ -144,20 +193,34 @@ mod tests {
             json!({"Containers": [container], "Images": [{"Id": name, "Created": time}], "Volumes": [{"Name": name}]})
         };
         let merged = merge(MergedRequest::DiskUsage, [usage("b", 1), usage("a", 2)], 0);
-        assert_eq!([&merged["Containers"][0]["Id"], &merged["Images"][0]["Id"], &merged["Volumes"][0]["Name"]], ["a"; 3]);
+        assert_eq!(
+            [
+                &merged["Containers"][0]["Id"],
+                &merged["Images"][0]["Id"],
+                &merged["Volumes"][0]["Name"]
+            ],
+            ["a"; 3]
+        );
         assert!(!merged.to_string().contains(FIELD_CREATED));
     }
 
     #[test]
     fn an_image_appears_once_with_all_its_tags() {
-        let lists = [json!(["shop:1", "shop:2"]), json!(["shop:2"])].map(|tags| json!([{"Id": "a", "RepoTags": tags}]));
+        let lists = [json!(["shop:1", "shop:2"]), json!(["shop:2"])]
+            .map(|tags| json!([{"Id": "a", "RepoTags": tags}]));
         let expected = json!([{"Id": "a", "RepoTags": ["shop:1", "shop:2"], "Labels": {LABEL_NODE_NAME: "h1,h2"}}]);
         assert_eq!(merge(MergedRequest::Images, lists, 0), expected);
     }
 
     #[test]
     fn reports_are_added_up() {
-        let reports = [json!({"Deleted": null, "SpaceReclaimed": 1}), json!({"Deleted": ["a"], "SpaceReclaimed": 2})];
-        assert_eq!(merge(MergedRequest::Prune, reports, 0), json!({"Deleted": ["a"], "SpaceReclaimed": 3}));
+        let reports = [
+            json!({"Deleted": null, "SpaceReclaimed": 1}),
+            json!({"Deleted": ["a"], "SpaceReclaimed": 2}),
+        ];
+        assert_eq!(
+            merge(MergedRequest::Prune, reports, 0),
+            json!({"Deleted": ["a"], "SpaceReclaimed": 3})
+        );
     }
 }

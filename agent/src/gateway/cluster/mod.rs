@@ -1,8 +1,10 @@
 //! Serves the cluster socket, on which a manager answers for all nodes at once.
 //!
 //! Invariants:
-//! - A node that fails or does not respond in time causes a warning. A request fails only if it fails on all nodes.
-//! - A pull, a build and the like act on this host. Any other request without a meaning for all nodes is rejected.
+//! - A node that fails or does not respond in time causes a warning. A request fails only if it
+//!   fails on all nodes.
+//! - A pull, a build and the like act on this host. Any other request without a meaning for all
+//!   nodes is rejected.
 
 mod container_needs;
 mod container_order;

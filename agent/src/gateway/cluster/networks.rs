@@ -17,17 +17,24 @@ use serde_json::Value;
 use swarm_types::DRIVER_OVERLAY;
 
 impl ClusterSocket<'_> {
-    /// `POST /networks/create`. A bridge network becomes an overlay network that containers may attach to.
-    pub(crate) async fn create_network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+    /// `POST /networks/create`. A bridge network becomes an overlay network that containers may
+    /// attach to.
+    pub(crate) async fn create_network(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let mut spec: Value = body::read_json(request.into_body()).await?;
         match spec["Driver"].as_str().unwrap_or_default() {
             _ if spec["Scope"] == "swarm" => {}
             "" | "bridge" | DRIVER_OVERLAY => {
-                (spec["Driver"], spec["Attachable"]) = (DRIVER_OVERLAY.into(), (spec["Ingress"] != true).into())
+                (spec["Driver"], spec["Attachable"]) =
+                    (DRIVER_OVERLAY.into(), (spec["Ingress"] != true).into())
             }
             driver => {
-                let message =
-                    format!("a network with the driver {driver} belongs to one node; use the socket of that node, or the scope swarm");
+                let message = format!(
+                    "a network with the driver {driver} belongs to one node; use the socket of that node, or the scope swarm"
+                );
                 return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, message));
             }
         }
@@ -35,7 +42,11 @@ impl ClusterSocket<'_> {
     }
 
     /// `GET /networks/{id}`. A network of the cluster lists the containers of all nodes.
-    pub(crate) async fn inspect_network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn inspect_network(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let response = self.networks.inspect_or_remove(request, target, self.remote.caller).await?;
         if !response.status().is_success() {
             return Ok(response);
@@ -44,14 +55,23 @@ impl ClusterSocket<'_> {
         let Some(id) = network["Id"].as_str().filter(|_| network["Scope"] == "swarm") else {
             return Ok(reply_with_warnings(&network, &[]));
         };
-        let (mut merged, warnings) =
-            self.merge_responses(MergedRequest::Network, &Method::GET, &target.at(format!("/networks/{id}"))).await?;
+        let (mut merged, warnings) = self
+            .merge_responses(
+                MergedRequest::Network,
+                &Method::GET,
+                &target.at(format!("/networks/{id}")),
+            )
+            .await?;
         network["Containers"] = merged["Containers"].take();
         Ok(reply_with_warnings(&network, &warnings))
     }
 
     /// `POST /networks/{id}/connect` and `disconnect`, on the node of the container.
-    pub(crate) async fn connect(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn connect(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let mut config: Value = body::read_json(request.into_body()).await?;
         let name = config["Container"].as_str().unwrap_or_default().to_owned();
         let mut node = self.nodes.client.own_id();
@@ -59,13 +79,20 @@ impl ClusterSocket<'_> {
             let operation = target.path.rsplit('/').next();
             self.nodes
                 .client
-                .record_access(self.remote.caller, &container, operation, [("path".to_owned(), target.path.clone())].into())
+                .record_access(
+                    self.remote.caller,
+                    &container,
+                    operation,
+                    [("path".to_owned(), target.path.clone())].into(),
+                )
                 .await?;
             (node, config["Container"]) = (Some(container.node), container.container_id.into());
         }
         let (nodes, _) = self.nodes.select(target).await?;
         let node = nodes.iter().find(|summary| Some(summary.id) == node);
-        let node = node.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {name}")))?;
+        let node = node.ok_or_else(|| {
+            ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {name}"))
+        })?;
         self.nodes.fetch(node, Method::POST, target, config.to_string().into()).await.map(relay)
     }
 }

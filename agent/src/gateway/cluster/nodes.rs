@@ -26,8 +26,12 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     /// Lists the nodes by name, and removes the filter that selects them from the target.
-    pub(super) async fn select(&self, target: &Target) -> Result<(Vec<NodeSummary>, Target), ApiError> {
-        let mut nodes: Vec<NodeSummary> = self.client.call_manager(paths::INTERNAL_NODES, &()).await?;
+    pub(super) async fn select(
+        &self,
+        target: &Target,
+    ) -> Result<(Vec<NodeSummary>, Target), ApiError> {
+        let mut nodes: Vec<NodeSummary> =
+            self.client.call_manager(paths::INTERNAL_NODES, &()).await?;
         nodes.sort_by(|one, other| one.hostname.cmp(&other.hostname));
         let mut filters = Filters::of(&target.query).unwrap_or_default();
         let prefix = format!("{LABEL_NODE_NAME}=");
@@ -36,19 +40,34 @@ impl Nodes {
         if selected.is_empty() && excluded.is_empty() {
             return Ok((nodes, target.clone()));
         }
-        if let Some(name) = selected.iter().chain(&excluded).find(|name| nodes.iter().all(|node| node.hostname != **name)) {
-            return Err(ApiError::new(StatusCode::BAD_REQUEST, format!("no node has the name {name}")));
+        if let Some(name) = selected
+            .iter()
+            .chain(&excluded)
+            .find(|name| nodes.iter().all(|node| node.hostname != **name))
+        {
+            return Err(ApiError::new(
+                StatusCode::BAD_REQUEST,
+                format!("no node has the name {name}"),
+            ));
         }
-        nodes.retain(|node| (selected.is_empty() || selected.contains(&node.hostname)) && !excluded.contains(&node.hostname));
+        nodes.retain(|node| {
+            (selected.is_empty() || selected.contains(&node.hostname))
+                && !excluded.contains(&node.hostname)
+        });
         Ok((nodes, target.with_query(filters.replace_in(&target.query))))
     }
 
     /// Connects to the gateway of a node, which may be this one.
-    pub(super) async fn connect_to(&self, node: &NodeSummary) -> Result<Box<dyn ByteStream>, ApiError> {
+    pub(super) async fn connect_to(
+        &self,
+        node: &NodeSummary,
+    ) -> Result<Box<dyn ByteStream>, ApiError> {
         if self.client.is_this_node(node.id) {
             return Ok((self.connect_in_process)(Socket::NodeStream));
         }
-        timeout(NODE_TIMEOUT, self.client.open(node.id, false, None)).await.map_err(|_| timed_out(NODE_TIMEOUT))?
+        timeout(NODE_TIMEOUT, self.client.open(node.id, false, None))
+            .await
+            .map_err(|_| timed_out(NODE_TIMEOUT))?
     }
 
     pub(super) async fn fetch(

@@ -1,4 +1,5 @@
-//! Reports to the cluster socket what a node has that matters for a new container, and asks all nodes for that report.
+//! Reports to the cluster socket what a node has that matters for a new container, and asks all
+//! nodes for that report.
 
 use super::{
     container_needs::{ComposeService, HostObject, LABEL_RESERVATION},
@@ -67,7 +68,8 @@ pub(super) struct NodeSurvey {
     pub(super) has_project: bool,
     /// The ports of the other replicas of the Compose service.
     pub(super) replica_ports: Vec<(PortProtocol, u32)>,
-    /// The standalone containers that run or are about to start, except the one that the new container replaces.
+    /// The standalone containers that run or are about to start, except the one that the new
+    /// container replaces.
     pub(super) containers: Vec<ContainerReservation>,
 }
 
@@ -81,7 +83,11 @@ pub(super) struct ClusterSurvey {
 impl ClusterSurvey {
     /// Returns the names of the nodes that have the object.
     pub(super) fn holders(&self, object: &HostObject) -> Vec<&str> {
-        self.nodes.iter().filter(|(_, report)| report.objects.contains(object)).map(|(node, _)| node.hostname.as_str()).collect()
+        self.nodes
+            .iter()
+            .filter(|(_, report)| report.objects.contains(object))
+            .map(|(node, _)| node.hostname.as_str())
+            .collect()
     }
 
     pub(super) fn report_of(&self, id: NodeId) -> Option<&(NodeSummary, NodeSurvey)> {
@@ -97,10 +103,15 @@ pub(super) struct FetchImage {
 
 impl Nodes {
     /// The `skipped` nodes count as silent.
-    pub(super) async fn survey(&self, request: &SurveyRequest, skipped: &[NodeId]) -> Result<ClusterSurvey, ApiError> {
+    pub(super) async fn survey(
+        &self,
+        request: &SurveyRequest,
+        skipped: &[NodeId],
+    ) -> Result<ClusterSurvey, ApiError> {
         let target = &Target::unversioned(SURVEY_PATH);
         let ask = |node: NodeSummary| async move {
-            let response = self.fetch(&node, Method::POST, target, json!(request).to_string().into());
+            let response =
+                self.fetch(&node, Method::POST, target, json!(request).to_string().into());
             let time_limit = if skipped.contains(&node.id) { Duration::ZERO } else { NODE_TIMEOUT };
             (tokio::time::timeout(time_limit, response).await, node)
         };
@@ -108,9 +119,17 @@ impl Nodes {
         let mut responses = stream::iter(nodes).map(ask).buffered(CONCURRENT_NODES_MAX);
         let mut survey = ClusterSurvey::default();
         while let Some((response, node)) = responses.next().await {
-            match response.map(|response| response.and_then(|response| parse_success(&response).ok_or_else(|| error_of(&response)))) {
+            match response.map(|response| {
+                response.and_then(|response| {
+                    parse_success(&response).ok_or_else(|| error_of(&response))
+                })
+            }) {
                 Ok(Ok(report)) => survey.nodes.push((node, report)),
-                Ok(Err(error)) if matches!(error.status, StatusCode::FORBIDDEN | StatusCode::NOT_IMPLEMENTED) => {}
+                Ok(Err(error))
+                    if matches!(
+                        error.status,
+                        StatusCode::FORBIDDEN | StatusCode::NOT_IMPLEMENTED
+                    ) => {}
                 _ => survey.silent.push(node),
             }
         }
@@ -129,9 +148,16 @@ pub(crate) struct NodeApi {
 
 impl NodeApi {
     /// `POST` to [`SURVEY_PATH`]
-    pub(crate) async fn survey(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let SurveyRequest { container_name, objects, compose_service, .. } = body::read_json(request.into_body()).await?;
-        let listed = self.inspect_object(&Target::unversioned("/containers/json").with_query("?all=1")).await?.unwrap_or_default();
+    pub(crate) async fn survey(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
+        let SurveyRequest { container_name, objects, compose_service, .. } =
+            body::read_json(request.into_body()).await?;
+        let listed = self
+            .inspect_object(&Target::unversioned("/containers/json").with_query("?all=1"))
+            .await?
+            .unwrap_or_default();
         let mut survey = NodeSurvey::default();
         let name = Value::from(format!("/{container_name}"));
         for container in listed.as_array().into_iter().flatten() {
@@ -139,35 +165,65 @@ impl NodeApi {
                 survey.name_holder = container["Id"].as_str().map(str::to_owned);
             }
             // The engine creates a missing directory only when the container starts.
-            let sources = container["Mounts"].as_array().into_iter().flatten().filter_map(|mount| mount["Source"].as_str());
-            survey.objects.extend(sources.map(|path| HostObject::Path(path.to_owned())).filter(|path| objects.contains(path)));
-            if let Some(replica) = HostObject::compose_replica(&container["Labels"]).filter(|replica| objects.contains(replica)) {
+            let sources = container["Mounts"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|mount| mount["Source"].as_str());
+            survey.objects.extend(
+                sources
+                    .map(|path| HostObject::Path(path.to_owned()))
+                    .filter(|path| objects.contains(path)),
+            );
+            if let Some(replica) = HostObject::compose_replica(&container["Labels"])
+                .filter(|replica| objects.contains(replica))
+            {
                 survey.objects.insert(replica);
                 continue;
             }
-            if let Some((listed, requested)) = ComposeService::of(&container["Labels"]).zip(compose_service.as_ref()) {
+            if let Some((listed, requested)) =
+                ComposeService::of(&container["Labels"]).zip(compose_service.as_ref())
+            {
                 survey.has_project |= listed.project == requested.project;
                 if listed == *requested && !listed.is_one_off {
                     survey.replica_ports.extend(reservation_of(container).ports);
                 }
             }
-            if !is_task(container) && container["State"] != "exited" && container["State"] != "dead" {
+            if !is_task(container) && container["State"] != "exited" && container["State"] != "dead"
+            {
                 survey.containers.push(reservation_of(container));
             }
         }
-        let images = self.engine.fetch(Method::GET, &Target::unversioned("/images/json").with_query("?all=1"), Bytes::new()).await?;
+        let images = self
+            .engine
+            .fetch(
+                Method::GET,
+                &Target::unversioned("/images/json").with_query("?all=1"),
+                Bytes::new(),
+            )
+            .await?;
         survey.images = parse_success(&images).ok_or_else(|| error_of(&images))?;
         for object in objects {
             if let HostObject::Volume(name) = &object
-                && let Some(placeholder) = self.inspect_object(&Target::unversioned(format!("/volumes/{}", placeholder_name(name)))).await?
+                && let Some(placeholder) = self
+                    .inspect_object(&Target::unversioned(format!(
+                        "/volumes/{}",
+                        placeholder_name(name)
+                    )))
+                    .await?
             {
-                survey.unplaced_volumes.extend(requested_volume(&placeholder).map(|request| (name.clone(), request)));
+                survey
+                    .unplaced_volumes
+                    .extend(requested_volume(&placeholder).map(|request| (name.clone(), request)));
             }
             if let HostObject::Volume(name) = &object
-                && let Some(volume) = self.inspect_object(&Target::unversioned(format!("/volumes/{name}"))).await?
+                && let Some(volume) =
+                    self.inspect_object(&Target::unversioned(format!("/volumes/{name}"))).await?
             {
-                let is_local =
-                    volume["Driver"] == "local" && !["nfs", "nfs4", "cifs"].iter().any(|kind| volume["Options"]["type"] == *kind);
+                let is_local = volume["Driver"] == "local"
+                    && !["nfs", "nfs4", "cifs"]
+                        .iter()
+                        .any(|kind| volume["Options"]["type"] == *kind);
                 survey.local_volumes.extend(is_local.then(|| object.clone()));
                 survey.objects.insert(object);
             } else if self.has_object(&object).await? {
@@ -178,34 +234,55 @@ impl NodeApi {
     }
 
     /// `POST` to [`FETCH_IMAGE_PATH`]
-    pub(crate) async fn fetch_image(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn fetch_image(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
         let FetchImage { name, grant } = body::read_json(request.into_body()).await?;
-        let images = self.images.as_ref().ok_or_else(|| ApiError::new(StatusCode::NOT_IMPLEMENTED, "this agent shares no images"))?;
-        match images.ensure(&FindImageRequest { name, kind: SearchKind::Pinned, grant, service: None }).await {
+        let images = self.images.as_ref().ok_or_else(|| {
+            ApiError::new(StatusCode::NOT_IMPLEMENTED, "this agent shares no images")
+        })?;
+        match images
+            .ensure(&FindImageRequest { name, kind: SearchKind::Pinned, grant, service: None })
+            .await
+        {
             Ok(true) => Ok(reply::ok()),
-            Ok(false) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no reachable node has the image")),
+            Ok(false) => Err(ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "no reachable node has the image",
+            )),
             Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, chain(&error))),
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this only observes the path that the engine resolves, and opens no file")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this only observes the path that the engine resolves, and opens no file"
+    )]
     async fn has_object(&self, object: &HostObject) -> Result<bool, ApiError> {
         let inspect = async |path| self.inspect_object(&Target::unversioned(path)).await;
         // A short name may be the prefix of an unrelated id.
         let is_named = |found: &Value, name: &str| {
-            found["Name"].as_str().is_some_and(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
+            found["Name"]
+                .as_str()
+                .is_some_and(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
                 || name.len() >= SHORT_ID_CHARS
         };
         Ok(match object {
-            HostObject::Container(name) => inspect(format!("/containers/{name}/json")).await?.is_some_and(|found| is_named(&found, name)),
-            HostObject::Network(name) => {
-                inspect(format!("/networks/{name}")).await?.is_some_and(|found| is_named(&found, name) && !is_hidden_network(&found))
-            }
+            HostObject::Container(name) => inspect(format!("/containers/{name}/json"))
+                .await?
+                .is_some_and(|found| is_named(&found, name)),
+            HostObject::Network(name) => inspect(format!("/networks/{name}"))
+                .await?
+                .is_some_and(|found| is_named(&found, name) && !is_hidden_network(&found)),
             HostObject::Path(path) => {
-                matches!(self.engine.endpoint(), Endpoint::Unix(_)) && tokio::fs::symlink_metadata(path).await.is_ok()
+                matches!(self.engine.endpoint(), Endpoint::Unix(_))
+                    && tokio::fs::symlink_metadata(path).await.is_ok()
             }
             HostObject::Address(address) => {
-                let interfaces = interfaces().map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, chain(&error)))?;
+                let interfaces = interfaces().map_err(|error| {
+                    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, chain(&error))
+                })?;
                 interfaces.iter().any(|interface| interface.addresses.contains(address))
             }
             // The caller looks for these.
@@ -216,7 +293,11 @@ impl NodeApi {
     /// Returns `None` for an unknown or invalid name.
     async fn inspect_object(&self, target: &Target) -> Result<Option<Value>, ApiError> {
         let response = self.engine.fetch(Method::GET, target, Bytes::new()).await?;
-        if response.status.is_server_error() { Err(error_of(&response)) } else { Ok(parse_success(&response)) }
+        if response.status.is_server_error() {
+            Err(error_of(&response))
+        } else {
+            Ok(parse_success(&response))
+        }
     }
 }
 
@@ -224,8 +305,8 @@ fn reservation_of(container: &Value) -> ContainerReservation {
     let label = container["Labels"][LABEL_RESERVATION].as_str().unwrap_or_default();
     let mut reservation: ContainerReservation = serde_json::from_str(label).unwrap_or_default();
     let published = container["Ports"].as_array().into_iter().flatten();
-    reservation
-        .ports
-        .extend(published.filter_map(|port| Some((port["Type"].as_str()?.parse().ok()?, port["PublicPort"].as_u64()?.try_into().ok()?))));
+    reservation.ports.extend(published.filter_map(|port| {
+        Some((port["Type"].as_str()?.parse().ok()?, port["PublicPort"].as_u64()?.try_into().ok()?))
+    }));
     reservation
 }

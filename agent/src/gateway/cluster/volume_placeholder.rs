@@ -1,7 +1,7 @@
 //! A *placeholder* stands for a volume of the cluster socket that has no node yet.
 //!
-//! Compose creates a volume before the container whose constraints decide its node. Until then the manager's host has an empty volume
-//! with another name, whose label holds the request.
+//! Compose creates a volume before the container whose constraints decide its node. Until then the
+//! manager's host has an empty volume with another name, whose label holds the request.
 
 use serde_json::Value;
 
@@ -21,7 +21,11 @@ pub(super) fn requested_volume(volume: &Value) -> Option<Value> {
 pub(super) fn show_as_requested(volume: &mut Value) {
     let Some(request) = requested_volume(volume) else { return };
     let driver = request["Driver"].as_str().filter(|driver| !driver.is_empty()).unwrap_or("local");
-    for (field, value) in [("Name", &request["Name"]), ("Labels", &request["Labels"]), ("Options", &request["DriverOpts"])] {
+    for (field, value) in [
+        ("Name", &request["Name"]),
+        ("Labels", &request["Labels"]),
+        ("Options", &request["DriverOpts"]),
+    ] {
         volume[field] = value.clone();
     }
     (volume["Driver"], volume["Mountpoint"]) = (driver.into(), "".into());

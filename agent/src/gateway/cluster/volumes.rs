@@ -25,20 +25,41 @@ use swarm_protocol::node_stream::{ContainerLocation, NodeSummary};
 
 impl ClusterSocket<'_> {
     /// `POST /volumes/create`. As on one host, the response to a name that exists is that volume.
-    pub(crate) async fn create_volume(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn create_volume(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let mut request: Value = body::read_json(request.into_body()).await?;
         let given = request["Name"].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
-        let name = given.unwrap_or_else(|| format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()));
-        let is_valid = name.bytes().enumerate().all(|(index, byte)| byte.is_ascii_alphanumeric() || (index > 0 && b"_.-".contains(&byte)));
+        let name = given.unwrap_or_else(|| {
+            format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>())
+        });
+        let is_valid = name.bytes().enumerate().all(|(index, byte)| {
+            byte.is_ascii_alphanumeric() || (index > 0 && b"_.-".contains(&byte))
+        });
         if !is_valid || name.len() < 2 {
-            return Err(ApiError::new(StatusCode::BAD_REQUEST, format!("invalid volume name {name:?}")));
+            return Err(ApiError::new(
+                StatusCode::BAD_REQUEST,
+                format!("invalid volume name {name:?}"),
+            ));
         }
         request["Name"] = name.as_str().into();
         let _lock = self.placement_lock.lock().await;
         let response = match self.find_volume(&name).await?.0.first() {
-            Some((node, stored)) => self.nodes.fetch(node, Method::GET, &target.at(format!("/volumes/{stored}")), Bytes::new()).await?,
+            Some((node, stored)) => {
+                self.nodes
+                    .fetch(
+                        node,
+                        Method::GET,
+                        &target.at(format!("/volumes/{stored}")),
+                        Bytes::new(),
+                    )
+                    .await?
+            }
             None => {
-                let mut placeholder = json!({"Name": placeholder_name(&name), "Labels": request["Labels"]});
+                let mut placeholder =
+                    json!({"Name": placeholder_name(&name), "Labels": request["Labels"]});
                 set_entry(&mut placeholder, "Labels", LABEL_REQUEST, &request.to_string());
                 self.engine.fetch(Method::POST, target, placeholder.to_string().into()).await?
             }
@@ -48,60 +69,114 @@ impl ClusterSocket<'_> {
         Ok(reply::json(StatusCode::CREATED, &volume))
     }
 
-    /// `DELETE /volumes/{name}`. The tasks of a service have a volume of the same name on each node, with different data.
-    pub(crate) async fn remove_volume(&self, name: &str, target: &Target) -> Result<Response<Body>, ApiError> {
+    /// `DELETE /volumes/{name}`. The tasks of a service have a volume of the same name on each
+    /// node, with different data.
+    pub(crate) async fn remove_volume(
+        &self,
+        name: &str,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let (holders, silent) = self.find_volume(name).await?;
         match &holders[..] {
             [] if !silent.is_empty() => {
-                let message = format!("node {} does not respond, and may have volume {name}", silent[0].hostname);
+                let message = format!(
+                    "node {} does not respond, and may have volume {name}",
+                    silent[0].hostname
+                );
                 Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
             }
-            [] if Query::parse(&target.query).lenient_flag("force") => Ok(reply::status(StatusCode::NO_CONTENT)),
+            [] if Query::parse(&target.query).lenient_flag("force") => {
+                Ok(reply::status(StatusCode::NO_CONTENT))
+            }
             [] => Err(ApiError::new(StatusCode::NOT_FOUND, format!("get {name}: no such volume"))),
             [(node, stored)] => {
-                let location = ContainerLocation { node: node.id, container_id: String::new(), container_name: String::new(), task: None };
+                let location = ContainerLocation {
+                    node: node.id,
+                    container_id: String::new(),
+                    container_name: String::new(),
+                    task: None,
+                };
                 self.nodes
                     .client
-                    .record_access(self.remote.caller, &location, Some("remove-volume"), [("volume".to_owned(), name.to_owned())].into())
+                    .record_access(
+                        self.remote.caller,
+                        &location,
+                        Some("remove-volume"),
+                        [("volume".to_owned(), name.to_owned())].into(),
+                    )
                     .await?;
                 let target = target.at(format!("/volumes/{stored}")).with_query(&target.query);
                 self.nodes.fetch(node, Method::DELETE, &target, Bytes::new()).await.map(relay)
             }
             several => {
-                let nodes = several.iter().map(|(node, _)| node.hostname.as_str()).collect::<Vec<_>>().join(", ");
+                let nodes = several
+                    .iter()
+                    .map(|(node, _)| node.hostname.as_str())
+                    .collect::<Vec<_>>()
+                    .join(", ");
                 Err(ApiError::new(
                     StatusCode::CONFLICT,
-                    format!("volume {name} is on the nodes {nodes}; remove it on the socket of each node"),
+                    format!(
+                        "volume {name} is on the nodes {nodes}; remove it on the socket of each node"
+                    ),
                 ))
             }
         }
     }
 
-    /// Creates the requested volumes on `node`, and then removes their placeholders. A repetition completes an interrupted call.
-    pub(super) async fn place_volumes(&self, node: &NodeSummary, report: &NodeSurvey, survey: &ClusterSurvey) -> Result<(), ApiError> {
+    /// Creates the requested volumes on `node`, and then removes their placeholders. A repetition
+    /// completes an interrupted call.
+    pub(super) async fn place_volumes(
+        &self,
+        node: &NodeSummary,
+        report: &NodeSurvey,
+        survey: &ClusterSurvey,
+    ) -> Result<(), ApiError> {
         let call = async |node, method, path: String, body: String| {
-            let response = self.nodes.fetch(node, method, &Target::unversioned(path), body.into()).await?;
+            let response =
+                self.nodes.fetch(node, method, &Target::unversioned(path), body.into()).await?;
             if response.status.is_success() { Ok(()) } else { Err(error_of(&response)) }
         };
         for (holder, unplaced) in &survey.nodes {
             for (name, request) in &unplaced.unplaced_volumes {
                 if !report.objects.contains(&HostObject::Volume(name.clone())) {
-                    call(node, Method::POST, "/volumes/create".to_owned(), request.to_string()).await?;
+                    call(node, Method::POST, "/volumes/create".to_owned(), request.to_string())
+                        .await?;
                 }
-                call(holder, Method::DELETE, format!("/volumes/{}", placeholder_name(name)), String::new()).await?;
+                call(
+                    holder,
+                    Method::DELETE,
+                    format!("/volumes/{}", placeholder_name(name)),
+                    String::new(),
+                )
+                .await?;
             }
         }
         Ok(())
     }
 
-    /// Returns the nodes that have the volume or else its placeholder, with the name in their engines, and the silent nodes.
-    async fn find_volume(&self, name: &str) -> Result<(Vec<(NodeSummary, String)>, Vec<NodeSummary>), ApiError> {
-        let request = SurveyRequest { objects: [HostObject::Volume(name.to_owned())].into(), ..SurveyRequest::default() };
+    /// Returns the nodes that have the volume or else its placeholder, with the name in their
+    /// engines, and the silent nodes.
+    async fn find_volume(
+        &self,
+        name: &str,
+    ) -> Result<(Vec<(NodeSummary, String)>, Vec<NodeSummary>), ApiError> {
+        let request = SurveyRequest {
+            objects: [HostObject::Volume(name.to_owned())].into(),
+            ..SurveyRequest::default()
+        };
         let ClusterSurvey { nodes, silent } = self.nodes.survey(&request, &[]).await?;
         let is_placed = nodes.iter().any(|(_, report)| !report.objects.is_empty());
-        let holders = nodes
-            .into_iter()
-            .filter(|(_, report)| if is_placed { !report.objects.is_empty() } else { !report.unplaced_volumes.is_empty() });
-        Ok((holders.map(|(node, _)| (node, if is_placed { name.to_owned() } else { placeholder_name(name) })).collect(), silent))
+        let holders = nodes.into_iter().filter(|(_, report)| {
+            if is_placed { !report.objects.is_empty() } else { !report.unplaced_volumes.is_empty() }
+        });
+        Ok((
+            holders
+                .map(|(node, _)| {
+                    (node, if is_placed { name.to_owned() } else { placeholder_name(name) })
+                })
+                .collect(),
+            silent,
+        ))
     }
 }

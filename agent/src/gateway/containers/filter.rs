@@ -1,4 +1,5 @@
-//! Evaluates the filters of a container list that the engine would answer wrongly: `is-task`, `network`, `publish` and `volume`.
+//! Evaluates the filters of a container list that the engine would answer wrongly: `is-task`,
+//! `network`, `publish` and `volume`.
 
 use crate::gateway::{http::filters::Filters, task_containers::is_task};
 use serde_json::Value;
@@ -17,16 +18,26 @@ pub(super) struct ContainerFilter {
 }
 
 impl ContainerFilter {
-    /// Returns the gateway's filters and the query for the engine. Invalid filters stay in the query, so that the engine reports them.
+    /// Returns the gateway's filters and the query for the engine. Invalid filters stay in the
+    /// query, so that the engine reports them.
     pub(super) fn split_query(query: &str) -> (Self, String) {
         let mut filters = Filters::of(query).unwrap_or_default();
-        let has_word = |words: [&str; 2]| filters.words("is-task").iter().any(|word| words.contains(word));
-        let is_task = if has_word(["true", "1"]) { Some(true) } else { has_word(["false", "0"]).then_some(false) };
-        let parse = |key, field| filters.words(key).into_iter().map(move |word| PortFilter::parse(field, word));
-        let ports: Option<Vec<_>> = parse("publish", "PublicPort").chain(parse("expose", "PrivatePort")).collect();
+        let has_word =
+            |words: [&str; 2]| filters.words("is-task").iter().any(|word| words.contains(word));
+        let is_task = if has_word(["true", "1"]) {
+            Some(true)
+        } else {
+            has_word(["false", "0"]).then_some(false)
+        };
+        let parse = |key, field| {
+            filters.words(key).into_iter().map(move |word| PortFilter::parse(field, word))
+        };
+        let ports: Option<Vec<_>> =
+            parse("publish", "PublicPort").chain(parse("expose", "PrivatePort")).collect();
         let volumes = filters.words("volume").into_iter().map(str::to_owned).collect();
         let networks = filters.words("network").into_iter().map(str::to_owned).collect();
-        let mut own = Self { is_task, ports: ports.unwrap_or_default(), volumes, networks, limit: None };
+        let mut own =
+            Self { is_task, ports: ports.unwrap_or_default(), volumes, networks, limit: None };
         if own == Self::default() {
             return (own, query.to_owned());
         }
@@ -55,14 +66,22 @@ impl ContainerFilter {
 
     fn matches(&self, summary: &Value) -> bool {
         let items = |field: &str| summary[field].as_array().into_iter().flatten();
-        let has_volume =
-            |volume: &String| items("Mounts").any(|mount| ["Name", "Source", "Destination"].iter().any(|field| mount[field] == *volume));
+        let has_volume = |volume: &String| {
+            items("Mounts").any(|mount| {
+                ["Name", "Source", "Destination"].iter().any(|field| mount[field] == *volume)
+            })
+        };
         let is_on = |network: &String| {
-            let mut endpoints = summary["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
-            endpoints.any(|(name, endpoint)| name == network || endpoint["NetworkID"].as_str().is_some_and(|id| id.starts_with(network)))
+            let mut endpoints =
+                summary["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
+            endpoints.any(|(name, endpoint)| {
+                name == network
+                    || endpoint["NetworkID"].as_str().is_some_and(|id| id.starts_with(network))
+            })
         };
         self.is_task.is_none_or(|expected| is_task(summary) == expected)
-            && (self.ports.is_empty() || self.ports.iter().any(|filter| items("Ports").any(|port| filter.matches(port))))
+            && (self.ports.is_empty()
+                || self.ports.iter().any(|filter| items("Ports").any(|port| filter.matches(port))))
             && (self.networks.is_empty() || self.networks.iter().any(is_on))
             && (self.volumes.is_empty() || self.volumes.iter().any(has_volume))
     }
@@ -87,6 +106,7 @@ impl PortFilter {
     }
 
     fn matches(&self, port: &Value) -> bool {
-        port["Type"] == self.protocol && self.numbers.contains(&port[self.field].as_u64().unwrap_or_default())
+        port["Type"] == self.protocol
+            && self.numbers.contains(&port[self.field].as_u64().unwrap_or_default())
     }
 }

@@ -1,8 +1,10 @@
 //! Serves the containers of this host.
 //!
-//! Rewrites the engine's descriptions of containers and its events, because the engine knows neither tasks nor cluster networks.
+//! Rewrites the engine's descriptions of containers and its events, because the engine knows
+//! neither tasks nor cluster networks.
 //!
-//! This module parses and serializes. The edits are pure functions in other modules. Unchanged JSON passes byte for byte.
+//! This module parses and serializes. The edits are pure functions in other modules. Unchanged JSON
+//! passes byte for byte.
 
 mod filter;
 mod task_start;
@@ -44,7 +46,8 @@ pub(crate) struct ContainerApi {
 
 impl ContainerApi {
     pub(crate) async fn list(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
-        let (filter, query) = ContainerFilter::split_query(&self.with_copies_as_ancestors(&target.query).await?);
+        let (filter, query) =
+            ContainerFilter::split_query(&self.with_copies_as_ancestors(&target.query).await?);
         self.fetch_edited(&target.with_query(query), |list, backing| {
             if let Some(list) = list.as_array_mut() {
                 edit_summaries(list, backing);
@@ -54,17 +57,31 @@ impl ContainerApi {
         .await
     }
 
-    /// Adds the agent's tags to the filter `ancestor`. The engine does not know the name under which a container asked for a fetched image.
+    /// Adds the agent's tags to the filter `ancestor`. The engine does not know the name under
+    /// which a container asked for a fetched image.
     async fn with_copies_as_ancestors(&self, query: &str) -> Result<String, ApiError> {
         let mut filters = Filters::of(query).unwrap_or_default();
-        let names: Vec<_> = filters.words("ancestor").into_iter().filter_map(ImageName::parse).collect();
+        let names: Vec<_> =
+            filters.words("ancestor").into_iter().filter_map(ImageName::parse).collect();
         if names.is_empty() {
             return Ok(query.to_owned());
         }
-        let all = self.engine.fetch(Method::GET, &Target::unversioned("/containers/json").with_query("?all=1"), Bytes::new()).await?;
+        let all = self
+            .engine
+            .fetch(
+                Method::GET,
+                &Target::unversioned("/containers/json").with_query("?all=1"),
+                Bytes::new(),
+            )
+            .await?;
         for summary in parse_success::<Vec<Value>>(&all).unwrap_or_default() {
-            let requested = summary["Labels"][LABEL_IMAGE].as_str().and_then(|image| ImageName::parse(image.split('@').next()?));
-            if let Some(copy) = summary["Image"].as_str().filter(|_| requested.is_some_and(|name| names.contains(&name))) {
+            let requested = summary["Labels"][LABEL_IMAGE]
+                .as_str()
+                .and_then(|image| ImageName::parse(image.split('@').next()?));
+            if let Some(copy) = summary["Image"]
+                .as_str()
+                .filter(|_| requested.is_some_and(|name| names.contains(&name)))
+            {
                 filters.add("ancestor", copy);
             }
         }
@@ -91,24 +108,41 @@ impl ContainerApi {
         .await
     }
 
-    /// Clears the ids of a task in its image. The agent would otherwise take each container of that image for the task, and remove it.
-    pub(crate) async fn commit(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+    /// Clears the ids of a task in its image. The agent would otherwise take each container of that
+    /// image for the task, and remove it.
+    pub(crate) async fn commit(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let mut query = target.query.clone();
         if let Some(container) = parameter(target, "container") {
             // The commit itself reports a missing container.
-            let inspected: Value = serde_json::from_slice(&self.engine.inspect_container(&container).await?.body).unwrap_or_default();
+            let inspected: Value =
+                serde_json::from_slice(&self.engine.inspect_container(&container).await?.body)
+                    .unwrap_or_default();
             if is_task(&inspected["Config"]) {
-                query = format!("{query}&changes={}", percent_encoded(&format!(r#"LABEL {LABEL_TASK_ID}="" {LABEL_NODE_ID}="""#)));
+                query = format!(
+                    "{query}&changes={}",
+                    percent_encoded(&format!(r#"LABEL {LABEL_TASK_ID}="" {LABEL_NODE_ID}="""#))
+                );
             }
         }
         self.engine.forward(request, &target.with_query(query)).await
     }
 
-    async fn fetch_edited(&self, target: &Target, edit: impl FnOnce(&mut Value, &BackingNetworks)) -> Result<BufferedResponse, ApiError> {
+    async fn fetch_edited(
+        &self,
+        target: &Target,
+        edit: impl FnOnce(&mut Value, &BackingNetworks),
+    ) -> Result<BufferedResponse, ApiError> {
         let mut response = self.engine.fetch(Method::GET, target, Bytes::new()).await?;
         if response.status.is_success() {
-            let backing =
-                if self.networks.networks.is_some() { self.networks.backing_networks().await? } else { BackingNetworks::default() };
+            let backing = if self.networks.networks.is_some() {
+                self.networks.backing_networks().await?
+            } else {
+                BackingNetworks::default()
+            };
             response.body = edit_json(&response.body, |value| edit(value, &backing)).into();
         }
         Ok(response)
@@ -126,7 +160,8 @@ fn edit_summaries(summaries: &mut [Value], backing: &BackingNetworks) {
 pub(crate) struct EventEditor {
     network_api: NetworkApi,
     backing: BackingNetworks,
-    /// The values of the `network` filter: prefixes of names and ids. The engine does not know the cluster's ids.
+    /// The values of the `network` filter: prefixes of names and ids. The engine does not know the
+    /// cluster's ids.
     networks: Vec<String>,
 }
 
@@ -136,8 +171,13 @@ impl EventEditor {
         let mut filters = Filters::of(&target.query).unwrap_or_default();
         let networks: Vec<_> = filters.words("network").into_iter().map(str::to_owned).collect();
         filters.remove("network");
-        let target = if networks.is_empty() { target.clone() } else { target.with_query(filters.replace_in(&target.query)) };
-        let backing = BackingNetworks { listed: Vec::new(), networks: network_api.networks.clone() };
+        let target = if networks.is_empty() {
+            target.clone()
+        } else {
+            target.with_query(filters.replace_in(&target.query))
+        };
+        let backing =
+            BackingNetworks { listed: Vec::new(), networks: network_api.networks.clone() };
         (Self { network_api: network_api.clone(), backing, networks }, target)
     }
 
@@ -150,8 +190,10 @@ impl EventEditor {
             let line = edit_json(line, |event| {
                 task_containers::edit_event(event);
                 show_cluster_event(event, &self.backing);
-                // The events of dockerd's own swarm name services and nodes that this cluster lacks.
-                is_match = event["scope"] != swarm_types::SCOPE_SWARM && self.matches(&event["Actor"]);
+                // The events of dockerd's own swarm name services and nodes that this cluster
+                // lacks.
+                is_match =
+                    event["scope"] != swarm_types::SCOPE_SWARM && self.matches(&event["Actor"]);
             });
             if is_match {
                 edited.extend(line);
@@ -161,22 +203,29 @@ impl EventEditor {
     }
 
     async fn look_up_network(&mut self, line: &[u8]) {
-        let event: Value = serde_json::from_slice(line.strip_prefix(b"\x1e").unwrap_or(line)).unwrap_or_default();
+        let event: Value =
+            serde_json::from_slice(line.strip_prefix(b"\x1e").unwrap_or(line)).unwrap_or_default();
         if network_of_event(&event).is_some_and(|id| self.backing.cluster_id(id).is_none()) {
             match self.network_api.backing_networks().await {
                 Ok(backing) => self.backing = backing,
-                Err(error) => tracing::debug!(error = error.message, "could not look up the network of an event"),
+                Err(error) => tracing::debug!(
+                    error = error.message,
+                    "could not look up the network of an event"
+                ),
             }
         }
     }
 
     fn matches(&self, actor: &Value) -> bool {
-        let mut texts = [&actor["ID"], &actor["Attributes"]["name"]].into_iter().filter_map(Value::as_str);
-        self.networks.is_empty() || texts.any(|text| self.networks.iter().any(|prefix| text.starts_with(prefix)))
+        let mut texts =
+            [&actor["ID"], &actor["Attributes"]["name"]].into_iter().filter_map(Value::as_str);
+        self.networks.is_empty()
+            || texts.any(|text| self.networks.iter().any(|prefix| text.starts_with(prefix)))
     }
 }
 
-/// Keeps the line end, and the record separator of `application/json-seq`. Leaves invalid JSON to the client.
+/// Keeps the line end, and the record separator of `application/json-seq`. Leaves invalid JSON to
+/// the client.
 fn edit_json(bytes: &[u8], edit: impl FnOnce(&mut Value)) -> Vec<u8> {
     let text = String::from_utf8_lossy(bytes);
     let rest = text.trim_start_matches('\x1e');
@@ -187,25 +236,39 @@ fn edit_json(bytes: &[u8], edit: impl FnOnce(&mut Value)) -> Vec<u8> {
     if edited == original {
         return bytes.to_vec();
     }
-    [&text[..text.len() - rest.len()], &serialize_like(&edited, json), &rest[json.len()..]].concat().into_bytes()
+    [&text[..text.len() - rest.len()], &serialize_like(&edited, json), &rest[json.len()..]]
+        .concat()
+        .into_bytes()
 }
 
-/// Serializes fields in the order that they have in `model`, because `docker inspect` prints them as they arrive.
+/// Serializes fields in the order that they have in `model`, because `docker inspect` prints them
+/// as they arrive.
 fn serialize_like(value: &Value, model: &str) -> String {
     match value {
         Value::Object(fields) => {
-            let models: BTreeMap<String, &RawValue> = serde_json::from_str(model).unwrap_or_default();
-            let mut fields: Vec<_> = fields.iter().map(|(name, field)| (name, field, models.get(name).map(|raw| raw.get()))).collect();
+            let models: BTreeMap<String, &RawValue> =
+                serde_json::from_str(model).unwrap_or_default();
+            let mut fields: Vec<_> = fields
+                .iter()
+                .map(|(name, field)| (name, field, models.get(name).map(|raw| raw.get())))
+                .collect();
             // Raw values are slices of `model`, so their addresses give their order.
-            fields.sort_by_key(|(.., model)| model.map_or(usize::MAX, |model| model.as_ptr().addr()));
-            let texts = fields
-                .into_iter()
-                .map(|(name, field, model)| format!("{}:{}", Value::from(name.as_str()), serialize_like(field, model.unwrap_or_default())));
+            fields
+                .sort_by_key(|(.., model)| model.map_or(usize::MAX, |model| model.as_ptr().addr()));
+            let texts = fields.into_iter().map(|(name, field, model)| {
+                format!(
+                    "{}:{}",
+                    Value::from(name.as_str()),
+                    serialize_like(field, model.unwrap_or_default())
+                )
+            });
             format!("{{{}}}", texts.collect::<Vec<_>>().join(","))
         }
         Value::Array(items) => {
             let models: Vec<&RawValue> = serde_json::from_str(model).unwrap_or_default();
-            let texts = items.iter().enumerate().map(|(index, item)| serialize_like(item, models.get(index).map_or("", |raw| raw.get())));
+            let texts = items.iter().enumerate().map(|(index, item)| {
+                serialize_like(item, models.get(index).map_or("", |raw| raw.get()))
+            });
             format!("[{}]", texts.collect::<Vec<_>>().join(","))
         }
         scalar => scalar.to_string(),
@@ -220,7 +283,10 @@ mod tests {
     fn edits_keep_the_field_order_and_the_framing() {
         let lines = b"\x1e{\"z\":[{\"y\":1,\"b\":2}],\"c\":0}\n{ \"a\": 1 }\nbroken\n";
         assert_eq!(
-            lines.split_inclusive(|byte| *byte == b'\n').flat_map(|line| edit_json(line, |event| event["a"] = 1.into())).collect::<Bytes>(),
+            lines
+                .split_inclusive(|byte| *byte == b'\n')
+                .flat_map(|line| edit_json(line, |event| event["a"] = 1.into()))
+                .collect::<Bytes>(),
             "\x1e{\"z\":[{\"y\":1,\"b\":2}],\"c\":0,\"a\":1}\n{ \"a\": 1 }\nbroken\n"
         );
     }

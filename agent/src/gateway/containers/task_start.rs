@@ -13,20 +13,32 @@ use serde_json::Value;
 use swarm_types::TaskId;
 
 impl ContainerApi {
-    pub(crate) async fn start(&self, request: Request<Incoming>, target: &Target, name: &str) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn start(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+        name: &str,
+    ) -> Result<Response<Body>, ApiError> {
         let Some(files) = self.task_files.clone().filter(|files| files.is_used()) else {
             return self.engine.forward(request, target).await;
         };
         // The start itself reports a missing container.
         let inspection = self.engine.inspect_container(name).await?;
         let inspected: Value = parse_success(&inspection).unwrap_or_default();
-        let task = inspected["Config"]["Labels"][LABEL_TASK_ID].as_str().and_then(|id| TaskId::parse(id).ok());
+        let task = inspected["Config"]["Labels"][LABEL_TASK_ID]
+            .as_str()
+            .and_then(|id| TaskId::parse(id).ok());
         let Some(task) = task else { return self.engine.forward(request, target).await };
         let engine = self.engine.clone();
         let target = target.clone();
         // The files must be concealed again even if the client disconnects.
-        let start = tokio::spawn(async move { files.reveal_during(task, engine.forward(request, &target)).await });
-        let started = start.await.map_err(|error| chain(&error)).and_then(|started| started.map_err(|error| chain(&error)));
+        let start = tokio::spawn(async move {
+            files.reveal_during(task, engine.forward(request, &target)).await
+        });
+        let started = start
+            .await
+            .map_err(|error| chain(&error))
+            .and_then(|started| started.map_err(|error| chain(&error)));
         started.map_err(|message| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, message))?
     }
 }

@@ -1,4 +1,5 @@
-//! Serves the build of an image for a stack. `swarm_types::deploy` describes the request and the response.
+//! Serves the build of an image for a stack. `swarm_types::deploy` describes the request and the
+//! response.
 
 use crate::gateway::http::{
     reply::{self, Body},
@@ -35,34 +36,62 @@ const QUEUED_EVENTS_MAX: usize = 64;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Responds before the context has arrived. Dropping the response cancels the build.
-pub(crate) async fn build_image(images: Option<Images>, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+pub(crate) async fn build_image(
+    images: Option<Images>,
+    request: Request<Incoming>,
+    target: &Target,
+) -> Result<Response<Body>, ApiError> {
     let images = images.ok_or_else(page_not_found)?;
-    let tags = parameter(target, "images").unwrap_or_default().split_terminator(',').map(parse_tag).collect::<Result<Vec<_>, _>>()?;
+    let tags = parameter(target, "images")
+        .unwrap_or_default()
+        .split_terminator(',')
+        .map(parse_tag)
+        .collect::<Result<Vec<_>, _>>()?;
     if tags.is_empty() {
         return Ok(reply::status(StatusCode::NO_CONTENT));
     }
-    let mut body = StreamReader::new(request.into_body().into_data_stream().map_err(io::Error::other));
+    let mut body =
+        StreamReader::new(request.into_body().into_data_stream().map_err(io::Error::other));
     let mut line = Vec::new();
-    (&mut body).take(REQUEST_BYTES_MAX as u64).read_until(b'\n', &mut line).await.map_err(invalid_request)?;
+    (&mut body)
+        .take(REQUEST_BYTES_MAX as u64)
+        .read_until(b'\n', &mut line)
+        .await
+        .map_err(invalid_request)?;
     let build = serde_json::from_slice(&line).map_err(invalid_request)?;
     let (events_tx, events_rx) = mpsc::channel(QUEUED_EVENTS_MAX);
     let building = AbortOnDropHandle::new(tokio::spawn(async move {
         let (context_tx, context_rx) = mpsc::channel(1);
-        let (result, ()) = tokio::join!(build_and_pin(&images, &tags, build, context_rx, &events_tx), receive_context(body, context_tx));
-        events_tx.send(result.map_or_else(|error| BuildEvent::Error(chain(&error)), BuildEvent::Built)).await
+        let (result, ()) = tokio::join!(
+            build_and_pin(&images, &tags, build, context_rx, &events_tx),
+            receive_context(body, context_tx)
+        );
+        events_tx
+            .send(result.map_or_else(|error| BuildEvent::Error(chain(&error)), BuildEvent::Built))
+            .await
     }));
     let events = stream::unfold((events_rx, building), async |(mut events_rx, building)| {
-        let event = timeout(KEEPALIVE_INTERVAL, events_rx.recv()).await.unwrap_or(Some(BuildEvent::Log(String::new())))?;
+        let event = timeout(KEEPALIVE_INTERVAL, events_rx.recv())
+            .await
+            .unwrap_or(Some(BuildEvent::Log(String::new())))?;
         Some((event, (events_rx, building)))
     });
-    let mut response =
-        Response::new(StreamBody::new(events.map(|event| Ok(Frame::data(format!("{}\n", json!(event)).into())))).boxed_unsync());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let mut response = Response::new(
+        StreamBody::new(events.map(|event| Ok(Frame::data(format!("{}\n", json!(event)).into()))))
+            .boxed_unsync(),
+    );
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
 
-/// Reads to the end even after the build has failed, because a client whose upload breaks may not read the reason.
-async fn receive_context(body: impl AsyncRead + Unpin, context_tx: mpsc::Sender<io::Result<Bytes>>) {
+/// Reads to the end even after the build has failed, because a client whose upload breaks may not
+/// read the reason.
+async fn receive_context(
+    body: impl AsyncRead + Unpin,
+    context_tx: mpsc::Sender<io::Result<Bytes>>,
+) {
     let mut chunks = ReaderStream::with_capacity(body, CHUNK_BYTES);
     while let Some(chunk) = chunks.next().await {
         drop(context_tx.send(chunk).await);
@@ -71,7 +100,9 @@ async fn receive_context(body: impl AsyncRead + Unpin, context_tx: mpsc::Sender<
 
 /// The nodes would look for a digest under the name of a registry only in that registry.
 fn parse_tag(text: &str) -> Result<ImageName, ApiError> {
-    let is_usable = |name: &ImageName| name.digest().is_none() && !name.has_registry() && ImageName::from_agent_tag(text).is_none();
+    let is_usable = |name: &ImageName| {
+        name.digest().is_none() && !name.has_registry() && ImageName::from_agent_tag(text).is_none()
+    };
     ImageName::parse(text).filter(is_usable).ok_or_else(|| {
         invalid_request(format!("{text:?} must be the name of an image without a registry, a digest or a tag that the agents use"))
     })

@@ -1,5 +1,5 @@
-//! Keeps a host out of a swarm while its dockerd is in swarm mode. Both swarms would claim the same ports. Only `swarm
-//! adopt` skips the check, because it hands those ports over.
+//! Keeps a host out of a swarm while its dockerd is in swarm mode. Both swarms would claim the same
+//! ports. Only `swarm adopt` skips the check, because it hands those ports over.
 
 use crate::gateway::{backends::engine::Engine, http::status::ApiError};
 use crate::{backend, error_chain::chain, membership::NodeView};
@@ -9,15 +9,19 @@ use std::error::Error;
 
 const INFO_BYTES_MAX: usize = 16 << 20;
 
-/// Succeeds on a member, so that `--force-new-cluster` always works. Succeeds without an engine too, because a node may join before its
-/// engine starts.
-pub(super) async fn reject_engine_in_swarm_mode(engine: &Engine, view: &NodeView) -> Result<(), ApiError> {
+/// Succeeds on a member, so that `--force-new-cluster` always works. Succeeds without an engine
+/// too, because a node may join before its engine starts.
+pub(super) async fn reject_engine_in_swarm_mode(
+    engine: &Engine,
+    view: &NodeView,
+) -> Result<(), ApiError> {
     if view.node_id.is_some() {
         return Ok(());
     }
     let endpoint = engine.endpoint();
     let read_info = async {
-        let response = backend::fetch_from_engine(endpoint, Method::GET, "/info", INFO_BYTES_MAX).await?;
+        let response =
+            backend::fetch_from_engine(endpoint, Method::GET, "/info", INFO_BYTES_MAX).await?;
         Ok::<Value, Box<dyn Error + Send + Sync>>(serde_json::from_slice(&response.body)?)
     };
     match read_info.await {
@@ -29,7 +33,8 @@ pub(super) async fn reject_engine_in_swarm_mode(engine: &Engine, view: &NodeView
     }
 }
 
-/// The command in the error names the engine's socket, because `DOCKER_HOST` may point to the agent.
+/// The command in the error names the engine's socket, because `DOCKER_HOST` may point to the
+/// agent.
 fn check_swarm_mode(swarm: &Value, endpoint: &str) -> Result<(), ApiError> {
     let state = swarm["LocalNodeState"].as_str().unwrap_or_default();
     if matches!(state, "" | "inactive") {
@@ -38,7 +43,10 @@ fn check_swarm_mode(swarm: &Value, endpoint: &str) -> Result<(), ApiError> {
     let (preparation, force) = if state == "active" && swarm["ControlAvailable"] != true {
         ("drain this node in the Docker swarm.", "")
     } else {
-        ("drain and demote this node in the Docker swarm. If it is the last manager, leaving deletes all services and secrets.", " --force")
+        (
+            "drain and demote this node in the Docker swarm. If it is the last manager, leaving deletes all services and secrets.",
+            " --force",
+        )
     };
     let message = format!(
         "dockerd on this host is in swarm mode ({state}).\n\

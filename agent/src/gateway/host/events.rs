@@ -30,14 +30,16 @@ use tokio_util::sync::CancellationToken;
 
 /// The gateway polls for a ready manager, because `Membership` has no change notification.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
-/// A new subscription starts this long before the last event. Timestamps come from several managers' clocks and are not monotonic.
+/// A new subscription starts this long before the last event. Timestamps come from several
+/// managers' clocks and are not monotonic.
 const OVERLAP_NANOS: i64 = 120_000_000_000;
 /// The deduplication window. A restarted manager repeats few events.
 const SENT_EVENTS_MAX: usize = 1024;
 
 impl HostApi {
-    /// Includes cluster events whenever this host is a manager. The stream survives a manager restart and ends with the engine's stream.
-    /// Without a `caller` it has only the events of the engine.
+    /// Includes cluster events whenever this host is a manager. The stream survives a manager
+    /// restart and ends with the engine's stream. Without a `caller` it has only the events of the
+    /// engine.
     pub(crate) async fn events(
         &self,
         request: Request<Incoming>,
@@ -47,7 +49,9 @@ impl HostApi {
         let now = Timestamp::from_system(SystemTime::now()).as_nanos();
         let cluster = match self.cluster_events(target, caller).await {
             // The engine would reject the same parameters.
-            Some(response) if !response.status().is_success() => return Ok(response.map(|body| body.boxed_unsync())),
+            Some(response) if !response.status().is_success() => {
+                return Ok(response.map(|body| body.boxed_unsync()));
+            }
             response => response.map(|response| lines(response.into_body().boxed_unsync()).boxed()),
         };
         let (editor, at_engine) = EventEditor::new(&self.networks, target);
@@ -67,21 +71,32 @@ impl HostApi {
             sent: SentEvents::new(since_of(&target.query).unwrap_or(now)),
             engine_closed: engine_closed.clone(),
         };
-        let engine = stream::try_unfold((lines(engine).boxed(), editor), |(mut lines, mut editor)| async move {
-            let Some(received) = lines.next().await.transpose()? else { return Ok::<_, hyper::Error>(None) };
-            Ok(Some((editor.edit(&received).await, (lines, editor))))
-        });
+        let engine = stream::try_unfold(
+            (lines(engine).boxed(), editor),
+            |(mut lines, mut editor)| async move {
+                let Some(received) = lines.next().await.transpose()? else {
+                    return Ok::<_, hyper::Error>(None);
+                };
+                Ok(Some((editor.edit(&received).await, (lines, editor))))
+            },
+        );
         let engine = engine.chain(stream::poll_fn(move |_| {
             engine_closed.cancel();
             Poll::Ready(None)
         }));
-        let cluster = stream::unfold(cluster, |mut cluster| async move { Some((Ok(cluster.next().await?), cluster)) });
+        let cluster = stream::unfold(cluster, |mut cluster| async move {
+            Some((Ok(cluster.next().await?), cluster))
+        });
         let both = stream::select(engine, cluster).map(|line| line.map(Frame::data));
         Ok(Response::from_parts(head, StreamBody::new(both).boxed_unsync()))
     }
 
     /// Returns `None` unless a ready manager responds.
-    async fn cluster_events(&self, target: &Target, caller: Option<&Caller>) -> Option<Response<Incoming>> {
+    async fn cluster_events(
+        &self,
+        target: &Target,
+        caller: Option<&Caller>,
+    ) -> Option<Response<Incoming>> {
         let caller = caller.filter(|_| self.membership.view().manager == ManagerView::Ready)?;
         let mut response = self.manager.request(Method::GET, target, caller, Bytes::new()).await?;
         proxy::strip_hop_by_hop(response.headers_mut(), false);
@@ -104,7 +119,8 @@ struct ClusterEvents {
 impl ClusterEvents {
     /// Returns the next complete lines, or `None` at the end.
     async fn next(&mut self) -> Option<Bytes> {
-        // With `until` the manager closes the stream itself, and may still send past events after the engine has finished.
+        // With `until` the manager closes the stream itself, and may still send past events after
+        // the engine has finished.
         let has_end = parameter(&self.target, "until").is_some();
         loop {
             let Some(lines) = &mut self.lines else {
@@ -133,9 +149,11 @@ impl ClusterEvents {
 
     async fn subscribe(&mut self) {
         let since = self.sent.since(Timestamp::from_system(SystemTime::now()).as_nanos());
-        let since = format!("{}.{:09}", since.div_euclid(1_000_000_000), since.rem_euclid(1_000_000_000));
+        let since =
+            format!("{}.{:09}", since.div_euclid(1_000_000_000), since.rem_euclid(1_000_000_000));
         let query = with_parameter(&self.target.query, "since", &since);
-        let response = self.host.cluster_events(&self.target.with_query(query), self.caller.as_ref()).await;
+        let response =
+            self.host.cluster_events(&self.target.with_query(query), self.caller.as_ref()).await;
         let response = response.filter(|response| response.status().is_success());
         self.lines = response.map(|response| lines(response.into_body().boxed_unsync()).boxed());
     }
@@ -158,7 +176,9 @@ impl SentEvents {
 
     /// Returns the start time for a new subscription.
     fn since(&self, now: i64) -> i64 {
-        self.last.map_or(self.from, |last| last.min(now).saturating_sub(OVERLAP_NANOS).max(self.from)).max(0)
+        self.last
+            .map_or(self.from, |last| last.min(now).saturating_sub(OVERLAP_NANOS).max(self.from))
+            .max(0)
     }
 
     /// Records events and returns those to send.
@@ -184,8 +204,11 @@ impl SentEvents {
             let event = serde_json::from_slice::<Event>(line).ok();
             let mut hasher = DefaultHasher::new();
             match &event {
-                // A manager that replays its log gives removals new timestamps. An object is removed only once, so its id suffices.
-                Some(event) if event.action == "remove" => (&event.kind, &event.actor.id).hash(&mut hasher),
+                // A manager that replays its log gives removals new timestamps. An object is
+                // removed only once, so its id suffices.
+                Some(event) if event.action == "remove" => {
+                    (&event.kind, &event.actor.id).hash(&mut hasher)
+                }
                 _ => line.hash(&mut hasher),
             }
             let hash = hasher.finish();
@@ -205,7 +228,8 @@ impl SentEvents {
 
 /// Converts `since` from fractional seconds to nanoseconds.
 fn since_of(query: &str) -> Option<i64> {
-    let text = query.trim_start_matches('?').split('&').find_map(|pair| pair.strip_prefix("since="))?;
+    let text =
+        query.trim_start_matches('?').split('&').find_map(|pair| pair.strip_prefix("since="))?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let nanos: i64 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
     whole.parse::<i64>().ok()?.checked_mul(1_000_000_000)?.checked_add(nanos)
@@ -247,7 +271,9 @@ mod tests {
     fn a_new_subscription_begins_before_the_last_event_and_repeats_none() {
         let event = |action: &str, id: &str, seconds: i64| {
             let nanos = seconds * 1_000_000_000;
-            format!("{{\"Type\":\"node\",\"Action\":\"{action}\",\"Actor\":{{\"ID\":\"{id}\"}},\"timeNano\":{nanos}}}\n")
+            format!(
+                "{{\"Type\":\"node\",\"Action\":\"{action}\",\"Actor\":{{\"ID\":\"{id}\"}},\"timeNano\":{nanos}}}\n"
+            )
         };
         let mut sent = SentEvents::new(since_of("?until=9&since=95.5").expect("a time"));
         let now = 1_000_000_000_000;

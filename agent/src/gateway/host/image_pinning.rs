@@ -1,7 +1,8 @@
 //! Pins a tag that no registry knows to the image that a node of the cluster has under it.
 //!
-//! Clients pin the image of a service with the digest from `/distribution`. If the registry fails, a manager responds with the digest of
-//! the image's config. The clients' rules for pinning, such as `--no-resolve-image`, therefore also hold without a registry.
+//! Clients pin the image of a service with the digest from `/distribution`. If the registry fails,
+//! a manager responds with the digest of the image's config. The clients' rules for pinning, such
+//! as `--no-resolve-image`, therefore also hold without a registry.
 
 use crate::gateway::{
     backends::{engine::Engine, manager::ManagerClient, nodes::read_json},
@@ -47,27 +48,44 @@ impl ImagePinning {
     ) -> Result<Response<Body>, ApiError> {
         // A manager has already chosen the credentials by the rights of its client.
         if let Some(name) = ImageName::parse(reference).filter(|_| !is_from_manager) {
-            let stack = query_pairs(&target.query).into_iter().find(|(key, _)| key == "stack").map(|(_, stack)| stack);
+            let stack = query_pairs(&target.query)
+                .into_iter()
+                .find(|(key, _)| key == "stack")
+                .map(|(_, stack)| stack);
             if let Some(distribution) = self.query_with_stored_login::<Value>(&name, stack).await {
                 return Ok(reply::json(StatusCode::OK, &distribution));
             }
         }
         let response = self.engine.unless_hanging(self.engine.forward(request, target)).await?;
-        let may_pin = !response.status().is_success() && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
-        let Some(name) = ImageName::parse(reference).filter(|_| may_pin) else { return Ok(response) };
-        Ok(self.pin_to_cluster(&name).await.map_or(response, |distribution| reply::json(StatusCode::OK, &distribution)))
+        let may_pin = !response.status().is_success()
+            && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
+        let Some(name) = ImageName::parse(reference).filter(|_| may_pin) else {
+            return Ok(response);
+        };
+        Ok(self
+            .pin_to_cluster(&name)
+            .await
+            .map_or(response, |distribution| reply::json(StatusCode::OK, &distribution)))
     }
 
-    /// `POST /services/{id}/update`. Pins a changed image for the clients that omit it, whose second update would otherwise not roll.
+    /// `POST /services/{id}/update`. Pins a changed image for the clients that omit it, whose
+    /// second update would otherwise not roll.
     pub(crate) async fn update_service(
         &self,
         request: Request<Incoming>,
         target: &Target,
         caller: &Caller,
     ) -> Result<Response<Body>, ApiError> {
-        let is_rollback = query_pairs(&target.query).iter().any(|(key, value)| key == "rollback" && value == "previous");
-        let client = request.headers().get(header::USER_AGENT).and_then(|agent| DockerCli::of_user_agent(agent.as_bytes()));
-        let Some(client) = client.filter(|_| !is_rollback && self.membership.view().manager == ManagerView::Ready) else {
+        let is_rollback = query_pairs(&target.query)
+            .iter()
+            .any(|(key, value)| key == "rollback" && value == "previous");
+        let client = request
+            .headers()
+            .get(header::USER_AGENT)
+            .and_then(|agent| DockerCli::of_user_agent(agent.as_bytes()));
+        let Some(client) =
+            client.filter(|_| !is_rollback && self.membership.view().manager == ManagerView::Ready)
+        else {
             return self.manager.forward(request, target, caller).await;
         };
         let (mut head, incoming) = request.into_parts();
@@ -75,34 +93,62 @@ impl ImagePinning {
         let mut spec = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         let mut warning = None;
         let changed = self.changed_tag(&spec, target, caller).await;
-        if let Some((name, stored)) = changed.filter(|(name, stored)| client.needs_lookup(&name.to_string(), stored)) {
+        if let Some((name, stored)) =
+            changed.filter(|(name, stored)| client.needs_lookup(&name.to_string(), stored))
+        {
             let stack = spec["Labels"][STACK_LABEL].as_str().map(str::to_owned);
             let distribution = self.resolve_tag(&name, stack, &head.headers).await;
             warning = pin_image(client, &mut spec, &name.to_string(), &stored, distribution);
             bytes = spec.to_string().into();
         }
         head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
-        let response = self.manager.forward_with_body(Request::from_parts(head, reply::full(bytes)), target, caller).await?;
-        let Some(warning) = warning.filter(|_| response.status().is_success()) else { return Ok(response) };
-        let mut warnings = read_json(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
+        let response = self
+            .manager
+            .forward_with_body(Request::from_parts(head, reply::full(bytes)), target, caller)
+            .await?;
+        let Some(warning) = warning.filter(|_| response.status().is_success()) else {
+            return Ok(response);
+        };
+        let mut warnings =
+            read_json(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(warning.into());
         Ok(reply::json(StatusCode::OK, &json!({"Warnings": warnings})))
     }
 
-    /// Returns the image of the spec and the stored one, if the former has no digest and they differ.
-    async fn changed_tag(&self, spec: &Value, target: &Target, caller: &Caller) -> Option<(ImageName, String)> {
+    /// Returns the image of the spec and the stored one, if the former has no digest and they
+    /// differ.
+    async fn changed_tag(
+        &self,
+        spec: &Value,
+        target: &Target,
+        caller: &Caller,
+    ) -> Option<(ImageName, String)> {
         let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
         let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
-        let stored = self.manager.fetch_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?), caller).await?;
-        let stored = parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)?.as_str()?.to_owned();
+        let stored = self
+            .manager
+            .fetch_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?), caller)
+            .await?;
+        let stored =
+            parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)?.as_str()?.to_owned();
         (stored != image).then_some((name, stored))
     }
 
-    /// After a failure the caller must try the client's credentials. Without a `stack` the login may be that of any stack, whose
-    /// deployer could otherwise break the look-ups of all clients.
-    async fn query_with_stored_login<T: DeserializeOwned>(&self, name: &ImageName, stack: Option<String>) -> Option<T> {
-        let images = self.images.as_ref().filter(|_| self.membership.view().manager == ManagerView::Ready)?;
-        let auth = match images.request_credentials(&CredentialsRequest::Lookup { image: name.clone(), stack }).await {
+    /// After a failure the caller must try the client's credentials. Without a `stack` the login
+    /// may be that of any stack, whose deployer could otherwise break the look-ups of all clients.
+    async fn query_with_stored_login<T: DeserializeOwned>(
+        &self,
+        name: &ImageName,
+        stack: Option<String>,
+    ) -> Option<T> {
+        let images = self
+            .images
+            .as_ref()
+            .filter(|_| self.membership.view().manager == ManagerView::Ready)?;
+        let auth = match images
+            .request_credentials(&CredentialsRequest::Lookup { image: name.clone(), stack })
+            .await
+        {
             Ok(auth) => auth?,
             Err(error) => {
                 tracing::info!(image = %name, error = %chain(&error), "looking up an image without a stored login");
@@ -110,13 +156,22 @@ impl ImagePinning {
             }
         };
         let mut headers = HeaderMap::new();
-        headers.insert(swarm_protocol::headers::REGISTRY_AUTH, HeaderValue::from_str(auth.header()).ok()?);
+        headers.insert(
+            swarm_protocol::headers::REGISTRY_AUTH,
+            HeaderValue::from_str(auth.header()).ok()?,
+        );
         self.engine.query_registry(name, &headers).await
     }
 
     /// Returns what a client would get from `/distribution`.
-    async fn resolve_tag(&self, name: &ImageName, stack: Option<String>, headers: &HeaderMap) -> Option<Distribution> {
-        if let Some(distribution) = self.query_with_stored_login::<Distribution>(name, stack).await {
+    async fn resolve_tag(
+        &self,
+        name: &ImageName,
+        stack: Option<String>,
+        headers: &HeaderMap,
+    ) -> Option<Distribution> {
+        if let Some(distribution) = self.query_with_stored_login::<Distribution>(name, stack).await
+        {
             return Some(distribution);
         }
         match self.engine.query_registry::<Distribution>(name, headers).await {
@@ -125,12 +180,19 @@ impl ImagePinning {
         }
     }
 
-    /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to each node, as in Docker.
+    /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to
+    /// each node, as in Docker.
     async fn pin_to_cluster(&self, name: &ImageName) -> Option<Value> {
         let is_manager = self.membership.view().manager == ManagerView::Ready;
-        let images = self.images.as_ref().filter(|_| is_manager && name.digest().is_none() && !name.has_registry())?;
+        let images = self
+            .images
+            .as_ref()
+            .filter(|_| is_manager && name.digest().is_none() && !name.has_registry())?;
         let pinned = async {
-            let Some((stored_name, source)) = images.locate(name, SearchKind::ForService).await? else { return Ok(None) };
+            let Some((stored_name, source)) = images.locate(name, SearchKind::ForService).await?
+            else {
+                return Ok(None);
+            };
             let pinned = images.pin(&source, &stored_name).await?;
             tracing::info!(image = %name, %pinned, source = source.hostname, "pinned an image without a registry");
             let descriptor = json!({"mediaType": "application/vnd.oci.image.config.v1+json", "digest": pinned.digest(), "size": 0});

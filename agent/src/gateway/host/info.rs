@@ -22,7 +22,8 @@ const ENGINE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 const SWARM: HeaderName = HeaderName::from_static("swarm");
 
-const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. This configuration provides
+const TWO_MANAGERS: &str =
+    "WARNING: Running Swarm in a two-manager configuration. This configuration provides
          no fault tolerance, and poses a high risk to lose control over the cluster.
          Refer to https://docs.docker.com/engine/swarm/admin_guide/ to configure the
          Swarm for fault-tolerance.";
@@ -31,7 +32,11 @@ impl HostApi {
     pub(crate) async fn ping(&self, is_head: bool) -> Response<Body> {
         // A ping succeeds while the engine is down, because the rest of the API still works.
         let info = self.engine.info_or_last().await;
-        let mut response = if is_head { reply::ok() } else { Response::new(reply::full(Bytes::from_static(b"OK"))) };
+        let mut response = if is_head {
+            reply::ok()
+        } else {
+            Response::new(reply::full(Bytes::from_static(b"OK")))
+        };
         let headers = response.headers_mut();
         let constants = [
             (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
@@ -45,19 +50,27 @@ impl HostApi {
     }
 
     /// Replaces the `Swarm` section of the engine's response.
-    pub(crate) async fn info(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn info(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
         let read = read_engine_info(Arc::clone(&self.engine), request, target.clone());
         let is_manager = self.membership.view().manager == ManagerView::Ready;
-        let (mut head, body) = if is_manager { self.info_cache.read_or_recall(read).await } else { read.await? }.into_parts();
+        let (mut head, body) =
+            if is_manager { self.info_cache.read_or_recall(read).await } else { read.await? }
+                .into_parts();
         if !head.status.is_success() {
             return Ok(Response::from_parts(head, reply::full(body)));
         }
         let mut info: serde_json::Map<String, serde_json::Value> =
             serde_json::from_slice(&body).map_err(|error| unreadable(&error.to_string()))?;
         let swarm = self.swarm_info().await;
-        // `docker info` prints only the top-level warnings. dockerd also copies its swarm warnings there.
+        // `docker info` prints only the top-level warnings. dockerd also copies its swarm warnings
+        // there.
         if !swarm.warnings.is_empty() {
-            let mut warnings = info.get("Warnings").and_then(|list| list.as_array().cloned()).unwrap_or_default();
+            let mut warnings =
+                info.get("Warnings").and_then(|list| list.as_array().cloned()).unwrap_or_default();
             warnings.extend(swarm.warnings.iter().map(|warning| warning.as_str().into()));
             info.insert("Warnings".to_owned(), warnings.into());
         }
@@ -78,9 +91,16 @@ impl HostApi {
     }
 }
 
-async fn read_engine_info(engine: Arc<Engine>, request: Request<Incoming>, target: Target) -> InfoResult {
+async fn read_engine_info(
+    engine: Arc<Engine>,
+    request: Request<Incoming>,
+    target: Target,
+) -> InfoResult {
     let (head, body) = engine.forward(request, &target).await?.into_parts();
-    let body = Limited::new(body, INFO_BYTES_MAX).collect().await.map_err(|error| unreadable(&error.to_string()))?;
+    let body = Limited::new(body, INFO_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|error| unreadable(&error.to_string()))?;
     Ok(Response::from_parts(head, body.to_bytes()))
 }
 
@@ -95,7 +115,10 @@ pub(crate) struct InfoCache {
 }
 
 impl InfoCache {
-    async fn read_or_recall(&self, read: impl Future<Output = InfoResult> + Send + 'static) -> Response<Bytes> {
+    async fn read_or_recall(
+        &self,
+        read: impl Future<Output = InfoResult> + Send + 'static,
+    ) -> Response<Bytes> {
         const SLOW: &str = "it is slow or hangs";
         if self.overdue.borrow().as_ref().is_some_and(|overdue| !overdue.is_finished()) {
             return self.recall(SLOW);
@@ -120,24 +143,35 @@ impl InfoCache {
     }
 
     fn recall(&self, reason: &str) -> Response<Bytes> {
-        let mut info: serde_json::Map<_, _> = serde_json::from_slice(&self.last.borrow()).unwrap_or_default();
-        let warning = format!("WARNING: only the section Swarm is current, because the Docker daemon does not respond: {reason}");
+        let mut info: serde_json::Map<_, _> =
+            serde_json::from_slice(&self.last.borrow()).unwrap_or_default();
+        let warning = format!(
+            "WARNING: only the section Swarm is current, because the Docker daemon does not respond: {reason}"
+        );
         info.insert("Warnings".to_owned(), [warning].into());
         info.insert("EngineError".to_owned(), reason.into());
         let mut response = Response::new(serde_json::Value::Object(info).to_string().into());
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response
+            .headers_mut()
+            .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response
     }
 }
 
 fn unreadable(what: &str) -> ApiError {
-    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon's info cannot be read: {what}"))
+    ApiError::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        format!("the Docker daemon's info cannot be read: {what}"),
+    )
 }
 
 fn swarm_header(view: &NodeView) -> &'static str {
     match (view.state, view.manager) {
         (LocalNodeState::Active, ManagerView::Ready) => "active/manager",
-        (LocalNodeState::Active, ManagerView::None | ManagerView::NotReady | ManagerView::Locked) => "active/worker",
+        (
+            LocalNodeState::Active,
+            ManagerView::None | ManagerView::NotReady | ManagerView::Locked,
+        ) => "active/worker",
         (state, _) => state.as_str(),
     }
 }
@@ -151,7 +185,8 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
         remote_managers: (!view.managers.is_empty()).then(|| view.managers.clone()),
         ..SwarmInfo::default()
     };
-    let mut clock_fault = view.clock_fault.map(|fault| fault.to_string()).filter(|fault| *fault != info.error);
+    let mut clock_fault =
+        view.clock_fault.map(|fault| fault.to_string()).filter(|fault| *fault != info.error);
     if let Some(manager) = manager.filter(|manager| manager.state == ManagerPhase::Ready) {
         info.control_available = true;
         info.nodes = manager.nodes;
@@ -167,11 +202,18 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
         if !manager.has_leader {
             info.error = clock_fault.take().unwrap_or_else(|| NO_LEADER.to_owned());
         }
-        if manager.managers == 2 && matches!(view.state, LocalNodeState::Active | LocalNodeState::Pending) {
+        if manager.managers == 2
+            && matches!(view.state, LocalNodeState::Active | LocalNodeState::Pending)
+        {
             info.warnings.push(TWO_MANAGERS.to_owned());
         }
         info.warnings.extend(manager.warnings);
-        info.warnings.extend(manager.findings.iter().map(|finding| format!("WARNING: {}. {}", finding.message, finding.advice)));
+        info.warnings.extend(
+            manager
+                .findings
+                .iter()
+                .map(|finding| format!("WARNING: {}. {}", finding.message, finding.advice)),
+        );
     }
     info.warnings.extend(clock_fault.map(|fault| format!("WARNING: {fault}")));
     info
@@ -182,12 +224,14 @@ mod tests {
     use super::*;
 
     fn manager() -> ManagerStatus {
-        serde_json::from_str(r#"{"state":"ready","has_leader":true,"nodes":3,"managers":1}"#).expect("a status")
+        serde_json::from_str(r#"{"state":"ready","has_leader":true,"nodes":3,"managers":1}"#)
+            .expect("a status")
     }
 
     #[test]
     fn the_ping_header_has_dockers_words() {
-        let word = |state, manager| swarm_header(&NodeView { state, manager, ..NodeView::default() });
+        let word =
+            |state, manager| swarm_header(&NodeView { state, manager, ..NodeView::default() });
         assert_eq!(word(LocalNodeState::Inactive, ManagerView::None), "inactive");
         assert_eq!(word(LocalNodeState::Pending, ManagerView::NotReady), "pending");
         assert_eq!(word(LocalNodeState::Error, ManagerView::None), "error");
@@ -197,7 +241,8 @@ mod tests {
 
     #[test]
     fn outside_a_swarm_info_is_as_dockers() {
-        let text = serde_json::to_string(&swarm_info(&NodeView::default(), None)).expect("serializes");
+        let text =
+            serde_json::to_string(&swarm_info(&NodeView::default(), None)).expect("serializes");
         assert_eq!(
             text,
             r#"{"NodeID":"","NodeAddr":"","LocalNodeState":"inactive","ControlAvailable":false,"Error":"","RemoteManagers":null}"#

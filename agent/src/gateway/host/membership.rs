@@ -1,4 +1,5 @@
-//! Serves the requests that change this host's membership: init, restore, join, reconnect, leave and unlock.
+//! Serves the requests that change this host's membership: init, restore, join, reconnect, leave
+//! and unlock.
 
 use super::{HostApi, engine_swarm::reject_engine_in_swarm_mode};
 use crate::gateway::http::{
@@ -22,11 +23,17 @@ use swarm_types::{
 };
 use swarm_volumes::{
     VolumeError,
-    backup::{Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Repository, STATE_REPOSITORY, Transfer, program_path},
+    backup::{
+        Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Repository, STATE_REPOSITORY,
+        Transfer, program_path,
+    },
 };
 
 impl HostApi {
-    pub(crate) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn init(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
         let is_adoption = is_adoption(&request);
         let params = body::read_json(request.into_body()).await?;
         if !is_adoption {
@@ -36,32 +43,49 @@ impl HostApi {
         Ok(reply::json(StatusCode::OK, &node_id))
     }
 
-    /// Buffers the backup stream, so that a broken upload changes nothing on the host. The query holds the node's fields of an init request.
-    pub(crate) async fn restore(&self, request: Request<Incoming>, query: &str) -> Result<Response<Body>, ApiError> {
+    /// Buffers the backup stream, so that a broken upload changes nothing on the host. The query
+    /// holds the node's fields of an init request.
+    pub(crate) async fn restore(
+        &self,
+        request: Request<Incoming>,
+        query: &str,
+    ) -> Result<Response<Body>, ApiError> {
         let backup = body::read_up_to(request.into_body(), STATE_BACKUP_BYTES_MAX).await?;
         self.restore_stream(backup, query).await
     }
 
-    /// Reads the newest state from a target. Nothing on the host changes before all of it has arrived.
-    pub(crate) async fn restore_from_target(&self, request: Request<Incoming>, query: &str) -> Result<Response<Body>, ApiError> {
+    /// Reads the newest state from a target. Nothing on the host changes before all of it has
+    /// arrived.
+    pub(crate) async fn restore_from_target(
+        &self,
+        request: Request<Incoming>,
+        query: &str,
+    ) -> Result<Response<Body>, ApiError> {
         let request = body::read(request.into_body()).await?;
-        let ClusterRestore { target, key, .. } =
-            serde_json::from_slice(&request).map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+        let ClusterRestore { target, key, .. } = serde_json::from_slice(&request)
+            .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         if self.membership.view().node_id.is_some() {
             return Err(InitError::AlreadyInSwarm.into());
         }
-        let repository = Repository { target, key, path: STATE_REPOSITORY.to_owned(), is_read_only: true };
+        let repository =
+            Repository { target, key, path: STATE_REPOSITORY.to_owned(), is_read_only: true };
         let mut backup = download_state(repository).await.map_err(|error| match error {
             VolumeError::Refused(text) => ApiError::new(StatusCode::BAD_REQUEST, text),
             VolumeError::Interrupted(text) => ApiError::new(StatusCode::BAD_GATEWAY, text),
         })?;
-        // The manager reads the request after the stream. The init file would put the key on the disk.
+        // The manager reads the request after the stream. The init file would put the key on the
+        // disk.
         backup.extend_from_slice(&request);
         self.restore_stream(backup, query).await
     }
 
-    async fn restore_stream(&self, backup: Vec<u8>, query: &str) -> Result<Response<Body>, ApiError> {
-        BackupHeader::read(&mut &backup[..]).map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+    async fn restore_stream(
+        &self,
+        backup: Vec<u8>,
+        query: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        BackupHeader::read(&mut &backup[..])
+            .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         let mut fields = serde_json::json!({"ListenAddr": format!("0.0.0.0:{CLUSTER_PORT}")});
         for (name, value) in query_pairs(query).into_iter().filter(|(_, value)| !value.is_empty()) {
             fields[&*name] = value.into();
@@ -71,12 +95,18 @@ impl HostApi {
         Ok(reply::json(StatusCode::OK, &self.membership.init(params, Some(backup)).await?))
     }
 
-    pub(crate) async fn reconnect(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn reconnect(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
         self.membership.reconnect(body::read_json(request.into_body()).await?).await?;
         Ok(reply::ok())
     }
 
-    pub(crate) async fn join(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn join(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
         let is_adoption = is_adoption(&request);
         let params = body::read_json(request.into_body()).await?;
         if !is_adoption {
@@ -91,7 +121,10 @@ impl HostApi {
         Ok(reply::ok())
     }
 
-    pub(crate) async fn unlock(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn unlock(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
         let view = self.membership.view();
         match view.manager {
             ManagerView::Ready => Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked")),
@@ -108,14 +141,24 @@ impl HostApi {
 async fn download_state(repository: Repository) -> Result<Vec<u8>, VolumeError> {
     // One more byte than the limit reveals a larger stream.
     let bytes_max = STATE_BACKUP_BYTES_MAX as u64;
-    let operation = Operation::Local(Access::Read { snapshot: LATEST_SNAPSHOT.to_owned() }, Transfer::RestoreRange(0..bytes_max + 1));
-    let process = BackupProcess::start(&program_path()?, &Job::Manager(Box::new(repository), Box::new(operation)), None)?;
+    let operation = Operation::Local(
+        Access::Read { snapshot: LATEST_SNAPSHOT.to_owned() },
+        Transfer::RestoreRange(0..bytes_max + 1),
+    );
+    let process = BackupProcess::start(
+        &program_path()?,
+        &Job::Manager(Box::new(repository), Box::new(operation)),
+        None,
+    )?;
     let _guard = process.cancel_guard()?;
 
     let mut stream = Vec::new();
-    let stream = run_blocking(move || process.wait(&mut stream, &mut |_| {}).map(|_| stream)).await?;
+    let stream =
+        run_blocking(move || process.wait(&mut stream, &mut |_| {}).map(|_| stream)).await?;
     if stream.len() as u64 > bytes_max {
-        return Err(VolumeError::Refused(format!("the backup of the state exceeds {bytes_max} bytes")));
+        return Err(VolumeError::Refused(format!(
+            "the backup of the state exceeds {bytes_max} bytes"
+        )));
     }
     Ok(stream)
 }

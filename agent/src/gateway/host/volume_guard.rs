@@ -1,6 +1,8 @@
-//! Keeps the volumes that the cluster needs from `POST /volumes/prune` and `DELETE /volumes/{name}`.
+//! Keeps the volumes that the cluster needs from `POST /volumes/prune` and
+//! `DELETE /volumes/{name}`.
 //!
-//! The engine's prune has no filter for names, and labels cannot change. So the gateway selects and removes the other volumes itself.
+//! The engine's prune has no filter for names, and labels cannot change. So the gateway selects and
+//! removes the other volumes itself.
 
 use crate::{
     blocking::run_blocking,
@@ -60,7 +62,8 @@ impl VolumeGuard {
         Self { protected_rx, hostname, prune_lock: Mutex::new(()) }
     }
 
-    /// A node that does not know its claims allows the removal, because the client has named the volume.
+    /// A node that does not know its claims allows the removal, because the client has named the
+    /// volume.
     pub(in crate::gateway) async fn remove(
         &self,
         engine: &Arc<Engine>,
@@ -69,11 +72,18 @@ impl VolumeGuard {
         name: &str,
     ) -> Result<Response<Body>, ApiError> {
         let is_protected = self.wait_for_names().await.is_some_and(|names| names.contains(name));
-        if !is_protected || engine.fetch(Method::GET, &target.with_query(""), Bytes::new()).await?.status == StatusCode::NOT_FOUND {
+        if !is_protected
+            || engine.fetch(Method::GET, &target.with_query(""), Bytes::new()).await?.status
+                == StatusCode::NOT_FOUND
+        {
             return engine.forward(request, target).await;
         }
-        let advice = format!("to delete its data, run `swarm volume rm --node {} {name}`", self.hostname);
-        Err(ApiError::new(StatusCode::CONFLICT, format!("remove {name}: volume is in use - the swarm needs it; {advice}")))
+        let advice =
+            format!("to delete its data, run `swarm volume rm --node {} {name}`", self.hostname);
+        Err(ApiError::new(
+            StatusCode::CONFLICT,
+            format!("remove {name}: volume is in use - the swarm needs it; {advice}"),
+        ))
     }
 
     pub(in crate::gateway) async fn prune(
@@ -82,21 +92,36 @@ impl VolumeGuard {
         request: Request<Incoming>,
         target: &Target,
     ) -> Result<Response<Body>, ApiError> {
-        if self.wait_for_names().await.ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN_CLAIMS))?.is_empty() {
+        if self
+            .wait_for_names()
+            .await
+            .ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN_CLAIMS))?
+            .is_empty()
+        {
             return engine.forward(request, target).await;
         }
-        let filters = Filters::of(&target.query).ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, "invalid filter"))?;
-        let _lock = self.prune_lock.try_lock().map_err(|_| ApiError::new(StatusCode::CONFLICT, "a prune operation is already running"))?;
+        let filters = Filters::of(&target.query)
+            .ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, "invalid filter"))?;
+        let _lock = self.prune_lock.try_lock().map_err(|_| {
+            ApiError::new(StatusCode::CONFLICT, "a prune operation is already running")
+        })?;
         // No volume has both values. The engine only validates the filters and emits its event.
         let mut unmatchable = filters.clone();
         unmatchable.add("label", "swarm=0");
-        let validated = engine.fetch(Method::POST, &target.with_query(unmatchable.query_with("label", "swarm=1")), Bytes::new()).await?;
+        let validated = engine
+            .fetch(
+                Method::POST,
+                &target.with_query(unmatchable.query_with("label", "swarm=1")),
+                Bytes::new(),
+            )
+            .await?;
         if !validated.status.is_success() {
             return Ok(relay(validated));
         }
         let info = engine.info_or_last().await;
         let api = version::clamp(target.version.unwrap_or(info.newest), info.oldest, info.newest);
-        let unused = target.at("/volumes").with_query(Filters::default().query_with("dangling", "true"));
+        let unused =
+            target.at("/volumes").with_query(Filters::default().query_with("dangling", "true"));
         let response = engine.fetch(Method::GET, &unused, Bytes::new()).await?;
         let listed: Value = parse_success(&response).ok_or_else(|| error_of(&response))?;
         let mut deleted = Vec::new();
@@ -106,15 +131,26 @@ impl VolumeGuard {
                 continue;
             }
             let mountpoint = PathBuf::from(volume["Mountpoint"].as_str().unwrap_or_default());
-            let bytes = run_blocking(move || measure_volume(&mountpoint, Instant::now() + MEASURE_TIME_MAX)).await.unwrap_or_default();
-            let removal = target.at(format!("/volumes/{}", volume["Name"].as_str().unwrap_or_default()));
-            // A claim may have arrived during the measurement. The engine refuses to remove a volume that is in use.
-            if !self.protects(&volume) && engine.fetch(Method::DELETE, &removal, Bytes::new()).await?.status.is_success() {
+            let bytes = run_blocking(move || {
+                measure_volume(&mountpoint, Instant::now() + MEASURE_TIME_MAX)
+            })
+            .await
+            .unwrap_or_default();
+            let removal =
+                target.at(format!("/volumes/{}", volume["Name"].as_str().unwrap_or_default()));
+            // A claim may have arrived during the measurement. The engine refuses to remove a
+            // volume that is in use.
+            if !self.protects(&volume)
+                && engine.fetch(Method::DELETE, &removal, Bytes::new()).await?.status.is_success()
+            {
                 deleted.push(volume["Name"].clone());
                 reclaimed = reclaimed.saturating_add(bytes);
             }
         }
-        Ok(reply::json(StatusCode::OK, &json!({"VolumesDeleted": deleted, "SpaceReclaimed": reclaimed})))
+        Ok(reply::json(
+            StatusCode::OK,
+            &json!({"VolumesDeleted": deleted, "SpaceReclaimed": reclaimed}),
+        ))
     }
 
     async fn wait_for_names(&self) -> ProtectedVolumes {
@@ -123,11 +159,21 @@ impl VolumeGuard {
         self.protected_rx.borrow().clone()
     }
 
-    /// A staging volume has the protection of the volume that its data is for, and so have the files that a move has set aside.
+    /// A staging volume has the protection of the volume that its data is for, and so have the
+    /// files that a move has set aside.
     fn protects(&self, volume: &Value) -> bool {
         let name = volume["Name"].as_str();
-        let mut names = [name, name.and_then(replaced_volume_origin), volume["Labels"][LABEL_DESTINATION].as_str()].into_iter().flatten();
-        self.protected_rx.borrow().as_ref().is_none_or(|protected| names.any(|name| protected.contains(name)))
+        let mut names = [
+            name,
+            name.and_then(replaced_volume_origin),
+            volume["Labels"][LABEL_DESTINATION].as_str(),
+        ]
+        .into_iter()
+        .flatten();
+        self.protected_rx
+            .borrow()
+            .as_ref()
+            .is_none_or(|protected| names.any(|name| protected.contains(name)))
     }
 }
 
@@ -135,7 +181,8 @@ impl VolumeGuard {
 fn is_selected(volume: &Value, filters: &Filters, api: ApiVersion) -> bool {
     let labels = &volume["Labels"];
     let excluded = filters.words("label!");
-    let includes_named = api < ALL_FILTER_API || matches!(filters.words("all")[..], ["1" | "t" | "T" | "true" | "True" | "TRUE"]);
+    let includes_named = api < ALL_FILTER_API
+        || matches!(filters.words("all")[..], ["1" | "t" | "T" | "true" | "True" | "TRUE"]);
     volume["Driver"] == "local"
         && volume["Options"].as_object().is_none_or(Map::is_empty)
         && (includes_named || has_all(labels, &[LABEL_ANONYMOUS]))
@@ -150,7 +197,10 @@ mod tests {
 
     #[test]
     fn a_prune_selects_as_the_engine_does_and_keeps_protected_volumes() {
-        let guard = VolumeGuard::new(watch::channel(Some(BTreeSet::from(["data".to_owned()]))).1, String::new());
+        let guard = VolumeGuard::new(
+            watch::channel(Some(BTreeSet::from(["data".to_owned()]))).1,
+            String::new(),
+        );
         let volumes = [
             json!({"Name": "data", "Driver": "local"}),
             json!({"Name": "data.replaced.7", "Driver": "local"}),
@@ -169,9 +219,16 @@ mod tests {
             (41, r#"{"label!":["a"]}"#, "anonymous"),
             (41, r#"{"label!":["a","b"]}"#, "named anonymous"),
         ] {
-            let filters = Filters::of(&format!("?filters={}", percent_encoded(text))).expect("filters");
-            let pruned = volumes.iter().filter(|it| is_selected(it, &filters, ApiVersion::new(1, minor)) && !guard.protects(it));
-            assert_eq!(Vec::from_iter(pruned.filter_map(|it| it["Name"].as_str())).join(" "), expected, "1.{minor} {text}");
+            let filters =
+                Filters::of(&format!("?filters={}", percent_encoded(text))).expect("filters");
+            let pruned = volumes.iter().filter(|it| {
+                is_selected(it, &filters, ApiVersion::new(1, minor)) && !guard.protects(it)
+            });
+            assert_eq!(
+                Vec::from_iter(pruned.filter_map(|it| it["Name"].as_str())).join(" "),
+                expected,
+                "1.{minor} {text}"
+            );
         }
     }
 }

@@ -12,7 +12,9 @@ pub(crate) fn accept_volume_stream(volumes: Volumes, request: Request<Incoming>)
     tokio::spawn(async move {
         match hyper::upgrade::on(request).await {
             Ok(stream) => volumes.serve(TokioIo::new(stream)).await,
-            Err(error) => tracing::debug!(%error, "the stream for a volume broke before its request"),
+            Err(error) => {
+                tracing::debug!(%error, "the stream for a volume broke before its request")
+            }
         }
     });
     reply::status(StatusCode::SWITCHING_PROTOCOLS)

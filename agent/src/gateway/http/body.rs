@@ -10,16 +10,21 @@ use swarm_engine_api::{canonicalize_keys, decode_value};
 use swarm_types::limits::REQUEST_BYTES_MAX;
 use tokio::time::timeout;
 
-/// The gateway drains an oversized body up to these limits, so that the client receives the error and not a connection reset.
+/// The gateway drains an oversized body up to these limits, so that the client receives the error
+/// and not a connection reset.
 const DISCARD_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The keys that handlers look up or set in an untyped body, by the path of their object. dockerd ignores the case of keys, so another
-/// spelling would reach it unseen. The row of a key precedes the rows below that key.
+/// The keys that handlers look up or set in an untyped body, by the path of their object. dockerd
+/// ignores the case of keys, so another spelling would reach it unseen. The row of a key precedes
+/// the rows below that key.
 const KEYS: &[(&str, &str)] = &[
     // Containers.
     ("", "HostConfig Hostname Image Labels NetworkingConfig Volumes"),
-    ("HostConfig", "Binds DeviceRequests Devices Dns DnsOptions DnsSearch ExtraHosts IpcMode Links Memory MemoryReservation Mounts"),
+    (
+        "HostConfig",
+        "Binds DeviceRequests Devices Dns DnsOptions DnsSearch ExtraHosts IpcMode Links Memory MemoryReservation Mounts",
+    ),
     ("HostConfig", "NetworkMode PidMode PortBindings Tmpfs UTSMode VolumesFrom"),
     ("HostConfig/Devices", "PathOnHost"),
     ("HostConfig/Mounts", "Source Target Type VolumeOptions"),
@@ -63,7 +68,10 @@ pub(crate) async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T, 
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BodyError> {
     // Only the first value counts, as with Go's decoder.
-    let first = serde_json::Deserializer::from_slice(bytes).into_iter::<Value>().next().ok_or(BodyError::Empty)?;
+    let first = serde_json::Deserializer::from_slice(bytes)
+        .into_iter::<Value>()
+        .next()
+        .ok_or(BodyError::Empty)?;
     let mut value = first.map_err(|error| BodyError::Json(error.to_string()))?;
     if !value.is_object() {
         return Err(BodyError::Json("expected an object".to_owned()));
@@ -85,7 +93,9 @@ fn with_canonical_keys(bytes: Vec<u8>) -> Bytes {
 
 /// Returns whether it changed a key.
 fn canonicalize(body: &mut Value) -> bool {
-    let changed = KEYS.iter().filter(|(path, names)| canonicalize_keys(body, path, &Vec::from_iter(names.split(' '))));
+    let changed = KEYS
+        .iter()
+        .filter(|(path, names)| canonicalize_keys(body, path, &Vec::from_iter(names.split(' '))));
     changed.count() > 0
 }
 
@@ -130,13 +140,15 @@ mod tests {
         let text = r#"{"ListenAddr":"a","DefaultAddrPool":null,"Spec":{"Labels":null,"CAConfig":{}},"Other":1} {"#;
         let request: InitRequest = decode(text.as_bytes()).expect("reads");
         assert_eq!((request.listen_addr.as_str(), request.spec.labels.len()), ("a", 0));
-        let request: JoinRequest = decode(br#"{"RemoteAddrs":null,"Availability":"DRAIN"}"#).expect("reads");
+        let request: JoinRequest =
+            decode(br#"{"RemoteAddrs":null,"Availability":"DRAIN"}"#).expect("reads");
         assert_eq!(request.availability, swarm_types::Availability::Drain);
     }
 
     #[test]
     fn typed_bodies_ignore_the_case_of_keys() {
-        let request: InitRequest = decode(br#"{"listenaddr":"a","SPEC":{"labels":{"name":"b"}}}"#).expect("reads");
+        let request: InitRequest =
+            decode(br#"{"listenaddr":"a","SPEC":{"labels":{"name":"b"}}}"#).expect("reads");
         assert_eq!(request.listen_addr, "a");
         assert_eq!(request.spec.labels["name"], "b");
     }
@@ -156,8 +168,14 @@ mod tests {
                 json!({"networkingconfig": {"endpointsconfig": {"aliases": null, "b": {"ipamconfig": {"ipv4address": "x"}}}}}),
                 json!({"NetworkingConfig": {"EndpointsConfig": {"aliases": null, "b": {"IPAMConfig": {"IPv4Address": "x"}}}}}),
             ),
-            (json!({"container": "c", "endpointconfig": {"aliases": []}}), json!({"Container": "c", "EndpointConfig": {"Aliases": []}})),
-            (json!({"tasktemplate": {"containerspec": {"image": "i"}}}), json!({"TaskTemplate": {"ContainerSpec": {"Image": "i"}}})),
+            (
+                json!({"container": "c", "endpointconfig": {"aliases": []}}),
+                json!({"Container": "c", "EndpointConfig": {"Aliases": []}}),
+            ),
+            (
+                json!({"tasktemplate": {"containerspec": {"image": "i"}}}),
+                json!({"TaskTemplate": {"ContainerSpec": {"Image": "i"}}}),
+            ),
             (json!({"Driver": "bridge", "driver": "overlay"}), json!({"Driver": "bridge"})),
         ] {
             assert_eq!(with_canonical_keys(given.to_string().into()), expected.to_string());
@@ -174,9 +192,15 @@ mod tests {
             refused::<JoinRequest>(r#"{"ListenAddr":5}"#),
             "invalid JSON: cannot unmarshal number 5 into field ListenAddr of type a string"
         );
-        assert_eq!(refused::<InitRequest>(r#"{"Availability":"foo"}"#), "invalid Availability: \"foo\"");
+        assert_eq!(
+            refused::<InitRequest>(r#"{"Availability":"foo"}"#),
+            "invalid Availability: \"foo\""
+        );
         assert_eq!(refused::<InitRequest>("[]"), "invalid request body: expected an object");
         assert_eq!(refused::<InitRequest>("  "), "got EOF while reading request body");
-        assert!(refused::<InitRequest>("{bad").starts_with("invalid request body: key must be a string"));
+        assert!(
+            refused::<InitRequest>("{bad")
+                .starts_with("invalid request body: key must be a string")
+        );
     }
 }

@@ -29,8 +29,11 @@ pub(crate) async fn serve_connection<F: Future<Output = Response<Body>>>(
     let service = service_fn(|request: Request<_>| async {
         let is_connect = request.method() == Method::CONNECT;
         let response = handle(request).await;
-        let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS || (is_connect && response.status().is_success());
-        responses_tx.send_modify(|responses| *responses = ResponseProgress { count: responses.count + 1, is_upgraded });
+        let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS
+            || (is_connect && response.status().is_success());
+        responses_tx.send_modify(|responses| {
+            *responses = ResponseProgress { count: responses.count + 1, is_upgraded }
+        });
         Ok::<_, std::convert::Infallible>(response)
     });
     let connection = http1::Builder::new()

@@ -11,7 +11,9 @@ pub(crate) struct Filters(swarm_engine_api::Filters);
 impl Filters {
     /// Returns `None` for malformed filters.
     pub(crate) fn of(query: &str) -> Option<Self> {
-        let given = query_pairs(query).into_iter().find(|(key, value)| key == "filters" && !value.is_empty());
+        let given = query_pairs(query)
+            .into_iter()
+            .find(|(key, value)| key == "filters" && !value.is_empty());
         swarm_engine_api::Filters::from_json(&given.unwrap_or_default().1).ok().map(Self)
     }
 
@@ -22,9 +24,14 @@ impl Filters {
         filters.replace_in("")
     }
 
-    /// Returns `query` with these filters instead of its own. Malformed filters remain, so that the engine rejects the request.
+    /// Returns `query` with these filters instead of its own. Malformed filters remain, so that the
+    /// engine rejects the request.
     pub(crate) fn replace_in(&self, query: &str) -> String {
-        if Self::of(query).is_some() { with_parameter(query, "filters", &self.to_json()) } else { query.to_owned() }
+        if Self::of(query).is_some() {
+            with_parameter(query, "filters", &self.to_json())
+        } else {
+            query.to_owned()
+        }
     }
 }
 
@@ -56,7 +63,9 @@ mod tests {
 
     #[test]
     fn malformed_filters_reach_the_engine_unchanged() {
-        for query in ["?filters=x", r#"?filters={"a":"x"}"#, r#"?all=1&filters={"a":["x"],"b":{"y":true}}"#] {
+        for query in
+            ["?filters=x", r#"?filters={"a":"x"}"#, r#"?all=1&filters={"a":["x"],"b":{"y":true}}"#]
+        {
             assert_eq!(Filters::of(query).unwrap_or_default().replace_in(query), query);
         }
     }

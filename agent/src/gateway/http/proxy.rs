@@ -5,7 +5,9 @@ use super::{
     target::{BackendUri, is_raw_stream},
 };
 use crate::backend::{self, BackendError, ByteStream, Endpoint};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
+};
 use http_body_util::BodyExt as _;
 use hyper::{body::Incoming, upgrade};
 use swarm_rpc::exec_stream::splice;
@@ -21,15 +23,18 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
     header::EXPECT,
 ];
 
-/// Streams a request over a connection. After a `101`, spawns the copy loop. Dropping the future closes the connection.
+/// Streams a request over a connection. After a `101`, spawns the copy loop. Dropping the future
+/// closes the connection.
 pub(crate) async fn forward_on(
     endpoint: &Endpoint,
     stream: Box<dyn ByteStream>,
     mut request: Request<Incoming>,
     uri: BackendUri,
 ) -> Result<Response<Body>, BackendError> {
-    // `request_reader` made this request a `CONNECT`. The backend gets an upgrade, and the client gets the `200` that it expects.
-    let is_implicit_upgrade = request.method() == Method::CONNECT && is_raw_stream(request.uri().path());
+    // `request_reader` made this request a `CONNECT`. The backend gets an upgrade, and the client
+    // gets the `200` that it expects.
+    let is_implicit_upgrade =
+        request.method() == Method::CONNECT && is_raw_stream(request.uri().path());
     if is_implicit_upgrade {
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -86,7 +91,8 @@ mod tests {
     fn hop_by_hop_headers_are_stripped() {
         let headers = || {
             let mut headers = HeaderMap::new();
-            for name in ["connection", "upgrade", "transfer-encoding", "expect", "x-registry-auth"] {
+            for name in ["connection", "upgrade", "transfer-encoding", "expect", "x-registry-auth"]
+            {
                 headers.insert(name, HeaderValue::from_static("x"));
             }
             headers

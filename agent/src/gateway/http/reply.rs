@@ -19,7 +19,9 @@ pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> Respons
     let text = serde_json::to_vec(value).expect("the response serializes as JSON");
     let mut response = Response::new(full(text));
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
@@ -46,6 +48,8 @@ pub(crate) fn relay(response: BufferedResponse) -> Response<Body> {
     relayed
 }
 
-pub(crate) fn parse_success<T: serde::de::DeserializeOwned>(response: &BufferedResponse) -> Option<T> {
+pub(crate) fn parse_success<T: serde::de::DeserializeOwned>(
+    response: &BufferedResponse,
+) -> Option<T> {
     serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())
 }

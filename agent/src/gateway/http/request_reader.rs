@@ -2,10 +2,13 @@
 //!
 //! - Characters such as `"` in the target are percent-encoded.
 //! - A query that exceeds hyper's limit moves into [`headers::LONG_QUERY`].
-//! - An attach or exec request without an `Upgrade` header becomes a `CONNECT`, the only method whose `200` releases the connection.
-//! - The end of the input is delayed until the response is sent, because `nc` and `socat` close their sending half after the request.
+//! - An attach or exec request without an `Upgrade` header becomes a `CONNECT`, the only method
+//!   whose `200` releases the connection.
+//! - The end of the input is delayed until the response is sent, because `nc` and `socat` close
+//!   their sending half after the request.
 //!
-//! Invariant: only request heads change. After an upgrade or malformed framing, all further bytes pass unchanged.
+//! Invariant: only request heads change. After an upgrade or malformed framing, all further bytes
+//! pass unchanged.
 
 use super::target::{URI_QUERY_BYTES_MAX, is_raw_stream};
 use bytes::Bytes;
@@ -21,7 +24,8 @@ use tokio_util::{io::StreamReader, sync::CancellationToken};
 
 const READ_BYTES_MAX: u64 = 64 << 10;
 const USUAL_HEAD_BYTES: usize = 256;
-/// A client that has disconnected looks like one that has only stopped sending. Its request is cancelled after this time.
+/// A client that has disconnected looks like one that has only stopped sending. Its request is
+/// cancelled after this time.
 const HALF_CLOSE_GRACE: Duration = Duration::from_secs(20);
 
 /// The responses of one connection so far.
@@ -31,14 +35,22 @@ pub struct ResponseProgress {
     pub is_upgraded: bool,
 }
 
-/// Returns the rewritten input. Cancels `closing` when the client stops sending while it awaits a response.
+/// Returns the rewritten input. Cancels `closing` when the client stops sending while it awaits a
+/// response.
 pub fn normalize_requests(
     input: impl AsyncRead + Send + Unpin,
     responses_rx: watch::Receiver<ResponseProgress>,
     closing: CancellationToken,
 ) -> impl AsyncRead + Send + Unpin {
     let input = BufReader::new(input);
-    let reader = RequestReader { input, expected: MessagePart::Head, request_count: 0, may_upgrade: false, responses_rx, closing };
+    let reader = RequestReader {
+        input,
+        expected: MessagePart::Head,
+        request_count: 0,
+        may_upgrade: false,
+        responses_rx,
+        closing,
+    };
     StreamReader::new(Box::pin(stream::try_unfold(reader, |mut reader| async move {
         let bytes = reader.read_part().await?;
         Ok::<_, io::Error>((!bytes.is_empty()).then(|| (Bytes::from(bytes), reader)))
@@ -60,14 +72,22 @@ impl MessagePart {
     fn following(self, bytes: &[u8]) -> Self {
         let length = bytes.len() as u64;
         match self {
-            Self::Head => match (header_value(bytes, "transfer-encoding"), header_value(bytes, "content-length")) {
+            Self::Head => match (
+                header_value(bytes, "transfer-encoding"),
+                header_value(bytes, "content-length"),
+            ) {
                 (Some(_), _) => Self::ChunkSize,
-                (None, Some(text)) => parse_number(text, 10).map_or(Self::Unparsed, |total| Self::Body(total).following(&[])),
+                (None, Some(text)) => parse_number(text, 10)
+                    .map_or(Self::Unparsed, |total| Self::Body(total).following(&[])),
                 (None, None) => Self::Head,
             },
             Self::Body(rest) if rest > length => Self::Body(rest - length),
             Self::Body(_) => Self::Head,
-            Self::ChunkSize => match bytes.split(|byte| *byte == b';').next().and_then(|text| parse_number(text, 16)) {
+            Self::ChunkSize => match bytes
+                .split(|byte| *byte == b';')
+                .next()
+                .and_then(|text| parse_number(text, 16))
+            {
                 Some(0) => Self::Trailer,
                 Some(size) => Self::Chunk(size.saturating_add(2)),
                 None => Self::Unparsed,
@@ -94,7 +114,8 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
     /// Returns no bytes at the end of the input.
     async fn read_part(&mut self) -> io::Result<Vec<u8>> {
         if matches!(self.expected, MessagePart::Head) && std::mem::take(&mut self.may_upgrade) {
-            let answered = self.responses_rx.wait_for(|responses| responses.count >= self.request_count);
+            let answered =
+                self.responses_rx.wait_for(|responses| responses.count >= self.request_count);
             if answered.await.is_ok_and(|responses| responses.is_upgraded) {
                 self.expected = MessagePart::Unparsed;
             }
@@ -143,11 +164,16 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         }
         let (request_line, fields) = head.split_at(fields_start);
         let mut words = request_line.splitn(3, |byte| *byte == b' ');
-        let [method, target, version] = [(); 3].map(|()| words.next().expect("the line has three words"));
+        let [method, target, version] =
+            [(); 3].map(|()| words.next().expect("the line has three words"));
         let target = encode_target(target);
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let has_upgrade = header_value(fields, "upgrade").is_some();
-        let method: &[u8] = if method == b"POST" && !has_upgrade && is_raw_stream(path) { b"CONNECT" } else { method };
+        let method: &[u8] = if method == b"POST" && !has_upgrade && is_raw_stream(path) {
+            b"CONNECT"
+        } else {
+            method
+        };
         self.may_upgrade = has_upgrade || method == b"CONNECT";
         self.request_count += 1;
         self.expected = MessagePart::Head.following(fields);
@@ -155,7 +181,8 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             true => (path, format!("{}: {query}\r\n", headers::LONG_QUERY)),
             false => (target.as_str(), String::new()),
         };
-        Ok([method, b" ", target.as_bytes(), b" ", version, query_field.as_bytes(), fields].concat())
+        Ok([method, b" ", target.as_bytes(), b" ", version, query_field.as_bytes(), fields]
+            .concat())
     }
 
     async fn read_line(&mut self) -> io::Result<Vec<u8>> {
@@ -166,7 +193,10 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
 
     /// Returns the length of the line, which ends early when `bytes` reaches the limit of a head.
     async fn append_line(&mut self, bytes: &mut Vec<u8>) -> io::Result<usize> {
-        (&mut self.input).take((REQUEST_HEAD_BYTES_MAX - bytes.len()) as u64).read_until(b'\n', bytes).await
+        (&mut self.input)
+            .take((REQUEST_HEAD_BYTES_MAX - bytes.len()) as u64)
+            .read_until(b'\n', bytes)
+            .await
     }
 
     async fn read_some(&mut self, bytes_max: u64) -> io::Result<Vec<u8>> {
@@ -210,10 +240,16 @@ mod tests {
     const ENCODED: &str = "GET /a?b=%22%C3%A9%22 HTTP/1.1\r\n\r\n";
 
     async fn normalize(input: &str, read_bytes: usize) -> String {
-        let reads = StreamReader::new(stream::iter(input.as_bytes().chunks(read_bytes).map(Ok::<_, io::Error>).collect::<Vec<_>>()));
-        let (_responses_tx, responses_rx) = watch::channel(ResponseProgress { count: u64::MAX, is_upgraded: false });
+        let reads = StreamReader::new(stream::iter(
+            input.as_bytes().chunks(read_bytes).map(Ok::<_, io::Error>).collect::<Vec<_>>(),
+        ));
+        let (_responses_tx, responses_rx) =
+            watch::channel(ResponseProgress { count: u64::MAX, is_upgraded: false });
         let mut output = String::new();
-        normalize_requests(reads, responses_rx, CancellationToken::new()).read_to_string(&mut output).await.expect("reads");
+        normalize_requests(reads, responses_rx, CancellationToken::new())
+            .read_to_string(&mut output)
+            .await
+            .expect("reads");
         output
     }
 
@@ -225,17 +261,23 @@ mod tests {
             "GET / HTTP/1.0\n\n".to_owned(),
             "GET / HTTP/1.1\r\nUpgrade: h2c\r\nContent-Length: 0\r\n\r\n".to_owned(),
             format!("PUT / HTTP/1.1\r\ncontent-LENGTH: {length}\r\n\r\n{TYPED}"),
-            format!("PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n\n\r\n{length:x};a=b\r\n{TYPED}\r\n0\r\nA: \" b\r\n\r\n"),
+            format!(
+                "PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n\n\r\n{length:x};a=b\r\n{TYPED}\r\n0\r\nA: \" b\r\n\r\n"
+            ),
         ] {
             for read_bytes in [1, 7, 1000] {
-                assert_eq!(normalize(&[TYPED, &unchanged, TYPED].concat(), read_bytes).await, [ENCODED, &unchanged, ENCODED].concat());
+                assert_eq!(
+                    normalize(&[TYPED, &unchanged, TYPED].concat(), read_bytes).await,
+                    [ENCODED, &unchanged, ENCODED].concat()
+                );
             }
         }
     }
 
     #[tokio::test]
     async fn malformed_and_oversized_input_passes_unchanged() {
-        let oversized = format!("GET / HTTP/1.1\r\nA: {}\r\n\r\n", "a".repeat(REQUEST_HEAD_BYTES_MAX));
+        let oversized =
+            format!("GET / HTTP/1.1\r\nA: {}\r\n\r\n", "a".repeat(REQUEST_HEAD_BYTES_MAX));
         for start in ["garbage\n", "PUT / HTTP/1.1\r\nContent-Length: x\r\n\r\n", &oversized] {
             let input = [start, TYPED].concat();
             assert!(normalize(&input, 1000).await == input, "{start:.40}");

@@ -1,7 +1,11 @@
-//! Maps the gateway's errors to HTTP statuses. The statuses are Docker's, even where others would fit better.
+//! Maps the gateway's errors to HTTP statuses. The statuses are Docker's, even where others would
+//! fit better.
 
 use super::{body::BodyError, version::UnsupportedVersion};
-use crate::membership::{InitError, JoinError, LOCKED, LeaveError, ManagerView, NodeView, UnlockError, UnsupportedFeature};
+use crate::membership::{
+    InitError, JoinError, LOCKED, LeaveError, ManagerView, NodeView, UnlockError,
+    UnsupportedFeature,
+};
 use http::StatusCode;
 use swarm_types::LocalNodeState;
 
@@ -22,8 +26,7 @@ const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm ini
 const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run \
      this command on a manager node or promote the current node to a manager.";
 const NOT_READY: &str = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
-pub(crate) const EXPIRED: &str =
-    "Swarm certificates have expired. To replace them, run `swarm ca --renew-expired` on a manager, or leave the swarm and join again.";
+pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace them, run `swarm ca --renew-expired` on a manager, or leave the swarm and join again.";
 
 pub(crate) fn page_not_found() -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "page not found")
@@ -63,7 +66,10 @@ impl From<BodyError> for ApiError {
     fn from(error: BodyError) -> Self {
         let status = match error {
             BodyError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
-            BodyError::Broken(_) | BodyError::Empty | BodyError::Json(_) | BodyError::InvalidValue(_) => StatusCode::BAD_REQUEST,
+            BodyError::Broken(_)
+            | BodyError::Empty
+            | BodyError::Json(_)
+            | BodyError::InvalidValue(_) => StatusCode::BAD_REQUEST,
         };
         Self::new(status, error.to_string())
     }
@@ -80,7 +86,10 @@ impl From<InitError> for ApiError {
             | InitError::Locked
             | InitError::Interrupted(_) => StatusCode::SERVICE_UNAVAILABLE,
             InitError::Address(_) | InitError::Spec(_) => StatusCode::BAD_REQUEST,
-            InitError::Pool(_) | InitError::Settings(_) | InitError::Manager(_) | InitError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            InitError::Pool(_)
+            | InitError::Settings(_)
+            | InitError::Manager(_)
+            | InitError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }
@@ -89,12 +98,19 @@ impl From<InitError> for ApiError {
 impl From<JoinError> for ApiError {
     fn from(error: JoinError) -> Self {
         let status = match &error {
-            JoinError::AlreadyInSwarm | JoinError::Timeout | JoinError::Unavailable(_) | JoinError::Interrupted(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
+            JoinError::AlreadyInSwarm
+            | JoinError::Timeout
+            | JoinError::Unavailable(_)
+            | JoinError::Interrupted(_) => StatusCode::SERVICE_UNAVAILABLE,
+            JoinError::Address(_) | JoinError::NoRemote | JoinError::Token(_) => {
+                StatusCode::BAD_REQUEST
             }
-            JoinError::Address(_) | JoinError::NoRemote | JoinError::Token(_) => StatusCode::BAD_REQUEST,
-            JoinError::Refused { status, .. } => StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
-            JoinError::NotManager(_) | JoinError::Clock(_) | JoinError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            JoinError::Refused { status, .. } => {
+                StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+            }
+            JoinError::NotManager(_) | JoinError::Clock(_) | JoinError::State(_) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         Self::new(status, error.to_string())
     }
@@ -103,7 +119,9 @@ impl From<JoinError> for ApiError {
 impl From<UnlockError> for ApiError {
     fn from(error: UnlockError) -> Self {
         let status = match &error {
-            UnlockError::Refused { status, .. } => StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+            UnlockError::Refused { status, .. } => {
+                StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+            }
             UnlockError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())
@@ -113,7 +131,10 @@ impl From<UnlockError> for ApiError {
 impl From<LeaveError> for ApiError {
     fn from(error: LeaveError) -> Self {
         let status = match &error {
-            LeaveError::NoSwarm | LeaveError::Manager(_) | LeaveError::Locked | LeaveError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+            LeaveError::NoSwarm
+            | LeaveError::Manager(_)
+            | LeaveError::Locked
+            | LeaveError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
             LeaveError::Containers(_) | LeaveError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())

@@ -1,7 +1,8 @@
 //! The target of a request: version, path and query.
 //!
-//! dockerd matches decoded paths. So the gateway decodes each path once, routes by the decoded path, and encodes that path again for the
-//! backend. Otherwise `/swarm%2Finit` would match no route here and reach dockerd's own swarm mode.
+//! dockerd matches decoded paths. So the gateway decodes each path once, routes by the decoded
+//! path, and encodes that path again for the backend. Otherwise `/swarm%2Finit` would match no
+//! route here and reach dockerd's own swarm mode.
 
 use super::{status::ApiError, version};
 use crate::backend::LongQuery;
@@ -53,7 +54,8 @@ impl Target {
         let uri = request.uri();
         let decoded = decode_path(uri.path()).ok_or_else(invalid)?;
         let versioned = version::split(&decoded, oldest)?;
-        let long_query = request.headers().get(headers::LONG_QUERY).and_then(|query| query.to_str().ok());
+        let long_query =
+            request.headers().get(headers::LONG_QUERY).and_then(|query| query.to_str().ok());
         let query = uri.query().or(long_query).map(|query| format!("?{query}")).unwrap_or_default();
         Ok(Self { version: versioned.version, path: versioned.path.to_owned(), query })
     }
@@ -83,7 +85,10 @@ impl Target {
         if self.query.len() <= URI_QUERY_BYTES_MAX {
             return self.uri("", &self.query).map(BackendUri::Short);
         }
-        Ok(BackendUri::LongForManager(self.uri("", "")?, self.query[1..].parse().map_err(|_| invalid())?))
+        Ok(BackendUri::LongForManager(
+            self.uri("", "")?,
+            self.query[1..].parse().map_err(|_| invalid())?,
+        ))
     }
 
     fn uri(&self, prefix: &str, query: &str) -> Result<Uri, ApiError> {
@@ -96,14 +101,21 @@ fn invalid() -> ApiError {
     ApiError::new(StatusCode::BAD_REQUEST, "invalid request path")
 }
 
-/// Whether dockerd turns the connection of a `POST` into a raw stream even without an `Upgrade` header. Ignores a version prefix.
+/// Whether dockerd turns the connection of a `POST` into a raw stream even without an `Upgrade`
+/// header. Ignores a version prefix.
 pub(crate) fn is_raw_stream(path: &str) -> bool {
     let mut segments = path.rsplit('/');
-    matches!((segments.next(), segments.nth(1)), (Some("attach"), Some("containers")) | (Some("start"), Some("exec")))
+    matches!(
+        (segments.next(), segments.nth(1)),
+        (Some("attach"), Some("containers")) | (Some("start"), Some("exec"))
+    )
 }
 
 pub(crate) fn parameter(target: &Target, name: &str) -> Option<String> {
-    query_pairs(&target.query).into_iter().find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value)
+    query_pairs(&target.query)
+        .into_iter()
+        .find(|(key, value)| key == name && !value.is_empty())
+        .map(|(_, value)| value)
 }
 
 #[cfg(test)]
@@ -111,7 +123,8 @@ mod tests {
     use super::*;
 
     fn read(uri: &str) -> Result<(Option<String>, String, String), StatusCode> {
-        let target = Target::of(&Request::get(uri).body(()).expect("a URI"), version::OLDEST).map_err(|failure| failure.status)?;
+        let target = Target::of(&Request::get(uri).body(()).expect("a URI"), version::OLDEST)
+            .map_err(|failure| failure.status)?;
         let sent = target.uri("", &target.query).expect("a URI").to_string();
         Ok((target.version.map(|version| version.to_string()), target.path, sent))
     }
@@ -122,11 +135,25 @@ mod tests {
             ("/swarm%2Finit", None, "/swarm/init", "/swarm/init"),
             ("/v1%2E41%2f%73warm/init?a=%2F", Some("1.41"), "/swarm/init", "/swarm/init?a=%2F"),
             ("/swarm%252Finit", None, "/swarm%2Finit", "/swarm%252Finit"),
-            ("/images/a:b@sha256:1/json", None, "/images/a:b@sha256:1/json", "/images/a:b@sha256:1/json"),
-            ("/networks/a%20b+c%3Fd%C3%A9", None, "/networks/a b+c?dé", "/networks/a%20b+c%3Fd%C3%A9"),
+            (
+                "/images/a:b@sha256:1/json",
+                None,
+                "/images/a:b@sha256:1/json",
+                "/images/a:b@sha256:1/json",
+            ),
+            (
+                "/networks/a%20b+c%3Fd%C3%A9",
+                None,
+                "/networks/a b+c?dé",
+                "/networks/a%20b+c%3Fd%C3%A9",
+            ),
         ];
         for (uri, version, path, sent) in cases {
-            assert_eq!(read(uri), Ok((version.map(str::to_owned), path.to_owned(), sent.to_owned())), "{uri}");
+            assert_eq!(
+                read(uri),
+                Ok((version.map(str::to_owned), path.to_owned(), sent.to_owned())),
+                "{uri}"
+            );
         }
         for uri in ["/swarm%zz", "/swarm%2", "/swarm%", "/nodes/%ff"] {
             assert_eq!(read(uri), Err(StatusCode::BAD_REQUEST), "{uri}");

@@ -10,7 +10,9 @@ pub const NEWEST: ApiVersion = ApiVersion::NEWEST;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnsupportedVersion {
     /// Also covers a malformed version.
-    #[error("client version {0} is too old. Minimum supported API version is {1}, please upgrade your client to a newer version")]
+    #[error(
+        "client version {0} is too old. Minimum supported API version is {1}, please upgrade your client to a newer version"
+    )]
     TooOld(String, ApiVersion),
     #[error("client version {0} is too new. Maximum supported API version is {NEWEST}")]
     TooNew(String),
@@ -30,7 +32,9 @@ pub fn split(path: &str, oldest: ApiVersion) -> Result<VersionedPath<'_>, Unsupp
     };
     match ApiVersion::parse_lenient(text) {
         Some(version) if version > NEWEST => Err(UnsupportedVersion::TooNew(text.to_owned())),
-        Some(version) if version >= oldest => Ok(VersionedPath { version: Some(version), path: rest }),
+        Some(version) if version >= oldest => {
+            Ok(VersionedPath { version: Some(version), path: rest })
+        }
         _ => Err(UnsupportedVersion::TooOld(text.to_owned(), oldest)),
     }
 }
@@ -39,7 +43,8 @@ fn prefix(path: &str) -> Option<(&str, &str)> {
     let rest = path.strip_prefix("/v")?;
     let end = rest.find('/')?;
     let (version, path) = rest.split_at(end);
-    let is_version = !version.is_empty() && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+    let is_version =
+        !version.is_empty() && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     is_version.then_some((version, path))
 }
 
@@ -80,7 +85,8 @@ mod tests {
             assert_eq!(text(&format!("/v{old}/info")), format!("client version {old} {too_old}"));
         }
         for new in ["1.99", "1.57", "2.0"] {
-            let too_new = format!("client version {new} is too new. Maximum supported API version is 1.56");
+            let too_new =
+                format!("client version {new} is too new. Maximum supported API version is 1.56");
             assert_eq!(text(&format!("/v{new}/info")), too_new);
         }
     }

@@ -1,8 +1,9 @@
-//! Attaches standalone containers to cluster networks: `docker run --network`, `docker network connect` and `disconnect`.
+//! Attaches standalone containers to cluster networks: `docker run --network`,
+//! `docker network connect` and `disconnect`.
 //!
-//! The backing engine network exists only on demand and has no IPAM. The gateway therefore creates it first, and moves the requested
-//! addresses and aliases into a driver option, which the engine keeps across container restarts. Requests without a cluster network pass
-//! through unchanged.
+//! The backing engine network exists only on demand and has no IPAM. The gateway therefore creates
+//! it first, and moves the requested addresses and aliases into a driver option, which the engine
+//! keeps across container restarts. Requests without a cluster network pass through unchanged.
 
 use super::{
     NetworkApi,
@@ -19,7 +20,10 @@ use crate::gateway::{
     },
     task_containers::is_task,
 };
-use crate::network::{AttachRequest, ContainerDns, LABEL_RESOLVER, NetworkSetupError, Networks, OPTION_CONTAINER, RESOLV_CONF};
+use crate::network::{
+    AttachRequest, ContainerDns, LABEL_RESOLVER, NetworkSetupError, Networks, OPTION_CONTAINER,
+    RESOLV_CONF,
+};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -31,30 +35,44 @@ use swarm_types::{ContainerSpec, DnsConfig};
 
 /// The values of `NetworkMode` that never name a cluster network.
 const NETWORK_MODES: [&str; 5] = ["", "default", "bridge", "host", "none"];
-/// The gateway names unnamed containers itself, because the driver option needs the name before the engine would choose one.
+/// The gateway names unnamed containers itself, because the driver option needs the name before the
+/// engine would choose one.
 const ADJECTIVES: [&str; 16] = [
-    "agile", "brisk", "calm", "clever", "daring", "eager", "gentle", "happy", "keen", "lively", "merry", "patient", "quiet", "steady",
-    "sunny", "witty",
+    "agile", "brisk", "calm", "clever", "daring", "eager", "gentle", "happy", "keen", "lively",
+    "merry", "patient", "quiet", "steady", "sunny", "witty",
 ];
 const BIRDS: [&str; 16] = [
-    "crane", "dipper", "eider", "falcon", "finch", "gannet", "heron", "kestrel", "lapwing", "martin", "osprey", "plover", "robin",
-    "siskin", "swift", "wren",
+    "crane", "dipper", "eider", "falcon", "finch", "gannet", "heron", "kestrel", "lapwing",
+    "martin", "osprey", "plover", "robin", "siskin", "swift", "wren",
 ];
 
 impl NetworkApi {
-    pub(crate) async fn create_container(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
-        let Some(networks) = &self.networks else { return self.engine.forward(request, target).await };
+    pub(crate) async fn create_container(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
+        let Some(networks) = &self.networks else {
+            return self.engine.forward(request, target).await;
+        };
         let bytes = body::read(request.into_body()).await?;
         let Ok(mut config) = serde_json::from_slice::<Value>(&bytes) else {
             // The engine reports the error.
             return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
         };
-        let bytes = if resolve_volumes_from(&self.engine, &mut config).await? { config.to_string().into() } else { bytes };
+        let bytes = if resolve_volumes_from(&self.engine, &mut config).await? {
+            config.to_string().into()
+        } else {
+            bytes
+        };
         let mut reservations = Vec::new();
         let mut found = Vec::new();
         for requested in networks_of(&config) {
             if let Some(network) = self.cluster_network(networks, &requested).await? {
-                let reservation = networks.ensure_engine_network(&network).await.map_err(|error| failure(&requested, &error))?;
+                let reservation = networks
+                    .ensure_engine_network(&network)
+                    .await
+                    .map_err(|error| failure(&requested, &error))?;
                 rename_network(&mut config, &requested, &reservation.name);
                 // The engine manages the addresses and names of a node-local network.
                 if network.node_local().is_none() {
@@ -70,17 +88,27 @@ impl NetworkApi {
         let (name, query) = ensure_name(&target.query);
         // The DNS server of any one network answers for all networks of the container.
         let mode = text(&config["HostConfig"]["NetworkMode"]);
-        let (requested, _, network) = found.iter().find(|(_, name, _)| *name == mode).unwrap_or(&found[0]);
-        let resolving = networks.container_dns(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
+        let (requested, _, network) =
+            found.iter().find(|(_, name, _)| *name == mode).unwrap_or(&found[0]);
+        let resolving = networks
+            .container_dns(network, &spec_of(&config))
+            .await
+            .map_err(|error| failure(requested, &error))?;
         let attachment = AttachRequest {
             container: format!("{:032x}", rand::random::<u128>()),
             name,
             servers: servers_of(&config),
             hostname: text(&config["Hostname"]),
-            resolver: resolving.as_ref().and_then(|resolving| resolving.servers.first()?.parse().ok()),
+            resolver: resolving
+                .as_ref()
+                .and_then(|resolving| resolving.servers.first()?.parse().ok()),
             ..AttachRequest::default()
         };
-        tracing::debug!(container = attachment.name, network = first, "creating a container on a cluster network");
+        tracing::debug!(
+            container = attachment.name,
+            network = first,
+            "creating a container on a cluster network"
+        );
         // A request may refer to one network both by name and by id.
         for name in found.iter().map(|(_, name, _)| name).collect::<BTreeSet<_>>() {
             let endpoint = &mut config["NetworkingConfig"]["EndpointsConfig"][name];
@@ -89,19 +117,32 @@ impl NetworkApi {
         if let Some(resolving) = resolving {
             set_dns(&mut config, resolving);
         }
-        let response = self.engine.fetch(Method::POST, &target.with_query(query), config.to_string().into()).await?;
+        let response = self
+            .engine
+            .fetch(Method::POST, &target.with_query(query), config.to_string().into())
+            .await?;
         drop(reservations);
         Ok(relay(response))
     }
 
-    pub(crate) async fn connect(&self, request: Request<Incoming>, target: &Target, requested: &str) -> Result<Response<Body>, ApiError> {
-        let Some(networks) = &self.networks else { return self.engine.forward(request, target).await };
+    pub(crate) async fn connect(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+        requested: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        let Some(networks) = &self.networks else {
+            return self.engine.forward(request, target).await;
+        };
         let bytes = body::read(request.into_body()).await?;
         let config = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         let container = text(&config["Container"]);
         let is_valid = config.is_object() && !container.is_empty();
-        let network = if is_valid { self.cluster_network(networks, requested).await? } else { None };
-        let Some(network) = network else { return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?)) };
+        let network =
+            if is_valid { self.cluster_network(networks, requested).await? } else { None };
+        let Some(network) = network else {
+            return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
+        };
         let inspection = self.engine.inspect_container(&container).await?;
         if !inspection.status.is_success() {
             return Ok(relay(inspection));
@@ -112,10 +153,14 @@ impl NetworkApi {
             name: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
             servers: upstream_servers(&inspected, &network),
             hostname: text(&inspected["Config"]["Hostname"]),
-            resolver: assigned_gateway(&inspected).or((!is_task(&inspected["Config"])).then_some(EMBEDDED_RESOLVER)),
+            resolver: assigned_gateway(&inspected)
+                .or((!is_task(&inspected["Config"])).then_some(EMBEDDED_RESOLVER)),
             ..AttachRequest::default()
         };
-        let reservation = networks.ensure_engine_network(&network).await.map_err(|error| failure(requested, &error))?;
+        let reservation = networks
+            .ensure_engine_network(&network)
+            .await
+            .map_err(|error| failure(requested, &error))?;
         let present = &inspected["NetworkSettings"]["Networks"][&reservation.name];
         let is_running = inspected["State"]["Running"] == true;
         if is_running && !text(&present["EndpointID"]).is_empty() {
@@ -125,11 +170,18 @@ impl NetworkApi {
             ));
         }
         let endpoint = without_network_id(config["EndpointConfig"].clone());
-        let endpoint = if network.node_local().is_some() { endpoint } else { with_driver_options(endpoint, attachment) };
-        let body = Bytes::from(json!({"Container": container, "EndpointConfig": endpoint}).to_string());
-        let [connect, disconnect] = ["connect", "disconnect"].map(|action| target.at(format!("/networks/{}/{action}", reservation.name)));
+        let endpoint = if network.node_local().is_some() {
+            endpoint
+        } else {
+            with_driver_options(endpoint, attachment)
+        };
+        let body =
+            Bytes::from(json!({"Container": container, "EndpointConfig": endpoint}).to_string());
+        let [connect, disconnect] = ["connect", "disconnect"]
+            .map(|action| target.at(format!("/networks/{}/{action}", reservation.name)));
         let mut response = self.engine.fetch(Method::POST, &connect, body.clone()).await?;
-        // Docker replaces the settings of a stopped container on a cluster network. For a backing network the engine only validated them.
+        // Docker replaces the settings of a stopped container on a cluster network. For a backing
+        // network the engine only validated them.
         if present.is_object() && !is_running {
             for step in [&disconnect, &connect] {
                 if response.status.is_success() {
@@ -140,7 +192,8 @@ impl NetworkApi {
         Ok(relay(response))
     }
 
-    /// `POST /networks/{id}/disconnect`. Finds the backing network among the container's networks, which needs no manager.
+    /// `POST /networks/{id}/disconnect`. Finds the backing network among the container's networks,
+    /// which needs no manager.
     pub(crate) async fn disconnect(
         &self,
         request: Request<Incoming>,
@@ -149,37 +202,63 @@ impl NetworkApi {
     ) -> Result<Response<Body>, ApiError> {
         let bytes = body::read(request.into_body()).await?;
         let config = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
-        let inspected: Value = parse_success(&self.engine.inspect_container(&text(&config["Container"])).await?).unwrap_or_default();
-        let is_connected = |name: &str| inspected["NetworkSettings"]["Networks"].get(name).is_some();
+        let inspected: Value =
+            parse_success(&self.engine.inspect_container(&text(&config["Container"])).await?)
+                .unwrap_or_default();
+        let is_connected =
+            |name: &str| inspected["NetworkSettings"]["Networks"].get(name).is_some();
         let listed = self.engine_networks().await?;
         let is_engine_name = listed.iter().any(|network| network["Name"] == requested);
         let is_named = |backing: &BackingNetwork| cluster_name(&backing.engine_name) == requested;
         // A name takes precedence over an id prefix.
-        let matching = listed
-            .iter()
-            .filter_map(BackingNetwork::of)
-            .filter(|backing| is_named(backing) || (!is_engine_name && backing.cluster_id.starts_with(requested)));
-        let target = match matching.max_by_key(|backing| (is_named(backing), is_connected(&backing.engine_name))) {
-            Some(backing) if !is_connected(requested) => target.at(format!("/networks/{}/disconnect", backing.engine_name)),
+        let matching = listed.iter().filter_map(BackingNetwork::of).filter(|backing| {
+            is_named(backing) || (!is_engine_name && backing.cluster_id.starts_with(requested))
+        });
+        let target = match matching
+            .max_by_key(|backing| (is_named(backing), is_connected(&backing.engine_name)))
+        {
+            Some(backing) if !is_connected(requested) => {
+                target.at(format!("/networks/{}/disconnect", backing.engine_name))
+            }
             _ => target.clone(),
         };
         Ok(relay(self.engine.fetch(Method::POST, &target, bytes).await?))
     }
 
-    /// Resolves a name or id to a cluster network. Returns `None` if it matches a local engine network.
-    async fn cluster_network(&self, networks: &Networks, requested: &str) -> Result<Option<NodeNetwork>, ApiError> {
-        let engine = self.engine.fetch(Method::GET, &Target::unversioned(format!("/networks/{requested}")), Bytes::new()).await?;
+    /// Resolves a name or id to a cluster network. Returns `None` if it matches a local engine
+    /// network.
+    async fn cluster_network(
+        &self,
+        networks: &Networks,
+        requested: &str,
+    ) -> Result<Option<NodeNetwork>, ApiError> {
+        let engine = self
+            .engine
+            .fetch(
+                Method::GET,
+                &Target::unversioned(format!("/networks/{requested}")),
+                Bytes::new(),
+            )
+            .await?;
         let inspected: Value = parse_success(&engine).unwrap_or_default();
         let backing = BackingNetwork::of(&inspected);
         if !is_hidden_network(&inspected) && engine.status != StatusCode::NOT_FOUND {
             if inspected["Name"] == requested || inspected["Id"] == requested {
                 return Ok(None);
             }
-            // A name such as `db` may also be the id prefix of a local network, which is the fallback.
-            return Ok(networks.find(requested).await.ok().flatten().filter(|network| network.name == requested));
+            // A name such as `db` may also be the id prefix of a local network, which is the
+            // fallback.
+            return Ok(networks
+                .find(requested)
+                .await
+                .ok()
+                .flatten()
+                .filter(|network| network.name == requested));
         }
         let found = networks.find(requested).await.map_err(|error| failure(requested, &error))?;
-        if let Some(backing) = backing.filter(|backing| found.as_ref().is_none_or(|found| found.id.as_str() != backing.cluster_id)) {
+        if let Some(backing) = backing.filter(|backing| {
+            found.as_ref().is_none_or(|found| found.id.as_str() != backing.cluster_id)
+        }) {
             self.remove_if_orphaned(&backing).await;
         }
         Ok(found)
@@ -189,14 +268,20 @@ impl NetworkApi {
 /// Uses Docker's texts where they exist.
 fn failure(network: &str, error: &NetworkSetupError) -> ApiError {
     let (status, message) = match error {
-        NetworkSetupError::Refused(reason) => {
-            (StatusCode::FORBIDDEN, format!("Could not attach to network {network}: rpc error: code = PermissionDenied desc = {reason}"))
-        }
+        NetworkSetupError::Refused(reason) => (
+            StatusCode::FORBIDDEN,
+            format!(
+                "Could not attach to network {network}: rpc error: code = PermissionDenied desc = {reason}"
+            ),
+        ),
         NetworkSetupError::Ambiguous(reason) => (StatusCode::BAD_REQUEST, reason.clone()),
-        NetworkSetupError::ManagersUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-        NetworkSetupError::Engine(error) => {
-            (StatusCode::INTERNAL_SERVER_ERROR, format!("Could not attach to network {network}: {}", crate::error_chain::chain(error)))
+        NetworkSetupError::ManagersUnavailable { .. } => {
+            (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
         }
+        NetworkSetupError::Engine(error) => (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("Could not attach to network {network}: {}", crate::error_chain::chain(error)),
+        ),
     };
     ApiError::new(status, message)
 }
@@ -204,13 +289,20 @@ fn failure(network: &str, error: &NetworkSetupError) -> ApiError {
 /// Returns the user-defined networks of a create request.
 pub(crate) fn networks_of(config: &Value) -> BTreeSet<String> {
     let endpoints = config["NetworkingConfig"]["EndpointsConfig"].as_object();
-    let named = endpoints.into_iter().flat_map(Map::keys).cloned().chain([text(&config["HostConfig"]["NetworkMode"])]);
-    named.filter(|name| !NETWORK_MODES.contains(&name.as_str()) && !name.starts_with("container:")).collect()
+    let named = endpoints
+        .into_iter()
+        .flat_map(Map::keys)
+        .cloned()
+        .chain([text(&config["HostConfig"]["NetworkMode"])]);
+    named
+        .filter(|name| !NETWORK_MODES.contains(&name.as_str()) && !name.starts_with("container:"))
+        .collect()
 }
 
 /// Returns the given or generated container name, and a query that includes it.
 fn ensure_name(query: &str) -> (String, String) {
-    let given = query_pairs(query).into_iter().find(|(key, value)| key == "name" && !value.is_empty());
+    let given =
+        query_pairs(query).into_iter().find(|(key, value)| key == "name" && !value.is_empty());
     if let Some((_, name)) = given {
         return (name.trim_start_matches('/').to_owned(), query.to_owned());
     }
@@ -227,30 +319,46 @@ fn servers_of(container: &Value) -> Vec<IpAddr> {
     texts(&container["HostConfig"]["Dns"]).iter().filter_map(|server| server.parse().ok()).collect()
 }
 
-/// Returns the user's DNS servers of an existing container. The engine has the agent's server instead, which must not forward to itself.
+/// Returns the user's DNS servers of an existing container. The engine has the agent's server
+/// instead, which must not forward to itself.
 fn upstream_servers(container: &Value, network: &NodeNetwork) -> Vec<IpAddr> {
-    let mut servers = attach_request_of(container).map_or_else(|| servers_of(container), |request| request.servers);
+    let mut servers = attach_request_of(container)
+        .map_or_else(|| servers_of(container), |request| request.servers);
     servers.retain(|server| assigned_gateway(container) != Some(*server));
     servers.retain(|server| network.subnets.iter().all(|subnet| subnet.gateway != *server));
     servers
 }
 
-/// Returns the gateway that an existing container got as its DNS server. An image may have inherited the label from another container.
+/// Returns the gateway that an existing container got as its DNS server. An image may have
+/// inherited the label from another container.
 fn assigned_gateway(container: &Value) -> Option<IpAddr> {
-    text(&container["Config"]["Labels"][LABEL_RESOLVER]).parse().ok().filter(|gateway| servers_of(container) == [*gateway])
+    text(&container["Config"]["Labels"][LABEL_RESOLVER])
+        .parse()
+        .ok()
+        .filter(|gateway| servers_of(container) == [*gateway])
 }
 
 /// Extracts the fields that affect DNS.
 fn spec_of(config: &Value) -> ContainerSpec {
     let host = &config["HostConfig"];
-    let dns = DnsConfig { nameservers: texts(&host["Dns"]), search: texts(&host["DnsSearch"]), options: texts(&host["DnsOptions"]) };
-    ContainerSpec { hostname: text(&config["Hostname"]), dns_config: Some(dns), ..ContainerSpec::default() }
+    let dns = DnsConfig {
+        nameservers: texts(&host["Dns"]),
+        search: texts(&host["DnsSearch"]),
+        options: texts(&host["DnsOptions"]),
+    };
+    ContainerSpec {
+        hostname: text(&config["Hostname"]),
+        dns_config: Some(dns),
+        ..ContainerSpec::default()
+    }
 }
 
 /// Replaces the network `requested` with its backing network `name`.
 fn rename_network(config: &mut Value, requested: &str, name: &str) {
     let endpoints = object(object(config, "NetworkingConfig"), "EndpointsConfig");
-    if let Some(endpoint) = endpoints.as_object_mut().and_then(|endpoints| endpoints.remove(requested)) {
+    if let Some(endpoint) =
+        endpoints.as_object_mut().and_then(|endpoints| endpoints.remove(requested))
+    {
         endpoints[name] = without_network_id(endpoint);
     }
     if text(&config["HostConfig"]["NetworkMode"]) == requested {
@@ -258,7 +366,8 @@ fn rename_network(config: &mut Value, requested: &str, name: &str) {
     }
 }
 
-/// A client may copy the settings of an inspected container. The engine would look up the cluster's id.
+/// A client may copy the settings of an inspected container. The engine would look up the cluster's
+/// id.
 fn without_network_id(mut endpoint: Value) -> Value {
     if let Some(fields) = endpoint.as_object_mut() {
         fields.remove("NetworkID");
@@ -266,15 +375,16 @@ fn without_network_id(mut endpoint: Value) -> Value {
     endpoint
 }
 
-/// Moves addresses and aliases into a driver option. The engine would otherwise check the addresses against its own subnets and resolve the
-/// aliases itself.
+/// Moves addresses and aliases into a driver option. The engine would otherwise check the addresses
+/// against its own subnets and resolve the aliases itself.
 fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let mut endpoint = if endpoint.is_object() { endpoint } else { json!({}) };
     let fields = endpoint.as_object_mut().expect("the value is an object");
     let aliases = fields.remove("Aliases").unwrap_or_default();
     let ipam = fields.remove("IPAMConfig").unwrap_or_default();
     let given = [&ipam["IPv4Address"], &ipam["IPv6Address"]];
-    let addresses = given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();
+    let addresses =
+        given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();
     let attachment = AttachRequest { aliases: texts(&aliases), addresses, ..attachment };
     if ipam["LinkLocalIPs"].is_array() {
         endpoint["IPAMConfig"] = json!({"LinkLocalIPs": ipam["LinkLocalIPs"]});
@@ -286,13 +396,17 @@ fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
 fn set_dns(config: &mut Value, resolving: ContainerDns) {
     object(config, "Labels")[LABEL_RESOLVER] = resolving.servers.first().cloned().into();
     let host = object(config, "HostConfig");
-    let mounted = texts(&host["Binds"]).iter().any(|bind| bind.split(':').nth(1) == Some(RESOLV_CONF))
-        || host["Mounts"].as_array().is_some_and(|mounts| mounts.iter().any(|mount| mount["Target"] == RESOLV_CONF));
+    let mounted =
+        texts(&host["Binds"]).iter().any(|bind| bind.split(':').nth(1) == Some(RESOLV_CONF))
+            || host["Mounts"]
+                .as_array()
+                .is_some_and(|mounts| mounts.iter().any(|mount| mount["Target"] == RESOLV_CONF));
     host["Dns"] = resolving.servers.into();
     host["DnsSearch"] = resolving.search.into();
     host["DnsOptions"] = resolving.options.into();
     if let Some(file) = resolving.file.filter(|_| !mounted) {
-        let mount = json!({"Type": "bind", "Source": file, "Target": RESOLV_CONF, "ReadOnly": true});
+        let mount =
+            json!({"Type": "bind", "Source": file, "Target": RESOLV_CONF, "ReadOnly": true});
         match host["Mounts"].as_array_mut() {
             Some(mounts) => mounts.push(mount),
             None => host["Mounts"] = json!([mount]),
@@ -332,7 +446,10 @@ mod tests {
         });
         assert_eq!(networks_of(&config), BTreeSet::from(["blue".to_owned(), "red".to_owned()]));
         for mode in ["", "default", "host", "container:abc"] {
-            assert!(networks_of(&json!({"HostConfig": {"NetworkMode": mode}})).is_empty(), "{mode}");
+            assert!(
+                networks_of(&json!({"HostConfig": {"NetworkMode": mode}})).is_empty(),
+                "{mode}"
+            );
         }
         assert!(networks_of(&json!("no object")).is_empty());
     }
@@ -348,12 +465,24 @@ mod tests {
         });
         rename_network(&mut config, "blue", "blue.sw1");
         rename_network(&mut config, "id of blue", "blue.sw1");
-        let endpoint = with_driver_options(config["NetworkingConfig"]["EndpointsConfig"]["blue.sw1"].take(), attachment());
-        let option: Value = serde_json::from_str(endpoint["DriverOpts"]["swarm.container"].as_str().expect("a text")).expect("JSON");
-        assert_eq!(option, json!({"container": "c", "name": "one", "aliases": ["uno"], "addresses": ["10.0.1.9"]}));
+        let endpoint = with_driver_options(
+            config["NetworkingConfig"]["EndpointsConfig"]["blue.sw1"].take(),
+            attachment(),
+        );
+        let option: Value = serde_json::from_str(
+            endpoint["DriverOpts"]["swarm.container"].as_str().expect("a text"),
+        )
+        .expect("JSON");
+        assert_eq!(
+            option,
+            json!({"container": "c", "name": "one", "aliases": ["uno"], "addresses": ["10.0.1.9"]})
+        );
         assert_eq!(endpoint["MacAddress"], "02:00:00:00:00:01");
         assert!(endpoint["IPAMConfig"].is_null() && endpoint["Aliases"].is_null(), "{endpoint}");
-        assert_eq!(config["HostConfig"], json!({"NetworkMode": "blue.sw1", "Memory": 9_007_199_254_740_993_i64}));
+        assert_eq!(
+            config["HostConfig"],
+            json!({"NetworkMode": "blue.sw1", "Memory": 9_007_199_254_740_993_i64})
+        );
         assert!(config["NetworkingConfig"]["EndpointsConfig"]["blue"].is_null());
     }
 
@@ -367,10 +496,17 @@ mod tests {
 
     #[test]
     fn a_user_s_own_resolv_conf_stays() {
-        let resolving = || ContainerDns { servers: vec!["10.0.1.1".into()], file: Some("/f".into()), ..ContainerDns::default() };
+        let resolving = || ContainerDns {
+            servers: vec!["10.0.1.1".into()],
+            file: Some("/f".into()),
+            ..ContainerDns::default()
+        };
         let mut config = json!({"HostConfig": {"Binds": ["/my:/etc/resolv.conf:ro"]}});
         set_dns(&mut config, resolving());
-        assert_eq!((&config["HostConfig"]["Mounts"], &config["HostConfig"]["Dns"]), (&Value::Null, &json!(["10.0.1.1"])));
+        assert_eq!(
+            (&config["HostConfig"]["Mounts"], &config["HostConfig"]["Dns"]),
+            (&Value::Null, &json!(["10.0.1.1"]))
+        );
         let mut config = json!({});
         set_dns(&mut config, resolving());
         assert_eq!(config["HostConfig"]["Mounts"][0]["Source"], "/f");

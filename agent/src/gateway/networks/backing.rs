@@ -1,7 +1,7 @@
 //! Maps backing networks to cluster networks.
 //!
-//! A *backing network* is the engine network that implements a cluster network on this host. Clients never see it. It can outlive its
-//! cluster network, so it never decides what a name means.
+//! A *backing network* is the engine network that implements a cluster network on this host.
+//! Clients never see it. It can outlive its cluster network, so it never decides what a name means.
 
 use super::NetworkApi;
 use crate::gateway::http::{status::ApiError, target::Target};
@@ -27,13 +27,22 @@ pub(crate) struct BackingNetwork {
 }
 
 impl BackingNetwork {
-    /// Returns `None` for a local network. Accepts the backing networks of other agents on the same engine.
+    /// Returns `None` for a local network. Accepts the backing networks of other agents on the same
+    /// engine.
     pub(crate) fn of(network: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let cluster_id = network["Options"][OPTION_NETWORK].as_str()?.to_owned();
         let described = serde_json::from_str(&text(&network["Labels"][LABEL_NODE_LOCAL])).ok();
-        let node_local = described.map(|described| Network { ipam: Ipam::deserialize(&network["IPAM"]).unwrap_or_default(), ..described });
-        Some(Self { engine_id: text(&network["Id"]), engine_name: text(&network["Name"]), cluster_id, node_local })
+        let node_local = described.map(|described| Network {
+            ipam: Ipam::deserialize(&network["IPAM"]).unwrap_or_default(),
+            ..described
+        });
+        Some(Self {
+            engine_id: text(&network["Id"]),
+            engine_name: text(&network["Name"]),
+            cluster_id,
+            node_local,
+        })
     }
 }
 
@@ -51,12 +60,19 @@ impl BackingNetworks {
 
     /// Finds a node-local network by name, or else by id prefix.
     pub(crate) fn find_node_local(&self, reference: &str) -> Option<&Network> {
-        let named = self.node_local().filter(|network| network.name == reference).max_by_key(|network| network.created);
+        let named = self
+            .node_local()
+            .filter(|network| network.name == reference)
+            .max_by_key(|network| network.created);
         named.or_else(|| self.node_local().find(|network| network.id.starts_with(reference)))
     }
 
     pub(crate) fn cluster_id(&self, engine_id: &str) -> Option<String> {
-        let listed = self.listed.iter().find(|network| network.engine_id == engine_id).map(|network| network.cluster_id.clone());
+        let listed = self
+            .listed
+            .iter()
+            .find(|network| network.engine_id == engine_id)
+            .map(|network| network.cluster_id.clone());
         listed.or_else(|| Some(self.networks.as_ref()?.cluster_id_of(engine_id)?.to_string()))
     }
 }
@@ -68,10 +84,17 @@ impl NetworkApi {
     }
 
     pub(crate) async fn engine_networks(&self) -> Result<Vec<Value>, ApiError> {
-        read_list(&self.engine.fetch(Method::GET, &Target::unversioned("/networks"), Bytes::new()).await?.body)
+        read_list(
+            &self
+                .engine
+                .fetch(Method::GET, &Target::unversioned("/networks"), Bytes::new())
+                .await?
+                .body,
+        )
     }
 
-    /// Frees the name that a removed cluster network still has in the engine. That fails while a task is stopping on the network.
+    /// Frees the name that a removed cluster network still has in the engine. That fails while a
+    /// task is stopping on the network.
     pub(crate) async fn remove_if_orphaned(&self, backing: &BackingNetwork) {
         if let Some(networks) = &self.networks
             && let Err(error) = networks.remove_if_orphaned(&backing.engine_id).await
@@ -86,18 +109,25 @@ pub(crate) fn is_hidden_network(network: &Value) -> bool {
     is_of_docker_swarm(network) || BackingNetwork::of(network).is_some()
 }
 
-/// Whether a network of the engine belongs to dockerd's own swarm. During an adoption a cluster network has the same name.
+/// Whether a network of the engine belongs to dockerd's own swarm. During an adoption a cluster
+/// network has the same name.
 pub(crate) fn is_of_docker_swarm(network: &Value) -> bool {
     network["Scope"] == SCOPE_SWARM
 }
 
-/// Strips the suffix that a backing network gets if its name is taken. The name of a cluster network has no dot.
+/// Strips the suffix that a backing network gets if its name is taken. The name of a cluster
+/// network has no dot.
 pub(crate) fn cluster_name(engine_name: &str) -> &str {
     engine_name.split_once('.').map_or(engine_name, |(name, _)| name)
 }
 
 pub(crate) fn read_list(body: &Bytes) -> Result<Vec<Value>, ApiError> {
-    let unreadable = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a list of networks cannot be read: {error}"));
+    let unreadable = |error| {
+        ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("a list of networks cannot be read: {error}"),
+        )
+    };
     let list: Option<Vec<Value>> = serde_json::from_slice(body).map_err(unreadable)?;
     Ok(list.unwrap_or_default())
 }

@@ -1,7 +1,10 @@
-//! Replaces backing networks with cluster networks in the engine's descriptions of containers and in its events. Does no I/O.
+//! Replaces backing networks with cluster networks in the engine's descriptions of containers and
+//! in its events. Does no I/O.
 
 use super::backing::{BackingNetworks, cluster_name};
-use crate::network::{AttachRequest, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_CONTAINER, is_driver_name};
+use crate::network::{
+    AttachRequest, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_CONTAINER, is_driver_name,
+};
 use crate::task_labels::LABEL_TASK_ID;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, net::IpAddr};
@@ -27,14 +30,18 @@ pub(crate) fn show_cluster_networks(container: &mut Value, backing: &BackingNetw
         let engine_id = endpoint["NetworkID"].as_str().unwrap_or_default();
         match backing.cluster_id(engine_id) {
             Some(id) => endpoint["NetworkID"] = id.into(),
-            None if engine_id.is_empty() && backing.listed.iter().any(|network| network.engine_name == engine_name) => {}
+            None if engine_id.is_empty()
+                && backing.listed.iter().any(|network| network.engine_name == engine_name) => {}
             None => continue,
         }
         restore_settings(endpoint);
         let name = cluster_name(&engine_name);
         // The suffix stays if the container is also on a local network of this name.
         if networks.get(name).is_none() {
-            networks[name] = networks.as_object_mut().and_then(|networks| networks.remove(&engine_name)).unwrap_or_default();
+            networks[name] = networks
+                .as_object_mut()
+                .and_then(|networks| networks.remove(&engine_name))
+                .unwrap_or_default();
             if container["HostConfig"]["NetworkMode"] == engine_name {
                 container["HostConfig"]["NetworkMode"] = name.into();
             }
@@ -84,9 +91,11 @@ fn restore_settings(endpoint: &mut Value) {
         }
     }
     // Docker also shows the addresses that the managers chose.
-    let current = ["IPAddress", "GlobalIPv6Address"].map(|field| endpoint[field].as_str()?.parse::<IpAddr>().ok());
+    let current = ["IPAddress", "GlobalIPv6Address"]
+        .map(|field| endpoint[field].as_str()?.parse::<IpAddr>().ok());
     for address in addresses.into_iter().chain(current.into_iter().flatten()) {
-        endpoint["IPAMConfig"][if address.is_ipv4() { "IPv4Address" } else { "IPv6Address" }] = json!(address);
+        endpoint["IPAMConfig"][if address.is_ipv4() { "IPv4Address" } else { "IPv6Address" }] =
+            json!(address);
     }
 }
 
@@ -105,7 +114,9 @@ pub(crate) fn network_of_event(event: &Value) -> Option<&str> {
 
 pub(crate) fn show_cluster_event(event: &mut Value, backing: &BackingNetworks) {
     hide_resolver_label(event, "/Actor/Attributes");
-    let Some(cluster_id) = network_of_event(event).and_then(|id| backing.cluster_id(id)) else { return };
+    let Some(cluster_id) = network_of_event(event).and_then(|id| backing.cluster_id(id)) else {
+        return;
+    };
     event["Actor"]["ID"] = cluster_id.into();
     let attributes = &mut event["Actor"]["Attributes"];
     if let Some(name) = attributes["name"].as_str() {

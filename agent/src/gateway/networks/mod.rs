@@ -1,7 +1,9 @@
-//! Serves `/networks`, where the engine's and the cluster's networks share one namespace, as in Docker.
+//! Serves `/networks`, where the engine's and the cluster's networks share one namespace, as in
+//! Docker.
 //!
-//! A manager responds from the cluster's state. A worker, or a manager without a leader, responds from its own tables. Like Docker's
-//! workers, it knows the ingress network and the networks of its tasks and running containers.
+//! A manager responds from the cluster's state. A worker, or a manager without a leader, responds
+//! from its own tables. Like Docker's workers, it knows the ingress network and the networks of its
+//! tasks and running containers.
 
 mod attach;
 pub(super) mod backing;
@@ -31,9 +33,12 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use swarm_protocol::Caller;
 use swarm_protocol::NetworkView;
-use swarm_types::{DRIVER_OVERLAY, ENGINE_NETWORKS, LocalNodeState, network_inspection::NetworkInspection};
+use swarm_types::{
+    DRIVER_OVERLAY, ENGINE_NETWORKS, LocalNodeState, network_inspection::NetworkInspection,
+};
 
-const BUILT_IN_DRIVERS: [&str; 7] = ["", "bridge", "host", "ipvlan", "macvlan", "null", DRIVER_OVERLAY];
+const BUILT_IN_DRIVERS: [&str; 7] =
+    ["", "bridge", "host", "ipvlan", "macvlan", "null", DRIVER_OVERLAY];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NetworkRef<'a> {
@@ -65,22 +70,36 @@ pub(crate) struct NetworkApi {
 }
 
 impl NetworkApi {
-    pub(crate) async fn list(&self, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
-        let engine = self.engine.unless_hanging(self.engine.fetch(Method::GET, target, Bytes::new())).await?;
+    pub(crate) async fn list(
+        &self,
+        target: &Target,
+        caller: &Caller,
+    ) -> Result<Response<Body>, ApiError> {
+        let engine = self
+            .engine
+            .unless_hanging(self.engine.fetch(Method::GET, target, Bytes::new()))
+            .await?;
         if !engine.status.is_success() {
             return Ok(relay(engine));
         }
         let mut list = match self.manager.fetch_if_leader(Method::GET, target, caller).await {
             Some(response) if response.status.is_success() => read_list(&response.body)?,
-            Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(response)),
+            Some(response) if response.status == StatusCode::BAD_REQUEST => {
+                return Ok(relay(response));
+            }
             _ => {
                 let filters = Filters::of(&target.query).unwrap_or_default();
                 let view = self.network_view();
                 let backing = self.backing_networks().await?;
-                node_networks::list(&view, backing.node_local(), &filters).into_iter().map(|network| json!(network)).collect()
+                node_networks::list(&view, backing.node_local(), &filters)
+                    .into_iter()
+                    .map(|network| json!(network))
+                    .collect()
             }
         };
-        list.extend(read_list(&engine.body)?.into_iter().filter(|network| !is_hidden_network(network)));
+        list.extend(
+            read_list(&engine.body)?.into_iter().filter(|network| !is_hidden_network(network)),
+        );
         Ok(reply::json(StatusCode::OK, &list))
     }
 
@@ -93,23 +112,39 @@ impl NetworkApi {
     ) -> Result<Response<Body>, ApiError> {
         let name = target.path.trim_start_matches("/networks/");
         let lookup = target.with_query(without_scope(&target.query));
-        let scope = query_pairs(&target.query).into_iter().find(|(key, _)| key == "scope").map(|(_, scope)| scope);
+        let scope = query_pairs(&target.query)
+            .into_iter()
+            .find(|(key, _)| key == "scope")
+            .map(|(_, scope)| scope);
         let is_local_only = scope.as_deref() == Some("local");
         let is_cluster_only = scope.as_deref() == Some("swarm");
         let is_delete = *request.method() == Method::DELETE;
-        let engine = self.engine.unless_hanging(self.engine.fetch(Method::GET, &lookup, Bytes::new())).await?;
+        let engine = self
+            .engine
+            .unless_hanging(self.engine.fetch(Method::GET, &lookup, Bytes::new()))
+            .await?;
         let native = parse_success::<Value>(&engine).filter(|network| !is_hidden_network(network));
-        if let Some(scope) = scope.filter(|scope| !(is_delete || is_local_only || is_cluster_only || scope.is_empty())) {
-            let not_found = ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"));
-            return native.filter(|network| network["Scope"] == scope.as_str()).map(|_| relay(engine)).ok_or(not_found);
+        if let Some(scope) = scope
+            .filter(|scope| !(is_delete || is_local_only || is_cluster_only || scope.is_empty()))
+        {
+            let not_found =
+                ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"));
+            return native
+                .filter(|network| network["Scope"] == scope.as_str())
+                .map(|_| relay(engine))
+                .ok_or(not_found);
         }
         let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
         let view = self.network_view();
         // Without a manager, the name of a local network is never ambiguous.
-        let table = view.find_table(name).filter(|_| !is_local_only && local.is_none_or(|local| local.name != name));
+        let table = view
+            .find_table(name)
+            .filter(|_| !is_local_only && local.is_none_or(|local| local.name != name));
         let response = match () {
             () if is_local_only => None,
-            () if local.is_some() || (table.is_some() && !is_delete) => self.manager.fetch_if_leader(Method::GET, &lookup, caller).await,
+            () if local.is_some() || (table.is_some() && !is_delete) => {
+                self.manager.fetch_if_leader(Method::GET, &lookup, caller).await
+            }
             () => self.manager.fetch(Method::GET, &lookup, caller, Bytes::new()).await,
         };
         let cluster = match &response {
@@ -118,34 +153,64 @@ impl NetworkApi {
                 let network = self.backing_networks().await?.find_node_local(name).cloned();
                 network.map(|network| NetworkInspection { network, ..NetworkInspection::default() })
             }
-            None => table.and_then(|table| node_networks::inspect(table, target.version.unwrap_or(NEWEST))),
+            None => table
+                .and_then(|table| node_networks::inspect(table, target.version.unwrap_or(NEWEST))),
         };
-        let global = cluster.as_ref().map(|cluster| NetworkRef { id: &cluster.network.id, name: &cluster.network.name });
+        let global = cluster
+            .as_ref()
+            .map(|cluster| NetworkRef { id: &cluster.network.id, name: &cluster.network.name });
         match (owner(name, local, global), cluster, response) {
-            (NetworkOwner::Ambiguous(reason), ..) => Err(ApiError::new(StatusCode::BAD_REQUEST, reason)),
-            (NetworkOwner::Cluster, _, None) if is_delete => {
-                Err(ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) })
+            (NetworkOwner::Ambiguous(reason), ..) => {
+                Err(ApiError::new(StatusCode::BAD_REQUEST, reason))
             }
+            (NetworkOwner::Cluster, _, None) if is_delete => Err(ApiError {
+                status: StatusCode::FORBIDDEN,
+                ..status::no_manager(&self.membership.view())
+            }),
             (NetworkOwner::Cluster, Some(cluster), _) if is_delete => {
-                self.manager.forward(request, &target.at(format!("/networks/{}", cluster.network.id)), caller).await
+                self.manager
+                    .forward(
+                        request,
+                        &target.at(format!("/networks/{}", cluster.network.id)),
+                        caller,
+                    )
+                    .await
             }
-            (NetworkOwner::Cluster, Some(cluster), _) => Ok(reply::json(StatusCode::OK, &self.with_node_details(cluster, target).await?)),
+            (NetworkOwner::Cluster, Some(cluster), _) => {
+                Ok(reply::json(StatusCode::OK, &self.with_node_details(cluster, target).await?))
+            }
             // The manager returned an error other than 404.
-            (_, _, Some(response)) if local.is_none() && response.status != StatusCode::NOT_FOUND => Ok(relay(response)),
+            (_, _, Some(response))
+                if local.is_none() && response.status != StatusCode::NOT_FOUND =>
+            {
+                Ok(relay(response))
+            }
             _ => match native {
                 // The engine found a hidden network.
-                None if engine.status.is_success() => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
+                None if engine.status.is_success() => {
+                    Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found")))
+                }
                 _ if is_delete => self.engine.forward(request, target).await,
-                Some(network) if is_cluster_only && is_predefined(&network) => Ok(reply::json(StatusCode::OK, &as_predefined(network))),
-                // Clients resolve a service's networks with this scope, and Docker rejects a service on a local network.
-                Some(network) if is_cluster_only => Err(not_for_services(network["Name"].as_str().unwrap_or_default())),
+                Some(network) if is_cluster_only && is_predefined(&network) => {
+                    Ok(reply::json(StatusCode::OK, &as_predefined(network)))
+                }
+                // Clients resolve a service's networks with this scope, and Docker rejects a
+                // service on a local network.
+                Some(network) if is_cluster_only => {
+                    Err(not_for_services(network["Name"].as_str().unwrap_or_default()))
+                }
                 _ => Ok(relay(engine)),
             },
         }
     }
 
-    /// Adds what only a node of the network knows: its own containers, its peers and, on request, the services.
-    async fn with_node_details(&self, mut cluster: NetworkInspection, target: &Target) -> Result<NetworkInspection, ApiError> {
+    /// Adds what only a node of the network knows: its own containers, its peers and, on request,
+    /// the services.
+    async fn with_node_details(
+        &self,
+        mut cluster: NetworkInspection,
+        target: &Target,
+    ) -> Result<NetworkInspection, ApiError> {
         let mut backings = self.backing_networks().await?.listed;
         backings.retain(|backing| backing.cluster_id == cluster.network.id);
         let mut containers = Vec::new();
@@ -153,17 +218,31 @@ impl NetworkApi {
         for backing in backings {
             cluster.network = backing.node_local.unwrap_or(cluster.network);
             // The list omits the attached containers.
-            let response = self.engine.fetch(Method::GET, &target.at(format!("/networks/{}", backing.engine_id)), Bytes::new()).await?;
+            let response = self
+                .engine
+                .fetch(
+                    Method::GET,
+                    &target.at(format!("/networks/{}", backing.engine_id)),
+                    Bytes::new(),
+                )
+                .await?;
             let inspected: Value = parse_success(&response).unwrap_or_default();
             containers.extend(inspected["Containers"].as_object().cloned().unwrap_or_default());
-            cluster.network.containers = (!containers.is_empty()).then(|| containers.iter().cloned().collect());
+            cluster.network.containers =
+                (!containers.is_empty()).then(|| containers.iter().cloned().collect());
         }
         let view = self.network_view();
-        if let Some(table) = view.find_table(&cluster.network.id).filter(|_| cluster.network.driver == DRIVER_OVERLAY) {
+        if let Some(table) = view
+            .find_table(&cluster.network.id)
+            .filter(|_| cluster.network.driver == DRIVER_OVERLAY)
+        {
             cluster.network.containers.get_or_insert_default();
             cluster.peers = node_networks::peers(&view, table);
             let is_true = |value: &str| matches!(&*value.to_ascii_lowercase(), "1" | "t" | "true");
-            if query_pairs(&target.query).iter().any(|(key, value)| key == "verbose" && is_true(value)) {
+            if query_pairs(&target.query)
+                .iter()
+                .any(|(key, value)| key == "verbose" && is_true(value))
+            {
                 cluster.services = node_networks::services(&view, table);
             }
         }
@@ -174,15 +253,27 @@ impl NetworkApi {
         self.networks.as_ref().map(Networks::view).unwrap_or_default()
     }
 
-    /// `POST /networks/create`. The driver or the scope selects the backend. A name must be unique across both, as in Docker.
-    pub(crate) async fn create(&self, bytes: Bytes, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
+    /// `POST /networks/create`. The driver or the scope selects the backend. A name must be unique
+    /// across both, as in Docker.
+    pub(crate) async fn create(
+        &self,
+        bytes: Bytes,
+        target: &Target,
+        caller: &Caller,
+    ) -> Result<Response<Body>, ApiError> {
         let spec: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
         let is = |key: &str, word: &str| spec.get(key).and_then(Value::as_str) == Some(word);
         // The backends reject predefined names with their own message.
-        let name = spec.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
-        let taken = |name: &str| ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
+        let name = spec
+            .get("Name")
+            .and_then(Value::as_str)
+            .filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
+        let taken = |name: &str| {
+            ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"))
+        };
         let is_config_only = spec.get("ConfigOnly") == Some(&Value::Bool(true));
-        if let Some(driver) = spec.get("Driver").and_then(Value::as_str).filter(|_| !is_config_only) {
+        if let Some(driver) = spec.get("Driver").and_then(Value::as_str).filter(|_| !is_config_only)
+        {
             self.reject_global_plugin(driver, target).await?;
         }
         if is_config_only || (!is("Driver", "overlay") && !is("Scope", "swarm")) {
@@ -190,26 +281,39 @@ impl NetworkApi {
                 if self.is_name_in_cluster(name, target, caller).await {
                     return Err(taken(name));
                 }
-                if let Some(backing) = self.backing_networks().await?.listed.iter().find(|backing| backing.engine_name == name) {
+                if let Some(backing) = self
+                    .backing_networks()
+                    .await?
+                    .listed
+                    .iter()
+                    .find(|backing| backing.engine_name == name)
+                {
                     self.remove_if_orphaned(backing).await;
                 }
             }
             return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
         }
-        let refused = || ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) };
+        let refused = || ApiError {
+            status: StatusCode::FORBIDDEN,
+            ..status::no_manager(&self.membership.view())
+        };
         self.manager.require_manager().map_err(|_| refused())?;
         if let Some(name) = name
             && self.is_name_in_engine(name).await
         {
             return Err(taken(name));
         }
-        let response = self.manager.fetch(Method::POST, target, caller, bytes).await.ok_or_else(refused)?;
+        let response =
+            self.manager.fetch(Method::POST, target, caller, bytes).await.ok_or_else(refused)?;
         Ok(relay(response))
     }
 
-    /// No endpoint tells the scope of a plugin. The engine refuses a local ingress network with any driver, and its reason tells it.
+    /// No endpoint tells the scope of a plugin. The engine refuses a local ingress network with any
+    /// driver, and its reason tells it.
     async fn reject_global_plugin(&self, driver: &str, target: &Target) -> Result<(), ApiError> {
-        if BUILT_IN_DRIVERS.contains(&driver) || self.membership.view().state == LocalNodeState::Inactive {
+        if BUILT_IN_DRIVERS.contains(&driver)
+            || self.membership.view().state == LocalNodeState::Inactive
+        {
             return Ok(());
         }
         let probe = json!({"Name": "swarm-scope-probe", "Driver": driver, "Scope": "local", "Ingress": true});
@@ -222,12 +326,18 @@ impl NetworkApi {
 
     /// Returns false if the cluster is unavailable, so that local networks can still be created.
     async fn is_name_in_cluster(&self, name: &str, target: &Target, caller: &Caller) -> bool {
-        let response = self.manager.fetch_if_leader(Method::GET, &target.at(format!("/networks/{name}")), caller).await;
+        let response = self
+            .manager
+            .fetch_if_leader(Method::GET, &target.at(format!("/networks/{name}")), caller)
+            .await;
         let found = response.filter(|response| response.status.is_success());
-        found.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok()).is_some_and(|network| network["Name"] == name)
+        found
+            .and_then(|response| serde_json::from_slice::<Value>(&response.body).ok())
+            .is_some_and(|network| network["Name"] == name)
     }
 
-    /// Ignores hidden networks. Returns false if the engine is down, so that cluster networks can still be created.
+    /// Ignores hidden networks. Returns false if the engine is down, so that cluster networks can
+    /// still be created.
     async fn is_name_in_engine(&self, name: &str) -> bool {
         let list = self.engine_networks().await.unwrap_or_default();
         list.iter().any(|network| network["Name"] == name && !is_hidden_network(network))
@@ -235,11 +345,19 @@ impl NetworkApi {
 }
 
 /// Applies Docker's precedence: full id, full name, id prefix.
-fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef<'_>>) -> NetworkOwner {
+fn owner(
+    input: &str,
+    engine: Option<NetworkRef<'_>>,
+    cluster: Option<NetworkRef<'_>>,
+) -> NetworkOwner {
     let (Some(engine), Some(cluster)) = (engine, cluster) else {
         return if cluster.is_some() { NetworkOwner::Cluster } else { NetworkOwner::Engine };
     };
-    let ambiguous = |by: &str| NetworkOwner::Ambiguous(format!("2 matches found based on {by}: network {input} is ambiguous"));
+    let ambiguous = |by: &str| {
+        NetworkOwner::Ambiguous(format!(
+            "2 matches found based on {by}: network {input} is ambiguous"
+        ))
+    };
     match () {
         () if engine.id == input => NetworkOwner::Engine,
         () if cluster.id == input => NetworkOwner::Cluster,
@@ -271,7 +389,11 @@ fn as_predefined(mut network: Value) -> Value {
 
 /// The gateway applies the scope itself.
 fn without_scope(query: &str) -> String {
-    let kept: Vec<_> = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("scope=")).collect();
+    let kept: Vec<_> = query
+        .trim_start_matches('?')
+        .split('&')
+        .filter(|pair| !pair.is_empty() && !pair.starts_with("scope="))
+        .collect();
     if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }
 }
 
@@ -288,7 +410,12 @@ mod tests {
         assert_eq!(owner("abd2", engine, cluster), NetworkOwner::Cluster);
         assert_eq!(owner("back", engine, cluster), NetworkOwner::Cluster);
         let both = owner("ab", engine, cluster);
-        assert_eq!(both, NetworkOwner::Ambiguous("2 matches found based on ID prefix: network ab is ambiguous".into()));
+        assert_eq!(
+            both,
+            NetworkOwner::Ambiguous(
+                "2 matches found based on ID prefix: network ab is ambiguous".into()
+            )
+        );
         assert!(matches!(owner("x", found("1", "x"), found("2", "x")), NetworkOwner::Ambiguous(_)));
         assert_eq!(
             (owner("x", None, cluster), owner("x", engine, None), owner("x", None, None)),

@@ -1,8 +1,9 @@
 //! Serves `/networks/prune` for the engine and the cluster.
 //!
-//! The engine must keep backing networks, because a container may be about to use one. A `label!` filter excludes them. But the engine
-//! excludes only networks that match all `label!` values, so the gateway removes the networks itself if the client also sends one.
-//! It does so beside dockerd's own swarm too, whose networks must stay.
+//! The engine must keep backing networks, because a container may be about to use one. A `label!`
+//! filter excludes them. But the engine excludes only networks that match all `label!` values, so
+//! the gateway removes the networks itself if the client also sends one. It does so beside
+//! dockerd's own swarm too, whose networks must stay.
 
 use super::{
     NetworkApi,
@@ -27,15 +28,21 @@ const UNMATCHABLE_LABEL: &str = "com.docker.swarm.network=";
 /// Parses `until`: a duration before now, a timestamp, or seconds since the Unix epoch.
 fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
     let Some(word) = filters.words("until").first().copied() else { return Ok(None) };
-    let ago = swarm_template::duration::parse(word).ok().and_then(|span| now.as_nanos().checked_sub(span));
+    let ago = swarm_template::duration::parse(word)
+        .ok()
+        .and_then(|span| now.as_nanos().checked_sub(span));
     let seconds = || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
-    let until = ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok());
-    until.map(Some).ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, format!("Invalid until filter: '{word}'")))
+    let until =
+        ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok());
+    until.map(Some).ok_or_else(|| {
+        ApiError::new(StatusCode::BAD_REQUEST, format!("Invalid until filter: '{word}'"))
+    })
 }
 
 fn is_selected(filters: &Filters, network: &Value, until: Option<Timestamp>) -> bool {
     let created = || network["Created"].as_str().and_then(|text| Timestamp::parse(text).ok());
-    let is_kept = is_hidden_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
+    let is_kept =
+        is_hidden_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
     let excluded = filters.words("label!");
     !is_kept
         && until.is_none_or(|until| created().is_some_and(|created| created <= until))
@@ -44,24 +51,35 @@ fn is_selected(filters: &Filters, network: &Value, until: Option<Timestamp>) -> 
 }
 
 impl NetworkApi {
-    /// A cluster error does not fail the request, because `docker system prune` would then skip the images.
-    pub(crate) async fn prune(&self, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
+    /// A cluster error does not fail the request, because `docker system prune` would then skip the
+    /// images.
+    pub(crate) async fn prune(
+        &self,
+        target: &Target,
+        caller: &Caller,
+    ) -> Result<Response<Body>, ApiError> {
         let Some(filters) = Filters::of(&target.query) else {
             // The engine reports the error.
             return Ok(relay(self.engine.fetch(Method::POST, target, Bytes::new()).await?));
         };
-        let prunes_itself = !filters.words("label!").is_empty() || self.engine_networks().await?.iter().any(is_of_docker_swarm);
+        let prunes_itself = !filters.words("label!").is_empty()
+            || self.engine_networks().await?.iter().any(is_of_docker_swarm);
         // With the unmatchable label the engine removes nothing, but still validates the filters.
         let query = if prunes_itself {
             filters.query_with("label", UNMATCHABLE_LABEL)
         } else {
             filters.query_with("label!", BACKING_NETWORK_LABEL)
         };
-        let engine = self.engine.fetch(Method::POST, &target.with_query(query), Bytes::new()).await?;
+        let engine =
+            self.engine.fetch(Method::POST, &target.with_query(query), Bytes::new()).await?;
         if !engine.status.is_success() {
             return Ok(relay(engine));
         }
-        let mut all = if prunes_itself { self.prune_one_by_one(&filters, target).await? } else { deleted(&engine.body) };
+        let mut all = if prunes_itself {
+            self.prune_one_by_one(&filters, target).await?
+        } else {
+            deleted(&engine.body)
+        };
         let cluster = self.manager.fetch_if_leader(Method::POST, target, caller).await;
         match cluster {
             Some(response) if response.status.is_success() => all.extend(deleted(&response.body)),
@@ -75,14 +93,26 @@ impl NetworkApi {
     }
 
     /// Returns the names of the removed networks.
-    async fn prune_one_by_one(&self, filters: &Filters, target: &Target) -> Result<Vec<Value>, ApiError> {
+    async fn prune_one_by_one(
+        &self,
+        filters: &Filters,
+        target: &Target,
+    ) -> Result<Vec<Value>, ApiError> {
         let until = parse_until(filters, Timestamp::from_system(SystemTime::now()))?;
         let listed = self.engine.fetch(Method::GET, &target.at("/networks"), Bytes::new()).await?;
         let mut removed = Vec::new();
-        for network in read_list(&listed.body)?.iter().filter(|network| is_selected(filters, network, until)) {
+        for network in
+            read_list(&listed.body)?.iter().filter(|network| is_selected(filters, network, until))
+        {
             let path = format!("/networks/{}", network["Id"].as_str().unwrap_or_default());
             // The engine refuses to remove a network that is in use.
-            if self.engine.fetch(Method::DELETE, &target.at(path), Bytes::new()).await?.status.is_success() {
+            if self
+                .engine
+                .fetch(Method::DELETE, &target.at(path), Bytes::new())
+                .await?
+                .status
+                .is_success()
+            {
                 removed.push(network["Name"].clone());
             }
         }
@@ -106,12 +136,23 @@ mod tests {
 
     #[test]
     fn the_backing_network_filter_uses_the_format_of_the_client() {
-        let excluded = |filters: &Filters| query_pairs(&filters.query_with("label!", BACKING_NETWORK_LABEL)).remove(0).1;
-        assert_eq!(excluded(&Filters::of("").expect("none")), r#"{"label!":{"com.docker.swarm.network":true}}"#);
+        let excluded = |filters: &Filters| {
+            query_pairs(&filters.query_with("label!", BACKING_NETWORK_LABEL)).remove(0).1
+        };
+        assert_eq!(
+            excluded(&Filters::of("").expect("none")),
+            r#"{"label!":{"com.docker.swarm.network":true}}"#
+        );
         let maps = filters(r#"{"until":{"1h":true}}"#);
-        assert_eq!(excluded(&maps), r#"{"label!":{"com.docker.swarm.network":true},"until":{"1h":true}}"#);
+        assert_eq!(
+            excluded(&maps),
+            r#"{"label!":{"com.docker.swarm.network":true},"until":{"1h":true}}"#
+        );
         // docker-py uses this format.
-        assert_eq!(excluded(&filters(r#"{"until":["24h"]}"#)), r#"{"label!":["com.docker.swarm.network"],"until":["24h"]}"#);
+        assert_eq!(
+            excluded(&filters(r#"{"until":["24h"]}"#)),
+            r#"{"label!":["com.docker.swarm.network"],"until":["24h"]}"#
+        );
         assert!(Filters::of("?filters=x").is_none());
     }
 
@@ -120,7 +161,10 @@ mod tests {
         let now = Timestamp::parse("2026-01-02T00:00:00Z").expect("a time");
         let network = |more: Value| {
             let mut network = json!({"Name": "n", "Created": "2026-01-01T12:00:00+01:00", "Labels": {"keep": "a", "x": ""}, "Options": {}});
-            network.as_object_mut().expect("the value is an object").extend(more.as_object().cloned().unwrap_or_default());
+            network
+                .as_object_mut()
+                .expect("the value is an object")
+                .extend(more.as_object().cloned().unwrap_or_default());
             network
         };
         let is_pruned = |text: &str, more: Value| {
@@ -140,7 +184,11 @@ mod tests {
         ] {
             assert_eq!(is_pruned(text, json!({})), expected, "{text}");
         }
-        for kept in [json!({"Options": {"swarm.network": "c"}}), json!({"Name": "bridge"}), json!({"ConfigOnly": true})] {
+        for kept in [
+            json!({"Options": {"swarm.network": "c"}}),
+            json!({"Name": "bridge"}),
+            json!({"ConfigOnly": true}),
+        ] {
             assert!(!is_pruned(r#"{"label!":["other"]}"#, kept.clone()), "{kept}");
         }
         assert!(parse_until(&filters(r#"{"until":["soon"]}"#), now).is_err());

@@ -1,6 +1,7 @@
 //! Keeps the agent's mounts out of `--volumes-from`: secrets, configs and `resolv.conf`.
 //!
-//! The engine copies all mounts of the source. If the source has one of the agent, the gateway lists the others in the request instead.
+//! The engine copies all mounts of the source. If the source has one of the agent, the gateway
+//! lists the others in the request instead.
 
 use crate::gateway::{
     backends::engine::Engine,
@@ -11,13 +12,19 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Returns whether it changed the create request.
-pub(super) async fn resolve_volumes_from(engine: &Arc<Engine>, config: &mut Value) -> Result<bool, ApiError> {
+pub(super) async fn resolve_volumes_from(
+    engine: &Arc<Engine>,
+    config: &mut Value,
+) -> Result<bool, ApiError> {
     let mut sources = Vec::new();
     let mut has_agent_mounts = false;
     for entry in items(&config["HostConfig"]["VolumesFrom"]).filter_map(Value::as_str) {
         let (name, mode) = entry.split_once(':').unwrap_or((entry, ""));
         // The engine reports a missing container.
-        let Some(mut source) = parse_success::<Value>(&engine.inspect_container(name).await?) else { return Ok(false) };
+        let Some(mut source) = parse_success::<Value>(&engine.inspect_container(name).await?)
+        else {
+            return Ok(false);
+        };
         let count = items(&source["Mounts"]).count();
         edit_inspection(&mut source);
         has_agent_mounts |= items(&source["Mounts"]).count() < count;
@@ -29,28 +36,37 @@ pub(super) async fn resolve_volumes_from(engine: &Arc<Engine>, config: &mut Valu
     Ok(has_agent_mounts)
 }
 
-/// Each source is an inspected container, and whether its mounts become read-only. As in the engine, a later source takes precedence at
-/// one target, and the container's own mounts over all.
+/// Each source is an inspected container, and whether its mounts become read-only. As in the
+/// engine, a later source takes precedence at one target, and the container's own mounts over all.
 fn inherit_mounts(host: &mut Value, sources: &[(Value, bool)]) {
     let mut inherited = BTreeMap::new();
     for (source, is_read_only) in sources {
         for point in items(&source["Mounts"]) {
-            inherited.insert(components(point["Destination"].as_str()), mount_like(point, source, *is_read_only));
+            inherited.insert(
+                components(point["Destination"].as_str()),
+                mount_like(point, source, *is_read_only),
+            );
         }
     }
-    let binds = items(&host["Binds"]).map(|bind| bind.as_str().and_then(|bind| bind.split(':').take(2).last()));
-    let tmpfs = host["Tmpfs"].as_object().into_iter().flatten().map(|(target, _)| Some(target.as_str()));
-    for target in items(&host["Mounts"]).map(|mount| mount["Target"].as_str()).chain(binds).chain(tmpfs) {
+    let binds = items(&host["Binds"])
+        .map(|bind| bind.as_str().and_then(|bind| bind.split(':').take(2).last()));
+    let tmpfs =
+        host["Tmpfs"].as_object().into_iter().flatten().map(|(target, _)| Some(target.as_str()));
+    for target in
+        items(&host["Mounts"]).map(|mount| mount["Target"].as_str()).chain(binds).chain(tmpfs)
+    {
         inherited.remove(&components(target));
     }
     host["Mounts"] = items(&host["Mounts"]).cloned().chain(inherited.into_values()).collect();
     host["VolumesFrom"] = Value::Null;
 }
 
-/// Starts from the request of the source, because only that has options such as the path within a volume.
+/// Starts from the request of the source, because only that has options such as the path within a
+/// volume.
 fn mount_like(point: &Value, source: &Value, is_read_only: bool) -> Value {
     let target = components(point["Destination"].as_str());
-    let requested = items(&source["HostConfig"]["Mounts"]).find(|mount| components(mount["Target"].as_str()) == target);
+    let requested = items(&source["HostConfig"]["Mounts"])
+        .find(|mount| components(mount["Target"].as_str()) == target);
     let mut mount = requested.cloned().unwrap_or_else(|| {
         let mut mount = json!({"Type": point["Type"], "Source": point["Source"], "Target": point["Destination"]});
         // The engine rejects an explicit `rprivate` for a source that contains its own directory.
@@ -81,12 +97,13 @@ mod tests {
 
     #[test]
     fn the_mounts_of_the_sources_become_explicit() {
-        let volume =
-            |name: &str, target: &str| json!({"Type": "volume", "Name": name, "Source": "/var/x", "Destination": target, "RW": true});
+        let volume = |name: &str, target: &str| json!({"Type": "volume", "Name": name, "Source": "/var/x", "Destination": target, "RW": true});
         let bind = json!({"Type": "bind", "Source": "/srv", "Destination": "/srv", "RW": false, "Propagation": "rslave"});
         let first = json!({"Mounts": [volume("old", "/data"), volume("a", "/own"), volume("b", "/tmp"), bind]});
-        let requested = json!({"Type": "volume", "Target": "/data/", "VolumeOptions": {"Subpath": "part"}});
-        let second = json!({"Mounts": [volume("new", "/data")], "HostConfig": {"Mounts": [requested]}});
+        let requested =
+            json!({"Type": "volume", "Target": "/data/", "VolumeOptions": {"Subpath": "part"}});
+        let second =
+            json!({"Mounts": [volume("new", "/data")], "HostConfig": {"Mounts": [requested]}});
         let mut host = json!({"VolumesFrom": ["first", "second:ro"], "Binds": ["/mine:/own/:ro"], "Tmpfs": {"/tmp": ""}});
         inherit_mounts(&mut host, &[(first, false), (second, true)]);
         let expected = json!([

@@ -1,6 +1,7 @@
 //! Builds an image with the BuildKit of this host's engine, and pins it.
 //!
-//! Invariant: the result is pinned by the id that the build reports, so a concurrent build under the same tag cannot replace it.
+//! Invariant: the result is pinned by the id that the build reports, so a concurrent build under
+//! the same tag cannot replace it.
 
 mod messages;
 mod progress;
@@ -22,7 +23,8 @@ use swarm_types::{
 use tokio::{io::AsyncBufReadExt as _, sync::mpsc};
 use tokio_util::io::StreamReader;
 
-const SHARING_IS_OFF: &str = "--image-sharing is off in this swarm, so the image runs only on the manager that builds it";
+const SHARING_IS_OFF: &str =
+    "--image-sharing is off in this swarm, so the image runs only on the manager that builds it";
 
 /// Gives the image all `tags`. Dropping the future cancels the build.
 pub(crate) async fn build_and_pin(
@@ -33,9 +35,16 @@ pub(crate) async fn build_and_pin(
     events_tx: &mpsc::Sender<BuildEvent>,
 ) -> Result<BuiltImage, ImageError> {
     if let Some(tag) = tags.first()
-        && !images.managers()?.find(&FindImageRequest::new(tag, SearchKind::SettingsOnly)).await?.is_sharing_on
+        && !images
+            .managers()?
+            .find(&FindImageRequest::new(tag, SearchKind::SettingsOnly))
+            .await?
+            .is_sharing_on
     {
-        events_tx.send(BuildEvent::Warning(SHARING_IS_OFF.to_owned())).await.map_err(|_| ImageError::Broken)?;
+        events_tx
+            .send(BuildEvent::Warning(SHARING_IS_OFF.to_owned()))
+            .await
+            .map_err(|_| ImageError::Broken)?;
     }
     let session_id = format!("{:032x}", rand::random::<u128>());
     let query = engine_query(tags, &request, &session_id);
@@ -50,7 +59,19 @@ pub(crate) async fn build_and_pin(
 }
 
 fn engine_query(tags: &[ImageName], request: &BuildRequest, session_id: &str) -> String {
-    let BuildRequest { dockerfile, args, labels, target, network, platform, extra_hosts, cache_from, no_cache, pull, .. } = request;
+    let BuildRequest {
+        dockerfile,
+        args,
+        labels,
+        target,
+        network,
+        platform,
+        extra_hosts,
+        cache_from,
+        no_cache,
+        pull,
+        ..
+    } = request;
     let mut pairs = vec![
         // Version 2 is BuildKit.
         ("version", "2".to_owned()),
@@ -67,12 +88,17 @@ fn engine_query(tags: &[ImageName], request: &BuildRequest, session_id: &str) ->
     ];
     pairs.extend(tags.iter().map(|tag| ("t", tag.to_string())));
     pairs.extend(extra_hosts.iter().map(|host| ("extrahosts", host.clone())));
-    Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name}={}", percent_encode(value)))).join("&")
+    Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))))
+        .join("&")
 }
 
 /// Returns the engine's id of the image. The engine responds with 200 before it knows the result.
-async fn follow_build(response: hyper::body::Incoming, events_tx: &mpsc::Sender<BuildEvent>) -> Result<String, ImageError> {
-    let mut lines = StreamReader::new(response.into_data_stream().map_err(io::Error::other)).lines();
+async fn follow_build(
+    response: hyper::body::Incoming,
+    events_tx: &mpsc::Sender<BuildEvent>,
+) -> Result<String, ImageError> {
+    let mut lines =
+        StreamReader::new(response.into_data_stream().map_err(io::Error::other)).lines();
     let mut progress = BuildProgress::default();
     let mut id = None;
     while let Some(line) = lines.next_line().await? {
@@ -83,7 +109,10 @@ async fn follow_build(response: hyper::body::Incoming, events_tx: &mpsc::Sender<
         match (message["id"].as_str(), &message["aux"]) {
             (Some("moby.image.id"), aux) => id = aux["ID"].as_str().map(str::to_owned),
             (Some("moby.buildkit.trace"), Value::String(status)) => {
-                events_tx.send(BuildEvent::Log(progress.describe(status)?)).await.map_err(|_| ImageError::Broken)?;
+                events_tx
+                    .send(BuildEvent::Log(progress.describe(status)?))
+                    .await
+                    .map_err(|_| ImageError::Broken)?;
             }
             _ => {}
         }

@@ -29,13 +29,18 @@ impl BuildProgress {
             }
         }
         text.extend(status.logs.iter().map(|log| self.number_lines(&log.vertex, &log.text)));
-        text.extend(status.warnings.iter().map(|warning| self.number_lines(&warning.vertex, &warning.text)));
+        text.extend(
+            status.warnings.iter().map(|warning| self.number_lines(&warning.vertex, &warning.text)),
+        );
         Ok(text)
     }
 
     fn number_lines(&mut self, vertex: &str, text: &[u8]) -> String {
         let next = self.numbers.len() + 1;
         let number = self.numbers.entry(vertex.to_owned()).or_insert(next);
-        Vec::from_iter(String::from_utf8_lossy(text).lines().map(|line| format!("#{number} {line}\n"))).concat()
+        Vec::from_iter(
+            String::from_utf8_lossy(text).lines().map(|line| format!("#{number} {line}\n")),
+        )
+        .concat()
     }
 }

@@ -1,6 +1,7 @@
 //! Serves the gRPC calls with which BuildKit asks its client for credentials and secrets.
 //!
-//! BuildKit ignores the credentials in the headers of a build. Without a session it fails at each registry that asks for authentication.
+//! BuildKit ignores the credentials in the headers of a build. Without a session it fails at each
+//! registry that asks for authentication.
 
 use super::messages::CredentialsResponse;
 use crate::{
@@ -44,7 +45,11 @@ enum GrpcStatus {
 }
 
 /// The session lasts until the handle is dropped.
-pub(super) async fn open(engine: &Endpoint, id: &str, build: BuildRequest) -> Result<AbortOnDropHandle<()>, ImageError> {
+pub(super) async fn open(
+    engine: &Endpoint,
+    id: &str,
+    build: BuildRequest,
+) -> Result<AbortOnDropHandle<()>, ImageError> {
     let mut request = Request::post("/session")
         .header(header::HOST, "docker")
         .header(header::CONNECTION, "Upgrade")
@@ -54,9 +59,13 @@ pub(super) async fn open(engine: &Endpoint, id: &str, build: BuildRequest) -> Re
         request = request.header("x-docker-expose-session-grpc-method", method);
     }
     let request = request.body(Empty::<Bytes>::new()).expect("the parts are valid");
-    let response = timeout(OPEN_TIMEOUT, backend::send(engine, request)).await.map_err(io::Error::from)??;
+    let response =
+        timeout(OPEN_TIMEOUT, backend::send(engine, request)).await.map_err(io::Error::from)??;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(ImageError::Engine(format!("the engine refuses a BuildKit session with status {}", response.status())));
+        return Err(ImageError::Engine(format!(
+            "the engine refuses a BuildKit session with status {}",
+            response.status()
+        )));
     }
     let connection = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
     let build = Arc::new(build);
@@ -75,7 +84,8 @@ async fn serve_call(
     build: Arc<BuildRequest>,
 ) -> io::Result<Response<impl Body<Data = Bytes, Error = Infallible>>> {
     let (head, body) = call.into_parts();
-    let body = Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
+    let body =
+        Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
     let name = Vec::decode(body.get(PREFIX_BYTES..).unwrap_or_default())?;
     let result = respond(head.uri.path(), &String::from_utf8_lossy(&name), &build);
     let mut frames = Vec::new();
@@ -84,7 +94,10 @@ async fn serve_call(
         frames.push(Ok(Frame::data([&[0][..], &length.to_be_bytes(), message].concat().into())));
     }
     let status = result.err().unwrap_or(GrpcStatus::Ok) as u16;
-    frames.push(Ok(Frame::trailers(HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), status.into())]))));
+    frames.push(Ok(Frame::trailers(HeaderMap::from_iter([(
+        HeaderName::from_static("grpc-status"),
+        status.into(),
+    )]))));
     Response::builder()
         .header(header::CONTENT_TYPE, "application/grpc")
         .body(StreamBody::new(stream::iter(frames)))
@@ -99,9 +112,17 @@ fn respond(method: &str, name: &str, build: &BuildRequest) -> Result<Vec<u8>, Gr
             // The host of the default registry is a subdomain of its name.
             let domain = if name.ends_with(".docker.io") { "docker.io" } else { name };
             let login = build.logins.get(domain).cloned().unwrap_or_default();
-            Ok(CredentialsResponse { secret: login.secret.bytes().to_vec(), username: login.username }.encode_to_vec())
+            Ok(CredentialsResponse {
+                secret: login.secret.bytes().to_vec(),
+                username: login.username,
+            }
+            .encode_to_vec())
         }
-        GET_SECRET => build.secrets.get(name).map(|secret| secret.bytes().to_vec().encode_to_vec()).ok_or(GrpcStatus::NotFound),
+        GET_SECRET => build
+            .secrets
+            .get(name)
+            .map(|secret| secret.bytes().to_vec().encode_to_vec())
+            .ok_or(GrpcStatus::NotFound),
         _ => Err(GrpcStatus::Unimplemented),
     }
 }

@@ -18,15 +18,28 @@ fn dataplane_loop() -> Fixture {
     let prefix = Prefix::of(&format!("plane-tests-{}", std::process::id()));
     let (config, config_rx) = watch::channel(NetworkConfig::Unknown);
     let (requests, requests_rx) = mpsc::channel(4);
-    let dns = Arc::new(DnsService::new(prefix, "/nowhere/resolv.conf".into(), NameServers::default()));
-    let dataplane = Dataplane::new(prefix, Netns::current().expect("a namespace"), super::super::userspace_tunnel("/nowhere".as_ref()));
+    let dns =
+        Arc::new(DnsService::new(prefix, "/nowhere/resolv.conf".into(), NameServers::default()));
+    let dataplane = Dataplane::new(
+        prefix,
+        Netns::current().expect("a namespace"),
+        super::super::userspace_tunnel("/nowhere".as_ref()),
+    );
     let tunnel = TunnelSettings { key: KeyFile::new("/nowhere".as_ref()), port: 1 };
     let status = watch::Sender::default();
     let applied_generation = watch::Sender::default();
     Fixture {
         config: Arc::new(config),
         requests,
-        dataplane_loop: DataplaneLoop::new(dataplane, config_rx, requests_rx, status, applied_generation, dns, tunnel),
+        dataplane_loop: DataplaneLoop::new(
+            dataplane,
+            config_rx,
+            requests_rx,
+            status,
+            applied_generation,
+            dns,
+            tunnel,
+        ),
     }
 }
 
@@ -47,7 +60,11 @@ async fn config_changes_do_not_starve_link_requests() {
     let attempt = async {
         for _ in 0..20 {
             let (reply, reply_rx) = oneshot::channel();
-            let remove_link = Request::RemoveLink(NetworkId::from_random([1; 16]), Ipv4Addr::new(10, 0, 1, 3), reply);
+            let remove_link = Request::RemoveLink(
+                NetworkId::from_random([1; 16]),
+                Ipv4Addr::new(10, 0, 1, 3),
+                reply,
+            );
             requests.send(remove_link).await.expect("a loop that runs");
             assert_eq!(reply_rx.await.expect("a response"), Ok(()));
         }
@@ -65,7 +82,11 @@ async fn passes_with_warnings_back_off() {
     dataplane_loop.status.send_modify(|status| status.warnings = vec!["taken".into()]);
     let pauses: Vec<_> = (0..6).map(|_| dataplane_loop.next_delay(true).as_secs()).collect();
     assert_eq!(pauses, [2, 4, 8, 16, 30, 30]);
-    assert_eq!(dataplane_loop.next_delay(false), RETRY_AFTER, "errors are retried without back-off");
+    assert_eq!(
+        dataplane_loop.next_delay(false),
+        RETRY_AFTER,
+        "errors are retried without back-off"
+    );
     assert_eq!(dataplane_loop.next_delay(true), RETRY_AFTER);
     dataplane_loop.status.send_modify(|status| status.warnings.clear());
     assert_eq!(dataplane_loop.next_delay(true), RECONCILE_INTERVAL);
@@ -81,5 +102,8 @@ async fn an_incremental_pass_schedules_a_full_pass() {
     assert_eq!(first, dataplane_loop.last_pass_at + RECONCILE_AFTER_OWN_CHANGE);
     dataplane_loop.incremental_pass().await;
     dataplane_loop.after_own_change();
-    assert_eq!(dataplane_loop.next_full_pass_at, first, "further changes do not postpone the full pass");
+    assert_eq!(
+        dataplane_loop.next_full_pass_at, first,
+        "further changes do not postpone the full pass"
+    );
 }

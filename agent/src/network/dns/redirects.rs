@@ -1,8 +1,10 @@
-//! Gives cluster names to the containers whose DNS server is not a gateway of their networks: those that joined their first cluster network
-//! after their creation, and those that have left the network of their server.
+//! Gives cluster names to the containers whose DNS server is not a gateway of their networks: those
+//! that joined their first cluster network after their creation, and those that have left the
+//! network of their server.
 //!
-//! The redirects follow the driver's endpoints. dockerd 20.10 creates the namespace of a starting container after its last driver call, so
-//! the loop polls for that namespace while dockerd configures it.
+//! The redirects follow the driver's endpoints. dockerd 20.10 creates the namespace of a starting
+//! container after its last driver call, so the loop polls for that namespace while dockerd
+//! configures it.
 
 use super::{DnsService, gateways};
 use crate::error_chain::chain;
@@ -27,7 +29,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Much shorter than the time that dockerd needs between creating a namespace and starting its process.
+/// Much shorter than the time that dockerd needs between creating a namespace and starting its
+/// process.
 const NAMESPACE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// After this time only the periodic pass finds the namespace.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,13 +52,24 @@ impl DnsRedirects {
         state: Arc<Mutex<DriverState>>,
         config: watch::Receiver<NetworkConfig>,
     ) -> Arc<Self> {
-        Arc::new(Self { dns, state, config, active: Mutex::default(), namespace_expected: Notify::new() })
+        Arc::new(Self {
+            dns,
+            state,
+            config,
+            active: Mutex::default(),
+            namespace_expected: Notify::new(),
+        })
     }
 
     /// Updates the redirect of the endpoint's container after the endpoint has joined or left.
     pub(in crate::network) async fn on_endpoint_changed(self: &Arc<Self>, id: &str) {
-        let endpoint = self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().get(id).cloned();
-        let Some((resolver, container)) = endpoint.and_then(|endpoint| resolver_of(&endpoint).zip(endpoint.sandbox)) else { return };
+        let endpoint =
+            self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().get(id).cloned();
+        let Some((resolver, container)) =
+            endpoint.and_then(|endpoint| resolver_of(&endpoint).zip(endpoint.sandbox))
+        else {
+            return;
+        };
         // The rules of a previous agent would keep the container from the embedded resolver.
         if !self.reconcile((resolver == EMBEDDED_RESOLVER).then_some(container)).await {
             self.namespace_expected.notify_one();
@@ -64,7 +78,13 @@ impl DnsRedirects {
 
     /// Runs until the config's channel closes.
     pub(in crate::network) async fn run(self: Arc<Self>) {
-        if self.config.clone().wait_for(|config| !matches!(config, NetworkConfig::Unknown)).await.is_err() {
+        if self
+            .config
+            .clone()
+            .wait_for(|config| !matches!(config, NetworkConfig::Unknown))
+            .await
+            .is_err()
+        {
             return;
         }
         let mut poll_until = Instant::now();
@@ -77,22 +97,39 @@ impl DnsRedirects {
         }
     }
 
-    /// Returns `false` if a namespace does not exist yet. The container `inherited` may have rules without being in `active`.
+    /// Returns `false` if a namespace does not exist yet. The container `inherited` may have rules
+    /// without being in `active`.
     async fn reconcile(self: &Arc<Self>, inherited: Option<PathBuf>) -> bool {
         let this = Arc::clone(self);
-        let reconciled = tokio::task::spawn_blocking(move || this.ensure_redirects(inherited)).await;
-        reconciled.inspect_err(|error| tracing::warn!(%error, "could not redirect the DNS queries of containers")).unwrap_or(true)
+        let reconciled =
+            tokio::task::spawn_blocking(move || this.ensure_redirects(inherited)).await;
+        reconciled
+            .inspect_err(
+                |error| tracing::warn!(%error, "could not redirect the DNS queries of containers"),
+            )
+            .unwrap_or(true)
     }
 
     fn ensure_redirects(&self, inherited: Option<PathBuf>) -> bool {
         let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
-        let view = self.config.borrow().member().map(|member| member.view.clone()).unwrap_or_default();
-        let is_gateway = |network, address| view.tables.get(&network).is_some_and(|table| gateways(table).contains(&address));
-        let desired = plan_redirects(self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().values(), is_gateway);
+        let view =
+            self.config.borrow().member().map(|member| member.view.clone()).unwrap_or_default();
+        let is_gateway = |network, address| {
+            view.tables.get(&network).is_some_and(|table| gateways(table).contains(&address))
+        };
+        let desired = plan_redirects(
+            self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().values(),
+            is_gateway,
+        );
         let warn = |container: &Path, error: Error| {
             tracing::warn!(namespace = %container.display(), error = %chain(&error), "could not change the DNS redirect of a container");
         };
-        let obsolete: BTreeSet<_> = active.keys().cloned().chain(inherited).filter(|container| !desired.contains_key(container)).collect();
+        let obsolete: BTreeSet<_> = active
+            .keys()
+            .cloned()
+            .chain(inherited)
+            .filter(|container| !desired.contains_key(container))
+            .collect();
         for container in obsolete {
             match remove_redirect(&container) {
                 Ok(()) => drop(active.remove(&container)),
@@ -118,7 +155,11 @@ impl DnsRedirects {
 impl DnsRedirects {
     /// For tests of a driver whose containers have no namespace.
     pub(in crate::network) fn without_config(state: &Arc<Mutex<DriverState>>) -> Arc<Self> {
-        let dns = DnsService::new(swarm_dataplane::Prefix::of("redirects"), "/nonexistent".into(), Arc::default());
+        let dns = DnsService::new(
+            swarm_dataplane::Prefix::of("redirects"),
+            "/nonexistent".into(),
+            Arc::default(),
+        );
         Self::new(Arc::new(dns), Arc::clone(state), watch::Sender::default().subscribe())
     }
 }
@@ -139,9 +180,12 @@ fn plan_redirects<'a>(
         }
     }
     let plan = |(container, endpoints): (&PathBuf, Vec<&Endpoint>)| {
-        let (resolver, first) = endpoints.iter().find_map(|endpoint| Some((resolver_of(endpoint)?, endpoint)))?;
-        let redirect = Redirect { resolver, client: (first.network.to_string(), first.address.into()) };
-        (!endpoints.iter().any(|endpoint| is_gateway(endpoint.network, resolver))).then(|| (container.clone(), redirect))
+        let (resolver, first) =
+            endpoints.iter().find_map(|endpoint| Some((resolver_of(endpoint)?, endpoint)))?;
+        let redirect =
+            Redirect { resolver, client: (first.network.to_string(), first.address.into()) };
+        (!endpoints.iter().any(|endpoint| is_gateway(endpoint.network, resolver)))
+            .then(|| (container.clone(), redirect))
     };
     by_container.into_iter().filter_map(plan).collect()
 }
@@ -173,14 +217,27 @@ mod tests {
         let first = Some(gateway(1));
         let embedded = Some(EMBEDDED_RESOLVER);
         for (case, endpoints, expected) in [
-            ("created on its networks", vec![endpoint(2, first, true), endpoint(1, first, true)], None),
-            ("left the network of its server", vec![endpoint(1, first, false), endpoint(2, first, true)], first),
+            (
+                "created on its networks",
+                vec![endpoint(2, first, true), endpoint(1, first, true)],
+                None,
+            ),
+            (
+                "left the network of its server",
+                vec![endpoint(1, first, false), endpoint(2, first, true)],
+                first,
+            ),
             ("connected later", vec![endpoint(2, embedded, true)], embedded),
             ("disconnected again", vec![endpoint(2, embedded, false)], None),
             ("unknown server", vec![endpoint(2, None, true)], None),
         ] {
-            let planned = plan_redirects(endpoints.iter(), |id, address| (1..=2).any(|n| (network(n), gateway(n)) == (id, address)));
-            let expected = expected.map(|resolver| Redirect { resolver, client: (network(2).to_string(), [10, 0, 2, 5].into()) });
+            let planned = plan_redirects(endpoints.iter(), |id, address| {
+                (1..=2).any(|n| (network(n), gateway(n)) == (id, address))
+            });
+            let expected = expected.map(|resolver| Redirect {
+                resolver,
+                client: (network(2).to_string(), [10, 0, 2, 5].into()),
+            });
             assert_eq!(planned.into_values().next(), expected, "{case}");
         }
     }

@@ -1,6 +1,8 @@
-//! A process that answers the DNS queries of containers from the last tables while the agent is stopped.
+//! A process that answers the DNS queries of containers from the last tables while the agent is
+//! stopped.
 //!
-//! It runs as long as its marker file exists. The next agent locks that file at its start, and removes it when it serves DNS itself.
+//! It runs as long as its marker file exists. The next agent locks that file at its start, and
+//! removes it when it serves DNS itself.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -36,7 +38,10 @@ pub(in crate::network) struct DnsStandby {
 
 impl DnsStandby {
     pub(in crate::network) fn adopt(state_dir: &Path) -> Self {
-        Self { state_dir: state_dir.to_owned(), inherited: Mutex::new(File::open(state_dir.join(MARKER)).and_then(lock).ok()) }
+        Self {
+            state_dir: state_dir.to_owned(),
+            inherited: Mutex::new(File::open(state_dir.join(MARKER)).and_then(lock).ok()),
+        }
     }
 
     /// Ends the standby of the previous agent, if there is one.
@@ -75,8 +80,10 @@ pub fn run_dns_standby(state_dir: &Path) -> io::Result<()> {
         while checks < CHECKS_BEFORE_EXIT {
             tokio::time::sleep(CHECK_INTERVAL).await;
             // An agent of 0.1 knows no marker, and needs the ports for itself.
-            let has_older_agent = is_locked(&state_dir.join(AGENT_LOCK)) && !is_locked(&state_dir.join(MARKER));
-            checks = if has_older_agent || marker.metadata()?.nlink() == 0 { checks + 1 } else { 0 };
+            let has_older_agent =
+                is_locked(&state_dir.join(AGENT_LOCK)) && !is_locked(&state_dir.join(MARKER));
+            checks =
+                if has_older_agent || marker.metadata()?.nlink() == 0 { checks + 1 } else { 0 };
         }
         Ok(())
     })

@@ -16,7 +16,8 @@ fn address(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-/// A network with `count` tasks of one service, the first on node 1 and the others on node 2. The last is not in service.
+/// A network with `count` tasks of one service, the first on node 1 and the others on node 2. The
+/// last is not in service.
 fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)) -> NetworkTable {
     let id = NetworkId::from_random([100 + number; 16]);
     let service = ServiceId::from_random([200 + number; 16]);
@@ -65,7 +66,11 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
         ports: vec![],
     };
     let endpoints = (1..=count).map(endpoint).map(|endpoint| (endpoint.task, endpoint)).collect();
-    let mut table = NetworkTable { network, endpoints, services: [(service, of_service)].into_iter().collect() };
+    let mut table = NetworkTable {
+        network,
+        endpoints,
+        services: [(service, of_service)].into_iter().collect(),
+    };
     edit(&mut table);
     table
 }
@@ -78,7 +83,10 @@ fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfi
         node: node(1),
         generation: Generation::of(1),
         view: NetworkView { tables, ..NetworkView::default() },
-        name_servers: name_servers.iter().map(|(n, server)| (task(*n), vec![address(server)])).collect(),
+        name_servers: name_servers
+            .iter()
+            .map(|(n, server)| (task(*n), vec![address(server)]))
+            .collect(),
     }
 }
 
@@ -91,7 +99,9 @@ fn tables_of(member: &MemberConfig) -> Tables {
 /// The only client on a network.
 fn client(tables: &Tables, number: u8) -> Client {
     let clients = &tables.clients[&NetworkId::from_random([100 + number; 16]).to_string()];
-    let [client] = clients.values().collect::<Vec<_>>()[..] else { panic!("one task is on this node, not {clients:?}") };
+    let [client] = clients.values().collect::<Vec<_>>()[..] else {
+        panic!("one task is on this node, not {clients:?}")
+    };
     client.as_ref().clone()
 }
 
@@ -99,8 +109,17 @@ fn client(tables: &Tables, number: u8) -> Client {
 fn zones_match_the_table_and_only_local_tasks_are_clients() {
     let tables = tables_of(&member(vec![table(1, "net", 3, |_| ())], &[]));
     let [zone] = tables.zones.values().collect::<Vec<_>>()[..] else { panic!("one zone") };
-    let entries: Vec<_> = zone.entries().into_iter().map(|(name, addresses)| (name, addresses.len())).collect();
-    let expected = [("tasks.web", 2), ("tasks.www", 2), ("web", 2), ("web.1.x", 1), ("web.2.x", 1), ("web.3.x", 0), ("www", 2)];
+    let entries: Vec<_> =
+        zone.entries().into_iter().map(|(name, addresses)| (name, addresses.len())).collect();
+    let expected = [
+        ("tasks.web", 2),
+        ("tasks.www", 2),
+        ("web", 2),
+        ("web.1.x", 1),
+        ("web.2.x", 1),
+        ("web.3.x", 0),
+        ("www", 2),
+    ];
     assert_eq!(entries, expected.map(|(name, count)| (name.to_owned(), count)));
     let clients: Vec<_> = tables.clients.values().flat_map(HashMap::keys).collect();
     assert_eq!(clients, [&address("10.0.1.11")]);
@@ -115,11 +134,16 @@ fn a_starting_task_gets_its_own_address_for_its_service_until_another_task_serve
             };
             table.endpoints = table.endpoints.iter().map(row).collect();
         };
-        BTreeMap::from_iter(client(&tables_of(&member(vec![table(1, "net", 2, edit)], &[])), 1).own_names)
+        BTreeMap::from_iter(
+            client(&tables_of(&member(vec![table(1, "net", 2, edit)], &[])), 1).own_names,
+        )
     };
     assert_eq!(
         own_names(0),
-        BTreeMap::from(["web", "web.net", "www", "www.net"].map(|name| (name.to_owned(), vec![address("10.0.1.11")])))
+        BTreeMap::from(
+            ["web", "web.net", "www", "www.net"]
+                .map(|name| (name.to_owned(), vec![address("10.0.1.11")]))
+        )
     );
     assert_eq!([own_names(1).len(), own_names(2).len()], [0, 0]);
 }
@@ -129,9 +153,16 @@ fn service_names_take_precedence_over_task_aliases() {
     let named = |table: &mut NetworkTable| {
         let task_aliases = |n: &str| ["c0ffee", n, "WEB", "shared"].map(str::to_owned).to_vec();
         let named = |(id, old): (&TaskId, &Arc<NetworkEndpoint>)| {
-            (*id, NetworkEndpoint { task_aliases: task_aliases(&old.name.replace('.', "-")), ..(**old).clone() })
+            (
+                *id,
+                NetworkEndpoint {
+                    task_aliases: task_aliases(&old.name.replace('.', "-")),
+                    ..(**old).clone()
+                },
+            )
         };
-        table.endpoints = table.endpoints.iter().filter(|(_, old)| old.in_service).map(named).collect();
+        table.endpoints =
+            table.endpoints.iter().filter(|(_, old)| old.in_service).map(named).collect();
     };
     let tables = tables_of(&member(vec![table(1, "net", 3, named)], &[]));
     let entries: BTreeMap<_, _> = tables.zones.values().flat_map(|zone| zone.entries()).collect();
@@ -140,7 +171,11 @@ fn service_names_take_precedence_over_task_aliases() {
     let vip = address("10.0.1.2");
     let with_vip = |table: &mut NetworkTable| {
         named(table);
-        table.services = table.services.iter().map(|(id, old)| (*id, NetworkService { vips: vec![vip], ..(**old).clone() })).collect();
+        table.services = table
+            .services
+            .iter()
+            .map(|(id, old)| (*id, NetworkService { vips: vec![vip], ..(**old).clone() }))
+            .collect();
     };
     let tables = tables_of(&member(vec![table(1, "net", 3, with_vip)], &[]));
     let entries: BTreeMap<_, _> = tables.zones.values().flat_map(|zone| zone.entries()).collect();
@@ -151,8 +186,13 @@ fn service_names_take_precedence_over_task_aliases() {
 fn a_service_name_resolves_to_its_vip() {
     let with_vip = |table: &mut NetworkTable| {
         let vips = || vec![address("10.0.1.2")];
-        let with_vip = |service: &NetworkService| NetworkService { mode: EndpointMode::Vip, vips: vips(), ..service.clone() };
-        table.services = table.services.iter().map(|(id, service)| (*id, with_vip(service))).collect();
+        let with_vip = |service: &NetworkService| NetworkService {
+            mode: EndpointMode::Vip,
+            vips: vips(),
+            ..service.clone()
+        };
+        table.services =
+            table.services.iter().map(|(id, service)| (*id, with_vip(service))).collect();
     };
     let tables = tables_of(&member(vec![table(1, "net", 3, with_vip)], &[]));
     let entries: BTreeMap<_, _> = tables.zones.values().flat_map(|zone| zone.entries()).collect();
@@ -174,18 +214,26 @@ fn networks_are_searched_by_name_and_the_ingress_network_is_not() {
 #[test]
 fn forwarding_follows_the_spec_and_is_off_for_internal_networks() {
     let internal = |table: &mut NetworkTable| table.network.internal = true;
-    let forward = |tables, servers: &[(u8, &str)]| client(&tables_of(&member(tables, servers)), 1).forward;
+    let forward =
+        |tables, servers: &[(u8, &str)]| client(&tables_of(&member(tables, servers)), 1).forward;
     let given = Forward::Servers(vec!["192.0.2.1:53".parse().expect("an address")]);
     assert_eq!(forward(vec![table(1, "net", 2, |_| ())], &[]), Forward::Host);
     assert_eq!(forward(vec![table(1, "net", 2, |_| ())], &[(1, "192.0.2.1")]), given);
     assert_eq!(forward(vec![table(1, "net", 2, internal)], &[]), Forward::Disabled(false));
-    assert_eq!(forward(vec![table(1, "net", 2, internal)], &[(1, "192.0.2.1")]), Forward::Disabled(true));
-    assert_eq!(forward(vec![table(1, "net", 2, internal), table(2, "out", 2, |_| ())], &[]), Forward::Host);
+    assert_eq!(
+        forward(vec![table(1, "net", 2, internal)], &[(1, "192.0.2.1")]),
+        Forward::Disabled(true)
+    );
+    assert_eq!(
+        forward(vec![table(1, "net", 2, internal), table(2, "out", 2, |_| ())], &[]),
+        Forward::Host
+    );
 }
 
 #[test]
 fn publishing_reuses_the_zones_of_unchanged_tables() {
-    let dns = DnsService::new(Prefix::of("names"), PathBuf::from("/nonexistent"), NameServers::default());
+    let dns =
+        DnsService::new(Prefix::of("names"), PathBuf::from("/nonexistent"), NameServers::default());
     let (config_tx, config) = watch::channel(NetworkConfig::Unknown);
     dns.publish(&config);
     assert!(dns.server.tables().zones.is_empty());
@@ -213,9 +261,16 @@ fn a_guest_takes_no_name_of_another_service() {
     let with_guest = table(1, "net", 2, |table| {
         let other = (**table.services.values().next().expect("a service")).clone();
         let service = ServiceId::from_random([9; 16]);
-        table
-            .services
-            .insert(service, Arc::new(NetworkService { service, name: "shop_web".into(), vips: vips.clone(), is_guest: true, ..other }));
+        table.services.insert(
+            service,
+            Arc::new(NetworkService {
+                service,
+                name: "shop_web".into(),
+                vips: vips.clone(),
+                is_guest: true,
+                ..other
+            }),
+        );
     });
     let entries = BTreeMap::from_iter(zone(&with_guest, &AvoidedPeers::default()).entries());
     assert_eq!((&entries["shop_web"], &entries["www"]), (&vips, &vec![address("10.0.1.11")]));

@@ -1,10 +1,14 @@
 //! Handles dockerd's calls to the network driver.
 //!
-//! No handler calls back into dockerd, because dockerd may hold locks while it waits for the driver.
+//! No handler calls back into dockerd, because dockerd may hold locks while it waits for the
+//! driver.
 
 use super::{
     Driver, DriverError,
-    protocol::{CreateEndpoint, CreateEndpointResponse, CreateNetwork, Interface, InterfaceName, JoinResponse, StaticRoute},
+    protocol::{
+        CreateEndpoint, CreateEndpointResponse, CreateNetwork, Interface, InterfaceName,
+        JoinResponse, StaticRoute,
+    },
 };
 use crate::chain;
 use crate::network::{
@@ -28,7 +32,9 @@ impl Driver {
         let network = named.ok_or(DriverError::ForeignNetwork)?;
         // The write blocks on fsync.
         let state = Arc::clone(&self.state);
-        let saved = tokio::task::spawn_blocking(move || super::lock_state(&state).add_network(&call.network_id, network));
+        let saved = tokio::task::spawn_blocking(move || {
+            super::lock_state(&state).add_network(&call.network_id, network)
+        });
         Ok(saved.await.map_err(|_| DriverError::Stopping)??)
     }
 
@@ -36,17 +42,32 @@ impl Driver {
         Ok(self.state().remove_network(id)?)
     }
 
-    /// Records an endpoint. A task's addresses come from the endpoint options, a standalone container's from the managers.
-    pub(super) async fn create_endpoint(&self, call: &CreateEndpoint) -> Result<CreateEndpointResponse, DriverError> {
-        let network = self.state().network(&call.network_id).ok_or_else(|| DriverError::NoNetwork(call.network_id.clone()))?;
+    /// Records an endpoint. A task's addresses come from the endpoint options, a standalone
+    /// container's from the managers.
+    pub(super) async fn create_endpoint(
+        &self,
+        call: &CreateEndpoint,
+    ) -> Result<CreateEndpointResponse, DriverError> {
+        let network = self
+            .state()
+            .network(&call.network_id)
+            .ok_or_else(|| DriverError::NoNetwork(call.network_id.clone()))?;
         if let Some(address) = self.reused_address(call, network) {
             return Err(DriverError::AddressReused(address));
         }
-        if call.option(OPTION_TASK).and_then(|task| task.parse().ok()).is_some_and(|task| self.lacks_start_permit(task)) {
+        if call
+            .option(OPTION_TASK)
+            .and_then(|task| task.parse().ok())
+            .is_some_and(|task| self.lacks_start_permit(task))
+        {
             return Err(DriverError::RestrictedTask);
         }
         let (attachment, _attach_guard) = match call.option(OPTION_CONTAINER) {
-            Some(request) => self.attachments.attach(network, request).await.map(|(attachment, guard)| (Some(attachment), Some(guard)))?,
+            Some(request) => self
+                .attachments
+                .attach(network, request)
+                .await
+                .map(|(attachment, guard)| (Some(attachment), Some(guard)))?,
             None => (None, None),
         };
         let is_attached = attachment.is_some();
@@ -60,18 +81,26 @@ impl Driver {
     /// The packet filter does not know the new ports of a container that a client starts.
     fn lacks_start_permit(&self, task: TaskId) -> bool {
         let config = self.attachments.config();
-        config.member().and_then(|member| member.tasks.get(&task)).is_some_and(|task| task.restriction.is_some())
+        config
+            .member()
+            .and_then(|member| member.tasks.get(&task))
+            .is_some_and(|task| task.restriction.is_some())
             && !self.starts.contains(task)
     }
 
-    /// A client may start the container of an ended task. That container must not take the link of the address's new holder.
+    /// A client may start the container of an ended task. That container must not take the link of
+    /// the address's new holder.
     fn reused_address(&self, call: &CreateEndpoint, network: NetworkId) -> Option<IpAddr> {
         let task = call.option(OPTION_TASK)?;
         let config = self.attachments.config();
         let endpoints = &config.member()?.view.tables.get(&network)?.endpoints;
         let others = || endpoints.values().filter(|endpoint| endpoint.task.as_str() != task);
-        let addresses = [OPTION_ADDRESS, OPTION_ADDRESS_IPV6].into_iter().filter_map(|name| call.option(name)?.parse::<IpNet>().ok());
-        addresses.map(|address| address.addr()).find(|address| others().any(|endpoint| endpoint.addresses.contains(address)))
+        let addresses = [OPTION_ADDRESS, OPTION_ADDRESS_IPV6]
+            .into_iter()
+            .filter_map(|name| call.option(name)?.parse::<IpNet>().ok());
+        addresses
+            .map(|address| address.addr())
+            .find(|address| others().any(|endpoint| endpoint.addresses.contains(address)))
     }
 
     fn record_endpoint(
@@ -83,11 +112,18 @@ impl Driver {
         let from_engine = call.interface.as_ref();
         let allocated = |is_kind: fn(&IpAddr) -> bool| {
             let addresses = attachment.iter().flat_map(|attachment| &attachment.addresses);
-            addresses.copied().find(|address| is_kind(&address.addr())).map(|address| address.to_string())
+            addresses
+                .copied()
+                .find(|address| is_kind(&address.addr()))
+                .map(|address| address.to_string())
         };
         let ipv4 = allocated(IpAddr::is_ipv4);
-        let address = ipv4.as_deref().or(call.option(OPTION_ADDRESS)).or_else(|| from_engine.map(|interface| interface.address.as_str()));
-        let address: Ipv4Net = address.and_then(|text| text.parse().ok()).ok_or(DriverError::NoAddress)?;
+        let address = ipv4
+            .as_deref()
+            .or(call.option(OPTION_ADDRESS))
+            .or_else(|| from_engine.map(|interface| interface.address.as_str()));
+        let address: Ipv4Net =
+            address.and_then(|text| text.parse().ok()).ok_or(DriverError::NoAddress)?;
         let mac = match from_engine.map_or("", |interface| &interface.mac_address) {
             "" => task_mac(address.addr()),
             text => parse_mac(text).ok_or_else(|| DriverError::Mac(text.to_owned()))?,
@@ -113,25 +149,35 @@ impl Driver {
             attachment,
         };
         self.state().add_endpoint(&call.endpoint_id, endpoint)?;
-        let if_unset =
-            |from_engine: Option<&str>, text: String| if from_engine.unwrap_or_default().is_empty() { text } else { String::new() };
+        let if_unset = |from_engine: Option<&str>, text: String| {
+            if from_engine.unwrap_or_default().is_empty() { text } else { String::new() }
+        };
         let interface = Interface {
             address: if_unset(from_engine.map(|d| d.address.as_str()), address.to_string()),
-            address_ipv6: if_unset(from_engine.map(|d| d.address_ipv6.as_str()), ipv6.map(|net| net.to_string()).unwrap_or_default()),
+            address_ipv6: if_unset(
+                from_engine.map(|d| d.address_ipv6.as_str()),
+                ipv6.map(|net| net.to_string()).unwrap_or_default(),
+            ),
             mac_address: if_unset(from_engine.map(|d| d.mac_address.as_str()), format_mac(mac)),
         };
         Ok(CreateEndpointResponse { interface })
     }
 
     /// Creates the endpoint's link.
-    pub(super) async fn join(&self, id: &str, sandbox: Option<PathBuf>) -> Result<JoinResponse, DriverError> {
+    pub(super) async fn join(
+        &self,
+        id: &str,
+        sandbox: Option<PathBuf>,
+    ) -> Result<JoinResponse, DriverError> {
         let (reply, reply_rx) = oneshot::channel();
-        // Reserve the queue slot first, so that links are created and removed in the same order as the state changes.
+        // Reserve the queue slot first, so that links are created and removed in the same order as
+        // the state changes.
         let queue = self.requests.reserve().await.map_err(|_| DriverError::Stopping)?;
         {
             let mut state = self.state();
             state.join(id, sandbox)?;
-            let endpoint = state.endpoints().get(id).ok_or_else(|| DriverError::NoEndpoint(id.to_owned()))?;
+            let endpoint =
+                state.endpoints().get(id).ok_or_else(|| DriverError::NoEndpoint(id.to_owned()))?;
             queue.send(Request::CreateLink(endpoint.link_spec(id), reply));
         }
         let link = match reply_rx.await.map_err(|_| DriverError::Stopping)? {
@@ -143,28 +189,40 @@ impl Driver {
         };
         self.redirects.on_endpoint_changed(id).await;
         let routes = link.routes;
-        let dst_name = self.state().endpoints().get(id).and_then(|endpoint| endpoint.interface.clone());
+        let dst_name =
+            self.state().endpoints().get(id).and_then(|endpoint| endpoint.interface.clone());
         Ok(JoinResponse {
             interface_name: InterfaceName { src_name: link.name, dst_prefix: "eth", dst_name },
-            // Replies to routing mesh clients must leave through the ingress network. Other containers use dockerd's default gateway.
+            // Replies to routing mesh clients must leave through the ingress network. Other
+            // containers use dockerd's default gateway.
             gateway: if link.ingress { routes.gateway.to_string() } else { String::new() },
-            gateway_ipv6: routes.gateway_ipv6.filter(|_| link.ingress).map(|gateway| gateway.to_string()).unwrap_or_default(),
+            gateway_ipv6: routes
+                .gateway_ipv6
+                .filter(|_| link.ingress)
+                .map(|gateway| gateway.to_string())
+                .unwrap_or_default(),
             static_routes: routes.routes.iter().map(static_route).collect(),
             disable_gateway_service: link.internal,
         })
     }
 
-    /// Gives a container's interface its requested name on engines that ignore the name in the response to `Join`, as 29.7 does. From
-    /// version 28 on, dockerd calls `EndpointOperInfo` after it has moved the interface and before it starts the container's process.
+    /// Gives a container's interface its requested name on engines that ignore the name in the
+    /// response to `Join`, as 29.7 does. From version 28 on, dockerd calls `EndpointOperInfo` after
+    /// it has moved the interface and before it starts the container's process.
     ///
     /// Only logs a failure, because dockerd ignores the errors of this call.
     pub(super) async fn ensure_interface_name(&self, id: &str) -> Result<(), DriverError> {
         let Some(endpoint) = self.state().link_of(id).cloned() else { return Ok(()) };
-        // dockerd does not notice the new name. It would fail to give an `ethN` that is taken to the next interface.
-        let name = endpoint.interface.filter(|name| name.trim_end_matches(|c: char| c.is_ascii_digit()) != "eth");
+        // dockerd does not notice the new name. It would fail to give an `ethN` that is taken to
+        // the next interface.
+        let name = endpoint
+            .interface
+            .filter(|name| name.trim_end_matches(|c: char| c.is_ascii_digit()) != "eth");
         let (Some(name), Some(sandbox)) = (name, endpoint.sandbox) else { return Ok(()) };
         let mac = endpoint.mac;
-        let renamed = tokio::task::spawn_blocking(move || swarm_dataplane::rename_container_link(&sandbox, mac, &name));
+        let renamed = tokio::task::spawn_blocking(move || {
+            swarm_dataplane::rename_container_link(&sandbox, mac, &name)
+        });
         if let Err(error) = renamed.await.map_err(|_| DriverError::Stopping)? {
             tracing::warn!(endpoint = id, error = %chain(&error), "could not name an interface; that needs Docker 28 and Linux 6.2");
         }
@@ -203,7 +261,8 @@ fn static_route(route: &Route) -> StaticRoute {
 }
 
 fn parse_mac(text: &str) -> Option<[u8; 6]> {
-    let bytes: Option<Vec<u8>> = text.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
+    let bytes: Option<Vec<u8>> =
+        text.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
     bytes?.try_into().ok()
 }
 

@@ -1,8 +1,11 @@
-//! A remote network driver for dockerd. It connects a container to its cluster networks before the container's first process runs.
+//! A remote network driver for dockerd. It connects a container to its cluster networks before the
+//! container's first process runs.
 //!
-//! dockerd finds the driver's socket in its plugin directory and calls it for each network, endpoint and link. Invariants:
+//! dockerd finds the driver's socket in its plugin directory and calls it for each network,
+//! endpoint and link. Invariants:
 //! - The effect of a completed call is saved in the [`state`]. An interrupted call may be repeated.
-//! - A link belongs to the endpoint that joined last with its address, so a late call for an older endpoint removes nothing.
+//! - A link belongs to the endpoint that joined last with its address, so a late call for an older
+//!   endpoint removes nothing.
 //! - Containers keep running while the agent is down. The [`standby`] answers for a stopped agent.
 
 mod calls;
@@ -18,7 +21,9 @@ use super::{
     standalone::attachments::{AttachError, Attachments},
 };
 use crate::error_chain::chain;
-use protocol::{ACTIVATE, CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, constant_response};
+use protocol::{
+    ACTIVATE, CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, constant_response,
+};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use state::DriverState;
@@ -29,7 +34,8 @@ use std::{
 };
 use tokio::sync::{mpsc, watch};
 
-/// Prefixes temporary errors. dockerd stores the text with a container that failed to start, and the agent retries such a container.
+/// Prefixes temporary errors. dockerd stores the text with a container that failed to start, and
+/// the agent retries such a container.
 pub(crate) const NETWORK_UNAVAILABLE: &str = "cluster network unavailable";
 
 /// A failed driver call. The text passes through dockerd into the task's status.
@@ -41,9 +47,13 @@ pub(in crate::network) enum DriverError {
     NoNetwork(String),
     #[error("the swarm has not given this container an address")]
     NoAddress,
-    #[error("address already in use: the task of this container has ended, and another task has the address {0}")]
+    #[error(
+        "address already in use: the task of this container has ended, and another task has the address {0}"
+    )]
     AddressReused(std::net::IpAddr),
-    #[error("only the swarm agent starts a task of a restricted stack; restart its service instead")]
+    #[error(
+        "only the swarm agent starts a task of a restricted stack; restart its service instead"
+    )]
     RestrictedTask,
     #[error(transparent)]
     Attach(#[from] AttachError),
@@ -68,8 +78,14 @@ impl DriverError {
     /// Whether a later start of the container may succeed without the operator.
     fn is_temporary(&self) -> bool {
         match self {
-            Self::Attach(error) => !matches!(error, AttachError::InvalidOption(_) | AttachError::Refused(_)),
-            Self::NoNetwork(_) | Self::NoEndpoint(_) | Self::Link(_) | Self::SaveState(_) | Self::Stopping => true,
+            Self::Attach(error) => {
+                !matches!(error, AttachError::InvalidOption(_) | AttachError::Refused(_))
+            }
+            Self::NoNetwork(_)
+            | Self::NoEndpoint(_)
+            | Self::Link(_)
+            | Self::SaveState(_)
+            | Self::Stopping => true,
             Self::ForeignNetwork
             | Self::RestrictedTask
             | Self::NoAddress
@@ -104,7 +120,14 @@ impl Driver {
         attachments: Arc<Attachments>,
         redirects: Arc<DnsRedirects>,
     ) -> Self {
-        Self { state, requests, attachments, redirects, starts: TaskStarts::default(), endpoints_at_activation: Arc::default() }
+        Self {
+            state,
+            requests,
+            attachments,
+            redirects,
+            starts: TaskStarts::default(),
+            endpoints_at_activation: Arc::default(),
+        }
     }
 
     /// Locks the state. The guard must not be held across an await.
@@ -128,7 +151,11 @@ impl Driver {
         })
     }
 
-    pub(in crate::network) async fn call(&self, path: &str, body: &[u8]) -> Result<Value, DriverError> {
+    pub(in crate::network) async fn call(
+        &self,
+        path: &str,
+        body: &[u8],
+    ) -> Result<Value, DriverError> {
         let name = path.trim_start_matches('/');
         if path == ACTIVATE {
             let known = self.state().endpoints().keys().cloned().collect();
@@ -136,9 +163,15 @@ impl Driver {
         }
         let nothing = || json!({});
         match name.strip_prefix("NetworkDriver.").unwrap_or_default() {
-            "CreateNetwork" => self.create_network(read::<CreateNetwork>(body)?).await.map(|()| nothing()),
-            "DeleteNetwork" => self.delete_network(&read::<DeleteNetwork>(body)?.network_id).map(|()| nothing()),
-            "CreateEndpoint" => Ok(serde_json::to_value(self.create_endpoint(&read::<CreateEndpoint>(body)?).await?)?),
+            "CreateNetwork" => {
+                self.create_network(read::<CreateNetwork>(body)?).await.map(|()| nothing())
+            }
+            "DeleteNetwork" => {
+                self.delete_network(&read::<DeleteNetwork>(body)?.network_id).map(|()| nothing())
+            }
+            "CreateEndpoint" => Ok(serde_json::to_value(
+                self.create_endpoint(&read::<CreateEndpoint>(body)?).await?,
+            )?),
             "Join" => {
                 let call = read::<Endpoint>(body)?;
                 Ok(serde_json::to_value(self.join(&call.endpoint_id, call.sandbox_key).await?)?)
@@ -149,7 +182,10 @@ impl Driver {
                 self.attachments.wait_for_release().await;
                 Ok(nothing())
             }
-            "EndpointOperInfo" => self.ensure_interface_name(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| json!({"Value": {}})),
+            "EndpointOperInfo" => self
+                .ensure_interface_name(&read::<Endpoint>(body)?.endpoint_id)
+                .await
+                .map(|()| json!({"Value": {}})),
             _ => constant_response(path).ok_or_else(|| DriverError::UnknownCall(name.to_owned())),
         }
     }

@@ -1,7 +1,7 @@
 //! The request and response bodies of Docker's remote network driver protocol.
 //!
-//! Every call is a POST with a JSON body. An error response also has status 200 and carries its message in `Err`. Unused fields are
-//! omitted.
+//! Every call is a POST with a JSON body. An error response also has status 200 and carries its
+//! message in `Err`. Unused fields are omitted.
 
 use bytes::Bytes;
 use http::{Request, Response, header};
@@ -94,7 +94,8 @@ pub(super) struct Endpoint {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct JoinResponse {
     pub(super) interface_name: InterfaceName,
-    /// The default gateway. If it is empty, dockerd adds its own unless `disable_gateway_service` is set.
+    /// The default gateway. If it is empty, dockerd adds its own unless `disable_gateway_service`
+    /// is set.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) gateway: String,
     #[serde(rename = "GatewayIPv6", skip_serializing_if = "String::is_empty")]
@@ -133,24 +134,40 @@ pub(super) fn constant_response(path: &str) -> Option<Value> {
         // The networks span hosts, but each dockerd stores them locally.
         "GetCapabilities" => Some(json!({"Scope": "local", "ConnectivityScope": "global"})),
         "EndpointOperInfo" => Some(json!({"Value": {}})),
-        // The routing mesh or dockerd's bridge publishes the ports, and the list of nodes comes from the managers.
-        "ProgramExternalConnectivity" | "RevokeExternalConnectivity" | "DiscoverNew" | "DiscoverDelete" => Some(json!({})),
+        // The routing mesh or dockerd's bridge publishes the ports, and the list of nodes comes
+        // from the managers.
+        "ProgramExternalConnectivity"
+        | "RevokeExternalConnectivity"
+        | "DiscoverNew"
+        | "DiscoverDelete" => Some(json!({})),
         _ => None,
     }
 }
 
-/// Passes the path and body of one call to `handle`. Closes the connection afterwards, so that the next call reaches the process that
-/// owns the socket by then.
-pub(super) async fn serve_call<F: Future<Output = Result<Value, String>>>(stream: UnixStream, handle: impl Fn(String, Bytes) -> F) {
+/// Passes the path and body of one call to `handle`. Closes the connection afterwards, so that the
+/// next call reaches the process that owns the socket by then.
+pub(super) async fn serve_call<F: Future<Output = Result<Value, String>>>(
+    stream: UnixStream,
+    handle: impl Fn(String, Bytes) -> F,
+) {
     let handle = &handle;
     let service = service_fn(|request: Request<Incoming>| async move {
         let path = request.uri().path().to_owned();
-        let body = Limited::new(request.into_body(), CALL_BYTES_MAX).collect().await.map_err(|error| error.to_string());
+        let body = Limited::new(request.into_body(), CALL_BYTES_MAX)
+            .collect()
+            .await
+            .map_err(|error| error.to_string());
         let result = async { handle(path, body?.to_bytes()).await }.await;
         let text = result.unwrap_or_else(|error| json!({"Err": error})).to_string();
-        Response::builder().header(header::CONTENT_TYPE, MEDIA_TYPE).body(Full::new(Bytes::from(text)))
+        Response::builder()
+            .header(header::CONTENT_TYPE, MEDIA_TYPE)
+            .body(Full::new(Bytes::from(text)))
     });
-    if let Err(error) = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await {
+    if let Err(error) = http1::Builder::new()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service)
+        .await
+    {
         tracing::trace!(%error, "a connection of the engine broke");
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps the driver's socket in dockerd's plugin directory. A stopping agent never leaves a socket without a listener there.
+//! Keeps the driver's socket in dockerd's plugin directory. A stopping agent never leaves a socket
+//! without a listener there.
 
 #![expect(clippy::disallowed_methods, reason = "only root writes these directories")]
 
@@ -18,22 +19,28 @@ use std::{
 use swarm_files::remove_if_exists;
 use tokio::{net::UnixListener, task::JoinSet, time::sleep};
 
-/// The interval between checks of the socket file, and the delay after `bind` or `accept` fails. dockerd retries a call for 15 s.
+/// The interval between checks of the socket file, and the delay after `bind` or `accept` fails.
+/// dockerd retries a call for 15 s.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Only root may connect; dockerd runs as root.
 const SOCKET_MODE: u32 = 0o600;
 
 impl Driver {
-    /// Serves dockerd on the `inherited` listener, or binds `path`. Binds it again if another program removes it. Dropping the future aborts
-    /// the calls in progress.
-    pub(in crate::network) async fn serve(self, path: PathBuf, mut inherited: Option<std::os::unix::net::UnixListener>) {
+    /// Serves dockerd on the `inherited` listener, or binds `path`. Binds it again if another
+    /// program removes it. Dropping the future aborts the calls in progress.
+    pub(in crate::network) async fn serve(
+        self,
+        path: PathBuf,
+        mut inherited: Option<std::os::unix::net::UnixListener>,
+    ) {
         let mut calls = JoinSet::new();
         let mut has_warned = false;
         loop {
             let is_owned = inherited.is_none();
             match inherited.take().map_or_else(|| bind(&path), Ok).and_then(adopt) {
                 Ok(listener) => {
-                    let mut socket = DriverSocket { listener, path: &path, driver: &self, is_owned };
+                    let mut socket =
+                        DriverSocket { listener, path: &path, driver: &self, is_owned };
                     self.replay_standby_journal().await;
                     socket.serve_until_removed(&mut calls).await;
                     tracing::warn!(socket = %path.display(), "another program removed the network driver's socket; creating it again");
@@ -50,7 +57,8 @@ impl Driver {
     }
 }
 
-/// On drop, passes an owned socket to the standby if a member's dockerd has networks of this driver, and removes it otherwise.
+/// On drop, passes an owned socket to the standby if a member's dockerd has networks of this
+/// driver, and removes it otherwise.
 struct DriverSocket<'a> {
     listener: UnixListener,
     path: &'a Path,
@@ -90,8 +98,15 @@ impl Drop for DriverSocket<'_> {
         let state = self.driver.state();
         if !has_left && state.network_ids().next().is_some() {
             match standby::spawn(self.listener.as_fd(), self.path, &state) {
-                Ok(pid) => return tracing::info!(pid, "a standby process answers dockerd until the agent returns"),
-                Err(error) => tracing::warn!(%error, "could not start the network driver's standby process"),
+                Ok(pid) => {
+                    return tracing::info!(
+                        pid,
+                        "a standby process answers dockerd until the agent returns"
+                    );
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "could not start the network driver's standby process")
+                }
             }
         }
         if let Err(error) = remove_if_exists(self.path) {
@@ -100,14 +115,17 @@ impl Drop for DriverSocket<'_> {
     }
 }
 
-/// Binds `path` and passes it to a standby, if dockerd has networks of this driver. The socket unit calls this after it has stopped.
+/// Binds `path` and passes it to a standby, if dockerd has networks of this driver. The socket unit
+/// calls this after it has stopped.
 pub fn start_standby(state_dir: &Path, path: &Path) -> io::Result<()> {
     let state = DriverState::open(&state_dir.join(STATE_FILE));
     if state.network_ids().next().is_none() {
         return Ok(());
     }
     let listener = bind(path)?;
-    let spawned = listener.set_nonblocking(true).and_then(|()| standby::spawn(listener.as_fd(), path, &state));
+    let spawned = listener
+        .set_nonblocking(true)
+        .and_then(|()| standby::spawn(listener.as_fd(), path, &state));
     spawned.map(drop).or_else(|error| remove_if_exists(path).and(Err(error)))
 }
 
@@ -116,7 +134,8 @@ fn adopt(inherited: std::os::unix::net::UnixListener) -> io::Result<UnixListener
     UnixListener::from_std(inherited)
 }
 
-/// An existing file is stale or belongs to the standby, because only one agent runs per state directory.
+/// An existing file is stale or belongs to the standby, because only one agent runs per state
+/// directory.
 fn bind(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir)?;

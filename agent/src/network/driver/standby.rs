@@ -1,8 +1,9 @@
 //! A process that answers dockerd while the agent is stopped and no socket unit can start it.
 //!
-//! dockerd retries each call to an absent driver for 15 s, whether or not the socket file exists. The standby accepts removals and rejects
-//! additions at once. It writes the accepted calls to a journal, which the next agent replays. It exits when its socket is replaced or
-//! removed, or when dockerd has deleted the last network of the driver.
+//! dockerd retries each call to an absent driver for 15 s, whether or not the socket file exists.
+//! The standby accepts removals and rejects additions at once. It writes the accepted calls to a
+//! journal, which the next agent replays. It exits when its socket is replaced or removed, or when
+//! dockerd has deleted the last network of the driver.
 
 #![expect(clippy::disallowed_methods, reason = "only root writes these directories")]
 
@@ -30,7 +31,8 @@ use tokio::{net::UnixListener, time::timeout};
 
 /// The subcommand that calls [`run_standby`].
 pub const STANDBY_SUBCOMMAND: &str = "driver-standby";
-/// The subcommand that calls [`start_standby`](crate::network::start_standby) with a state directory and a socket path.
+/// The subcommand that calls [`start_standby`](crate::network::start_standby) with a state
+/// directory and a socket path.
 pub const START_STANDBY_SUBCOMMAND: &str = "start-driver-standby";
 /// The interval between checks of the socket file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,26 +44,37 @@ pub(super) fn spawn(listener: BorrowedFd<'_>, path: &Path, state: &DriverState) 
     let journal = File::options().create(true).append(true).open(state.standby_journal())?;
     // An upgrade may have replaced the program's file.
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("swarm-agent").arg(STANDBY_SUBCOMMAND).arg(fs::metadata(path)?.ino().to_string()).args(state.network_ids());
-    command.stdin(listener.try_clone_to_owned()?).stdout(journal).stderr(Stdio::null()).process_group(0);
+    command
+        .arg0("swarm-agent")
+        .arg(STANDBY_SUBCOMMAND)
+        .arg(fs::metadata(path)?.ino().to_string())
+        .args(state.network_ids());
+    command
+        .stdin(listener.try_clone_to_owned()?)
+        .stdout(journal)
+        .stderr(Stdio::null())
+        .process_group(0);
     Ok(command.spawn()?.id())
 }
 
-/// Runs the standby. `args` are the inode of the socket file and dockerd's network ids. Standard input is the non-blocking listener, and
-/// standard output is the journal.
+/// Runs the standby. `args` are the inode of the socket file and dockerd's network ids. Standard
+/// input is the non-blocking listener, and standard output is the journal.
 pub fn run_standby(mut args: impl Iterator<Item = String>) -> io::Result<()> {
     let inode: u64 = args.next().unwrap_or_default().parse().map_err(io::Error::other)?;
     let networks = RefCell::new(args.collect::<BTreeSet<_>>());
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = UnixListener::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
         let address = listener.local_addr()?;
-        let socket = address.as_pathname().ok_or_else(|| io::Error::other("the socket has no path"))?;
+        let socket =
+            address.as_pathname().ok_or_else(|| io::Error::other("the socket has no path"))?;
         while fs::metadata(socket).is_ok_and(|file| file.ino() == inode) {
             if networks.borrow().is_empty() {
                 return fs::remove_file(socket);
             }
             if let Ok(accepted) = timeout(CHECK_INTERVAL, listener.accept()).await {
-                let call = serve_call(accepted?.0, |path, body| std::future::ready(respond(&path, &body, &mut networks.borrow_mut())));
+                let call = serve_call(accepted?.0, |path, body| {
+                    std::future::ready(respond(&path, &body, &mut networks.borrow_mut()))
+                });
                 // dockerd repeats a call whose connection closes.
                 timeout(CALL_TIMEOUT, call).await.ok();
             }
@@ -76,9 +89,13 @@ fn respond(path: &str, body: &[u8], networks: &mut BTreeSet<String>) -> Result<V
     match path.trim_start_matches("/NetworkDriver.") {
         "DeleteNetwork" => networks.retain(|id| body["NetworkID"] != *id),
         ACTIVATE | "Leave" | "DeleteEndpoint" => {}
-        _ => return constant_response(path).ok_or_else(|| format!("{NETWORK_UNAVAILABLE}: the swarm agent is stopped")),
+        _ => {
+            return constant_response(path)
+                .ok_or_else(|| format!("{NETWORK_UNAVAILABLE}: the swarm agent is stopped"));
+        }
     }
-    // A full disk must not fail a removal. The garbage collector finds the endpoints that the journal lacks.
+    // A full disk must not fail a removal. The garbage collector finds the endpoints that the
+    // journal lacks.
     writeln!(io::stdout(), "{path} {body}").ok();
     Ok(constant_response(path).unwrap_or_else(|| json!({})))
 }
@@ -92,7 +109,11 @@ impl Driver {
                 if let Some((path, body)) = line.split_once(' ')
                     && let Err(error) = self.call(path, body.as_bytes()).await
                 {
-                    tracing::warn!(path, error = chain(&error), "could not replay a network driver call");
+                    tracing::warn!(
+                        path,
+                        error = chain(&error),
+                        "could not replay a network driver call"
+                    );
                 }
             }
             fs::remove_file(&journal)

@@ -1,8 +1,9 @@
 //! Persists the networks and endpoints that dockerd created through the driver.
 //!
-//! dockerd does not repeat its calls after the agent restarts, so every change is written to a file. Networks survive a reboot, like
-//! dockerd's own records. The garbage collector compares the endpoints with dockerd's containers. If a power failure destroys their
-//! file, standalone containers start only when a manager is reachable.
+//! dockerd does not repeat its calls after the agent restarts, so every change is written to a
+//! file. Networks survive a reboot, like dockerd's own records. The garbage collector compares the
+//! endpoints with dockerd's containers. If a power failure destroys their file, standalone
+//! containers start only when a manager is reachable.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -18,7 +19,8 @@ use std::{
 use swarm_files::{Durability, FileMode, replace_file};
 use swarm_types::{NetworkId, TaskId};
 
-/// dockerd keeps this many past events. The gateway shows dockerd's own id for a network that was removed earlier.
+/// dockerd keeps this many past events. The gateway shows dockerd's own id for a network that was
+/// removed earlier.
 const REMOVED_NETWORKS_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +36,8 @@ pub(in crate::network) struct Endpoint {
     /// The container's network namespace, from `Join` on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::network) sandbox: Option<PathBuf>,
-    /// Sequence number of the endpoint's `Join`; `None` without a link. Among endpoints with one address, the highest owns the link.
+    /// Sequence number of the endpoint's `Join`; `None` without a link. Among endpoints with one
+    /// address, the highest owns the link.
     #[serde(default)]
     pub(in crate::network) joined: Option<u64>,
     /// Set for standalone containers.
@@ -73,12 +76,14 @@ pub(in crate::network) struct PendingDetach {
 struct NetworksFile {
     /// Maps dockerd's network ids to cluster networks.
     networks: BTreeMap<String, NetworkId>,
-    /// The latest removed networks, oldest first. Exited containers and past events still name them.
+    /// The latest removed networks, oldest first. Exited containers and past events still name
+    /// them.
     #[serde(default)]
     removed: VecDeque<(String, NetworkId)>,
 }
 
-/// Changes at each container start and is written without fsync. It is a separate file so that a power failure cannot corrupt the networks.
+/// Changes at each container start and is written without fsync. It is a separate file so that a
+/// power failure cannot corrupt the networks.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct EndpointsFile {
     /// Keyed by dockerd's endpoint id.
@@ -98,7 +103,8 @@ pub(in crate::network) struct DriverState {
 }
 
 impl DriverState {
-    /// Loads both files. An unreadable file counts as empty; the garbage collector restores the networks from dockerd.
+    /// Loads both files. An unreadable file counts as empty; the garbage collector restores the
+    /// networks from dockerd.
     pub(in crate::network) fn open(path: &Path) -> Self {
         Self { path: path.to_owned(), durable: read(path), volatile: read(&endpoints_path(path)) }
     }
@@ -116,7 +122,11 @@ impl DriverState {
     }
 
     /// Records a network. The record is durable when this returns.
-    pub(in crate::network) fn add_network(&mut self, id: &str, network: NetworkId) -> io::Result<()> {
+    pub(in crate::network) fn add_network(
+        &mut self,
+        id: &str,
+        network: NetworkId,
+    ) -> io::Result<()> {
         let before = self.durable.networks.insert(id.to_owned(), network);
         if before == Some(network) {
             return Ok(());
@@ -142,23 +152,40 @@ impl DriverState {
     }
 
     pub(in crate::network) fn present_or_removed_network(&self, id: &str) -> Option<NetworkId> {
-        self.network(id).or_else(|| self.durable.removed.iter().find(|(removed, _)| removed == id).map(|(_, network)| *network))
+        self.network(id).or_else(|| {
+            self.durable
+                .removed
+                .iter()
+                .find(|(removed, _)| removed == id)
+                .map(|(_, network)| *network)
+        })
     }
 
     pub(in crate::network) fn endpoints(&self) -> &BTreeMap<String, Endpoint> {
         &self.volatile.endpoints
     }
 
-    pub(in crate::network) fn add_endpoint(&mut self, id: &str, endpoint: Endpoint) -> io::Result<()> {
+    pub(in crate::network) fn add_endpoint(
+        &mut self,
+        id: &str,
+        endpoint: Endpoint,
+    ) -> io::Result<()> {
         if let Some(attachment) = &endpoint.attachment {
-            self.volatile.pending_detaches.retain(|detach| detach.attachment.task != attachment.task);
+            self.volatile
+                .pending_detaches
+                .retain(|detach| detach.attachment.task != attachment.task);
         }
         self.volatile.endpoints.insert(id.to_owned(), endpoint);
         self.save()
     }
 
-    /// Makes the endpoint the owner of the link for its address. `sandbox` is the container's namespace.
-    pub(in crate::network) fn join(&mut self, id: &str, sandbox: Option<PathBuf>) -> io::Result<()> {
+    /// Makes the endpoint the owner of the link for its address. `sandbox` is the container's
+    /// namespace.
+    pub(in crate::network) fn join(
+        &mut self,
+        id: &str,
+        sandbox: Option<PathBuf>,
+    ) -> io::Result<()> {
         self.volatile.joins += 1;
         let joins = self.volatile.joins;
         if let Some(endpoint) = self.volatile.endpoints.get_mut(id) {
@@ -178,7 +205,9 @@ impl DriverState {
     pub(in crate::network) fn remove_endpoint(&mut self, id: &str) -> io::Result<bool> {
         let Some(endpoint) = self.volatile.endpoints.remove(id) else { return Ok(false) };
         // After dockerd was killed, the restarted container may be using the same attachment.
-        let is_taken = |attachment: &Attachment| self.attachments().iter().any(|(_, other)| other.task == attachment.task);
+        let is_taken = |attachment: &Attachment| {
+            self.attachments().iter().any(|(_, other)| other.task == attachment.task)
+        };
         let detach = endpoint.attachment.filter(|attachment| !is_taken(attachment));
         let is_detached = detach.is_some();
         self.volatile.pending_detaches.extend(detach.map(|attachment| PendingDetach {
@@ -191,7 +220,9 @@ impl DriverState {
 
     pub(in crate::network) fn attachments(&self) -> Vec<(NetworkId, Attachment)> {
         let endpoints = self.volatile.endpoints.values();
-        endpoints.filter_map(|endpoint| Some((endpoint.network, endpoint.attachment.clone()?))).collect()
+        endpoints
+            .filter_map(|endpoint| Some((endpoint.network, endpoint.attachment.clone()?)))
+            .collect()
     }
 
     pub(in crate::network) fn pending_detaches(&self) -> &[PendingDetach] {
@@ -200,26 +231,36 @@ impl DriverState {
 
     /// Returns the attachments of endpoints and of pending detaches.
     pub(in crate::network) fn held_attachments(&self) -> Vec<(NetworkId, Attachment)> {
-        let pending = self.pending_detaches().iter().map(|detach| (detach.network, detach.attachment.clone()));
+        let pending = self
+            .pending_detaches()
+            .iter()
+            .map(|detach| (detach.network, detach.attachment.clone()));
         self.attachments().into_iter().chain(pending).collect()
     }
 
     /// Records that the managers may have applied the pending detaches.
     pub(in crate::network) fn mark_detaches_sent(&mut self) -> io::Result<()> {
         let mut changed = false;
-        for detach in self.volatile.pending_detaches.iter_mut().filter(|detach| !detach.may_have_applied) {
+        for detach in
+            self.volatile.pending_detaches.iter_mut().filter(|detach| !detach.may_have_applied)
+        {
             (detach.may_have_applied, changed) = (true, true);
         }
         if changed { self.save() } else { Ok(()) }
     }
 
-    pub(in crate::network) fn remove_pending_detaches(&mut self, tasks: &BTreeSet<TaskId>) -> io::Result<()> {
+    pub(in crate::network) fn remove_pending_detaches(
+        &mut self,
+        tasks: &BTreeSet<TaskId>,
+    ) -> io::Result<()> {
         self.volatile.pending_detaches.retain(|detach| !tasks.contains(&detach.attachment.task));
         if tasks.is_empty() { Ok(()) } else { self.save() }
     }
 
     pub(in crate::network) fn replace_task(&mut self, old: TaskId, new: TaskId) -> io::Result<()> {
-        for attachment in self.volatile.endpoints.values_mut().filter_map(|endpoint| endpoint.attachment.as_mut()) {
+        for attachment in
+            self.volatile.endpoints.values_mut().filter_map(|endpoint| endpoint.attachment.as_mut())
+        {
             if attachment.task == old {
                 attachment.task = new;
             }
@@ -227,17 +268,23 @@ impl DriverState {
         self.save()
     }
 
-    /// Returns the endpoint if it owns its link, that is, if no endpoint with the same address joined later.
+    /// Returns the endpoint if it owns its link, that is, if no endpoint with the same address
+    /// joined later.
     pub(in crate::network) fn link_of(&self, id: &str) -> Option<&Endpoint> {
         let endpoint = self.volatile.endpoints.get(id)?;
         let joined = endpoint.joined?;
-        let mut same = self.volatile.endpoints.values().filter(|o| (o.network, o.address) == (endpoint.network, endpoint.address));
+        let mut same = self
+            .volatile
+            .endpoints
+            .values()
+            .filter(|o| (o.network, o.address) == (endpoint.network, endpoint.address));
         same.all(|other| other.joined.is_none_or(|at| at <= joined)).then_some(endpoint)
     }
 
     /// Returns the links of the joined endpoints, oldest first.
     pub(in crate::network) fn links(&self) -> Vec<LinkSpec> {
-        let mut joined = Vec::from_iter(self.endpoints().iter().filter(|(id, _)| self.link_of(id).is_some()));
+        let mut joined =
+            Vec::from_iter(self.endpoints().iter().filter(|(id, _)| self.link_of(id).is_some()));
         joined.sort_by_key(|(_, endpoint)| endpoint.joined);
         joined.iter().map(|(id, endpoint)| endpoint.link_spec(id)).collect()
     }
@@ -345,20 +392,31 @@ mod tests {
             golden.unpack("agent", dir.path()).expect("unpacks");
             let state = DriverState::open(&dir.path().join("network-driver.json"));
             let networks = golden.objects("networks").expect("reads");
-            let front = networks.iter().find(|network| network["Name"] == "front").expect("a network");
+            let front =
+                networks.iter().find(|network| network["Name"] == "front").expect("a network");
             let front: NetworkId = front["Id"].as_str().expect("text").parse().expect("an id");
             assert!(state.durable.networks.values().any(|network| *network == front));
             // The worker had three tasks and one standalone container on this network.
-            assert_eq!(state.endpoints().values().filter(|endpoint| endpoint.network == front && endpoint.joined.is_some()).count(), 4);
+            assert_eq!(
+                state
+                    .endpoints()
+                    .values()
+                    .filter(|endpoint| endpoint.network == front && endpoint.joined.is_some())
+                    .count(),
+                4
+            );
             assert_eq!(state.attachments().len(), 1);
         }
     }
 
     #[test]
     fn golden_driver_states_keep_their_fields() {
-        let networks = |text: &str| serde_json::to_value(serde_json::from_str::<NetworksFile>(text)?);
+        let networks =
+            |text: &str| serde_json::to_value(serde_json::from_str::<NetworksFile>(text)?);
         swarm_testkit::GoldenSet::expect_agent_file(STATE_FILE, networks).expect("loads");
-        let endpoints = |text: &str| serde_json::to_value(serde_json::from_str::<EndpointsFile>(text)?);
-        swarm_testkit::GoldenSet::expect_agent_file("network-driver.endpoints.json", endpoints).expect("loads");
+        let endpoints =
+            |text: &str| serde_json::to_value(serde_json::from_str::<EndpointsFile>(text)?);
+        swarm_testkit::GoldenSet::expect_agent_file("network-driver.endpoints.json", endpoints)
+            .expect("loads");
     }
 }

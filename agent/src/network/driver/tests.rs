@@ -30,19 +30,39 @@ fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
         while let Some(request) = requests_rx.recv().await {
             match request {
                 Request::CreateLink(LinkSpec { address, ipv6, endpoint, .. }, reply) => {
-                    calls_tx.try_send(format!("plug {address} for {endpoint}")).expect("free capacity");
+                    calls_tx
+                        .try_send(format!("plug {address} for {endpoint}"))
+                        .expect("free capacity");
                     let gateway_ipv6 = ipv6.map(|_| Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1));
-                    let router = |gateway: Ipv6Addr| Route { destination: IpAddr::from(gateway).into(), next_hop: None };
-                    let behind =
-                        |gateway: Ipv6Addr| Route { destination: "fd00::/65".parse().expect("a subnet"), next_hop: Some(gateway.into()) };
-                    let routes = gateway_ipv6.into_iter().flat_map(|gateway| [router(gateway), behind(gateway)]).collect();
+                    let router = |gateway: Ipv6Addr| Route {
+                        destination: IpAddr::from(gateway).into(),
+                        next_hop: None,
+                    };
+                    let behind = |gateway: Ipv6Addr| Route {
+                        destination: "fd00::/65".parse().expect("a subnet"),
+                        next_hop: Some(gateway.into()),
+                    };
+                    let routes = gateway_ipv6
+                        .into_iter()
+                        .flat_map(|gateway| [router(gateway), behind(gateway)])
+                        .collect();
                     let link = ContainerLink {
                         name: format!("sw{endpoint}"),
-                        routes: ContainerRoutes { gateway: Ipv4Addr::new(10, 0, 1, 1), gateway_ipv6, routes },
+                        routes: ContainerRoutes {
+                            gateway: Ipv4Addr::new(10, 0, 1, 1),
+                            gateway_ipv6,
+                            routes,
+                        },
                         internal: address.octets()[3] == 5,
                         ingress: address.octets()[3] == 6,
                     };
-                    reply.send(if address.octets()[3] == 9 { Err("no space".into()) } else { Ok(link) }).ok();
+                    reply
+                        .send(if address.octets()[3] == 9 {
+                            Err("no space".into())
+                        } else {
+                            Ok(link)
+                        })
+                        .ok();
                 }
                 Request::Compare(..) => unreachable!("the driver compares nothing"),
                 Request::RemoveLink(_, address, reply) => {
@@ -55,7 +75,12 @@ fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
     let state = Arc::new(Mutex::new(DriverState::open(&dir.join("driver.json"))));
     let link = watch::Sender::default();
     let config = watch::Sender::default();
-    let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), config.subscribe(), NameServers::default());
+    let attachments = Attachments::new(
+        Arc::clone(&state),
+        link.subscribe(),
+        config.subscribe(),
+        NameServers::default(),
+    );
     let redirects = DnsRedirects::without_config(&state);
     (Driver::new(state, requests, attachments, redirects), calls)
 }
@@ -69,23 +94,41 @@ impl Fixture {
 
     /// Returns the response, or the error text.
     async fn call(&self, name: &str, body: Value) -> Value {
-        let called = self.driver.call(&format!("/NetworkDriver.{name}"), &serde_json::to_vec(&body).expect("JSON")).await;
+        let called = self
+            .driver
+            .call(&format!("/NetworkDriver.{name}"), &serde_json::to_vec(&body).expect("JSON"))
+            .await;
         called.unwrap_or_else(|error| error.to_string().into())
     }
 
     async fn network(&self) {
         let options = json!({"com.docker.network.generic": {"swarm.network": network()}, "com.docker.network.enable_ipv6": false});
-        assert_eq!(self.call("CreateNetwork", json!({"NetworkID": "n", "Options": options, "IPv4Data": [{}]})).await, json!({}));
+        assert_eq!(
+            self.call(
+                "CreateNetwork",
+                json!({"NetworkID": "n", "Options": options, "IPv4Data": [{}]})
+            )
+            .await,
+            json!({})
+        );
     }
 
     async fn endpoint(&self, id: &str, address: &str) -> Value {
         let options = json!({"swarm.address": address, "com.docker.network.portmap": []});
         let interface = json!({"Address": "", "AddressIPv6": "", "MacAddress": ""});
-        self.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": id, "Interface": interface, "Options": options})).await
+        self.call(
+            "CreateEndpoint",
+            json!({"NetworkID": "n", "EndpointID": id, "Interface": interface, "Options": options}),
+        )
+        .await
     }
 
     async fn on(&self, name: &str, id: &str) -> Value {
-        self.call(name, json!({"NetworkID": "n", "EndpointID": id, "SandboxKey": "/x", "Options": {}})).await
+        self.call(
+            name,
+            json!({"NetworkID": "n", "EndpointID": id, "SandboxKey": "/x", "Options": {}}),
+        )
+        .await
     }
 
     fn calls(&mut self) -> Vec<String> {
@@ -98,9 +141,15 @@ async fn a_container_gets_the_address_from_its_options() {
     let mut fixture = Fixture::new();
     fixture.network().await;
     let created = fixture.endpoint("e", "10.0.1.3/24").await;
-    assert_eq!(created, json!({"Interface": {"Address": "10.0.1.3/24", "MacAddress": "02:42:0a:00:01:03"}}));
+    assert_eq!(
+        created,
+        json!({"Interface": {"Address": "10.0.1.3/24", "MacAddress": "02:42:0a:00:01:03"}})
+    );
     let joined = fixture.on("Join", "e").await;
-    assert_eq!(joined, json!({"InterfaceName": {"SrcName": "swe", "DstPrefix": "eth"}, "DisableGatewayService": false}));
+    assert_eq!(
+        joined,
+        json!({"InterfaceName": {"SrcName": "swe", "DstPrefix": "eth"}, "DisableGatewayService": false})
+    );
     assert_eq!(fixture.on("Leave", "e").await, json!({}));
     assert_eq!(fixture.on("DeleteEndpoint", "e").await, json!({}));
     assert_eq!(fixture.calls(), ["plug 10.0.1.3 for e", "unplug 10.0.1.3"]);
@@ -121,11 +170,15 @@ async fn a_dual_stack_container_gets_both_addresses_and_routes() {
     let fixture = Fixture::new();
     fixture.network().await;
     let options = json!({"swarm.address": "10.0.1.6/24", "swarm.address.ipv6": "fd00::6/64"});
-    let created = fixture.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e", "Options": options})).await;
-    assert_eq!(created["Interface"], json!({"Address": "10.0.1.6/24", "AddressIPv6": "fd00::6/64", "MacAddress": "02:42:0a:00:01:06"}));
+    let created = fixture
+        .call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e", "Options": options}))
+        .await;
+    assert_eq!(
+        created["Interface"],
+        json!({"Address": "10.0.1.6/24", "AddressIPv6": "fd00::6/64", "MacAddress": "02:42:0a:00:01:06"})
+    );
     let joined = fixture.on("Join", "e").await;
-    let routes =
-        json!([{"Destination": "fd00::1/128", "RouteType": 1}, {"Destination": "fd00::/65", "RouteType": 0, "NextHop": "fd00::1"}]);
+    let routes = json!([{"Destination": "fd00::1/128", "RouteType": 1}, {"Destination": "fd00::/65", "RouteType": 0, "NextHop": "fd00::1"}]);
     assert_eq!((&joined["GatewayIPv6"], &joined["StaticRoutes"]), (&json!("fd00::1"), &routes));
 }
 
@@ -134,7 +187,12 @@ async fn the_response_omits_values_that_dockerd_chose() {
     let fixture = Fixture::new();
     fixture.network().await;
     let interface = json!({"Address": "10.0.1.7/24", "MacAddress": "02:00:00:00:00:01"});
-    let created = fixture.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e", "Interface": interface})).await;
+    let created = fixture
+        .call(
+            "CreateEndpoint",
+            json!({"NetworkID": "n", "EndpointID": "e", "Interface": interface}),
+        )
+        .await;
     assert_eq!(created, json!({"Interface": {}}));
 }
 
@@ -167,7 +225,10 @@ async fn a_link_that_was_taken_over_is_left_alone() {
 #[tokio::test]
 async fn errors_state_their_reason() {
     let fixture = Fixture::new();
-    assert_eq!(fixture.endpoint("e", "10.0.1.3/24").await, "the swarm agent does not know network n");
+    assert_eq!(
+        fixture.endpoint("e", "10.0.1.3/24").await,
+        "the swarm agent does not know network n"
+    );
     let foreign = fixture.call("CreateNetwork", json!({"NetworkID": "x", "Options": {}})).await;
     assert_eq!(foreign, "networks of this driver can only be created by the swarm agent");
     fixture.network().await;
@@ -176,7 +237,10 @@ async fn errors_state_their_reason() {
     fixture.endpoint("e", "10.0.1.9/24").await;
     assert_eq!(fixture.on("Join", "e").await, "no space");
     assert_eq!(fixture.on("Join", "nobody").await, "the swarm agent does not know endpoint nobody");
-    assert_eq!(fixture.call("Dance", json!({})).await, "the swarm agent does not implement NetworkDriver.Dance");
+    assert_eq!(
+        fixture.call("Dance", json!({})).await,
+        "the swarm agent does not implement NetworkDriver.Dance"
+    );
 }
 
 /// systemd creates the socket before the agent runs, so the unit file hard-codes its name.

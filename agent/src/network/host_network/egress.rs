@@ -1,4 +1,5 @@
-//! Prepares an IPv6-only host for the engine's bridges with IPv6, so that it keeps its default route and does not become a router.
+//! Prepares an IPv6-only host for the engine's bridges with IPv6, so that it keeps its default
+//! route and does not become a router.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -18,7 +19,8 @@ pub(crate) struct Ipv6Egress {
 }
 
 impl Ipv6Egress {
-    /// After a boot the agent starts before the engine restores its bridges. The host may have no route yet.
+    /// After a boot the agent starts before the engine restores its bridges. The host may have no
+    /// route yet.
     pub(in crate::network) fn restore(state_dir: &Path, forwarding: HostForwarding) -> Self {
         let marker = state_dir.join(MARKER);
         if marker.exists()
@@ -42,8 +44,10 @@ impl Ipv6Egress {
     }
 }
 
-/// The start of the agent runs on the runtime's thread, where the data plane cannot start its own runtime for netlink.
+/// The start of the agent runs on the runtime's thread, where the data plane cannot start its own
+/// runtime for netlink.
 fn prepare_outside_runtime(forwarding: &HostForwarding) -> Result<(), swarm_dataplane::Error> {
-    let joined = std::thread::scope(|scope| scope.spawn(|| forwarding.prepare_ipv6_bridge()).join());
+    let joined =
+        std::thread::scope(|scope| scope.spawn(|| forwarding.prepare_ipv6_bridge()).join());
     joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

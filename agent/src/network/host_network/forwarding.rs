@@ -1,7 +1,8 @@
 //! Opens the record of who has turned on the host's forwarding.
 //!
-//! For example, an agent finds forwarding on and no record. After a boot or an installation, the host is a router. After an upgrade from
-//! 0.2.0, the old agent may have turned it on. A marker in the state directory tells the two apart.
+//! For example, an agent finds forwarding on and no record. After a boot or an installation, the
+//! host is a router. After an upgrade from 0.2.0, the old agent may have turned it on. A marker in
+//! the state directory tells the two apart.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -12,7 +13,11 @@ use swarm_dataplane::{Error, HostForwarding, Prefix};
 const MARKER: &str = "forwarding-recorded";
 
 /// `has_run_before` means that another agent has used the state directory. Blocks.
-pub(in crate::network) fn open_forwarding(prefix: Prefix, state_dir: &Path, has_run_before: bool) -> Result<HostForwarding, Error> {
+pub(in crate::network) fn open_forwarding(
+    prefix: Prefix,
+    state_dir: &Path,
+    has_run_before: bool,
+) -> Result<HostForwarding, Error> {
     let marker = state_dir.join(MARKER);
     let has_marker = marker.exists();
 

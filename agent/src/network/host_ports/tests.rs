@@ -55,13 +55,17 @@ fn add_task(mesh: &mut NetworkTable, address: Ipv4Addr, host_ports: Vec<PortConf
 }
 
 fn numbers(mesh: &NetworkTable, address: Ipv4Addr) -> Vec<u32> {
-    let ports = assign_host_ports(task(address), address, node(), mesh, [port(0), port(8080), port(0)]);
+    let ports =
+        assign_host_ports(task(address), address, node(), mesh, [port(0), port(8080), port(0)]);
     ports.into_iter().map(|port| port.published_port).collect()
 }
 
 #[test]
 fn tasks_in_a_small_subnet_get_distinct_ports() {
-    let all: Vec<_> = (1..=254).flat_map(|last| numbers(&mesh(), Ipv4Addr::new(10, 0, 0, last))).filter(|number| *number != 8080).collect();
+    let all: Vec<_> = (1..=254)
+        .flat_map(|last| numbers(&mesh(), Ipv4Addr::new(10, 0, 0, last)))
+        .filter(|number| *number != 8080)
+        .collect();
     assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), 2 * 254);
     assert!(all.iter().all(|number| (FIRST_PORT..=65_535).contains(number)), "{all:?}");
 }
@@ -69,7 +73,9 @@ fn tasks_in_a_small_subnet_get_distinct_ports() {
 #[test]
 fn tasks_that_prefer_the_same_block_get_distinct_ports() {
     // These addresses all prefer the same block.
-    let addresses: Vec<_> = (1..=5).map(|n| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + n * BLOCKS)).collect();
+    let addresses: Vec<_> = (1..=5)
+        .map(|n| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + n * BLOCKS))
+        .collect();
     let mut running = mesh();
     let mut starting = mesh();
     for address in &addresses {
@@ -79,7 +85,10 @@ fn tasks_that_prefer_the_same_block_get_distinct_ports() {
     for address in &addresses {
         let own = numbers(&running, *address);
         assert_eq!(numbers(&starting, *address), own);
-        assert!(own[0] != own[2] && seen.insert(own[0]) && seen.insert(own[2]), "{own:?} of {seen:?}");
+        assert!(
+            own[0] != own[2] && seen.insert(own[0]) && seen.insert(own[2]),
+            "{own:?} of {seen:?}"
+        );
         add_task(&mut running, *address, own.into_iter().map(port).collect());
     }
     // A task does not get a port that another task specified explicitly.

@@ -25,13 +25,21 @@ pub(super) struct MtuLimits {
 impl MtuLimits {
     /// Returns the MTU of the devices, and that of TCP if it is below the network's own.
     ///
-    /// The path and the cluster's encryption change under running tasks, so they never make a network unavailable.
+    /// The path and the cluster's encryption change under running tasks, so they never make a
+    /// network unavailable.
     pub(super) fn of_network(self, network: &NodeNetwork) -> Result<(u32, Option<u32>), String> {
         let underlay_mtu = network.mtu.unwrap_or(self.interface_mtu);
         let own = self.subtract_overhead(underlay_mtu, network.encrypted);
-        let floor = if network.subnets.iter().any(|subnet| subnet.gateway.is_ipv6()) { MTU_MIN_IPV6 } else { MTU_MIN };
+        let floor = if network.subnets.iter().any(|subnet| subnet.gateway.is_ipv6()) {
+            MTU_MIN_IPV6
+        } else {
+            MTU_MIN
+        };
         if own < floor {
-            return Err(format!("network {} has an MTU of {own} bytes on this node, and IPv6 needs {MTU_MIN_IPV6}", network.name));
+            return Err(format!(
+                "network {} has an MTU of {own} bytes on this node, and IPv6 needs {MTU_MIN_IPV6}",
+                network.name
+            ));
         }
         let limit = self.between_hosts(underlay_mtu, network.encrypted);
         Ok((limit.max(floor), (limit < own).then_some(limit)))
@@ -47,7 +55,10 @@ impl MtuLimits {
     }
 
     fn between_hosts(self, underlay_mtu: u32, is_encrypted: bool) -> u32 {
-        self.subtract_overhead(underlay_mtu.min(self.path_mtu.map_or(u32::MAX, u32::from)), is_encrypted || self.encrypts_all)
+        self.subtract_overhead(
+            underlay_mtu.min(self.path_mtu.map_or(u32::MAX, u32::from)),
+            is_encrypted || self.encrypts_all,
+        )
     }
 
     fn subtract_overhead(self, underlay_mtu: u32, is_encrypted: bool) -> u32 {

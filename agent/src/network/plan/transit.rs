@@ -6,7 +6,12 @@ use swarm_protocol::NetworkView;
 use swarm_types::NodeId;
 
 /// Returns `None` if the node neither runs a proxy nor has a routed task on such a network.
-pub(super) fn plan_transit(node: NodeId, view: &NetworkView, is_encrypted: bool, mtu: u32) -> Option<Transit> {
+pub(super) fn plan_transit(
+    node: NodeId,
+    view: &NetworkView,
+    is_encrypted: bool,
+    mtu: u32,
+) -> Option<Transit> {
     let mut transit = Transit { is_encrypted, mtu, ..Transit::default() };
     for task in view.proxy.tasks.values().filter(|task| task.is_encrypted == is_encrypted) {
         if task.node == node {
@@ -16,14 +21,30 @@ pub(super) fn plan_transit(node: NodeId, view: &NetworkView, is_encrypted: bool,
         }
     }
     if !transit.local.is_empty() {
-        transit.proxies = view.nodes.values().filter(|peer| peer.runs_proxy && peer.node != node).filter_map(super::index).collect();
+        transit.proxies = view
+            .nodes
+            .values()
+            .filter(|peer| peer.runs_proxy && peer.node != node)
+            .filter_map(super::index)
+            .collect();
     }
     (view.runs_proxy(node) || !transit.local.is_empty()).then_some(transit)
 }
 
-/// Returns the nodes that `node` exchanges packets with on a transit network. The result may include `node`.
-pub(crate) fn transit_peers(node: NodeId, view: &NetworkView, is_encrypted: bool) -> BTreeSet<NodeId> {
-    let mut peers: BTreeSet<_> = view.proxy.tasks.values().filter(|task| task.is_encrypted == is_encrypted).map(|task| task.node).collect();
+/// Returns the nodes that `node` exchanges packets with on a transit network. The result may
+/// include `node`.
+pub(crate) fn transit_peers(
+    node: NodeId,
+    view: &NetworkView,
+    is_encrypted: bool,
+) -> BTreeSet<NodeId> {
+    let mut peers: BTreeSet<_> = view
+        .proxy
+        .tasks
+        .values()
+        .filter(|task| task.is_encrypted == is_encrypted)
+        .map(|task| task.node)
+        .collect();
     if peers.contains(&node) {
         peers.extend(view.nodes.values().filter(|peer| peer.runs_proxy).map(|peer| peer.node));
     }

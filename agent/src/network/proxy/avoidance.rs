@@ -1,4 +1,5 @@
-//! Tells the proxy which tasks to avoid. The message needs no routes, so it also works after a restart of the agent without a manager.
+//! Tells the proxy which tasks to avoid. The message needs no routes, so it also works after a
+//! restart of the agent without a manager.
 
 use super::control::ControlClient;
 use crate::{
@@ -18,12 +19,22 @@ pub(in crate::network) async fn send_avoided_tasks(
 ) {
     loop {
         let paths = peers_rx.borrow_and_update().avoided.clone();
-        let view = config_rx.borrow().member().filter(|member| member.view.runs_proxy(member.node)).map(|member| member.view.clone());
+        let view = config_rx
+            .borrow()
+            .member()
+            .filter(|member| member.view.runs_proxy(member.node))
+            .map(|member| member.view.clone());
         if let Some(view) = view {
-            let message = ToProxy::Avoid(AvoidedPeers::new(&view, &paths).select_routed_tasks(&view.proxy));
+            let message =
+                ToProxy::Avoid(AvoidedPeers::new(&view, &paths).select_routed_tasks(&view.proxy));
             // The proxy's loop reports and restarts a proxy that does not respond.
-            if let Err(error) = async { ControlClient::connect(&socket).await?.0.send(&message).await }.await {
-                tracing::debug!(error = chain(&error), "could not send the avoided tasks to the proxy");
+            if let Err(error) =
+                async { ControlClient::connect(&socket).await?.0.send(&message).await }.await
+            {
+                tracing::debug!(
+                    error = chain(&error),
+                    "could not send the avoided tasks to the proxy"
+                );
             }
         }
         // Both are cancel-safe.

@@ -1,4 +1,5 @@
-//! The client of the proxy's control socket. The proxy faces the internet, so its frames are untrusted input.
+//! The client of the proxy's control socket. The proxy faces the internet, so its frames are
+//! untrusted input.
 
 use std::{io, path::Path, time::Duration};
 use swarm_protocol::{
@@ -12,7 +13,8 @@ use tokio::{
     time::timeout,
 };
 
-/// The agent kills a proxy that is silent for this long, unless the proxy only waits for the CPU or the disk.
+/// The agent kills a proxy that is silent for this long, unless the proxy only waits for the CPU or
+/// the disk.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Leaves half of Prometheus' default timeout for the other metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,8 +41,12 @@ pub(super) struct ControlClient {
 impl ControlClient {
     /// Also returns the launch id of the proxy.
     pub(super) async fn connect(socket: &Path) -> Result<(Self, String), ControlError> {
-        let mut client = Self { stream: UnixStream::connect(socket).await?, decoder: FrameDecoder::default() };
-        match timeout(RESPONSE_TIMEOUT, client.receive()).await.map_err(|_| ControlError::Timeout)?? {
+        let mut client =
+            Self { stream: UnixStream::connect(socket).await?, decoder: FrameDecoder::default() };
+        match timeout(RESPONSE_TIMEOUT, client.receive())
+            .await
+            .map_err(|_| ControlError::Timeout)??
+        {
             FromProxy::Hello { launch_id } => Ok((client, launch_id)),
             _ => Err(ControlError::Unexpected),
         }
@@ -48,7 +54,9 @@ impl ControlClient {
 
     pub(super) async fn send(&mut self, message: &ToProxy) -> Result<(), ControlError> {
         let frame = encode_with_max(message, LARGE_FRAME_BYTES_MAX)?;
-        Ok(timeout(RESPONSE_TIMEOUT, self.stream.write_all(&frame)).await.map_err(|_| ControlError::Timeout)??)
+        Ok(timeout(RESPONSE_TIMEOUT, self.stream.write_all(&frame))
+            .await
+            .map_err(|_| ControlError::Timeout)??)
     }
 
     /// Cancel-safe.
@@ -68,17 +76,25 @@ impl ControlClient {
 
 /// Returns the proxy's metrics without their end marker, so that the agent's own can follow.
 pub(super) async fn read_metrics(socket: &Path) -> Result<String, ControlError> {
-    let FromProxy::Metrics(text) = query(socket, &ToProxy::Metrics).await? else { return Err(ControlError::Unexpected) };
+    let FromProxy::Metrics(text) = query(socket, &ToProxy::Metrics).await? else {
+        return Err(ControlError::Unexpected);
+    };
     Ok(keep_proxy_lines(&text))
 }
 
 pub(super) async fn count_requests(socket: &Path) -> Result<Vec<RequestCount>, ControlError> {
-    let FromProxy::RequestCounts(counts) = query(socket, &ToProxy::RequestCounts).await? else { return Err(ControlError::Unexpected) };
+    let FromProxy::RequestCounts(counts) = query(socket, &ToProxy::RequestCounts).await? else {
+        return Err(ControlError::Unexpected);
+    };
     Ok(counts)
 }
 
-pub(super) async fn count_canary_requests(socket: &Path) -> Result<Vec<(ServiceId, CanaryCounts)>, ControlError> {
-    let FromProxy::CanaryCounts(counts) = query(socket, &ToProxy::CanaryCounts).await? else { return Err(ControlError::Unexpected) };
+pub(super) async fn count_canary_requests(
+    socket: &Path,
+) -> Result<Vec<(ServiceId, CanaryCounts)>, ControlError> {
+    let FromProxy::CanaryCounts(counts) = query(socket, &ToProxy::CanaryCounts).await? else {
+        return Err(ControlError::Unexpected);
+    };
     Ok(counts)
 }
 
@@ -92,7 +108,12 @@ async fn query(socket: &Path, request: &ToProxy) -> Result<FromProxy, ControlErr
 }
 
 fn keep_proxy_lines(text: &str) -> String {
-    let is_own = |line: &&str| line.strip_prefix("# HELP ").or(line.strip_prefix("# TYPE ")).unwrap_or(line).starts_with("swarm_proxy_");
+    let is_own = |line: &&str| {
+        line.strip_prefix("# HELP ")
+            .or(line.strip_prefix("# TYPE "))
+            .unwrap_or(line)
+            .starts_with("swarm_proxy_")
+    };
     text.lines().filter(is_own).flat_map(|line| [line, "\n"]).collect()
 }
 
@@ -101,6 +122,9 @@ mod tests {
     #[test]
     fn the_proxy_cannot_report_the_metrics_of_the_agent() {
         let own = "# TYPE swarm_proxy_a gauge\nswarm_proxy_a 1\n";
-        assert_eq!(super::keep_proxy_lines(&format!("{own}swarm_agent_has_session 1\n# EOF\n")), own);
+        assert_eq!(
+            super::keep_proxy_lines(&format!("{own}swarm_agent_has_session 1\n# EOF\n")),
+            own
+        );
     }
 }

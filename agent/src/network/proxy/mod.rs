@@ -1,11 +1,16 @@
-//! Runs `swarm-proxy` while the managers ask for it, and sends it the routes, tasks and certificates.
+//! Runs `swarm-proxy` while the managers ask for it, and sends it the routes, tasks and
+//! certificates.
 //!
-//! The loop reads each config after the data plane, so the kernel has a path to a task before the proxy uses it.
+//! The loop reads each config after the data plane, so the kernel has a path to a task before the
+//! proxy uses it.
 //!
 //! Invariants:
-//! - A restarted agent has no routes and no keys until a manager sends them. It leaves the running proxy alone until then.
-//! - A proxy with an outdated program or outdated ports receives updates until its successor has taken over.
-//! - A generation counts as applied only after the proxy has confirmed it, so the managers stop no task that the proxy still uses.
+//! - A restarted agent has no routes and no keys until a manager sends them. It leaves the running
+//!   proxy alone until then.
+//! - A proxy with an outdated program or outdated ports receives updates until its successor has
+//!   taken over.
+//! - A generation counts as applied only after the proxy has confirmed it, so the managers stop no
+//!   task that the proxy still uses.
 
 pub(super) mod avoidance;
 mod control;
@@ -26,14 +31,17 @@ use swarm_protocol::{
     Generation,
     proxy::{FromProxy, ProxyConfig, ProxyDelta, RequestCount, ToProxy},
 };
-use swarm_types::{Backoff, ProxySpec, ServiceId, canary::CanaryCounts, limits::truncate_status_text};
+use swarm_types::{
+    Backoff, ProxySpec, ServiceId, canary::CanaryCounts, limits::truncate_status_text,
+};
 use tokio::{
     process::Child,
     sync::watch,
     time::{Instant, sleep},
 };
 
-/// The time between two starts. The bound is short, because clients are refused until the proxy gets a freed port.
+/// The time between two starts. The bound is short, because clients are refused until the proxy
+/// gets a freed port.
 const LAUNCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// A run of this length resets the back-off.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
@@ -46,7 +54,8 @@ const PROBLEMS_MAX: usize = 5;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ProxyStatus {
-    /// Whether this node should run a proxy. `None` until the agent knows, and has stopped a proxy that should not run.
+    /// Whether this node should run a proxy. `None` until the agent knows, and has stopped a proxy
+    /// that should not run.
     pub(crate) is_desired: Option<bool>,
     /// Whether a proxy has confirmed a config of this agent.
     pub(crate) is_serving: bool,
@@ -67,12 +76,15 @@ impl ProxyHandle {
         if is_desired { control::count_requests(&self.socket).await } else { Ok(Vec::new()) }
     }
 
-    pub(crate) async fn count_canary_requests(&self) -> Result<Vec<(ServiceId, CanaryCounts)>, ControlError> {
+    pub(crate) async fn count_canary_requests(
+        &self,
+    ) -> Result<Vec<(ServiceId, CanaryCounts)>, ControlError> {
         let is_desired = self.status_rx.borrow().is_desired == Some(true);
         if is_desired { control::count_canary_requests(&self.socket).await } else { Ok(Vec::new()) }
     }
 
-    /// Returns the lines of an OpenMetrics text without its end marker, or `None` if this node should run no proxy.
+    /// Returns the lines of an OpenMetrics text without its end marker, or `None` if this node
+    /// should run no proxy.
     pub(crate) async fn read_metrics(&self) -> Option<Result<String, ControlError>> {
         let is_desired = self.status_rx.borrow().is_desired == Some(true);
         OptionFuture::from(is_desired.then(|| control::read_metrics(&self.socket))).await
@@ -120,14 +132,22 @@ impl ProxyLoop {
     }
 
     pub(super) fn handle(&self) -> ProxyHandle {
-        ProxyHandle { status_rx: self.status_tx.subscribe(), applied_rx: self.applied_tx.subscribe(), socket: self.launcher.socket.clone() }
+        ProxyHandle {
+            status_rx: self.status_tx.subscribe(),
+            applied_rx: self.applied_tx.subscribe(),
+            socket: self.launcher.socket.clone(),
+        }
     }
 
     /// Runs until the data plane's loop ends, and leaves the proxy running.
     pub(super) async fn run(mut self) {
         loop {
             self.reconcile().await;
-            let interval = if self.connection.is_some() { POLL_INTERVAL_CONNECTED } else { POLL_INTERVAL_DISCONNECTED };
+            let interval = if self.connection.is_some() {
+                POLL_INTERVAL_CONNECTED
+            } else {
+                POLL_INTERVAL_DISCONNECTED
+            };
             // All are cancel-safe.
             tokio::select! {
                 changed = self.config_rx.changed() => if changed.is_err() { return },
@@ -149,7 +169,10 @@ impl ProxyLoop {
         let (is_desired, update) = match &*self.config_rx.borrow_and_update() {
             NetworkConfig::Unknown => return,
             NetworkConfig::NoCluster => (false, None),
-            NetworkConfig::Member(member) => (member.view.runs_proxy(member.node), Some((member.generation, member.view.proxy.clone()))),
+            NetworkConfig::Member(member) => (
+                member.view.runs_proxy(member.node),
+                Some((member.generation, member.view.proxy.clone())),
+            ),
         };
         if is_desired {
             self.launcher.rotate_logs();
@@ -164,17 +187,30 @@ impl ProxyLoop {
                 self.ensure_process(&config.spec);
             }
             // Without a proxy no request can reach a task.
-            let confirmed = self.connection.as_ref().map_or(Some(generation), |connection| connection.confirmed);
+            let confirmed = self
+                .connection
+                .as_ref()
+                .map_or(Some(generation), |connection| connection.confirmed);
             if let Some(confirmed) = confirmed {
-                send_if_changed(&self.applied_tx, confirmed.min(*self.dataplane_applied_rx.borrow()));
+                send_if_changed(
+                    &self.applied_tx,
+                    confirmed.min(*self.dataplane_applied_rx.borrow()),
+                );
             }
         }
         self.publish_status();
     }
 
-    async fn send_update(&mut self, config: &ProxyConfig, generation: Generation) -> Result<(), ControlError> {
+    async fn send_update(
+        &mut self,
+        config: &ProxyConfig,
+        generation: Generation,
+    ) -> Result<(), ControlError> {
         let silence = self.next_launch_at.elapsed();
-        if self.starting.is_some() && silence > RESPONSE_TIMEOUT && !self.launcher.is_starved(silence).await {
+        if self.starting.is_some()
+            && silence > RESPONSE_TIMEOUT
+            && !self.launcher.is_starved(silence).await
+        {
             // A predecessor may still serve, so only the new process ends. `run` sees its exit.
             self.starting.iter_mut().try_for_each(|(child, _)| child.start_kill())?;
         }
@@ -183,10 +219,15 @@ impl ProxyLoop {
             None => self.connection.insert(ProxyConnection::open(&self.launcher.socket).await?),
         };
         self.starting.take_if(|(_, launch_id)| *launch_id == connection.launch_id);
-        let is_overdue = connection.unconfirmed.front().is_some_and(|update| update.at.elapsed() > RESPONSE_TIMEOUT);
-        // A missed heartbeat shows that the whole host was stalled. That time does not count against the proxy.
+        let is_overdue = connection
+            .unconfirmed
+            .front()
+            .is_some_and(|update| update.at.elapsed() > RESPONSE_TIMEOUT);
+        // A missed heartbeat shows that the whole host was stalled. That time does not count
+        // against the proxy.
         let was_stalled = connection.sent_at.elapsed() > 2 * HEARTBEAT_INTERVAL;
-        if was_stalled || is_overdue && self.launcher.is_starved(self.responded_at.elapsed()).await {
+        if was_stalled || is_overdue && self.launcher.is_starved(self.responded_at.elapsed()).await
+        {
             connection.unconfirmed.iter_mut().for_each(|update| update.at = Instant::now());
         } else if is_overdue {
             return Err(ControlError::Timeout);
@@ -203,8 +244,12 @@ impl ProxyLoop {
                     tracing::info!(error = chain(&error), "the proxy has ended or handed over");
                 }
             }
-            Err(ControlError::Timeout) if self.launcher.is_starved(self.responded_at.elapsed()).await => {
-                tracing::warn!("the proxy lacks CPU time or waits for the disk; it keeps serving until a successor runs");
+            Err(ControlError::Timeout)
+                if self.launcher.is_starved(self.responded_at.elapsed()).await =>
+            {
+                tracing::warn!(
+                    "the proxy lacks CPU time or waits for the disk; it keeps serving until a successor runs"
+                );
                 self.connection = None;
             }
             Err(error) => {
@@ -217,7 +262,9 @@ impl ProxyLoop {
     /// Starts a process if none runs, or if the running one is outdated.
     fn ensure_process(&mut self, spec: &ProxySpec) {
         let launch_id = self.launcher.launch_id(spec);
-        if self.connection.as_ref().is_some_and(|connection| launch_id.as_ref().is_ok_and(|id| *id == connection.launch_id)) {
+        if self.connection.as_ref().is_some_and(|connection| {
+            launch_id.as_ref().is_ok_and(|id| *id == connection.launch_id)
+        }) {
             self.launch_error = None;
             return;
         }
@@ -244,16 +291,28 @@ impl ProxyLoop {
     }
 
     fn publish_status(&self) {
-        let subject = if self.connection.is_some() { "the successor of the proxy" } else { "the proxy" };
-        let launch_error = self.launch_error.iter().map(|error| format!("{subject} cannot start: {error}"));
-        let reported = self.connection.iter().flat_map(|connection| &connection.problems).map(|problem| format!("proxy: {problem}"));
+        let subject =
+            if self.connection.is_some() { "the successor of the proxy" } else { "the proxy" };
+        let launch_error =
+            self.launch_error.iter().map(|error| format!("{subject} cannot start: {error}"));
+        let reported = self
+            .connection
+            .iter()
+            .flat_map(|connection| &connection.problems)
+            .map(|problem| format!("proxy: {problem}"));
         let mut problems: Vec<String> = launch_error.chain(reported).take(PROBLEMS_MAX).collect();
         problems.iter_mut().for_each(truncate_status_text);
-        for problem in problems.iter().filter(|problem| !self.status_tx.borrow().problems.contains(problem)) {
+        for problem in
+            problems.iter().filter(|problem| !self.status_tx.borrow().problems.contains(problem))
+        {
             tracing::warn!(problem, "the proxy has a problem");
         }
-        let is_serving = self.connection.as_ref().is_some_and(|connection| connection.confirmed.is_some());
-        send_if_changed(&self.status_tx, ProxyStatus { is_desired: self.is_desired, is_serving, problems });
+        let is_serving =
+            self.connection.as_ref().is_some_and(|connection| connection.confirmed.is_some());
+        send_if_changed(
+            &self.status_tx,
+            ProxyStatus { is_desired: self.is_desired, is_serving, problems },
+        );
     }
 }
 
@@ -292,7 +351,11 @@ impl ProxyConnection {
         })
     }
 
-    async fn send_update(&mut self, config: &ProxyConfig, generation: Generation) -> Result<(), ControlError> {
+    async fn send_update(
+        &mut self,
+        config: &ProxyConfig,
+        generation: Generation,
+    ) -> Result<(), ControlError> {
         let delta = config.changes_since(&self.sent);
         self.sent = config.clone();
         if delta == ProxyDelta::default() && self.sent_at.elapsed() < HEARTBEAT_INTERVAL {
@@ -310,9 +373,13 @@ impl ProxyConnection {
 
     /// Waits for one confirmation. Cancel-safe.
     async fn receive(&mut self) -> Result<(), ControlError> {
-        let FromProxy::Applied { seq, problems } = self.client.receive().await? else { return Err(ControlError::Unexpected) };
+        let FromProxy::Applied { seq, problems } = self.client.receive().await? else {
+            return Err(ControlError::Unexpected);
+        };
         let count = self.unconfirmed.partition_point(|update| update.seq <= seq);
-        self.confirmed = Some(self.unconfirmed.drain(..count).next_back().ok_or(ControlError::Unexpected)?.generation);
+        self.confirmed = Some(
+            self.unconfirmed.drain(..count).next_back().ok_or(ControlError::Unexpected)?.generation,
+        );
         self.problems = problems;
         Ok(())
     }

@@ -1,6 +1,9 @@
 //! Starts and stops the processes of the proxy.
 
-#![expect(clippy::disallowed_methods, reason = "these files are the kernel's, or in the state directory")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "these files are the kernel's, or in the state directory"
+)]
 
 use crate::supervisor::{LogFile, ProcessIdentity};
 use nix::{sys::signal::Signal, unistd::User};
@@ -21,9 +24,11 @@ use tokio::{
 /// The packages create this user. Without it the proxy runs as `nobody`.
 const USER: &str = "swarm-proxy";
 const NOBODY: u32 = 65_534;
-/// The first flag of every proxy process. Its value tells the proxies of this agent from those of another.
+/// The first flag of every proxy process. Its value tells the proxies of this agent from those of
+/// another.
 const SOCKET_FLAG: &str = "--control-socket";
-/// The time for each signal. A longer one would save no request, because the transit networks are already removed.
+/// The time for each signal. A longer one would save no request, because the transit networks are
+/// already removed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The agent cannot `wait` for a process that is not its child.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -56,35 +61,55 @@ impl Launcher {
         Self {
             program: program.to_owned(),
             socket: state_dir.join("proxy.sock"),
-            namespaces: [false, true].map(|is_encrypted| Netns::path_of_network(prefix, transit_id(is_encrypted))),
+            namespaces: [false, true]
+                .map(|is_encrypted| Netns::path_of_network(prefix, transit_id(is_encrypted))),
             log: LogFile::new(&state_dir.join("proxy.log")),
             access_log: LogFile::new(&state_dir.join("access.log")),
         }
     }
 
-    /// Describes everything that a running proxy cannot change: its program, its namespaces and its ports.
+    /// Describes everything that a running proxy cannot change: its program, its namespaces and its
+    /// ports.
     pub(super) fn launch_id(&self, spec: &ProxySpec) -> Result<String, LaunchError> {
         // The running proxy keeps these files open, so their replacements have other inodes.
-        let inode = |path: &PathBuf| Ok(fs::metadata(path).map_err(|source| LaunchError::File { path: path.clone(), source })?.ino());
+        let inode = |path: &PathBuf| {
+            Ok(fs::metadata(path)
+                .map_err(|source| LaunchError::File { path: path.clone(), source })?
+                .ino())
+        };
         let [program, plain, encrypted]: [Result<u64, LaunchError>; 3] =
             [&self.program, &self.namespaces[0], &self.namespaces[1]].map(inode);
         Ok(format!("{}-{}-{}-{}-{}", program?, plain?, encrypted?, spec.http_port, spec.https_port))
     }
 
     /// Starts a proxy, which takes over from a running one. It outlives the agent.
-    pub(super) fn launch(&mut self, spec: &ProxySpec, launch_id: &str) -> Result<Child, LaunchError> {
-        let (uid, gid) = User::from_name(USER)?.map_or((NOBODY, NOBODY), |user| (user.uid.as_raw(), user.gid.as_raw()));
+    pub(super) fn launch(
+        &mut self,
+        spec: &ProxySpec,
+        launch_id: &str,
+    ) -> Result<Child, LaunchError> {
+        let (uid, gid) = User::from_name(USER)?
+            .map_or((NOBODY, NOBODY), |user| (user.uid.as_raw(), user.gid.as_raw()));
         let mut command = Command::new(&self.program);
         command.arg(SOCKET_FLAG).arg(&self.socket).args(["--launch-id", launch_id]);
-        command.arg("--netns").arg(&self.namespaces[0]).arg("--encrypted-netns").arg(&self.namespaces[1]);
-        for (flag, number) in
-            [("--http-port", spec.http_port.into()), ("--https-port", spec.https_port.into()), ("--uid", uid), ("--gid", gid)]
-        {
+        command
+            .arg("--netns")
+            .arg(&self.namespaces[0])
+            .arg("--encrypted-netns")
+            .arg(&self.namespaces[1]);
+        for (flag, number) in [
+            ("--http-port", spec.http_port.into()),
+            ("--https-port", spec.https_port.into()),
+            ("--uid", uid),
+            ("--gid", gid),
+        ] {
             command.args([flag, &number.to_string()]);
         }
         // The agent's environment may have credentials.
         command.env_clear().current_dir("/").stdin(Stdio::null());
-        command.stdout(self.access_log.open().map_err(LaunchError::Log)?).stderr(self.log.open().map_err(LaunchError::Log)?);
+        command
+            .stdout(self.access_log.open().map_err(LaunchError::Log)?)
+            .stderr(self.log.open().map_err(LaunchError::Log)?);
         // SAFETY: setsid is async-signal-safe and touches no memory of the parent.
         unsafe {
             command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?));
@@ -104,13 +129,16 @@ impl Launcher {
     pub(super) async fn is_starved(&self, silence: Duration) -> bool {
         let socket = self.socket.clone();
         // `stop_all` follows a failed scan, and reports it.
-        let processes = crate::blocking::run_blocking(move || find_processes(&socket)).await.unwrap_or_default();
+        let processes = crate::blocking::run_blocking(move || find_processes(&socket))
+            .await
+            .unwrap_or_default();
         processes.iter().any(|process| process.is_starved(silence))
     }
 
     /// Stops the proxy, and its predecessors that still finish requests.
     pub(super) async fn stop_all(&self) -> io::Result<()> {
-        // The log exists before the first process does. A host that never ran a proxy saves the scan of its processes.
+        // The log exists before the first process does. A host that never ran a proxy saves the
+        // scan of its processes.
         if !self.log.exists() {
             return Ok(());
         }
@@ -135,8 +163,12 @@ fn find_processes(socket: &Path) -> io::Result<Vec<ProcessIdentity>> {
         let process = ProcessIdentity::of(entry.file_name().to_str()?.parse().ok()?)?;
         let arguments = fs::read(entry.path().join("cmdline")).ok()?;
         // An agent in a container of this host may use the same path.
-        let is_foreign = || fs::read_link(entry.path().join("ns/pid")).is_ok_and(|namespace| namespace != own_namespace);
-        (arguments.split(|byte| *byte == 0).skip(1).take(2).eq(expected) && !is_foreign()).then_some(process)
+        let is_foreign = || {
+            fs::read_link(entry.path().join("ns/pid"))
+                .is_ok_and(|namespace| namespace != own_namespace)
+        };
+        (arguments.split(|byte| *byte == 0).skip(1).take(2).eq(expected) && !is_foreign())
+            .then_some(process)
     };
     // A process may end during the scan.
     Ok(fs::read_dir("/proc")?.flatten().filter_map(identify).collect())

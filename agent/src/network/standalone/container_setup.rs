@@ -1,4 +1,5 @@
-//! Prepares a cluster network for a standalone container: finds the network, creates it in dockerd and derives the DNS settings.
+//! Prepares a cluster network for a standalone container: finds the network, creates it in dockerd
+//! and derives the DNS settings.
 
 use super::{
     attachments::{AttachmentApi, ManagerLink, ManagersUnavailable},
@@ -26,7 +27,8 @@ pub enum NetworkSetupError {
     Engine(#[from] ExecutorError),
 }
 
-/// The dockerd network that represents a cluster network. It exists while this value lives or a container uses it.
+/// The dockerd network that represents a cluster network. It exists while this value lives or a
+/// container uses it.
 #[derive(Debug)]
 pub struct EngineNetwork {
     /// The network's name in dockerd.
@@ -48,7 +50,9 @@ pub struct ContainerDns {
 impl Networks {
     /// Sends further requests through `managers` and triggers a report of all attachments.
     pub fn on_session_opened(&self, managers: Arc<dyn AttachmentApi>) {
-        self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 });
+        self.link.send_modify(|link| {
+            *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 }
+        });
     }
 
     /// The networks that this node carries. Empty outside a cluster.
@@ -69,11 +73,18 @@ impl Networks {
         self.driver.state().present_or_removed_network(engine_id)
     }
 
-    /// Removes a dockerd network of this agent if the managers confirm that its cluster network is gone. Stopped containers would otherwise
-    /// keep the network and its name.
+    /// Removes a dockerd network of this agent if the managers confirm that its cluster network is
+    /// gone. Stopped containers would otherwise keep the network and its name.
     pub async fn remove_if_orphaned(&self, engine_id: &str) -> Result<(), NetworkSetupError> {
-        let observed = self.engine.observe().await?.networks.into_iter().find(|network| network.id == engine_id);
-        // The managers do not know the standalone containers of a node-local network, which may still be serving.
+        let observed = self
+            .engine
+            .observe()
+            .await?
+            .networks
+            .into_iter()
+            .find(|network| network.id == engine_id);
+        // The managers do not know the standalone containers of a node-local network, which may
+        // still be serving.
         let evict = observed.as_ref().is_some_and(|observed| !observed.is_node_local);
         if let Some(id) = observed.and_then(|observed| observed.network)
             && matches!(self.find_at_managers(id.as_str()).await, Ok(None))
@@ -83,9 +94,11 @@ impl Networks {
         Ok(())
     }
 
-    /// Finds an attachable cluster network by name, id or id prefix. Returns `None` if none matches or the host is in no cluster.
+    /// Finds an attachable cluster network by name, id or id prefix. Returns `None` if none matches
+    /// or the host is in no cluster.
     ///
-    /// This node's config is only the fallback, because it may still hold a network that was just replaced under its name.
+    /// This node's config is only the fallback, because it may still hold a network that was just
+    /// replaced under its name.
     pub async fn find(&self, name_or_id: &str) -> Result<Option<NodeNetwork>, NetworkSetupError> {
         let found = self.find_at_managers(name_or_id).await;
         if !matches!(found, Err(NetworkSetupError::ManagersUnavailable { .. })) {
@@ -93,38 +106,59 @@ impl Networks {
         }
         match self.view().find_table(name_or_id).map(|table| &table.network) {
             Some(known) if known.attachable => Ok(Some(known.clone())),
-            Some(known) => Err(NetworkSetupError::Refused(format!("network {} not manually attachable", known.name))),
+            Some(known) => Err(NetworkSetupError::Refused(format!(
+                "network {} not manually attachable",
+                known.name
+            ))),
             None => found,
         }
     }
 
-    async fn find_at_managers(&self, name_or_id: &str) -> Result<Option<NodeNetwork>, NetworkSetupError> {
+    async fn find_at_managers(
+        &self,
+        name_or_id: &str,
+    ) -> Result<Option<NodeNetwork>, NetworkSetupError> {
         if matches!(*self.config.borrow(), NetworkConfig::NoCluster) {
             return Ok(None);
         }
-        let unavailable = |reason: String| NetworkSetupError::ManagersUnavailable { network: name_or_id.to_owned(), reason };
+        let unavailable = |reason: String| NetworkSetupError::ManagersUnavailable {
+            network: name_or_id.to_owned(),
+            reason,
+        };
         let managers = self.link.borrow().managers.clone();
-        let managers = managers.ok_or_else(|| unavailable("no manager has accepted this node yet".to_owned()))?;
+        let managers = managers
+            .ok_or_else(|| unavailable("no manager has accepted this node yet".to_owned()))?;
         match managers.find(name_or_id.to_owned()).await {
             Ok(FindNetworkResponse::Found(network)) => Ok(Some(*network)),
             Ok(FindNetworkResponse::Missing) => Ok(None),
             Ok(FindNetworkResponse::Refused(reason)) => Err(NetworkSetupError::Refused(reason)),
             Ok(FindNetworkResponse::Ambiguous(reason)) => Err(NetworkSetupError::Ambiguous(reason)),
-            Ok(FindNetworkResponse::Unavailable(reason)) | Err(ManagersUnavailable { reason, .. }) => Err(unavailable(reason)),
+            Ok(FindNetworkResponse::Unavailable(reason))
+            | Err(ManagersUnavailable { reason, .. }) => Err(unavailable(reason)),
         }
     }
 
     /// Creates the network in dockerd unless it exists.
-    pub async fn ensure_engine_network(&self, network: &NodeNetwork) -> Result<EngineNetwork, NetworkSetupError> {
+    pub async fn ensure_engine_network(
+        &self,
+        network: &NodeNetwork,
+    ) -> Result<EngineNetwork, NetworkSetupError> {
         // Reserve first, so that the garbage collector cannot remove the network in between.
         let reservation = self.reservations.reserve(network.id);
-        Ok(EngineNetwork { name: self.engine.ensure_network(network).await?, _reservation: reservation })
+        Ok(EngineNetwork {
+            name: self.engine.ensure_network(network).await?,
+            _reservation: reservation,
+        })
     }
 
-    /// Returns the DNS settings for a container on `network`, or `None` if the network has no IPv4 gateway. Fails if the container's
-    /// `resolv.conf` cannot be written.
+    /// Returns the DNS settings for a container on `network`, or `None` if the network has no IPv4
+    /// gateway. Fails if the container's `resolv.conf` cannot be written.
     #[expect(clippy::disallowed_methods, reason = "only root writes these directories")]
-    pub async fn container_dns(&self, network: &NodeNetwork, spec: &ContainerSpec) -> Result<Option<ContainerDns>, NetworkSetupError> {
+    pub async fn container_dns(
+        &self,
+        network: &NodeNetwork,
+        spec: &ContainerSpec,
+    ) -> Result<Option<ContainerDns>, NetworkSetupError> {
         let gateway = network.subnets.iter().map(|subnet| subnet.gateway).find(IpAddr::is_ipv4);
         let Some(gateway) = gateway else { return Ok(None) };
         // A missing file only means that the host contributes no settings.
@@ -134,6 +168,11 @@ impl Networks {
             Some(content) => Some(self.engine.ensure_resolv_conf(content).await?),
             None => None,
         };
-        Ok(Some(ContainerDns { servers: resolver.servers, search: resolver.search, options: resolver.options, file }))
+        Ok(Some(ContainerDns {
+            servers: resolver.servers,
+            search: resolver.search,
+            options: resolver.options,
+            file,
+        }))
     }
 }

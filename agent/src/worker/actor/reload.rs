@@ -1,7 +1,7 @@
 //! Brings the files of a task with `swarm.reload` to the versions of its template.
 //!
-//! The files themselves show whether a reload is needed, so a restarted agent compares them once and needs no record. A failed reload never
-//! ends the task: its status shows the error.
+//! The files themselves show whether a reload is needed, so a restarted agent compares them once
+//! and needs no record. A failed reload never ends the task: its status shows the error.
 
 use super::{Actor, LoopState, StepError, now};
 use crate::worker::{record::Transition, step::Observation};
@@ -10,7 +10,9 @@ use swarm_types::{Extensions, SpecId, TaskState, TaskStatus, limits::truncate_st
 impl Actor {
     /// A task that is still starting may lack its signal handler, so its reload waits.
     pub(super) fn is_reload_due(&self, progress: &LoopState) -> bool {
-        self.record.status.state == TaskState::Running && progress.reloaded != self.template_id() && self.reload_signal().is_some()
+        self.record.status.state == TaskState::Running
+            && progress.reloaded != self.template_id()
+            && self.reload_signal().is_some()
     }
 
     /// Makes one attempt, and waits if another one is needed.
@@ -36,12 +38,17 @@ impl Actor {
         }
     }
 
-    /// A start needs no manager. Without the new files the container starts with those it has, and [`Self::reload`] follows.
+    /// A start needs no manager. Without the new files the container starts with those it has, and
+    /// [`Self::reload`] follows.
     pub(super) async fn reload_before_start(&mut self) -> Result<(), StepError> {
         if self.reload_signal().is_some()
             && let Ok(files) = self.container_config().and_then(|config| self.files(&config))
         {
-            self.context.executor.reload_files(self.id, &files, None).await.map_err(StepError::classify)?;
+            self.context
+                .executor
+                .reload_files(self.id, &files, None)
+                .await
+                .map_err(StepError::classify)?;
         }
         Ok(())
     }
@@ -56,10 +63,15 @@ impl Actor {
     }
 
     async fn report_reload(&mut self, error: Option<String>) {
-        let mut err = error.map(|error| format!("{}{error}", TaskStatus::RELOAD_FAILED)).unwrap_or_default();
+        let mut err =
+            error.map(|error| format!("{}{error}", TaskStatus::RELOAD_FAILED)).unwrap_or_default();
         truncate_status_text(&mut err);
         if err != self.record.status.err {
-            self.record.apply(Transition { state: TaskState::Running, message: None, err }, self.observed.container(), now());
+            self.record.apply(
+                Transition { state: TaskState::Running, message: None, err },
+                self.observed.container(),
+                now(),
+            );
             self.report_record().await;
         }
     }

@@ -1,8 +1,10 @@
 //! Compares the copies that the cluster has recorded on this node with what the host has.
 //!
 //! Invariants:
-//! - The reports and the check before a start use the same decision (`judge.rs`). That check needs no manager.
-//! - A volume leaves the condition `Unchecked` only with a marker or as lost or exempt, so a failed write causes no false loss.
+//! - The reports and the check before a start use the same decision (`judge.rs`). That check needs
+//!   no manager.
+//! - A volume leaves the condition `Unchecked` only with a marker or as lost or exempt, so a failed
+//!   write causes no false loss.
 
 mod judge;
 mod monitor;
@@ -44,7 +46,15 @@ impl NodeCopies {
     pub(super) fn start(executor: Arc<dyn Executor>, loops: &mut JoinSet<()>) -> Self {
         let (claims_tx, claims_rx) = watch::channel(NodeClaims::default());
         let (reports_tx, reports_rx) = watch::channel(PendingReports::new());
-        loops.spawn(CopyMonitor { executor: Arc::clone(&executor), claims_rx, reports_tx, settled: BTreeMap::new() }.run());
+        loops.spawn(
+            CopyMonitor {
+                executor: Arc::clone(&executor),
+                claims_rx,
+                reports_tx,
+                settled: BTreeMap::new(),
+            }
+            .run(),
+        );
         Self { executor, claims_tx, reports_rx }
     }
 
@@ -54,7 +64,12 @@ impl NodeCopies {
     }
 
     /// Rejects a task whose volume is lost, unfilled or superseded.
-    pub(super) async fn require_volumes(&self, task: &AssignedTask, spec: &SharedSpec, host: &str) -> Result<(), ExecutorError> {
+    pub(super) async fn require_volumes(
+        &self,
+        task: &AssignedTask,
+        spec: &SharedSpec,
+        host: &str,
+    ) -> Result<(), ExecutorError> {
         let mut names = mounted_data(task, spec, false);
         // A global task has slot zero.
         names.retain(|name| task.slot > 0 && (!is_bind_path(name) || creates_source(spec, name)));
@@ -62,14 +77,24 @@ impl NodeCopies {
         for name in &names {
             let Some(claim) = self.find_claim(task, name) else { continue };
             let must_exist = task.existing_volumes.contains_key(name)
-                || is_bind_path(name) && claim.role == CopyRole::Current && claim.condition == CopyCondition::Present;
+                || is_bind_path(name)
+                    && claim.role == CopyRole::Current
+                    && claim.condition == CopyCondition::Present;
             let observed = self.executor.local_data().observe_copy(name).await?;
             if must_exist && observed == CopyObservation::Importing {
-                let advice = format!("wait for it, repeat it, or remove volume {}", swarm_volumes::import_staging_name(name));
-                return Err(ExecutorError::Rejected(format!("volume {name} has an unfinished import: {advice}")));
+                let advice = format!(
+                    "wait for it, repeat it, or remove volume {}",
+                    swarm_volumes::import_staging_name(name)
+                );
+                return Err(ExecutorError::Rejected(format!(
+                    "volume {name} has an unfinished import: {advice}"
+                )));
             }
             let condition = judge::judge_copy(&claim, observed, true).condition;
-            if let Some((cause, advice)) = condition.explain(name, host).filter(|_| must_exist || condition != CopyCondition::Lost) {
+            if let Some((cause, advice)) = condition
+                .explain(name, host)
+                .filter(|_| must_exist || condition != CopyCondition::Lost)
+            {
                 return Err(ExecutorError::Rejected(format!("{cause}: {advice}")));
             }
         }
@@ -82,15 +107,24 @@ impl NodeCopies {
         let applies = |claim: &ClaimedCopy| match claim.role {
             // The target of a move has no time.
             CopyRole::Expected => !claim.recorded_at.is_zero(),
-            // The managers know that the copy is outdated, and may assign a task that declares the mount disposable.
+            // The managers know that the copy is outdated, and may assign a task that declares the
+            // mount disposable.
             CopyRole::Outdated => recorded_at.is_some(),
             CopyRole::Current | CopyRole::Released => true,
         };
-        if let Some(claim) = self.claims_tx.borrow().copies.iter().find(|claim| claim.name == name && applies(claim)) {
+        if let Some(claim) =
+            self.claims_tx.borrow().copies.iter().find(|claim| claim.name == name && applies(claim))
+        {
             return Some(with_pending_condition(claim, &self.reports_rx.borrow()));
         }
         let condition = CopyCondition::Unchecked;
-        Some(ClaimedCopy { name: name.to_owned(), recorded_at: recorded_at?, role: CopyRole::Current, condition, is_protected: false })
+        Some(ClaimedCopy {
+            name: name.to_owned(),
+            recorded_at: recorded_at?,
+            role: CopyRole::Current,
+            condition,
+            is_protected: false,
+        })
     }
 }
 
@@ -98,31 +132,55 @@ impl NodeCopies {
 fn creates_source(spec: &SharedSpec, path: &str) -> bool {
     let labels = Labels::new();
     let mut claims = DataClaim::of_template(&spec.template, &labels);
-    claims.any(|claim| claim.source() == path && claim.mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint))
+    claims.any(|claim| {
+        claim.source() == path
+            && claim.mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint)
+    })
 }
 
 /// A node accepts an unmarked volume only once, even if no manager has stored its report.
 fn with_pending_condition(claim: &ClaimedCopy, reports: &PendingReports) -> ClaimedCopy {
     let is_unchecked = claim.condition == CopyCondition::Unchecked;
-    let pending = reports.get(&claim.name).filter(|report| is_unchecked && report.recorded_at == claim.recorded_at);
-    ClaimedCopy { condition: pending.map_or(claim.condition, |report| report.condition), ..claim.clone() }
+    let pending = reports
+        .get(&claim.name)
+        .filter(|report| is_unchecked && report.recorded_at == claim.recorded_at);
+    ClaimedCopy {
+        condition: pending.map_or(claim.condition, |report| report.condition),
+        ..claim.clone()
+    }
 }
 
 /// Includes the mounts that a sidecar gets from its primary.
-pub(super) fn written_data(task: &AssignedTask, spec: &SharedSpec, view: &AgentView) -> BTreeSet<String> {
+pub(super) fn written_data(
+    task: &AssignedTask,
+    spec: &SharedSpec,
+    view: &AgentView,
+) -> BTreeSet<String> {
     let mut names = mounted_data(task, spec, true);
     if let Some(primary) = task.primary.and_then(|id| view.tasks.get(&id))
         && let Some(template) = view.specs.get(&primary.spec)
-        && SidecarSharing::of(&spec.service_labels).volumes.is_some_and(|access| access != VolumeAccess::ReadOnly)
+        && SidecarSharing::of(&spec.service_labels)
+            .volumes
+            .is_some_and(|access| access != VolumeAccess::ReadOnly)
     {
         names.extend(mounted_data(primary, template, true));
     }
     names
 }
 
-/// Returns the names that the planner gives the task's data. Ignores the labels, because those in a template may be outdated.
-pub(super) fn mounted_data(task: &AssignedTask, spec: &SharedSpec, only_written: bool) -> BTreeSet<String> {
+/// Returns the names that the planner gives the task's data. Ignores the labels, because those in a
+/// template may be outdated.
+pub(super) fn mounted_data(
+    task: &AssignedTask,
+    spec: &SharedSpec,
+    only_written: bool,
+) -> BTreeSet<String> {
     let labels = Labels::new();
-    let claims = DataClaim::of_template(&spec.template, &labels).filter(|claim| claim.has_home() && (claim.writes() || !only_written));
-    claims.filter_map(|claim| resolve_name(claim.source(), spec.service_id, &spec.service_name, task.slot)).collect()
+    let claims = DataClaim::of_template(&spec.template, &labels)
+        .filter(|claim| claim.has_home() && (claim.writes() || !only_written));
+    claims
+        .filter_map(|claim| {
+            resolve_name(claim.source(), spec.service_id, &spec.service_name, task.slot)
+        })
+        .collect()
 }

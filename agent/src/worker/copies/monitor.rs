@@ -1,4 +1,5 @@
-//! Checks each claimed copy when it may have changed, and publishes the conditions that the managers do not know.
+//! Checks each claimed copy when it may have changed, and publishes the conditions that the
+//! managers do not know.
 
 use super::{
     NodeClaims, PendingReports,
@@ -46,7 +47,11 @@ impl CopyMonitor {
                 self.settled.clear();
             }
             let claims = self.claims_rx.borrow_and_update().clone();
-            let due = if self.check_copies(&claims).await { full_check_at } else { Instant::now() + REPEAT_INTERVAL };
+            let due = if self.check_copies(&claims).await {
+                full_check_at
+            } else {
+                Instant::now() + REPEAT_INTERVAL
+            };
             if claims.copies.is_empty() {
                 return;
             }
@@ -76,8 +81,13 @@ impl CopyMonitor {
         for claim in claims.copies.iter() {
             let is_mounted = claims.mounted.contains(&claim.name);
             let input = (claim.clone(), is_mounted);
-            let is_due = claim.role != CopyRole::Expected && previous.remove(&claim.name).as_ref() != Some(&input);
-            let checked = if is_due { self.check_copy(claim, is_mounted, &mut reports).await } else { Ok(true) };
+            let is_due = claim.role != CopyRole::Expected
+                && previous.remove(&claim.name).as_ref() != Some(&input);
+            let checked = if is_due {
+                self.check_copy(claim, is_mounted, &mut reports).await
+            } else {
+                Ok(true)
+            };
             let is_settled = match checked {
                 Ok(is_settled) => is_settled,
                 Err(ExecutorError::Unreachable { .. }) => return false,
@@ -98,18 +108,31 @@ impl CopyMonitor {
     }
 
     /// Returns whether the copy is settled.
-    async fn check_copy(&self, claim: &ClaimedCopy, is_mounted: bool, reports: &mut PendingReports) -> Result<bool, ExecutorError> {
+    async fn check_copy(
+        &self,
+        claim: &ClaimedCopy,
+        is_mounted: bool,
+        reports: &mut PendingReports,
+    ) -> Result<bool, ExecutorError> {
         let data = self.executor.local_data();
         let observed = data.observe_copy(&claim.name).await?;
-        let verdict = judge_copy(&with_pending_condition(claim, &self.reports_tx.borrow()), observed, is_mounted);
+        let verdict = judge_copy(
+            &with_pending_condition(claim, &self.reports_tx.borrow()),
+            observed,
+            is_mounted,
+        );
         if let Some(marker) = verdict.new_marker {
             data.mark_volume(&claim.name, marker).await?;
         }
         let condition = verdict.condition;
         if should_report(claim, condition) {
-            reports.insert(claim.name.clone(), CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition });
+            reports.insert(
+                claim.name.clone(),
+                CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition },
+            );
             return Ok(false);
         }
-        Ok(claim.role != CopyRole::Current || condition != CopyCondition::Lost && observed != CopyObservation::Importing)
+        Ok(claim.role != CopyRole::Current
+            || condition != CopyCondition::Lost && observed != CopyObservation::Importing)
     }
 }

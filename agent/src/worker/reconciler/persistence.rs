@@ -1,7 +1,7 @@
 //! Flushes the task records and recovers from disk errors. Tasks never wait for the disk.
 //!
-//! After one failed write, sled rejects all writes until it is reopened. The reconciler then deletes the database, which would become
-//! stale, and later rewrites it from memory.
+//! After one failed write, sled rejects all writes until it is reopened. The reconciler then
+//! deletes the database, which would become stale, and later rewrites it from memory.
 
 use super::Reconciler;
 use crate::{
@@ -26,7 +26,10 @@ pub(super) enum DiskJobResult {
 }
 
 /// Fails if another agent uses `dir`. Any other disk error disables persistence.
-pub(super) async fn open_records(dir: Option<PathBuf>, owner: NodeId) -> Result<(RecordStore, StoredState), WorkerError> {
+pub(super) async fn open_records(
+    dir: Option<PathBuf>,
+    owner: NodeId,
+) -> Result<(RecordStore, StoredState), WorkerError> {
     let Some(dir) = dir else { return Ok((RecordStore::disabled(), StoredState::default())) };
     let opening = tokio::task::spawn_blocking(move || match RecordStore::open(&dir, owner) {
         Err(error @ RecordStoreError::Open { .. }) => {
@@ -40,7 +43,8 @@ pub(super) async fn open_records(dir: Option<PathBuf>, owner: NodeId) -> Result<
 }
 
 impl Reconciler {
-    /// Handles the result of a write. An error never stops tasks, because the records are only a cache.
+    /// Handles the result of a write. An error never stops tasks, because the records are only a
+    /// cache.
     pub(super) fn schedule_flush(&mut self, written: Result<(), RecordStoreError>) {
         match written {
             _ if !self.records.is_persistent() => {}
@@ -48,7 +52,9 @@ impl Reconciler {
                 self.disk_job_due.get_or_insert_with(|| Instant::now() + FLUSH_DELAY);
             }
             // The value is at fault, not the disk.
-            Err(error @ RecordStoreError::Encode(_)) => tracing::error!(error = %chain(&error), "could not store a task record"),
+            Err(error @ RecordStoreError::Encode(_)) => {
+                tracing::error!(error = %chain(&error), "could not store a task record")
+            }
             Err(error) => self.disable_persistence(&chain(&error)),
         }
     }
@@ -74,7 +80,9 @@ impl Reconciler {
             self.disk_jobs.spawn_blocking(move || DiskJobResult::Flushed(records.flush()));
         } else if let Some(dir) = self.records_dir.clone() {
             let owner = self.context.node_id;
-            self.disk_jobs.spawn_blocking(move || DiskJobResult::Opened(RecordStore::open(&dir, owner).map(|(records, _)| records)));
+            self.disk_jobs.spawn_blocking(move || {
+                DiskJobResult::Opened(RecordStore::open(&dir, owner).map(|(records, _)| records))
+            });
         }
     }
 
@@ -88,7 +96,9 @@ impl Reconciler {
                 self.schedule_flush(self.write_all());
             }
             // The previous database instance has not released its lock yet.
-            Ok(DiskJobResult::Opened(Err(RecordStoreError::Locked { .. }))) => self.disk_job_due = Some(Instant::now() + REOPEN_DELAY),
+            Ok(DiskJobResult::Opened(Err(RecordStoreError::Locked { .. }))) => {
+                self.disk_job_due = Some(Instant::now() + REOPEN_DELAY)
+            }
             Ok(DiskJobResult::Opened(Err(error))) => self.disable_persistence(&chain(&error)),
             Err(panic) => self.disable_persistence(&panic.to_string()),
         }
@@ -103,7 +113,8 @@ impl Reconciler {
     fn write_all(&self) -> Result<(), RecordStoreError> {
         self.records.clear(self.context.node_id)?;
         self.records.save_node(&self.node.borrow())?;
-        // The assignment comes first, because a record without an assigned task means that the task is being removed.
+        // The assignment comes first, because a record without an assigned task means that the task
+        // is being removed.
         self.records.save_view(&AgentView::default(), &self.view)?;
         self.tasks.iter().try_for_each(|(id, entry)| self.records.save_record(*id, &entry.record))
     }

@@ -12,9 +12,12 @@ use swarm_protocol::Generation;
 use swarm_types::{TaskId, TaskState};
 
 impl Reconciler {
-    /// Must follow each change of a goal, of a stopping task, and of the containers that run without a task.
+    /// Must follow each change of a goal, of a stopping task, and of the containers that run
+    /// without a task.
     pub(super) fn update_start_permissions(&self) {
-        let is_due = |entry: &&TaskEntry| entry.goal() == TaskGoal::Running && entry.record.status.state <= TaskState::Starting;
+        let is_due = |entry: &&TaskEntry| {
+            entry.goal() == TaskGoal::Running && entry.record.status.state <= TaskState::Starting
+        };
         let mut due = Vec::from_iter(self.tasks.values().filter(is_due));
         if due.is_empty() {
             return;
@@ -23,21 +26,29 @@ impl Reconciler {
         due.sort_by_key(|entry| entry.template.as_ref().map(|(task, _)| task.start_priority));
         let gate = self.start_gate();
         for entry in due {
-            let assigned = entry.template.as_ref().and_then(|(task, _)| self.view.tasks.get(&task.id));
+            let assigned =
+                entry.template.as_ref().and_then(|(task, _)| self.view.tasks.get(&task.id));
             let exclusive_data = assigned.into_iter().flat_map(|task| &task.exclusive_data);
-            let may_start = gate.as_ref().is_some_and(|gate| gate.admits(&entry.record, exclusive_data));
-            entry.directives.send_if_modified(|directive| std::mem::replace(&mut directive.may_start, may_start) != may_start);
+            let may_start =
+                gate.as_ref().is_some_and(|gate| gate.admits(&entry.record, exclusive_data));
+            entry.directives.send_if_modified(|directive| {
+                std::mem::replace(&mut directive.may_start, may_start) != may_start
+            });
         }
     }
 
     /// Returns `None` while a container may run whose slot this node does not know.
     fn start_gate(&self) -> Option<StartGate<'_>> {
-        let running = self.listed_as_running.as_ref().filter(|_| *self.former_stopped_rx.borrow())?;
+        let running =
+            self.listed_as_running.as_ref().filter(|_| *self.former_stopped_rx.borrow())?;
         if self.has_full_assignment && running.iter().any(|task| !self.tasks.contains_key(task)) {
             return None;
         }
         let stopping = self.tasks.iter().filter(|(id, entry)| match entry.record.status.state {
-            state if state.is_terminal() => running.contains(*id) && (must_stay_stopped(state) || entry.goal() == TaskGoal::Removed),
+            state if state.is_terminal() => {
+                running.contains(*id)
+                    && (must_stay_stopped(state) || entry.goal() == TaskGoal::Removed)
+            }
             _ => entry.goal() >= TaskGoal::Stopped,
         });
         Some(StartGate::new(stopping.map(|(_, entry)| &entry.record)))
@@ -49,41 +60,67 @@ impl Reconciler {
             return;
         }
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for (primary, entry) in self.tasks.values().filter_map(|entry| Some((entry.record.primary?, entry))) {
+        for (primary, entry) in
+            self.tasks.values().filter_map(|entry| Some((entry.record.primary?, entry)))
+        {
             groups.entry(primary).or_default().push((&entry.record, entry.goal()));
         }
         let state_of = |id, sidecar: &TaskId| {
             let Some(primary) = self.tasks.get(&id) else { return PrimaryState::removed() };
-            let assigned = self.view.tasks.get(&id).map_or(TaskGoal::Removed, |task| TaskGoal::from_desired(task.desired_state));
-            let needs_health = self.view.tasks.get(sidecar).is_some_and(|task| task.awaits_healthy_primary);
-            PrimaryState::new(&primary.record, primary.goal().max(assigned), primary.template.as_ref(), needs_health)
+            let assigned = self
+                .view
+                .tasks
+                .get(&id)
+                .map_or(TaskGoal::Removed, |task| TaskGoal::from_desired(task.desired_state));
+            let needs_health =
+                self.view.tasks.get(sidecar).is_some_and(|task| task.awaits_healthy_primary);
+            PrimaryState::new(
+                &primary.record,
+                primary.goal().max(assigned),
+                primary.template.as_ref(),
+                needs_health,
+            )
         };
         for (id, entry) in &self.tasks {
             let role = match (entry.record.primary, groups.get(id)) {
                 (Some(primary), _) => GroupRole::Sidecar(Arc::new(state_of(primary, id))),
-                (None, Some(sidecars)) => GroupRole::Primary(Arc::new(SidecarStates::new(sidecars))),
+                (None, Some(sidecars)) => {
+                    GroupRole::Primary(Arc::new(SidecarStates::new(sidecars)))
+                }
                 (None, None) => GroupRole::Alone,
             };
-            entry.directives.send_if_modified(|directive| std::mem::replace(&mut directive.role, role) != directive.role);
+            entry.directives.send_if_modified(|directive| {
+                std::mem::replace(&mut directive.role, role) != directive.role
+            });
         }
         self.has_sidecars = !groups.is_empty();
     }
 
-    /// Must precede the actors of a new assignment, and follow the end of a task. Publishes nothing before the first assignment.
+    /// Must precede the actors of a new assignment, and follow the end of a task. Publishes nothing
+    /// before the first assignment.
     pub(super) fn publish_claims(&self) {
         if self.view.generation == Generation::default() {
             return;
         }
-        let mut claims = NodeClaims { copies: Arc::clone(&self.view.claims), ..NodeClaims::default() };
+        let mut claims =
+            NodeClaims { copies: Arc::clone(&self.view.claims), ..NodeClaims::default() };
         if !claims.copies.is_empty() {
             for (id, task) in &*self.view.tasks {
-                let state = self.tasks.get(id).map_or(task.recorded_state, |entry| entry.record.status.state);
+                let state = self
+                    .tasks
+                    .get(id)
+                    .map_or(task.recorded_state, |entry| entry.record.status.state);
                 let spec = self.view.specs.get(&task.spec).filter(|_| !state.is_terminal());
-                claims.mounted.extend(spec.into_iter().flat_map(|spec| mounted_data(task, spec, false)));
+                claims
+                    .mounted
+                    .extend(spec.into_iter().flat_map(|spec| mounted_data(task, spec, false)));
             }
             // A task that has left the assignment may still write.
-            let unended = self.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-            claims.mounted.extend(unended.flat_map(|entry| entry.record.written_data.iter().flatten()).cloned());
+            let unended =
+                self.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
+            claims.mounted.extend(
+                unended.flat_map(|entry| entry.record.written_data.iter().flatten()).cloned(),
+            );
         }
         self.context.copies.publish(claims);
     }

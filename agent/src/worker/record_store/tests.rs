@@ -8,7 +8,11 @@ fn owner() -> NodeId {
 }
 
 fn task(n: u8) -> AssignedTask {
-    swarm_fixtures::assigned_task(TaskId::from_random([n; 16]), SpecId::from_random([1; 16]), n.into())
+    swarm_fixtures::assigned_task(
+        TaskId::from_random([n; 16]),
+        SpecId::from_random([1; 16]),
+        n.into(),
+    )
 }
 
 fn spec() -> SharedSpec {
@@ -73,7 +77,8 @@ fn records_of_another_node_are_dropped() {
     let (records, _) = open(dir.path());
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
     drop(records);
-    let (_records, found) = RecordStore::open(dir.path(), NodeId::from_random([8; 16])).expect("opens");
+    let (_records, found) =
+        RecordStore::open(dir.path(), NodeId::from_random([8; 16])).expect("opens");
     assert_eq!(found, StoredState::default());
 }
 
@@ -114,7 +119,13 @@ fn unreadable_records_are_set_aside() {
     let dir = parent.path().join("worker");
     let (records, _) = open(&dir);
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
-    records.disk.as_ref().expect("is on disk").db.insert(record_key(task(2).id), b"nonsense".as_slice()).expect("saves");
+    records
+        .disk
+        .as_ref()
+        .expect("is on disk")
+        .db
+        .insert(record_key(task(2).id), b"nonsense".as_slice())
+        .expect("saves");
     drop(records);
     let (records, found) = open(&dir);
     assert_eq!(found, StoredState::default());
@@ -131,7 +142,9 @@ fn long_errors_in_records_of_earlier_versions_are_cut() {
     records.save_record(task(1).id, &record).expect("saves");
     drop(records);
     let (_records, found) = open(dir.path());
-    assert!(found.records[&task(1).id].status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX);
+    assert!(
+        found.records[&task(1).id].status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX
+    );
 }
 
 #[test]
@@ -140,22 +153,34 @@ fn golden_task_records_load() {
         let dir = tempfile::tempdir().expect("a directory");
         golden.unpack("agent", dir.path()).expect("unpacks");
         let nodes = golden.objects("nodes").expect("reads");
-        let node_id = &nodes.iter().find(|node| node["Spec"]["Role"] == "worker").expect("a worker")["ID"];
+        let node_id =
+            &nodes.iter().find(|node| node["Spec"]["Role"] == "worker").expect("a worker")["ID"];
         let owner = node_id.as_str().expect("text").parse().expect("an id");
         let (_store, stored) = RecordStore::open(&dir.path().join("worker"), owner).expect("opens");
         let mut tasks = golden.objects("tasks").expect("reads");
-        tasks
-            .retain(|task| task["NodeID"] == *node_id && task["Status"]["State"] == "running" && task["Spec"]["ContainerSpec"].is_object());
+        tasks.retain(|task| {
+            task["NodeID"] == *node_id
+                && task["Status"]["State"] == "running"
+                && task["Spec"]["ContainerSpec"].is_object()
+        });
         assert_eq!(tasks.len(), 4);
         for task in tasks {
             let id: TaskId = task["ID"].as_str().expect("text").parse().expect("an id");
             let record = &stored.records[&id];
             let assigned = &stored.view.tasks[&id];
             assert_eq!(record.status.state, swarm_types::TaskState::Running);
-            assert_eq!(serde_json::json!(record.container), task["Status"]["ContainerStatus"]["ContainerID"]);
+            assert_eq!(
+                serde_json::json!(record.container),
+                task["Status"]["ContainerStatus"]["ContainerID"]
+            );
             let template = &stored.view.specs[&assigned.spec].template;
-            assert_eq!(template.container_spec, serde_json::from_value(task["Spec"]["ContainerSpec"].clone()).expect("a spec"));
-            assert!(stored.view.networks.tables.values().any(|table| table.endpoints.contains_key(&id)));
+            assert_eq!(
+                template.container_spec,
+                serde_json::from_value(task["Spec"]["ContainerSpec"].clone()).expect("a spec")
+            );
+            assert!(
+                stored.view.networks.tables.values().any(|table| table.endpoints.contains_key(&id))
+            );
         }
         assert!(stored.node.is_some());
     }

@@ -6,9 +6,14 @@ use std::time::Duration;
 use swarm_types::{ContainerStatus, PortProtocol, TaskStatus, Timestamp};
 
 fn record(state: TaskState) -> TaskRecord {
-    let container_status = ContainerStatus { container_id: "c0ffee".into(), pid: 7, ..ContainerStatus::default() };
+    let container_status =
+        ContainerStatus { container_id: "c0ffee".into(), pid: 7, ..ContainerStatus::default() };
     TaskRecord {
-        status: TaskStatus { state, container_status: (state == TaskState::Running).then_some(container_status), ..TaskStatus::default() },
+        status: TaskStatus {
+            state,
+            container_status: (state == TaskState::Running).then_some(container_status),
+            ..TaskStatus::default()
+        },
         container: None,
         unhealthy: false,
         stale_socket: false,
@@ -57,7 +62,11 @@ fn moves(state: TaskState, message: &'static str) -> Action {
 }
 
 fn fails_after_start(err: &str) -> Action {
-    Action::Transition(Transition { state: TaskState::Failed, message: Some("started"), err: err.into() })
+    Action::Transition(Transition {
+        state: TaskState::Failed,
+        message: Some("started"),
+        err: err.into(),
+    })
 }
 
 fn fails(err: &str) -> Action {
@@ -66,9 +75,16 @@ fn fails(err: &str) -> Action {
 
 #[test]
 fn a_task_gets_its_image_but_no_container_before_its_volume_has_moved() {
-    let awaiting = |image_ready| StepInput { image_ready, awaits_volumes: true, ..input(TaskGoal::Running, &Observation::Missing) };
+    let awaiting = |image_ready| StepInput {
+        image_ready,
+        awaits_volumes: true,
+        ..input(TaskGoal::Running, &Observation::Missing)
+    };
     assert_eq!(step(&record(TaskState::Preparing), &awaiting(false)), Action::EnsureImage);
-    assert_eq!(step(&record(TaskState::Preparing), &awaiting(true)), moves(TaskState::Ready, "waiting for its volumes"));
+    assert_eq!(
+        step(&record(TaskState::Preparing), &awaiting(true)),
+        moves(TaskState::Ready, "waiting for its volumes")
+    );
     assert_eq!(step(&record(TaskState::Ready), &awaiting(true)), Action::Wait);
 }
 
@@ -96,7 +112,10 @@ fn a_task_advances_from_assigned_to_complete() {
 fn a_prepared_task_waits_until_its_goal_is_running() {
     let created = present(Phase::Created);
     assert_eq!(next(TaskState::Ready, TaskGoal::Ready, &created), Action::Wait);
-    assert_eq!(next(TaskState::Preparing, TaskGoal::Ready, &created), moves(TaskState::Ready, "prepared"));
+    assert_eq!(
+        next(TaskState::Preparing, TaskGoal::Ready, &created),
+        moves(TaskState::Ready, "prepared")
+    );
 }
 
 #[test]
@@ -112,16 +131,25 @@ fn nothing_starts_while_a_task_that_stops_holds_the_port() {
 fn a_health_check_has_to_pass_before_a_task_runs() {
     let starting = TaskState::Starting;
     assert_eq!(next(starting, TaskGoal::Running, &running(Health::Starting)), Action::Wait);
-    assert_eq!(next(starting, TaskGoal::Running, &running(Health::Healthy)), moves(TaskState::Running, "started"));
+    assert_eq!(
+        next(starting, TaskGoal::Running, &running(Health::Healthy)),
+        moves(TaskState::Running, "started")
+    );
     // A running task keeps its state when another client restarts its container.
-    assert_eq!(next(TaskState::Running, TaskGoal::Running, &running(Health::Starting)), Action::Wait);
+    assert_eq!(
+        next(TaskState::Running, TaskGoal::Running, &running(Health::Starting)),
+        Action::Wait
+    );
 }
 
 #[test]
 fn a_stale_socket_fails_the_task_once_a_manager_can_replace_it() {
     let mut record = record(TaskState::Running);
     let stale = running(Health::StaleSocket);
-    assert_eq!(step(&record, &StepInput { has_assignment: false, ..input(TaskGoal::Running, &stale) }), Action::Wait);
+    assert_eq!(
+        step(&record, &StepInput { has_assignment: false, ..input(TaskGoal::Running, &stale) }),
+        Action::Wait
+    );
     assert_eq!(step(&record, &input(TaskGoal::Running, &stale)), Action::MarkUnhealthy);
     record.mark_unhealthy(stale.container());
     assert_eq!(step(&record, &input(TaskGoal::Running, &stale)), Action::Stop);
@@ -133,28 +161,48 @@ fn a_stale_socket_fails_the_task_once_a_manager_can_replace_it() {
 fn an_unhealthy_container_is_stopped_and_its_task_fails() {
     for state in [TaskState::Starting, TaskState::Running] {
         let mut record = record(state);
-        assert_eq!(step(&record, &input(TaskGoal::Running, &running(Health::Unhealthy))), Action::MarkUnhealthy);
+        assert_eq!(
+            step(&record, &input(TaskGoal::Running, &running(Health::Unhealthy))),
+            Action::MarkUnhealthy
+        );
         record.unhealthy = true;
         for health in [Health::Unhealthy, Health::Healthy, Health::Starting] {
             assert_eq!(step(&record, &input(TaskGoal::Running, &running(health))), Action::Stop);
         }
         let text = "task: non-zero exit (137): dockerexec: unhealthy container";
         assert_eq!(step(&record, &input(TaskGoal::Running, &ended(137))), fails_after_start(text));
-        // Docker reports this task as complete, so the restart condition `on-failure` does not replace it.
-        assert_eq!(step(&record, &input(TaskGoal::Running, &ended(0))), fails_after_start("dockerexec: unhealthy container"));
+        // Docker reports this task as complete, so the restart condition `on-failure` does not
+        // replace it.
+        assert_eq!(
+            step(&record, &input(TaskGoal::Running, &ended(0))),
+            fails_after_start("dockerexec: unhealthy container")
+        );
     }
 }
 
 #[test]
 fn a_container_that_ended_or_vanished_fails_its_task() {
     for state in [TaskState::Starting, TaskState::Running] {
-        assert_eq!(next(state, TaskGoal::Running, &ended(3)), fails_after_start("task: non-zero exit (3)"));
-        assert_eq!(next(state, TaskGoal::Running, &Observation::Missing), fails("No such container: web.1.id"));
-        let reported_exit_code = StepInput { reported_exit_code: Some(137), ..input(TaskGoal::Running, &Observation::Missing) };
+        assert_eq!(
+            next(state, TaskGoal::Running, &ended(3)),
+            fails_after_start("task: non-zero exit (3)")
+        );
+        assert_eq!(
+            next(state, TaskGoal::Running, &Observation::Missing),
+            fails("No such container: web.1.id")
+        );
+        let reported_exit_code = StepInput {
+            reported_exit_code: Some(137),
+            ..input(TaskGoal::Running, &Observation::Missing)
+        };
         assert_eq!(step(&record(state), &reported_exit_code), fails("task: non-zero exit (137)"));
-        let end = ExitStatus { exit_code: 128, error: "no space left".into(), ..ExitStatus::default() };
+        let end =
+            ExitStatus { exit_code: 128, error: "no space left".into(), ..ExitStatus::default() };
         let observed = present(Phase::Exited(end));
-        assert_eq!(next(state, TaskGoal::Running, &observed), fails_after_start("task: non-zero exit (128): no space left"));
+        assert_eq!(
+            next(state, TaskGoal::Running, &observed),
+            fails_after_start("task: non-zero exit (128): no space left")
+        );
     }
 }
 
@@ -165,11 +213,17 @@ fn the_exit_code_0_completes_a_task_only_if_nothing_interrupted_it() {
     for (stopped_by, of_service, of_job) in [
         (None, finished(), finished()),
         (Some(StopOrigin::Engine), by_engine(), by_engine()),
-        (Some(StopOrigin::Client), finished(), fails_after_start("another client stopped the container")),
+        (
+            Some(StopOrigin::Client),
+            finished(),
+            fails_after_start("another client stopped the container"),
+        ),
     ] {
         let observed = present(Phase::Exited(ExitStatus { stopped_by, ..ExitStatus::default() }));
         for state in [TaskState::Starting, TaskState::Running] {
-            let actions = [false, true].map(|is_job| step(&record(state), &StepInput { is_job, ..input(TaskGoal::Running, &observed) }));
+            let actions = [false, true].map(|is_job| {
+                step(&record(state), &StepInput { is_job, ..input(TaskGoal::Running, &observed) })
+            });
             assert_eq!(actions, [of_service.clone(), of_job.clone()], "{stopped_by:?}");
         }
     }
@@ -177,11 +231,20 @@ fn the_exit_code_0_completes_a_task_only_if_nothing_interrupted_it() {
 
 #[test]
 fn a_stopped_task_keeps_its_container() {
-    for state in [TaskState::Assigned, TaskState::Preparing, TaskState::Ready, TaskState::Starting, TaskState::Running] {
+    for state in [
+        TaskState::Assigned,
+        TaskState::Preparing,
+        TaskState::Ready,
+        TaskState::Starting,
+        TaskState::Running,
+    ] {
         assert_eq!(next(state, TaskGoal::Stopped, &Observation::Unknown), Action::Inspect);
         assert_eq!(next(state, TaskGoal::Stopped, &running(Health::Healthy)), Action::Stop);
         for over in [Observation::Missing, present(Phase::Created), ended(143)] {
-            assert_eq!(next(state, TaskGoal::Stopped, &over), moves(TaskState::Shutdown, "shutdown"));
+            assert_eq!(
+                next(state, TaskGoal::Stopped, &over),
+                moves(TaskState::Shutdown, "shutdown")
+            );
         }
     }
 }
@@ -201,7 +264,9 @@ fn a_forgotten_task_leaves_nothing() {
 fn a_terminal_task_is_stopped_only_if_the_managers_ended_it() {
     use TaskState::{Complete, Failed, Orphaned, Rejected, Shutdown};
     let ended_here = [Complete, Shutdown, Failed].map(|state| (state, Action::Wait));
-    for (state, if_running) in ended_here.into_iter().chain([(Rejected, Action::Stop), (Orphaned, Action::Stop)]) {
+    for (state, if_running) in
+        ended_here.into_iter().chain([(Rejected, Action::Stop), (Orphaned, Action::Stop)])
+    {
         assert_eq!(next(state, TaskGoal::Running, &Observation::Unknown), Action::Wait);
         assert_eq!(next(state, TaskGoal::Running, &Observation::Stale), Action::Inspect);
         assert_eq!(next(state, TaskGoal::Running, &Observation::Missing), Action::Wait);
@@ -215,20 +280,37 @@ fn an_agent_without_records_adopts_what_it_finds() {
     let mut lost = record(TaskState::Running);
     lost.status.container_status = None;
     let observed = running(Health::Unchecked);
-    assert_eq!(step(&lost, &input(TaskGoal::Running, &observed)), moves(TaskState::Running, "started"));
+    assert_eq!(
+        step(&lost, &input(TaskGoal::Running, &observed)),
+        moves(TaskState::Running, "started")
+    );
     // The managers have no report either, and `create` adopted the container.
-    for (state, observed) in [(TaskState::Preparing, running(Health::Unchecked)), (TaskState::Ready, ended(1))] {
-        assert_eq!(next(state, TaskGoal::Running, &observed), moves(TaskState::Starting, "starting"));
+    for (state, observed) in
+        [(TaskState::Preparing, running(Health::Unchecked)), (TaskState::Ready, ended(1))]
+    {
+        assert_eq!(
+            next(state, TaskGoal::Running, &observed),
+            moves(TaskState::Starting, "starting")
+        );
     }
     // A task that has run is never started again.
-    assert_eq!(next(TaskState::Running, TaskGoal::Running, &present(Phase::Created)), fails("No such container: web.1.id"));
+    assert_eq!(
+        next(TaskState::Running, TaskGoal::Running, &present(Phase::Created)),
+        fails("No such container: web.1.id")
+    );
 }
 
 #[test]
 fn refusals_reject_before_the_start_and_fail_after() {
     let text = || "No such image: x:latest".to_owned();
-    assert_eq!(after_fatal_error(&record(TaskState::Preparing), None, text()).state, TaskState::Rejected);
-    assert_eq!(after_fatal_error(&record(TaskState::Starting), None, text()).state, TaskState::Failed);
+    assert_eq!(
+        after_fatal_error(&record(TaskState::Preparing), None, text()).state,
+        TaskState::Rejected
+    );
+    assert_eq!(
+        after_fatal_error(&record(TaskState::Starting), None, text()).state,
+        TaskState::Failed
+    );
 }
 
 #[test]
@@ -257,14 +339,19 @@ struct World {
 
 impl World {
     fn chance(&mut self, one_in: u64) -> bool {
-        self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.seed = self
+            .seed
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         (self.seed >> 33).is_multiple_of(one_in)
     }
 
     fn disturb(&mut self) {
         if self.chance(6) {
             self.truth = match self.truth.take() {
-                Some(Phase::Running(_)) if self.chance(2) => Some(Phase::Exited(ExitStatus { exit_code: 1, ..ExitStatus::default() })),
+                Some(Phase::Running(_)) if self.chance(2) => {
+                    Some(Phase::Exited(ExitStatus { exit_code: 1, ..ExitStatus::default() }))
+                }
                 Some(Phase::Running(running)) => {
                     let health = if self.chance(3) { Health::Unhealthy } else { Health::Healthy };
                     Some(Phase::Running(RunningStatus { health, ..running }))
@@ -316,13 +403,15 @@ impl World {
                 assert_eq!(before, TaskState::Starting);
                 if self.truth == Some(Phase::Created) {
                     self.starts += 1;
-                    self.truth = Some(Phase::Running(RunningStatus { pid: 7, ..RunningStatus::default() }));
+                    self.truth =
+                        Some(Phase::Running(RunningStatus { pid: 7, ..RunningStatus::default() }));
                 }
                 self.observed = Observation::Stale;
             }
             Action::Stop => {
                 if matches!(self.truth, Some(Phase::Running(_))) {
-                    self.truth = Some(Phase::Exited(ExitStatus { exit_code: 143, ..ExitStatus::default() }));
+                    self.truth =
+                        Some(Phase::Exited(ExitStatus { exit_code: 143, ..ExitStatus::default() }));
                 }
                 self.observed = Observation::Stale;
             }

@@ -11,13 +11,28 @@ const NAME: &str = "data";
 /// Each task mounts the volume.
 async fn assign(fixture: &mut Fixture, condition: CopyCondition, tasks: &[AssignedTask]) {
     let mut spec = spec(1, 0);
-    let mount = Mount { kind: MountType::Volume, source: NAME.into(), target: "/d".into(), ..Mount::default() };
+    let mount = Mount {
+        kind: MountType::Volume,
+        source: NAME.into(),
+        target: "/d".into(),
+        ..Mount::default()
+    };
     spec.template.container_spec.as_mut().expect("a container").mounts.push(mount);
-    let claim =
-        ClaimedCopy { name: NAME.into(), recorded_at: Timestamp::default(), role: CopyRole::Current, condition, is_protected: true };
+    let claim = ClaimedCopy {
+        name: NAME.into(),
+        recorded_at: Timestamp::default(),
+        role: CopyRole::Current,
+        condition,
+        is_protected: true,
+    };
     fixture.generation += 1;
     let empty = Assignment::empty(None, Generation::of(fixture.generation));
-    let assignment = Assignment { specs: vec![spec], tasks: tasks.to_vec(), claims: Some(vec![claim].into()), ..empty };
+    let assignment = Assignment {
+        specs: vec![spec],
+        tasks: tasks.to_vec(),
+        claims: Some(vec![claim].into()),
+        ..empty
+    };
     fixture.worker.assign(assignment).await.expect("the worker accepts the assignment");
     fixture.settle().await;
 }
@@ -30,7 +45,10 @@ async fn reported(fixture: &Fixture) -> Option<CopyCondition> {
 #[tokio::test(start_paused = true)]
 async fn a_replaced_volume_is_lost_until_an_import() {
     let mut fixture = Fixture::new().await;
-    let [first, second] = [1, 2].map(|n| AssignedTask { existing_volumes: [(NAME.to_owned(), Timestamp::default())].into(), ..task(n) });
+    let [first, second] = [1, 2].map(|n| AssignedTask {
+        existing_volumes: [(NAME.to_owned(), Timestamp::default())].into(),
+        ..task(n)
+    });
     fixture.engine.set_volume_writes(NAME, 1);
     assign(&mut fixture, CopyCondition::Unchecked, &[]).await;
     assert_eq!(reported(&fixture).await, Some(CopyCondition::Present));
@@ -41,7 +59,13 @@ async fn a_replaced_volume_is_lost_until_an_import() {
     assert_eq!(reported(&fixture).await, Some(CopyCondition::Lost));
     assign(&mut fixture, CopyCondition::Lost, &[first, second]).await;
     for (n, state) in [(1, TaskState::Failed), (2, TaskState::Rejected)] {
-        assert!(fixture.reaches(task(n).id, state).await.err.starts_with("volume data no longer exists on node alpha"));
+        assert!(
+            fixture
+                .reaches(task(n).id, state)
+                .await
+                .err
+                .starts_with("volume data no longer exists on node alpha")
+        );
     }
     fixture.engine.install_volume(NAME, 1);
     assert_eq!(reported(&fixture).await, Some(CopyCondition::Present));
@@ -67,8 +91,16 @@ async fn only_an_exclusive_writer_waits_for_a_stopping_task_of_another_slot() {
     fixture.engine.install_volume(NAME, 1);
     assign(&mut fixture, CopyCondition::Present, &[task(1)]).await;
     fixture.engine.state().stop_hangs = true;
-    assign(&mut fixture, CopyCondition::Present, &[AssignedTask { exclusive_data: [NAME.to_owned()].into(), ..task(2) }, task(3)]).await;
-    assert_eq!([2, 3].map(|n| fixture.engine.phase(task(n).id)), [Some(Phase::Created), Some(running())]);
+    assign(
+        &mut fixture,
+        CopyCondition::Present,
+        &[AssignedTask { exclusive_data: [NAME.to_owned()].into(), ..task(2) }, task(3)],
+    )
+    .await;
+    assert_eq!(
+        [2, 3].map(|n| fixture.engine.phase(task(n).id)),
+        [Some(Phase::Created), Some(running())]
+    );
     fixture.engine.state().stop_hangs = false;
     fixture.reaches(task(2).id, TaskState::Running).await;
 }
@@ -77,6 +109,8 @@ async fn only_an_exclusive_writer_waits_for_a_stopping_task_of_another_slot() {
 async fn a_successor_is_rejected_before_its_volumes_arrive() {
     let mut fixture = Fixture::new().await;
     fixture.engine.state().create_error = Some("invalid bind mount source".into());
-    fixture.assign(&[AssignedTask { awaits_volumes: true, ..desired(TaskState::Ready, &task(1)) }]).await;
+    fixture
+        .assign(&[AssignedTask { awaits_volumes: true, ..desired(TaskState::Ready, &task(1)) }])
+        .await;
     fixture.reaches(task(1).id, TaskState::Rejected).await;
 }

@@ -3,19 +3,29 @@
 use super::*;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::io::Write as _;
-use swarm_types::{FileTarget, PayloadObject, PayloadSpec, RegistryAuth, Secret, SecretId, SecretReference, Timestamp, Version};
+use swarm_types::{
+    FileTarget, PayloadObject, PayloadSpec, RegistryAuth, Secret, SecretId, SecretReference,
+    Timestamp, Version,
+};
 
 fn secret() -> Arc<Secret> {
     let created_at = Timestamp::default();
     let updated_at = Timestamp::default();
     let spec = PayloadSpec { data: b"hidden".to_vec().into(), ..PayloadSpec::default() };
-    Arc::new(PayloadObject { id: SecretId::from_random([5; 16]), version: Version::default(), created_at, updated_at, spec })
+    Arc::new(PayloadObject {
+        id: SecretId::from_random([5; 16]),
+        version: Version::default(),
+        created_at,
+        updated_at,
+        spec,
+    })
 }
 
 pub(super) fn spec_with_secret() -> SharedSpec {
     let mut shared = spec(3, 0);
     let file = Some(FileTarget { name: "key".into(), ..FileTarget::default() });
-    let reference = SecretReference { file, secret_id: secret().id.to_string(), secret_name: "key".into() };
+    let reference =
+        SecretReference { file, secret_id: secret().id.to_string(), secret_name: "key".into() };
     shared.template.container_spec.as_mut().expect("has one").secrets.push(reference);
     shared
 }
@@ -36,8 +46,12 @@ async fn a_private_image_waits_for_credentials_after_a_restart() {
         "{}",
         waiting.err
     );
-    let auth = RegistryAuth::parse("eyJ1c2VybmFtZSI6ImEifQ==").expect("is JSON").expect("has a name");
-    let payloads = PayloadDelta { registry_auths: vec![(task(1).spec, Arc::new(auth))], ..PayloadDelta::default() };
+    let auth =
+        RegistryAuth::parse("eyJ1c2VybmFtZSI6ImEifQ==").expect("is JSON").expect("has a name");
+    let payloads = PayloadDelta {
+        registry_auths: vec![(task(1).spec, Arc::new(auth))],
+        ..PayloadDelta::default()
+    };
     fixture.assign_with(&[task(1)], payloads).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
 }
@@ -69,7 +83,10 @@ async fn the_files_of_a_prepared_container_are_restored_after_a_reboot() {
         fixture.assign(std::slice::from_ref(&with_secret)).await;
         if reboots {
             fixture.settle().await;
-            assert_eq!(fixture.reaches(task(1).id, TaskState::Starting).await.err, "secret key has not arrived yet");
+            assert_eq!(
+                fixture.reaches(task(1).id, TaskState::Starting).await.err,
+                "secret key has not arrived yet"
+            );
             fixture.assign_with(&[with_secret], payloads).await;
         }
         fixture.reaches(task(1).id, TaskState::Running).await;
@@ -85,7 +102,12 @@ async fn an_exited_container_has_its_files_while_the_node_holds_the_secret() {
     fixture.reaches(task(1).id, TaskState::Running).await;
     fixture.engine.exit(task(1).id, 143, String::new());
     for holds_secret in [true, false, true] {
-        fixture.assign_with(&tasks, if holds_secret { payloads.clone() } else { PayloadDelta::default() }).await;
+        fixture
+            .assign_with(
+                &tasks,
+                if holds_secret { payloads.clone() } else { PayloadDelta::default() },
+            )
+            .await;
         fixture.settle().await;
         assert_eq!(fixture.engine.state().lost_files.is_empty(), holds_secret);
     }
@@ -93,7 +115,12 @@ async fn an_exited_container_has_its_files_while_the_node_holds_the_secret() {
 
 pub(super) fn spec_with_reload() -> SharedSpec {
     let service_labels = [(swarm_types::RELOAD_LABEL.into(), "USR1".into())].into();
-    SharedSpec { id: spec(4, 0).id, service_labels, payload_versions: [(secret().id.to_string(), 2)].into(), ..spec_with_secret() }
+    SharedSpec {
+        id: spec(4, 0).id,
+        service_labels,
+        payload_versions: [(secret().id.to_string(), 2)].into(),
+        ..spec_with_secret()
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,8 +136,14 @@ async fn a_reload_waits_for_its_data_and_for_the_engine_across_a_restart() {
     assert!(fixture.engine.state().reloads.is_empty());
     fixture.engine.set_down(true);
     let id = swarm_types::PayloadVersionId { payload: secret().id.into(), number: 2 };
-    let second = Arc::new(PayloadSpec { data: b"second".to_vec().into(), ..PayloadSpec::default() });
-    fixture.assign_with(&tasks, PayloadDelta { versions: vec![(id, second)], ..PayloadDelta::default() }).await;
+    let second =
+        Arc::new(PayloadSpec { data: b"second".to_vec().into(), ..PayloadSpec::default() });
+    fixture
+        .assign_with(
+            &tasks,
+            PayloadDelta { versions: vec![(id, second)], ..PayloadDelta::default() },
+        )
+        .await;
     fixture.settle().await;
     fixture.engine.set_down(false);
     fixture.settle().await;
@@ -124,7 +157,8 @@ struct SmallDisk(TempDir);
 impl SmallDisk {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        mount(Some("small"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=4m")).expect("root may mount");
+        mount(Some("small"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=4m"))
+            .expect("root may mount");
         Self(dir)
     }
 
@@ -173,7 +207,10 @@ async fn persistence_resumes_after_a_full_disk() {
         fixture.restart(true).await;
         // Deleting the old records may free enough space for new ones.
         let found = fixture.worker.generation();
-        assert!(found == newest || found == Generation::default(), "old records are found: {found:?}");
+        assert!(
+            found == newest || found == Generation::default(),
+            "old records are found: {found:?}"
+        );
     }
 }
 

@@ -5,7 +5,10 @@ use super::*;
 /// Checks that `next` waits while the stop of `previous` hangs, and runs afterwards.
 async fn expect_start_after_stop(fixture: &Fixture, previous: TaskId, next: TaskId) {
     fixture.settle().await;
-    assert_eq!((fixture.engine.phase(previous), fixture.engine.phase(next)), (Some(running()), Some(Phase::Created)));
+    assert_eq!(
+        (fixture.engine.phase(previous), fixture.engine.phase(next)),
+        (Some(running()), Some(Phase::Created))
+    );
     fixture.engine.take_operations();
     fixture.engine.state().stop_hangs = false;
     fixture.reaches(next, TaskState::Running).await;
@@ -63,12 +66,24 @@ async fn a_start_first_update_runs_both_tasks_of_a_slot() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_waits_for_the_device_of_a_task_that_the_managers_gave_up() {
-    let device = swarm_types::GenericResource::Named { kind: swarm_types::NodeDevice::KIND.into(), value: "a/gpu=0".into() };
-    let [old, next] = [1, 2].map(|number| AssignedTask { generic_resources: vec![device.clone()], ..task(number) });
+    let device = swarm_types::GenericResource::Named {
+        kind: swarm_types::NodeDevice::KIND.into(),
+        value: "a/gpu=0".into(),
+    };
+    let [old, next] = [1, 2]
+        .map(|number| AssignedTask { generic_resources: vec![device.clone()], ..task(number) });
     let mut fixture = Fixture::new().await;
     fixture.assign(std::slice::from_ref(&old)).await;
     fixture.settle().await;
     fixture.engine.state().stop_hangs = true;
-    fixture.assign(&[AssignedTask { recorded_state: TaskState::Rejected, ..desired(TaskState::Shutdown, &old) }, next.clone()]).await;
+    fixture
+        .assign(&[
+            AssignedTask {
+                recorded_state: TaskState::Rejected,
+                ..desired(TaskState::Shutdown, &old)
+            },
+            next.clone(),
+        ])
+        .await;
     expect_start_after_stop(&fixture, old.id, next.id).await;
 }

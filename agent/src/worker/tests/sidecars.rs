@@ -14,7 +14,10 @@ async fn running_pair() -> Fixture {
     let mut fixture = Fixture::new().await;
     fixture.assign(&pair()).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
-    assert_eq!(fixture.engine.take_operations(), operations(&[("create", 1), ("create", 2), ("start", 1), ("start", 2)]));
+    assert_eq!(
+        fixture.engine.take_operations(),
+        operations(&[("create", 1), ("create", 2), ("start", 1), ("start", 2)])
+    );
     fixture
 }
 
@@ -27,7 +30,10 @@ async fn a_sidecar_stops_after_its_primary_and_is_removed_before_it() {
     let mut fixture = running_pair().await;
     fixture.assign(&[]).await;
     fixture.settle().await;
-    assert_eq!(fixture.engine.take_operations(), operations(&[("stop", 1), ("stop", 2), ("remove", 2), ("remove", 1)]));
+    assert_eq!(
+        fixture.engine.take_operations(),
+        operations(&[("stop", 1), ("stop", 2), ("remove", 2), ("remove", 1)])
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,7 +59,10 @@ async fn a_sidecar_that_depends_on_the_health_of_its_primary_starts_after_the_fi
     let [primary, sidecar] = pair();
     fixture.assign(&[primary, AssignedTask { awaits_healthy_primary: true, ..sidecar }]).await;
     fixture.settle().await;
-    assert_eq!(fixture.engine.take_operations(), operations(&[("create", 1), ("create", 2), ("start", 1)]));
+    assert_eq!(
+        fixture.engine.take_operations(),
+        operations(&[("create", 1), ("create", 2), ("start", 1)])
+    );
     fixture.engine.state().initial_health = Health::Unchecked;
     fixture.engine.set_health(task(1).id, Health::Healthy);
     fixture.reaches(task(1).id, TaskState::Running).await;

@@ -61,10 +61,24 @@ impl AgentFixture {
     pub(crate) fn command_in(&self, state: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swarm-agent"));
         let path = |name: &str| self.dir.path().join(name).display().to_string();
-        let log = fs::OpenOptions::new().create(true).append(true).open(self.dir.path().join("agent.log")).expect("opens");
+        let log = fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(self.dir.path().join("agent.log"))
+            .expect("opens");
         command
-            .args(["--state-dir", &path(state), "--host", &format!("unix://{}", path("swarm.sock"))])
-            .args(["--docker-host", &format!("unix://{}", path("docker.sock")), "--manager-bin", &path("manager.sh")])
+            .args([
+                "--state-dir",
+                &path(state),
+                "--host",
+                &format!("unix://{}", path("swarm.sock")),
+            ])
+            .args([
+                "--docker-host",
+                &format!("unix://{}", path("docker.sock")),
+                "--manager-bin",
+                &path("manager.sh"),
+            ])
             .args(["--plugin-dir", &path("plugins")])
             .args(["--log-level", "debug", "--hostname", "test-host", "--label", "rack=7"])
             .stdin(Stdio::null())
@@ -90,11 +104,16 @@ impl AgentFixture {
     }
 
     async fn start_command(&mut self, mut command: Command) {
-        // A child that a killed agent has just forked holds the old listener until it executes its program.
-        until("the old socket is closed", || std::os::unix::net::UnixStream::connect(&self.socket).is_err()).await;
+        // A child that a killed agent has just forked holds the old listener until it executes its
+        // program.
+        until("the old socket is closed", || {
+            std::os::unix::net::UnixStream::connect(&self.socket).is_err()
+        })
+        .await;
         self.child = Some(command.spawn().expect("starts"));
         let socket = self.socket.clone();
-        until("the agent's socket", || std::os::unix::net::UnixStream::connect(&socket).is_ok()).await;
+        until("the agent's socket", || std::os::unix::net::UnixStream::connect(&socket).is_ok())
+            .await;
     }
 
     /// Starts the agent with systemd's socket activation.
@@ -102,10 +121,15 @@ impl AgentFixture {
         let agent = self.command();
         let script = "exec 3<&0 </dev/null; export LISTEN_FDS=1 LISTEN_PID=$$; exec \"$0\" \"$@\"";
         let mut command = Command::new("sh");
-        command.args(["-c", script]).arg(agent.get_program()).args(agent.get_args()).stdin(std::os::fd::OwnedFd::from(socket));
+        command
+            .args(["-c", script])
+            .arg(agent.get_program())
+            .args(agent.get_args())
+            .stdin(std::os::fd::OwnedFd::from(socket));
         self.child = Some(command.spawn().expect("starts"));
         let socket = self.socket.clone();
-        until("the agent's socket", || std::os::unix::net::UnixStream::connect(&socket).is_ok()).await;
+        until("the agent's socket", || std::os::unix::net::UnixStream::connect(&socket).is_ok())
+            .await;
     }
 
     fn pid(&self) -> nix::unistd::Pid {
@@ -157,7 +181,9 @@ impl AgentFixture {
     /// Returns the process ids of this agent's managers.
     pub(crate) fn managers(&self) -> Vec<i32> {
         let socket = self.state.join("manager.sock").display().to_string();
-        let pids = fs::read_dir("/proc").expect("proc").filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
+        let pids = fs::read_dir("/proc")
+            .expect("proc")
+            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
         pids.filter(|pid| {
             let cmdline = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             cmdline.split(|byte| *byte == 0).any(|arg| arg == socket.as_bytes())
@@ -168,7 +194,11 @@ impl AgentFixture {
     pub(crate) async fn kill_manager(&self) {
         let managers = self.managers();
         assert_eq!(managers.len(), 1);
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(managers[0]), nix::sys::signal::Signal::SIGKILL).expect("runs");
+        nix::sys::signal::kill(
+            nix::unistd::Pid::from_raw(managers[0]),
+            nix::sys::signal::Signal::SIGKILL,
+        )
+        .expect("runs");
         until("the end of the manager", || !self.managers().contains(&managers[0])).await;
     }
 
@@ -177,8 +207,10 @@ impl AgentFixture {
         const OF_HOST: [&str; 3] = ["agent.lock", "forwarding-recorded", "manager.log"];
 
         let entries = fs::read_dir(&self.state).expect("a state directory");
-        let names = entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned());
-        let mut names: Vec<String> = names.filter(|name| !OF_HOST.contains(&name.as_str())).collect();
+        let names = entries
+            .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned());
+        let mut names: Vec<String> =
+            names.filter(|name| !OF_HOST.contains(&name.as_str())).collect();
         names.sort();
         names
     }
@@ -191,7 +223,11 @@ impl Drop for AgentFixture {
             drop(child.wait());
         }
         for pid in self.managers() {
-            nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).ok();
+            nix::sys::signal::kill(
+                nix::unistd::Pid::from_raw(pid),
+                nix::sys::signal::Signal::SIGKILL,
+            )
+            .ok();
         }
     }
 }
@@ -206,7 +242,9 @@ pub(crate) async fn run_fake_manager() {
         return;
     };
     let args: Vec<String> = std::env::args().collect();
-    let flag = |name: &str| args.iter().position(|arg| arg == name).and_then(|at| args.get(at + 1)).cloned();
+    let flag = |name: &str| {
+        args.iter().position(|arg| arg == name).and_then(|at| args.get(at + 1)).cloned()
+    };
     let mode = fs::read_to_string(Path::new(&dir).join("mode")).unwrap_or_default();
     // A test reads the file as soon as it exists.
     let partial = Path::new(&dir).join(format!("manager.args.{}", std::process::id()));
@@ -222,14 +260,27 @@ pub(crate) async fn run_fake_manager() {
     }
     let state = PathBuf::from(flag("--state-dir").expect("a state directory"));
     fs::create_dir_all(&state).expect("creates its directory");
-    let certificates = CertStore::new(Path::new(&flag("--certs").expect("certificates")).parent().expect("a directory"));
+    let certificates = CertStore::new(
+        Path::new(&flag("--certs").expect("certificates")).parent().expect("a directory"),
+    );
     if let Some(file) = flag("--init").filter(|_| !state.join("ca.pem").exists()) {
         create_cluster(&state, &certificates, &file);
     }
     let socket = PathBuf::from(flag("--socket").expect("a socket"));
     // The real manager also holds this lock while it runs.
-    let lock = fs::OpenOptions::new().write(true).create(true).truncate(false).open(socket.with_extension("lock")).expect("opens");
-    let whole = libc::flock { l_type: libc::F_WRLCK as _, l_whence: libc::SEEK_SET as _, l_start: 0, l_len: 0, l_pid: 0 };
+    let lock = fs::OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(socket.with_extension("lock"))
+        .expect("opens");
+    let whole = libc::flock {
+        l_type: libc::F_WRLCK as _,
+        l_whence: libc::SEEK_SET as _,
+        l_start: 0,
+        l_len: 0,
+        l_pid: 0,
+    };
     nix::fcntl::fcntl(&lock, nix::fcntl::FcntlArg::F_SETLK(&whole)).expect("the only manager");
     let listen = flag("--listen-addr").expect("an address");
     let is_ready = mode != "hang";
@@ -242,7 +293,8 @@ pub(crate) async fn run_fake_manager() {
         let node = NodeId::parse(&read("node")).expect("an id");
         status["cluster_id"] = cluster.to_string().into();
         status["node_id"] = node.to_string().into();
-        status["remote_managers"] = serde_json::json!([{"NodeID": node, "Addr": flag("--advertise-addr")}]);
+        status["remote_managers"] =
+            serde_json::json!([{"NodeID": node, "Addr": flag("--advertise-addr")}]);
         if is_ready {
             let fake = FakeCluster::with(ca, cluster, node, &listen).await;
             tokio::spawn(fake.accept_all_sessions(swarm_types::Role::Manager));
@@ -252,15 +304,22 @@ pub(crate) async fn run_fake_manager() {
 }
 
 fn create_cluster(state: &Path, certificates: &CertStore, file: &str) {
-    let init: serde_json::Value = serde_json::from_slice(&fs::read(file).expect("reads")).expect("JSON");
+    let init: serde_json::Value =
+        serde_json::from_slice(&fs::read(file).expect("reads")).expect("JSON");
     assert_eq!(init["hostname"], "test-host");
     let ca = RootCa::create(SystemTime::now()).expect("a root");
     let cluster = ClusterId::from_random(super::cluster::random());
     let node = init["node_id"].as_str().expect("an id");
     let key = NodeKey::generate().expect("a key");
-    let subject = NodeSubject { node_id: node, role: Role::Manager, cluster_id: cluster.as_str(), issued_from: None };
+    let subject = NodeSubject {
+        node_id: node,
+        role: Role::Manager,
+        cluster_id: cluster.as_str(),
+        issued_from: None,
+    };
     let csr = key.csr_pem().expect("a request");
-    let chain = ca.sign_csr(&csr, subject, super::cluster::VALIDITY, SystemTime::now()).expect("signs");
+    let chain =
+        ca.sign_csr(&csr, subject, super::cluster::VALIDITY, SystemTime::now()).expect("signs");
     certificates.save_roots(ca.roots()).expect("saves");
     certificates.save(&Credentials::new(&chain, key).expect("credentials")).expect("saves");
     let write = |name: &str, text: &str| fs::write(state.join(name), text).expect("writes");

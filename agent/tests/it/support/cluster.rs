@@ -1,4 +1,5 @@
-//! A fake cluster of one manager, with real certificates, tokens, TLS and frames but no replicated state.
+//! A fake cluster of one manager, with real certificates, tokens, TLS and frames but no replicated
+//! state.
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -16,7 +17,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{Credentials, JoinToken, LiveIdentity, NodeKey, NodeSubject, Peer, Role, RootCa};
-use swarm_protocol::{ErrorCode, FrameDecoder, FromAgent, FromManager, Generation, NodeConfig, encode, headers, paths};
+use swarm_protocol::{
+    ErrorCode, FrameDecoder, FromAgent, FromManager, Generation, NodeConfig, encode, headers, paths,
+};
 use swarm_types::{ClusterId, NodeId, RemoteManager, SessionId, TaskDefaults, Timestamp};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_rustls::TlsAcceptor;
@@ -62,7 +65,9 @@ impl SessionPeer {
     }
 
     pub(crate) async fn receive(&mut self) -> FromAgent {
-        super::with_timeout("a message of the agent", self.messages_rx.recv()).await.expect("the session is open")
+        super::with_timeout("a message of the agent", self.messages_rx.recv())
+            .await
+            .expect("the session is open")
     }
 
     pub(crate) async fn welcome(&mut self) {
@@ -73,7 +78,8 @@ impl SessionPeer {
         let hello = self.receive().await;
         assert!(matches!(hello, FromAgent::Hello(_)), "{hello:?}");
         let session_id = SessionId::from_random([5; 16]);
-        self.send(&FromManager::Welcome { session_id, heartbeat_period: 1_000_000_000, clock }).await;
+        self.send(&FromManager::Welcome { session_id, heartbeat_period: 1_000_000_000, clock })
+            .await;
     }
 }
 
@@ -89,7 +95,12 @@ impl FakeCluster {
         Self::with(ca, ClusterId::from_random(random()), manager_id, "127.0.0.1:0").await
     }
 
-    pub(crate) async fn with(ca: RootCa, cluster_id: ClusterId, manager_id: NodeId, listen: &str) -> Self {
+    pub(crate) async fn with(
+        ca: RootCa,
+        cluster_id: ClusterId,
+        manager_id: NodeId,
+        listen: &str,
+    ) -> Self {
         let digest = ca.roots().digest();
         let (new_sessions, sessions) = mpsc::unbounded_channel();
         let shared = Arc::new(ServerState {
@@ -112,7 +123,13 @@ impl FakeCluster {
         let addr = listener.local_addr().expect("is bound");
         let stop = CancellationToken::new();
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(accept(listener, acceptor, Arc::clone(&shared), addr, stop.clone())));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(accept(
+            listener,
+            acceptor,
+            Arc::clone(&shared),
+            addr,
+            stop.clone(),
+        )));
         Self { addr, shared, sessions, stop }
     }
 
@@ -168,7 +185,13 @@ impl Drop for FakeCluster {
     }
 }
 
-async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<ServerState>, addr: SocketAddr, stop: CancellationToken) {
+async fn accept(
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    shared: Arc<ServerState>,
+    addr: SocketAddr,
+    stop: CancellationToken,
+) {
     while let Ok((stream, _)) = listener.accept().await {
         let acceptor = acceptor.clone();
         let shared = Arc::clone(&shared);
@@ -183,7 +206,11 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<Server
                 let peer = peer.clone();
                 async move { Ok::<_, Infallible>(shared.handle(request, &peer, addr).await) }
             });
-            drop(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(tls), service).await);
+            drop(
+                http2::Builder::new(TokioExecutor::new())
+                    .serve_connection(TokioIo::new(tls), service)
+                    .await,
+            );
         }));
     }
 }
@@ -200,20 +227,37 @@ impl ServerState {
     }
 
     fn sign(&self, csr: &str, node: NodeId, role: Role) -> String {
-        let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: self.cluster_id.as_str(), issued_from: None };
+        let subject = NodeSubject {
+            node_id: node.as_str(),
+            role,
+            cluster_id: self.cluster_id.as_str(),
+            issued_from: None,
+        };
         let behind = *self.behind.lock().expect("not poisoned");
         self.ca.sign_csr(csr, subject, VALIDITY, SystemTime::now() - behind).expect("signs")
     }
 
-    async fn handle(&self, request: Request<Incoming>, peer: &Peer, addr: SocketAddr) -> Response<Body> {
+    async fn handle(
+        &self,
+        request: Request<Incoming>,
+        peer: &Peer,
+        addr: SocketAddr,
+    ) -> Response<Body> {
         let path = request.uri().path().to_owned();
-        let caller = peer.identity().map_or("anonymous".to_owned(), |identity| format!("{} {}", identity.role, identity.node_id));
-        self.requests.lock().expect("not poisoned").push(format!("{} {path} by {caller}", request.method()));
+        let caller = peer.identity().map_or("anonymous".to_owned(), |identity| {
+            format!("{} {}", identity.role, identity.node_id)
+        });
+        self.requests
+            .lock()
+            .expect("not poisoned")
+            .push(format!("{} {path} by {caller}", request.method()));
         match path.as_str() {
             paths::CA_ROOT => reply(StatusCode::OK, self.ca.cert_pem().to_owned()),
             paths::CA_ISSUE => self.issue(request, addr).await,
             paths::CA_RENEW => self.renew(request, peer).await,
-            paths::CA_RENEW_EXPIRED => reply(StatusCode::FORBIDDEN, r#"{"message":"the window is closed"}"#),
+            paths::CA_RENEW_EXPIRED => {
+                reply(StatusCode::FORBIDDEN, r#"{"message":"the window is closed"}"#)
+            }
             paths::SESSION => self.session(request),
             paths::LEAVE => reply(StatusCode::OK, ""),
             _ => reply(StatusCode::NOT_FOUND, r#"{"message":"no such route"}"#),
@@ -224,7 +268,9 @@ impl ServerState {
         let (status, message, code) = self.refusal.lock().expect("not poisoned").clone()?;
         let mut response = reply(status, serde_json::json!({ "message": message }).to_string());
         if let Some(code) = code {
-            response.headers_mut().insert(headers::ERROR_CODE, http::HeaderValue::from_static(code.as_str()));
+            response
+                .headers_mut()
+                .insert(headers::ERROR_CODE, http::HeaderValue::from_static(code.as_str()));
         }
         Some(response)
     }
@@ -241,7 +287,10 @@ impl ServerState {
             () if token.matches(&self.manager_token) => Role::Manager,
             () => {
                 let text = "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster";
-                return reply(StatusCode::BAD_REQUEST, serde_json::json!({ "message": text }).to_string());
+                return reply(
+                    StatusCode::BAD_REQUEST,
+                    serde_json::json!({ "message": text }).to_string(),
+                );
             }
         };
         let node_id = NodeId::from_random(random());

@@ -44,7 +44,12 @@ struct ServerState {
 
 impl FakeDockerd {
     /// Serves on this socket until dropped.
-    pub(crate) fn start(socket: &Path, version: &'static str, api: &'static str, min_api: &'static str) -> Self {
+    pub(crate) fn start(
+        socket: &Path,
+        version: &'static str,
+        api: &'static str,
+        min_api: &'static str,
+    ) -> Self {
         drop(std::fs::remove_file(socket));
         let listener = UnixListener::bind(socket).expect("binds");
         let stop = CancellationToken::new();
@@ -86,7 +91,12 @@ async fn accept(listener: UnixListener, shared: Arc<ServerState>) {
                 let shared = Arc::clone(&shared);
                 async move { Ok::<_, Infallible>(shared.handle(request).await) }
             });
-            drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades().await);
+            drop(
+                http1::Builder::new()
+                    .serve_connection(TokioIo::new(stream), service)
+                    .with_upgrades()
+                    .await,
+            );
         }));
     }
 }
@@ -98,10 +108,15 @@ fn text(body: impl Into<Bytes>) -> Response<Body> {
 impl ServerState {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
-        self.requests.lock().expect("the lock is not poisoned").push(format!("{} {path}", request.method()));
+        self.requests
+            .lock()
+            .expect("the lock is not poisoned")
+            .push(format!("{} {path}", request.method()));
         let bare = path.split('?').next().unwrap_or_default();
         let bare = match bare.strip_prefix("/v") {
-            Some(rest) if rest.starts_with(|c: char| c.is_ascii_digit()) => rest.find('/').map_or("/", |at| &rest[at..]),
+            Some(rest) if rest.starts_with(|c: char| c.is_ascii_digit()) => {
+                rest.find('/').map_or("/", |at| &rest[at..])
+            }
             _ => bare,
         };
         let bare = bare.to_owned();
@@ -130,7 +145,12 @@ impl ServerState {
             }
         };
         let headers = response.headers_mut();
-        for (name, value) in [("api-version", self.api), ("docker-experimental", "false"), ("ostype", "linux"), ("server", self.version)] {
+        for (name, value) in [
+            ("api-version", self.api),
+            ("docker-experimental", "false"),
+            ("ostype", "linux"),
+            ("server", self.version),
+        ] {
             headers.insert(name, value.parse().expect("a header value"));
         }
         if bare == "/_ping" {

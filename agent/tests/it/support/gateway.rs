@@ -14,7 +14,9 @@ use swarm_agent::{
     Endpoint,
     gateway::{Engine, Gateway, NodeServices, Socket},
     listener::Listener,
-    membership::{InitError, JoinError, LeaveError, Membership, MembershipFuture, NodeView, UnlockError},
+    membership::{
+        InitError, JoinError, LeaveError, Membership, MembershipFuture, NodeView, UnlockError,
+    },
 };
 use swarm_protocol::{ManagerStatus, headers};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
@@ -45,7 +47,11 @@ impl Membership for FakeNode {
         let status = self.status.lock().expect("not poisoned").clone();
         Box::pin(async { status })
     }
-    fn init(&self, request: InitRequest, _backup: Option<Vec<u8>>) -> MembershipFuture<'_, Result<NodeId, InitError>> {
+    fn init(
+        &self,
+        request: InitRequest,
+        _backup: Option<Vec<u8>>,
+    ) -> MembershipFuture<'_, Result<NodeId, InitError>> {
         self.record_call(format!("init {}", request.listen_addr));
         Box::pin(async { Ok(NodeId::from_random([1; 16])) })
     }
@@ -94,7 +100,12 @@ impl Fixture {
         Self { dir, socket, node, engine, gateway, stop }
     }
 
-    pub(crate) fn start_engine(&self, version: &'static str, api: &'static str, min_api: &'static str) -> FakeDockerd {
+    pub(crate) fn start_engine(
+        &self,
+        version: &'static str,
+        api: &'static str,
+        min_api: &'static str,
+    ) -> FakeDockerd {
         FakeDockerd::start(&self.dir.path().join("docker.sock"), version, api, min_api)
     }
 
@@ -118,7 +129,8 @@ impl Drop for Fixture {
 /// Serves a manager, and returns its request log.
 pub(crate) fn fake_manager(fixture: &Fixture) -> Arc<Mutex<Vec<String>>> {
     let requests = Arc::new(Mutex::new(Vec::new()));
-    let listener = tokio::net::UnixListener::bind(fixture.dir.path().join("manager.sock")).expect("binds");
+    let listener =
+        tokio::net::UnixListener::bind(fixture.dir.path().join("manager.sock")).expect("binds");
     let log = Arc::clone(&requests);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -135,7 +147,8 @@ pub(crate) fn fake_manager(fixture: &Fixture) -> Arc<Mutex<Vec<String>>> {
     requests
 }
 
-/// Counts connections and requests. Holds `/tasks/hold` until four requests wait, and closes the connection on `/services/break`.
+/// Counts connections and requests. Holds `/tasks/hold` until four requests wait, and closes the
+/// connection on `/services/break`.
 pub(crate) struct CountingManager {
     counts: Arc<Mutex<(usize, usize)>>,
     stop: CancellationToken,
@@ -147,7 +160,12 @@ impl CountingManager {
     pub(crate) fn start(fixture: &Fixture) -> Self {
         let path = fixture.dir.path().join("manager.sock");
         let listener = tokio::net::UnixListener::bind(&path).expect("binds");
-        let manager = Self { counts: Arc::default(), stop: CancellationToken::new(), connections: TaskTracker::new(), path };
+        let manager = Self {
+            counts: Arc::default(),
+            stop: CancellationToken::new(),
+            connections: TaskTracker::new(),
+            path,
+        };
         let counts = Arc::clone(&manager.counts);
         let stop = manager.stop.clone();
         let connections = manager.connections.clone();
@@ -174,7 +192,9 @@ impl CountingManager {
                             Ok(response)
                         }
                     });
-                    drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
+                    drop(
+                        http1::Builder::new().serve_connection(TokioIo::new(stream), service).await,
+                    );
                 };
                 connections.spawn(stop.clone().run_until_cancelled_owned(serve));
             }
@@ -196,8 +216,13 @@ impl CountingManager {
     }
 }
 
-async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Response<Full<bytes::Bytes>> {
-    let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("-").to_owned();
+async fn log_and_respond(
+    request: Request<Incoming>,
+    log: &Mutex<Vec<String>>,
+) -> Response<Full<bytes::Bytes>> {
+    let header = |name: &str| {
+        request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("-").to_owned()
+    };
     let version = header(headers::API_VERSION);
     let auth = header("x-registry-auth");
     let caller = header(headers::CALLER);
@@ -210,8 +235,12 @@ async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<String>>) -
     response
 }
 
-/// Serves scripted responses. The callback receives `GET /path?query`, and `None` makes the request hang.
-pub(crate) fn serve_text(socket: PathBuf, respond: impl Fn(&str) -> Option<(u16, String)> + Send + Sync + 'static) {
+/// Serves scripted responses. The callback receives `GET /path?query`, and `None` makes the request
+/// hang.
+pub(crate) fn serve_text(
+    socket: PathBuf,
+    respond: impl Fn(&str) -> Option<(u16, String)> + Send + Sync + 'static,
+) {
     let listener = tokio::net::UnixListener::bind(socket).expect("binds");
     let respond = Arc::new(respond);
     tokio::spawn(async move {
@@ -221,7 +250,9 @@ pub(crate) fn serve_text(socket: PathBuf, respond: impl Fn(&str) -> Option<(u16,
                 let service = service_fn(|request: Request<Incoming>| {
                     let scripted = respond(&format!("{} {}", request.method(), request.uri()));
                     async move {
-                        let Some((status, body)) = scripted else { return std::future::pending().await };
+                        let Some((status, body)) = scripted else {
+                            return std::future::pending().await;
+                        };
                         let mut response = Response::new(Full::<bytes::Bytes>::from(body));
                         *response.status_mut() = StatusCode::from_u16(status).expect("a status");
                         Ok::<_, Infallible>(response)

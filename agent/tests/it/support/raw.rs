@@ -29,12 +29,16 @@ impl Head {
 
 impl RawConnection {
     pub(crate) async fn connect(path: &Path) -> Self {
-        let stream = with_timeout("a connection", UnixStream::connect(path)).await.expect("the socket is served");
+        let stream = with_timeout("a connection", UnixStream::connect(path))
+            .await
+            .expect("the socket is served");
         Self { stream, rest: Vec::new() }
     }
 
     pub(crate) async fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        with_timeout("sending", self.stream.write_all(bytes.as_ref())).await.expect("the other side reads");
+        with_timeout("sending", self.stream.write_all(bytes.as_ref()))
+            .await
+            .expect("the other side reads");
     }
 
     pub(crate) async fn end_sending(&mut self) {
@@ -43,7 +47,9 @@ impl RawConnection {
 
     async fn more(&mut self) -> usize {
         let mut buffer = vec![0; 65536];
-        let length = with_timeout("bytes", self.stream.read(&mut buffer)).await.expect("the other side is there");
+        let length = with_timeout("bytes", self.stream.read(&mut buffer))
+            .await
+            .expect("the other side is there");
         self.rest.extend_from_slice(&buffer[..length]);
         length
     }
@@ -53,7 +59,8 @@ impl RawConnection {
             if let Some(end) = self.rest.windows(4).position(|four| four == b"\r\n\r\n") {
                 let text = String::from_utf8_lossy(&self.rest[..end]).into_owned();
                 self.rest.drain(..end + 4);
-                let status = text.split(' ').nth(1).and_then(|s| s.parse().ok()).expect("a status line");
+                let status =
+                    text.split(' ').nth(1).and_then(|s| s.parse().ok()).expect("a status line");
                 return Head { status, text };
             }
             assert_ne!(self.more().await, 0, "the connection ended before a response");
@@ -108,7 +115,10 @@ impl RawConnection {
 pub(crate) async fn call(socket: &Path, method: &str, path: &str, body: &str) -> (Head, String) {
     let mut raw = RawConnection::connect(socket).await;
     let length = body.len();
-    raw.send(format!("{method} {path} HTTP/1.1\r\nHost: docker\r\nContent-Length: {length}\r\n\r\n{body}")).await;
+    raw.send(format!(
+        "{method} {path} HTTP/1.1\r\nHost: docker\r\nContent-Length: {length}\r\n\r\n{body}"
+    ))
+    .await;
     let head = raw.head().await;
     let body = if method == "HEAD" { String::new() } else { raw.body(&head).await };
     (head, body)

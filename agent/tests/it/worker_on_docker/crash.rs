@@ -17,7 +17,8 @@ const DIR_VARIABLE: &str = "SWARM_TEST_AGENT_DIR";
 #[tokio::test]
 #[ignore = "not a test: another test starts and kills it"]
 async fn agent_process() {
-    let [dir, host] = [DIR_VARIABLE, "DOCKER_HOST"].map(|name| std::env::var(name).expect("the test sets it"));
+    let [dir, host] =
+        [DIR_VARIABLE, "DOCKER_HOST"].map(|name| std::env::var(name).expect("the test sets it"));
     let mut fixture = Fixture::at(&host, SEED, Path::new(&dir)).await;
     let spec = spec(SEED, SCRIPT);
     let tasks: Vec<_> = (1..=TASKS).map(|n| task(&spec, n)).collect();
@@ -72,10 +73,18 @@ async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
         for task in &tasks {
             fixture.reaches(task.id, TaskState::Running).await;
         }
-        assert_eq!(fixture.containers().await, usize::from(TASKS), "killed {delay_ms} ms after {word}");
+        assert_eq!(
+            fixture.containers().await,
+            usize::from(TASKS),
+            "killed {delay_ms} ms after {word}"
+        );
         let after = started_at(&host).await;
         for (name, started) in &before {
-            assert_eq!(after.get(name), Some(started), "{name} was started twice, killed {delay_ms} ms after {word}");
+            assert_eq!(
+                after.get(name),
+                Some(started),
+                "{name} was started twice, killed {delay_ms} ms after {word}"
+            );
         }
         eprintln!("killed {delay_ms} ms after {word} with {} running: adopted", before.len());
         fixture.close().await;
@@ -84,9 +93,11 @@ async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
 
 /// Returns the start time of each running container by name.
 async fn started_at(host: &str) -> std::collections::BTreeMap<String, String> {
-    let label = format!("label=com.docker.swarm.node.id={}", swarm_types::NodeId::from_random([SEED; 16]));
+    let label =
+        format!("label=com.docker.swarm.node.id={}", swarm_types::NodeId::from_random([SEED; 16]));
     let docker = |args: &[&str]| {
-        let output = Command::new("docker").args(["-H", host]).args(args).output().expect("docker runs");
+        let output =
+            Command::new("docker").args(["-H", host]).args(args).output().expect("docker runs");
         String::from_utf8(output.stdout).expect("text")
     };
     let running = docker(&["ps", "-q", "--no-trunc", "--filter", &label]);

@@ -17,7 +17,10 @@ use swarm_agent::{
 };
 use swarm_protocol::{AssignedTask, Assignment, Generation, PayloadDelta, SharedSpec};
 use swarm_testkit::{BUSYBOX, Testbed};
-use swarm_types::{ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
+use swarm_types::{
+    ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState,
+    TaskStatus,
+};
 
 /// A loaded two-core machine has needed a tenth of this time.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -40,7 +43,8 @@ impl Fixture {
     /// Starts a host. The node id derives from `seed`.
     pub(crate) async fn new(seed: u8) -> Self {
         let testbed = start_host();
-        let fixture = Self::at(&testbed.host(1).docker_url(), seed, &testbed.dir().join("worker")).await;
+        let fixture =
+            Self::at(&testbed.host(1).docker_url(), seed, &testbed.dir().join("worker")).await;
         Self { _testbed: Some(testbed), ..fixture }
     }
 
@@ -51,7 +55,15 @@ impl Fixture {
         let node_id = NodeId::from_random([seed; 16]);
         let worker = open(host, node_id, dir, true).await;
         let generation = worker.generation().index;
-        Self { docker, worker, node_id, dir: dir.to_owned(), host: host.to_owned(), generation, _testbed: None }
+        Self {
+            docker,
+            worker,
+            node_id,
+            dir: dir.to_owned(),
+            host: host.to_owned(),
+            generation,
+            _testbed: None,
+        }
     }
 
     pub(crate) async fn restart(&mut self) {
@@ -86,14 +98,17 @@ impl Fixture {
             loop {
                 changed.mark_unchanged();
                 let reports = self.worker.unreported().await;
-                let found = reports.into_iter().find(|r| r.task_id == task && r.status.state == state);
+                let found =
+                    reports.into_iter().find(|r| r.task_id == task && r.status.state == state);
                 if let Some(report) = found {
                     return report.status;
                 }
                 changed.changed().await.expect("the worker runs");
             }
         });
-        let Ok(status) = waited.await else { panic!("{task} does not reach {state}; reported: {:#?}", self.worker.unreported().await) };
+        let Ok(status) = waited.await else {
+            panic!("{task} does not reach {state}; reported: {:#?}", self.worker.unreported().await)
+        };
         status
     }
 
@@ -115,10 +130,21 @@ impl Fixture {
     }
 }
 
-async fn open(host: &str, node_id: NodeId, dir: &Path, prefer_offline_images: bool) -> WorkerHandle {
-    let config =
-        WorkerConfig { dir: Some(dir.to_owned()), node_id, hostname: "alpha".into(), prefer_offline_images, networks: Arc::default() };
-    let executor = DockerExecutor::connect(host, "none", std::path::Path::new("/nonexistent")).expect("a good address");
+async fn open(
+    host: &str,
+    node_id: NodeId,
+    dir: &Path,
+    prefer_offline_images: bool,
+) -> WorkerHandle {
+    let config = WorkerConfig {
+        dir: Some(dir.to_owned()),
+        node_id,
+        hostname: "alpha".into(),
+        prefer_offline_images,
+        networks: Arc::default(),
+    };
+    let executor = DockerExecutor::connect(host, "none", std::path::Path::new("/nonexistent"))
+        .expect("a good address");
     WorkerHandle::open(config, Arc::new(executor)).await.expect("opens")
 }
 

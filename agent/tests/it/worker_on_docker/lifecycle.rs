@@ -2,7 +2,9 @@
 
 use super::fixture::{Fixture, desired, spec, spec_of, task, with_ports};
 use std::time::{Duration, Instant};
-use swarm_types::{ContainerSpec, HealthConfig, Mount, MountType, PortConfig, PublishMode, TaskState};
+use swarm_types::{
+    ContainerSpec, HealthConfig, Mount, MountType, PortConfig, PublishMode, TaskState,
+};
 
 const SLEEP: &str = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
 
@@ -43,13 +45,17 @@ async fn exits_and_kills_have_dockers_texts() {
     fixture.assign(vec![zero, three, long], tasks.to_vec()).await;
     assert_eq!(fixture.reaches(tasks[0].id, TaskState::Complete).await.message, "finished");
     let failed = fixture.reaches(tasks[1].id, TaskState::Failed).await;
-    assert_eq!((failed.message.as_str(), failed.err.as_str()), ("started", "task: non-zero exit (3)"));
+    assert_eq!(
+        (failed.message.as_str(), failed.err.as_str()),
+        ("started", "task: non-zero exit (3)")
+    );
     assert_eq!(failed.container_status.expect("the status has a container").exit_code, 3);
     for (n, remove) in [(2, false), (3, true)] {
         let running = fixture.reaches(tasks[n].id, TaskState::Running).await;
         let id = running.container_status.expect("the status has a container").container_id;
         if remove {
-            let options = bollard::query_parameters::RemoveContainerOptionsBuilder::new().force(true).build();
+            let options =
+                bollard::query_parameters::RemoveContainerOptionsBuilder::new().force(true).build();
             fixture.docker.remove_container(&id, Some(options)).await.expect("removes");
         } else {
             fixture.docker.kill_container(&id, None).await.expect("kills");
@@ -80,8 +86,12 @@ async fn health_checks_hold_back_and_end_tasks() {
         ..ContainerSpec::default()
     };
     // Passes once, then fails, and ignores the request to stop.
-    let spec =
-        spec_of(105, container("trap '' TERM; sleep 2; touch /ok; sleep 3; rm /ok || /bin/busybox rm /ok; while :; do sleep 1; done"));
+    let spec = spec_of(
+        105,
+        container(
+            "trap '' TERM; sleep 2; touch /ok; sleep 3; rm /ok || /bin/busybox rm /ok; while :; do sleep 1; done",
+        ),
+    );
     let one = task(&spec, 1);
     fixture.assign(vec![spec], vec![one.clone()]).await;
     fixture.reaches(one.id, TaskState::Starting).await;
@@ -100,12 +110,25 @@ async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
     let mut fixture = Fixture::new(108).await;
     let test = ["CMD", "true"].map(str::to_owned).into();
     let check = HealthConfig { test, interval: 500_000_000, ..HealthConfig::default() };
-    let checked = spec_of(108, ContainerSpec { args: super::fixture::shell(SLEEP), healthcheck: Some(check), ..ContainerSpec::default() });
+    let checked = spec_of(
+        108,
+        ContainerSpec {
+            args: super::fixture::shell(SLEEP),
+            healthcheck: Some(check),
+            ..ContainerSpec::default()
+        },
+    );
     let mut hungry = spec(109, "text=x; while :; do text=$text$text; done");
-    hungry.template.resources = serde_json::from_str(r#"{"Limits": {"MemoryBytes": 16777216}}"#).expect("resources");
+    hungry.template.resources =
+        serde_json::from_str(r#"{"Limits": {"MemoryBytes": 16777216}}"#).expect("resources");
     let tasks = [task(&checked, 1), task(&hungry, 2)];
     fixture.assign(vec![checked.clone(), hungry.clone()], tasks[..1].to_vec()).await;
-    let id = fixture.reaches(tasks[0].id, TaskState::Running).await.container_status.expect("it has a container").container_id;
+    let id = fixture
+        .reaches(tasks[0].id, TaskState::Running)
+        .await
+        .container_status
+        .expect("it has a container")
+        .container_id;
     fixture.docker.pause_container(&id).await.expect("pauses");
     // A restarted worker inspects each container at once.
     fixture.restart().await;
@@ -122,14 +145,21 @@ async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
 #[ignore = "needs a host"]
 async fn host_ports_are_reported_and_conflicts_fail_the_task() {
     let mut fixture = Fixture::new(106).await;
-    let port =
-        |target_port, published_port| PortConfig { target_port, published_port, publish_mode: PublishMode::Host, ..PortConfig::default() };
+    let port = |target_port, published_port| PortConfig {
+        target_port,
+        published_port,
+        publish_mode: PublishMode::Host,
+        ..PortConfig::default()
+    };
     let chosen = with_ports(spec(106, SLEEP), vec![port(80, 0)]);
     let one = task(&chosen, 1);
     fixture.assign(vec![chosen.clone()], vec![one.clone()]).await;
     let running = fixture.reaches(one.id, TaskState::Running).await;
     let reported = &running.port_status.ports;
-    assert_eq!((reported.len(), reported[0].target_port, reported[0].publish_mode), (1, 80, PublishMode::Host));
+    assert_eq!(
+        (reported.len(), reported[0].target_port, reported[0].publish_mode),
+        (1, 80, PublishMode::Host)
+    );
     assert!(reported[0].published_port >= 1024, "{reported:?}");
     let taken = with_ports(spec(107, SLEEP), vec![port(80, reported[0].published_port)]);
     let two = task(&taken, 2);
@@ -139,7 +169,8 @@ async fn host_ports_are_reported_and_conflicts_fail_the_task() {
     assert!(failed.err.contains("port is already allocated"), "{}", failed.err);
     // A task that stops gives its port to the next one.
     let three = task(&taken, 3);
-    let tasks = [desired(TaskState::Shutdown, &one), desired(TaskState::Shutdown, &two), three.clone()];
+    let tasks =
+        [desired(TaskState::Shutdown, &one), desired(TaskState::Shutdown, &two), three.clone()];
     fixture.assign(vec![chosen, taken], tasks.to_vec()).await;
     fixture.reaches(three.id, TaskState::Running).await;
     fixture.close().await;
@@ -149,14 +180,29 @@ async fn host_ports_are_reported_and_conflicts_fail_the_task() {
 #[ignore = "needs a host"]
 async fn invalid_containers_reject_or_fail_their_tasks() {
     let mut fixture = Fixture::new(108).await;
-    let image = spec_of(108, ContainerSpec { image: "swarm-test-no-such-image".into(), ..ContainerSpec::default() });
-    let mount = Mount { kind: MountType::Bind, source: "/nonexistent/x".into(), target: "/x".into(), ..Mount::default() };
+    let image = spec_of(
+        108,
+        ContainerSpec { image: "swarm-test-no-such-image".into(), ..ContainerSpec::default() },
+    );
+    let mount = Mount {
+        kind: MountType::Bind,
+        source: "/nonexistent/x".into(),
+        target: "/x".into(),
+        ..Mount::default()
+    };
     let bind = spec_of(109, ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
-    let command = spec_of(110, ContainerSpec { command: vec!["/nonexistent".into()], ..ContainerSpec::default() });
+    let command = spec_of(
+        110,
+        ContainerSpec { command: vec!["/nonexistent".into()], ..ContainerSpec::default() },
+    );
     let tasks = [task(&image, 1), task(&bind, 2), task(&command, 3)];
     fixture.assign(vec![image, bind, command], tasks.to_vec()).await;
     let status = fixture.reaches(tasks[0].id, TaskState::Rejected).await;
-    assert!(status.err.contains(": No such image: swarm-test-no-such-image:latest (pull failed: "), "{}", status.err);
+    assert!(
+        status.err.contains(": No such image: swarm-test-no-such-image:latest (pull failed: "),
+        "{}",
+        status.err
+    );
     assert_eq!(status.message, "preparing");
     let status = fixture.reaches(tasks[1].id, TaskState::Rejected).await;
     assert_eq!(status.err, "invalid bind mount source, source path not found: /nonexistent/x");
@@ -188,10 +234,16 @@ async fn an_image_on_the_host_needs_no_registry() {
     let mut fixture = Fixture::new(112).await;
     fixture.restart_with(false).await;
     // A documentation address never responds. On some hosts the connection hangs.
-    let options = bollard::query_parameters::TagImageOptionsBuilder::new().repo("192.0.2.1:5000/app").tag("1").build();
+    let options = bollard::query_parameters::TagImageOptionsBuilder::new()
+        .repo("192.0.2.1:5000/app")
+        .tag("1")
+        .build();
     fixture.docker.tag_image(swarm_testkit::BUSYBOX, Some(options)).await.expect("tags");
-    let container =
-        ContainerSpec { image: "192.0.2.1:5000/app:1".into(), args: super::fixture::shell("exec sleep 600"), ..ContainerSpec::default() };
+    let container = ContainerSpec {
+        image: "192.0.2.1:5000/app:1".into(),
+        args: super::fixture::shell("exec sleep 600"),
+        ..ContainerSpec::default()
+    };
     let spec = spec_of(112, container);
     let tasks: Vec<_> = (1..=4).map(|n| task(&spec, n)).collect();
     let began = Instant::now();

@@ -11,8 +11,11 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request, Response, until};
 
-pub(crate) const BENCHMARK: Benchmark =
-    Benchmark { name: "failover", title: "Leader killed (kill -9) → next write accepted, three managers", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark {
+    name: "failover",
+    title: "Leader killed (kill -9) → next write accepted, three managers",
+    run,
+};
 
 const HOSTS: u8 = 3;
 const ROUNDS: usize = 10;
@@ -33,17 +36,22 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let mut baseline_times = Vec::new();
     for round in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
         ours.push(fail_over_ours(&cluster, round)?);
-        baseline_times.extend(baseline.as_ref().map(|baseline| fail_over_ours(baseline, round)).transpose()?);
+        baseline_times
+            .extend(baseline.as_ref().map(|baseline| fail_over_ours(baseline, round)).transpose()?);
     }
     drop(baseline);
     let mut nomad_times = Vec::new();
     let mut docker_times = Vec::new();
     if !options.quick {
         if let Some(nomad) = Nomad::form(cluster.testbed(), HOSTS)? {
-            nomad_times = (0..ROUNDS_NOMAD).map(|round| fail_over_nomad(&nomad, round)).collect::<Result<_>>()?;
+            nomad_times = (0..ROUNDS_NOMAD)
+                .map(|round| fail_over_nomad(&nomad, round))
+                .collect::<Result<_>>()?;
         }
         docker_swarm::form(&cluster, HOSTS)?;
-        docker_times = (0..ROUNDS_DOCKER).map(|round| fail_over_docker(&cluster, round)).collect::<Result<_>>()?;
+        docker_times = (0..ROUNDS_DOCKER)
+            .map(|round| fail_over_docker(&cluster, round))
+            .collect::<Result<_>>()?;
     }
     let text = |times: &[Duration]| (!times.is_empty()).then(|| summarize(times));
     Ok(vec![Measurement {
@@ -52,7 +60,10 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         nomad: text(&nomad_times),
         baseline: text(&baseline_times),
         ours: summarize(&ours),
-        ratio: ratios(median(&ours), &[("Docker", &docker_times), ("Nomad", &nomad_times), ("baseline", &baseline_times)]),
+        ratio: ratios(
+            median(&ours),
+            &[("Docker", &docker_times), ("Nomad", &nomad_times), ("baseline", &baseline_times)],
+        ),
         target: format!("median ≤ {}, worst ≤ {}", seconds(MEDIAN_MAX), seconds(WORST_MAX)),
         reached: Some(median(&ours) <= MEDIAN_MAX && worst(&ours) <= WORST_MAX),
         ..Measurement::default()
@@ -60,7 +71,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 }
 
 fn fail_over_ours(cluster: &Cluster, round: usize) -> Result<Duration> {
-    let leader = queries::find_leader(HOSTS, TIMEOUT, |number, request| cluster.api(number, request))?;
+    let leader =
+        queries::find_leader(HOSTS, TIMEOUT, |number, request| cluster.api(number, request))?;
     let agent = cluster.agent(leader);
     let manager = agent.manager().context("the leader has no manager")?;
     // The agent dies first, so that it cannot restart the manager.
@@ -74,7 +86,9 @@ fn fail_over_ours(cluster: &Cluster, round: usize) -> Result<Duration> {
 }
 
 fn fail_over_docker(cluster: &Cluster, round: usize) -> Result<Duration> {
-    let leader = queries::find_leader(HOSTS, TIMEOUT, |number, request| cluster.host(number).docker_api(request))?;
+    let leader = queries::find_leader(HOSTS, TIMEOUT, |number, request| {
+        cluster.host(number).docker_api(request)
+    })?;
     let host = cluster.host(leader);
     host.kill_dockerd()?;
     let other = cluster.host(leader % HOSTS + 1);
@@ -82,7 +96,9 @@ fn fail_over_docker(cluster: &Cluster, round: usize) -> Result<Duration> {
     host.start_dockerd()?;
     until("Docker's managers to be reachable", TIMEOUT, || {
         let nodes = other.docker_api(&Request::get("/nodes"))?.json()?;
-        let good = |n: &&serde_json::Value| n["ManagerStatus"]["Reachability"] == "reachable" && n["Status"]["State"] == "ready";
+        let good = |n: &&serde_json::Value| {
+            n["ManagerStatus"]["Reachability"] == "reachable" && n["Status"]["State"] == "ready"
+        };
         let good = nodes.as_array().map_or(0, |n| n.iter().filter(good).count());
         ensure!(good == usize::from(HOSTS), "{good} are reachable");
         Ok(())
@@ -93,7 +109,9 @@ fn fail_over_docker(cluster: &Cluster, round: usize) -> Result<Duration> {
 fn fail_over_nomad(nomad: &Nomad<'_>, round: usize) -> Result<Duration> {
     let leader = until("a leader of Nomad's", TIMEOUT, || nomad.find_leader())?;
     nomad.find_process(leader)?.kill()?;
-    let took = next_write(|| nomad.api(leader % HOSTS + 1, &nomad::job_request(&format!("round-{round}"), 0)))?;
+    let took = next_write(|| {
+        nomad.api(leader % HOSTS + 1, &nomad::job_request(&format!("round-{round}"), 0))
+    })?;
     nomad.start(leader)?;
     nomad.wait_ready()?;
     Ok(took)
@@ -114,7 +132,9 @@ fn next_write(write: impl Fn() -> Result<Response>) -> Result<Duration> {
     let started_at = Instant::now();
     loop {
         match write() {
-            Ok(response) if matches!(response.status, 200 | 201 | 409) => return Ok(started_at.elapsed()),
+            Ok(response) if matches!(response.status, 200 | 201 | 409) => {
+                return Ok(started_at.elapsed());
+            }
             other if started_at.elapsed() > TIMEOUT => bail!("no write was accepted: {other:?}"),
             // There is no leader yet, or the connection broke.
             _ => thread::sleep(PAUSE),

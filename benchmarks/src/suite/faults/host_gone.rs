@@ -1,4 +1,5 @@
-//! Measures the time from losing a worker's host until all tasks run on other hosts. Both swarms lose the same host.
+//! Measures the time from losing a worker's host until all tasks run on other hosts. Both swarms
+//! lose the same host.
 
 use crate::benchmark::{Benchmark, Options, ratio_to_docker, seconds};
 use crate::{docker_swarm, queries, report::Measurement};
@@ -10,7 +11,8 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request, Response, SLEEP};
 
-pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "host-gone", title: "Worker host gone → its tasks run elsewhere", run };
+pub(crate) const BENCHMARK: Benchmark =
+    Benchmark { name: "host-gone", title: "Worker host gone → its tasks run elsewhere", run };
 
 const WORKERS: u8 = 3;
 const REPLICAS: usize = 8;
@@ -41,18 +43,29 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     }
     let killed = fail_host(&cluster, &sides, WORKERS + 1, |c, n| c.host(n).kill_all())?;
     let silent = fail_host(&cluster, &sides, WORKERS, |c, n| c.host(n).disconnect())?;
-    Ok(vec![line("all its processes killed, connections closed", &killed, KILLED_MAX), line("cut off, silent", &silent, SILENT_MAX)])
+    Ok(vec![
+        line("all its processes killed, connections closed", &killed, KILLED_MAX),
+        line("cut off, silent", &silent, SILENT_MAX),
+    ])
 }
 
 /// Fails a host and returns how long each swarm takes to run all tasks elsewhere.
-fn fail_host(cluster: &Cluster, sides: &[Api<'_>], number: u8, take_away: impl Fn(&Cluster, u8) -> Result<()>) -> Result<Vec<Duration>> {
+fn fail_host(
+    cluster: &Cluster,
+    sides: &[Api<'_>],
+    number: u8,
+    take_away: impl Fn(&Cluster, u8) -> Result<()>,
+) -> Result<Vec<Duration>> {
     let hostname = cluster.host(number).hostname().to_owned();
-    let lost = sides.iter().map(|api| queries::node_id(*api, &hostname)).collect::<Result<Vec<_>>>()?;
+    let lost =
+        sides.iter().map(|api| queries::node_id(*api, &hostname)).collect::<Result<Vec<_>>>()?;
     let started_at = Instant::now();
     take_away(cluster, number)?;
     let mut took: Vec<Option<Duration>> = vec![None; sides.len()];
     while took.iter().any(Option::is_none) {
-        for (index, api) in sides.iter().enumerate().filter(|(index, _)| took[*index].is_none()).collect::<Vec<_>>() {
+        for (index, api) in
+            sides.iter().enumerate().filter(|(index, _)| took[*index].is_none()).collect::<Vec<_>>()
+        {
             let nodes = queries::running_task_nodes(*api)?;
             if nodes.len() == REPLICAS && !nodes.contains(&lost[index]) {
                 took[index] = Some(started_at.elapsed());

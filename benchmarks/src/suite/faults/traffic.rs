@@ -1,4 +1,5 @@
-//! Runs a web service, and sends it requests at a fixed rate. Each request has its own connection and waits for no other.
+//! Runs a web service, and sends it requests at a fixed rate. Each request has its own connection
+//! and waits for no other.
 
 use crate::benchmark::{runtime, seconds};
 use anyhow::{Context, Result, ensure};
@@ -24,19 +25,29 @@ use tokio::{
 pub(super) const REPLICAS: usize = 8;
 /// A request has failed if it has no response after this time.
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
-/// A client waits this long for a late response, which covers at least two retransmissions of its SYN.
+/// A client waits this long for a late response, which covers at least two retransmissions of its
+/// SYN.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(3500);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 const PRINTED_FAILURES_MAX: usize = 10;
 const PORT: u16 = 8080;
 const PUBLISHED_PORT: u16 = 8000;
-/// All clients use these ports in order, so conntrack forgets a port before its next use. Docker's resolver listens above them.
+/// All clients use these ports in order, so conntrack forgets a port before its next use. Docker's
+/// resolver listens above them.
 const SOURCE_PORTS: Range<u16> = 10_000..32_000;
 
 /// Creates the service `bench` on the network `bench` and in the routing mesh.
 pub(super) fn create_service(cluster: &Cluster, is_encrypted: bool) -> Result<()> {
     let options = if is_encrypted { json!({"encrypted": ""}) } else { json!({}) };
-    cluster.api(1, &Request::post("/networks/create", &json!({"Name": "bench", "Driver": "overlay", "Options": options})))?.ok()?;
+    cluster
+        .api(
+            1,
+            &Request::post(
+                "/networks/create",
+                &json!({"Name": "bench", "Driver": "overlay", "Options": options}),
+            ),
+        )?
+        .ok()?;
     let spec = json!({
         "Name": "bench",
         "TaskTemplate": {
@@ -89,35 +100,60 @@ pub(super) struct Client {
 impl Client {
     /// A client outside the cluster that uses the published port of a host.
     pub(super) fn of_mesh(cluster: &Cluster, number: u8) -> Self {
-        Self { netns: cluster.testbed().outside_netns(), destination: (cluster.host(number).ip(), PUBLISHED_PORT).into() }
+        Self {
+            netns: cluster.testbed().outside_netns(),
+            destination: (cluster.host(number).ip(), PUBLISHED_PORT).into(),
+        }
     }
 
     /// A client in a task of a host that uses the VIP.
     pub(super) fn of_vip(cluster: &Cluster, number: u8) -> Result<Self> {
         let host = cluster.host(number);
-        let (_, id) = cluster.containers("bench")?.into_iter().find(|(on, _)| *on == number).context("the host has no task")?;
-        let container = host.docker_api(&Request::get(&format!("/containers/{id}/json")))?.json()?;
+        let (_, id) = cluster
+            .containers("bench")?
+            .into_iter()
+            .find(|(on, _)| *on == number)
+            .context("the host has no task")?;
+        let container =
+            host.docker_api(&Request::get(&format!("/containers/{id}/json")))?.json()?;
         // The container's PID is valid only in the /proc of its host.
-        let netns = format!("/proc/{}/root/proc/{}/ns/net", host.dockerd().context("no dockerd")?.pid, container["State"]["Pid"]);
+        let netns = format!(
+            "/proc/{}/root/proc/{}/ns/net",
+            host.dockerd().context("no dockerd")?.pid,
+            container["State"]["Pid"]
+        );
         let network = cluster.query(&Request::get("/networks/bench"))?;
         let service = cluster.query(&Request::get("/services/bench"))?;
-        let vip = service["Endpoint"]["VirtualIPs"].as_array().into_iter().flatten().find(|vip| vip["NetworkID"] == network["Id"]);
-        let (ip, _) = vip.and_then(|vip| vip["Addr"].as_str()?.split_once('/')).context("no VIP")?;
+        let vip = service["Endpoint"]["VirtualIPs"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|vip| vip["NetworkID"] == network["Id"]);
+        let (ip, _) =
+            vip.and_then(|vip| vip["Addr"].as_str()?.split_once('/')).context("no VIP")?;
         Ok(Self { netns: netns.into(), destination: SocketAddr::new(ip.parse()?, PORT) })
     }
 
     /// Waits until each replica responds and no request fails.
     pub(super) fn wait_for_replicas(&self) -> Result<()> {
         until("a response from each replica", TIMEOUT, || {
-            let results = self.send(Duration::from_millis(5), (0..2 * REPLICAS).map(|_| Probe::from_fresh_port(DEADLINE)))?;
-            let tasks = results.into_iter().map(|result| result.task).collect::<Result<BTreeSet<_>>>()?;
+            let results = self.send(
+                Duration::from_millis(5),
+                (0..2 * REPLICAS).map(|_| Probe::from_fresh_port(DEADLINE)),
+            )?;
+            let tasks =
+                results.into_iter().map(|result| result.task).collect::<Result<BTreeSet<_>>>()?;
             ensure!(tasks.len() == REPLICAS, "only {tasks:?} respond");
             Ok(())
         })
     }
 
     /// Starts one probe in each interval, and returns the results in that order.
-    pub(super) fn send(&self, interval: Duration, probes: impl Iterator<Item = Probe> + Send) -> Result<Vec<ProbeResult>> {
+    pub(super) fn send(
+        &self,
+        interval: Duration,
+        probes: impl Iterator<Item = Probe> + Send,
+    ) -> Result<Vec<ProbeResult>> {
         let send_all = async {
             let mut ticks = tokio::time::interval(interval);
             let mut requests = JoinSet::new();
@@ -139,14 +175,21 @@ impl Client {
 }
 
 /// Fails only if the client cannot open its socket.
-async fn send_probe(Probe { source_port, timeout }: Probe, destination: SocketAddr) -> Result<ProbeResult> {
+async fn send_probe(
+    Probe { source_port, timeout }: Probe,
+    destination: SocketAddr,
+) -> Result<ProbeResult> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     // A closed socket must not keep its port for retransmissions.
     socket.set_zero_linger()?;
-    socket.bind((Ipv4Addr::UNSPECIFIED, source_port).into()).with_context(|| format!("could not bind port {source_port}"))?;
+    socket
+        .bind((Ipv4Addr::UNSPECIFIED, source_port).into())
+        .with_context(|| format!("could not bind port {source_port}"))?;
     let sent_at = Instant::now();
-    let task = tokio::time::timeout(timeout, fetch_hostname(socket, destination)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let task = tokio::time::timeout(timeout, fetch_hostname(socket, destination))
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into()));
     Ok(ProbeResult { source_port, sent_at, latency: sent_at.elapsed(), task })
 }
 
@@ -169,9 +212,18 @@ pub(super) fn format_slowest<'a>(results: impl Iterator<Item = &'a ProbeResult>)
 }
 
 /// Prints the first failed requests, with their times since `origin`.
-pub(super) fn print_failures<'a>(name: &str, origin: Instant, results: impl Iterator<Item = &'a ProbeResult>) {
+pub(super) fn print_failures<'a>(
+    name: &str,
+    origin: Instant,
+    results: impl Iterator<Item = &'a ProbeResult>,
+) {
     for result in results.filter(|result| result.has_failed()).take(PRINTED_FAILURES_MAX) {
-        let reason = result.task.as_ref().map_or_else(ToString::to_string, |_| "late response".to_owned());
-        eprintln!("{name}: the request at {} failed after {}: {reason}", seconds(result.sent_at - origin), seconds(result.latency));
+        let reason =
+            result.task.as_ref().map_or_else(ToString::to_string, |_| "late response".to_owned());
+        eprintln!(
+            "{name}: the request at {} failed after {}: {reason}",
+            seconds(result.sent_at - origin),
+            seconds(result.latency)
+        );
     }
 }

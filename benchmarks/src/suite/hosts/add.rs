@@ -1,4 +1,5 @@
-//! Measures `swarm host add` on five Debian hosts under systemd. `benchmarks/host_add.sh` boots them and takes the times.
+//! Measures `swarm host add` on five Debian hosts under systemd. `benchmarks/host_add.sh` boots
+//! them and takes the times.
 
 use crate::benchmark::{Options, median, seconds};
 use crate::report::Measurement;
@@ -12,11 +13,20 @@ const RATIO_MAX: f64 = 0.7;
 
 pub(super) fn measure(options: Options) -> Result<Measurement> {
     let rounds = if options.quick { 1 } else { 3 };
-    let output = Command::new("sh").arg(SCRIPT).arg(swarm_testkit::bin_dir()?).arg(rounds.to_string()).stderr(Stdio::inherit()).output()?;
+    let output = Command::new("sh")
+        .arg(SCRIPT)
+        .arg(swarm_testkit::bin_dir()?)
+        .arg(rounds.to_string())
+        .stderr(Stdio::inherit())
+        .output()?;
     ensure!(output.status.success(), "{SCRIPT} failed");
     let text = String::from_utf8(output.stdout)?;
     let median_of = |mode: &str| {
-        let times = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix(mode)?.trim().parse().ok()).map(Duration::from_millis));
+        let times = Vec::from_iter(
+            text.lines()
+                .filter_map(|line| line.strip_prefix(mode)?.trim().parse().ok())
+                .map(Duration::from_millis),
+        );
         ensure!(times.len() == rounds, "unexpected output: {text}");
         Ok(median(&times))
     };
@@ -25,7 +35,11 @@ pub(super) fn measure(options: Options) -> Result<Measurement> {
     Ok(Measurement {
         label: "`host add` of five hosts at once".to_owned(),
         ours: seconds(together),
-        ratio: format!("{:.2} × one after the other ({})", together.div_duration_f64(serial), seconds(serial)),
+        ratio: format!(
+            "{:.2} × one after the other ({})",
+            together.div_duration_f64(serial),
+            seconds(serial)
+        ),
         target: format!("≤ {RATIO_MAX} × one after the other"),
         reached: Some(together <= serial.mul_f64(RATIO_MAX)),
         ..Measurement::default()

@@ -1,7 +1,9 @@
-//! Measures what services notice of `swarm adopt`, beside a move by hand in which the host drains, leaves and joins.
+//! Measures what services notice of `swarm adopt`, beside a move by hand in which the host drains,
+//! leaves and joins.
 //!
-//! A service is away from the SIGTERM of its old process to the start of its new one. The two methods take turns, each time on three new
-//! hosts. The move by hand is a script without pauses, and the new cluster and its service exist beforehand.
+//! A service is away from the SIGTERM of its old process to the start of its new one. The two
+//! methods take turns, each time on three new hosts. The move by hand is a script without pauses,
+//! and the new cluster and its service exist beforehand.
 
 use crate::benchmark::{Options, median, millis};
 use crate::report::Measurement;
@@ -75,20 +77,34 @@ fn time_adoption() -> Result<(Duration, RequestCounts)> {
     shell(&cluster, 1, &api)?;
     wait_for(&cluster, 1, "docker service ls | grep 2/2")?;
     let logging = "--log-driver syslog --log-opt syslog-address=tcp://h1:5140";
-    shell(&cluster, 1, &format!("{create} --name caller --update-order start-first {logging} {BUSYBOX} sh -c '{CALLER}'"))?;
+    shell(
+        &cluster,
+        1,
+        &format!(
+            "{create} --name caller --update-order start-first {logging} {BUSYBOX} sh -c '{CALLER}'"
+        ),
+    )?;
 
     let before = wait_for_requests(&cluster, 20)?;
     shell(&cluster, 1, "swarm adopt --yes")?;
     let at_end = wait_for_requests(&cluster, 0)?;
     let after = wait_for_requests(&cluster, at_end.served + 20)?;
-    Ok((read_downtime(&cluster)?, RequestCounts { served: after.served - before.served, lost: after.lost - before.lost }))
+    Ok((
+        read_downtime(&cluster)?,
+        RequestCounts { served: after.served - before.served, lost: after.lost - before.lost },
+    ))
 }
 
-/// Creates a Docker swarm on the default ports, with the manager h1 and the running service `store`.
+/// Creates a Docker swarm on the default ports, with the manager h1 and the running service
+/// `store`.
 fn start_docker_swarm() -> Result<Cluster> {
     let cluster = Cluster::up(3)?;
     cluster.start_sshd()?;
-    let token = shell(&cluster, 1, "docker swarm init --advertise-addr eth0 >/dev/null; docker swarm join-token --quiet worker")?;
+    let token = shell(
+        &cluster,
+        1,
+        "docker swarm init --advertise-addr eth0 >/dev/null; docker swarm join-token --quiet worker",
+    )?;
     for host in [2, 3] {
         shell(&cluster, host, &format!("docker swarm join --token {token} h1:2377"))?;
     }
@@ -110,12 +126,15 @@ fn create_store(cluster: &Cluster, host: u8, program: &str) -> Result<()> {
 
 fn read_downtime(cluster: &Cluster) -> Result<Duration> {
     let times = wait_for_times(cluster, 3)?;
-    Duration::try_from_secs_f64(times[2] - times[1]).context("the program started before it stopped")
+    Duration::try_from_secs_f64(times[2] - times[1])
+        .context("the program started before it stopped")
 }
 
 fn wait_for_times(cluster: &Cluster, count: usize) -> Result<Vec<f64>> {
     cluster.until("the start of the program", TIMEOUT, || {
-        let text = fs::read_to_string(cluster.host(DATA_HOST).docker_data().join("volumes/data/_data/times"))?;
+        let text = fs::read_to_string(
+            cluster.host(DATA_HOST).docker_data().join("volumes/data/_data/times"),
+        )?;
         ensure!(text.lines().count() == count, "the times are {text:?}");
         Ok(text.lines().map(str::parse).collect::<Result<_, _>>()?)
     })
@@ -124,7 +143,10 @@ fn wait_for_times(cluster: &Cluster, count: usize) -> Result<Vec<f64>> {
 fn wait_for_requests(cluster: &Cluster, served_min: usize) -> Result<RequestCounts> {
     cluster.until("requests", TIMEOUT, || {
         let log = fs::read_to_string(cluster.host(1).run_dir().join("requests"))?;
-        let counts = RequestCounts { served: log.matches(": served\n").count(), lost: log.matches(": lost\n").count() };
+        let counts = RequestCounts {
+            served: log.matches(": served\n").count(),
+            lost: log.matches(": lost\n").count(),
+        };
         ensure!(counts.served >= served_min, "{counts:?}");
         Ok(counts)
     })

@@ -1,4 +1,5 @@
-//! Measures what the detection of unreachable nodes costs a node with many peers. Each peer is a data plane without an agent.
+//! Measures what the detection of unreachable nodes costs a node with many peers. Each peer is a
+//! data plane without an agent.
 
 use super::rules::IsolatedDataplane;
 use crate::benchmark::{Benchmark, Options, median};
@@ -14,7 +15,8 @@ use std::{
 };
 use swarm_dataplane::{DataPath, DesiredState, Netns, Network, Peer, ProbeTarget, Subnet};
 
-pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "peers", title: "Probing 200 peers", run };
+pub(crate) const BENCHMARK: Benchmark =
+    Benchmark { name: "peers", title: "Probing 200 peers", run };
 
 const NETWORK: &str = "bench";
 const OWN: u8 = 250;
@@ -25,21 +27,34 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let peers = Vec::from_iter(1..=if options.quick { 20 } else { 200 });
     let mut host = IsolatedDataplane::new("peers")?;
     ip(&host, &["link add wire up type veth peer name end".into(), "link set end up".into()])?;
-    ip(&host, &["link add link wire name own up type macvlan mode bridge".into(), format!("address add {}/24 dev own", vtep(OWN))])?;
+    ip(
+        &host,
+        &[
+            "link add link wire name own up type macvlan mode bridge".into(),
+            format!("address add {}/24 dev own", vtep(OWN)),
+        ],
+    )?;
     let state = desired(OWN, &peers)?;
     host.ensure(&state)?;
     let _peers = peers.iter().map(|node| add_peer(&host, *node)).collect::<Result<Vec<_>>>()?;
     let mut monitor = host.plane.peer_monitor();
     let target = ProbeTarget { networks: vec![NETWORK.into()], has_backends: true };
-    monitor
-        .set_targets(&state, peers.iter().map(|node| (DataPath { node: (*node).into(), is_encrypted: false }, target.clone())).collect())?;
+    monitor.set_targets(
+        &state,
+        peers
+            .iter()
+            .map(|node| (DataPath { node: (*node).into(), is_encrypted: false }, target.clone()))
+            .collect(),
+    )?;
     let namespace = host.plane.namespace(NETWORK)?;
     swarm_testkit::until("the start of the monitor", ROUND, read_monitor_cpu)?;
     let mut measurements = Vec::new();
     for busy in [&peers[..], &peers[..10], &[]] {
         // The first round lets the probes of the previous peers end.
-        let rounds = (0..=ROUNDS).map(|_| measure_round(&namespace, busy)).collect::<Result<Vec<_>>>()?;
-        let percent = median(&Vec::from_iter(rounds[1..].iter().map(|(cpu, _)| *cpu))).as_secs_f64() * 100.0;
+        let rounds =
+            (0..=ROUNDS).map(|_| measure_round(&namespace, busy)).collect::<Result<Vec<_>>>()?;
+        let percent =
+            median(&Vec::from_iter(rounds[1..].iter().map(|(cpu, _)| *cpu))).as_secs_f64() * 100.0;
         let probes = rounds[1..].iter().map(|(_, probes)| probes).sum::<f64>() / ROUNDS as f64;
         measurements.push(Measurement {
             label: format!("{} of {} peers get traffic", busy.len(), peers.len()),
@@ -54,7 +69,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     Ok(measurements)
 }
 
-/// Returns the CPU time of the monitor and its probes, both per second. The time includes the replies, which run on the sender's thread.
+/// Returns the CPU time of the monitor and its probes, both per second. The time includes the
+/// replies, which run on the sender's thread.
 fn measure_round(namespace: &Netns, busy: &[u8]) -> Result<(Duration, f64)> {
     let socket = namespace.enter(|| Ok(UdpSocket::bind("10.64.1.1:0")))??;
     let cpu_before = read_monitor_cpu()?;
@@ -66,34 +82,70 @@ fn measure_round(namespace: &Netns, busy: &[u8]) -> Result<(Duration, f64)> {
         sleep(Duration::from_millis(100));
     }
     let seconds = started_at.elapsed().as_secs_f64();
-    Ok(((read_monitor_cpu()? - cpu_before).div_f64(seconds), count_sent_packets(namespace)?.saturating_sub(other_packets) as f64 / seconds))
+    Ok((
+        (read_monitor_cpu()? - cpu_before).div_f64(seconds),
+        count_sent_packets(namespace)?.saturating_sub(other_packets) as f64 / seconds,
+    ))
 }
 
 fn read_monitor_cpu() -> Result<Duration> {
     let mut threads = fs::read_dir("/proc/self/task")?.flatten().map(|thread| thread.path());
-    let monitor = threads.find(|thread| fs::read_to_string(thread.join("comm")).is_ok_and(|name| name == "peer-monitor\n"));
+    let monitor = threads.find(|thread| {
+        fs::read_to_string(thread.join("comm")).is_ok_and(|name| name == "peer-monitor\n")
+    });
     let monitor = monitor.context("the monitor has no thread")?;
-    Ok(Duration::from_nanos(fs::read_to_string(monitor.join("schedstat"))?.split(' ').next().context("no CPU time")?.parse()?))
+    Ok(Duration::from_nanos(
+        fs::read_to_string(monitor.join("schedstat"))?
+            .split(' ')
+            .next()
+            .context("no CPU time")?
+            .parse()?,
+    ))
 }
 
 fn count_sent_packets(namespace: &Netns) -> Result<usize> {
     let devices = namespace.enter(|| Ok(fs::read_to_string("/proc/thread-self/net/dev")))??;
-    Ok(devices.split_once("vx0:").and_then(|(_, counters)| counters.split_whitespace().nth(9)).context("no VXLAN device")?.parse()?)
+    Ok(devices
+        .split_once("vx0:")
+        .and_then(|(_, counters)| counters.split_whitespace().nth(9))
+        .context("no VXLAN device")?
+        .parse()?)
 }
 
 fn add_peer(host: &IsolatedDataplane, node: u8) -> Result<IsolatedDataplane> {
     let mut peer = IsolatedDataplane::new(&format!("peer{node}"))?;
-    ip(host, &[format!("link add link wire name peer netns {} type macvlan mode bridge", peer.name)])?;
-    ip(&peer, &["link set peer addrgenmode none".into(), "link set peer up".into(), format!("address add {}/24 dev peer", vtep(node))])?;
+    ip(
+        host,
+        &[format!("link add link wire name peer netns {} type macvlan mode bridge", peer.name)],
+    )?;
+    ip(
+        &peer,
+        &[
+            "link set peer addrgenmode none".into(),
+            "link set peer up".into(),
+            format!("address add {}/24 dev peer", vtep(node)),
+        ],
+    )?;
     peer.ensure(&desired(node, &[OWN])?)?;
-    // Resolves the neighbours one at a time, because 200 broadcasts to 200 devices overflow the kernel's queue.
-    Netns::find(&peer.name)?.context("no namespace")?.enter(|| Ok(UdpSocket::bind((vtep(node), 0))))??.send_to(b"", (vtep(OWN), 9))?;
+    // Resolves the neighbours one at a time, because 200 broadcasts to 200 devices overflow the
+    // kernel's queue.
+    Netns::find(&peer.name)?
+        .context("no namespace")?
+        .enter(|| Ok(UdpSocket::bind((vtep(node), 0))))??
+        .send_to(b"", (vtep(OWN), 9))?;
     Ok(peer)
 }
 
 fn ip(host: &IsolatedDataplane, commands: &[String]) -> Result<()> {
     for command in commands {
-        ensure!(Command::new("ip").args(["-n", &host.name]).args(command.split(' ')).status()?.success(), "ip {command} failed");
+        ensure!(
+            Command::new("ip")
+                .args(["-n", &host.name])
+                .args(command.split(' '))
+                .status()?
+                .success(),
+            "ip {command} failed"
+        );
     }
     Ok(())
 }

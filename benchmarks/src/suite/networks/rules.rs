@@ -1,4 +1,5 @@
-//! Measures the cost of one endpoint change in the data plane of a node whose network has many services.
+//! Measures the cost of one endpoint change in the data plane of a node whose network has many
+//! services.
 
 use crate::benchmark::{Benchmark, Options, median, worst};
 use crate::{report::Measurement, usage::ResourceUsage};
@@ -8,9 +9,15 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     time::{Duration, Instant},
 };
-use swarm_dataplane::{Dataplane, DesiredState, Netns, Network, Peer, Prefix, Subnet, UserspaceTunnel};
+use swarm_dataplane::{
+    Dataplane, DesiredState, Netns, Network, Peer, Prefix, Subnet, UserspaceTunnel,
+};
 
-pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "rules", title: "A change among 500 services on one network, on a node", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark {
+    name: "rules",
+    title: "A change among 500 services on one network, on a node",
+    run,
+};
 
 const SERVICES: u32 = 500;
 const TASKS: u32 = 2;
@@ -30,7 +37,8 @@ impl IsolatedDataplane {
         let (host, _) = Netns::ensure(&name)?;
         // No network is encrypted here.
         let none = std::path::PathBuf::new;
-        let userspace_tunnel = UserspaceTunnel { program: none(), args: vec![], socket: none(), log: none() };
+        let userspace_tunnel =
+            UserspaceTunnel { program: none(), args: vec![], socket: none(), log: none() };
         Ok(Self { plane: Dataplane::new(Prefix::of(&name), host, userspace_tunnel), name })
     }
 
@@ -64,11 +72,16 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         took.push(started_at.elapsed());
         ensure!(report.errors.is_empty() && report.added == 1, "not one change: {report:?}");
     }
-    let cpu_time = (ResourceUsage::of(std::process::id())?.cpu - before.cpu).div_f64(took.len() as f64);
+    let cpu_time =
+        (ResourceUsage::of(std::process::id())?.cpu - before.cpu).div_f64(took.len() as f64);
     let format_value = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
     Ok(vec![Measurement {
-        label: format!("{SERVICES} services of {TASKS} tasks; a task leaves one of them or comes back, {} times", took.len()),
-        // For the rest of the wall time the kernel waits until the old rules are unused. Traffic does not wait for that.
+        label: format!(
+            "{SERVICES} services of {TASKS} tasks; a task leaves one of them or comes back, {} times",
+            took.len()
+        ),
+        // For the rest of the wall time the kernel waits until the old rules are unused. Traffic
+        // does not wait for that.
         ours: format!(
             "CPU time {}; from start to end median {}, worst {}",
             format_value(cpu_time),
@@ -83,9 +96,14 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 
 /// Describes all services with all their tasks. `without` omits one task.
 fn desired(without: bool) -> Result<DesiredState> {
-    let address = |number: u32| IpAddr::V4(Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 64, 0, 0)) + number));
+    let address =
+        |number: u32| IpAddr::V4(Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 64, 0, 0)) + number));
     let tasks = |service: u32| (0..TASKS).map(move |task| address(10_000 + service * TASKS + task));
-    let behind = |service: u32| tasks(service).skip(usize::from(without && service == SERVICES / 2)).collect::<BTreeSet<_>>();
+    let behind = |service: u32| {
+        tasks(service)
+            .skip(usize::from(without && service == SERVICES / 2))
+            .collect::<BTreeSet<_>>()
+    };
     let network = Network {
         vni: 4100,
         subnets: vec![Subnet { range: "10.64.0.0/16".parse()?, gateway: address(1) }],

@@ -1,6 +1,7 @@
 //! Measures the time until a new task on a large network is in the endpoint table of every node.
 //!
-//! The nodes are hollow, so only the control plane counts. Sessions, workers and tables are real; the kernel is not configured.
+//! The nodes are hollow, so only the control plane counts. Sessions, workers and tables are real;
+//! the kernel is not configured.
 
 use crate::benchmark::{Benchmark, Options, millis};
 use crate::{
@@ -24,7 +25,8 @@ use swarm_protocol::NetworkEndpoint;
 use swarm_types::TaskId;
 use tokio::{sync::watch, task::JoinSet};
 
-pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "tables", title: "A task's change in the tables of 100 hollow nodes", run };
+pub(crate) const BENCHMARK: Benchmark =
+    Benchmark { name: "tables", title: "A task's change in the tables of 100 hollow nodes", run };
 
 const NETWORK: &str = "bench";
 const NODES: usize = 100;
@@ -40,7 +42,8 @@ const TIMEOUT: Duration = Duration::from_secs(900);
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // A single manager cannot lose its leadership on a busy machine.
-    let (managers, endpoints, changes) = if options.quick { (1, ENDPOINTS_QUICK, CHANGES_QUICK) } else { (3, ENDPOINTS, CHANGES) };
+    let (managers, endpoints, changes) =
+        if options.quick { (1, ENDPOINTS_QUICK, CHANGES_QUICK) } else { (3, ENDPOINTS, CHANGES) };
     runtime.block_on(measure(managers, endpoints, changes))
 }
 
@@ -54,7 +57,8 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
     api.post("/networks/create", &network).await?;
     api.post("/services/create", &service("many", count)).await?;
     until_running(&leader, "many", count).await?;
-    // On an overloaded machine some nodes may miss heartbeats and lose their tasks. Such nodes receive no tables.
+    // On an overloaded machine some nodes may miss heartbeats and lose their tasks. Such nodes
+    // receive no tables.
     let with_tasks = nodes_with_tasks(&mut api).await?;
     let has_tasks = |config_rx: &watch::Receiver<NetworkConfig>| {
         config_rx.borrow().member().is_some_and(|member| with_tasks.contains(member.node.as_str()))
@@ -64,7 +68,8 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
         wait_for_endpoints(config_rx.clone(), Endpoints::new(), "many", count).await?;
     }
     let cpu_time = || -> Result<Duration> {
-        let cpu = managers.members().iter().map(|manager| Ok(ResourceUsage::of(manager.pid())?.cpu));
+        let cpu =
+            managers.members().iter().map(|manager| Ok(ResourceUsage::of(manager.pid())?.cpu));
         cpu.chain([ResourceUsage::of(std::process::id()).map(|usage| usage.cpu)]).sum()
     };
     let before = cpu_time()?;
@@ -72,7 +77,8 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
     for number in 0..changes {
         let name = format!("change-{number}");
         let mut waiting = JoinSet::new();
-        let before: Vec<Endpoints> = nodes.iter().map(|config_rx| endpoints(&config_rx.borrow())).collect();
+        let before: Vec<Endpoints> =
+            nodes.iter().map(|config_rx| endpoints(&config_rx.borrow())).collect();
         let started_at = Instant::now();
         api.post("/services/create", &service(&name, 1)).await?;
         for (config_rx, before) in nodes.iter().cloned().zip(before) {
@@ -95,7 +101,12 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
             "{count} endpoints; from `services/create` of a task until it is in service on {} nodes, {changes} times",
             nodes.len()
         ),
-        ours: format!("median {}, p99 {}; CPU time of all managers and nodes {}", millis(median), millis(p99), millis(cpu_time)),
+        ours: format!(
+            "median {}, p99 {}; CPU time of all managers and nodes {}",
+            millis(median),
+            millis(p99),
+            millis(cpu_time)
+        ),
         target: format!("p99 ≤ {}", millis(P99_MAX)),
         reached: Some(p99 <= P99_MAX),
         ..Measurement::default()
@@ -114,38 +125,49 @@ fn service(name: &str, replicas: usize) -> Value {
 type Endpoints = OrdMap<TaskId, Arc<NetworkEndpoint>>;
 
 fn endpoints(config: &NetworkConfig) -> Endpoints {
-    let table = config.member().and_then(|member| member.view.tables.values().find(|table| table.network.name == NETWORK));
+    let table = config
+        .member()
+        .and_then(|member| member.view.tables.values().find(|table| table.network.name == NETWORK));
     table.map(|table| table.endpoints.clone()).unwrap_or_default()
 }
 
-/// Waits until `count` tasks of a service that are not in `before` are in service. It checks only the differences, because a full scan
-/// would cost more than the measured work.
+/// Waits until `count` tasks of a service that are not in `before` are in service. It checks only
+/// the differences, because a full scan would cost more than the measured work.
 async fn wait_for_endpoints(
     mut config_rx: watch::Receiver<NetworkConfig>,
     mut before: Endpoints,
     service: &str,
     count: usize,
 ) -> Result<()> {
-    let serves = |endpoint: &Arc<NetworkEndpoint>| endpoint.in_service && endpoint.service_name == service;
+    let serves =
+        |endpoint: &Arc<NetworkEndpoint>| endpoint.in_service && endpoint.service_name == service;
     let mut found = BTreeSet::new();
     let found = config_rx.wait_for(|config| {
         let now = endpoints(config);
         for change in before.diff(&now) {
             match change {
-                DiffItem::Add(id, new) | DiffItem::Update { new: (id, new), .. } if serves(new) => drop(found.insert(*id)),
-                DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } | DiffItem::Remove(id, _) => drop(found.remove(id)),
+                DiffItem::Add(id, new) | DiffItem::Update { new: (id, new), .. } if serves(new) => {
+                    drop(found.insert(*id))
+                }
+                DiffItem::Add(id, _)
+                | DiffItem::Update { new: (id, _), .. }
+                | DiffItem::Remove(id, _) => drop(found.remove(id)),
             }
         }
         before = now;
         found.len() == count
     });
-    tokio::time::timeout(TIMEOUT, found).await.context("the node did not receive the endpoints in time")?.context("the node ended")?;
+    tokio::time::timeout(TIMEOUT, found)
+        .await
+        .context("the node did not receive the endpoints in time")?
+        .context("the node ended")?;
     Ok(())
 }
 
 async fn nodes_with_tasks(api: &mut Api) -> Result<BTreeSet<String>> {
     let tasks = api.get("/tasks").await?;
-    let running = tasks.as_array().into_iter().flatten().filter(|task| task["Status"]["State"] == "running");
+    let running =
+        tasks.as_array().into_iter().flatten().filter(|task| task["Status"]["State"] == "running");
     Ok(running.filter_map(|task| task["NodeID"].as_str()).map(str::to_owned).collect())
 }
 
@@ -155,9 +177,14 @@ async fn until_running(socket: &Path, name: &str, count: usize) -> Result<()> {
     loop {
         // On an overloaded machine the managers may be in an election.
         let services = api.get("/v1.41/services?status=true").await;
-        let status = services
-            .map(|services| services.as_array().and_then(|s| s.iter().find(|s| s["Spec"]["Name"] == name)?.get("ServiceStatus").cloned()));
-        if status.as_ref().is_ok_and(|status| status.as_ref().is_some_and(|status| status["RunningTasks"] == count)) {
+        let status = services.map(|services| {
+            services.as_array().and_then(|s| {
+                s.iter().find(|s| s["Spec"]["Name"] == name)?.get("ServiceStatus").cloned()
+            })
+        });
+        if status.as_ref().is_ok_and(|status| {
+            status.as_ref().is_some_and(|status| status["RunningTasks"] == count)
+        }) {
             return Ok(());
         }
         ensure!(started_at.elapsed() < TIMEOUT, "not running: {status:?}");

@@ -1,4 +1,5 @@
-//! Measures the time from the engine's event that a task is healthy to the task's first response. Both proxies watch the same task.
+//! Measures the time from the engine's event that a task is healthy to the task's first response.
+//! Both proxies watch the same task.
 
 use super::servers::labels;
 use crate::benchmark::{median, millis};
@@ -32,7 +33,8 @@ pub(super) fn measure() -> Result<Measurement> {
         sleep(TRAEFIK_POLL_INTERVAL * round / ROUNDS);
         rounds.push(measure_round(&cluster, &format!("web{round}"))?);
     }
-    let [ours, traefik] = [0, 1].map(|index| median(&Vec::from_iter(rounds.iter().map(|delays| delays[index]))));
+    let [ours, traefik] =
+        [0, 1].map(|index| median(&Vec::from_iter(rounds.iter().map(|delays| delays[index]))));
     Ok(Measurement {
         label: format!("from a healthy task to its first response, median of {ROUNDS}"),
         ours: millis(ours),
@@ -46,12 +48,22 @@ pub(super) fn measure() -> Result<Measurement> {
 /// Runs the host's Traefik as a service, with the host's libraries.
 fn start_traefik(cluster: &Cluster) -> Result<()> {
     let path = std::env::var("PATH")?;
-    let program = std::env::split_paths(&path).map(|directory| directory.join("traefik")).find(|file| file.exists());
-    let mut mounts = vec![(program.context("traefik is not in PATH")?, "/traefik"), (cluster.agent(1).socket(), "/var/run/docker.sock")];
-    mounts.extend(["/lib", "/lib64"].into_iter().filter_map(|directory| Some((std::fs::canonicalize(directory).ok()?, directory))));
+    let program = std::env::split_paths(&path)
+        .map(|directory| directory.join("traefik"))
+        .find(|file| file.exists());
+    let mut mounts = vec![
+        (program.context("traefik is not in PATH")?, "/traefik"),
+        (cluster.agent(1).socket(), "/var/run/docker.sock"),
+    ];
+    mounts.extend(
+        ["/lib", "/lib64"]
+            .into_iter()
+            .filter_map(|directory| Some((std::fs::canonicalize(directory).ok()?, directory))),
+    );
     let mounts =
         Vec::from_iter(mounts.iter().map(|(source, target)| json!({"Type": "bind", "Source": source, "Target": target, "ReadOnly": true})));
-    let command = ["/traefik", "--global.checknewversion=false", "--providers.swarm.exposedbydefault=false"];
+    let command =
+        ["/traefik", "--global.checknewversion=false", "--providers.swarm.exposedbydefault=false"];
     let spec = json!({
         "Name": "traefik",
         "TaskTemplate": {"ContainerSpec": {"Image": BUSYBOX, "Command": command, "Mounts": mounts}, "Networks": [{"Target": "front"}]},
@@ -59,7 +71,9 @@ fn start_traefik(cluster: &Cluster) -> Result<()> {
     });
     cluster.api(1, &Request::post("/services/create", &spec))?.ok()?;
     for port in [80, TRAEFIK_PORT] {
-        cluster.until("a response of each proxy", TIMEOUT, || is_served(cluster.host(1), port, "none"))?;
+        cluster.until("a response of each proxy", TIMEOUT, || {
+            is_served(cluster.host(1), port, "none")
+        })?;
     }
     Ok(())
 }
@@ -81,9 +95,17 @@ fn measure_round(cluster: &Cluster, name: &str) -> Result<[Duration; 2]> {
         }
         sleep(PROBE_INTERVAL);
     }
-    let events =
-        host.docker(&["events", "--since=10m", "--until=0s", "--filter=event=health_status", "--format={{.TimeNano}}"])?.lines()?;
-    let healthy_at = Duration::from_nanos(events.last().context("the engine has no health event")?.parse()?);
+    let events = host
+        .docker(&[
+            "events",
+            "--since=10m",
+            "--until=0s",
+            "--filter=event=health_status",
+            "--format={{.TimeNano}}",
+        ])?
+        .lines()?;
+    let healthy_at =
+        Duration::from_nanos(events.last().context("the engine has no health event")?.parse()?);
     cluster.swarm(1, &["service", "rm", name])?.ok()?;
     Ok(served_at.map(|time| time.unwrap_or_default().saturating_sub(healthy_at)))
 }

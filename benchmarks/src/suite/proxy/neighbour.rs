@@ -1,6 +1,8 @@
-//! Measures the latency of one stack while clients flood the most costly routes that admission accepts from another stack.
+//! Measures the latency of one stack while clients flood the most costly routes that admission
+//! accepts from another stack.
 //!
-//! Each flood keeps the same number of requests open. The proxy runs alone on loopback, and starts anew for each flood.
+//! Each flood keeps the same number of requests open. The proxy runs alone on loopback, and starts
+//! anew for each flood.
 
 use super::servers::{HOST, Product, Site};
 use crate::{
@@ -16,8 +18,11 @@ use std::{
 };
 use swarm_types::{Labels, STACK_LABEL};
 
-pub(in crate::suite) const BENCHMARK: Benchmark =
-    Benchmark { name: "neighbour", title: "A route beside the costly routes of another stack", run };
+pub(in crate::suite) const BENCHMARK: Benchmark = Benchmark {
+    name: "neighbour",
+    title: "A route beside the costly routes of another stack",
+    run,
+};
 
 const OPEN_REQUESTS: usize = 32;
 const FLOOD_SECONDS: u64 = 2;
@@ -45,11 +50,25 @@ fn list_floods() -> Vec<Flood> {
         path,
         ..Flood::default()
     };
-    let with_middleware = |label, middleware, references, path| Flood { label, middleware, references, path, ..Flood::default() };
-    let rewrite = vec![("replacepathregex.regex", "^/(.*)".to_owned()), ("replacepathregex.replacement", "$1".repeat(32))];
+    let with_middleware = |label, middleware, references, path| Flood {
+        label,
+        middleware,
+        references,
+        path,
+        ..Flood::default()
+    };
+    let rewrite = vec![
+        ("replacepathregex.regex", "^/(.*)".to_owned()),
+        ("replacepathregex.replacement", "$1".repeat(32)),
+    ];
     vec![
         Flood { label: "plain requests", ..Flood::default() },
-        with_rule("a path of 60 KB with several readings", r"\.(css|js)$", 1, format!("{}/a;b/c%2F%2Fd%5Ce%3Bf", "a".repeat(60_000))),
+        with_rule(
+            "a path of 60 KB with several readings",
+            r"\.(css|js)$",
+            1,
+            format!("{}/a;b/c%2F%2Fd%5Ce%3Bf", "a".repeat(60_000)),
+        ),
         with_rule("64 large expressions", "[a-z]{190}0", 64, "a".repeat(1500)),
         with_rule("the most work that needs no queue", "[a-z]{9}0", 1, "a".repeat(210)),
         with_middleware("a rewrite to 60 KB", rewrite, 1, "a".repeat(1900)),
@@ -65,8 +84,18 @@ fn list_floods() -> Vec<Flood> {
             64,
             "a".repeat(60_000),
         ),
-        with_middleware("32 KB of headers", vec![("headers.customresponseheaders.x-a", "a".repeat(32_000))], 1, String::new()),
-        with_middleware("compression of 100 KB", vec![("compress", "true".to_owned())], 1, "large".to_owned()),
+        with_middleware(
+            "32 KB of headers",
+            vec![("headers.customresponseheaders.x-a", "a".repeat(32_000))],
+            1,
+            String::new(),
+        ),
+        with_middleware(
+            "compression of 100 KB",
+            vec![("compress", "true".to_owned())],
+            1,
+            "large".to_owned(),
+        ),
     ]
 }
 
@@ -74,12 +103,17 @@ impl Flood {
     fn labels(&self, port: u16) -> Labels {
         let mut labels = Labels::from([
             (STACK_LABEL.to_owned(), "costly".to_owned()),
-            ("traefik.http.routers.costly.rule".to_owned(), format!("Host(`costly.test`){}", self.condition)),
+            (
+                "traefik.http.routers.costly.rule".to_owned(),
+                format!("Host(`costly.test`){}", self.condition),
+            ),
             ("traefik.http.routers.costly.entrypoints".to_owned(), "web".to_owned()),
             ("traefik.http.routers.costly.middlewares".to_owned(), "m,".repeat(self.references)),
             ("traefik.http.services.costly.loadbalancer.server.port".to_owned(), port.to_string()),
         ]);
-        labels.extend(self.middleware.iter().map(|(option, value)| (format!("traefik.http.middlewares.m.{option}"), value.clone())));
+        labels.extend(self.middleware.iter().map(|(option, value)| {
+            (format!("traefik.http.middlewares.m.{option}"), value.clone())
+        }));
         labels
     }
 }
@@ -99,18 +133,19 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         }
     }
     let base = median(&samples[0].0);
-    let lines = floods.iter().zip(samples).enumerate().map(|(index, (flood, (latencies, statuses)))| {
-        let p99 = median(&latencies);
-        let ratio = p99.div_duration_f64(base);
-        Measurement {
-            label: format!("p99 beside {} ({statuses})", flood.label),
-            ours: format!("{:.2} ms", p99.as_secs_f64() * 1e3),
-            ratio: format!("{ratio:.2} × plain"),
-            target: if index > 0 { format!("≤ {RATIO_MAX} × plain") } else { String::new() },
-            reached: (index > 0).then_some(ratio <= RATIO_MAX),
-            ..Measurement::default()
-        }
-    });
+    let lines =
+        floods.iter().zip(samples).enumerate().map(|(index, (flood, (latencies, statuses)))| {
+            let p99 = median(&latencies);
+            let ratio = p99.div_duration_f64(base);
+            Measurement {
+                label: format!("p99 beside {} ({statuses})", flood.label),
+                ours: format!("{:.2} ms", p99.as_secs_f64() * 1e3),
+                ratio: format!("{ratio:.2} × plain"),
+                target: if index > 0 { format!("≤ {RATIO_MAX} × plain") } else { String::new() },
+                reached: (index > 0).then_some(ratio <= RATIO_MAX),
+                ..Measurement::default()
+            }
+        });
     Ok(lines.collect())
 }
 
@@ -118,22 +153,37 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 fn measure_flood(site: &Site, flood: &Flood) -> Result<(Duration, String)> {
     let _proxy = site.start_proxy(Product::Swarm)?;
     let mut command = Command::new("h2load");
-    command.args(["--h1", "--header=accept-encoding: gzip", "--header=authorization: Basic YW5uOndyb25n"]);
+    command.args([
+        "--h1",
+        "--header=accept-encoding: gzip",
+        "--header=authorization: Basic YW5uOndyb25n",
+    ]);
     command.args([format!("--clients={OPEN_REQUESTS}"), format!("--duration={FLOOD_SECONDS}")]);
-    command.args([format!("--connect-to=127.0.0.1:{}", site.http_port), format!("http://costly.test/{}", flood.path)]);
+    command.args([
+        format!("--connect-to=127.0.0.1:{}", site.http_port),
+        format!("http://costly.test/{}", flood.path),
+    ]);
     let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, site.http_port))?;
     socket.set_read_timeout(Some(PROBE_TIMEOUT))?;
-    let flooding = std::thread::spawn(move || swarm_testkit::run_with_timeout(command, Duration::from_secs(60), None)?.ok());
+    let flooding = std::thread::spawn(move || {
+        swarm_testkit::run_with_timeout(command, Duration::from_secs(60), None)?.ok()
+    });
     let mut latencies = Vec::new();
     while !flooding.is_finished() {
         latencies.push(probe(&mut socket)?);
         std::thread::sleep(PROBE_INTERVAL);
     }
     let report = flooding.join().ok().context("the flood panicked")??;
-    let statuses = report.lines().find_map(|line| line.strip_prefix("status codes: ")).context("h2load printed no statuses")?;
+    let statuses = report
+        .lines()
+        .find_map(|line| line.strip_prefix("status codes: "))
+        .context("h2load printed no statuses")?;
     latencies.sort();
     let p99 = *latencies.get(latencies.len() * 99 / 100).context("the flood ended at once")?;
-    Ok((p99, Vec::from_iter(statuses.split(", ").filter(|count| !count.starts_with("0 "))).join(", ")))
+    Ok((
+        p99,
+        Vec::from_iter(statuses.split(", ").filter(|count| !count.starts_with("0 "))).join(", "),
+    ))
 }
 
 fn probe(socket: &mut TcpStream) -> Result<Duration> {

@@ -1,4 +1,5 @@
-//! Measures the upload of a distant client, and the memory that uploads hold while their task reads nothing.
+//! Measures the upload of a distant client, and the memory that uploads hold while their task reads
+//! nothing.
 
 use super::servers::{HOST, Product, Site};
 use crate::benchmark::{median, ratios, seconds};
@@ -16,7 +17,8 @@ const ROUND_TRIP: Duration = Duration::from_millis(100);
 const UPLOAD_BYTES: u64 = 15_000_000;
 const STALLED_CONNECTIONS: u64 = 32;
 const STALLED_STREAMS: u64 = 4 * STALLED_CONNECTIONS;
-/// Eight connections of a client have a large window of 16 MiB, and the others have four small ones of 256 KiB.
+/// Eight connections of a client have a large window of 16 MiB, and the others have four small ones
+/// of 256 KiB.
 const WINDOW_MEBIBYTES: u64 = 8 * 16 + (STALLED_CONNECTIONS - 8);
 /// Allows for the spare capacity in h2's buffers, and for the buffers towards the task.
 const STALLED_MEBIBYTES_MAX: u64 = 2 * WINDOW_MEBIBYTES;
@@ -64,14 +66,22 @@ fn start_task(port: u16) -> Result<Runtime> {
     Ok(runtime)
 }
 
-fn compare_uploads(testbed: &Testbed, site: &Site, version: &str, rounds: usize) -> Result<Measurement> {
+fn compare_uploads(
+    testbed: &Testbed,
+    site: &Site,
+    version: &str,
+    rounds: usize,
+) -> Result<Measurement> {
     File::create(upload_file(testbed))?.set_len(UPLOAD_BYTES)?;
     let programs = baseline::find_programs("SWARM_PROXY_BASELINE_DIR");
-    let products = [Some(Product::Traefik), programs.as_deref().map(Product::Baseline), Some(Product::Swarm)];
+    let products =
+        [Some(Product::Traefik), programs.as_deref().map(Product::Baseline), Some(Product::Swarm)];
     let mut samples = products.map(|_| Vec::new());
     for _ in 0..rounds {
         for (product, times) in products.iter().zip(&mut samples) {
-            times.extend(product.map(|product| time_upload(testbed, site, product, version)).transpose()?);
+            times.extend(
+                product.map(|product| time_upload(testbed, site, product, version)).transpose()?,
+            );
         }
     }
     let [traefik, baseline, ours] = samples.each_ref().map(|times| median(times));
@@ -88,11 +98,28 @@ fn compare_uploads(testbed: &Testbed, site: &Site, version: &str, rounds: usize)
 }
 
 /// Includes the handshakes of a new connection.
-fn time_upload(testbed: &Testbed, site: &Site, product: Product<'_>, version: &str) -> Result<Duration> {
+fn time_upload(
+    testbed: &Testbed,
+    site: &Site,
+    product: Product<'_>,
+    version: &str,
+) -> Result<Duration> {
     let _server = site.start_proxy(product)?;
     let mut curl = testbed.host(1).command("curl");
-    curl.args(["--silent", "--show-error", "--insecure", "--header", "Expect:", "--write-out", " %{http_version} %{time_total}"]);
-    curl.args([&format!("--http{version}"), "--connect-to", &format!("::{}:{}", testbed.outside_address(), site.https_port)]);
+    curl.args([
+        "--silent",
+        "--show-error",
+        "--insecure",
+        "--header",
+        "Expect:",
+        "--write-out",
+        " %{http_version} %{time_total}",
+    ]);
+    curl.args([
+        &format!("--http{version}"),
+        "--connect-to",
+        &format!("::{}:{}", testbed.outside_address(), site.https_port),
+    ]);
     curl.arg("--upload-file").arg(upload_file(testbed)).arg(format!("https://{HOST}/"));
     let output = swarm_testkit::run(curl)?.ok()?;
     let (outcome, time) = output.rsplit_once(' ').unwrap_or_default();
@@ -104,9 +131,17 @@ fn measure_stalled_uploads(testbed: &Testbed, site: &Site, megabytes: u64) -> Re
     File::create(upload_file(testbed))?.set_len(megabytes * 1_000_000)?;
     let server = site.start_proxy(Product::Swarm)?;
     let mut command = Command::new("h2load");
-    command.args([format!("--clients={STALLED_CONNECTIONS}"), format!("--requests={STALLED_STREAMS}")]);
-    command.args(["--max-concurrent-streams=4", "--connection-inactivity-timeout=10", "--data"]).arg(upload_file(testbed));
-    command.args([format!("--connect-to=127.0.0.1:{}", site.https_port), format!("https://{HOST}/stall")]);
+    command.args([
+        format!("--clients={STALLED_CONNECTIONS}"),
+        format!("--requests={STALLED_STREAMS}"),
+    ]);
+    command
+        .args(["--max-concurrent-streams=4", "--connection-inactivity-timeout=10", "--data"])
+        .arg(upload_file(testbed));
+    command.args([
+        format!("--connect-to=127.0.0.1:{}", site.https_port),
+        format!("https://{HOST}/stall"),
+    ]);
     let idle = ResourceUsage::of(server.pid())?.rss;
     let mut peak = idle;
     let client = thread::spawn(|| swarm_testkit::run(command)?.ok());
@@ -115,10 +150,15 @@ fn measure_stalled_uploads(testbed: &Testbed, site: &Site, megabytes: u64) -> Re
         thread::sleep(SAMPLE_INTERVAL);
     }
     let report = client.join().expect("running a command does not panic")?;
-    ensure!(report.contains(&format!(" {STALLED_STREAMS} timeout")), "some uploads did not stall: {report}");
+    ensure!(
+        report.contains(&format!(" {STALLED_STREAMS} timeout")),
+        "some uploads did not stall: {report}"
+    );
     let mebibytes = (peak - idle) >> 20;
     Ok(Measurement {
-        label: format!("memory for {STALLED_STREAMS} stalled uploads of {megabytes} MB on {STALLED_CONNECTIONS} connections of one client"),
+        label: format!(
+            "memory for {STALLED_STREAMS} stalled uploads of {megabytes} MB on {STALLED_CONNECTIONS} connections of one client"
+        ),
         ours: format!("{mebibytes} MiB"),
         target: format!("≤ {STALLED_MEBIBYTES_MAX} MiB"),
         reached: Some(mebibytes <= STALLED_MEBIBYTES_MAX),

@@ -1,4 +1,5 @@
-//! Measures the drain of a node that runs half of a service's tasks. The tasks ignore SIGTERM, so each uses its whole stop grace period.
+//! Measures the drain of a node that runs half of a service's tasks. The tasks ignore SIGTERM, so
+//! each uses its whole stop grace period.
 
 use crate::benchmark::{Benchmark, Options, ratio_to_docker, seconds};
 use crate::{docker_swarm, queries, report::Measurement};
@@ -7,7 +8,8 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 use swarm_testkit::{BUSYBOX, Cluster, Request, Response};
 
-pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "drain", title: "Drain of a node with 10 of 20 tasks", run };
+pub(crate) const BENCHMARK: Benchmark =
+    Benchmark { name: "drain", title: "Drain of a node with 10 of 20 tasks", run };
 
 const REPLICAS: usize = 20;
 /// The target, as a multiple of Docker's time.
@@ -45,7 +47,10 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 }
 
 /// Returns the duration of the drain, and the lowest number of running replicas during it.
-fn measure_drain(cluster: &Cluster, api: &dyn Fn(&Request) -> Result<Response>) -> Result<(Duration, usize)> {
+fn measure_drain(
+    cluster: &Cluster,
+    api: &dyn Fn(&Request) -> Result<Response>,
+) -> Result<(Duration, usize)> {
     let spec = json!({
         "Name": "bench",
         "TaskTemplate": {"ContainerSpec": {"Image": BUSYBOX, "Command": ["sleep", "9999"]}},
@@ -54,17 +59,27 @@ fn measure_drain(cluster: &Cluster, api: &dyn Fn(&Request) -> Result<Response>) 
     api(&Request::post("/services/create", &spec))?.ok()?;
     queries::wait_for_tasks(api, REPLICAS, TIMEOUT)?;
     let id = queries::node_id(api, cluster.host(2).hostname())?;
-    ensure!(queries::running_task_nodes(api)?.iter().filter(|node| **node == id).count() == REPLICAS / 2, "the spread is uneven");
+    ensure!(
+        queries::running_task_nodes(api)?.iter().filter(|node| **node == id).count()
+            == REPLICAS / 2,
+        "the spread is uneven"
+    );
     let path = format!("/nodes/{}", id.as_str().context("the node has no id")?);
     let mut node = api(&Request::get(&path))?.json()?;
     node["Spec"]["Availability"] = "drain".into();
 
     let started_at = Instant::now();
     let mut fewest = REPLICAS;
-    api(&Request::post(&format!("{path}/update"), &node["Spec"]).query("version", &node["Version"]["Index"].to_string()))?.ok()?;
+    api(&Request::post(&format!("{path}/update"), &node["Spec"])
+        .query("version", &node["Version"]["Index"].to_string()))?
+    .ok()?;
     let took = loop {
         let tasks = api(&Request::get("/tasks"))?.json()?;
-        let mut running = tasks.as_array().into_iter().flatten().filter(|task| task["Status"]["State"] == "running");
+        let mut running = tasks
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|task| task["Status"]["State"] == "running");
         let replicas = running.clone().filter(|task| task["DesiredState"] == "running").count();
         fewest = fewest.min(replicas);
         if replicas == REPLICAS && running.all(|task| task["NodeID"] != id) {

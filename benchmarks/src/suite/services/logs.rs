@@ -1,7 +1,7 @@
 //! Measures the wall time of `service logs` for many tasks on three hosts.
 //!
-//! Each swarm is read with its own client, and ours with the docker client too. Both use the same engines and logs of equal length.
-//! The last line compares two ways to find one line in our swarm.
+//! Each swarm is read with its own client, and ours with the docker client too. Both use the same
+//! engines and logs of equal length. The last line compares two ways to find one line in our swarm.
 
 use crate::benchmark::{Benchmark, Options, median, seconds};
 use crate::{docker_swarm, queries, report::Measurement};
@@ -15,8 +15,11 @@ use std::{
 };
 use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Request, Response, bin_dir, until};
 
-pub(crate) const BENCHMARK: Benchmark =
-    Benchmark { name: "logs", title: "`service logs` of 100 tasks with 10,000 lines each, whole process", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark {
+    name: "logs",
+    title: "`service logs` of 100 tasks with 10,000 lines each, whole process",
+    run,
+};
 
 const TASKS: usize = 100;
 const TASKS_QUICK: usize = 20;
@@ -34,8 +37,10 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let tasks = if options.quick { TASKS_QUICK } else { TASKS };
     let url = cluster.agent(1).url();
     create_writers(tasks, |request| cluster.api(1, request))?;
-    let ours =
-        |client: &Path| read_after_warm_up(client, &url, tasks)?.with_context(|| format!("ours did not end within {READ_TIMEOUT_S} s"));
+    let ours = |client: &Path| {
+        read_after_warm_up(client, &url, tasks)?
+            .with_context(|| format!("ours did not end within {READ_TIMEOUT_S} s"))
+    };
     let own = ours(&bin_dir()?.join("swarm"))?;
     let mut lines = Vec::new();
     let client = DockerRelease::Oldest.client()?;
@@ -49,10 +54,13 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         create_writers(tasks, |request| cluster.host(1).docker_api(request))?;
         Some(read_after_warm_up(&client, &cluster.host(1).docker_url(), tasks)?)
     };
-    for (label, ours) in [("each by its own client", own), ("both by the docker client", by_docker)] {
+    for (label, ours) in [("each by its own client", own), ("both by the docker client", by_docker)]
+    {
         lines.push(Measurement {
             label: label.to_owned(),
-            docker: theirs.map(|theirs| theirs.map_or_else(|| format!("did not end within {READ_TIMEOUT_S} s"), seconds)),
+            docker: theirs.map(|theirs| {
+                theirs.map_or_else(|| format!("did not end within {READ_TIMEOUT_S} s"), seconds)
+            }),
             ours: seconds(ours),
             ratio: crate::benchmark::ratio_to_docker(ours, theirs.flatten()),
             target: "≤ 1 × Docker".to_owned(),
@@ -67,12 +75,19 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 fn compare_searches(url: &str) -> Result<Measurement> {
     let time = |arguments: &str| -> Result<Duration> {
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("\"$0\" service logs {arguments}")]).arg(bin_dir()?.join("swarm")).env("DOCKER_HOST", url);
+        command
+            .args(["-c", &format!("\"$0\" service logs {arguments}")])
+            .arg(bin_dir()?.join("swarm"))
+            .env("DOCKER_HOST", url);
         let started_at = Instant::now();
         let output = command.output()?;
         let took = started_at.elapsed();
         let found = String::from_utf8_lossy(&output.stdout);
-        ensure!(output.status.success() && found.lines().count() == 1, "{arguments}: {}, {found}", output.status);
+        ensure!(
+            output.status.success() && found.lines().count() == 1,
+            "{arguments}: {}, {found}",
+            output.status
+        );
         Ok(took)
     };
     let mut piped = Vec::new();
@@ -95,7 +110,10 @@ fn compare_searches(url: &str) -> Result<Measurement> {
 /// Creates a service whose tasks write all their lines at once and then sleep.
 fn create_writers(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> Result<()> {
     let line = "a line of a usual length, as a web server writes them for each request";
-    let script = format!("yes '{line}' | head -n {}; echo \"last line of slot $SLOT;\"; exec sleep infinity", LINES - 1);
+    let script = format!(
+        "yes '{line}' | head -n {}; echo \"last line of slot $SLOT;\"; exec sleep infinity",
+        LINES - 1
+    );
     let spec = json!({
         "Name": "bench",
         "TaskTemplate": {"ContainerSpec": {"Image": BUSYBOX, "Command": ["sh", "-c", script], "Env": ["SLOT={{.Task.Slot}}"], "StopGracePeriod": 0}},
@@ -105,7 +123,8 @@ fn create_writers(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> R
     queries::wait_for_tasks(api, tasks, TIMEOUT)
 }
 
-/// Times one read after a warm-up read, during which the engines may still be writing. Returns `None` if either read times out.
+/// Times one read after a warm-up read, during which the engines may still be writing. Returns
+/// `None` if either read times out.
 fn read_after_warm_up(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     match until("all lines", TIMEOUT, || read(client, url, tasks))? {
         Some(_) => read(client, url, tasks),
@@ -113,7 +132,8 @@ fn read_after_warm_up(client: &Path, url: &str, tasks: usize) -> Result<Option<D
     }
 }
 
-/// Times one read, or returns `None` on a timeout. The sockets have the same paths inside and outside the hosts.
+/// Times one read, or returns `None` on a timeout. The sockets have the same paths inside and
+/// outside the hosts.
 fn read(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     let mut command = Command::new("timeout");
     command
@@ -124,7 +144,8 @@ fn read(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped());
     let started_at = Instant::now();
-    let mut child = command.spawn().with_context(|| format!("could not run {}", client.display()))?;
+    let mut child =
+        command.spawn().with_context(|| format!("could not run {}", client.display()))?;
     let mut out = child.stdout.take().context("no output")?;
     let mut lines = 0;
     let mut chunk = vec![0; 1 << 16];
@@ -139,7 +160,11 @@ fn read(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     let took = started_at.elapsed();
     // `timeout` exits with 124 when the time is up, and with 137 when it had to send SIGKILL.
     if matches!(ended.code(), Some(124 | 137)) {
-        eprintln!("{} had written {lines} lines of {} when its time was up", client.display(), tasks * LINES);
+        eprintln!(
+            "{} had written {lines} lines of {} when its time was up",
+            client.display(),
+            tasks * LINES
+        );
         return Ok(None);
     }
     ensure!(ended.success() && lines == tasks * LINES, "{ended}, {lines} lines");

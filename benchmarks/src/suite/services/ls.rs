@@ -11,7 +11,8 @@ use std::{
 };
 use swarm_testkit::{Cluster, DockerRelease, Request, Response, bin_dir};
 
-pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "ls", title: "`service ls` with 200 services, whole process", run };
+pub(crate) const BENCHMARK: Benchmark =
+    Benchmark { name: "ls", title: "`service ls` with 200 services, whole process", run };
 
 const SERVICES: usize = 200;
 const ROUNDS: usize = 21;
@@ -72,6 +73,10 @@ fn list(client: &Path, url: &str) -> Result<Duration> {
     let output = command.output().with_context(|| format!("could not run {}", client.display()))?;
     let took = started_at.elapsed();
     let lines = String::from_utf8_lossy(&output.stdout).lines().count();
-    ensure!(output.status.success() && lines == SERVICES + 1, "{lines} lines: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success() && lines == SERVICES + 1,
+        "{lines} lines: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(took)
 }

@@ -1,4 +1,5 @@
-//! Measures `stack deploy` of 50 services. They have no tasks, so that only the control plane counts.
+//! Measures `stack deploy` of 50 services. They have no tasks, so that only the control plane
+//! counts.
 
 use crate::benchmark::{Benchmark, Options, seconds};
 use crate::{docker_swarm, report::Measurement};
@@ -12,8 +13,11 @@ use std::{
 };
 use swarm_testkit::{Cluster, DockerRelease, SLEEP, bin_dir};
 
-pub(crate) const BENCHMARK: Benchmark =
-    Benchmark { name: "stack", title: "`stack deploy` of 50 services without tasks, whole process", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark {
+    name: "stack",
+    title: "`stack deploy` of 50 services without tasks, whole process",
+    run,
+};
 
 const SERVICES: usize = 50;
 const DURATION_MAX: Duration = Duration::from_secs(2);
@@ -34,7 +38,10 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         let url = cluster.host(1).docker_url();
         Some((deploy(&client, &url, file.path())?, deploy(&client, &url, file.path())?))
     };
-    Ok(vec![line("new", first, theirs.map(|t| t.0)), line("again, unchanged", again, theirs.map(|t| t.1))])
+    Ok(vec![
+        line("new", first, theirs.map(|t| t.0)),
+        line("again, unchanged", again, theirs.map(|t| t.1)),
+    ])
 }
 
 fn line(label: &str, ours: Duration, theirs: Option<Duration>) -> Measurement {
@@ -63,7 +70,10 @@ fn compose() -> String {
 
 fn deploy(client: &Path, url: &str, file: &Path) -> Result<Duration> {
     let mut command = Command::new(client);
-    command.args(["stack", "deploy", "--resolve-image", "never", "--compose-file"]).arg(file).arg("bench");
+    command
+        .args(["stack", "deploy", "--resolve-image", "never", "--compose-file"])
+        .arg(file)
+        .arg("bench");
     command.env("DOCKER_HOST", url).stdin(Stdio::null());
     let started_at = Instant::now();
     let output = command.output().with_context(|| format!("could not run {}", client.display()))?;

@@ -1,5 +1,5 @@
-//! Measures a start-first rolling update of 20 replicas on three hosts, two at a time. Compares this project with Docker Swarm and with the
-//! same starts and stops on the engines alone.
+//! Measures a start-first rolling update of 20 replicas on three hosts, two at a time. Compares
+//! this project with Docker Swarm and with the same starts and stops on the engines alone.
 
 use crate::benchmark::{Benchmark, Options, millis};
 use crate::{docker_swarm, queries, report::Measurement};
@@ -12,15 +12,19 @@ use std::{
 };
 use swarm_testkit::{Cluster, Host, Request, Response, SLEEP};
 
-pub(crate) const BENCHMARK: Benchmark =
-    Benchmark { name: "update", title: "Rolling update of 20 replicas on three hosts, start-first", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark {
+    name: "update",
+    title: "Rolling update of 20 replicas on three hosts, start-first",
+    run,
+};
 
 const HOSTS: u8 = 3;
 const REPLICAS: usize = 20;
 const PARALLEL: usize = 2;
 /// The target, as a multiple of the time of the engines alone.
 const RATIO_MAX: f64 = 1.15;
-/// The shortest monitor period that Docker accepts, so that the wait after each task does not count.
+/// The shortest monitor period that Docker accepts, so that the wait after each task does not
+/// count.
 const MONITOR: Duration = Duration::from_millis(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -34,7 +38,11 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     }
     let alone = engines_alone(&cluster)?;
     let ours = update(&cluster, &|request| cluster.api(1, request))?;
-    let theirs = if options.quick { None } else { Some(update(&cluster, &|request| cluster.host(1).docker_api(request))?) };
+    let theirs = if options.quick {
+        None
+    } else {
+        Some(update(&cluster, &|request| cluster.host(1).docker_api(request))?)
+    };
     let ratio = ours.as_secs_f64() / alone.as_secs_f64();
     Ok(vec![Measurement {
         label: format!("{PARALLEL} at a time (engines alone: {})", millis(alone)),
@@ -78,7 +86,8 @@ fn update(cluster: &Cluster, api: Api<'_>) -> Result<Duration> {
     Ok(took)
 }
 
-/// Replaces the containers through the engines' API. Each of two threads starts a new container and then stops an old one.
+/// Replaces the containers through the engines' API. Each of two threads starts a new container and
+/// then stops an old one.
 fn engines_alone(cluster: &Cluster) -> Result<Duration> {
     let hosts = cluster.testbed().hosts();
     let host = |number: usize| &hosts[number % hosts.len()];
@@ -92,7 +101,9 @@ fn engines_alone(cluster: &Cluster) -> Result<Duration> {
                 let next = waiting.lock().expect("the lock is not poisoned").pop();
                 let Some((number, replaced)) = next else { return Ok(created) };
                 created.push((number, start(host(number))?));
-                host(number).docker_api(&Request::new("POST", &format!("/containers/{replaced}/stop")))?.ok()?;
+                host(number)
+                    .docker_api(&Request::new("POST", &format!("/containers/{replaced}/stop")))?
+                    .ok()?;
             }
         };
         let workers: Vec<_> = (0..PARALLEL).map(|_| scope.spawn(worker)).collect();
@@ -100,13 +111,16 @@ fn engines_alone(cluster: &Cluster) -> Result<Duration> {
     })?;
     let took = started_at.elapsed();
     for (number, id) in old.iter().chain(new.iter().flatten()) {
-        host(*number).docker_api(&Request::new("DELETE", &format!("/containers/{id}?force=1")))?.ok()?;
+        host(*number)
+            .docker_api(&Request::new("DELETE", &format!("/containers/{id}?force=1")))?
+            .ok()?;
     }
     Ok(took)
 }
 
 fn start(host: &Host) -> Result<String> {
-    let created = host.docker_api(&Request::post("/containers/create", &json!({"Image": SLEEP})))?.json()?;
+    let created =
+        host.docker_api(&Request::post("/containers/create", &json!({"Image": SLEEP})))?.json()?;
     let id = created["Id"].as_str().context("no id")?.to_owned();
     host.docker_api(&Request::new("POST", &format!("/containers/{id}/start")))?.ok()?;
     Ok(id)

@@ -33,52 +33,99 @@ pub(super) struct PlannedNode<'a> {
     pub(super) addresses: NodeAddresses,
 }
 
-pub(in crate::adopt) async fn check(hosts: &SwarmHosts, flags: &ClusterFlags) -> CliResult<ClusterReport> {
+pub(in crate::adopt) async fn check(
+    hosts: &SwarmHosts,
+    flags: &ClusterFlags,
+) -> CliResult<ClusterReport> {
     Ok(match plan_nodes(hosts, flags).await {
-        Ok(nodes) => ClusterReport { actions: nodes.iter().map(PlannedNode::describe).collect(), problems: Vec::new() },
-        Err(error) => ClusterReport { actions: BTreeMap::new(), problems: error.to_string().lines().map(str::to_owned).collect() },
+        Ok(nodes) => ClusterReport {
+            actions: nodes.iter().map(PlannedNode::describe).collect(),
+            problems: Vec::new(),
+        },
+        Err(error) => ClusterReport {
+            actions: BTreeMap::new(),
+            problems: error.to_string().lines().map(str::to_owned).collect(),
+        },
     })
 }
 
 /// Keeps the order of the hosts.
-pub(super) async fn plan_nodes<'a>(hosts: &'a SwarmHosts, flags: &ClusterFlags) -> CliResult<Vec<PlannedNode<'a>>> {
+pub(super) async fn plan_nodes<'a>(
+    hosts: &'a SwarmHosts,
+    flags: &ClusterFlags,
+) -> CliResult<Vec<PlannedNode<'a>>> {
     let observed = on_each(hosts.iter(), async |host| {
         let mut addresses = NodeAddresses::observe(host).await?;
         // A worker binds no TCP port.
         if host.record.is_manager {
-            require(addresses.listen.port() != flags.manager_port, "Docker's manager has this port; choose another --manager-port")?;
+            require(
+                addresses.listen.port() != flags.manager_port,
+                "Docker's manager has this port; choose another --manager-port",
+            )?;
             addresses = addresses.with_port(flags.manager_port);
         }
         let role = if host.record.is_manager { Role::Manager } else { Role::Worker };
         let facts = swarm_hosts::observe(&host.host).await?;
-        Ok((Candidate { host: host.host.clone(), facts, role, address: addresses.advertise.ip() }, addresses))
+        Ok((
+            Candidate { host: host.host.clone(), facts, role, address: addresses.advertise.ip() },
+            addresses,
+        ))
     });
     let (candidates, addresses): (Vec<_>, Vec<_>) = observed.await?.into_iter().unzip();
-    let has_cluster = candidates[0].facts.agent.as_ref().is_some_and(|info| info.local_node_state == LocalNodeState::Active);
+    let has_cluster = candidates[0]
+        .facts
+        .agent
+        .as_ref()
+        .is_some_and(|info| info.local_node_state == LocalNodeState::Active);
     let members = if has_cluster { read_members(hosts.local()).await? } else { Vec::new() };
-    let memberships = hosts.iter().zip(&candidates).filter_map(|(host, candidate)| Some((host, candidate.facts.agent.as_ref()?)));
-    CliError::join(memberships.filter_map(|(host, info)| check_membership(host, info, &members).err()).collect())?;
+    let memberships = hosts
+        .iter()
+        .zip(&candidates)
+        .filter_map(|(host, candidate)| Some((host, candidate.facts.agent.as_ref()?)));
+    CliError::join(
+        memberships
+            .filter_map(|(host, info)| check_membership(host, info, &members).err())
+            .collect(),
+    )?;
     let docker: Swarm = read(&hosts.local().docker, "/swarm").await?;
     let defaults = CheckOptions::default();
     let options = CheckOptions {
         package: flags.package.clone(),
         manager_port: flags.manager_port,
-        data_path_port: u16::try_from(docker.data_path_port).ok().filter(|port| *port != 0).unwrap_or(defaults.data_path_port),
-        managers: members.iter().filter_map(|node| node.manager_status.as_ref()?.addr.parse().ok()).collect(),
+        data_path_port: u16::try_from(docker.data_path_port)
+            .ok()
+            .filter(|port| *port != 0)
+            .unwrap_or(defaults.data_path_port),
+        managers: members
+            .iter()
+            .filter_map(|node| node.manager_status.as_ref()?.addr.parse().ok())
+            .collect(),
         beside_docker_swarm: true,
         ..defaults
     };
     let checked = check_hosts(candidates, &options).await?;
-    Ok(hosts.iter().zip(checked).zip(addresses).map(|((host, checked), addresses)| PlannedNode { host, checked, addresses }).collect())
+    Ok(hosts
+        .iter()
+        .zip(checked)
+        .zip(addresses)
+        .map(|((host, checked), addresses)| PlannedNode { host, checked, addresses })
+        .collect())
 }
 
 fn check_membership(host: &SwarmHost, info: &SwarmInfo, members: &[Node]) -> CliResult {
     match info.local_node_state {
         // The agent completes or reverts an interrupted join by itself.
         LocalNodeState::Inactive | LocalNodeState::Pending => Ok(()),
-        LocalNodeState::Active => require(members.iter().any(|node| node.id.as_str() == info.node_id), describe_foreign_member(host)),
-        LocalNodeState::Locked => Err(host.host.error("its manager is locked; run `swarm unlock` there").into()),
-        LocalNodeState::Error => require(info.node_id.is_empty(), format!("{}: {}", host.name(), info.error)),
+        LocalNodeState::Active => require(
+            members.iter().any(|node| node.id.as_str() == info.node_id),
+            describe_foreign_member(host),
+        ),
+        LocalNodeState::Locked => {
+            Err(host.host.error("its manager is locked; run `swarm unlock` there").into())
+        }
+        LocalNodeState::Error => {
+            require(info.node_id.is_empty(), format!("{}: {}", host.name(), info.error))
+        }
     }
 }
 
@@ -87,7 +134,9 @@ impl PlannedNode<'_> {
         let candidate = &self.checked.candidate;
         let mut steps = self.checked.installation_steps();
         steps.push(match candidate.role {
-            _ if candidate.facts.agent.as_ref().is_some_and(|info| !info.node_id.is_empty()) => "has joined".to_owned(),
+            _ if candidate.facts.agent.as_ref().is_some_and(|info| !info.node_id.is_empty()) => {
+                "has joined".to_owned()
+            }
             Role::Manager => format!("join as a manager at {}", self.addresses.advertise),
             Role::Worker => format!("join as a worker at {}", self.addresses.advertise.ip()),
         });

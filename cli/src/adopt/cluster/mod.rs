@@ -1,6 +1,7 @@
 //! Creates our cluster on the hosts of Docker's swarm, and dissolves it after an undo.
 //!
-//! A label of the cluster names the Docker swarm that it adopts. No step changes a cluster without that label.
+//! A label of the cluster names the Docker swarm that it adopts. No step changes a cluster without
+//! that label.
 
 mod addresses;
 mod check;

@@ -14,15 +14,24 @@ use swarm_types::access::StackStatus;
 /// Fails if Docker runs a service that has moved, as it does after a `docker stack deploy`.
 pub(super) async fn check_parked_services(hosts: &SwarmHosts, adoption: &Adoption) -> CliResult {
     let mut failures = Vec::new();
-    for service in adoption.groups.iter().filter(|group| group.state == GroupState::In(Side::Swarm)).flat_map(|group| &group.services) {
+    for service in adoption
+        .groups
+        .iter()
+        .filter(|group| group.state == GroupState::In(Side::Swarm))
+        .flat_map(|group| &group.services)
+    {
         let name = &service.name;
-        let Some(stored) = Orchestrator::new(hosts, Side::Docker).find(name).await? else { continue };
+        let Some(stored) = Orchestrator::new(hosts, Side::Docker).find(name).await? else {
+            continue;
+        };
         if service.concurrency != Concurrency::Idle && !parking::is_parked(&stored.spec) {
             let command = parking::park_command(&stored.spec);
             failures
                 .push(format!("service {name} has moved, but was deployed in Docker again: run `{command}`, or `swarm adopt undo`").into());
         } else if !service.matches(&stored.spec, &service.docker_digest) {
-            warn(&format!("WARNING: service {name} was changed in Docker after its move, and Swarm lacks that change"));
+            warn(&format!(
+                "WARNING: service {name} was changed in Docker after its move, and Swarm lacks that change"
+            ));
         }
     }
     CliError::join(failures)
@@ -33,16 +42,31 @@ pub(super) struct SwarmChanges {
     pub(super) new_services: Vec<String>,
 }
 
-pub(super) async fn list_swarm_changes(hosts: &SwarmHosts, adoption: &Adoption) -> CliResult<SwarmChanges> {
+pub(super) async fn list_swarm_changes(
+    hosts: &SwarmHosts,
+    adoption: &Adoption,
+) -> CliResult<SwarmChanges> {
     let mut lines = compare(&adoption.baseline, &digest_objects(hosts, adoption).await?);
-    let services: Vec<StoredObject> = Orchestrator::new(hosts, Side::Swarm).get("/services").await?;
-    let mut specs: BTreeMap<&str, &Value> = services.iter().map(|service| (service.name(), &service.spec)).collect();
-    for (group, service) in adoption.groups.iter().flat_map(|group| group.services.iter().map(move |service| (group, service))) {
-        let should_run = group.state == GroupState::In(Side::Swarm) && service.concurrency != Concurrency::Idle;
+    let services: Vec<StoredObject> =
+        Orchestrator::new(hosts, Side::Swarm).get("/services").await?;
+    let mut specs: BTreeMap<&str, &Value> =
+        services.iter().map(|service| (service.name(), &service.spec)).collect();
+    for (group, service) in adoption
+        .groups
+        .iter()
+        .flat_map(|group| group.services.iter().map(move |service| (group, service)))
+    {
+        let should_run =
+            group.state == GroupState::In(Side::Swarm) && service.concurrency != Concurrency::Idle;
         let change = match specs.remove(service.name.as_str()) {
             _ if group.state == GroupState::In(Side::Docker) => continue,
             None => "removed",
-            Some(spec) if !service.matches(spec, &service.swarm_digest) || should_run && parking::is_parked(spec) => "changed",
+            Some(spec)
+                if !service.matches(spec, &service.swarm_digest)
+                    || should_run && parking::is_parked(spec) =>
+            {
+                "changed"
+            }
             Some(_) => continue,
         };
         lines.push(format!("service {}: {change}", service.name));
@@ -51,8 +75,12 @@ pub(super) async fn list_swarm_changes(hosts: &SwarmHosts, adoption: &Adoption) 
     Ok(SwarmChanges { lines, new_services: specs.into_keys().map(str::to_owned).collect() })
 }
 
-/// Returns a digest for each object of our cluster except the services, under a key such as `secret NAME`.
-pub(super) async fn digest_objects(hosts: &SwarmHosts, adoption: &Adoption) -> CliResult<BTreeMap<String, String>> {
+/// Returns a digest for each object of our cluster except the services, under a key such as
+/// `secret NAME`.
+pub(super) async fn digest_objects(
+    hosts: &SwarmHosts,
+    adoption: &Adoption,
+) -> CliResult<BTreeMap<String, String>> {
     /// The kind, the path of the list, the name, and the fields that only an operator changes.
     const KINDS: [(&str, &str, &str, &[&str]); 5] = [
         ("node", "/nodes", "/Description/Hostname", &["Spec"]),
@@ -64,27 +92,53 @@ pub(super) async fn digest_objects(hosts: &SwarmHosts, adoption: &Adoption) -> C
     let swarm = Orchestrator::new(hosts, Side::Swarm);
     let mut settings = swarm.get::<StoredObject>("/swarm").await?.spec;
     let labels = settings["Labels"].as_object().into_iter().flatten();
-    settings["Labels"] = labels.filter(|(key, _)| !key.starts_with("swarm.adopt")).map(|label| json!(label)).collect();
-    let mut digests = BTreeMap::from([("settings of the cluster".to_owned(), parking::digest(settings))]);
+    settings["Labels"] = labels
+        .filter(|(key, _)| !key.starts_with("swarm.adopt"))
+        .map(|label| json!(label))
+        .collect();
+    let mut digests =
+        BTreeMap::from([("settings of the cluster".to_owned(), parking::digest(settings))]);
     for (kind, path, name, fields) in KINDS {
-        for object in swarm.get::<Vec<Value>>(path).await?.iter_mut().filter(|object| kind != "network" || object["Scope"] == "swarm") {
+        for object in swarm
+            .get::<Vec<Value>>(path)
+            .await?
+            .iter_mut()
+            .filter(|object| kind != "network" || object["Scope"] == "swarm")
+        {
             let mut paused = adoption.pauses.values().flat_map(|pause| &pause.availabilities);
-            if let Some((_, availability)) = paused.find(|(node, _)| object["ID"] == node.as_str()) {
+            if let Some((_, availability)) = paused.find(|(node, _)| object["ID"] == node.as_str())
+            {
                 object["Spec"]["Availability"] = availability.as_str().into();
             }
             let name = object.pointer(name).and_then(Value::as_str).unwrap_or_default();
-            digests.insert(format!("{kind} {name}"), parking::digest(fields.iter().map(|field| object[field].clone()).collect()));
+            digests.insert(
+                format!("{kind} {name}"),
+                parking::digest(fields.iter().map(|field| object[field].clone()).collect()),
+            );
         }
     }
-    for stack in swarm.get::<Vec<StackStatus>>(paths::LIST_STACKS).await?.iter().filter(|stack| stack.policy.is_some()) {
-        digests.insert(format!("grants and quota of stack {}", stack.name), parking::digest(json!(stack.policy)));
+    for stack in swarm
+        .get::<Vec<StackStatus>>(paths::LIST_STACKS)
+        .await?
+        .iter()
+        .filter(|stack| stack.policy.is_some())
+    {
+        digests.insert(
+            format!("grants and quota of stack {}", stack.name),
+            parking::digest(json!(stack.policy)),
+        );
     }
     Ok(digests)
 }
 
 fn compare(baseline: &BTreeMap<String, String>, current: &BTreeMap<String, String>) -> Vec<String> {
-    let removed = baseline.keys().filter(|object| !current.contains_key(*object)).map(|object| format!("{object}: removed"));
+    let removed = baseline
+        .keys()
+        .filter(|object| !current.contains_key(*object))
+        .map(|object| format!("{object}: removed"));
     let differing = current.iter().filter(|(object, digest)| baseline.get(*object) != Some(digest));
-    let describe = |object| format!("{object}: {}", if baseline.contains_key(object) { "changed" } else { "created" });
+    let describe = |object| {
+        format!("{object}: {}", if baseline.contains_key(object) { "changed" } else { "created" })
+    };
     differing.map(|(object, _)| describe(object)).chain(removed).collect()
 }

@@ -1,4 +1,5 @@
-//! `adopt` and `adopt plan`. Each run plans anew, so the groups that have not moved follow the changes in Docker.
+//! `adopt` and `adopt plan`. Each run plans anew, so the groups that have not moved follow the
+//! changes in Docker.
 
 use super::flags::{MoveFlags, PlanFlags};
 use super::{changes, undo};
@@ -31,7 +32,9 @@ pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> Cl
         let ids = ensure_cluster(flags, &hosts, &plan, &mut journal).await?;
         for group in &plan.groups {
             if !has_moved(group, &journal.adoption) {
-                let index = prepare_group(mover, &mut journal, group, &ids, cli).await.map_err(|error| error.context(&group.name))?;
+                let index = prepare_group(mover, &mut journal, group, &ids, cli)
+                    .await
+                    .map_err(|error| error.context(&group.name))?;
                 mover.move_or_return(&mut journal, index, Side::Swarm).await?;
             }
         }
@@ -39,7 +42,9 @@ pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> Cl
         journal.commit(|adoption| adoption.phase = Phase::Moved)
     };
     signals.run(Box::pin(work)).await?;
-    announce("Everything runs in Swarm. Check your services, and then run `swarm adopt finish` or `swarm adopt undo`.");
+    announce(
+        "Everything runs in Swarm. Check your services, and then run `swarm adopt finish` or `swarm adopt undo`.",
+    );
     Ok(())
 }
 
@@ -68,7 +73,12 @@ async fn continue_interrupted_run(mover: Mover<'_>, journal: &mut Journal) -> Cl
 }
 
 /// Prints the plan, and fails if it needs the operator.
-async fn review_plan(flags: &PlanFlags, hosts: &SwarmHosts, adoption: &Adoption, cli: &Cli) -> CliResult<Plan> {
+async fn review_plan(
+    flags: &PlanFlags,
+    hosts: &SwarmHosts,
+    adoption: &Adoption,
+    cli: &Cli,
+) -> CliResult<Plan> {
     changes::check_parked_services(hosts, adoption).await?;
     let moved = adoption.moved_services();
     let mut plan = inventory::read_plan(cli, hosts, &flags.choices, adoption).await?;
@@ -83,8 +93,13 @@ async fn review_plan(flags: &PlanFlags, hosts: &SwarmHosts, adoption: &Adoption,
         }
     }
     report::print_plan(&plan, &checked.actions)?;
-    for group in adoption.groups.iter().filter(|group| matches!(group.state, GroupState::MovingTo(_))) {
-        warn(&format!("WARNING: the move of {} is unfinished: run `swarm adopt` or `swarm adopt undo`", group.name));
+    for group in
+        adoption.groups.iter().filter(|group| matches!(group.state, GroupState::MovingTo(_)))
+    {
+        warn(&format!(
+            "WARNING: the move of {} is unfinished: run `swarm adopt` or `swarm adopt undo`",
+            group.name
+        ));
     }
     report::refuse_blockers(&plan)?;
     Ok(plan)
@@ -109,8 +124,17 @@ async fn begin(hosts: &SwarmHosts, plan: &Plan, journal: &mut Journal) -> CliRes
 }
 
 /// Creates all but the services. Only what this call creates joins the baseline.
-async fn ensure_cluster(flags: &PlanFlags, hosts: &SwarmHosts, plan: &Plan, journal: &mut Journal) -> CliResult<swarm_adopt::IdMap> {
-    let earlier = if journal.adoption.baseline.is_empty() { [].into() } else { changes::digest_objects(hosts, &journal.adoption).await? };
+async fn ensure_cluster(
+    flags: &PlanFlags,
+    hosts: &SwarmHosts,
+    plan: &Plan,
+    journal: &mut Journal,
+) -> CliResult<swarm_adopt::IdMap> {
+    let earlier = if journal.adoption.baseline.is_empty() {
+        [].into()
+    } else {
+        changes::digest_objects(hosts, &journal.adoption).await?
+    };
     cluster::ensure(hosts, &flags.cluster).await?;
     announce("Copying the networks, secrets and configs");
     let ids = copy::copy_objects(hosts, plan).await?;

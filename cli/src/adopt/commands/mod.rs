@@ -50,7 +50,12 @@ struct FinishArgs {
 }
 
 pub(crate) async fn run(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    if let Some(command) = args.plan.args.first().filter(|word| <AdoptCommand as clap::Subcommand>::has_subcommand(word)) {
+    if let Some(command) = args
+        .plan
+        .args
+        .first()
+        .filter(|word| <AdoptCommand as clap::Subcommand>::has_subcommand(word))
+    {
         return Err(format!("put the options after `swarm adopt {command}`").into());
     }
     invocation.no_args(match &args.command {
@@ -77,12 +82,20 @@ async fn run_finish(args: &FinishArgs) -> CliResult {
             claim::require_unclaimed().await?;
             return Err("no adoption is in progress on this host".into());
         }
-        Phase::Moving | Phase::Dissolving => return Err("not everything has moved: run `swarm adopt` first".into()),
-        Phase::Finishing(record) => (SwarmHosts::reconnect(&args.ssh, &journal.adoption.hosts).await?, record.clone()),
+        Phase::Moving | Phase::Dissolving => {
+            return Err("not everything has moved: run `swarm adopt` first".into());
+        }
+        Phase::Finishing(record) => {
+            (SwarmHosts::reconnect(&args.ssh, &journal.adoption.hosts).await?, record.clone())
+        }
         Phase::Moved => {
             let hosts = SwarmHosts::connect(&args.ssh, &journal.adoption.hosts).await?;
             changes::check_parked_services(&hosts, &journal.adoption).await?;
-            let record = finish::check(&hosts, &journal.adoption.moved_services().iter().map(ToString::to_string).collect()).await?;
+            let record = finish::check(
+                &hosts,
+                &journal.adoption.moved_services().iter().map(ToString::to_string).collect(),
+            )
+            .await?;
             if args.yes != Some(true) && !finish::confirm()? {
                 return Err(NOT_CONFIRMED.into());
             }

@@ -14,7 +14,8 @@ use swarm_adopt::transfer::{Concurrency, Side, parking};
 use swarm_client::paths;
 use swarm_types::volumes::VolumeMoveStatus;
 
-pub(super) const FINISHING: &str = "the hosts have begun to leave Docker's swarm: run `swarm adopt finish`";
+pub(super) const FINISHING: &str =
+    "the hosts have begun to leave Docker's swarm: run `swarm adopt finish`";
 
 #[derive(clap::Args, Debug)]
 pub(super) struct UndoArgs {
@@ -42,16 +43,20 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
     let hosts = SwarmHosts::connect(&args.ssh, &journal.adoption.hosts).await?;
     journal.adoption.set_hosts(hosts.records());
     claim::ensure(hosts.local()).await?;
-    let has_cluster = !journal.adoption.baseline.is_empty() && !matches!(journal.adoption.phase, Phase::Dissolving);
+    let has_cluster = !journal.adoption.baseline.is_empty()
+        && !matches!(journal.adoption.phase, Phase::Dissolving);
     let new_services = if has_cluster { review(args, &hosts, &journal).await? } else { Vec::new() };
-    args.moves.require_consent("Return everything to Docker, and dissolve the cluster of Swarm?").await?;
+    args.moves
+        .require_consent("Return everything to Docker, and dissolve the cluster of Swarm?")
+        .await?;
     let signals = SignalGuard::default();
     let mover = Mover { hosts: &hosts, signals: &signals, timeout: args.moves.timeout() };
     let work = async {
         // A new service may write to the volume of an adopted one.
         let swarm = Orchestrator::new(&hosts, Side::Swarm);
         try_join_all(new_services.iter().map(|name| swarm.remove(name))).await?;
-        // A deploy in Docker may have left tasks of any group, which would start when the nodes resume.
+        // A deploy in Docker may have left tasks of any group, which would start when the nodes
+        // resume.
         for index in 0..journal.adoption.groups.len() {
             if journal.adoption.groups[index].state == GroupState::In(Side::Swarm) {
                 begin_return(&hosts, &mut journal, index).await?;
@@ -61,8 +66,12 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
         for index in (0..journal.adoption.groups.len()).rev() {
             match journal.adoption.groups[index].state {
                 GroupState::In(Side::Docker) => mover.discard(&mut journal, index).await?,
-                GroupState::MovingTo(_) => mover.move_group(&mut journal, index, Side::Docker).await?,
-                GroupState::In(Side::Swarm) => mover.move_or_return(&mut journal, index, Side::Docker).await?,
+                GroupState::MovingTo(_) => {
+                    mover.move_group(&mut journal, index, Side::Docker).await?
+                }
+                GroupState::In(Side::Swarm) => {
+                    mover.move_or_return(&mut journal, index, Side::Docker).await?
+                }
             }
         }
         dissolve(&hosts, &mut journal).await
@@ -84,31 +93,57 @@ pub(super) async fn dissolve(hosts: &SwarmHosts, journal: &mut Journal) -> CliRe
 
 /// Prints what will happen, and returns the services that only our cluster has.
 async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliResult<Vec<String>> {
-    let moves: Vec<VolumeMoveStatus> = Orchestrator::new(hosts, Side::Swarm).get(paths::LIST_VOLUME_MOVES).await?;
+    let moves: Vec<VolumeMoveStatus> =
+        Orchestrator::new(hosts, Side::Swarm).get(paths::LIST_VOLUME_MOVES).await?;
     if let Some(moving) = moves.iter().find(|moving| !moving.phase.is_terminal()) {
-        return Err(format!("volume {} is moving: wait, or cancel the move", moving.volumes.join(", ")).into());
+        return Err(format!(
+            "volume {} is moving: wait, or cancel the move",
+            moving.volumes.join(", ")
+        )
+        .into());
     }
     let changes = changes::list_swarm_changes(hosts, &journal.adoption).await?;
     if !changes.lines.is_empty() {
         let list = format!("Docker's swarm lacks these changes:\n  {}", changes.lines.join("\n  "));
         if args.discard_changes != Some(true) {
-            return Err(format!("{list}\nPass --discard-changes to give them up. The data in volumes stays.").into());
+            return Err(format!(
+                "{list}\nPass --discard-changes to give them up. The data in volumes stays."
+            )
+            .into());
         }
         warn(&format!("WARNING: {list}"));
     }
-    for group in journal.adoption.groups.iter().rev().filter(|group| group.state != GroupState::In(Side::Docker)) {
-        for service in group.services.iter().filter(|service| service.concurrency != Concurrency::Idle) {
+    for group in journal
+        .adoption
+        .groups
+        .iter()
+        .rev()
+        .filter(|group| group.state != GroupState::In(Side::Docker))
+    {
+        for service in
+            group.services.iter().filter(|service| service.concurrency != Concurrency::Idle)
+        {
             let name = &service.name;
             let Some(stored) = Orchestrator::new(hosts, Side::Docker).find(name).await? else {
-                return Err(format!("service {name} was removed from Docker: create it there again, with 0 replicas").into());
+                return Err(format!(
+                    "service {name} was removed from Docker: create it there again, with 0 replicas"
+                )
+                .into());
             };
             if !service.matches(&stored.spec, &service.docker_digest) {
-                warn(&format!("WARNING: service {name} was changed in Docker, and returns with that change"));
+                warn(&format!(
+                    "WARNING: service {name} was changed in Docker, and returns with that change"
+                ));
             }
         }
-        let exclusive = group.services.iter().filter(|service| service.concurrency == Concurrency::Exclusive);
+        let exclusive =
+            group.services.iter().filter(|service| service.concurrency == Concurrency::Exclusive);
         let names = Vec::from_iter(exclusive.map(|service| service.name.as_str())).join(", ");
-        print_line(&format!("{} returns to Docker. Interrupted: {}", group.name, if names.is_empty() { "no service" } else { &names }))?;
+        print_line(&format!(
+            "{} returns to Docker. Interrupted: {}",
+            group.name,
+            if names.is_empty() { "no service" } else { &names }
+        ))?;
     }
     Ok(changes.new_services)
 }
@@ -123,7 +158,9 @@ async fn begin_return(hosts: &SwarmHosts, journal: &mut Journal, index: usize) -
         service.docker_digest = parking::digest_spec(&spec, &service.anonymous_mounts);
         if !parking::is_parked(&spec) {
             service.replicas = parking::replicas(&spec).unwrap_or(0);
-            restarted.extend((service.concurrency == Concurrency::Exclusive).then(|| service.name.clone()));
+            restarted.extend(
+                (service.concurrency == Concurrency::Exclusive).then(|| service.name.clone()),
+            );
         }
         if service.replicas > 0 {
             service.running_tasks = service.running_tasks.min(service.replicas);

@@ -23,36 +23,56 @@ pub(in crate::adopt) struct FinishRecord {
 }
 
 /// Also prints warnings about what the end of Docker's swarm deletes.
-pub(in crate::adopt) async fn check(hosts: &SwarmHosts, moved_services: &BTreeSet<String>) -> CliResult<FinishRecord> {
+pub(in crate::adopt) async fn check(
+    hosts: &SwarmHosts,
+    moved_services: &BTreeSet<String>,
+) -> CliResult<FinishRecord> {
     let local = hosts.local();
     check_services(local, moved_services).await?;
     let ids = node_ids(hosts).await?;
-    check_nodes(&read::<Vec<Node>>(&local.docker, "/nodes").await?).map_err(|error| error.context("Docker's swarm"))?;
+    check_nodes(&read::<Vec<Node>>(&local.docker, "/nodes").await?)
+        .map_err(|error| error.context("Docker's swarm"))?;
     let mut ours: Vec<Node> = read(&local.agent, "/nodes").await?;
     ours.retain(|node| node.manager_status.is_some() || ids.values().any(|id| *id == node.id));
     check_nodes(&ours).map_err(|error| error.context("the new cluster"))?;
     let networks: Vec<Network> = read(&local.docker, "/networks").await?;
-    let networks = networks.into_iter().filter(|network| network.scope == SCOPE_SWARM).map(|network| (network.id, network.name)).collect();
+    let networks = networks
+        .into_iter()
+        .filter(|network| network.scope == SCOPE_SWARM)
+        .map(|network| (network.id, network.name))
+        .collect();
     on_each(hosts.iter(), async |host| {
         host.host.run("command -v ip || { echo the program ip is missing, install iproute2 >&2; exit 1; }").await?;
         check_containers(host, &networks).await
     })
     .await?;
     let managers = hosts.iter().filter(|host| host.record.is_manager);
-    let managers = on_each(managers, async |host| Ok((host.record.docker_node_id, NodeAddresses::observe(host).await?))).await?;
+    let managers = on_each(managers, async |host| {
+        Ok((host.record.docker_node_id, NodeAddresses::observe(host).await?))
+    })
+    .await?;
     warn_of_losses(local).await?;
-    Ok(FinishRecord { moved_services: moved_services.clone(), networks, managers: managers.into_iter().collect() })
+    Ok(FinishRecord {
+        moved_services: moved_services.clone(),
+        networks,
+        managers: managers.into_iter().collect(),
+    })
 }
 
 pub(in crate::adopt) fn confirm() -> CliResult<bool> {
-    crate::prompt::confirm("All hosts leave Docker's swarm, which deletes it. `swarm adopt undo` is then impossible. Continue?")
+    crate::prompt::confirm(
+        "All hosts leave Docker's swarm, which deletes it. `swarm adopt undo` is then impossible. Continue?",
+    )
 }
 
 pub(super) fn check_nodes(nodes: &[Node]) -> CliResult {
     nodes.iter().try_for_each(|node| {
         let name = &node.description.hostname;
         require(node.status.state == NodeState::Ready, format!("node {name} is not ready"))?;
-        let is_reachable = node.manager_status.as_ref().is_none_or(|status| status.reachability == Reachability::Reachable);
+        let is_reachable = node
+            .manager_status
+            .as_ref()
+            .is_none_or(|status| status.reachability == Reachability::Reachable);
         require(is_reachable, format!("the manager on {name} is unreachable"))
     })
 }
@@ -60,39 +80,61 @@ pub(super) fn check_nodes(nodes: &[Node]) -> CliResult {
 pub(super) async fn check_services(local: &SwarmHost, moved: &BTreeSet<String>) -> CliResult {
     let mut services = read_names(&local.docker, "/services").await?;
     services.retain(|id, _| !moved.contains(id));
-    let describe = |name| format!("Docker's service {name} has not moved; run `swarm adopt`, or remove the service").into();
+    let describe = |name| {
+        format!("Docker's service {name} has not moved; run `swarm adopt`, or remove the service")
+            .into()
+    };
     CliError::join(services.values().map(describe).collect())
 }
 
 /// Returns the containers of Docker's tasks, which have all stopped.
-pub(super) async fn check_containers(host: &SwarmHost, networks: &BTreeMap<String, String>) -> CliResult<Vec<ListedContainer>> {
-    let (tasks, others): (Vec<_>, Vec<_>) =
-        list_containers(host).await?.into_iter().partition(|container| container.task_node() == Some(host.record.docker_node_id));
+pub(super) async fn check_containers(
+    host: &SwarmHost,
+    networks: &BTreeMap<String, String>,
+) -> CliResult<Vec<ListedContainer>> {
+    let (tasks, others): (Vec<_>, Vec<_>) = list_containers(host)
+        .await?
+        .into_iter()
+        .partition(|container| container.task_node() == Some(host.record.docker_node_id));
     let running = tasks.iter().filter(|task| task.is_running());
-    let mut problems: Vec<_> = running.map(|task| format!("Docker still runs the task {}; stop its service first", task.name())).collect();
+    let mut problems: Vec<_> = running
+        .map(|task| format!("Docker still runs the task {}; stop its service first", task.name()))
+        .collect();
     let present: Vec<Network> = read(&host.docker, "/networks").await?;
-    let is_local = |key: &str| present.iter().any(|network| network.name == key && network.scope != SCOPE_SWARM);
+    let is_local = |key: &str| {
+        present.iter().any(|network| network.name == key && network.scope != SCOPE_SWARM)
+    };
     for container in others.iter().filter(|container| container.is_standalone()) {
         let attached = &container.network_settings.networks;
-        for (_, name) in
-            networks.iter().filter(|(id, name)| attached.contains_key(*id) || (attached.contains_key(*name) && !is_local(name)))
-        {
-            problems.push(format!("container {} is still on Docker's network {name}; disconnect or remove it", container.name()));
+        for (_, name) in networks.iter().filter(|(id, name)| {
+            attached.contains_key(*id) || (attached.contains_key(*name) && !is_local(name))
+        }) {
+            problems.push(format!(
+                "container {} is still on Docker's network {name}; disconnect or remove it",
+                container.name()
+            ));
         }
     }
-    CliError::join(problems.into_iter().map(|problem| host.host.error(problem).into()).collect()).map(|()| tasks)
+    CliError::join(problems.into_iter().map(|problem| host.host.error(problem).into()).collect())
+        .map(|()| tasks)
 }
 
 async fn warn_of_losses(local: &SwarmHost) -> CliResult {
     for kind in ["service", "secret", "config"] {
         let path = format!("/{kind}s");
         let ours = BTreeSet::from_iter(read_names(&local.agent, &path).await?.into_values());
-        for name in read_names(&local.docker, &path).await?.values().filter(|name| !ours.contains(*name)) {
-            warn(&format!("WARNING: {kind} {name} exists only in Docker's swarm, and is deleted with it."));
+        for name in
+            read_names(&local.docker, &path).await?.values().filter(|name| !ours.contains(*name))
+        {
+            warn(&format!(
+                "WARNING: {kind} {name} exists only in Docker's swarm, and is deleted with it."
+            ));
         }
     }
     if read_unlock_key(local).await?.is_some() {
-        warn("WARNING: autolock is on, and the managers restart. Store the key from `swarm unlock-key` first.");
+        warn(
+            "WARNING: autolock is on, and the managers restart. Store the key from `swarm unlock-key` first.",
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Takes the hosts out of Docker's swarm: the workers, then each other manager after its demotion, then the local manager.
+//! Takes the hosts out of Docker's swarm: the workers, then each other manager after its demotion,
+//! then the local manager.
 
 use super::check::{FinishRecord, check_containers, check_services};
 use crate::adopt::cluster::ensure_worker;
@@ -16,10 +17,14 @@ pub(super) async fn leave_docker(hosts: &SwarmHosts, record: &FinishRecord) -> C
     let has_manager = local.docker_info().await?.swarm.control_available;
     if has_manager {
         // An interrupted run may have demoted the leader, and a client may have deployed since.
-        retry("reach Docker's leader", async || read::<Vec<Node>>(&local.docker, "/nodes").await).await?;
+        retry("reach Docker's leader", async || read::<Vec<Node>>(&local.docker, "/nodes").await)
+            .await?;
         check_services(local, &record.moved_services).await?;
     }
-    on_each(hosts.remote().filter(|host| !host.record.is_manager), async |host| leave(host, record).await).await?;
+    on_each(hosts.remote().filter(|host| !host.record.is_manager), async |host| {
+        leave(host, record).await
+    })
+    .await?;
     for host in hosts.remote().filter(|host| host.record.is_manager) {
         if has_manager {
             host.run_step(ensure_worker(&local.docker, host.record.docker_node_id)).await?;
@@ -30,12 +35,18 @@ pub(super) async fn leave_docker(hosts: &SwarmHosts, record: &FinishRecord) -> C
 }
 
 async fn leave(host: &SwarmHost, record: &FinishRecord) -> CliResult {
-    let has_left = async || CliResult::Ok(host.docker_info().await?.swarm.local_node_state == LocalNodeState::Inactive);
+    let has_left = async || {
+        CliResult::Ok(host.docker_info().await?.swarm.local_node_state == LocalNodeState::Inactive)
+    };
     if !retry("reach dockerd", has_left).await? {
-        // A leave kills the running tasks, and deletes the anonymous volumes of all tasks. This request keeps the volumes.
+        // A leave kills the running tasks, and deletes the anonymous volumes of all tasks. This
+        // request keeps the volumes.
         for task in check_containers(host, &record.networks).await? {
             let path = format!("/containers/{}", task.id);
-            retry("remove the container of an old task", async || ensure_deleted(host.docker.delete(&path)).await).await?;
+            retry("remove the container of an old task", async || {
+                ensure_deleted(host.docker.delete(&path)).await
+            })
+            .await?;
         }
         retry("remove the helper containers", async || helpers::remove_from(host).await).await?;
         // dockerd can time out and stay a member.

@@ -1,4 +1,5 @@
-//! Removes what Docker's swarm leaves in the kernel of a host. Each object must have a mark or a name that only dockerd gives.
+//! Removes what Docker's swarm leaves in the kernel of a host. Each object must have a mark or a
+//! name that only dockerd gives.
 
 use crate::adopt::hosts::SwarmHost;
 use crate::error::CliResult;
@@ -14,17 +15,29 @@ const INGRESS_CHAIN: &str = "DOCKER-INGRESS";
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `networks` has the ids of Docker's networks as keys.
-pub(super) async fn remove_leftovers(host: &SwarmHost, networks: &BTreeMap<String, String>) -> CliResult {
+pub(super) async fn remove_leftovers(
+    host: &SwarmHost,
+    networks: &BTreeMap<String, String>,
+) -> CliResult {
     // dockerd may still be removing some of the same objects.
     retry("remove what Docker's swarm has left", async || {
         // The devices go first, because the rules keep their packets encrypted.
         remove_devices(host, networks).await?;
         for program in ["iptables", "ip6tables"] {
             // dockerd has written no rule with a program that does not work.
-            let saved = host.host.run(&format!("! {program} -w -S INPUT >/dev/null 2>&1 || {program}-save")).await?;
+            let saved = host
+                .host
+                .run(&format!("! {program} -w -S INPUT >/dev/null 2>&1 || {program}-save"))
+                .await?;
             let changes = plan_rule_removal(&saved);
             if !changes.is_empty() {
-                host.host.run_with(&format!("{program}-restore -w --noflush"), changes.as_bytes(), RESTORE_TIMEOUT).await?;
+                host.host
+                    .run_with(
+                        &format!("{program}-restore -w --noflush"),
+                        changes.as_bytes(),
+                        RESTORE_TIMEOUT,
+                    )
+                    .await?;
             }
         }
         remove_ipsec(host).await
@@ -33,11 +46,17 @@ pub(super) async fn remove_leftovers(host: &SwarmHost, networks: &BTreeMap<Strin
 }
 
 async fn remove_devices(host: &SwarmHost, networks: &BTreeMap<String, String>) -> CliResult {
-    for device in host.host.run("ip -o -d link show type vxlan").await?.lines().filter_map(find_docker_device) {
+    for device in
+        host.host.run("ip -o -d link show type vxlan").await?.lines().filter_map(find_docker_device)
+    {
         host.host.run(&format!("ip link delete dev {}", quote(device))).await?;
     }
     let mounts = host.host.run("grep '^nsfs ' /proc/mounts || [ $? = 1 ]").await?;
-    for path in mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|path| is_overlay_namespace(path, networks)) {
+    for path in mounts
+        .lines()
+        .filter_map(|line| line.split(' ').nth(1))
+        .filter(|path| is_overlay_namespace(path, networks))
+    {
         // The kernel deletes the devices with their namespace.
         host.host.run(&format!("umount -l -- {0}; rm -f -- {0}", quote(path))).await?;
     }
@@ -48,31 +67,44 @@ async fn remove_devices(host: &SwarmHost, networks: &BTreeMap<String, String>) -
 fn find_docker_device(line: &str) -> Option<&str> {
     let name = line.split(": ").nth(1)?;
     let vni: u32 = line.split_once("vxlan id ")?.1.split(' ').next()?.parse().ok()?;
-    name.strip_prefix(&format!("vx-{vni:06x}-")).is_some_and(|network| network.len() == 5).then_some(name)
+    name.strip_prefix(&format!("vx-{vni:06x}-"))
+        .is_some_and(|network| network.len() == 5)
+        .then_some(name)
 }
 
 /// dockerd names the namespace `NUMBER-NETWORK`, cut to 12 characters.
 fn is_overlay_namespace(path: &str, networks: &BTreeMap<String, String>) -> bool {
-    let parts = path.rsplit_once("/netns/").filter(|(_, name)| name.len() == 12).and_then(|(_, name)| name.split_once('-'));
-    parts.is_some_and(|(number, prefix)| number.parse::<u16>().is_ok() && networks.keys().any(|id| id.starts_with(prefix)))
+    let parts = path
+        .rsplit_once("/netns/")
+        .filter(|(_, name)| name.len() == 12)
+        .and_then(|(_, name)| name.split_once('-'));
+    parts.is_some_and(|(number, prefix)| {
+        number.parse::<u16>().is_ok() && networks.keys().any(|id| id.starts_with(prefix))
+    })
 }
 
-/// Returns the input for `iptables-restore`. The marking rules identify the others, so they go last.
+/// Returns the input for `iptables-restore`. The marking rules identify the others, so they go
+/// last.
 fn plan_rule_removal(saved: &str) -> String {
-    let lines_of = |table: &'static str| saved.lines().skip_while(move |line| *line != table).take_while(|line| *line != "COMMIT");
+    let lines_of = |table: &'static str| {
+        saved.lines().skip_while(move |line| *line != table).take_while(|line| *line != "COMMIT")
+    };
     let set_mark = format!(" -j MARK --set-xmark {ENCRYPTION_MARK}/0xffffffff");
-    let marking = lines_of("*mangle").filter_map(|line| line.strip_prefix("-A OUTPUT -p udp ")?.strip_suffix(&set_mark));
+    let marking = lines_of("*mangle")
+        .filter_map(|line| line.strip_prefix("-A OUTPUT -p udp ")?.strip_suffix(&set_mark));
     let vni_matches: Vec<_> = marking.collect();
     let is_leftover = |rule: &&str| {
         let Some((condition, target)) = rule.rsplit_once(" -j ") else { return false };
         let is_for_vni = vni_matches.iter().any(|vni_match| condition.ends_with(vni_match));
-        let is_filter = condition.split(' ').next() == Some("INPUT") && matches!(target, "ACCEPT" | "DROP");
+        let is_filter =
+            condition.split(' ').next() == Some("INPUT") && matches!(target, "ACCEPT" | "DROP");
         target == INGRESS_CHAIN || (is_for_vni && (is_filter || rule.ends_with(&set_mark)))
     };
     let mut input = String::new();
     for table in ["*filter", "*nat", "*mangle"] {
         let rules = lines_of(table).filter_map(|line| line.strip_prefix("-A "));
-        let mut commands: Vec<_> = rules.filter(is_leftover).map(|rule| format!("-D {rule}")).collect();
+        let mut commands: Vec<_> =
+            rules.filter(is_leftover).map(|rule| format!("-D {rule}")).collect();
         if lines_of(table).any(|line| line.starts_with(&format!(":{INGRESS_CHAIN} "))) {
             commands.extend([format!("-F {INGRESS_CHAIN}"), format!("-X {INGRESS_CHAIN}")]);
         }
@@ -85,12 +117,19 @@ fn plan_rule_removal(saved: &str) -> String {
 
 async fn remove_ipsec(host: &SwarmHost) -> CliResult {
     // A kernel without IPsec fails the first command.
-    let script =
-        format!("ip xfrm state count >/dev/null 2>&1 || exit 0\nip xfrm state deleteall reqid {ENCRYPTION_MARK}\nip -o xfrm policy");
+    let script = format!(
+        "ip xfrm state count >/dev/null 2>&1 || exit 0\nip xfrm state deleteall reqid {ENCRYPTION_MARK}\nip -o xfrm policy"
+    );
     let mark = format!("mark {ENCRYPTION_MARK}/0xffffffff");
     for policy in host.host.run(&script).await?.lines().filter(|policy| policy.contains(&mark)) {
-        let selector: Vec<_> = policy.split('\\').next().unwrap_or_default().split_whitespace().map(quote).collect();
-        host.host.run(&format!("ip xfrm policy delete {} dir out mark {ENCRYPTION_MARK} mask 0xffffffff", selector.join(" "))).await?;
+        let selector: Vec<_> =
+            policy.split('\\').next().unwrap_or_default().split_whitespace().map(quote).collect();
+        host.host
+            .run(&format!(
+                "ip xfrm policy delete {} dir out mark {ENCRYPTION_MARK} mask 0xffffffff",
+                selector.join(" ")
+            ))
+            .await?;
     }
     Ok(())
 }
@@ -104,24 +143,35 @@ mod tests {
         let vni = r#"-m udp --dport 4789 -m u32 --u32 "0x0>>0x16&0x3c@0xc&0xffffff00=0x100100""#;
         let mark = format!("OUTPUT -p udp {vni} -j MARK --set-xmark 0xd0c4e3/0xffffffff");
         let drop = format!("INPUT -p udp -m policy --dir in --pol none {vni} -j DROP");
-        let foreign =
-            format!("-A INPUT -p udp -m udp --dport 4789 -j DROP\n-A {}\n-A FORWARD -j DOCKER", drop.replace("0x100100", "0x700"));
+        let foreign = format!(
+            "-A INPUT -p udp -m udp --dport 4789 -j DROP\n-A {}\n-A FORWARD -j DOCKER",
+            drop.replace("0x100100", "0x700")
+        );
         let saved = format!(
             "*mangle\n-A {mark}\nCOMMIT\n*filter\n:DOCKER-INGRESS - [0:0]\n-A {drop}\n{foreign}\n-A FORWARD -j DOCKER-INGRESS\nCOMMIT\n"
         );
-        let filter = format!("-D {drop}\n-D FORWARD -j DOCKER-INGRESS\n-F DOCKER-INGRESS\n-X DOCKER-INGRESS");
-        assert_eq!(plan_rule_removal(&saved), format!("*filter\n{filter}\nCOMMIT\n*mangle\n-D {mark}\nCOMMIT\n"));
+        let filter = format!(
+            "-D {drop}\n-D FORWARD -j DOCKER-INGRESS\n-F DOCKER-INGRESS\n-X DOCKER-INGRESS"
+        );
+        assert_eq!(
+            plan_rule_removal(&saved),
+            format!("*filter\n{filter}\nCOMMIT\n*mangle\n-D {mark}\nCOMMIT\n")
+        );
         assert_eq!(plan_rule_removal(&format!("*filter\n{foreign}\nCOMMIT\n")), "");
     }
 
     #[test]
     fn devices_and_namespaces_need_docker_s_names() {
-        assert_eq!(find_docker_device("7: vx-001001-lab53: <UP> \\ vxlan id 4097 srcport 0 0"), Some("vx-001001-lab53"));
+        assert_eq!(
+            find_docker_device("7: vx-001001-lab53: <UP> \\ vxlan id 4097 srcport 0 0"),
+            Some("vx-001001-lab53")
+        );
         assert_eq!(find_docker_device("7: vx-001001-lab53: <UP> \\ vxlan id 7 srcport 0 0"), None);
         assert_eq!(find_docker_device("7: vxlan0: <UP> \\ vxlan id 4097 srcport 0 0"), None);
-        let networks = BTreeMap::from([("lab5328kgooj688ms43v3dexf".to_owned(), "back".to_owned())]);
-        let found =
-            ["1-lab5328kgo", "1-0m4b8r08c5", "1-l"].map(|name| is_overlay_namespace(&format!("/run/docker/netns/{name}"), &networks));
+        let networks =
+            BTreeMap::from([("lab5328kgooj688ms43v3dexf".to_owned(), "back".to_owned())]);
+        let found = ["1-lab5328kgo", "1-0m4b8r08c5", "1-l"]
+            .map(|name| is_overlay_namespace(&format!("/run/docker/netns/{name}"), &networks));
         assert_eq!(found, [true, false, false]);
     }
 }

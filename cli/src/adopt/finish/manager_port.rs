@@ -1,6 +1,7 @@
 //! Moves our managers to the addresses that Docker's managers had, one at a time.
 //!
-//! A manager restarts for a new port. Three managers keep their quorum meanwhile; one or two accept no write for a moment.
+//! A manager restarts for a new port. Three managers keep their quorum meanwhile; one or two accept
+//! no write for a moment.
 
 use super::check::check_nodes;
 use crate::adopt::cluster::{NodeAddresses, read_unlock_key};
@@ -13,22 +14,36 @@ use std::{collections::BTreeMap, time::Duration};
 use swarm_client::paths;
 use swarm_types::{JoinRequest, LocalNodeState, Node, NodeId};
 
-/// A locked manager cannot return the key to a run that continues. Only root reads the file, and `/run` is in memory.
+/// A locked manager cannot return the key to a run that continues. Only root reads the file, and
+/// `/run` is in memory.
 const UNLOCK_KEY_FILE: &str = "/run/swarm-adopt-unlock-key";
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn move_managers(hosts: &SwarmHosts, managers: &BTreeMap<NodeId, NodeAddresses>) -> CliResult {
+pub(super) async fn move_managers(
+    hosts: &SwarmHosts,
+    managers: &BTreeMap<NodeId, NodeAddresses>,
+) -> CliResult {
     let local = hosts.local();
-    let managers: Vec<_> = hosts.iter().filter_map(|host| Some((host, managers.get(&host.record.docker_node_id)?))).collect();
-    let saved_key = local.host.run(&format!("[ ! -e {UNLOCK_KEY_FILE} ] || cat {UNLOCK_KEY_FILE}")).await?;
+    let managers: Vec<_> = hosts
+        .iter()
+        .filter_map(|host| Some((host, managers.get(&host.record.docker_node_id)?)))
+        .collect();
+    let saved_key =
+        local.host.run(&format!("[ ! -e {UNLOCK_KEY_FILE} ] || cat {UNLOCK_KEY_FILE}")).await?;
     let key = retry("reach all managers", async || {
-        on_each(managers.iter().map(|(host, _)| *host), async |host| ensure_unlocked(host, &saved_key).await).await?;
+        on_each(managers.iter().map(|(host, _)| *host), async |host| {
+            ensure_unlocked(host, &saved_key).await
+        })
+        .await?;
         read_healthy_managers(local).await?;
         Ok(read_unlock_key(local).await?.unwrap_or_default())
     })
     .await?;
     if key != saved_key {
-        local.host.run_with(&format!("umask 077; cat >{UNLOCK_KEY_FILE}"), key.as_bytes(), WRITE_TIMEOUT).await?;
+        local
+            .host
+            .run_with(&format!("umask 077; cat >{UNLOCK_KEY_FILE}"), key.as_bytes(), WRITE_TIMEOUT)
+            .await?;
     }
     for (host, addresses) in managers {
         if host.run_step(move_manager(local, host, addresses, &key)).await? {
@@ -41,8 +56,14 @@ pub(super) async fn move_managers(hosts: &SwarmHosts, managers: &BTreeMap<NodeId
     Ok(())
 }
 
-/// Returns `false` if the operator has demoted the node. It gets the port too, for a later promotion.
-async fn move_manager(local: &SwarmHost, host: &SwarmHost, addresses: &NodeAddresses, key: &str) -> CliResult<bool> {
+/// Returns `false` if the operator has demoted the node. It gets the port too, for a later
+/// promotion.
+async fn move_manager(
+    local: &SwarmHost,
+    host: &SwarmHost,
+    addresses: &NodeAddresses,
+    key: &str,
+) -> CliResult<bool> {
     let port = addresses.listen.port();
     let request = JoinRequest {
         listen_addr: addresses.listen.to_string(),
@@ -53,14 +74,18 @@ async fn move_manager(local: &SwarmHost, host: &SwarmHost, addresses: &NodeAddre
         ensure_unlocked(host, key).await?;
         let id = host.membership().await?.node_id;
         require(!id.is_empty(), "the agent reports no node id")?;
-        let node = read_healthy_managers(local).await?.into_iter().find(|node| node.id.as_str() == id);
+        let node =
+            read_healthy_managers(local).await?.into_iter().find(|node| node.id.as_str() == id);
         CliResult::Ok(node.and_then(|node| node.manager_status).map(|status| status.addr))
     };
     let action = format!("move the manager to port {port}");
     let is_manager = retry(&action, async || {
         let addr = observe_addr().await?;
         if addr.as_ref() != Some(&request.advertise_addr) {
-            require(host.host.run(&format!("ss -Hltn sport = :{port}")).await?.is_empty(), "another program listens on the port")?;
+            require(
+                host.host.run(&format!("ss -Hltn sport = :{port}")).await?.is_empty(),
+                "another program listens on the port",
+            )?;
             host.agent.post(paths::RECONNECT).json(&request).finish().await?;
         }
         Ok(addr.is_some())
@@ -68,7 +93,10 @@ async fn move_manager(local: &SwarmHost, host: &SwarmHost, addresses: &NodeAddre
     .await?;
     if is_manager {
         retry(&action, async || {
-            require(observe_addr().await?.as_ref() == Some(&request.advertise_addr), "the other managers do not reach it there")?;
+            require(
+                observe_addr().await?.as_ref() == Some(&request.advertise_addr),
+                "the other managers do not reach it there",
+            )?;
             read_healthy_managers(host).await
         })
         .await?;
@@ -90,7 +118,8 @@ async fn ensure_unlocked(host: &SwarmHost, key: &str) -> CliResult {
     Ok(())
 }
 
-/// A node stores the managers that its session reports. The workers of a single manager have no session, and need the address.
+/// A node stores the managers that its session reports. The workers of a single manager have no
+/// session, and need the address.
 async fn ensure_manager_known(node: &SwarmHost, addr: &str) -> CliResult {
     let check = async || {
         let managers = node.membership().await?.remote_managers.unwrap_or_default();
@@ -101,6 +130,7 @@ async fn ensure_manager_known(node: &SwarmHost, addr: &str) -> CliResult {
     }
     let action = format!("reach the manager at {addr}");
     let request = JoinRequest { remote_addrs: vec![addr.to_owned()], ..JoinRequest::default() };
-    retry(&action, async || Ok(node.agent.post(paths::RECONNECT).json(&request).finish().await?)).await?;
+    retry(&action, async || Ok(node.agent.post(paths::RECONNECT).json(&request).finish().await?))
+        .await?;
     retry(&action, check).await
 }

@@ -1,7 +1,9 @@
-//! Holds networks and addresses for the containers that move, with helper containers that only sleep.
+//! Holds networks and addresses for the containers that move, with helper containers that only
+//! sleep.
 //!
-//! From release 25 on, dockerd connects and starts a container only if its host has the network on which the container was created. A
-//! helper therefore keeps Docker's network on the host. After the leave, a placeholder takes the name of that network.
+//! From release 25 on, dockerd connects and starts a container only if its host has the network on
+//! which the container was created. A helper therefore keeps Docker's network on the host. After
+//! the leave, a placeholder takes the name of that network.
 
 use super::record::{ContainerRecord, Direction, endpoints_of, inspect};
 use crate::adopt::containers::{ensure_deleted, list_containers};
@@ -15,25 +17,52 @@ use swarm_adopt::HELPER_LABEL;
 use swarm_client::Client;
 use swarm_types::{Availability, Node};
 
-/// Prepares a switch. It must precede the tasks and virtual addresses of the target, which could take a fixed address.
-pub(in crate::adopt) async fn reserve(hosts: &SwarmHosts, all: &[ContainerRecord], direction: Direction) -> CliResult {
+/// Prepares a switch. It must precede the tasks and virtual addresses of the target, which could
+/// take a fixed address.
+pub(in crate::adopt) async fn reserve(
+    hosts: &SwarmHosts,
+    all: &[ContainerRecord],
+    direction: Direction,
+) -> CliResult {
     let reserved = on_each(hosts.iter(), async |host| {
         let node = host.record.docker_node_id;
         let records = all.iter().filter(|record| record.node == node);
         if records.clone().next().is_some() {
-            let availability = read::<Node>(&hosts.local().docker, &format!("/nodes/{node}")).await?.spec.availability;
-            let problem =
-                format!("Docker attaches containers only on an active node; run `docker node update --availability active {node}`");
+            let availability = read::<Node>(&hosts.local().docker, &format!("/nodes/{node}"))
+                .await?
+                .spec
+                .availability;
+            let problem = format!(
+                "Docker attaches containers only on an active node; run `docker node update --availability active {node}`"
+            );
             require(availability == Availability::Active, problem)?;
         }
         for network in records.flat_map(|record| record.endpoints.keys()).collect::<BTreeSet<_>>() {
-            ensure_helper(host, &host.docker, &format!("swarm-adopt-network-{network}"), network, &Value::Null).await?;
+            ensure_helper(
+                host,
+                &host.docker,
+                &format!("swarm-adopt-network-{network}"),
+                network,
+                &Value::Null,
+            )
+            .await?;
         }
-        for (record, network) in list_reservations(all, direction).into_iter().filter(|(record, _)| record.node == node) {
+        for (record, network) in
+            list_reservations(all, direction).into_iter().filter(|(record, _)| record.node == node)
+        {
             let Some(inspected) = inspect(host, &record.id).await? else { continue };
-            if !endpoints_of(&inspected).any(|endpoint| endpoint.network() == network && endpoint.is_at_target(direction)) {
+            if !endpoints_of(&inspected)
+                .any(|endpoint| endpoint.network() == network && endpoint.is_at_target(direction))
+            {
                 let name = address_helper_name(record, network, direction);
-                ensure_helper(host, direction.target(host), &name, network, &record.endpoints[network]["IPAMConfig"]).await?;
+                ensure_helper(
+                    host,
+                    direction.target(host),
+                    &name,
+                    network,
+                    &record.endpoints[network]["IPAMConfig"],
+                )
+                .await?;
             }
         }
         Ok(())
@@ -41,14 +70,21 @@ pub(in crate::adopt) async fn reserve(hosts: &SwarmHosts, all: &[ContainerRecord
     reserved.await.map(drop)
 }
 
-/// Returns the endpoints with a fixed address. The address of a stopped container may belong to another container, or to a task of Docker.
-fn list_reservations(records: &[ContainerRecord], direction: Direction) -> Vec<(&ContainerRecord, &String)> {
-    let stopped = records.iter().filter(|record| !record.was_running && direction == Direction::ToSwarm);
+/// Returns the endpoints with a fixed address. The address of a stopped container may belong to
+/// another container, or to a task of Docker.
+fn list_reservations(
+    records: &[ContainerRecord],
+    direction: Direction,
+) -> Vec<(&ContainerRecord, &String)> {
+    let stopped =
+        records.iter().filter(|record| !record.was_running && direction == Direction::ToSwarm);
     let mut addresses = BTreeSet::new();
     let mut reservations = Vec::new();
     for record in records.iter().filter(|record| record.was_running).chain(stopped) {
         for (network, config) in &record.endpoints {
-            if has_fixed_address(config) && addresses.insert((network, config["IPAMConfig"].to_string())) {
+            if has_fixed_address(config)
+                && addresses.insert((network, config["IPAMConfig"].to_string()))
+            {
                 reservations.push((record, network));
             }
         }
@@ -57,7 +93,11 @@ fn list_reservations(records: &[ContainerRecord], direction: Direction) -> Vec<(
 }
 
 /// Also removes the helper of an interrupted move in the other direction.
-pub(super) async fn release_address(host: &SwarmHost, record: &ContainerRecord, network: &str) -> CliResult {
+pub(super) async fn release_address(
+    host: &SwarmHost,
+    record: &ContainerRecord,
+    network: &str,
+) -> CliResult {
     if record.endpoints.get(network).is_some_and(has_fixed_address) {
         for direction in [Direction::ToSwarm, Direction::ToDocker] {
             remove_container(host, &address_helper_name(record, network, direction)).await?;
@@ -66,20 +106,33 @@ pub(super) async fn release_address(host: &SwarmHost, record: &ContainerRecord, 
     Ok(())
 }
 
-/// Creates the networks that the containers name as their network mode. `docker_networks` maps ids to names.
+/// Creates the networks that the containers name as their network mode. `docker_networks` maps ids
+/// to names.
 ///
-/// A config-only network has no device and survives a prune. Its option marks it as a copy of a cluster network, which the agent hides.
-pub(in crate::adopt) async fn ensure_placeholder_networks(host: &SwarmHost, docker_networks: &BTreeMap<String, String>) -> CliResult {
+/// A config-only network has no device and survives a prune. Its option marks it as a copy of a
+/// cluster network, which the agent hides.
+pub(in crate::adopt) async fn ensure_placeholder_networks(
+    host: &SwarmHost,
+    docker_networks: &BTreeMap<String, String>,
+) -> CliResult {
     let containers = list_containers(host).await?;
-    let modes: BTreeSet<_> =
-        containers.iter().filter(|container| container.is_standalone()).map(|container| container.network_mode()).collect();
+    let modes: BTreeSet<_> = containers
+        .iter()
+        .filter(|container| container.is_standalone())
+        .map(|container| container.network_mode())
+        .collect();
     for mode in modes.into_iter().filter(|mode| !mode.is_empty()) {
-        let Some((id, _)) = docker_networks.iter().find(|(id, name)| *name == mode || id.starts_with(mode)) else { continue };
+        let Some((id, _)) =
+            docker_networks.iter().find(|(id, name)| *name == mode || id.starts_with(mode))
+        else {
+            continue;
+        };
         let body = json!({"Name": mode, "ConfigOnly": true, "CheckDuplicate": true, "Options": {"swarm.network": id}});
         // dockerd may still be removing its own network.
         retry(&format!("replace Docker's network {mode}"), async || {
             let present: Vec<Value> = read(&host.docker, "/networks").await?;
-            if !present.iter().any(|network| network["Name"] == mode && network["Scope"] != "swarm") {
+            if !present.iter().any(|network| network["Name"] == mode && network["Scope"] != "swarm")
+            {
                 host.docker.post("/networks/create").json(&body).finish().await?;
             }
             Ok(())
@@ -90,7 +143,9 @@ pub(in crate::adopt) async fn ensure_placeholder_networks(host: &SwarmHost, dock
 }
 
 fn has_fixed_address(config: &Value) -> bool {
-    ["IPv4Address", "IPv6Address"].iter().any(|field| config["IPAMConfig"][field].as_str().is_some_and(|address| !address.is_empty()))
+    ["IPv4Address", "IPv6Address"].iter().any(|field| {
+        config["IPAMConfig"][field].as_str().is_some_and(|address| !address.is_empty())
+    })
 }
 
 fn address_helper_name(record: &ContainerRecord, network: &str, direction: Direction) -> String {
@@ -99,10 +154,17 @@ fn address_helper_name(record: &ContainerRecord, network: &str, direction: Direc
 }
 
 async fn remove_container(host: &SwarmHost, container: &str) -> CliResult {
-    ensure_deleted(host.docker.delete(&format!("/containers/{container}")).query("force", "1")).await
+    ensure_deleted(host.docker.delete(&format!("/containers/{container}")).query("force", "1"))
+        .await
 }
 
-async fn ensure_helper(host: &SwarmHost, socket: &Client, name: &str, network: &str, addresses: &Value) -> CliResult {
+async fn ensure_helper(
+    host: &SwarmHost,
+    socket: &Client,
+    name: &str,
+    network: &str,
+    addresses: &Value,
+) -> CliResult {
     retry(&format!("start the helper container {name}"), async || {
         match inspect(host, name).await? {
             Some(inspected) if inspected["State"]["Running"] == true => return Ok(()),
@@ -114,7 +176,13 @@ async fn ensure_helper(host: &SwarmHost, socket: &Client, name: &str, network: &
     .await
 }
 
-async fn create_helper(host: &SwarmHost, socket: &Client, name: &str, network: &str, addresses: &Value) -> CliResult {
+async fn create_helper(
+    host: &SwarmHost,
+    socket: &Client,
+    name: &str,
+    network: &str,
+    addresses: &Value,
+) -> CliResult {
     let directories = program_directories(host).await?;
     let body = json!({
         "Image": ensure_image(host).await?,

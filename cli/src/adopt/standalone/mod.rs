@@ -1,6 +1,7 @@
 //! Moves standalone containers between Docker's networks and ours.
 //!
-//! A container is disconnected and connected, and never created anew. So it keeps its id, its process, its files and its settings.
+//! A container is disconnected and connected, and never created anew. So it keeps its id, its
+//! process, its files and its settings.
 
 mod helpers;
 mod record;

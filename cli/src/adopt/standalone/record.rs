@@ -1,4 +1,5 @@
-//! Records the endpoints of standalone containers, because dockerd forgets their settings at a disconnect.
+//! Records the endpoints of standalone containers, because dockerd forgets their settings at a
+//! disconnect.
 
 use crate::adopt::containers::{ListedContainer, list_containers};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
@@ -37,7 +38,8 @@ pub(in crate::adopt) struct ContainerRecord {
     pub(super) endpoints: BTreeMap<String, Value>,
 }
 
-/// Returns the containers on the networks of these names, in either swarm. The records of an unfinished move take precedence.
+/// Returns the containers on the networks of these names, in either swarm. The records of an
+/// unfinished move take precedence.
 pub(in crate::adopt) async fn observe(
     hosts: &SwarmHosts,
     networks: &[String],
@@ -48,12 +50,25 @@ pub(in crate::adopt) async fn observe(
         let mut records = Vec::new();
         // A worker may have a network of its own with such a name.
         let listed: Vec<Value> = read(&host.docker, "/networks").await?;
-        let is_local = |name: &str| listed.iter().any(|network| network["Name"] == name && network["Scope"] == "local");
-        let is_moved = |key: &str, is_ours: bool| networks.iter().any(|name| name == key) && (is_ours || !is_local(key));
-        for container in list_containers(host).await?.iter().filter(|container| container.is_standalone()) {
-            if let Some(record) = earlier.iter().find(|record| record.id == container.id && record.node == host.record.docker_node_id) {
+        let is_local = |name: &str| {
+            listed.iter().any(|network| network["Name"] == name && network["Scope"] == "local")
+        };
+        let is_moved = |key: &str, is_ours: bool| {
+            networks.iter().any(|name| name == key) && (is_ours || !is_local(key))
+        };
+        for container in
+            list_containers(host).await?.iter().filter(|container| container.is_standalone())
+        {
+            if let Some(record) = earlier.iter().find(|record| {
+                record.id == container.id && record.node == host.record.docker_node_id
+            }) {
                 records.push(record.clone());
-            } else if container.network_settings.networks.keys().any(|key| is_moved(cluster_name(key), true)) {
+            } else if container
+                .network_settings
+                .networks
+                .keys()
+                .any(|key| is_moved(cluster_name(key), true))
+            {
                 records.extend(observe_container(host, container, direction, is_moved).await?);
             }
         }
@@ -62,9 +77,16 @@ pub(in crate::adopt) async fn observe(
     let records = by_host.await?.concat();
     let listed: Vec<Network> = read(&hosts.local().docker, "/networks").await?;
     // dockerd gives the subnet of a node-local network to one swarm at a time.
-    for Network { name, driver, .. } in listed.iter().filter(|network| network.scope == SCOPE_SWARM && network.driver != DRIVER_OVERLAY) {
+    for Network { name, driver, .. } in listed
+        .iter()
+        .filter(|network| network.scope == SCOPE_SWARM && network.driver != DRIVER_OVERLAY)
+    {
         if let Some(record) = records.iter().find(|record| record.endpoints.contains_key(name)) {
-            return Err(format!("container {} cannot move with the {driver} network {name}; disconnect it first", record.name).into());
+            return Err(format!(
+                "container {} cannot move with the {driver} network {name}; disconnect it first",
+                record.name
+            )
+            .into());
         }
     }
     Ok(records)
@@ -82,11 +104,15 @@ async fn observe_container(
     }
     let Some(inspected) = inspect(host, &container.id).await? else { return Ok(None) };
     // The API shows an assigned address like a fixed one.
-    let stored: Value = host.read_engine_file(&format!("containers/{}/config.v2.json", container.id)).await?;
-    let moved = endpoints_of(&inspected).filter(|endpoint| is_moved(endpoint.network(), endpoint.is_ours()));
-    let is_assigned = |key: &str| stored["NetworkSettings"]["Networks"][key]["IPAMOperational"] == true;
-    let endpoints: BTreeMap<_, _> =
-        moved.map(|endpoint| (endpoint.network().to_owned(), endpoint.config(is_assigned(endpoint.key)))).collect();
+    let stored: Value =
+        host.read_engine_file(&format!("containers/{}/config.v2.json", container.id)).await?;
+    let moved = endpoints_of(&inspected)
+        .filter(|endpoint| is_moved(endpoint.network(), endpoint.is_ours()));
+    let is_assigned =
+        |key: &str| stored["NetworkSettings"]["Networks"][key]["IPAMOperational"] == true;
+    let endpoints: BTreeMap<_, _> = moved
+        .map(|endpoint| (endpoint.network().to_owned(), endpoint.config(is_assigned(endpoint.key))))
+        .collect();
     let node = host.record.docker_node_id;
     Ok((!endpoints.is_empty()).then(|| ContainerRecord {
         node,
@@ -112,7 +138,11 @@ pub(super) struct Endpoint<'a> {
 }
 
 pub(super) fn endpoints_of(inspected: &Value) -> impl Iterator<Item = Endpoint<'_>> {
-    inspected["NetworkSettings"]["Networks"].as_object().into_iter().flatten().map(|(key, settings)| Endpoint { key, settings })
+    inspected["NetworkSettings"]["Networks"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(key, settings)| Endpoint { key, settings })
 }
 
 impl Endpoint<'_> {
@@ -132,15 +162,26 @@ impl Endpoint<'_> {
     fn config(&self, is_address_assigned: bool) -> Value {
         let mut config = json!({});
         for field in ["Aliases", "Links", "DriverOpts", "GwPriority", "IPAMConfig"] {
-            if !self.settings[field].is_null() && (field != "IPAMConfig" || (!is_address_assigned && self.settings[field].is_object())) {
+            if !self.settings[field].is_null()
+                && (field != "IPAMConfig"
+                    || (!is_address_assigned && self.settings[field].is_object()))
+            {
                 config[field] = self.settings[field].clone();
             }
         }
-        let option = config.get_mut("DriverOpts").and_then(|options| options.as_object_mut()?.remove(ATTACHMENT_OPTION));
-        if let Some(attachment) = option.and_then(|option| serde_json::from_str::<Value>(option.as_str()?).ok()) {
+        let option = config
+            .get_mut("DriverOpts")
+            .and_then(|options| options.as_object_mut()?.remove(ATTACHMENT_OPTION));
+        if let Some(attachment) =
+            option.and_then(|option| serde_json::from_str::<Value>(option.as_str()?).ok())
+        {
             config["Aliases"] = attachment["aliases"].clone();
-            for address in attachment["addresses"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-                config["IPAMConfig"][if address.contains(':') { "IPv6Address" } else { "IPv4Address" }] = address.into();
+            for address in
+                attachment["addresses"].as_array().into_iter().flatten().filter_map(Value::as_str)
+            {
+                config["IPAMConfig"]
+                    [if address.contains(':') { "IPv6Address" } else { "IPv4Address" }] =
+                    address.into();
             }
         }
         config
@@ -161,7 +202,10 @@ mod tests {
         let settings = json!({"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.0.1.9"}, "NetworkID": "n", "Links": null});
         let endpoint = Endpoint { key: "back", settings: &settings };
         assert_eq!(endpoint.config(true), json!({"Aliases": ["db"]}));
-        assert_eq!(endpoint.config(false), json!({"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.0.1.9"}}));
+        assert_eq!(
+            endpoint.config(false),
+            json!({"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.0.1.9"}})
+        );
     }
 
     #[test]
@@ -169,7 +213,10 @@ mod tests {
         let settings = json!({"DriverOpts": {ATTACHMENT_OPTION: r#"{"aliases": ["db"], "addresses": ["10.0.1.9"]}"#}});
         let endpoint = Endpoint { key: "back.driver.id", settings: &settings };
         assert_eq!(endpoint.network(), "back");
-        assert_eq!(endpoint.config(false), json!({"Aliases": ["db"], "DriverOpts": {}, "IPAMConfig": {"IPv4Address": "10.0.1.9"}}));
+        assert_eq!(
+            endpoint.config(false),
+            json!({"Aliases": ["db"], "DriverOpts": {}, "IPAMConfig": {"IPv4Address": "10.0.1.9"}})
+        );
         assert_eq!(Endpoint { key: "back.local", settings: &json!({}) }.network(), "back.local");
     }
 }

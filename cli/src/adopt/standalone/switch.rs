@@ -8,19 +8,30 @@ use crate::wait::retry;
 use serde_json::{Value, json};
 use swarm_hosts::for_each_host;
 
-pub(in crate::adopt) async fn switch(hosts: &SwarmHosts, records: &[ContainerRecord], direction: Direction) -> CliResult {
+pub(in crate::adopt) async fn switch(
+    hosts: &SwarmHosts,
+    records: &[ContainerRecord],
+    direction: Direction,
+) -> CliResult {
     let switched = on_each(hosts.iter(), async |host| {
         let records = records.iter().filter(|record| record.node == host.record.docker_node_id);
         // A container may exit or restart between two requests.
         let results = for_each_host(records, |record| async move {
-            retry(&format!("move container {}", record.name), async || switch_container(host, record, direction).await).await
+            retry(&format!("move container {}", record.name), async || {
+                switch_container(host, record, direction).await
+            })
+            .await
         });
         CliError::join(results.await.into_iter().filter_map(Result::err).collect())
     });
     switched.await.map(drop)
 }
 
-async fn switch_container(host: &SwarmHost, record: &ContainerRecord, direction: Direction) -> CliResult {
+async fn switch_container(
+    host: &SwarmHost,
+    record: &ContainerRecord,
+    direction: Direction,
+) -> CliResult {
     let id = &record.id;
     for (network, config) in &record.endpoints {
         release_address(host, record, network).await?;
@@ -28,11 +39,14 @@ async fn switch_container(host: &SwarmHost, record: &ContainerRecord, direction:
         let state = &inspected["State"];
         // A connect that fails can leave its entry behind.
         let is_complete = |endpoint: &Endpoint<'_>| {
-            let is_attached = endpoint.settings["EndpointID"] != "" || state["Running"] == false || state["Restarting"] == true;
+            let is_attached = endpoint.settings["EndpointID"] != ""
+                || state["Running"] == false
+                || state["Restarting"] == true;
             is_attached && endpoint.is_at_target(direction)
         };
-        let (complete, obsolete): (Vec<_>, Vec<_>) =
-            endpoints_of(&inspected).filter(|endpoint| endpoint.network() == network).partition(is_complete);
+        let (complete, obsolete): (Vec<_>, Vec<_>) = endpoints_of(&inspected)
+            .filter(|endpoint| endpoint.network() == network)
+            .partition(is_complete);
         // dockerd changes no network of a container that waits for its restart.
         if state["Restarting"] == true && (complete.is_empty() || !obsolete.is_empty()) {
             host.docker.post(&format!("/containers/{id}/stop")).finish().await?;
@@ -47,16 +61,24 @@ async fn switch_container(host: &SwarmHost, record: &ContainerRecord, direction:
         }
         if complete.is_empty() {
             let body = json!({"Container": id, "EndpointConfig": config});
-            direction.target(host).post(&format!("/networks/{network}/connect")).json(&body).finish().await?;
+            direction
+                .target(host)
+                .post(&format!("/networks/{network}/connect"))
+                .json(&body)
+                .finish()
+                .await?;
         }
     }
-    if record.was_running && inspect(host, id).await?.is_some_and(|inspected| should_restart(&inspected)) {
+    if record.was_running
+        && inspect(host, id).await?.is_some_and(|inspected| should_restart(&inspected))
+    {
         host.docker.post(&format!("/containers/{id}/start")).finish().await?;
     }
     Ok(())
 }
 
-/// dockerd abandons a restart policy after a stop, and after a start that fails for lack of a network.
+/// dockerd abandons a restart policy after a stop, and after a start that fails for lack of a
+/// network.
 fn should_restart(inspected: &Value) -> bool {
     inspected["State"]["Running"] == false
         && match inspected["HostConfig"]["RestartPolicy"]["Name"].as_str() {

@@ -13,13 +13,22 @@ use tokio::time::Instant;
 
 /// A task without a health check counts as running until it fails, so it must last this long.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
-/// A task that takes twice its earlier time to start, plus this margin, probably waits for another service.
+/// A task that takes twice its earlier time to start, plus this margin, probably waits for another
+/// service.
 const START_MARGIN: Duration = Duration::from_secs(10);
 
-/// Waits until the service is healthy, or its program has started and does not become healthy. It may need a service that moves later.
-pub(super) async fn await_start(target: Orchestrator<'_>, service: &ServiceRecord, timeout: Duration) -> CliResult {
+/// Waits until the service is healthy, or its program has started and does not become healthy. It
+/// may need a service that moves later.
+pub(super) async fn await_start(
+    target: Orchestrator<'_>,
+    service: &ServiceRecord,
+    timeout: Duration,
+) -> CliResult {
     let old_tasks = target.opposite().tasks_by_name(&service.name).await?;
-    let start_times = old_tasks.iter().filter(|task| is_running(task)).map(|task| task.status.timestamp.since(task.created_at));
+    let start_times = old_tasks
+        .iter()
+        .filter(|task| is_running(task))
+        .map(|task| task.status.timestamp.since(task.created_at));
     let patience = (start_times.min().unwrap_or_default() * 2 + START_MARGIN).min(timeout / 2);
     let stored = target.require(&service.name).await?;
     let required = required_tasks(service, target.side);
@@ -27,10 +36,21 @@ pub(super) async fn await_start(target: Orchestrator<'_>, service: &ServiceRecor
     poll(timeout, async || {
         let mut tasks = target.tasks(&stored).await?;
         tasks.retain(|task| is_desired(task) || task.created_at >= stored.updated_at);
-        let has_enough = |state| tasks.iter().filter(|task| is_desired(task) && task.status.state >= state).count() as u64 >= required;
-        let has_exited = tasks.iter().any(|task| matches!(task.status.state, TaskState::Failed | TaskState::Complete));
-        let is_overdue = has_enough(TaskState::Starting) && started_at.get_or_insert_with(Instant::now).elapsed() >= patience;
-        if has_enough(TaskState::Running) || has_exited || is_overdue { Ok(()) } else { Err(explain(service, target.side, &tasks)) }
+        let has_enough = |state| {
+            tasks.iter().filter(|task| is_desired(task) && task.status.state >= state).count()
+                as u64
+                >= required
+        };
+        let has_exited = tasks
+            .iter()
+            .any(|task| matches!(task.status.state, TaskState::Failed | TaskState::Complete));
+        let is_overdue = has_enough(TaskState::Starting)
+            && started_at.get_or_insert_with(Instant::now).elapsed() >= patience;
+        if has_enough(TaskState::Running) || has_exited || is_overdue {
+            Ok(())
+        } else {
+            Err(explain(service, target.side, &tasks))
+        }
     })
     .await
 }
@@ -44,10 +64,15 @@ pub(super) async fn await_health(
 ) -> CliResult {
     poll(timeout + UPTIME_MIN, async || {
         let mut failures = Vec::new();
-        for (service, tasks) in services.iter().zip(join_all(services.iter().map(|service| target.tasks_by_name(&service.name))).await) {
+        for (service, tasks) in services
+            .iter()
+            .zip(join_all(services.iter().map(|service| target.tasks_by_name(&service.name))).await)
+        {
             let tasks = tasks?;
             let running = tasks.iter().filter(|task| is_running(task));
-            let stable = running.filter(|task| running_since.entry(task.id).or_insert_with(Instant::now).elapsed() >= UPTIME_MIN);
+            let stable = running.filter(|task| {
+                running_since.entry(task.id).or_insert_with(Instant::now).elapsed() >= UPTIME_MIN
+            });
             if (stable.count() as u64) < required_tasks(service, target.side) {
                 failures.push(explain(service, target.side, &tasks));
             }
@@ -58,9 +83,13 @@ pub(super) async fn await_health(
 }
 
 /// Whether a restart policy has given up on a task that the service needs.
-pub(super) async fn has_given_up(target: Orchestrator<'_>, service: &ServiceRecord) -> CliResult<bool> {
+pub(super) async fn has_given_up(
+    target: Orchestrator<'_>,
+    service: &ServiceRecord,
+) -> CliResult<bool> {
     let tasks = poll(REQUEST_TIMEOUT, async || target.tasks_by_name(&service.name).await).await?;
-    let remaining = tasks.iter().filter(|task| task.desired_state < TaskState::Shutdown).count() as u64;
+    let remaining =
+        tasks.iter().filter(|task| task.desired_state < TaskState::Shutdown).count() as u64;
     // A program that has completed must not run again.
     let has_failed = tasks
         .iter()
@@ -74,10 +103,15 @@ fn required_tasks(service: &ServiceRecord, target: Side) -> u64 {
 }
 
 fn explain(service: &ServiceRecord, target: Side, tasks: &[DockerTask]) -> CliError {
-    let telling = tasks.iter().filter(|task| !is_running(task)).max_by_key(|task| (!task.status.err.is_empty(), task.created_at));
+    let telling = tasks
+        .iter()
+        .filter(|task| !is_running(task))
+        .max_by_key(|task| (!task.status.err.is_empty(), task.created_at));
     let reason = match telling.map(|task| &task.status) {
         Some(status) if !status.err.is_empty() => status.err.clone(),
-        Some(status) if status.state == TaskState::Starting => "its health check has not passed".to_owned(),
+        Some(status) if status.state == TaskState::Starting => {
+            "its health check has not passed".to_owned()
+        }
         Some(status) => format!("a task is in the state {}", status.state),
         None => format!("it needs {} running tasks", required_tasks(service, target)),
     };

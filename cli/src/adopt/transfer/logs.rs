@@ -1,4 +1,5 @@
-//! Shows why a service fails in our cluster. Its return to Docker removes the service, and with it the logs.
+//! Shows why a service fails in our cluster. Its return to Docker removes the service, and with it
+//! the logs.
 
 use super::orchestrator::Orchestrator;
 use crate::error::CliResult;
@@ -20,7 +21,9 @@ pub(super) async fn show_failures(swarm: Orchestrator<'_>, services: &[ServiceRe
                 let lines = log.lines().skip(log.lines().count().saturating_sub(LINES_MAX));
                 lines.for_each(|line| warn(&format!("{} | {line}", service.name)));
             }
-            Err(error) => warn(&format!("WARNING: cannot read the log of service {}: {error}", service.name)),
+            Err(error) => {
+                warn(&format!("WARNING: cannot read the log of service {}: {error}", service.name))
+            }
         }
     });
     join_all(shown).await;
@@ -31,7 +34,18 @@ async fn read_if_failing(swarm: Orchestrator<'_>, service: &ServiceRecord) -> Cl
         return Ok(String::new());
     }
     let stored = swarm.require(&service.name).await?;
-    let body = swarm.client.get(&format!("/services/{}/logs?stdout=1&stderr=1&tail={LINES_MAX}", stored.id)).send().await?.bytes().await?;
+    let body = swarm
+        .client
+        .get(&format!("/services/{}/logs?stdout=1&stderr=1&tail={LINES_MAX}", stored.id))
+        .send()
+        .await?
+        .bytes()
+        .await?;
     let has_terminal = stored.spec["TaskTemplate"]["ContainerSpec"]["TTY"] == true;
-    Ok(String::from_utf8_lossy(&if has_terminal { body.to_vec() } else { FrameDecoder::decode_all(&body)? }).into_owned())
+    Ok(String::from_utf8_lossy(&if has_terminal {
+        body.to_vec()
+    } else {
+        FrameDecoder::decode_all(&body)?
+    })
+    .into_owned())
 }

@@ -1,6 +1,7 @@
 //! Moves one group between the two swarms, with the steps of [`swarm_adopt::transfer`].
 //!
-//! An exclusive service starts in one swarm only when it is parked in the other and no engine runs a container of it.
+//! An exclusive service starts in one swarm only when it is parked in the other and no engine runs
+//! a container of it.
 
 mod health;
 mod logs;

@@ -22,25 +22,46 @@ pub(in crate::adopt) struct Mover<'a> {
 }
 
 impl Mover<'_> {
-    /// Moves the group at `index` of the journal. A group that arrives in Docker leaves the journal.
-    pub(in crate::adopt) async fn move_group(self, journal: &mut Journal, index: usize, target: Side) -> CliResult {
+    /// Moves the group at `index` of the journal. A group that arrives in Docker leaves the
+    /// journal.
+    pub(in crate::adopt) async fn move_group(
+        self,
+        journal: &mut Journal,
+        index: usize,
+        target: Side,
+    ) -> CliResult {
         let name = journal.adoption.groups[index].name.clone();
         let moved = GroupMove { mover: self, journal, index, switch: None }.run(target).await;
         moved.map_err(|error| unfinished(&name, &error))
     }
 
-    /// Like [`Mover::move_group`], but moves the group back after a failure, and then returns that failure.
-    pub(in crate::adopt) async fn move_or_return(self, journal: &mut Journal, index: usize, target: Side) -> CliResult {
+    /// Like [`Mover::move_group`], but moves the group back after a failure, and then returns that
+    /// failure.
+    pub(in crate::adopt) async fn move_or_return(
+        self,
+        journal: &mut Journal,
+        index: usize,
+        target: Side,
+    ) -> CliResult {
         let name = journal.adoption.groups[index].name.clone();
         let source = target.opposite();
         let mut group = GroupMove { mover: self, journal, index, switch: None };
         let Err(reason) = group.run(target).await else { return Ok(()) };
-        if group.journal.adoption.groups.get(index).is_none_or(|group| matches!(group.state, GroupState::In(_))) {
+        if group
+            .journal
+            .adoption
+            .groups
+            .get(index)
+            .is_none_or(|group| matches!(group.state, GroupState::In(_)))
+        {
             return Err(reason);
         }
         announce(&format!("{name}: returning to {source}: {reason}"));
         match group.run(source).await {
-            Ok(()) => Err(format!("{reason}\n{name} runs in {source} again. Remove the cause, and repeat the command.").into()),
+            Ok(()) => Err(format!(
+                "{reason}\n{name} runs in {source} again. Remove the cause, and repeat the command."
+            )
+            .into()),
             Err(error) => CliError::join(vec![reason, unfinished(&name, &error)]),
         }
     }
@@ -48,7 +69,13 @@ impl Mover<'_> {
     /// Removes our services of a group that is in Docker.
     pub(in crate::adopt) async fn discard(self, journal: &mut Journal, index: usize) -> CliResult {
         let swarm = Orchestrator::new(self.hosts, Side::Swarm);
-        try_join_all(journal.adoption.groups[index].services.iter().map(|service| swarm.remove(&service.name))).await?;
+        try_join_all(
+            journal.adoption.groups[index]
+                .services
+                .iter()
+                .map(|service| swarm.remove(&service.name)),
+        )
+        .await?;
         journal.commit(|adoption| drop(adoption.groups.remove(index)))
     }
 }
@@ -72,8 +99,10 @@ impl GroupMove<'_> {
         let target = Orchestrator::new(hosts, side);
         let group = &self.journal.adoption.groups[index];
         let name = group.name.clone();
-        let earlier = if group.state == GroupState::In(Side::Swarm) { &[] } else { &group.containers[..] };
-        let containers = standalone::observe(hosts, &group.networks, direction(side), earlier).await?;
+        let earlier =
+            if group.state == GroupState::In(Side::Swarm) { &[] } else { &group.containers[..] };
+        let containers =
+            standalone::observe(hosts, &group.networks, direction(side), earlier).await?;
         let steps = plan_steps(&group.services, !containers.is_empty(), side);
         self.journal.commit(|adoption| {
             adoption.groups[index].state = GroupState::MovingTo(side);
@@ -83,11 +112,15 @@ impl GroupMove<'_> {
         for step in steps {
             if let Err(error) = Box::pin(self.perform(&step, target)).await {
                 let recovered = placement::recover(hosts, self.journal).await;
-                let failure = recovered.err().map(|error| error.context("some nodes may still be paused"));
+                let failure =
+                    recovered.err().map(|error| error.context("some nodes may still be paused"));
                 return CliError::join([error].into_iter().chain(failure).collect());
             }
         }
-        let active = self.journal.adoption.groups[index].services.iter().filter(|service| service.concurrency != Concurrency::Idle);
+        let active = self.journal.adoption.groups[index]
+            .services
+            .iter()
+            .filter(|service| service.concurrency != Concurrency::Idle);
         complete_all(active.map(|service| target.forget_parking(&service.name))).await?;
         self.journal.commit(|adoption| adoption.groups[index].state = GroupState::In(side))?;
         announce(&format!("{name}: runs in {side}"));
@@ -103,9 +136,16 @@ impl GroupMove<'_> {
         let select = |batch: &[usize]| Vec::from_iter(batch.iter().map(|index| &services[*index]));
         match step {
             Step::Recover => self.recover(target).await,
-            Step::Start(batch) => placement::start_services(target, self.journal, &select(batch)).await,
+            Step::Start(batch) => {
+                placement::start_services(target, self.journal, &select(batch)).await
+            }
             Step::AwaitStart(batch) => {
-                let started = complete_all(select(batch).into_iter().map(|service| health::await_start(target, service, timeout))).await;
+                let started = complete_all(
+                    select(batch)
+                        .into_iter()
+                        .map(|service| health::await_start(target, service, timeout)),
+                )
+                .await;
                 self.review_wait(target, started).await
             }
             Step::BeginSwitch => {
@@ -117,19 +157,27 @@ impl GroupMove<'_> {
             }
             Step::PauseNodes => placement::pause_nodes(docker, self.journal, &[]).await,
             Step::Verify => {
-                let verified = try_join_all(services.iter().map(|service| verify_service(source, service))).await?;
+                let verified =
+                    try_join_all(services.iter().map(|service| verify_service(source, service)))
+                        .await?;
                 self.journal.commit(|adoption| adoption.groups[self.index].services = verified)
             }
             Step::StopContainers(batch) => {
-                let names = Vec::from_iter(select(batch).iter().map(|service| service.name.clone()));
-                self.journal.commit(|adoption| adoption.mark_unsettled(source.side, names.clone()))?;
+                let names =
+                    Vec::from_iter(select(batch).iter().map(|service| service.name.clone()));
+                self.journal
+                    .commit(|adoption| adoption.mark_unsettled(source.side, names.clone()))?;
                 complete_all(names.iter().map(|name| source.stop_containers(name))).await
             }
-            Step::Park(batch) => complete_all(select(batch).iter().map(|service| source.park(&service.name))).await,
+            Step::Park(batch) => {
+                complete_all(select(batch).iter().map(|service| source.park(&service.name))).await
+            }
             Step::ResumeNodes => placement::resume_nodes(docker, self.journal).await,
             Step::Redirect => {
-                let containers = standalone::switch(hosts, &group.containers, direction(target.side));
-                let (passed, switched) = tokio::join!(ports::pass_ports(target, &services), containers);
+                let containers =
+                    standalone::switch(hosts, &group.containers, direction(target.side));
+                let (passed, switched) =
+                    tokio::join!(ports::pass_ports(target, &services), containers);
                 passed.and(switched)
             }
             Step::EndSwitch => {
@@ -149,7 +197,9 @@ impl GroupMove<'_> {
         placement::recover(target.hosts, self.journal).await?;
         let group = &self.journal.adoption.groups[self.index];
         // An interrupted move in the other direction may have left a container in its grace period.
-        for service in group.services.iter().filter(|service| service.concurrency == Concurrency::Exclusive) {
+        for service in
+            group.services.iter().filter(|service| service.concurrency == Concurrency::Exclusive)
+        {
             let stored = target.require(&service.name).await?;
             if parking::is_parked(&stored.spec) {
                 target.park(&service.name).await?;
@@ -158,14 +208,27 @@ impl GroupMove<'_> {
         standalone::reserve(target.hosts, &group.containers, direction(target.side)).await
     }
 
-    /// A service may use up its restarts before its database is ready. It then starts again, at growing intervals.
-    async fn await_health(&mut self, target: Orchestrator<'_>, services: &[ServiceRecord]) -> CliResult {
-        let active = Vec::from_iter(services.iter().filter(|service| service.concurrency != Concurrency::Idle));
+    /// A service may use up its restarts before its database is ready. It then starts again, at
+    /// growing intervals.
+    async fn await_health(
+        &mut self,
+        target: Orchestrator<'_>,
+        services: &[ServiceRecord],
+    ) -> CliResult {
+        let active = Vec::from_iter(
+            services.iter().filter(|service| service.concurrency != Concurrency::Idle),
+        );
         let mut running_since = BTreeMap::new();
         let started = Instant::now();
         loop {
             let remaining = self.mover.timeout.saturating_sub(started.elapsed());
-            let outcome = health::await_health(target, &active, &mut running_since, remaining.min(started.elapsed())).await;
+            let outcome = health::await_health(
+                target,
+                &active,
+                &mut running_since,
+                remaining.min(started.elapsed()),
+            )
+            .await;
             if outcome.is_ok() || started.elapsed() >= self.mover.timeout {
                 return outcome;
             }
@@ -178,14 +241,18 @@ impl GroupMove<'_> {
         }
     }
 
-    /// After a failed wait in Docker, the next return needs no more tasks than we run. A broken service would otherwise block each undo.
+    /// After a failed wait in Docker, the next return needs no more tasks than we run. A broken
+    /// service would otherwise block each undo.
     async fn review_wait(&mut self, target: Orchestrator<'_>, outcome: CliResult) -> CliResult {
         if outcome.is_err() && target.side == Side::Swarm {
-            super::logs::show_failures(target, &self.journal.adoption.groups[self.index].services).await;
+            super::logs::show_failures(target, &self.journal.adoption.groups[self.index].services)
+                .await;
         } else if outcome.is_err() {
             let mut services = self.journal.adoption.groups[self.index].services.clone();
             for service in &mut services {
-                service.returning_tasks = service.returning_tasks.min(target.opposite().count_running(&service.name).await?);
+                service.returning_tasks = service
+                    .returning_tasks
+                    .min(target.opposite().count_running(&service.name).await?);
             }
             self.journal.commit(|adoption| adoption.groups[self.index].services = services)?;
         }

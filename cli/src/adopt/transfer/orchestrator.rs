@@ -1,6 +1,7 @@
 //! Reads, updates and stops the services of either swarm.
 //!
-//! The requests carry no API version, so a spec keeps each field that its daemon knows. An update without a login keeps the stored one.
+//! The requests carry no API version, so a spec keeps each field that its daemon knows. An update
+//! without a login keeps the stored one.
 
 use crate::adopt::hosts::{SwarmHost, SwarmHosts};
 use crate::cli::decode;
@@ -19,7 +20,8 @@ use tokio::time::Instant;
 
 /// The default of both swarms.
 const STOP_GRACE: Duration = Duration::from_secs(10);
-/// Docker fails to remove a task that changes at the same moment, and tries again only at the next update of the service.
+/// Docker fails to remove a task that changes at the same moment, and tries again only at the next
+/// update of the service.
 const REWRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]
@@ -53,13 +55,19 @@ impl StoredObject {
     }
 
     fn stop_grace(&self) -> Duration {
-        self.spec["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"].as_u64().map_or(STOP_GRACE, Duration::from_nanos)
+        self.spec["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"]
+            .as_u64()
+            .map_or(STOP_GRACE, Duration::from_nanos)
     }
 }
 
 impl<'a> Orchestrator<'a> {
     pub(in crate::adopt) fn new(hosts: &'a SwarmHosts, side: Side) -> Self {
-        Self { hosts, side, client: if side == Side::Docker { &hosts.local().docker } else { &hosts.local().agent } }
+        Self {
+            hosts,
+            side,
+            client: if side == Side::Docker { &hosts.local().docker } else { &hosts.local().agent },
+        }
     }
 
     pub(super) fn opposite(self) -> Self {
@@ -67,21 +75,30 @@ impl<'a> Orchestrator<'a> {
     }
 
     pub(in crate::adopt) async fn get<T: DeserializeOwned>(self, path: &str) -> CliResult<T> {
-        decode(&within(REQUEST_TIMEOUT, async { self.client.get(path).unversioned().send().await?.bytes().await }).await?)
+        decode(
+            &within(REQUEST_TIMEOUT, async {
+                self.client.get(path).unversioned().send().await?.bytes().await
+            })
+            .await?,
+        )
     }
 
     pub(in crate::adopt) async fn find(self, name: &str) -> CliResult<Option<StoredObject>> {
         // The filter matches prefixes.
-        let services: Vec<StoredObject> = self.get(&Filters::from_flags(&[format!("name={name}")]).url("/services", &[])).await?;
+        let services: Vec<StoredObject> =
+            self.get(&Filters::from_flags(&[format!("name={name}")]).url("/services", &[])).await?;
         Ok(services.into_iter().find(|service| service.name() == name))
     }
 
     pub(in crate::adopt) async fn require(self, name: &str) -> CliResult<StoredObject> {
-        self.find(name).await?.ok_or_else(|| format!("service {name} is missing in {}", self.side).into())
+        self.find(name)
+            .await?
+            .ok_or_else(|| format!("service {name} is missing in {}", self.side).into())
     }
 
     pub(super) async fn tasks(self, service: &StoredObject) -> CliResult<Vec<DockerTask>> {
-        self.get(&Filters::from_flags(&[format!("service={}", service.id)]).url("/tasks", &[])).await
+        self.get(&Filters::from_flags(&[format!("service={}", service.id)]).url("/tasks", &[]))
+            .await
     }
 
     /// A missing service has no tasks.
@@ -107,20 +124,35 @@ impl<'a> Orchestrator<'a> {
         .await
     }
 
-    pub(super) async fn update_service(self, service: &StoredObject, edit: impl Fn(&mut Value)) -> CliResult {
+    pub(super) async fn update_service(
+        self,
+        service: &StoredObject,
+        edit: impl Fn(&mut Value),
+    ) -> CliResult {
         let updated = self.update(&format!("/services/{}", service.id), edit).await;
-        updated.map_err(|error| error.context(&format!("cannot update service {} in {}", service.name(), self.side)))
+        updated.map_err(|error| {
+            error.context(&format!("cannot update service {} in {}", service.name(), self.side))
+        })
     }
 
     async fn write(self, path: &str, version: Version, spec: &Value) -> CliResult {
-        Ok(self.client.post(&format!("{path}/update?version={}", version.index)).unversioned().json(spec).finish().await?)
+        Ok(self
+            .client
+            .post(&format!("{path}/update?version={}", version.index))
+            .unversioned()
+            .json(spec)
+            .finish()
+            .await?)
     }
 
-    /// Stores the spec once more if a move wrote the previous one, so that a `service rollback` does not stop the service.
+    /// Stores the spec once more if a move wrote the previous one, so that a `service rollback`
+    /// does not stop the service.
     pub(super) async fn forget_parking(self, name: &str) -> CliResult {
         poll(REQUEST_TIMEOUT, async || {
             let service = self.require(name).await?;
-            let is_scaled = |previous: &Value| previous["Mode"] != service.spec["Mode"] || parking::is_parked(previous);
+            let is_scaled = |previous: &Value| {
+                previous["Mode"] != service.spec["Mode"] || parking::is_parked(previous)
+            };
             if !service.previous_spec.as_ref().is_some_and(is_scaled) {
                 return Ok(());
             }
@@ -140,10 +172,13 @@ impl<'a> Orchestrator<'a> {
     }
 
     async fn park_until(self, name: &str, stop: Stop) -> CliResult {
-        let Some(service) = poll(REQUEST_TIMEOUT, async || self.find(name).await).await? else { return Ok(()) };
+        let Some(service) = poll(REQUEST_TIMEOUT, async || self.find(name).await).await? else {
+            return Ok(());
+        };
         self.update_service(&service, |spec| {
             parking::park(spec);
-            if let (Side::Swarm, Some(Value::Object(labels))) = (self.side, spec.get_mut("Labels")) {
+            if let (Side::Swarm, Some(Value::Object(labels))) = (self.side, spec.get_mut("Labels"))
+            {
                 labels.retain(|key, _| !key.starts_with(AUTOSCALE_LABEL));
             }
         })
@@ -156,7 +191,10 @@ impl<'a> Orchestrator<'a> {
         let mut written_at = Instant::now();
         poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
             let tasks = self.tasks(service).await?;
-            if self.side == Side::Docker && tasks.iter().any(may_be_replaced) && written_at.elapsed() > rewrite_interval {
+            if self.side == Side::Docker
+                && tasks.iter().any(may_be_replaced)
+                && written_at.elapsed() > rewrite_interval
+            {
                 rewrite_interval = rewrite_interval.saturating_mul(2);
                 written_at = Instant::now();
                 self.rewrite(service).await?;
@@ -164,9 +202,17 @@ impl<'a> Orchestrator<'a> {
             if stop == Stop::Ordered && !tasks.iter().any(may_be_replaced) {
                 return Ok(());
             }
-            if let Some(DockerTask { id, status, desired_state, .. }) = tasks.iter().find(|task| may_start_container(task, self.side)) {
+            if let Some(DockerTask { id, status, desired_state, .. }) =
+                tasks.iter().find(|task| may_start_container(task, self.side))
+            {
                 let states = format!("{}, desired: {desired_state}", status.state);
-                return Err(format!("service {} still has task {} in {} ({states})", service.name(), id.short(), self.side).into());
+                return Err(format!(
+                    "service {} still has task {} in {} ({states})",
+                    service.name(),
+                    id.short(),
+                    self.side
+                )
+                .into());
             }
             self.require_no_container(service).await
         })
@@ -177,17 +223,24 @@ impl<'a> Orchestrator<'a> {
     pub(in crate::adopt) async fn remove(self, name: &str) -> CliResult {
         let Some(service) = self.find(name).await? else { return Ok(()) };
         if parking::replicas(&service.spec).is_some() {
-            // After an interruption, the next run finds only the containers of a service that still exists.
+            // After an interruption, the next run finds only the containers of a service that still
+            // exists.
             self.park(name).await?;
         }
-        within(REQUEST_TIMEOUT, self.client.delete(&format!("/services/{}", service.id)).finish()).await?;
-        poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || self.require_no_container(&service).await).await
+        within(REQUEST_TIMEOUT, self.client.delete(&format!("/services/{}", service.id)).finish())
+            .await?;
+        poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
+            self.require_no_container(&service).await
+        })
+        .await
     }
 
-    /// Lets Docker delete the old tasks of a parked service. A task that its policy does not restart would keep its slot empty.
+    /// Lets Docker delete the old tasks of a parked service. A task that its policy does not
+    /// restart would keep its slot empty.
     pub(super) async fn clear_slots(self, service: &StoredObject) -> CliResult {
         let policy = &service.spec["TaskTemplate"]["RestartPolicy"];
-        let is_limited = matches!(policy["Condition"].as_str(), Some("none" | "on-failure")) || policy["MaxAttempts"].as_u64() > Some(0);
+        let is_limited = matches!(policy["Condition"].as_str(), Some("none" | "on-failure"))
+            || policy["MaxAttempts"].as_u64() > Some(0);
         if self.side == Side::Swarm || !is_limited || parking::replicas(&service.spec).is_none() {
             return Ok(());
         }
@@ -199,7 +252,8 @@ impl<'a> Orchestrator<'a> {
             if tasks.is_empty() {
                 Ok(())
             } else {
-                Err(format!("Docker does not delete the old tasks of service {}", service.name()).into())
+                Err(format!("Docker does not delete the old tasks of service {}", service.name())
+                    .into())
             }
         })
         .await
@@ -217,31 +271,61 @@ impl<'a> Orchestrator<'a> {
         let service = self.require(name).await?;
         let grace = service.stop_grace();
         let stop = async |(host, container): (&SwarmHost, EngineContainer)| {
-            let path = format!("/containers/{}/stop?t={}", escape(&container.id), grace.as_millis().div_ceil(1000));
+            let path = format!(
+                "/containers/{}/stop?t={}",
+                escape(&container.id),
+                grace.as_millis().div_ceil(1000)
+            );
             match host.docker.post(&path).finish().await {
-                Err(error) if !error.status().is_some_and(|status| matches!(status.as_u16(), 304 | 404)) => {
-                    Err(CliError::from(error).context(&format!("cannot stop service {name} on {}", host.name())))
+                Err(error)
+                    if !error
+                        .status()
+                        .is_some_and(|status| matches!(status.as_u16(), 304 | 404)) =>
+                {
+                    Err(CliError::from(error)
+                        .context(&format!("cannot stop service {name} on {}", host.name())))
                 }
                 _ => Ok(()),
             }
         };
-        let stops = self.running_containers(&service).await?.into_iter().map(|running| within(grace + REQUEST_TIMEOUT, stop(running)));
+        let stops = self
+            .running_containers(&service)
+            .await?
+            .into_iter()
+            .map(|running| within(grace + REQUEST_TIMEOUT, stop(running)));
         complete_all(stops).await
     }
 
     async fn require_no_container(self, service: &StoredObject) -> CliResult {
         match self.running_containers(service).await?.first() {
-            Some((host, _)) => Err(format!("service {} of {} still runs on {}", service.name(), self.side, host.name()).into()),
+            Some((host, _)) => Err(format!(
+                "service {} of {} still runs on {}",
+                service.name(),
+                self.side,
+                host.name()
+            )
+            .into()),
             None => Ok(()),
         }
     }
 
     /// Asks every engine, because a manager forgets some tasks before their containers end.
-    pub(super) async fn running_containers(self, service: &StoredObject) -> CliResult<Vec<(&'a SwarmHost, EngineContainer)>> {
-        let path = Filters::from_flags(&[format!("label=com.docker.swarm.service.id={}", service.id)]).url("/containers/json", &[]);
+    pub(super) async fn running_containers(
+        self,
+        service: &StoredObject,
+    ) -> CliResult<Vec<(&'a SwarmHost, EngineContainer)>> {
+        let path =
+            Filters::from_flags(&[format!("label=com.docker.swarm.service.id={}", service.id)])
+                .url("/containers/json", &[]);
         let list = async |host: &'a SwarmHost| {
-            let containers = Self { client: &host.docker, ..self }.get::<Vec<EngineContainer>>(&path).await;
-            CliResult::Ok(containers.map_err(|error| error.context(host.name()))?.into_iter().map(move |container| (host, container)))
+            let containers =
+                Self { client: &host.docker, ..self }.get::<Vec<EngineContainer>>(&path).await;
+            CliResult::Ok(
+                containers
+                    .map_err(|error| error.context(host.name()))?
+                    .into_iter()
+                    .map(move |container| (host, container)),
+            )
         };
         Ok(try_join_all(self.hosts.iter().map(list)).await?.into_iter().flatten().collect())
     }
@@ -253,7 +337,8 @@ fn may_start_container(task: &DockerTask, side: Side) -> bool {
     is_starting || if side == Side::Docker { may_be_replaced(task) } else { is_desired(task) }
 }
 
-/// Docker restarts a task that has ended until it has changed its desired state, even if the service has no replicas.
+/// Docker restarts a task that has ended until it has changed its desired state, even if the
+/// service has no replicas.
 fn may_be_replaced(task: &DockerTask) -> bool {
     task.desired_state < TaskState::Shutdown
 }
@@ -273,13 +358,22 @@ mod tests {
 
     #[test]
     fn docker_may_start_a_container_until_it_has_given_up_each_task() {
-        let cases = [("failed", "running", true), ("ready", "remove", true), ("running", "remove", false), ("failed", "shutdown", false)];
+        let cases = [
+            ("failed", "running", true),
+            ("ready", "remove", true),
+            ("running", "remove", false),
+            ("failed", "shutdown", false),
+        ];
         for (state, desired, may_start) in cases {
             let id = "a".repeat(25);
             let task = serde_json::json!({
                 "ID": id, "NodeID": id, "CreatedAt": Timestamp::from_nanos(1), "Spec": {}, "Status": {"State": state}, "DesiredState": desired,
             });
-            assert_eq!(may_start_container(&serde_json::from_value(task).unwrap(), Side::Docker), may_start, "{state} {desired}");
+            assert_eq!(
+                may_start_container(&serde_json::from_value(task).unwrap(), Side::Docker),
+                may_start,
+                "{state} {desired}"
+            );
         }
     }
 }

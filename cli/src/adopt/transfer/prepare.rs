@@ -32,7 +32,11 @@ pub(in crate::adopt) async fn prepare_group(
     let mut services = record_services(group);
     for service in &services {
         if swarm.find(&service.name).await?.is_some() {
-            return Err(format!("Swarm has another service with the name {}: remove it", service.name).into());
+            return Err(format!(
+                "Swarm has another service with the name {}: remove it",
+                service.name
+            )
+            .into());
         }
     }
     let record = GroupRecord {
@@ -45,17 +49,28 @@ pub(in crate::adopt) async fn prepare_group(
     };
     let index = journal.adoption.groups.len();
     journal.commit(|adoption| adoption.groups.push(record))?;
-    standalone::reserve(hosts, &journal.adoption.groups[index].containers, Direction::ToSwarm).await?;
+    standalone::reserve(hosts, &journal.adoption.groups[index].containers, Direction::ToSwarm)
+        .await?;
     prepare_ports(swarm, &services).await?;
     for (service, record) in group.services.iter().zip(&mut services) {
-        create_service(mover, service, ids, cli).await.map_err(|error| error.context(&format!("service {}", record.name)))?;
-        record.swarm_digest = parking::digest_spec(&swarm.require(&record.name).await?.spec, &record.anonymous_mounts);
+        create_service(mover, service, ids, cli)
+            .await
+            .map_err(|error| error.context(&format!("service {}", record.name)))?;
+        record.swarm_digest = parking::digest_spec(
+            &swarm.require(&record.name).await?.spec,
+            &record.anonymous_mounts,
+        );
     }
     journal.commit(|adoption| adoption.groups[index].services = services)?;
     Ok(index)
 }
 
-async fn create_service(mover: Mover<'_>, service: &ServicePlan, ids: &IdMap, cli: &Cli) -> CliResult {
+async fn create_service(
+    mover: Mover<'_>,
+    service: &ServicePlan,
+    ids: &IdMap,
+    cli: &Cli,
+) -> CliResult {
     let local = mover.hosts.local();
     let auth = copy::registry_auth(cli, &service.spec)?;
     let auth = auth.as_ref().map(swarm_types::RegistryAuth::header);
@@ -67,14 +82,21 @@ async fn create_service(mover: Mover<'_>, service: &ServicePlan, ids: &IdMap, cl
     if service.handover != Handover::Idle {
         parking::park(&mut spec);
     }
-    within(REQUEST_TIMEOUT, authorize(local.agent.post("/services/create"), auth).unversioned().json(&spec).finish()).await
+    within(
+        REQUEST_TIMEOUT,
+        authorize(local.agent.post("/services/create"), auth).unversioned().json(&spec).finish(),
+    )
+    .await
 }
 
-/// Pulls the image of a service that stops before it starts. A service without data needs it on one host, and may not fit the others.
+/// Pulls the image of a service that stops before it starts. A service without data needs it on one
+/// host, and may not fit the others.
 async fn ensure_image(mover: Mover<'_>, service: &ServicePlan, auth: Option<&str>) -> CliResult {
     let Some(container) = &service.spec.task_template.container_spec else { return Ok(()) };
     let image = &container.image;
-    let hosts = mover.hosts.iter().filter(|host| service.data_nodes.is_empty() || service.data_nodes.contains(&host.record.docker_node_id));
+    let hosts = mover.hosts.iter().filter(|host| {
+        service.data_nodes.is_empty() || service.data_nodes.contains(&host.record.docker_node_id)
+    });
     let results = join_all(hosts.map(async |host| {
         let pulled = within(mover.timeout, pull_if_missing(host, image, auth)).await;
         pulled.map_err(|error| error.context(&format!("cannot pull {image} on {}", host.name())))
@@ -96,9 +118,16 @@ async fn pull_if_missing(host: &SwarmHost, image: &str, auth: Option<&str>) -> C
         result => return Ok(result?),
     }
     // Without a tag the engine pulls all tags.
-    let tag = if image.rsplit('/').next().is_some_and(|name| name.contains(':')) { "" } else { ":latest" };
-    let mut progress =
-        authorize(host.docker.post("/images/create"), auth).query("fromImage", format!("{image}{tag}")).send().await?.stream();
+    let tag = if image.rsplit('/').next().is_some_and(|name| name.contains(':')) {
+        ""
+    } else {
+        ":latest"
+    };
+    let mut progress = authorize(host.docker.post("/images/create"), auth)
+        .query("fromImage", format!("{image}{tag}"))
+        .send()
+        .await?
+        .stream();
     while progress.next().await.transpose()?.is_some() {}
     Ok(inspect().await?)
 }

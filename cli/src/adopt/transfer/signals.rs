@@ -1,4 +1,5 @@
-//! Keeps a signal or a closed terminal from ending the command while a service is stopped in both swarms.
+//! Keeps a signal or a closed terminal from ending the command while a service is stopped in both
+//! swarms.
 
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
@@ -11,8 +12,8 @@ pub(in crate::adopt) struct SignalGuard {
 }
 
 impl SignalGuard {
-    /// Drops `work` at the first moment after SIGINT or SIGTERM at which it does not defer signals. SIGHUP does not end it: the
-    /// operator who has lost the connection cannot continue the move.
+    /// Drops `work` at the first moment after SIGINT or SIGTERM at which it does not defer signals.
+    /// SIGHUP does not end it: the operator who has lost the connection cannot continue the move.
     pub(in crate::adopt) async fn run(&self, work: impl Future<Output = CliResult>) -> CliResult {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -26,7 +27,10 @@ impl SignalGuard {
                 warn("Completing the switch first.");
             }
             drop(self.switch.lock().await);
-            CliError::with_code("interrupted: continue with `swarm adopt` or `swarm adopt undo`".to_owned(), code)
+            CliError::with_code(
+                "interrupted: continue with `swarm adopt` or `swarm adopt undo`".to_owned(),
+                code,
+            )
         };
         tokio::select! {
             result = work => result,

@@ -9,11 +9,20 @@ use swarm_client::paths;
 use swarm_types::{Node, NodeId, volumes::VolumeUse};
 
 /// Returns the record with the present nodes of its slots.
-pub(super) async fn verify_service(source: Orchestrator<'_>, record: &ServiceRecord) -> CliResult<ServiceRecord> {
+pub(super) async fn verify_service(
+    source: Orchestrator<'_>,
+    record: &ServiceRecord,
+) -> CliResult<ServiceRecord> {
     let mut service = record.clone();
     let verified = async {
-        if service.concurrency == Concurrency::Idle && source.tasks_by_name(&service.name).await?.iter().any(is_desired) {
-            return Err(format!("it has started a task in {}: wait until the task ends, or stop it", source.side).into());
+        if service.concurrency == Concurrency::Idle
+            && source.tasks_by_name(&service.name).await?.iter().any(is_desired)
+        {
+            return Err(format!(
+                "it has started a task in {}: wait until the task ends, or stop it",
+                source.side
+            )
+            .into());
         }
         match source.side {
             Side::Docker => verify_in_docker(source, &service).await,
@@ -25,7 +34,8 @@ pub(super) async fn verify_service(source: Orchestrator<'_>, record: &ServiceRec
     Ok(service)
 }
 
-/// Fails if our service would start with an older spec, or on other data than Docker's tasks use now.
+/// Fails if our service would start with an older spec, or on other data than Docker's tasks use
+/// now.
 async fn verify_in_docker(docker: Orchestrator<'_>, service: &ServiceRecord) -> CliResult {
     let stored = docker.require(&service.name).await?;
     if !service.matches(&stored.spec, &service.docker_digest) {
@@ -35,16 +45,32 @@ async fn verify_in_docker(docker: Orchestrator<'_>, service: &ServiceRecord) -> 
         return Ok(());
     }
     let tasks = docker.tasks(&stored).await?;
-    for (slot, node) in tasks.iter().filter(|task| is_desired(task)).filter_map(|task| Some((task.slot, task.node_id?))) {
+    for (slot, node) in tasks
+        .iter()
+        .filter(|task| is_desired(task))
+        .filter_map(|task| Some((task.slot, task.node_id?)))
+    {
         // A slot above the number of replicas has another number in our cluster.
         let planned = service.slots.get(&slot).filter(|_| (1..=service.replicas).contains(&slot));
         if !service.data_nodes.contains(&node) || planned.is_some_and(|planned| *planned != node) {
-            return Err(format!("Docker has moved a task to {} after the plan", docker.hosts.get(node)?.name()).into());
+            return Err(format!(
+                "Docker has moved a task to {} after the plan",
+                docker.hosts.get(node)?.name()
+            )
+            .into());
         }
     }
     for (host, container) in docker.running_containers(&stored).await? {
-        if !service.anonymous_mounts.iter().all(|planned| container.mounts.iter().any(|mount| mount.name == planned.source)) {
-            return Err(format!("Docker has restarted it with a new anonymous volume on {} after the plan", host.name()).into());
+        if !service
+            .anonymous_mounts
+            .iter()
+            .all(|planned| container.mounts.iter().any(|mount| mount.name == planned.source))
+        {
+            return Err(format!(
+                "Docker has restarted it with a new anonymous volume on {} after the plan",
+                host.name()
+            )
+            .into());
         }
     }
     Ok(())
@@ -54,11 +80,19 @@ async fn verify_in_docker(docker: Orchestrator<'_>, service: &ServiceRecord) -> 
 async fn locate_in_swarm(swarm: Orchestrator<'_>, service: &mut ServiceRecord) -> CliResult {
     let Some(stored) = swarm.find(&service.name).await? else { return Ok(()) };
     let tasks = swarm.tasks(&stored).await?;
-    let mut slots: BTreeMap<u64, NodeId> =
-        tasks.iter().filter(|task| is_desired(task)).filter_map(|task| Some((task.slot, task.node_id?))).collect();
+    let mut slots: BTreeMap<u64, NodeId> = tasks
+        .iter()
+        .filter(|task| is_desired(task))
+        .filter_map(|task| Some((task.slot, task.node_id?)))
+        .collect();
     let nodes: Vec<Node> = swarm.get("/nodes").await?;
-    for used in swarm.get::<Vec<VolumeUse>>(&format!("{}?service={}", paths::LIST_VOLUME_USES, stored.id)).await? {
-        let [node] = Vec::from_iter(nodes.iter().filter(|node| node.description.hostname == used.node))[..] else {
+    for used in swarm
+        .get::<Vec<VolumeUse>>(&format!("{}?service={}", paths::LIST_VOLUME_USES, stored.id))
+        .await?
+    {
+        let [node] =
+            Vec::from_iter(nodes.iter().filter(|node| node.description.hostname == used.node))[..]
+        else {
             return Err(format!(
                 "volume {0} is on {1}, and no single node has this name; if that node is lost, run `swarm volume forget {0}`",
                 used.volume, used.node

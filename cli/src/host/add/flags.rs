@@ -45,17 +45,28 @@ pub(crate) struct AddArgs {
 
 impl AddArgs {
     pub(super) fn destinations(&self) -> CliResult<Vec<Destination>> {
-        let destinations: Vec<Destination> = collect_all(self.hosts.iter().map(|host| host.parse()).collect())?;
-        match self.address_selectors().find(|(host, _)| !destinations.iter().any(|destination| is_named(destination, host))) {
-            Some((host, _)) => Err(CliError::flags(format!("--advertise-addr names {host:?}, which is none of the hosts"))),
+        let destinations: Vec<Destination> =
+            collect_all(self.hosts.iter().map(|host| host.parse()).collect())?;
+        match self
+            .address_selectors()
+            .find(|(host, _)| !destinations.iter().any(|destination| is_named(destination, host)))
+        {
+            Some((host, _)) => Err(CliError::flags(format!(
+                "--advertise-addr names {host:?}, which is none of the hosts"
+            ))),
             None => Ok(destinations),
         }
     }
 
     /// A value for one host takes precedence over a value for all.
     pub(super) fn address_selector(&self, destination: &Destination) -> Option<&str> {
-        let own = self.address_selectors().find(|(host, _)| is_named(destination, host)).map(|(_, selector)| selector);
-        own.or_else(|| self.advertise_addr.iter().map(String::as_str).rfind(|text| !text.contains('=')))
+        let own = self
+            .address_selectors()
+            .find(|(host, _)| is_named(destination, host))
+            .map(|(_, selector)| selector);
+        own.or_else(|| {
+            self.advertise_addr.iter().map(String::as_str).rfind(|text| !text.contains('='))
+        })
     }
 
     fn address_selectors(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -68,7 +79,8 @@ fn is_named(destination: &Destination, name: &str) -> bool {
 }
 
 fn parse_context_name(text: &str) -> Result<String, &'static str> {
-    let is_valid = text.starts_with(char::is_alphanumeric) && text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
+    let is_valid = text.starts_with(char::is_alphanumeric)
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
     match text {
         "default" => Err("this name is reserved"),
         _ if is_valid && text.len() > 1 => Ok(text.into()),
@@ -85,5 +97,8 @@ fn parse_label(text: &str) -> Result<(String, String), &'static str> {
 }
 
 fn parse_role(text: &str) -> Result<Role, &'static str> {
-    [Role::Worker, Role::Manager].into_iter().find(|role| role.as_str() == text).ok_or("use worker or manager")
+    [Role::Worker, Role::Manager]
+        .into_iter()
+        .find(|role| role.as_str() == text)
+        .ok_or("use worker or manager")
 }

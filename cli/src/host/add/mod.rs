@@ -1,4 +1,5 @@
-//! `host add`: installs Swarm on hosts and makes them nodes. It keeps no journal: each run plans from the state of the hosts.
+//! `host add`: installs Swarm on hosts and makes them nodes. It keeps no journal: each run plans
+//! from the state of the hosts.
 
 mod flags;
 mod plan;
@@ -22,19 +23,27 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
     invocation.at_least_one_arg(&args.hosts)?;
     let destinations = args.destinations()?;
     print_line("Checking the hosts.")?;
-    let plan = build_plan(&destinations, args, cli).await.map_err(|error| format!("{error}\nNo host was changed."))?;
+    let plan = build_plan(&destinations, args, cli)
+        .await
+        .map_err(|error| format!("{error}\nNo host was changed."))?;
     print(&escape_control(&plan.render()))?;
     let Plan { target, hosts, context, is_encrypted } = plan;
-    for Candidate { host, role, .. } in hosts.iter().filter(|host| host.node.is_some()).map(|host| &host.checked.candidate) {
+    for Candidate { host, role, .. } in
+        hosts.iter().filter(|host| host.node.is_some()).map(|host| &host.checked.candidate)
+    {
         if args.role.is_some_and(|requested| requested != *role) {
-            warn(&format!("WARNING: {} stays a {role}. `swarm node update --role` changes the role of a member.", host.name()));
+            warn(&format!(
+                "WARNING: {} stays a {role}. `swarm node update --role` changes the role of a member.",
+                host.name()
+            ));
         }
     }
     if args.dry_run == Some(true) {
         return Ok(());
     }
     print_line("")?;
-    // The context comes first. After an interruption it keeps a run with other hosts from creating a second swarm.
+    // The context comes first. After an interruption it keeps a run with other hosts from creating
+    // a second swarm.
     if let Some(context) = context.as_ref().filter(|context| context.state.is_none()) {
         write_context(&context.name, &context.destination, ContextState::Pending, cli)?;
     }
@@ -46,9 +55,16 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
     print_line("")?;
     let health = doctor::check_cluster(&target.api).await;
     if let Some(context) = context.filter(|context| context.name != cli.context) {
-        print_line(&format!("\nTo use this swarm with swarm and docker, run:\n\n    export DOCKER_CONTEXT={}", context.name))?;
+        print_line(&format!(
+            "\nTo use this swarm with swarm and docker, run:\n\n    export DOCKER_CONTEXT={}",
+            context.name
+        ))?;
     }
-    health.map_err(|error| format!("{error}\nThe hosts are in the swarm, but `swarm doctor` fails.").trim_start().into())
+    health.map_err(|error| {
+        format!("{error}\nThe hosts are in the swarm, but `swarm doctor` fails.")
+            .trim_start()
+            .into()
+    })
 }
 
 /// A host that fails does not stop the others, unless it was to create the swarm.
@@ -60,21 +76,29 @@ async fn add_hosts(
     cli: &Cli,
 ) -> CliResult<TargetSwarm> {
     let progress = &Progress::new(hosts.iter().map(|plan| plan.checked.candidate.host.name()));
-    let record_failure = |plan: &HostPlan| progress.set(plan.checked.candidate.host.name(), "failed");
-    let installed = for_each_host(hosts, async |plan| install(plan, progress).await.inspect_err(|_| record_failure(plan)).map(|()| plan));
+    let record_failure =
+        |plan: &HostPlan| progress.set(plan.checked.candidate.host.name(), "failed");
+    let installed = for_each_host(hosts, async |plan| {
+        install(plan, progress).await.inspect_err(|_| record_failure(plan)).map(|()| plan)
+    });
     let mut installed = installed.await;
     let target = match target {
         Some(target) => target,
-        None => match async { create_swarm(installed.remove(0)?, is_encrypted, progress).await }.await {
+        None => match async { create_swarm(installed.remove(0)?, is_encrypted, progress).await }
+            .await
+        {
             Ok(target) => target,
             Err(error) => {
                 record_failure(&hosts[0]);
-                let errors = [error].into_iter().chain(installed.into_iter().filter_map(Result::err));
+                let errors =
+                    [error].into_iter().chain(installed.into_iter().filter_map(Result::err));
                 return Err(CliError::join(errors.collect()).expect_err("the list has an error"));
             }
         },
     };
-    if let Some(context) = context.filter(|context| context.state != Some(ContextState::Established)) {
+    if let Some(context) =
+        context.filter(|context| context.state != Some(ContextState::Established))
+    {
         write_context(&context.name, &context.destination, ContextState::Established, cli)?;
     }
     let joined = for_each_host(installed, async |plan| {
@@ -94,7 +118,11 @@ async fn install(plan: &HostPlan, progress: &Progress) -> CliResult {
     Ok(())
 }
 
-async fn create_swarm(plan: &HostPlan, is_encrypted: bool, progress: &Progress) -> CliResult<TargetSwarm> {
+async fn create_swarm(
+    plan: &HostPlan,
+    is_encrypted: bool,
+    progress: &Progress,
+) -> CliResult<TargetSwarm> {
     let Candidate { host, address, .. } = &plan.checked.candidate;
     progress.set(host.name(), "creating the swarm");
     let node_id = init_swarm(host, *address, is_encrypted).await?;
@@ -115,7 +143,8 @@ async fn join(plan: &HostPlan, target: &TargetSwarm, progress: &Progress) -> Cli
         node.id
     } else {
         progress.set(host.name(), "joining");
-        let token = if *role == Role::Manager { &target.tokens.manager } else { &target.tokens.worker };
+        let token =
+            if *role == Role::Manager { &target.tokens.manager } else { &target.tokens.worker };
         let id = join_swarm(host, *address, &target.manager_addresses(), token).await?;
         if target.nodes.iter().any(|node| node.id == id) {
             return Err(host.error(format!("it reports the id of the existing node {id}")).into());

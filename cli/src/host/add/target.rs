@@ -28,43 +28,63 @@ pub(super) struct TargetSwarm {
 }
 
 impl TargetSwarm {
-    /// Returns `None` if the client's daemon is dockerd or is in no swarm. A daemon that cannot tell is an error, because the hosts would
-    /// otherwise form a second swarm.
-    pub(super) async fn of_current_context(cli: &Cli, hosts: &[(Host, HostFacts)]) -> CliResult<Option<Self>> {
+    /// Returns `None` if the client's daemon is dockerd or is in no swarm. A daemon that cannot
+    /// tell is an error, because the hosts would otherwise form a second swarm.
+    pub(super) async fn of_current_context(
+        cli: &Cli,
+        hosts: &[(Host, HostFacts)],
+    ) -> CliResult<Option<Self>> {
         let endpoint = cli.api.client().endpoint().to_string();
         if endpoint == Endpoint::local().to_string() && !has_usable_agent()? {
             return Ok(None);
         }
-        let source = if cli.context == "default" { endpoint.clone() } else { format!("the context {:?}", cli.context) };
-        // After an interruption the context may name a host that has no agent yet, or whose login still needs sudo.
-        let client = match hosts.iter().find(|(host, _)| endpoint == format!("ssh://{}{DEFAULT_SOCKET}", host.name())) {
+        let source = if cli.context == "default" {
+            endpoint.clone()
+        } else {
+            format!("the context {:?}", cli.context)
+        };
+        // After an interruption the context may name a host that has no agent yet, or whose login
+        // still needs sudo.
+        let client = match hosts
+            .iter()
+            .find(|(host, _)| endpoint == format!("ssh://{}{DEFAULT_SOCKET}", host.name()))
+        {
             Some((_, facts)) if facts.membership().is_none() => return Ok(None),
             Some((host, _)) => host.agent(),
             None => cli.api.client(),
         };
         let api = Api::new(client.clone());
         let read = async {
-            let is_ours =
-                client.ping().await?.swarm != "inactive" && api.find_text(&format!("{}?scope=setup", paths::DOCTOR)).await?.is_some();
+            let is_ours = client.ping().await?.swarm != "inactive"
+                && api.find_text(&format!("{}?scope=setup", paths::DOCTOR)).await?.is_some();
             if is_ours { Self::read(api, &source).await.map(Some) } else { Ok(None) }
         };
         let advice = "Select a manager with --context, or ignore the current context with --new.";
-        within(READ_TIMEOUT, read).await.map_err(|error| format!("could not read the swarm of {source}: {error}\n{advice}").into())
+        within(READ_TIMEOUT, read).await.map_err(|error| {
+            format!("could not read the swarm of {source}: {error}\n{advice}").into()
+        })
     }
 
     pub(super) async fn of_manager(host: &Host) -> CliResult<Self> {
-        within(READ_TIMEOUT, Self::read(Api::new(host.agent().clone()), host.name())).await.map_err(|error| error.context(host.name()))
+        within(READ_TIMEOUT, Self::read(Api::new(host.agent().clone()), host.name()))
+            .await
+            .map_err(|error| error.context(host.name()))
     }
 
     async fn read(api: Api, source: &str) -> CliResult<Self> {
         let mut swarm: Swarm = api.get("/swarm").await?;
-        let tokens = swarm.join_tokens.take().filter(|tokens| !tokens.worker.is_empty()).ok_or("only an admin may add hosts")?;
+        let tokens = swarm
+            .join_tokens
+            .take()
+            .filter(|tokens| !tokens.worker.is_empty())
+            .ok_or("only an admin may add hosts")?;
         Ok(Self { nodes: api.get("/nodes").await?, api, source: source.into(), swarm, tokens })
     }
 
     /// The reachable managers, with the leader first.
     pub(super) fn manager_addresses(&self) -> Vec<SocketAddr> {
-        let mut managers: Vec<_> = self.nodes.iter().filter_map(|node| node.manager_status.as_ref()).collect();
+        let mut managers: Vec<_> =
+            self.nodes.iter().filter_map(|node| node.manager_status.as_ref()).collect();
         managers.sort_by_key(|manager| !manager.leader);
         managers
             .iter()
@@ -74,7 +94,8 @@ impl TargetSwarm {
     }
 }
 
-/// The package starts an idle agent on the operator's machine too, whose socket most users may not open.
+/// The package starts an idle agent on the operator's machine too, whose socket most users may not
+/// open.
 fn has_usable_agent() -> CliResult<bool> {
     match access(DEFAULT_SOCKET, Access::WRITE_OK) {
         Err(Errno::ACCESS) if input_status(MANAGER_ARGUMENTS).is_ok() => {

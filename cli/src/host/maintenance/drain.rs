@@ -10,7 +10,9 @@ use serde::Deserialize;
 use std::time::Duration;
 use swarm_client::paths;
 use swarm_hosts::maintenance::{DrainEffects, DrainPolicy, Member, TaskMove};
-use swarm_types::{Availability, NodeState, RestartCondition, Service, Task, TaskState, volumes::DrainWarning};
+use swarm_types::{
+    Availability, NodeState, RestartCondition, Service, Task, TaskState, volumes::DrainWarning,
+};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -28,7 +30,11 @@ pub(super) struct Replica {
 }
 
 /// Returns the notes for the plan.
-pub(super) async fn check_drain(member: &Member, policy: DrainPolicy, cli: &Cli) -> CliResult<Vec<String>> {
+pub(super) async fn check_drain(
+    member: &Member,
+    policy: DrainPolicy,
+    cli: &Cli,
+) -> CliResult<Vec<String>> {
     let PreviewPage { rows, warnings, .. } = read_preview(member, cli).await?;
     let warnings = match warnings {
         Some(warnings) => warnings,
@@ -43,8 +49,13 @@ pub(super) async fn check_drain(member: &Member, policy: DrainPolicy, cli: &Cli)
     Ok(effects.notes)
 }
 
-/// Checks again, because the drain of an earlier host may have moved tasks here. Returns the tasks that ran on the node.
-pub(super) async fn prepare_drain(member: &Member, policy: DrainPolicy, cli: &Cli) -> CliResult<Vec<Replica>> {
+/// Checks again, because the drain of an earlier host may have moved tasks here. Returns the tasks
+/// that ran on the node.
+pub(super) async fn prepare_drain(
+    member: &Member,
+    policy: DrainPolicy,
+    cli: &Cli,
+) -> CliResult<Vec<Replica>> {
     let replicas = read_replicas(member, cli).await?;
     if policy.move_volumes {
         check_drain(member, policy, cli).await?;
@@ -54,31 +65,61 @@ pub(super) async fn prepare_drain(member: &Member, policy: DrainPolicy, cli: &Cl
     Ok(replicas)
 }
 
-/// Writes `labels` together with the availability. A node that is down cannot confirm the end of its tasks.
-pub(super) async fn drain(member: &Member, labels: &[(&str, Option<String>)], timeout: Duration, cli: &Cli) -> CliResult {
+/// Writes `labels` together with the availability. A node that is down cannot confirm the end of
+/// its tasks.
+pub(super) async fn drain(
+    member: &Member,
+    labels: &[(&str, Option<String>)],
+    timeout: Duration,
+    cli: &Cli,
+) -> CliResult {
     update_node(member.id, &[("Availability", Availability::Drain.as_str())], labels, cli).await?;
     print_step(member, "draining")?;
     if member.state != NodeState::Ready {
         return Ok(());
     }
-    within(timeout, wait_until_empty(member.id, &member.name, cli)).await.map_err(|error| error.context("the drain did not finish"))
+    within(timeout, wait_until_empty(member.id, &member.name, cli))
+        .await
+        .map_err(|error| error.context("the drain did not finish"))
 }
 
-/// Waits until the slots run again, so that the next drain does not take the last replica of a service.
-pub(super) async fn wait_for_replacements(replicas: &[Replica], policy: DrainPolicy, timeout: Duration, cli: &Cli) -> CliResult {
-    let path = Filters::from_flags(&["desired-state=ready".to_owned(), "desired-state=running".to_owned()]).url("/tasks", &[]);
+/// Waits until the slots run again, so that the next drain does not take the last replica of a
+/// service.
+pub(super) async fn wait_for_replacements(
+    replicas: &[Replica],
+    policy: DrainPolicy,
+    timeout: Duration,
+    cli: &Cli,
+) -> CliResult {
+    let path = Filters::from_flags(&[
+        "desired-state=ready".to_owned(),
+        "desired-state=running".to_owned(),
+    ])
+    .url("/tasks", &[]);
     wait_for("the replacements of its tasks", timeout, async || {
         let tasks: Vec<Task> = cli.api.get(&path).await?;
         for Replica { name, task: old } in replicas {
             let is_global = old.slot == 0;
-            let is_in_slot =
-                |new: &&Task| (new.service_id, new.slot) == (old.service_id, old.slot) && (!is_global || new.node_id == old.node_id);
+            let is_in_slot = |new: &&Task| {
+                (new.service_id, new.slot) == (old.service_id, old.slot)
+                    && (!is_global || new.node_id == old.node_id)
+            };
             match tasks.iter().filter(is_in_slot).max_by_key(|new| new.created_at) {
-                Some(new) if new.node_id.is_none() && !new.status.err.is_empty() && policy.allow_downtime && !policy.is_reactivated => {}
+                Some(new)
+                    if new.node_id.is_none()
+                        && !new.status.err.is_empty()
+                        && policy.allow_downtime
+                        && !policy.is_reactivated => {}
                 Some(Task { status, .. }) => {
-                    require(status.state == TaskState::Running, format!("{name} is {} {}", status.state, status.err).trim_end())?;
+                    require(
+                        status.state == TaskState::Running,
+                        format!("{name} is {} {}", status.state, status.err).trim_end(),
+                    )?;
                 }
-                None => require(!(is_global && policy.is_reactivated && is_restarted(old, cli).await?), format!("{name} has no task"))?,
+                None => require(
+                    !(is_global && policy.is_reactivated && is_restarted(old, cli).await?),
+                    format!("{name} has no task"),
+                )?,
             }
         }
         Ok(())
@@ -87,26 +128,49 @@ pub(super) async fn wait_for_replacements(replicas: &[Replica], policy: DrainPol
 }
 
 async fn is_restarted(task: &Task, cli: &Cli) -> CliResult<bool> {
-    let allows_restart = task.spec.restart_policy.as_ref().is_none_or(|policy| policy.condition != RestartCondition::None);
+    let allows_restart = task
+        .spec
+        .restart_policy
+        .as_ref()
+        .is_none_or(|policy| policy.condition != RestartCondition::None);
     let Some(service) = task.service_id.filter(|_| allows_restart) else { return Ok(false) };
     Ok(cli.api.find_text(&format!("/services/{service}")).await?.is_some())
 }
 
 async fn read_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
-    let filters = Filters::from_flags(&[format!("node={}", member.id), "desired-state=running".to_owned()]);
+    let filters =
+        Filters::from_flags(&[format!("node={}", member.id), "desired-state=running".to_owned()]);
     let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
-    name_replicas(tasks.into_iter().filter(|task| task.status.state == TaskState::Running), member, cli).await
+    name_replicas(
+        tasks.into_iter().filter(|task| task.status.state == TaskState::Running),
+        member,
+        cli,
+    )
+    .await
 }
 
-/// Returns the node's stopped replicated tasks and its current global ones. They replace the list that an interrupted run has lost.
+/// Returns the node's stopped replicated tasks and its current global ones. They replace the list
+/// that an interrupted run has lost.
 pub(super) async fn read_former_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
-    let tasks: Vec<Task> = cli.api.get(&Filters::from_flags(&[format!("node={}", member.id)]).url("/tasks", &[])).await?;
-    let is_relevant =
-        |task: &Task| if task.slot == 0 { task.desired_state <= TaskState::Running } else { task.status.state == TaskState::Shutdown };
+    let tasks: Vec<Task> = cli
+        .api
+        .get(&Filters::from_flags(&[format!("node={}", member.id)]).url("/tasks", &[]))
+        .await?;
+    let is_relevant = |task: &Task| {
+        if task.slot == 0 {
+            task.desired_state <= TaskState::Running
+        } else {
+            task.status.state == TaskState::Shutdown
+        }
+    };
     name_replicas(tasks.into_iter().filter(is_relevant), member, cli).await
 }
 
-async fn name_replicas(tasks: impl Iterator<Item = Task>, member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
+async fn name_replicas(
+    tasks: impl Iterator<Item = Task>,
+    member: &Member,
+    cli: &Cli,
+) -> CliResult<Vec<Replica>> {
     let services: Vec<Service> = cli.api.get("/services").await?;
     let to_replica = |task: Task| {
         let service = services.iter().find(|service| Some(service.id) == task.service_id)?;
@@ -121,7 +185,8 @@ async fn read_preview(member: &Member, cli: &Cli) -> CliResult<PreviewPage> {
     let path = format!("{}?node={}&limit=200", paths::read_summary("drain"), member.id);
     let mut preview: PreviewPage = cli.api.get(&format!("{path}&containers=1")).await?;
     while preview.rows.len() < preview.total {
-        let page: PreviewPage = cli.api.get(&format!("{path}&offset={}", preview.rows.len())).await?;
+        let page: PreviewPage =
+            cli.api.get(&format!("{path}&offset={}", preview.rows.len())).await?;
         if page.rows.is_empty() {
             break;
         }

@@ -1,4 +1,5 @@
-//! Logs in to the host of a node, and verifies that it is that node. A name in DNS or in the ssh configuration may lead elsewhere by now.
+//! Logs in to the host of a node, and verifies that it is that node. A name in DNS or in the ssh
+//! configuration may lead elsewhere by now.
 
 use crate::cli::Api;
 use crate::error::{CliError, CliResult};
@@ -28,12 +29,20 @@ pub(super) async fn log_in_all(members: &[Member]) -> Vec<CliResult<Host>> {
 
 /// Returns unverified hosts.
 pub(super) async fn connect_all(members: &[Member]) -> Vec<CliResult<Host>> {
-    let destinations = Vec::from_iter(members.iter().map(|member| member.destination().map(str::parse::<Destination>)));
-    let mut connections = Host::connect_all(&Vec::from_iter(destinations.iter().flatten().flatten().cloned())).await.into_iter();
+    let destinations = Vec::from_iter(
+        members.iter().map(|member| member.destination().map(str::parse::<Destination>)),
+    );
+    let mut connections =
+        Host::connect_all(&Vec::from_iter(destinations.iter().flatten().flatten().cloned()))
+            .await
+            .into_iter();
     let mut hosts = Vec::new();
     for (member, destination) in members.iter().zip(destinations) {
         hosts.push(match destination {
-            Some(Ok(_)) => connections.next().expect("each valid destination has a result").map_err(CliError::from),
+            Some(Ok(_)) => connections
+                .next()
+                .expect("each valid destination has a result")
+                .map_err(CliError::from),
             Some(Err(error)) => Err(format!("invalid label {SSH_LABEL}: {error}").into()),
             None if is_this_machine(member).await => Ok(Host::local()),
             None => Err(format!("no SSH destination is known; {}", label_advice(member)).into()),
@@ -47,24 +56,38 @@ pub(super) async fn is_member(member: &Member, host: &Host) -> CliResult<bool> {
     let id = match read_info(host.agent().clone()).await {
         Ok(info) if info.local_node_state == LocalNodeState::Inactive => return Ok(false),
         Ok(info) if !info.node_id.is_empty() => info.node_id,
-        // A locked agent reports no id, and an upgrade must be able to replace an agent that does not start.
+        // A locked agent reports no id, and an upgrade must be able to replace an agent that does
+        // not start.
         info => match read_stored_id(host).await? {
             Some(id) => id,
-            None => return Err(host.error(format!("cannot be identified, because its node is {}", info?.local_node_state)).into()),
+            None => {
+                return Err(host
+                    .error(format!(
+                        "cannot be identified, because its node is {}",
+                        info?.local_node_state
+                    ))
+                    .into());
+            }
         },
     };
-    require(id == member.id.as_str(), format!("{} is another node ({id:.25}); {}", host.name(), label_advice(member)))?;
+    require(
+        id == member.id.as_str(),
+        format!("{} is another node ({id:.25}); {}", host.name(), label_advice(member)),
+    )?;
     Ok(true)
 }
 
 async fn read_stored_id(host: &Host) -> CliResult<Option<String>> {
     let text = host.run("record=/var/lib/swarm/node.json; if [ -e $record ]; then cat $record; else echo null; fi").await?;
-    let record: Value = serde_json::from_str(&text).map_err(|error| host.error(format!("invalid node.json: {error}")))?;
+    let record: Value = serde_json::from_str(&text)
+        .map_err(|error| host.error(format!("invalid node.json: {error}")))?;
     Ok(record["nodeId"].as_str().map(str::to_owned))
 }
 
 async fn is_this_machine(member: &Member) -> bool {
-    read_info(Client::new(Endpoint::unix(DEFAULT_SOCKET))).await.is_ok_and(|info| info.node_id == member.id.as_str())
+    read_info(Client::new(Endpoint::unix(DEFAULT_SOCKET)))
+        .await
+        .is_ok_and(|info| info.node_id == member.id.as_str())
 }
 
 pub(super) async fn read_info(agent: Client) -> CliResult<SwarmInfo> {

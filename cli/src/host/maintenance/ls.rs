@@ -22,13 +22,16 @@ const FORMATS: Formats = Formats {
 
 pub(super) async fn run(args: &ListArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    let nodes: Vec<Node> = cli.api.get(&Filters::from_flags(&args.list.filter).url("/nodes", &[])).await?;
+    let nodes: Vec<Node> =
+        cli.api.get(&Filters::from_flags(&args.list.filter).url("/nodes", &[])).await?;
     let mut members = Vec::from_iter(nodes.into_iter().map(Member::from));
     members.sort_by(|a, b| natural::compare(&a.name, &b.name));
     if args.list.is_quiet() {
         return members.iter().try_for_each(|member| print_line(member.id.as_str()));
     }
-    let observed = for_each_host(log_in_all(&members).await, async |host| Programs::observe(&host?).await).await;
+    let observed =
+        for_each_host(log_in_all(&members).await, async |host| Programs::observe(&host?).await)
+            .await;
     let header = Header::new([
         ("ID", "ID"),
         ("Hostname", "HOSTNAME"),
@@ -39,7 +42,10 @@ pub(super) async fn run(args: &ListArgs, invocation: &Invocation, cli: &Cli) -> 
         ("Version", "VERSION"),
         ("Note", "NOTE"),
     ]);
-    let rows = members.iter().zip(&observed).map(|(member, programs)| to_row(member, programs.as_ref().ok()));
+    let rows = members
+        .iter()
+        .zip(&observed)
+        .map(|(member, programs)| to_row(member, programs.as_ref().ok()));
     print_rows(&FORMATS, args.list.format(""), false, &header, rows)?;
     for (member, programs) in members.iter().zip(observed) {
         if let Err(error) = programs {

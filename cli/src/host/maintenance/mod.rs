@@ -1,4 +1,5 @@
-//! The commands for hosts that are in the swarm. Each checks all hosts first, then changes one at a time, and stops at the first fault.
+//! The commands for hosts that are in the swarm. Each checks all hosts first, then changes one at a
+//! time, and stops at the first fault.
 
 mod cluster;
 mod drain;
@@ -30,7 +31,11 @@ pub(crate) enum MaintenanceCommand {
     Reboot(reboot::RebootArgs),
 }
 
-pub(super) async fn run(command: &MaintenanceCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn run(
+    command: &MaintenanceCommand,
+    invocation: &Invocation,
+    cli: &Cli,
+) -> CliResult {
     match command {
         MaintenanceCommand::Ls(args) => ls::run(args, invocation, cli).await,
         MaintenanceCommand::Rm(args) => rm::run(args, invocation, cli).await,

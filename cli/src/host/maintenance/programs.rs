@@ -45,10 +45,16 @@ pub(super) struct Programs {
 impl Programs {
     pub(super) async fn observe(host: &Host) -> CliResult<Self> {
         let output = host.run(&format!("{SCRIPT}echo \"boot $(cat {BOOT_ID_FILE})\"")).await?;
-        let value = |key: &str| output.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
+        let value =
+            |key: &str| output.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
         let word = |key: &str| {
-            let is_word = |text: &&str| (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
-            value(key).filter(is_word).map(str::to_owned).ok_or_else(|| host.error(format!("reports an invalid {key}")))
+            let is_word = |text: &&str| {
+                (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
+            };
+            value(key)
+                .filter(is_word)
+                .map(str::to_owned)
+                .ok_or_else(|| host.error(format!("reports an invalid {key}")))
         };
         let unit = |name| match value(name) {
             Some("current") => UnitState::RunsInstalledProgram,

@@ -1,9 +1,13 @@
-//! `host reboot`: drains and reboots one host at a time. The node's [`RebootRecord`] shows where an interrupted run continues.
+//! `host reboot`: drains and reboots one host at a time. The node's [`RebootRecord`] shows where an
+//! interrupted run continues.
 
 use super::cluster::{
-    collect_checks, ensure_healthy, explain_stop, print_step, read_member, read_members, read_unlock_request, update_node, wait_for_quorum,
+    collect_checks, ensure_healthy, explain_stop, print_step, read_member, read_members,
+    read_unlock_request, update_node, wait_for_quorum,
 };
-use super::drain::{check_drain, drain, prepare_drain, read_former_replicas, wait_for_replacements};
+use super::drain::{
+    check_drain, drain, prepare_drain, read_former_replicas, wait_for_replacements,
+};
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{log_in, log_in_all};
 use super::programs::{BOOT_ID_FILE, Programs};
@@ -14,11 +18,15 @@ use crate::output::print_line;
 use crate::wait::{require, wait_for};
 use std::time::Duration;
 use swarm_files::beneath::read_input_text;
-use swarm_hosts::maintenance::{DrainPolicy, Member, RebootRecord, RoleOrder, check_restart, check_restarts, select_members, sort_members};
+use swarm_hosts::maintenance::{
+    DrainPolicy, Member, RebootRecord, RoleOrder, check_restart, check_restarts, select_members,
+    sort_members,
+};
 use swarm_hosts::{Host, for_each_host};
 use swarm_types::{Availability, NodeId, REBOOT_LABEL};
 
-/// The timer lets the script report its result before sshd stops. A repeated run may find the host already shutting down.
+/// The timer lets the script report its result before sshd stops. A repeated run may find the host
+/// already shutting down.
 const REBOOT_SCRIPT: &str = r#"systemd-run --quiet --on-active=2 --timer-property=AccuracySec=100ms systemctl reboot ||
     [ "$(systemctl is-system-running)" = stopping ]"#;
 /// `ufw limit` blocks a client after six connections in 30 seconds.
@@ -39,7 +47,10 @@ pub(crate) struct RebootArgs {
 
 impl RebootArgs {
     fn policy(&self, member: &Member) -> DrainPolicy {
-        DrainPolicy { is_reactivated: final_availability(member) == Availability::Active, ..self.drain.policy() }
+        DrainPolicy {
+            is_reactivated: final_availability(member) == Availability::Active,
+            ..self.drain.policy()
+        }
     }
 }
 
@@ -50,31 +61,47 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
     let members = read_members(cli).await?;
     let selected = select_members(&members, &args.hosts)?;
     let is_resumed = selected.iter().any(RebootRecord::is_started);
-    let is_done = |member: &Member| is_resumed && RebootRecord::of(member) == Some(RebootRecord::Done);
+    let is_done =
+        |member: &Member| is_resumed && RebootRecord::of(member) == Some(RebootRecord::Done);
     let (done, mut pending): (Vec<_>, Vec<_>) = selected.iter().cloned().partition(is_done);
     sort_members(&mut pending, RoleOrder::WorkersFirst);
     // Unfinished reboots come first, in the order that `check_other_reboots` allows.
     pending.sort_by_key(|member| {
-        let rank =
-            RebootRecord::is_started(member).then(|| (member.supports_quorum(), member.availability != Availability::Drain, member.id));
+        let rank = RebootRecord::is_started(member).then(|| {
+            (member.supports_quorum(), member.availability != Availability::Drain, member.id)
+        });
         (rank.is_none(), rank)
     });
     check_restarts(&members, &pending)?;
     let hosts = log_in_all(&pending).await;
-    let checks = for_each_host(pending.iter().zip(&hosts), |(member, host)| check_host(member, host, &members, args, cli)).await;
+    let checks = for_each_host(pending.iter().zip(&hosts), |(member, host)| {
+        check_host(member, host, &members, args, cli)
+    })
+    .await;
     let notes = collect_checks(&pending, checks)?;
 
     print_line("Plan:")?;
-    done.iter().try_for_each(|member| print_line(&format!("  {}: already rebooted by the unfinished run", member.name)))?;
+    done.iter().try_for_each(|member| {
+        print_line(&format!("  {}: already rebooted by the unfinished run", member.name))
+    })?;
     for (member, notes) in pending.iter().zip(notes) {
-        let steps = if RebootRecord::is_started(member) { "finish the reboot" } else { "drain, reboot" };
-        print_line(&format!("  {}: {steps}, set the availability to {}", member.name, final_availability(member)))?;
+        let steps =
+            if RebootRecord::is_started(member) { "finish the reboot" } else { "drain, reboot" };
+        print_line(&format!(
+            "  {}: {steps}, set the availability to {}",
+            member.name,
+            final_availability(member)
+        ))?;
         notes.iter().try_for_each(|note| print_line(&format!("    {note}")))?;
     }
     if args.run.dry_run == Some(true) {
         return Ok(());
     }
-    remove_records(pending.iter().filter(|member| RebootRecord::of(member) == Some(RebootRecord::Done)), cli).await?;
+    remove_records(
+        pending.iter().filter(|member| RebootRecord::of(member) == Some(RebootRecord::Done)),
+        cli,
+    )
+    .await?;
     for member in &pending {
         reboot_host(member.id, args, cli).await.map_err(|error| explain_stop(member, &error))?;
     }
@@ -84,30 +111,48 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
 /// An operator who has ended the drain of an unfinished reboot overrides its record.
 fn final_availability(member: &Member) -> Availability {
     match RebootRecord::of(member) {
-        Some(RebootRecord::Started { availability, .. }) if member.availability == Availability::Drain => availability,
+        Some(RebootRecord::Started { availability, .. })
+            if member.availability == Availability::Drain =>
+        {
+            availability
+        }
         _ => member.availability,
     }
 }
 
 /// Returns the notes for the plan.
-async fn check_host(member: &Member, host: &CliResult<Host>, members: &[Member], args: &RebootArgs, cli: &Cli) -> CliResult<Vec<String>> {
+async fn check_host(
+    member: &Member,
+    host: &CliResult<Host>,
+    members: &[Member],
+    args: &RebootArgs,
+    cli: &Cli,
+) -> CliResult<Vec<String>> {
     let host = match host {
         Ok(host) => host,
         // The wait for the host reports the error if it lasts.
-        Err(_) if RebootRecord::is_started(member) => return Ok(vec!["the host is not back yet".to_owned()]),
+        Err(_) if RebootRecord::is_started(member) => {
+            return Ok(vec!["the host is not back yet".to_owned()]);
+        }
         Err(error) => return Err(error.clone()),
     };
     let programs = Programs::observe(host).await?;
-    if matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != programs.boot_id) {
+    if matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != programs.boot_id)
+    {
         return Ok(Vec::new());
     }
-    let is_this_machine = read_input_text(BOOT_ID_FILE).is_ok_and(|id| id.trim() == programs.boot_id);
+    let is_this_machine =
+        read_input_text(BOOT_ID_FILE).is_ok_and(|id| id.trim() == programs.boot_id);
     require(!is_this_machine, "the reboot would end this command; run it on another machine")?;
-    require(programs.starts_at_boot, "the agent would not start after the reboot; run `systemctl enable swarm-agent` on the host")?;
+    require(
+        programs.starts_at_boot,
+        "the agent would not start after the reboot; run `systemctl enable swarm-agent` on the host",
+    )?;
     let policy = args.policy(member);
     let mut notes = check_drain(member, policy, cli).await?;
     if member.is_manager() && members.iter().filter(|other| other.is_manager()).count() < 3 {
-        let effect = "with fewer than three managers, the swarm has no leader until the host is back";
+        let effect =
+            "with fewer than three managers, the swarm has no leader until the host is back";
         require(policy.allow_downtime, format!("{effect}; use --allow-downtime"))?;
         notes.push(effect.to_owned());
     }
@@ -122,9 +167,13 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
     let unlock_request = read_unlock_request(member, cli).await?;
     let (mut host, current_boot) = wait_for_login(member, None, timeout).await?;
     let mut replicas = Vec::new();
-    if !matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != current_boot) {
+    if !matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != current_boot)
+    {
         replicas = prepare_drain(member, policy, cli).await?;
-        let record = RebootRecord::Started { availability: final_availability(member), boot_id: current_boot.clone() };
+        let record = RebootRecord::Started {
+            availability: final_availability(member),
+            boot_id: current_boot.clone(),
+        };
         wait_for_quorum(id, check_restart, cli).await?;
         drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], timeout, cli).await?;
         wait_for_quorum(id, check_restart, cli).await?;
@@ -132,13 +181,18 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
         // The interrupted run may have requested the reboot, which then closes this connection.
         match requested {
             Ok(_) => print_step(member, "rebooting")?,
-            Err(error) if RebootRecord::is_started(member) => print_step(member, &format!("may be rebooting already: {error}"))?,
+            Err(error) if RebootRecord::is_started(member) => {
+                print_step(member, &format!("may be rebooting already: {error}"))?
+            }
             Err(error) => return Err(error.into()),
         }
         drop(host);
         (host, _) = wait_for_login(member, Some(&current_boot), timeout).await?;
     }
-    wait_for("the node", timeout, async || ensure_healthy(member, &host, unlock_request.as_ref(), cli).await).await?;
+    wait_for("the node", timeout, async || {
+        ensure_healthy(member, &host, unlock_request.as_ref(), cli).await
+    })
+    .await?;
     update_node(id, &[("Availability", final_availability(member).as_str())], &[], cli).await?;
     if RebootRecord::is_started(member) {
         replicas.extend(read_former_replicas(member, cli).await?);
@@ -149,7 +203,11 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
 }
 
 /// Returns the host and its boot id, which differs from `old_boot`.
-async fn wait_for_login(member: &Member, old_boot: Option<&str>, timeout: Duration) -> CliResult<(Host, String)> {
+async fn wait_for_login(
+    member: &Member,
+    old_boot: Option<&str>,
+    timeout: Duration,
+) -> CliResult<(Host, String)> {
     let mut has_logged_in = old_boot.is_some();
     wait_for("the host", timeout, async || {
         if std::mem::replace(&mut has_logged_in, true) {

@@ -1,6 +1,10 @@
-//! `host rm`: drains, demotes, leaves and removes. The state of the node and of its host shows where an interrupted run continues.
+//! `host rm`: drains, demotes, leaves and removes. The state of the node and of its host shows
+//! where an interrupted run continues.
 
-use super::cluster::{ELECTION_TIMEOUT, collect_checks, explain_stop, print_step, read_member, read_members, update_node, wait_for_quorum};
+use super::cluster::{
+    ELECTION_TIMEOUT, collect_checks, explain_stop, print_step, read_member, read_members,
+    update_node, wait_for_quorum,
+};
 use super::drain::{check_drain, drain, prepare_drain, wait_for_replacements};
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{connect_all, is_member, log_in, read_info};
@@ -12,7 +16,9 @@ use crate::output::{print_line, warn};
 use crate::wait::{require, wait_for, within};
 use serde_json::Value;
 use std::time::Duration;
-use swarm_hosts::maintenance::{DrainPolicy, Member, RoleOrder, check_removal, select_members, sort_members};
+use swarm_hosts::maintenance::{
+    DrainPolicy, Member, RoleOrder, check_removal, select_members, sort_members,
+};
 use swarm_hosts::{Host, for_each_host};
 use swarm_types::{NodeId, NodeState, Role};
 
@@ -52,7 +58,10 @@ pub(super) async fn run(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> Cl
     let ids = Vec::from_iter(selected.iter().map(|member| member.id));
     check_removal(&members, &ids)?;
     let hosts = selected.iter().zip(connect_all(&selected).await);
-    let removals = collect_checks(&selected, for_each_host(hosts, |(member, host)| check_host(member, host, args, cli)).await)?;
+    let removals = collect_checks(
+        &selected,
+        for_each_host(hosts, |(member, host)| check_host(member, host, args, cli)).await,
+    )?;
     let successor = find_successor(&members, &ids, cli).await?;
 
     print_line("Plan:")?;
@@ -63,9 +72,14 @@ pub(super) async fn run(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> Cl
         removal.notes.iter().try_for_each(|note| print_line(&format!("    {note}")))?;
     }
     if let Some(successor) = &successor {
-        print_line(&format!("A context from `host add` changes to {}, whose user joins the group docker.", successor.name()))?;
+        print_line(&format!(
+            "A context from `host add` changes to {}, whose user joins the group docker.",
+            successor.name()
+        ))?;
     }
-    if selected.iter().any(Member::is_manager) && members.iter().filter(|other| other.is_manager() && !ids.contains(&other.id)).count() == 2
+    if selected.iter().any(Member::is_manager)
+        && members.iter().filter(|other| other.is_manager() && !ids.contains(&other.id)).count()
+            == 2
     {
         warn("WARNING: two managers remain, and the swarm needs both. Promote or add a third one.");
     }
@@ -78,18 +92,31 @@ pub(super) async fn run(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> Cl
     let through_successor = successor.map(|host| cli.with_client(host.agent().clone()));
     let cli = through_successor.as_ref().unwrap_or(cli);
     for (member, removal) in selected.iter().zip(&removals) {
-        remove_host(member.id, removal.host.as_ref(), args, cli).await.map_err(|error| explain_stop(member, &error))?;
+        remove_host(member.id, removal.host.as_ref(), args, cli)
+            .await
+            .map_err(|error| explain_stop(member, &error))?;
     }
     Ok(())
 }
 
-async fn check_host(member: &Member, host: CliResult<Host>, args: &RmArgs, cli: &Cli) -> CliResult<Removal> {
+async fn check_host(
+    member: &Member,
+    host: CliResult<Host>,
+    args: &RmArgs,
+    cli: &Cli,
+) -> CliResult<Removal> {
     let mut removal = match observe_host(member, host).await {
         Ok(removal) => removal,
-        Err(error) if args.force == Some(true) => {
-            Removal { host: None, notes: vec![error.to_string(), "run `swarm leave --force` on the host if it still exists".to_owned()] }
+        Err(error) if args.force == Some(true) => Removal {
+            host: None,
+            notes: vec![
+                error.to_string(),
+                "run `swarm leave --force` on the host if it still exists".to_owned(),
+            ],
+        },
+        Err(error) => {
+            return Err(format!("{error}\n--force removes the node without its host").into());
         }
-        Err(error) => return Err(format!("{error}\n--force removes the node without its host").into()),
     };
     removal.notes.extend(check_drain(member, args.policy(), cli).await?);
     Ok(removal)
@@ -97,17 +124,29 @@ async fn check_host(member: &Member, host: CliResult<Host>, args: &RmArgs, cli: 
 
 async fn observe_host(member: &Member, host: CliResult<Host>) -> CliResult<Removal> {
     let host = host?;
-    read_info(host.agent().clone()).await.map_err(|error| error.context("the host cannot leave without its agent"))?;
+    read_info(host.agent().clone())
+        .await
+        .map_err(|error| error.context("the host cannot leave without its agent"))?;
     if !is_member(member, &host).await? {
-        require(member.state != NodeState::Ready, format!("the node is ready, but {} is in no swarm", host.name()))?;
+        require(
+            member.state != NodeState::Ready,
+            format!("the node is ready, but {} is in no swarm", host.name()),
+        )?;
         return Ok(Removal { host: None, notes: Vec::new() });
     }
-    // The check of the drain does not see the volumes of global services, of services without replicas, and of removed stacks.
-    let list: Value = within(ENGINE_TIMEOUT, Api::new(host.engine().clone()).get("/volumes")).await?;
-    let names = list["Volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["Name"].as_str());
+    // The check of the drain does not see the volumes of global services, of services without
+    // replicas, and of removed stacks.
+    let list: Value =
+        within(ENGINE_TIMEOUT, Api::new(host.engine().clone()).get("/volumes")).await?;
+    let names = list["Volumes"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|volume| volume["Name"].as_str());
     let mut names = Vec::from_iter(names.filter(|name| !is_generated_name(name)));
     names.sort_unstable();
-    let note = (!names.is_empty()).then(|| format!("these volumes stay on its disk: {}", names.join(", ")));
+    let note = (!names.is_empty())
+        .then(|| format!("these volumes stay on its disk: {}", names.join(", ")));
     Ok(Removal { host: Some(host), notes: Vec::from_iter(note) })
 }
 
@@ -117,13 +156,19 @@ fn is_generated_name(volume: &str) -> bool {
 }
 
 /// Returns a remaining manager if the client is connected to a removed one.
-async fn find_successor(members: &[Member], removed: &[NodeId], cli: &Cli) -> CliResult<Option<Host>> {
+async fn find_successor(
+    members: &[Member],
+    removed: &[NodeId],
+    cli: &Cli,
+) -> CliResult<Option<Host>> {
     let connected = cli.api.swarm_info().await?.node_id;
     if !removed.iter().any(|id| id.as_str() == connected) {
         return Ok(None);
     }
     let mut problems = vec!["the client is connected to a manager that is to be removed, and can log in to no other one".to_owned()];
-    for member in members.iter().filter(|member| member.supports_quorum() && !removed.contains(&member.id)) {
+    for member in
+        members.iter().filter(|member| member.supports_quorum() && !removed.contains(&member.id))
+    {
         match log_in(member).await {
             Ok(host) => return Ok(Some(host)),
             Err(error) => problems.push(format!("{}: {error}", member.name)),
@@ -143,7 +188,10 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
         print_step(member, "demoting")?;
         // The leader checks the quorum again.
         update_node(id, &[("Role", Role::Worker.as_str())], &[], cli).await?;
-        wait_for("the demotion", timeout, async || require(!read_member(id, cli).await?.is_manager(), "it is still a manager")).await?;
+        wait_for("the demotion", timeout, async || {
+            require(!read_member(id, cli).await?.is_manager(), "it is still a manager")
+        })
+        .await?;
     }
     if let Some(host) = host {
         print_step(member, "leaving")?;
@@ -156,9 +204,11 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
         })
         .await?;
     }
-    wait_for("the removal", ELECTION_TIMEOUT, async || match cli.api.client().delete(&format!("/nodes/{id}?force=1")).finish().await {
-        Err(error) if !error.is_not_found() => Err(error.into()),
-        _ => Ok(()),
+    wait_for("the removal", ELECTION_TIMEOUT, async || {
+        match cli.api.client().delete(&format!("/nodes/{id}?force=1")).finish().await {
+            Err(error) if !error.is_not_found() => Err(error.into()),
+            _ => Ok(()),
+        }
     })
     .await?;
     print_step(member, "removed")

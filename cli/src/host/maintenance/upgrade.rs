@@ -1,6 +1,10 @@
-//! `host upgrade`: installs a package on one host at a time. A host is finished when its units run exactly the programs of the package.
+//! `host upgrade`: installs a package on one host at a time. A host is finished when its units run
+//! exactly the programs of the package.
 
-use super::cluster::{collect_checks, ensure_healthy, explain_stop, print_step, read_members, read_unlock_request, wait_for_quorum};
+use super::cluster::{
+    collect_checks, ensure_healthy, explain_stop, print_step, read_members, read_unlock_request,
+    wait_for_quorum,
+};
 use super::flags::RunFlags;
 use super::login::log_in_all;
 use super::programs::{Programs, UnitState};
@@ -12,7 +16,9 @@ use crate::wait::{require, wait_for};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
-use swarm_hosts::maintenance::{HostVersion, Member, check_restart, check_restarts, plan_upgrade, select_members, sort_members};
+use swarm_hosts::maintenance::{
+    HostVersion, Member, check_restart, check_restarts, plan_upgrade, select_members, sort_members,
+};
 use swarm_hosts::{Host, Package, StagedPackage, for_each_host, observe_system};
 
 #[derive(clap::Args, Debug)]
@@ -42,52 +48,83 @@ pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
     print_line("Checking the hosts and uploading the package.")?;
     let package = Package::locate(args.package.as_deref())?;
     let hosts = collect_checks(&selected, log_in_all(&selected).await)?;
-    let checks = for_each_host(selected.iter().zip(hosts), |(member, host)| check_host(member, host, &package)).await;
-    let upgrades = BTreeMap::from_iter(selected.iter().map(|member| member.id).zip(collect_checks(&selected, checks)?));
+    let checks = for_each_host(selected.iter().zip(hosts), |(member, host)| {
+        check_host(member, host, &package)
+    })
+    .await;
+    let upgrades = BTreeMap::from_iter(
+        selected.iter().map(|member| member.id).zip(collect_checks(&selected, checks)?),
+    );
 
     // Each host reads the version from its copy of the package.
     let version = &upgrades.values().next().ok_or("the swarm has no node")?.package.version;
-    require(upgrades.values().all(|upgrade| upgrade.package.version == *version), "the hosts disagree on the version of the package")?;
-    let mut versions = observe_versions(&Vec::from_iter(members.iter().filter(|member| !upgrades.contains_key(&member.id)).cloned())).await;
-    versions.extend(selected.iter().map(|member| to_version(member, upgrades[&member.id].previous_version.clone(), true)));
-    let order = plan_upgrade(&versions, version, args.allow_downgrade == Some(true)).map_err(|error| error.to_string())?;
+    require(
+        upgrades.values().all(|upgrade| upgrade.package.version == *version),
+        "the hosts disagree on the version of the package",
+    )?;
+    let mut versions = observe_versions(&Vec::from_iter(
+        members.iter().filter(|member| !upgrades.contains_key(&member.id)).cloned(),
+    ))
+    .await;
+    versions.extend(
+        selected
+            .iter()
+            .map(|member| to_version(member, upgrades[&member.id].previous_version.clone(), true)),
+    );
+    let order = plan_upgrade(&versions, version, args.allow_downgrade == Some(true))
+        .map_err(|error| error.to_string())?;
     sort_members(&mut selected, order);
     // An interrupted upgrade comes first, because its manager may restart at any moment.
     selected.sort_by_key(|member| !upgrades[&member.id].package.is_installed);
 
     print_line("Plan:")?;
-    selected.iter().try_for_each(|member| print_line(&format!("  {}: {}", member.name, describe(&upgrades[&member.id]))))?;
+    selected.iter().try_for_each(|member| {
+        print_line(&format!("  {}: {}", member.name, describe(&upgrades[&member.id])))
+    })?;
     selected.retain(|member| !upgrades[&member.id].is_finished);
     check_restarts(&members, &selected)?;
-    if selected.iter().any(Member::is_manager) && members.iter().filter(|member| member.is_manager()).count() < 3 {
+    if selected.iter().any(Member::is_manager)
+        && members.iter().filter(|member| member.is_manager()).count() < 3
+    {
         print_line("With fewer than three managers, writes pause while one restarts.")?;
     }
     if args.run.dry_run == Some(true) {
         return Ok(());
     }
     for member in &selected {
-        upgrade_host(member, &upgrades[&member.id], args.run.timeout(), cli).await.map_err(|error| explain_stop(member, &error))?;
+        upgrade_host(member, &upgrades[&member.id], args.run.timeout(), cli)
+            .await
+            .map_err(|error| explain_stop(member, &error))?;
     }
     Ok(())
 }
 
 async fn check_host(member: &Member, host: Host, package: &Package) -> CliResult<Upgrade> {
     let facts = observe_system(&host).await?;
-    require(facts.has_systemd && facts.installation.is_some(), "Swarm does not run from a package under systemd; upgrade it by hand")?;
+    require(
+        facts.has_systemd && facts.installation.is_some(),
+        "Swarm does not run from a package under systemd; upgrade it by hand",
+    )?;
     let programs = Programs::observe(&host).await?;
     let package = package.stage(&host, &facts).await?;
-    let is_finished = package.is_installed && member.is_healthy() && check_units(member, &programs).is_ok();
+    let is_finished =
+        package.is_installed && member.is_healthy() && check_units(member, &programs).is_ok();
     Ok(Upgrade { host, package, previous_version: programs.version, is_finished })
 }
 
-/// Reads the versions of the hosts that are not upgraded. A lost host must not prevent the upgrade of the others.
+/// Reads the versions of the hosts that are not upgraded. A lost host must not prevent the upgrade
+/// of the others.
 async fn observe_versions(members: &[Member]) -> Vec<HostVersion> {
-    let observed = for_each_host(log_in_all(members).await, async |host| Programs::observe(&host?).await).await;
+    let observed =
+        for_each_host(log_in_all(members).await, async |host| Programs::observe(&host?).await)
+            .await;
     let mut versions = Vec::new();
     for (member, programs) in members.iter().zip(observed) {
         match programs {
             Ok(programs) => versions.push(to_version(member, programs.version, false)),
-            Err(error) => warn(&format!("WARNING: the version of {} is not checked: {error}", member.name)),
+            Err(error) => {
+                warn(&format!("WARNING: the version of {} is not checked: {error}", member.name))
+            }
         }
     }
     versions
@@ -102,12 +139,19 @@ fn describe(Upgrade { package, previous_version, is_finished, .. }: &Upgrade) ->
     match (is_finished, package.is_installed) {
         (true, _) => format!("already runs this build of {version}"),
         (false, true) => format!("finish the upgrade to {version}"),
-        (false, false) if version == previous_version => format!("install another build of {version}"),
+        (false, false) if version == previous_version => {
+            format!("install another build of {version}")
+        }
         (false, false) => format!("replace {previous_version} with {version}"),
     }
 }
 
-async fn upgrade_host(member: &Member, Upgrade { host, package, .. }: &Upgrade, timeout: Duration, cli: &Cli) -> CliResult {
+async fn upgrade_host(
+    member: &Member,
+    Upgrade { host, package, .. }: &Upgrade,
+    timeout: Duration,
+    cli: &Cli,
+) -> CliResult {
     wait_for_quorum(member.id, check_restart, cli).await?;
     let unlock_request = read_unlock_request(member, cli).await?;
     print_step(member, "installing")?;
@@ -119,7 +163,10 @@ async fn upgrade_host(member: &Member, Upgrade { host, package, .. }: &Upgrade, 
     }
     // The agent restarts its manager, except under autolock.
     if unlock_request.is_some() && programs.manager == UnitState::RunsReplacedProgram {
-        wait_for("the agent", timeout, async || ensure_healthy(member, host, unlock_request.as_ref(), cli).await).await?;
+        wait_for("the agent", timeout, async || {
+            ensure_healthy(member, host, unlock_request.as_ref(), cli).await
+        })
+        .await?;
         wait_for_quorum(member.id, check_restart, cli).await?;
         print_step(member, "restarting and unlocking the manager")?;
         host.run("systemctl restart swarm-manager.service").await?;
@@ -133,6 +180,12 @@ async fn upgrade_host(member: &Member, Upgrade { host, package, .. }: &Upgrade, 
 }
 
 fn check_units(member: &Member, programs: &Programs) -> CliResult {
-    require(programs.agent == UnitState::RunsInstalledProgram, "the new agent does not run; see `journalctl -u swarm-agent`")?;
-    require(!member.is_manager() || programs.manager == UnitState::RunsInstalledProgram, "the new manager does not run; see `swarm doctor`")
+    require(
+        programs.agent == UnitState::RunsInstalledProgram,
+        "the new agent does not run; see `journalctl -u swarm-agent`",
+    )?;
+    require(
+        !member.is_manager() || programs.manager == UnitState::RunsInstalledProgram,
+        "the new manager does not run; see `swarm doctor`",
+    )
 }

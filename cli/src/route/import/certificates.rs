@@ -18,11 +18,14 @@ const REGISTRY_LABELS: [&str; 7] = ["ac", "co", "com", "edu", "gov", "net", "org
 pub(super) fn import_account(config: &mut TraefikConfig, acme: &mut AcmeSpec) -> CliResult {
     let options = &mut config.static_options;
     let mut names = Vec::from_iter(options.list_children(RESOLVERS));
-    names.sort_by_key(|name| options.get(&format!("{RESOLVERS}.{name}.acme.caserver")).contains(STAGING));
+    names.sort_by_key(|name| {
+        options.get(&format!("{RESOLVERS}.{name}.acme.caserver")).contains(STAGING)
+    });
     let mut has_account = false;
     for name in names {
         let key = |option: &str| format!("{RESOLVERS}.{name}.acme.{option}");
-        let [email, directory] = ["email", "caserver"].map(|option| options.take(&key(option)).unwrap_or_default());
+        let [email, directory] =
+            ["email", "caserver"].map(|option| options.take(&key(option)).unwrap_or_default());
         for challenge in ["httpchallenge", "tlschallenge"] {
             options.take_section(&key(challenge));
         }
@@ -32,9 +35,19 @@ pub(super) fn import_account(config: &mut TraefikConfig, acme: &mut AcmeSpec) ->
             "it has no email; run `swarm update --acme-email ADDRESS`"
         } else if !has_account {
             has_account = true;
-            let roots = options.take_list(&key("cacertificates")).into_iter().chain(config.container.variable("LEGO_CA_CERTIFICATES"));
-            let roots = roots.map(|path| config.container.read_file(&path)).collect::<Result<Vec<_>, _>>()?.join("\n");
-            let ca_cert = if roots.is_empty() && directory == acme.directory { acme.ca_cert.clone() } else { roots };
+            let roots = options
+                .take_list(&key("cacertificates"))
+                .into_iter()
+                .chain(config.container.variable("LEGO_CA_CERTIFICATES"));
+            let roots = roots
+                .map(|path| config.container.read_file(&path))
+                .collect::<Result<Vec<_>, _>>()?
+                .join("\n");
+            let ca_cert = if roots.is_empty() && directory == acme.directory {
+                acme.ca_cert.clone()
+            } else {
+                roots
+            };
             *acme = AcmeSpec { email, directory, ca_cert };
             continue;
         } else if email == acme.email && directory == acme.directory {
@@ -47,52 +60,85 @@ pub(super) fn import_account(config: &mut TraefikConfig, acme: &mut AcmeSpec) ->
     Ok(())
 }
 
-/// Traefik asks DNS for the zone of a name. Here it is one of `named_zones`, or else the registered domain.
-pub(super) fn import_zones(config: &mut TraefikConfig, named_zones: &[String]) -> BTreeMap<String, DnsZoneSpec> {
+/// Traefik asks DNS for the zone of a name. Here it is one of `named_zones`, or else the registered
+/// domain.
+pub(super) fn import_zones(
+    config: &mut TraefikConfig,
+    named_zones: &[String],
+) -> BTreeMap<String, DnsZoneSpec> {
     let mut requested = take_requested_domains(config);
     let mut zones = BTreeMap::<String, DnsZoneSpec>::new();
     for resolver in config.static_options.list_children(RESOLVERS) {
-        let mut challenge = config.static_options.take_section(&format!("{RESOLVERS}.{resolver}.acme.dnschallenge"));
+        let mut challenge = config
+            .static_options
+            .take_section(&format!("{RESOLVERS}.{resolver}.acme.dnschallenge"));
         let Some(provider) = challenge.take("provider") else { continue };
-        let stores = config.acme_stores.iter().filter(|(name, _)| *name == resolver).flat_map(|(_, store)| &store.0);
-        let issued = stores.filter(|(key, _)| key.contains("].domain.")).flat_map(|(_, names)| split_domains(names));
-        let domains = BTreeSet::from_iter(requested.extract_if(.., |(own, _)| own.is_empty() || *own == resolver).map(|(_, name)| name));
+        let stores = config
+            .acme_stores
+            .iter()
+            .filter(|(name, _)| *name == resolver)
+            .flat_map(|(_, store)| &store.0);
+        let issued = stores
+            .filter(|(key, _)| key.contains("].domain."))
+            .flat_map(|(_, names)| split_domains(names));
+        let domains = BTreeSet::from_iter(
+            requested
+                .extract_if(.., |(own, _)| own.is_empty() || *own == resolver)
+                .map(|(_, name)| name),
+        );
         let mut names = Vec::from_iter(issued.chain(domains.iter().cloned()));
         if names.is_empty() {
             names.extend_from_slice(named_zones);
         }
         match read_provider(&provider, &mut challenge, &config.container) {
-            Err(reason) => config.omissions.push(format!("the DNS challenge of the resolver {resolver}: {reason}")),
-            Ok(_) if names.is_empty() => {
-                config.omissions.push(format!("the DNS challenge of the resolver {resolver}: name its zone with --zone"))
-            }
+            Err(reason) => config
+                .omissions
+                .push(format!("the DNS challenge of the resolver {resolver}: {reason}")),
+            Ok(_) if names.is_empty() => config.omissions.push(format!(
+                "the DNS challenge of the resolver {resolver}: name its zone with --zone"
+            )),
             Ok(spec) => {
                 for name in names {
-                    let zone = zones.entry(find_zone(&name, named_zones)).or_insert_with(|| spec.clone());
-                    zone.domains.extend((name.starts_with('*') || domains.contains(&name)).then_some(name));
+                    let zone =
+                        zones.entry(find_zone(&name, named_zones)).or_insert_with(|| spec.clone());
+                    zone.domains
+                        .extend((name.starts_with('*') || domains.contains(&name)).then_some(name));
                 }
             }
         }
     }
-    config.omissions.extend(
-        requested.into_iter().map(|(_, name)| format!("the domain {name}: without a DNS challenge, only a route orders a certificate")),
-    );
+    config.omissions.extend(requested.into_iter().map(|(_, name)| {
+        format!("the domain {name}: without a DNS challenge, only a route orders a certificate")
+    }));
     zones
 }
 
 /// Returns the resolver and the name of each `tls.domains` that disappears with Traefik.
 fn take_requested_domains(config: &mut TraefikConfig) -> Vec<(String, String)> {
     let mut requested = Vec::new();
-    for options in config.dynamic_files.iter_mut().chain([&mut config.static_options, &mut config.container.labels]) {
+    for options in config
+        .dynamic_files
+        .iter_mut()
+        .chain([&mut config.static_options, &mut config.container.labels])
+    {
         for (section, resolver_key, domains_key) in [
             ("entrypoints", "http.tls.certresolver", "http.tls.domains"),
             ("http.routers", "tls.certresolver", "tls.domains"),
             ("tls.stores", "defaultgeneratedcert.resolver", "defaultgeneratedcert.domain"),
         ] {
             for name in options.list_children(section) {
-                let resolver = options.take(&format!("{section}.{name}.{resolver_key}")).unwrap_or_default().to_ascii_lowercase();
+                let resolver = options
+                    .take(&format!("{section}.{name}.{resolver_key}"))
+                    .unwrap_or_default()
+                    .to_ascii_lowercase();
                 let domains = options.take_section(&format!("{section}.{name}.{domains_key}"));
-                requested.extend(domains.0.values().flat_map(|names| split_domains(names)).map(|name| (resolver.clone(), name)));
+                requested.extend(
+                    domains
+                        .0
+                        .values()
+                        .flat_map(|names| split_domains(names))
+                        .map(|name| (resolver.clone(), name)),
+                );
             }
         }
     }
@@ -103,19 +149,34 @@ fn split_domains(names: &str) -> impl Iterator<Item = String> {
     names.split(',').map(|name| name.trim().to_ascii_lowercase()).filter(|name| !name.is_empty())
 }
 
-fn read_provider(name: &str, challenge: &mut Options, container: &TraefikContainer) -> Result<DnsZoneSpec, String> {
+fn read_provider(
+    name: &str,
+    challenge: &mut Options,
+    container: &TraefikContainer,
+) -> Result<DnsZoneSpec, String> {
     let provider = if name == "dnsupdate" { Ok(DnsProvider::Rfc2136) } else { name.parse() };
-    let mut spec =
-        DnsZoneSpec { provider: provider.map_err(|_| format!("the provider {name} is not supported"))?, ..DnsZoneSpec::default() };
+    let mut spec = DnsZoneSpec {
+        provider: provider.map_err(|_| format!("the provider {name} is not supported"))?,
+        ..DnsZoneSpec::default()
+    };
     for variable in spec.provider.variable_names() {
-        let of_file = || container.variable(&format!("{variable}_FILE")).map(|path| container.read_file(&path));
+        let of_file = || {
+            container.variable(&format!("{variable}_FILE")).map(|path| container.read_file(&path))
+        };
         if let Some(value) = container.variable(variable).map(Ok).or_else(of_file) {
-            spec.variables.0.insert(variable.to_owned(), value.map_err(|reason| format!("{reason}, or set {variable}"))?.trim().to_owned());
+            spec.variables.0.insert(
+                variable.to_owned(),
+                value.map_err(|reason| format!("{reason}, or set {variable}"))?.trim().to_owned(),
+            );
         }
     }
     for text in challenge.take_list("resolvers") {
-        let address = text.parse::<IpAddr>().map(|address| SocketAddr::new(address, 53)).or_else(|_| text.parse());
-        spec.resolvers.push(address.map_err(|_| format!("its DNS server {text} must be an IP address"))?);
+        let address = text
+            .parse::<IpAddr>()
+            .map(|address| SocketAddr::new(address, 53))
+            .or_else(|_| text.parse());
+        spec.resolvers
+            .push(address.map_err(|_| format!("its DNS server {text} must be an IP address"))?);
     }
     // The manager checks the real names.
     spec.check("example.com").map_err(|error| error.to_string())?;
@@ -123,23 +184,39 @@ fn read_provider(name: &str, challenge: &mut Options, container: &TraefikContain
 }
 
 fn find_zone(name: &str, named_zones: &[String]) -> String {
-    let named = named_zones.iter().filter(|zone| format!(".{name}").ends_with(&format!(".{zone}"))).max_by_key(|zone| zone.len());
+    let named = named_zones
+        .iter()
+        .filter(|zone| format!(".{name}").ends_with(&format!(".{zone}")))
+        .max_by_key(|zone| zone.len());
     let labels = Vec::from_iter(name.trim_start_matches("*.").split('.'));
-    let count = if matches!(labels[..], [.., second, top] if top.len() == 2 && REGISTRY_LABELS.contains(&second)) { 3 } else { 2 };
+    let count = if matches!(labels[..], [.., second, top] if top.len() == 2 && REGISTRY_LABELS.contains(&second))
+    {
+        3
+    } else {
+        2
+    };
     named.cloned().unwrap_or_else(|| labels[labels.len().saturating_sub(count)..].join("."))
 }
 
-pub(super) fn import_acme_certificates(config: &mut TraefikConfig, acme: &AcmeSpec) -> CliResult<BTreeMap<String, Payload>> {
+pub(super) fn import_acme_certificates(
+    config: &mut TraefikConfig,
+    acme: &AcmeSpec,
+) -> CliResult<BTreeMap<String, Payload>> {
     let mut certificates = BTreeMap::new();
     for (resolver, store) in &mut config.acme_stores {
-        if store.get("account.registration.uri").contains(STAGING) && !acme.directory.contains(STAGING) {
-            config.omissions.push(format!("the certificates of the resolver {resolver}: a test server has issued them"));
+        if store.get("account.registration.uri").contains(STAGING)
+            && !acme.directory.contains(STAGING)
+        {
+            config.omissions.push(format!(
+                "the certificates of the resolver {resolver}: a test server has issued them"
+            ));
             continue;
         }
         for (index, entry) in store.take_children("certificates") {
             let name = format!("{} ({resolver}{index})", entry.get("domain.main"));
             let decode = |key: &str| {
-                serde_json::from_value::<Payload>(entry.get(key).into()).map_err(|error| format!("invalid {key} of {name}: {error}"))
+                serde_json::from_value::<Payload>(entry.get(key).into())
+                    .map_err(|error| format!("invalid {key} of {name}: {error}"))
             };
             let pem = [decode("certificate")?.bytes(), decode("key")?.bytes()].join(&b'\n');
             certificates.insert(name, pem.into());
@@ -153,7 +230,10 @@ pub(super) fn import_certificate_files(config: &mut TraefikConfig) -> BTreeMap<S
     let mut secrets = BTreeMap::new();
     for file in &mut config.dynamic_files {
         let listed = file.take_children("tls.certificates").into_iter().map(|(_, pair)| pair);
-        for pair in listed.chain([file.take_section("tls.stores.default.defaultcertificate")]).filter(|pair| pair.is_on("certfile")) {
+        for pair in listed
+            .chain([file.take_section("tls.stores.default.defaultcertificate")])
+            .filter(|pair| pair.is_on("certfile"))
+        {
             let path = pair.get("certfile");
             let stem = if path.contains("-----BEGIN") {
                 secrets.len().to_string()
@@ -161,11 +241,18 @@ pub(super) fn import_certificate_files(config: &mut TraefikConfig) -> BTreeMap<S
                 path.replace(|c: char| !c.is_ascii_alphanumeric(), "-")
             };
             // The name of a secret has at most 64 characters.
-            let name = format!("traefik-{}", stem[stem.len().saturating_sub(56)..].trim_matches('-'));
+            let name =
+                format!("traefik-{}", stem[stem.len().saturating_sub(56)..].trim_matches('-'));
             match [path, pair.get("keyfile")].map(|path| config.container.read_file(path)) {
-                [Ok(chain), Ok(key)] if chain == key => drop(secrets.insert(name, chain.into_bytes().into())),
-                [Ok(chain), Ok(key)] => drop(secrets.insert(name, format!("{chain}\n{key}").into_bytes().into())),
-                [Err(reason), _] | [_, Err(reason)] => config.omissions.push(format!("a certificate: {reason}")),
+                [Ok(chain), Ok(key)] if chain == key => {
+                    drop(secrets.insert(name, chain.into_bytes().into()))
+                }
+                [Ok(chain), Ok(key)] => {
+                    drop(secrets.insert(name, format!("{chain}\n{key}").into_bytes().into()))
+                }
+                [Err(reason), _] | [_, Err(reason)] => {
+                    config.omissions.push(format!("a certificate: {reason}"))
+                }
             }
         }
     }

@@ -1,7 +1,9 @@
 //! Describes Traefik's container from a stack file, and finds the container's files on this host.
 
 use super::options::{Options, parse_yaml, to_text};
-use crate::{error::CliResult, output::warn, service::environment::process_variable, stack::load_options};
+use crate::{
+    error::CliResult, output::warn, service::environment::process_variable, stack::load_options,
+};
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -82,7 +84,9 @@ fn is_directory(path: &Path) -> bool {
 }
 
 fn is_configuration(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| ["yml", "yaml", "toml"].iter().any(|known| extension.eq_ignore_ascii_case(known)))
+    path.extension().is_some_and(|extension| {
+        ["yml", "yaml", "toml"].iter().any(|known| extension.eq_ignore_ascii_case(known))
+    })
 }
 
 impl TraefikContainer {
@@ -92,28 +96,48 @@ impl TraefikContainer {
         let options = LoadOptions { profiles: &profiles, ..load_options(Dialect::Compose) };
         let project = load(sources, &options).map_err(|error| error.to_string())?;
         project.warnings().iter().for_each(|warning| warn(warning));
-        let stack = parse_yaml(&project.to_yaml(&options).map_err(|error| error.to_string())?.replace("$$", "$"))?;
-        let services = list_entries(&stack["services"])
-            .filter(|(name, service)| service_name.map_or_else(|| is_traefik_image(&to_text(&service["image"])), |chosen| *name == chosen));
+        let stack = parse_yaml(
+            &project.to_yaml(&options).map_err(|error| error.to_string())?.replace("$$", "$"),
+        )?;
+        let services = list_entries(&stack["services"]).filter(|(name, service)| {
+            service_name.map_or_else(
+                || is_traefik_image(&to_text(&service["image"])),
+                |chosen| *name == chosen,
+            )
+        });
         let [(_, service)] = Vec::from_iter(services)[..] else {
-            return Err(format!("{} does not have exactly one service that runs Traefik; name it with --service", sources[0].name).into());
+            return Err(format!(
+                "{} does not have exactly one service that runs Traefik; name it with --service",
+                sources[0].name
+            )
+            .into());
         };
         let mut container = Self::default();
-        for word in list_items(&service["entrypoint"]).chain(list_items(&service["command"])).map(to_text) {
+        for word in
+            list_items(&service["entrypoint"]).chain(list_items(&service["command"])).map(to_text)
+        {
             // The script of `sh -c` has the flags.
             let script = split_words(&word.replace("\\\n", " ")).filter(|_| !word.starts_with('-'));
             container.command.extend(script.unwrap_or_else(|| vec![word]));
         }
-        container.variables = list_entries(&service["environment"]).map(|(name, value)| (name.clone(), to_text(value))).collect();
+        container.variables = list_entries(&service["environment"])
+            .map(|(name, value)| (name.clone(), to_text(value)))
+            .collect();
         for labels in [&service["labels"], &service["deploy"]["labels"]] {
             container.labels.0.extend(Options::from_document(labels).take_section("traefik").0);
         }
         for port in list_items(&service["ports"]).filter(|port| port["protocol"] != "udp") {
             // Only a port with an address keeps its short form.
-            let long_form = || ["host_ip", "published", "target"].map(|key| to_text(&port[key])).join(":");
+            let long_form =
+                || ["host_ip", "published", "target"].map(|key| to_text(&port[key])).join(":");
             let text = port.as_str().map_or_else(long_form, str::to_owned);
-            if let [target, published, address] = Vec::from_iter(text.trim_end_matches("/tcp").rsplitn(3, ':'))[..] {
-                container.ports.entry(target.to_owned()).or_insert_with(|| is_any_address(address).then(|| published.to_owned()));
+            if let [target, published, address] =
+                Vec::from_iter(text.trim_end_matches("/tcp").rsplitn(3, ':'))[..]
+            {
+                container
+                    .ports
+                    .entry(target.to_owned())
+                    .or_insert_with(|| is_any_address(address).then(|| published.to_owned()));
             }
         }
         container.read_mounts(service, &stack);
@@ -122,7 +146,8 @@ impl TraefikContainer {
 
     fn read_mounts(&mut self, service: &Value, stack: &Value) {
         for mount in list_items(&service["volumes"]) {
-            let source = (mount["type"] == "bind").then(|| FileSource::Host(to_text(&mount["source"]).into()));
+            let source = (mount["type"] == "bind")
+                .then(|| FileSource::Host(to_text(&mount["source"]).into()));
             self.mounts.insert(to_container_path(&to_text(&mount["target"])), source);
         }
         for (section, dir) in [("configs", "/"), ("secrets", "/run/secrets")] {
@@ -130,8 +155,14 @@ impl TraefikContainer {
                 let name = to_text(&reference["source"]);
                 let target = Path::new(dir).join(reference["target"].as_str().unwrap_or(&name));
                 let object = &stack[section][&name];
-                let inline = object["content"].as_str().map(|text| FileSource::Inline { target: target.clone(), text: text.to_owned() });
-                self.mounts.insert(target, object["file"].as_str().map(|file| FileSource::Host(file.into())).or(inline));
+                let inline = object["content"].as_str().map(|text| FileSource::Inline {
+                    target: target.clone(),
+                    text: text.to_owned(),
+                });
+                self.mounts.insert(
+                    target,
+                    object["file"].as_str().map(|file| FileSource::Host(file.into())).or(inline),
+                );
             }
         }
     }
@@ -142,9 +173,15 @@ impl TraefikContainer {
 
     pub(super) fn find_mounted(&self, path: &str) -> Option<FileSource> {
         let path = to_container_path(path);
-        let (rest, source) = self.mounts.iter().rev().find_map(|(target, source)| Some((path.strip_prefix(target).ok()?, source)))?;
+        let (rest, source) = self
+            .mounts
+            .iter()
+            .rev()
+            .find_map(|(target, source)| Some((path.strip_prefix(target).ok()?, source)))?;
         match source.clone()? {
-            FileSource::Host(dir) => Some(clean_path(&dir.join(rest))).filter(|path| exists(path)).map(FileSource::Host),
+            FileSource::Host(dir) => {
+                Some(clean_path(&dir.join(rest))).filter(|path| exists(path)).map(FileSource::Host)
+            }
             inline @ FileSource::Inline { .. } => Some(inline),
         }
     }
@@ -153,15 +190,21 @@ impl TraefikContainer {
     pub(super) fn find(&self, path: &str) -> Option<FileSource> {
         let parts = Vec::from_iter(Path::new(path).components());
         let ends = (0..parts.len()).map(|start| PathBuf::from_iter(&parts[start..]));
-        let mut candidates = ends.flat_map(|end| self.search_dirs.iter().map(move |dir| clean_path(&dir.join(&end))));
-        self.find_mounted(path).or_else(|| candidates.find(|path| exists(path)).map(FileSource::Host))
+        let mut candidates = ends
+            .flat_map(|end| self.search_dirs.iter().map(move |dir| clean_path(&dir.join(&end))));
+        self.find_mounted(path)
+            .or_else(|| candidates.find(|path| exists(path)).map(FileSource::Host))
     }
 
     /// Returns the paths of the mounts inside of a folder that may hold configuration.
     pub(super) fn list_mounts_below(&self, dir: &str) -> Vec<String> {
         let dir = to_container_path(dir);
-        let is_dir = |source: &Option<FileSource>| source.as_ref().is_some_and(|source| is_directory(source.path()));
-        let below = self.mounts.iter().filter(|(target, source)| target.starts_with(&dir) && (is_configuration(target) || is_dir(source)));
+        let is_dir = |source: &Option<FileSource>| {
+            source.as_ref().is_some_and(|source| is_directory(source.path()))
+        };
+        let below = self.mounts.iter().filter(|(target, source)| {
+            target.starts_with(&dir) && (is_configuration(target) || is_dir(source))
+        });
         below.map(|(target, _)| target.display().to_string()).collect()
     }
 
@@ -170,12 +213,18 @@ impl TraefikContainer {
         if path.contains("-----BEGIN") {
             return Ok(path.to_owned());
         }
-        self.find(path).ok_or_else(|| format!("this host lacks {path}; copy it beside the named files"))?.read()
+        self.find(path)
+            .ok_or_else(|| format!("this host lacks {path}; copy it beside the named files"))?
+            .read()
     }
 
     /// The operator's environment supplies a variable that the container lacks.
     pub(super) fn variable(&self, name: &str) -> Option<String> {
-        self.variables.get(name).cloned().filter(|value| !value.is_empty()).or_else(|| process_variable(name))
+        self.variables
+            .get(name)
+            .cloned()
+            .filter(|value| !value.is_empty())
+            .or_else(|| process_variable(name))
     }
 }
 

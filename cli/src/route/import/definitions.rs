@@ -5,16 +5,25 @@ use crate::error::CliResult;
 use std::collections::BTreeMap;
 use swarm_types::{Labels, ProxySpec};
 
-/// An unusable middleware is stored too, so that it closes its routes and no label stands in for it.
+/// An unusable middleware is stored too, so that it closes its routes and no label stands in for
+/// it.
 pub(super) fn import_middlewares(config: &mut TraefikConfig, proxy: &mut ProxySpec) -> CliResult {
     let mut middlewares = take_definitions(config, "http.middlewares");
     // The labels of Traefik's own service disappear with it.
     middlewares.extend(
-        config.container.labels.take_children("http.middlewares").into_iter().map(|(name, options)| (format!("{name}@swarm"), options)),
+        config
+            .container
+            .labels
+            .take_children("http.middlewares")
+            .into_iter()
+            .map(|(name, options)| (format!("{name}@swarm"), options)),
     );
     for (name, mut options) in middlewares {
         if options.0.values().any(|value| value.contains("{{")) && !options.is_on("plugin") {
-            return Err(format!("the middleware {name} has a template, and the only supported action is env").into());
+            return Err(format!(
+                "the middleware {name} has a template, and the only supported action is env"
+            )
+            .into());
         }
         // A middleware with only empty options must still exist.
         let has_value = options.0.values().any(|value| !value.is_empty());
@@ -41,13 +50,22 @@ pub(super) fn import_middlewares(config: &mut TraefikConfig, proxy: &mut ProxySp
 /// Any other empty option has its default in Traefik.
 fn accepts_empty_value(key: &str) -> bool {
     let parts = Vec::from_iter(key.split('.'));
-    matches!(parts[..], [_] | [_, "replacement"] | ["plugin", ..] | ["headers", "customrequestheaders" | "customresponseheaders", _, ..])
+    matches!(
+        parts[..],
+        [_] | [_, "replacement"]
+            | ["plugin", ..]
+            | ["headers", "customrequestheaders" | "customresponseheaders", _, ..]
+    )
 }
 
 fn embed_users(options: &mut Options, container: &TraefikContainer) -> Result<(), String> {
     if let Some(path) = options.0.get("basicauth.usersfile") {
         let text = container.read_file(path)?;
-        let of_file = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned);
+        let of_file = text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
+            .map(str::to_owned);
         let users = Vec::from_iter(of_file.chain(options.take_list("basicauth.users")));
         options.0.remove("basicauth.usersfile");
         options.0.insert("basicauth.users".to_owned(), users.join(","));
@@ -57,14 +75,19 @@ fn embed_users(options: &mut Options, container: &TraefikContainer) -> Result<()
 
 fn embed_roots(options: &mut Options, container: &TraefikContainer) -> Result<(), String> {
     if let Some(paths) = options.0.get_mut("rootcas") {
-        *paths = paths.split(',').map(|path| container.read_file(path.trim())).collect::<Result<Vec<_>, _>>()?.join("\n");
+        *paths = paths
+            .split(',')
+            .map(|path| container.read_file(path.trim()))
+            .collect::<Result<Vec<_>, _>>()?
+            .join("\n");
     }
     Ok(())
 }
 
 pub(super) fn import_transports(config: &mut TraefikConfig, proxy: &mut ProxySpec) {
     let mut transports = take_definitions(config, "http.serverstransports");
-    let default = Some(config.static_options.take_section("serverstransport")).filter(|options| !options.0.is_empty());
+    let default = Some(config.static_options.take_section("serverstransport"))
+        .filter(|options| !options.0.is_empty());
     transports.extend(default.map(|options| (ProxySpec::DEFAULT_TRANSPORT.to_owned(), options)));
     for (name, mut options) in transports {
         options.0.retain(|_, value| !value.is_empty());
@@ -77,9 +100,13 @@ pub(super) fn import_transports(config: &mut TraefikConfig, proxy: &mut ProxySpe
 
 pub(super) fn import_tls_options(config: &mut TraefikConfig, proxy: &mut ProxySpec) -> CliResult {
     for (name, options) in take_definitions(config, "tls.options") {
-        let checks_clients = options.is_on("clientauth") && options.get("clientauth.clientauthtype") != "NoClientCert";
+        let checks_clients = options.is_on("clientauth")
+            && options.get("clientauth.clientauthtype") != "NoClientCert";
         if checks_clients && name == "default@file" {
-            return Err("the default TLS options require client certificates, which the proxy cannot check".into());
+            return Err(
+                "the default TLS options require client certificates, which the proxy cannot check"
+                    .into(),
+            );
         }
         let accepted = &mut proxy.entry_points.get_or_insert_default().tls_options;
         if checks_clients {
@@ -97,7 +124,8 @@ pub(super) fn import_tls_options(config: &mut TraefikConfig, proxy: &mut ProxySp
 
 /// Returns the objects of a section by `NAME@file`. The first file with a name wins, as in Traefik.
 fn take_definitions(config: &mut TraefikConfig, section: &str) -> BTreeMap<String, Options> {
-    let definitions = config.dynamic_files.iter_mut().rev().flat_map(|file| file.take_children(section));
+    let definitions =
+        config.dynamic_files.iter_mut().rev().flat_map(|file| file.take_children(section));
     definitions.map(|(name, options)| (format!("{name}@file"), options)).collect()
 }
 

@@ -6,18 +6,23 @@ use std::collections::BTreeSet;
 use swarm_routing::{RouteKind, find_entry_point};
 use swarm_types::{DefaultEntryPoints, EntryPoints, HttpsRedirect, ProxySpec};
 
-/// Keeps each setting that the configuration does not mention. The TLS options of `proxy` must be complete.
+/// Keeps each setting that the configuration does not mention. The TLS options of `proxy` must be
+/// complete.
 pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxySpec) -> CliResult {
     let names = config.static_options.list_children("entrypoints");
     if names.is_empty() {
-        config.omissions.push("entry points: the input has no static configuration with any".to_owned());
+        config
+            .omissions
+            .push("entry points: the input has no static configuration with any".to_owned());
         return Ok(());
     }
     let http = choose_entry_point(config, &names, RouteKind::Http, None);
     let https = choose_entry_point(config, &names, RouteKind::Https, http);
     let mut settings = proxy.entry_points().clone();
-    let is_default = |name: &String| config.static_options.is_on(&format!("entrypoints.{name}.asdefault"));
-    let has_tls = https.is_some_and(|name| config.static_options.is_on(&format!("entrypoints.{name}.http.tls")));
+    let is_default =
+        |name: &String| config.static_options.is_on(&format!("entrypoints.{name}.asdefault"));
+    let has_tls = https
+        .is_some_and(|name| config.static_options.is_on(&format!("entrypoints.{name}.http.tls")));
     settings.default = Some(match [http, https].map(|name| name.is_some_and(is_default)) {
         [true, false] => DefaultEntryPoints::Http,
         [false, true] => DefaultEntryPoints::Https,
@@ -27,18 +32,23 @@ pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxyS
         _ if has_tls => DefaultEntryPoints::Both,
         _ => settings.default.unwrap_or(DefaultEntryPoints::Http),
     });
-    for (kind, chosen, entry_point) in [(RouteKind::Http, http, &mut settings.http), (RouteKind::Https, https, &mut settings.https)] {
+    for (kind, chosen, entry_point) in [
+        (RouteKind::Http, http, &mut settings.http),
+        (RouteKind::Https, https, &mut settings.https),
+    ] {
         let Some(name) = chosen else { continue };
         if !names.iter().filter(|name| has_usual_name(name, kind)).eq([name]) {
             entry_point.names = vec![name.clone()];
         }
-        let middlewares = config.static_options.take_list(&format!("entrypoints.{name}.http.middlewares"));
+        let middlewares =
+            config.static_options.take_list(&format!("entrypoints.{name}.http.middlewares"));
         if !middlewares.is_empty() {
             entry_point.middlewares = middlewares;
         }
         import_listener(config, name, proxy)?;
     }
-    settings.redirect = http.and_then(|name| read_redirect(config, name, https)).unwrap_or(settings.redirect);
+    settings.redirect =
+        http.and_then(|name| read_redirect(config, name, https)).unwrap_or(settings.redirect);
     for name in names.iter().filter(|name| ![http, https].contains(&Some(*name))) {
         config.static_options.take_section(&format!("entrypoints.{name}"));
         config.omissions.push(format!("the entry point {name}: the proxy has only the ports for HTTP and HTTPS; publish a port instead"));
@@ -51,7 +61,8 @@ fn has_usual_name(name: &str, kind: RouteKind) -> bool {
     find_entry_point(name, &EntryPoints::default()) == Some(kind)
 }
 
-/// Takes the entry point on the public port, or else the one whose routers the proxy serves by its usual name.
+/// Takes the entry point on the public port, or else the one whose routers the proxy serves by its
+/// usual name.
 fn choose_entry_point<'a>(
     config: &mut TraefikConfig,
     names: &'a BTreeSet<String>,
@@ -60,16 +71,22 @@ fn choose_entry_point<'a>(
 ) -> Option<&'a String> {
     let port = if kind == RouteKind::Https { "443" } else { "80" };
     let find_public_port = |name: &str| {
-        let (address, port) =
-            config.static_options.get(&format!("entrypoints.{name}.address")).trim_end_matches("/tcp").rsplit_once(':')?;
+        let (address, port) = config
+            .static_options
+            .get(&format!("entrypoints.{name}.address"))
+            .trim_end_matches("/tcp")
+            .rsplit_once(':')?;
         let ports = &config.container.ports;
-        if ports.is_empty() { Some(port) } else { ports.get(port)?.as_deref() }.filter(|_| is_any_address(address))
+        if ports.is_empty() { Some(port) } else { ports.get(port)?.as_deref() }
+            .filter(|_| is_any_address(address))
     };
     let mut free = names.iter().filter(|name| Some(*name) != taken);
     if let Some(name) = free.clone().find(|name| find_public_port(name) == Some(port)) {
         return Some(name);
     }
-    let name = free.find(|name| has_usual_name(name, kind) && !matches!(find_public_port(name), Some("80" | "443")))?;
+    let name = free.find(|name| {
+        has_usual_name(name, kind) && !matches!(find_public_port(name), Some("80" | "443"))
+    })?;
     config
         .omissions
         .push(format!("the address of the entry point {name}: the proxy serves its routers on all addresses, by default on port {port}"));
@@ -94,7 +111,8 @@ fn import_listener(config: &mut TraefikConfig, name: &str, proxy: &mut ProxySpec
     let senders = options.take_list(&key("proxyprotocol.trustedips"));
     proxy.proxy_protocol |= !senders.is_empty();
     for text in senders.iter().chain(&options.take_list(&key("forwardedheaders.trustedips"))) {
-        let subnet = parse_subnet(text).map_err(|reason| format!("invalid trustedIPs of the entry point {name}: {reason}"))?;
+        let subnet = parse_subnet(text)
+            .map_err(|reason| format!("invalid trustedIPs of the entry point {name}: {reason}"))?;
         if !proxy.trusted_proxies.contains(&subnet) {
             proxy.trusted_proxies.push(subnet);
         }
@@ -103,14 +121,21 @@ fn import_listener(config: &mut TraefikConfig, name: &str, proxy: &mut ProxySpec
 }
 
 /// Leaves a redirect to any other target unread.
-fn read_redirect(config: &mut TraefikConfig, name: &str, https: Option<&String>) -> Option<HttpsRedirect> {
+fn read_redirect(
+    config: &mut TraefikConfig,
+    name: &str,
+    https: Option<&String>,
+) -> Option<HttpsRedirect> {
     let options = &mut config.static_options;
     let key = |option: &str| format!("entrypoints.{name}.http.redirections.entrypoint.{option}");
     let target = options.get(&key("to")).to_ascii_lowercase();
-    if (target != ":443" && Some(&target) != https) || !matches!(options.get(&key("scheme")), "" | "https") {
+    if (target != ":443" && Some(&target) != https)
+        || !matches!(options.get(&key("scheme")), "" | "https")
+    {
         return None;
     }
-    let is_permanent = options.get(&key("permanent")).is_empty() || options.is_on(&key("permanent"));
+    let is_permanent =
+        options.get(&key("permanent")).is_empty() || options.is_on(&key("permanent"));
     for option in ["to", "scheme", "permanent"] {
         options.take(&key(option));
     }

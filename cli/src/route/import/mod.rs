@@ -2,8 +2,10 @@
 //!
 //! Invariants:
 //! - One request stores everything, and only if the settings are still those of the shown plan.
-//! - The output names each option that no reader has taken, but has no value of a middleware, no key and no token.
-//! - A guard that cannot be imported closes its routes, or fails the import if it guards a whole entry point.
+//! - The output names each option that no reader has taken, but has no value of a middleware, no
+//!   key and no token.
+//! - A guard that cannot be imported closes its routes, or fails the import if it guards a whole
+//!   entry point.
 
 mod container;
 mod options;
@@ -50,8 +52,14 @@ const OMITTED_SECTIONS: [(&str, &str); 11] = [
     ("experimental", "the proxy runs no plugins"),
     ("providers.docker.constraints", "the proxy serves the routers of all services"),
     ("providers.swarm.constraints", "the proxy serves the routers of all services"),
-    ("providers.docker.exposedbydefault", "the proxy serves each router with a rule, unless its service has traefik.enable=false"),
-    ("providers.swarm.exposedbydefault", "the proxy serves each router with a rule, unless its service has traefik.enable=false"),
+    (
+        "providers.docker.exposedbydefault",
+        "the proxy serves each router with a rule, unless its service has traefik.enable=false",
+    ),
+    (
+        "providers.swarm.exposedbydefault",
+        "the proxy serves each router with a rule, unless its service has traefik.enable=false",
+    ),
 ];
 
 #[derive(clap::Args, Debug)]
@@ -81,9 +89,16 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
     let request = build_request(&mut config, &stored, &args.zone)?;
     let path = format!("{}?version={}", paths::IMPORT_ROUTES, swarm.version.index);
     let plan: RouteImportPlan = cli.api.post(&format!("{path}&dry-run=true"), &request).await?;
-    let changes = Vec::from_iter(request.proxy.iter().flat_map(|proxy| describe_changes(&stored, proxy)).chain(plan.changes));
+    let changes = Vec::from_iter(
+        request.proxy.iter().flat_map(|proxy| describe_changes(&stored, proxy)).chain(plan.changes),
+    );
     let files = Vec::from_iter(config.paths.iter().map(|path| path.display().to_string()));
-    for (title, lines) in [("Read", &files), ("To set", &changes), ("Not imported", &config.omissions), ("Warnings", &plan.warnings)] {
+    for (title, lines) in [
+        ("Read", &files),
+        ("To set", &changes),
+        ("Not imported", &config.omissions),
+        ("Warnings", &plan.warnings),
+    ] {
         if !lines.is_empty() {
             print_line(&format!("{title}:\n  {}", lines.join("\n  ")))?;
         }
@@ -106,7 +121,11 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
 }
 
 /// Keeps the ports of the proxy and whether it is on, because Traefik may still run.
-fn build_request(config: &mut TraefikConfig, stored: &ProxySpec, zones: &[String]) -> CliResult<RouteImport> {
+fn build_request(
+    config: &mut TraefikConfig,
+    stored: &ProxySpec,
+    zones: &[String],
+) -> CliResult<RouteImport> {
     let mut proxy = stored.clone();
     definitions::import_middlewares(config, &mut proxy)?;
     definitions::import_transports(config, &mut proxy);
@@ -131,9 +150,17 @@ fn report_unread_options(config: &mut TraefikConfig) {
             config.static_options.take(&format!("providers.{provider}{option}"));
         }
     }
-    config.container.labels.0.retain(|key, _| ["http.routers.", "tcp.", "udp."].iter().any(|start| key.starts_with(start)));
+    config.container.labels.0.retain(|key, _| {
+        ["http.routers.", "tcp.", "udp."].iter().any(|start| key.starts_with(start))
+    });
     let mut unread = std::mem::take(&mut config.static_options);
-    unread.0.extend(config.dynamic_files.iter().chain([&config.container.labels]).flat_map(|options| options.0.clone()));
+    unread.0.extend(
+        config
+            .dynamic_files
+            .iter()
+            .chain([&config.container.labels])
+            .flat_map(|options| options.0.clone()),
+    );
     for (section, consequence) in OMITTED_SECTIONS {
         let names = Vec::from_iter(unread.list_children(section)).join(", ");
         if !unread.take_section(section).0.is_empty() {
@@ -144,21 +171,32 @@ fn report_unread_options(config: &mut TraefikConfig) {
             });
         }
     }
-    config.omissions.extend(unread.0.keys().map(|key| format!("{key}: the proxy has no such setting")));
+    config
+        .omissions
+        .extend(unread.0.keys().map(|key| format!("{key}: the proxy has no such setting")));
     config.omissions.dedup();
 }
 
 fn describe_changes(old: &ProxySpec, new: &ProxySpec) -> Vec<String> {
-    let settings = list_proxy_settings(old).into_iter().zip(list_proxy_settings(new)).filter(|(old, new)| old != new);
-    let mut changes = Vec::from_iter(
-        settings
-            .map(|((name, old), (_, new))| if old.is_empty() { format!("{name}: {new}") } else { format!("{name}: {new} (was {old})") }),
-    );
-    changes.extend((old.acme.ca_cert != new.acme.ca_cert).then(|| "ACME CA Certificate".to_owned()));
-    for (noun, old, new) in [("middleware", &old.middlewares, &new.middlewares), ("transport", &old.transports, &new.transports)] {
+    let settings = list_proxy_settings(old)
+        .into_iter()
+        .zip(list_proxy_settings(new))
+        .filter(|(old, new)| old != new);
+    let mut changes = Vec::from_iter(settings.map(|((name, old), (_, new))| {
+        if old.is_empty() { format!("{name}: {new}") } else { format!("{name}: {new} (was {old})") }
+    }));
+    changes
+        .extend((old.acme.ca_cert != new.acme.ca_cert).then(|| "ACME CA Certificate".to_owned()));
+    for (noun, old, new) in [
+        ("middleware", &old.middlewares, &new.middlewares),
+        ("transport", &old.transports, &new.transports),
+    ] {
         let [old, new] = [old.as_ref(), new.as_ref()].map(ProxySpec::group_definitions);
-        for (name, options) in new.iter().filter(|(name, options)| old.get(*name) != Some(*options)) {
-            let kinds = BTreeSet::from_iter(options.iter().filter_map(|option| option.key.split('.').next()));
+        for (name, options) in new.iter().filter(|(name, options)| old.get(*name) != Some(*options))
+        {
+            let kinds = BTreeSet::from_iter(
+                options.iter().filter_map(|option| option.key.split('.').next()),
+            );
             let note = if old.contains_key(name) { " (replaced)" } else { "" };
             changes.push(format!("{noun} {name}: {}{note}", Vec::from_iter(kinds).join(", ")));
         }

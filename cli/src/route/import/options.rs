@@ -3,7 +3,8 @@
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The keys are in lower case. A list has commas, and an empty section has an empty value. A reader removes the options that it applies.
+/// The keys are in lower case. A list has commas, and an empty section has an empty value. A reader
+/// removes the options that it applies.
 #[derive(Clone, Default)]
 pub(super) struct Options(pub(super) BTreeMap<String, String>);
 
@@ -13,20 +14,41 @@ impl Options {
         let mut words = words.iter().map(|word| word.trim()).peekable();
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--") else { continue };
-            let (key, value) =
-                flag.split_once('=').unwrap_or_else(|| (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or("true")));
+            let (key, value) = flag.split_once('=').unwrap_or_else(|| {
+                (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or("true"))
+            });
             let key = key.to_ascii_lowercase();
-            let is_list = [".middlewares", ".trustedips", ".sans", ".resolvers", ".rootcas"].iter().any(|end| key.ends_with(end));
+            let is_list = [".middlewares", ".trustedips", ".sans", ".resolvers", ".rootcas"]
+                .iter()
+                .any(|end| key.ends_with(end));
             let earlier = options.take(&key).filter(|_| is_list);
-            options.0.insert(key, earlier.map_or_else(|| value.to_owned(), |earlier| format!("{earlier},{value}")));
+            options.0.insert(
+                key,
+                earlier.map_or_else(|| value.to_owned(), |earlier| format!("{earlier},{value}")),
+            );
         }
         options
     }
 
     pub(super) fn from_variables(variables: &BTreeMap<String, String>) -> Self {
-        let to_part = |part: &str| if part.parse::<u8>().is_ok() { format!("[{part}]") } else { format!(".{}", part.to_ascii_lowercase()) };
-        let to_key = |name: &str| name.split('_').map(to_part).collect::<String>().trim_start_matches('.').to_owned();
-        Self(variables.iter().filter_map(|(name, value)| Some((to_key(name.strip_prefix("TRAEFIK_")?), value.clone()))).collect())
+        let to_part = |part: &str| {
+            if part.parse::<u8>().is_ok() {
+                format!("[{part}]")
+            } else {
+                format!(".{}", part.to_ascii_lowercase())
+            }
+        };
+        let to_key = |name: &str| {
+            name.split('_').map(to_part).collect::<String>().trim_start_matches('.').to_owned()
+        };
+        Self(
+            variables
+                .iter()
+                .filter_map(|(name, value)| {
+                    Some((to_key(name.strip_prefix("TRAEFIK_")?), value.clone()))
+                })
+                .collect(),
+        )
     }
 
     pub(super) fn from_document(document: &Value) -> Self {
@@ -38,14 +60,22 @@ impl Options {
     }
 
     fn insert(&mut self, key: String, value: &Value) {
-        // Joining would split an expression with a comma. Its middleware then has an unknown option, and closes its routes.
-        let needs_index = |item: &Value| item.is_object() || (key.ends_with("regex") && to_text(item).contains(','));
+        // Joining would split an expression with a comma. Its middleware then has an unknown
+        // option, and closes its routes.
+        let needs_index = |item: &Value| {
+            item.is_object() || (key.ends_with("regex") && to_text(item).contains(','))
+        };
         match value {
             Value::Object(fields) if !fields.is_empty() => {
-                fields.iter().for_each(|(name, value)| self.insert(format!("{key}.{}", name.to_ascii_lowercase()), value));
+                fields.iter().for_each(|(name, value)| {
+                    self.insert(format!("{key}.{}", name.to_ascii_lowercase()), value)
+                });
             }
             Value::Array(items) if items.iter().any(needs_index) => {
-                items.iter().enumerate().for_each(|(index, item)| self.insert(format!("{key}[{index}]"), item));
+                items
+                    .iter()
+                    .enumerate()
+                    .for_each(|(index, item)| self.insert(format!("{key}[{index}]"), item));
             }
             _ => drop(self.0.insert(key, to_text(value))),
         }
@@ -60,12 +90,23 @@ impl Options {
     }
 
     pub(super) fn take_list(&mut self, key: &str) -> Vec<String> {
-        self.take(key).iter().flat_map(|list| list.split(',')).map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
+        self.take(key)
+            .iter()
+            .flat_map(|list| list.split(','))
+            .map(|item| item.trim().to_owned())
+            .filter(|item| !item.is_empty())
+            .collect()
     }
 
     /// Removes a key and all keys below it. The result has the remaining parts of the keys.
     pub(super) fn take_section(&mut self, section: &str) -> Self {
-        let taken = self.0.iter().filter_map(|(key, value)| Some((strip_section(key, section)?.to_owned(), value.clone()))).collect();
+        let taken = self
+            .0
+            .iter()
+            .filter_map(|(key, value)| {
+                Some((strip_section(key, section)?.to_owned(), value.clone()))
+            })
+            .collect();
         self.0.retain(|key, _| strip_section(key, section).is_none());
         Self(taken)
     }
@@ -99,7 +140,8 @@ impl Options {
 /// The empty section has all keys.
 fn strip_section<'a>(key: &'a str, section: &str) -> Option<&'a str> {
     let rest = key.strip_prefix(section)?;
-    rest.strip_prefix('.').or((section.is_empty() || rest.is_empty() || rest.starts_with('[')).then_some(rest))
+    rest.strip_prefix('.')
+        .or((section.is_empty() || rest.is_empty() || rest.starts_with('[')).then_some(rest))
 }
 
 pub(super) fn to_text(value: &Value) -> String {

@@ -10,7 +10,8 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use swarm_compose::{Source, clean_path};
 
-const STATIC_SECTIONS: [&str; 6] = ["entrypoints", "providers", "certificatesresolvers", "serverstransport", "accesslog", "api"];
+const STATIC_SECTIONS: [&str; 6] =
+    ["entrypoints", "providers", "certificatesresolvers", "serverstransport", "accesslog", "api"];
 const DYNAMIC_SECTIONS: [&str; 4] = ["http", "tcp", "udp", "tls"];
 /// Traefik looks for its static file here, with each of its extensions.
 const STATIC_PATHS: [&str; 2] = ["/etc/traefik/traefik", "/traefik"];
@@ -20,7 +21,8 @@ pub(super) struct TraefikConfig {
     pub(super) container: TraefikContainer,
     pub(super) static_options: Options,
     pub(super) dynamic_files: Vec<Options>,
-    /// Traefik ignores these unless the static file is also its dynamic one, so they yield to all other files.
+    /// Traefik ignores these unless the static file is also its dynamic one, so they yield to all
+    /// other files.
     dynamic_options_of_static_file: Options,
     /// The accounts and certificates in `acme.json`, with the name of each resolver.
     pub(super) acme_stores: Vec<(String, Options)>,
@@ -32,7 +34,8 @@ pub(super) struct TraefikConfig {
 impl TraefikConfig {
     /// The first argument that starts with `--` and all later ones are Traefik's flags.
     pub(super) fn load(args: &[String], service: Option<&str>) -> CliResult<Self> {
-        let (names, flags) = args.split_at(args.iter().position(|arg| arg.starts_with("--")).unwrap_or(args.len()));
+        let (names, flags) =
+            args.split_at(args.iter().position(|arg| arg.starts_with("--")).unwrap_or(args.len()));
         let mut config = Self::default();
         let mut stacks = Vec::new();
         let mut others = Vec::new();
@@ -42,7 +45,10 @@ impl TraefikConfig {
                 let text = file.read()?;
                 let dir = file.path().parent().unwrap_or(Path::new("/")).to_owned();
                 search_dirs.push(dir.clone());
-                if text.lines().any(|line| line.starts_with("services:") || line.starts_with("include:")) {
+                if text
+                    .lines()
+                    .any(|line| line.starts_with("services:") || line.starts_with("include:"))
+                {
                     config.paths.push(file.path().to_owned());
                     stacks.push(Source { name: file.path().display().to_string(), dir, text });
                 } else {
@@ -53,7 +59,8 @@ impl TraefikConfig {
         if !stacks.is_empty() {
             config.container = TraefikContainer::from_stack(&stacks, service)?;
         }
-        config.container.search_dirs = if names.is_empty() { vec![std::env::current_dir()?] } else { search_dirs };
+        config.container.search_dirs =
+            if names.is_empty() { vec![std::env::current_dir()?] } else { search_dirs };
         config.container.command.extend_from_slice(flags);
         for (file, text) in others {
             config.add_file(&file, &text)?;
@@ -71,22 +78,38 @@ impl TraefikConfig {
         }
         self.paths.push(path.to_owned());
         let document = self.expand_variables(text).and_then(|text| parse_document(path, &text));
-        let mut options = Options::from_document(&document.map_err(|reason| format!("cannot parse {}: {reason}", path.display()))?);
-        if options.list_children("").iter().any(|resolver| options.is_on(&format!("{resolver}.account"))) {
+        let mut options = Options::from_document(
+            &document.map_err(|reason| format!("cannot parse {}: {reason}", path.display()))?,
+        );
+        if options
+            .list_children("")
+            .iter()
+            .any(|resolver| options.is_on(&format!("{resolver}.account")))
+        {
             self.acme_stores.extend(options.take_children(""));
             return Ok(());
         }
-        let is_dynamic = |key: &str| key.split('.').next().is_some_and(|section| DYNAMIC_SECTIONS.contains(&section));
+        let is_dynamic = |key: &str| {
+            key.split('.').next().is_some_and(|section| DYNAMIC_SECTIONS.contains(&section))
+        };
         let (dynamic, rest) = options.0.into_iter().partition(|(key, _)| is_dynamic(key));
         let [dynamic, rest] = [dynamic, rest].map(Options);
         if STATIC_SECTIONS.iter().any(|section| rest.is_on(section)) {
             if !self.static_options.0.is_empty() {
-                return Err(format!("{} is a second static configuration, and Traefik has only one", path.display()).into());
+                return Err(format!(
+                    "{} is a second static configuration, and Traefik has only one",
+                    path.display()
+                )
+                .into());
             }
             self.static_options = rest;
             self.dynamic_options_of_static_file = dynamic;
         } else if dynamic.0.is_empty() && !rest.0.is_empty() {
-            return Err(format!("{} is neither a stack file nor a file of Traefik 2 or 3", path.display()).into());
+            return Err(format!(
+                "{} is neither a stack file nor a file of Traefik 2 or 3",
+                path.display()
+            )
+            .into());
         } else {
             self.dynamic_files.push(dynamic);
         }
@@ -95,13 +118,18 @@ impl TraefikConfig {
 
     /// A dynamic file is a Go template. Most use only `env`.
     fn expand_variables(&self, text: &str) -> Result<String, String> {
-        let call = Regex::new(r#"(?m)^[ \t]*#.*|\{\{-?\s*env\s+["`](\w+)["`]\s*-?\}\}"#).expect("the expression is valid");
-        let mut names = call.captures_iter(text).filter_map(|groups| groups.get(1)).map(|name| name.as_str());
+        let call = Regex::new(r#"(?m)^[ \t]*#.*|\{\{-?\s*env\s+["`](\w+)["`]\s*-?\}\}"#)
+            .expect("the expression is valid");
+        let mut names =
+            call.captures_iter(text).filter_map(|groups| groups.get(1)).map(|name| name.as_str());
         if let Some(name) = names.find(|name| self.container.variable(name).is_none()) {
             return Err(format!("it needs the variable {name}; set it for this command"));
         }
         let expand = |groups: &Captures<'_>| {
-            groups.get(1).and_then(|name| self.container.variable(name.as_str())).unwrap_or_else(|| groups[0].to_owned())
+            groups
+                .get(1)
+                .and_then(|name| self.container.variable(name.as_str()))
+                .unwrap_or_else(|| groups[0].to_owned())
         };
         Ok(call.replace_all(text, expand).into_owned())
     }
@@ -112,13 +140,24 @@ impl TraefikConfig {
         let named = flags.take("configfile");
         if self.static_options.0.is_empty() {
             let container = &self.container;
-            let mut usual = STATIC_PATHS.iter().flat_map(|path| ["toml", "yaml", "yml"].map(|extension| format!("{path}.{extension}")));
-            if let Some(path) = named.or_else(|| usual.find(|path| container.has_mount(path) || container.find_mounted(path).is_some())) {
-                let file = container.find(&path).ok_or_else(|| format!("this host lacks Traefik's file {path}; name a copy of it too"))?;
+            let mut usual = STATIC_PATHS.iter().flat_map(|path| {
+                ["toml", "yaml", "yml"].map(|extension| format!("{path}.{extension}"))
+            });
+            if let Some(path) = named.or_else(|| {
+                usual.find(|path| {
+                    container.has_mount(path) || container.find_mounted(path).is_some()
+                })
+            }) {
+                let file = container.find(&path).ok_or_else(|| {
+                    format!("this host lacks Traefik's file {path}; name a copy of it too")
+                })?;
                 self.add_file(&file, &file.read()?)?;
             }
         }
-        for (noun, options) in [("flags", flags), ("variables TRAEFIK_*", Options::from_variables(&self.container.variables))] {
+        for (noun, options) in [
+            ("flags", flags),
+            ("variables TRAEFIK_*", Options::from_variables(&self.container.variables)),
+        ] {
             if self.static_options.0.is_empty() {
                 self.static_options = options;
             } else if !options.0.is_empty() {
@@ -138,14 +177,17 @@ impl TraefikConfig {
             }
         }
         for resolver in self.static_options.list_children("certificatesresolvers") {
-            let storage = self.static_options.take(&format!("certificatesresolvers.{resolver}.acme.storage"));
+            let storage =
+                self.static_options.take(&format!("certificatesresolvers.{resolver}.acme.storage"));
             if self.acme_stores.iter().all(|(name, _)| *name != resolver) {
                 paths.push(storage.unwrap_or_else(|| "acme.json".to_owned()));
             }
         }
         for path in paths {
             let Some(source) = self.container.find(&path) else {
-                self.omissions.push(format!("{path}: this host lacks it; name a copy of it, unless you have"));
+                self.omissions.push(format!(
+                    "{path}: this host lacks it; name a copy of it, unless you have"
+                ));
                 continue;
             };
             for file in source.expand()? {
@@ -160,7 +202,12 @@ impl TraefikConfig {
 fn parse_document(path: &Path, text: &str) -> Result<Value, String> {
     if path.extension().is_some_and(|extension| extension == "toml") {
         toml::from_str(text).map_err(|error| {
-            let line = text.bytes().take(error.span().map_or(0, |span| span.start)).filter(|byte| *byte == b'\n').count() + 1;
+            let line = text
+                .bytes()
+                .take(error.span().map_or(0, |span| span.start))
+                .filter(|byte| *byte == b'\n')
+                .count()
+                + 1;
             format!("{} at line {line}", error.message())
         })
     } else if text.lines().any(|line| line.trim_start().starts_with("{{")) {

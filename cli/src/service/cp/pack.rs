@@ -1,7 +1,8 @@
 //! Writes local files to a tar archive.
 //!
-//! Root packs a project whose folder `data` a container writes. The container may exchange a file for a link to `/etc/shadow` after the
-//! listing, so each file is opened below the descriptor of its directory.
+//! Root packs a project whose folder `data` a container writes. The container may exchange a file
+//! for a link to `/etc/shadow` after the listing, so each file is opened below the descriptor of
+//! its directory.
 
 use std::ffi::OsStr;
 use std::io::{self, Read as _, Write};
@@ -18,7 +19,11 @@ pub(crate) struct LocalFile<'a> {
 
 impl LocalFile<'_> {
     /// Appends the file as `path`, and for a directory all that is below it.
-    pub(super) fn append_tree(&self, archive: &mut Builder<impl Write>, path: &Path) -> io::Result<()> {
+    pub(super) fn append_tree(
+        &self,
+        archive: &mut Builder<impl Write>,
+        path: &Path,
+    ) -> io::Result<()> {
         self.append(archive, path)?;
         if !self.status.is_dir() {
             return Ok(());
@@ -26,7 +31,8 @@ impl LocalFile<'_> {
 
         let directory = self.open_directory(path)?;
         for name in directory.sorted_names()? {
-            let child = LocalFile { parent: &directory, name: &name, status: directory.status(&name)? };
+            let child =
+                LocalFile { parent: &directory, name: &name, status: directory.status(&name)? };
             child.append_tree(archive, &path.join(&name))?;
         }
         Ok(())
@@ -61,14 +67,22 @@ impl LocalFile<'_> {
         archive.append_data(&mut header, path, io::empty())
     }
 
-    fn append_regular_file(&self, archive: &mut Builder<impl Write>, path: &Path) -> io::Result<()> {
+    fn append_regular_file(
+        &self,
+        archive: &mut Builder<impl Write>,
+        path: &Path,
+    ) -> io::Result<()> {
         let mut header = new_header(EntryType::Regular, &self.status);
         header.set_size(self.status.bytes);
 
         let mut content = self.parent.open_file(self.name)?.take(self.status.bytes);
         archive.append_data(&mut header, path, &mut content)?;
 
-        if content.limit() > 0 { Err(io::Error::other("the file shrank during the upload")) } else { Ok(()) }
+        if content.limit() > 0 {
+            Err(io::Error::other("the file shrank during the upload"))
+        } else {
+            Ok(())
+        }
     }
 
     fn append_symlink(&self, archive: &mut Builder<impl Write>, path: &Path) -> io::Result<()> {

@@ -1,7 +1,8 @@
 //! Unpacks the archive of a download.
 //!
-//! Root copies `logs` to a folder of the user `ops`. The node may send a link `logs/up -> ..` and then a file `logs/up/other`, and `ops`
-//! may exchange a new directory for a link. Each entry is therefore created below the descriptor of the destination.
+//! Root copies `logs` to a folder of the user `ops`. The node may send a link `logs/up -> ..` and
+//! then a file `logs/up/other`, and `ops` may exchange a new directory for a link. Each entry is
+//! therefore created below the descriptor of the destination.
 
 use std::ffi::OsStr;
 use std::fs::Permissions;
@@ -16,19 +17,26 @@ use tar::{Entry, EntryType};
 
 /// The copy belongs to the user of this process, so it gets no set-id bit.
 const PERMISSION_BITS: u32 = 0o777;
-/// A download keeps the paths of all directories until its end. This limit for their headers suffices for two million.
+/// A download keeps the paths of all directories until its end. This limit for their headers
+/// suffices for two million.
 const DIRECTORY_HEADERS_BYTES_MAX: u64 = 1 << 30;
 
 /// `name` is the only top entry of the archive. `None` stands for the contents of a directory.
 pub(super) fn unpack(archive: impl Read, name: Option<&Path>, destination: &str) -> io::Result<()> {
     let path = Path::new(destination);
     let Some(name) = name else {
-        return unpack_into(archive, None, &Directory::ensure(path, LinkPolicy::Protected, PERMISSION_BITS)?);
+        return unpack_into(
+            archive,
+            None,
+            &Directory::ensure(path, LinkPolicy::Protected, PERMISSION_BITS)?,
+        );
     };
 
     match Directory::open(path, LinkPolicy::Protected) {
         Ok(directory) => unpack_into(archive, Some(name), &directory),
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => unpack_as(archive, name, destination),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            unpack_as(archive, name, destination)
+        }
         Err(error) => Err(error),
     }
 }
@@ -63,10 +71,12 @@ fn unpack_into(archive: impl Read, name: Option<&Path>, root: &Directory) -> io:
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
-        let unexpected = || io::Error::other(format!("the archive has the unexpected entry {}", path.display()));
+        let unexpected =
+            || io::Error::other(format!("the archive has the unexpected entry {}", path.display()));
 
         let is_hard_link = entry.header().entry_type().is_hard_link();
-        let links_outside = is_hard_link && entry.link_name()?.is_some_and(|original| !is_inside_copy(&original, name));
+        let links_outside = is_hard_link
+            && entry.link_name()?.is_some_and(|original| !is_inside_copy(&original, name));
         if links_outside || !is_inside_copy(&path, name) {
             return Err(unexpected());
         }
@@ -102,8 +112,13 @@ fn is_inside_copy(path: &Path, name: Option<&Path>) -> bool {
     !has_parent_dir && name.is_none_or(|name| path.starts_with(name))
 }
 
-/// An entry replaces a file or a link with its name. An existing directory stays, and keeps its mode.
-fn unpack_entry(entry: &mut Entry<'_, impl Read>, path: &Path, root: &Directory) -> io::Result<Option<NewDirectory>> {
+/// An entry replaces a file or a link with its name. An existing directory stays, and keeps its
+/// mode.
+fn unpack_entry(
+    entry: &mut Entry<'_, impl Read>,
+    path: &Path,
+    root: &Directory,
+) -> io::Result<Option<NewDirectory>> {
     // Only the entry of the destination itself has no name.
     let Some((parent_path, name)) = split_path(path) else { return Ok(None) };
     let parent = root.ensure_descendant(parent_path, PERMISSION_BITS)?;
@@ -122,7 +137,8 @@ fn unpack_entry(entry: &mut Entry<'_, impl Read>, path: &Path, root: &Directory)
     match entry_type {
         EntryType::Symlink => parent.create_symlink(name, &link)?,
         EntryType::Link => {
-            let (original_parent, original_name) = split_path(&link).ok_or(ErrorKind::NotADirectory)?;
+            let (original_parent, original_name) =
+                split_path(&link).ok_or(ErrorKind::NotADirectory)?;
             root.descendant(original_parent)?.hard_link(original_name, &parent, name)?;
         }
         // A pipe or a device of the task becomes an empty file.
@@ -132,7 +148,9 @@ fn unpack_entry(entry: &mut Entry<'_, impl Read>, path: &Path, root: &Directory)
                 return Err(ErrorKind::UnexpectedEof.into());
             }
 
-            if let Some(modified_at) = UNIX_EPOCH.checked_add(Duration::from_secs(entry.header().mtime().unwrap_or(0))) {
+            if let Some(modified_at) =
+                UNIX_EPOCH.checked_add(Duration::from_secs(entry.header().mtime().unwrap_or(0)))
+            {
                 file.set_modified(modified_at)?;
             }
             file.set_permissions(Permissions::from_mode(mode))?;
@@ -187,17 +205,25 @@ mod tests {
             header.set_size(2 << 20);
             header.set_mode(0o644);
             archive.append_data(&mut header, name, io::repeat(0).take(2 << 20)).unwrap();
-            unpack(&archive.into_inner().unwrap()[..], None, directory.path().to_str().unwrap()).map_err(|error| error.to_string())
+            unpack(&archive.into_inner().unwrap()[..], None, directory.path().to_str().unwrap())
+                .map_err(|error| error.to_string())
         };
 
         assert_eq!(unpack_file("a"), Ok(()));
-        assert_eq!(unpack_file(&"a".repeat(1 << 20)).unwrap_err(), "a header of the archive exceeds 1048576 bytes");
+        assert_eq!(
+            unpack_file(&"a".repeat(1 << 20)).unwrap_err(),
+            "a header of the archive exceeds 1048576 bytes"
+        );
     }
 
     #[test]
     fn an_archive_cannot_write_beside_the_copy() {
         use tar::EntryType::{Link, Regular, Symlink};
-        for entries in [&[("other", Regular)][..], &[("logs/up", Symlink), ("logs/up/other", Regular)], &[("logs/hard", Link)]] {
+        for entries in [
+            &[("other", Regular)][..],
+            &[("logs/up", Symlink), ("logs/up/other", Regular)],
+            &[("logs/hard", Link)],
+        ] {
             let mut archive = tar::Builder::new(Vec::new());
             for (path, kind) in entries {
                 let mut header = tar::Header::new_gnu();
@@ -209,8 +235,12 @@ mod tests {
             }
             let directory = tempfile::tempdir().unwrap();
             std::fs::write(directory.path().join("other"), "kept").unwrap();
-            let error =
-                unpack(&archive.into_inner().unwrap()[..], Some(Path::new("logs")), directory.path().to_str().unwrap()).unwrap_err();
+            let error = unpack(
+                &archive.into_inner().unwrap()[..],
+                Some(Path::new("logs")),
+                directory.path().to_str().unwrap(),
+            )
+            .unwrap_err();
             assert!(error.to_string().contains("unexpected entry"), "{error}");
             assert_eq!(std::fs::read_to_string(directory.path().join("other")).unwrap(), "kept");
         }

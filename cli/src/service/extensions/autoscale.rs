@@ -10,7 +10,8 @@ use swarm_types::{
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct AutoscaleFlags {
-    /// Let the load decide the replicas, as in min=2,max=10,cpu=70% (also memory, requests, tolerance, down-after, warmup; "" removes it)
+    /// Let the load decide the replicas, as in min=2,max=10,cpu=70% (also memory, requests,
+    /// tolerance, down-after, warmup; "" removes it)
     #[arg(long, value_name = "options")]
     autoscale: Option<String>,
     /// Freeze the replicas of an autoscaled service
@@ -25,7 +26,11 @@ impl AutoscaleFlags {
             return Err("--autoscale-paused needs a service with --autoscale".into());
         }
         let paused = self.autoscale_paused.map(|is_paused| if is_paused { "true" } else { "" });
-        merge_label(labels, AUTOSCALE_PAUSED_LABEL, paused.or(self.autoscale.as_deref().filter(|value| value.is_empty())));
+        merge_label(
+            labels,
+            AUTOSCALE_PAUSED_LABEL,
+            paused.or(self.autoscale.as_deref().filter(|value| value.is_empty())),
+        );
         Ok(())
     }
 }
@@ -35,10 +40,16 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     if !service.spec.labels.contains_key(AUTOSCALE_LABEL) {
         return Ok(String::new());
     }
-    let status: Option<AutoscaleStatus> = cli.api.find(&paths::inspect_autoscaling(service.id.as_str())).await?.flatten();
-    let Some(AutoscaleStatus { min, max, replicas, metrics, message, decisions, .. }) = status else { return Ok(String::new()) };
+    let status: Option<AutoscaleStatus> =
+        cli.api.find(&paths::inspect_autoscaling(service.id.as_str())).await?.flatten();
+    let Some(AutoscaleStatus { min, max, replicas, metrics, message, decisions, .. }) = status
+    else {
+        return Ok(String::new());
+    };
     let now = Timestamp::from_system(std::time::SystemTime::now());
-    let mut text = format!("Autoscaling:\n State:\t\t{message}\n Replicas:\t{replicas} (min {min}, max {max})\n");
+    let mut text = format!(
+        "Autoscaling:\n State:\t\t{message}\n Replicas:\t{replicas} (min {min}, max {max})\n"
+    );
     text.extend(metrics.iter().map(|figures| format!(" Load:\t\t{figures}\n")));
     for ScalingDecision { at, from, to, reason, .. } in decisions.iter().rev() {
         text.push_str(&format!(" Scaled:\tfrom {from} to {to}, {}: {reason}\n", ago(*at, now)));

@@ -1,4 +1,5 @@
-//! The flags of `docker run` for devices and privileges. On an update a flag replaces the stored value, and an empty one removes it.
+//! The flags of `docker run` for devices and privileges. On an update a flag replaces the stored
+//! value, and an empty one removes it.
 
 use super::label::merge_label;
 use crate::command_line::values;
@@ -51,14 +52,22 @@ impl HostAccessFlags {
             (HostOption::Gpus, self.gpus.clone()),
             (HostOption::Ipc, self.ipc.clone()),
             (HostOption::Pid, self.pid.clone()),
-            (HostOption::Privileged, self.privileged.map(|is_set| if is_set { "true" } else { "" }.to_owned())),
+            (
+                HostOption::Privileged,
+                self.privileged.map(|is_set| if is_set { "true" } else { "" }.to_owned()),
+            ),
             (HostOption::Runtime, self.runtime.clone()),
             (HostOption::SecurityOpt, self.merge_seccomp_profile(spec)?),
             (HostOption::ShmSize, self.shm_size.clone()),
             (HostOption::Userns, self.userns.clone()),
         ] {
-            if let Some(value) = value.as_ref().filter(|value| !value.is_empty() && !option.accepts(value)) {
-                return Err(CliError::flags(format!("invalid argument {value:?} for \"--{option}\" flag: expected {}", option.expected())));
+            if let Some(value) =
+                value.as_ref().filter(|value| !value.is_empty() && !option.accepts(value))
+            {
+                return Err(CliError::flags(format!(
+                    "invalid argument {value:?} for \"--{option}\" flag: expected {}",
+                    option.expected()
+                )));
             }
             merge_label(&mut spec.labels, option.label(), value.as_deref());
         }
@@ -67,27 +76,42 @@ impl HostAccessFlags {
 
     /// Replaces the profile in the spec. Returns the value of the label.
     fn merge_seccomp_profile(&self, spec: &mut ServiceSpec) -> CliResult<Option<String>> {
-        let Some(container) = spec.task_template.container_spec.as_mut().filter(|_| !self.security_opt.is_empty()) else { return Ok(None) };
+        let Some(container) =
+            spec.task_template.container_spec.as_mut().filter(|_| !self.security_opt.is_empty())
+        else {
+            return Ok(None);
+        };
         if let Some(file) = self.security_opt.iter().rev().find_map(|option| seccomp_file(option)) {
-            let profile = read_input(file).map_err(|error| CliError::new(open_error(file, &error)))?;
-            let seccomp = SeccompOpts::custom(&profile).ok_or_else(|| CliError::new(format!("the seccomp profile {file} is not JSON")))?;
+            let profile =
+                read_input(file).map_err(|error| CliError::new(open_error(file, &error)))?;
+            let seccomp = SeccompOpts::custom(&profile)
+                .ok_or_else(|| CliError::new(format!("the seccomp profile {file} is not JSON")))?;
             container.privileges.get_or_insert_default().seccomp = Some(seccomp);
         } else if let Some(privileges) = &mut container.privileges
             && !self.security_opt.iter().any(|option| option == CUSTOM_SECCOMP)
         {
             privileges.seccomp = None;
         }
-        let options: Vec<_> =
-            self.security_opt.iter().map(|option| seccomp_file(option).map_or(option.as_str(), |_| CUSTOM_SECCOMP)).collect();
+        let options: Vec<_> = self
+            .security_opt
+            .iter()
+            .map(|option| seccomp_file(option).map_or(option.as_str(), |_| CUSTOM_SECCOMP))
+            .collect();
         Ok(Some(options.join(",")))
     }
 }
 
 fn parse_shm_size(text: &str) -> Result<String, String> {
-    if text.is_empty() { Ok(String::new()) } else { crate::service::flags::parse::bytes(text).map(format_shm_size) }
+    if text.is_empty() {
+        Ok(String::new())
+    } else {
+        crate::service::flags::parse::bytes(text).map(format_shm_size)
+    }
 }
 
 pub(super) fn describe(labels: &Labels) -> String {
-    let lines: Vec<_> = HostOption::in_labels(labels).map(|(option, value)| format!(" {option}:\t{value}\n")).collect();
+    let lines: Vec<_> = HostOption::in_labels(labels)
+        .map(|(option, value)| format!(" {option}:\t{value}\n"))
+        .collect();
     if lines.is_empty() { String::new() } else { format!("Host Access:\n{}", lines.concat()) }
 }

@@ -1,4 +1,5 @@
-//! The settings beyond Docker's spec: the flags that write their labels, and their parts of `inspect --pretty`.
+//! The settings beyond Docker's spec: the flags that write their labels, and their parts of
+//! `inspect --pretty`.
 
 mod autoscale;
 mod host_access;

@@ -16,7 +16,9 @@ pub(super) struct AffinityFlags {
 
 impl AffinityFlags {
     pub(super) fn merge(&self, labels: &mut Labels) {
-        for (label, names) in [(WITH_LABEL, &self.placement_with), (NEVER_WITH_LABEL, &self.placement_never_with)] {
+        for (label, names) in
+            [(WITH_LABEL, &self.placement_with), (NEVER_WITH_LABEL, &self.placement_never_with)]
+        {
             merge_label(labels, label, (!names.is_empty()).then(|| names.join(",")).as_deref());
         }
     }
@@ -27,6 +29,12 @@ pub(super) fn describe(labels: &Labels) -> String {
     if affinity.is_empty() {
         return String::new();
     }
-    let line = |title: &str, names: &[String]| if names.is_empty() { String::new() } else { format!(" {title}\t{}\n", names.join(", ")) };
-    format!("Affinity:\n{}{}", line("With:\t", &affinity.with), line("Never with:", &affinity.never_with))
+    let line = |title: &str, names: &[String]| {
+        if names.is_empty() { String::new() } else { format!(" {title}\t{}\n", names.join(", ")) }
+    };
+    format!(
+        "Affinity:\n{}{}",
+        line("With:\t", &affinity.with),
+        line("Never with:", &affinity.never_with)
+    )
 }

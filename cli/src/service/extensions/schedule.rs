@@ -7,8 +7,8 @@ use crate::error::CliResult;
 use crate::times::to_seconds_text;
 use swarm_client::paths;
 use swarm_types::schedule::{
-    CATCH_UP_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, SCHEDULE_LABELS, SUSPENDED_LABEL, SchedulePolicy, ScheduleStatus, TIMEOUT_LABEL,
-    TIMEZONE_LABEL, format_duration, is_scheduled,
+    CATCH_UP_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, SCHEDULE_LABELS, SUSPENDED_LABEL,
+    SchedulePolicy, ScheduleStatus, TIMEOUT_LABEL, TIMEZONE_LABEL, format_duration, is_scheduled,
 };
 use swarm_types::{Labels, Service};
 
@@ -20,7 +20,8 @@ pub(crate) struct ScheduleFlags {
     /// Time zone of the schedule (default "UTC")
     #[arg(long, value_name = "string")]
     timezone: Option<String>,
-    /// Action if a run is due while another is active ("forbid", "replace", "allow") (default "forbid")
+    /// Action if a run is due while another is active ("forbid", "replace", "allow") (default
+    /// "forbid")
     #[arg(long, value_name = "string")]
     overlap: Option<String>,
     /// Stop a run of the schedule after this time (s|m|h) (0 for no limit) (default 12h)
@@ -54,7 +55,11 @@ impl ScheduleFlags {
         merge_label(labels, OVERLAP_LABEL, self.overlap.as_deref());
         merge_label(labels, TIMEOUT_LABEL, self.timeout.as_deref());
         merge_label(labels, CATCH_UP_LABEL, self.catch_up.as_deref());
-        merge_label(labels, SUSPENDED_LABEL, self.suspended.map(|is_suspended| if is_suspended { "true" } else { "" }));
+        merge_label(
+            labels,
+            SUSPENDED_LABEL,
+            self.suspended.map(|is_suspended| if is_suspended { "true" } else { "" }),
+        );
     }
 }
 
@@ -73,9 +78,12 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     }
     let status = read_schedule(service.id.as_str(), cli).await?;
     let policy = SchedulePolicy::of(&service.spec);
-    let [timeout, catch_up] =
-        [policy.timeout, policy.catch_up].map(|span| if span.is_zero() { "none".to_owned() } else { format_duration(span) });
-    let last_run = status.runs.iter().find_map(|entry| Some(format!("{} ({})", entry.run.number?, entry.run.state)));
+    let [timeout, catch_up] = [policy.timeout, policy.catch_up]
+        .map(|span| if span.is_zero() { "none".to_owned() } else { format_duration(span) });
+    let last_run = status
+        .runs
+        .iter()
+        .find_map(|entry| Some(format!("{} ({})", entry.run.number?, entry.run.state)));
     let fields = [
         ("Time zone", status.timezone.clone()),
         ("Overlap", policy.overlap.to_string()),
@@ -85,5 +93,9 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
         ("Last run", last_run.unwrap_or_else(|| "none".to_owned())),
         ("Last success", status.last_success_at.map_or_else(|| "none".to_owned(), to_seconds_text)),
     ];
-    Ok(format!("Schedule:\t{}\n{}", status.schedule, fields.map(|(name, value)| format!(" {name}:\t{value}\n")).concat()))
+    Ok(format!(
+        "Schedule:\t{}\n{}",
+        status.schedule,
+        fields.map(|(name, value)| format!(" {name}:\t{value}\n")).concat()
+    ))
 }

@@ -3,7 +3,10 @@
 use super::label::merge_label;
 use swarm_types::{
     Labels, Service,
-    sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing, VolumeAccess, primary_name},
+    sidecar::{
+        SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing,
+        VolumeAccess, primary_name,
+    },
 };
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
@@ -30,7 +33,13 @@ impl SidecarFlags {
 pub(super) fn describe(service: &Service) -> Option<String> {
     let primary = primary_name(&service.spec.labels)?;
     let SidecarSharing { volumes, pid, ipc } = SidecarSharing::of(&service.spec.labels);
-    let volumes = volumes.map(|access| if access == VolumeAccess::ReadOnly { "volumes (read-only)" } else { "volumes" });
-    let shared = Vec::from_iter([Some("network"), pid.then_some("pid"), ipc.then_some("ipc"), volumes].into_iter().flatten());
+    let volumes = volumes.map(|access| {
+        if access == VolumeAccess::ReadOnly { "volumes (read-only)" } else { "volumes" }
+    });
+    let shared = Vec::from_iter(
+        [Some("network"), pid.then_some("pid"), ipc.then_some("ipc"), volumes]
+            .into_iter()
+            .flatten(),
+    );
     Some(format!("Sidecar:\n Primary:\t{primary}\n Shares:\t{}\n", shared.join(", ")))
 }

@@ -71,7 +71,8 @@ pub(crate) struct HealthFlags {
     /// Consecutive failures needed to report unhealthy
     #[arg(long, value_name = "int", value_parser = values::int)]
     pub(crate) health_retries: Option<i64>,
-    /// Start period for the container to initialize before counting retries towards unstable (ms|s|m|h)
+    /// Start period for the container to initialize before counting retries towards unstable
+    /// (ms|s|m|h)
     #[arg(long, value_name = "duration", value_parser = parse::positive_duration)]
     pub(crate) health_start_period: Option<Nanos>,
     /// Time between running the check during the start period (ms|s|m|h)

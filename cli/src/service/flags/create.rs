@@ -1,6 +1,9 @@
 //! The flags of `service create`.
 
-use super::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags, UpdatePolicyFlags};
+use super::{
+    ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags,
+    UpdatePolicyFlags,
+};
 use crate::service::flags::file::{self, FileFlag};
 use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
@@ -34,7 +37,11 @@ pub(crate) struct CreateFlags {
     /// Publish a port as a node port
     #[arg(short = 'p', long, value_name = "port", value_parser = parse::ports)]
     pub(crate) publish: Vec<Ports>,
-    #[arg(long, value_name = "route", help = "Serve a port of the tasks over HTTPS through the proxy (HOST[/PATH][:PORT])")]
+    #[arg(
+        long,
+        value_name = "route",
+        help = "Serve a port of the tasks over HTTPS through the proxy (HOST[/PATH][:PORT])"
+    )]
     pub(crate) route: Vec<RouteSpec>,
     /// Network attachments
     #[arg(long, value_name = "network", value_parser = parse::network)]

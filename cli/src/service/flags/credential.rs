@@ -33,9 +33,15 @@ impl CredentialFlag {
         if let Some(name) = self.config() {
             let config_id = config_id.to_owned();
             let config_name = name.to_owned();
-            container.configs.push(ConfigReference { file: None, runtime: Some(RuntimeTarget {}), config_id, config_name });
+            container.configs.push(ConfigReference {
+                file: None,
+                runtime: Some(RuntimeTarget {}),
+                config_id,
+                config_name,
+            });
         }
-        let spec = self.0.clone().map(|spec| CredentialSpec { config: config_id.to_owned(), ..spec });
+        let spec =
+            self.0.clone().map(|spec| CredentialSpec { config: config_id.to_owned(), ..spec });
         if spec.is_some() || container.privileges.is_some() {
             container.privileges.get_or_insert_default().credential_spec = spec;
         }
@@ -52,10 +58,19 @@ mod tests {
         let flag = credential_spec("config://account").expect("the input is valid");
         assert_eq!(flag.config(), Some("account"));
         flag.apply(&mut container, "c1");
-        let spec = container.privileges.clone().and_then(|privileges| privileges.credential_spec).expect("it exists");
+        let spec = container
+            .privileges
+            .clone()
+            .and_then(|privileges| privileges.credential_spec)
+            .expect("it exists");
         assert_eq!((spec.config.as_str(), container.configs[0].config_id.as_str()), ("c1", "c1"));
         credential_spec("").expect("the input is valid").apply(&mut container, "");
-        assert!(container.configs.is_empty() && container.privileges.is_some_and(|privileges| privileges.credential_spec.is_none()));
+        assert!(
+            container.configs.is_empty()
+                && container
+                    .privileges
+                    .is_some_and(|privileges| privileges.credential_spec.is_none())
+        );
         assert!(credential_spec("account").is_err());
         assert_eq!(credential_spec("file://a").expect("the input is valid").config(), None);
     }

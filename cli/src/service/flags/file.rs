@@ -21,19 +21,24 @@ pub(crate) fn config(text: &str) -> Result<FileFlag, String> {
 fn parse(kind: &str, text: &str) -> Result<FileFlag, String> {
     let fields = csv::fields(text)?;
     let mut source = String::new();
-    let mut file = FileTarget { name: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
+    let mut file =
+        FileTarget { name: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
     match fields.as_slice() {
         [only] if !only.contains('=') => source.clone_from(only),
         fields => {
             for field in fields {
                 let pair = field.split_once('=').filter(|(key, _)| !key.is_empty());
-                let (key, value) = pair.ok_or_else(|| format!("invalid field '{field}' must be a key=value pair"))?;
+                let (key, value) = pair
+                    .ok_or_else(|| format!("invalid field '{field}' must be a key=value pair"))?;
                 match key.to_lowercase().as_str() {
                     "source" | "src" => value.clone_into(&mut source),
                     "target" => value.clone_into(&mut file.name),
                     "uid" => value.clone_into(&mut file.uid),
                     "gid" => value.clone_into(&mut file.gid),
-                    "mode" => file.mode = mode(value).map_err(|reason| format!("invalid mode specified: {reason}"))?,
+                    "mode" => {
+                        file.mode = mode(value)
+                            .map_err(|reason| format!("invalid mode specified: {reason}"))?
+                    }
                     _ => return Err(format!("invalid field in {kind} request: {key}")),
                 }
             }
@@ -51,7 +56,8 @@ fn parse(kind: &str, text: &str) -> Result<FileFlag, String> {
 /// Parses a file mode. As in Go, a prefix selects the base.
 fn mode(text: &str) -> Result<u32, String> {
     let lower = text.to_lowercase();
-    let digits = |prefix: &str, base| lower.strip_prefix(prefix).map(|digits| (digits.to_owned(), base));
+    let digits =
+        |prefix: &str, base| lower.strip_prefix(prefix).map(|digits| (digits.to_owned(), base));
     let (digits, base) = digits("0x", 16)
         .or_else(|| digits("0b", 2))
         .or_else(|| digits("0o", 8))
@@ -72,9 +78,13 @@ mod tests {
     #[test]
     fn target_defaults_to_the_source_name() {
         let flag = secret("key").expect("the input is valid");
-        assert_eq!((flag.source.as_str(), flag.file.name.as_str(), flag.file.uid.as_str(), flag.file.mode), ("key", "key", "0", 0o444));
+        assert_eq!(
+            (flag.source.as_str(), flag.file.name.as_str(), flag.file.uid.as_str(), flag.file.mode),
+            ("key", "key", "0", 0o444)
+        );
         let flag = config("src=a,target=/etc/b,uid=1,gid=2,mode=0640").expect("the input is valid");
-        let file = FileTarget { name: "/etc/b".into(), uid: "1".into(), gid: "2".into(), mode: 0o640 };
+        let file =
+            FileTarget { name: "/etc/b".into(), uid: "1".into(), gid: "2".into(), mode: 0o640 };
         assert_eq!(flag, FileFlag { source: "a".into(), file });
         assert_eq!(secret("source=a,mode=256").map(|flag| flag.file.mode), Ok(0o400));
     }
@@ -85,8 +95,14 @@ mod tests {
             ("target=x", "source is required"),
             ("source=a,x", "invalid field 'x' must be a key=value pair"),
             ("source=a,colour=red", "invalid field in secret request: colour"),
-            ("source=a,mode=9x", "invalid mode specified: strconv.ParseUint: parsing \"9x\": invalid syntax"),
-            ("source=a,mode=089", "invalid mode specified: strconv.ParseUint: parsing \"089\": invalid syntax"),
+            (
+                "source=a,mode=9x",
+                "invalid mode specified: strconv.ParseUint: parsing \"9x\": invalid syntax",
+            ),
+            (
+                "source=a,mode=089",
+                "invalid mode specified: strconv.ParseUint: parsing \"089\": invalid syntax",
+            ),
         ] {
             assert_eq!(secret(text), Err(error.into()), "{text}");
         }

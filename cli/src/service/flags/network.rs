@@ -19,7 +19,9 @@ pub(crate) fn network(text: &str) -> Result<NetworkAttachmentConfig, String> {
             "name" => network.target = value,
             "alias" => network.aliases.push(value),
             "driver-opt" => {
-                let (key, value) = value.split_once('=').ok_or("invalid key value pair format in driver options")?;
+                let (key, value) = value
+                    .split_once('=')
+                    .ok_or("invalid key value pair format in driver options")?;
                 network.driver_opts.insert(key.trim().to_owned(), value.trim().to_owned());
             }
             key => return Err(format!("invalid field key {key}")),
@@ -38,8 +40,12 @@ mod tests {
     #[test]
     fn both_forms_are_read() {
         assert_eq!(network("blue").map(|n| n.target), Ok("blue".into()));
-        let full = network("name=blue,alias=db,alias=cache,driver-opt=a=b").expect("the input is valid");
-        assert_eq!((full.target.as_str(), &full.aliases[..]), ("blue", &["db".to_owned(), "cache".to_owned()][..]));
+        let full =
+            network("name=blue,alias=db,alias=cache,driver-opt=a=b").expect("the input is valid");
+        assert_eq!(
+            (full.target.as_str(), &full.aliases[..]),
+            ("blue", &["db".to_owned(), "cache".to_owned()][..])
+        );
         assert_eq!(full.driver_opts.get("a").map(String::as_str), Some("b"));
     }
 

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 use std::str::FromStr;
-use swarm_types::{FailureAction, InvalidWord, Labels, Nanos, PlacementPreference, SpreadOver, Ulimit};
+use swarm_types::{
+    FailureAction, InvalidWord, Labels, Nanos, PlacementPreference, SpreadOver, Ulimit,
+};
 
 pub(crate) use super::mount::mount;
 pub(crate) use super::network::network;
@@ -54,7 +56,9 @@ pub(crate) fn api_enum<T: FromStr<Err = InvalidWord>>(text: &str) -> Result<T, S
 /// Parses the failure action of a rollback, which cannot be another rollback.
 pub(crate) fn rollback_action(text: &str) -> Result<FailureAction, String> {
     match api_enum(text)? {
-        FailureAction::Rollback => Err("a rollback cannot be rolled back (only pause and continue are supported)".into()),
+        FailureAction::Rollback => {
+            Err("a rollback cannot be rolled back (only pause and continue are supported)".into())
+        }
         action => Ok(action),
     }
 }
@@ -81,13 +85,19 @@ pub(crate) fn env(text: &str) -> Result<String, String> {
 
 /// Converts `KEY=VALUE` strings to a map. A bare key has an empty value.
 pub(crate) fn pairs(texts: &[String]) -> Labels {
-    texts.iter().map(|text| text.split_once('=').unwrap_or((text, ""))).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    texts
+        .iter()
+        .map(|text| text.split_once('=').unwrap_or((text, "")))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
 }
 
 /// Returns an IP address in canonical form.
 pub(crate) fn ip(text: &str) -> Result<String, String> {
     let address: Result<IpAddr, _> = text.trim().parse();
-    address.map(|ip| ip.to_string()).map_err(|_| format!("IP address is not correctly formatted: {text}"))
+    address
+        .map(|ip| ip.to_string())
+        .map_err(|_| format!("IP address is not correctly formatted: {text}"))
 }
 
 /// Validates a DNS search domain. `.` means no domain.
@@ -103,7 +113,10 @@ pub(crate) fn domain(text: &str) -> Result<String, String> {
             && part.ends_with(|c: char| c.is_ascii_alphanumeric())
             && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
-    if name.contains(|c: char| c.is_ascii_alphabetic()) && name.split('.').all(part) && name.len() < 255 {
+    if name.contains(|c: char| c.is_ascii_alphabetic())
+        && name.split('.').all(part)
+        && name.len() < 255
+    {
         Ok(name.to_owned())
     } else {
         Err(format!("{domain} is not a valid domain"))
@@ -113,10 +126,14 @@ pub(crate) fn domain(text: &str) -> Result<String, String> {
 /// Normalizes `NAME:IP` or `NAME=IP` to `NAME:IP`.
 pub(crate) fn extra_host(text: &str) -> Result<String, String> {
     let pair = text.split_once('=').or_else(|| text.split_once(':'));
-    let Some((name, address)) = pair.filter(|(name, _)| !name.is_empty() && !name.contains(':')) else {
+    let Some((name, address)) = pair.filter(|(name, _)| !name.is_empty() && !name.contains(':'))
+    else {
         return Err(format!("bad format for add-host: {text:?}"));
     };
-    let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).filter(|bare| !bare.is_empty());
+    let bare = address
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+        .filter(|bare| !bare.is_empty());
     let address = bare.unwrap_or(address);
     if address != "host-gateway" && ip(address).is_err() {
         return Err(format!("invalid IP address in add-host: {address:?}"));
@@ -127,7 +144,9 @@ pub(crate) fn extra_host(text: &str) -> Result<String, String> {
 /// Parses `spread=LABEL`.
 pub(crate) fn preference(text: &str) -> Result<PlacementPreference, String> {
     match text.split_once('=') {
-        Some(("spread", label)) => Ok(PlacementPreference { spread: Some(SpreadOver { spread_descriptor: label.to_owned() }) }),
+        Some(("spread", label)) => Ok(PlacementPreference {
+            spread: Some(SpreadOver { spread_descriptor: label.to_owned() }),
+        }),
         Some((strategy, _)) if !strategy.is_empty() => {
             Err(format!("unsupported placement preference {strategy} (only spread is supported)"))
         }
@@ -161,7 +180,10 @@ pub(crate) fn ulimit(text: &str) -> Result<Ulimit, String> {
     if !ULIMITS.contains(&name) {
         return Err(format!("invalid ulimit type: {name}"));
     }
-    let number = |text: &str| text.parse::<i64>().map_err(|_| format!("strconv.ParseInt: parsing {text:?}: invalid syntax"));
+    let number = |text: &str| {
+        text.parse::<i64>()
+            .map_err(|_| format!("strconv.ParseInt: parsing {text:?}: invalid syntax"))
+    };
     let (soft, hard) = match limits.split(':').collect::<Vec<_>>()[..] {
         [both] => (number(both)?, number(both)?),
         [soft, hard] => {
@@ -169,7 +191,9 @@ pub(crate) fn ulimit(text: &str) -> Result<Ulimit, String> {
             (number(soft)?, hard)
         }
         _ => {
-            return Err(format!("too many limit value arguments - {limits}, can only have up to two, `soft[:hard]`"));
+            return Err(format!(
+                "too many limit value arguments - {limits}, can only have up to two, `soft[:hard]`"
+            ));
         }
     };
     let above = "ulimit soft limit must be less than or equal to hard limit:";
@@ -212,18 +236,33 @@ mod tests {
 
     #[test]
     fn ulimits_are_checked() {
-        assert_eq!(ulimit("nofile=10:20"), Ok(Ulimit { name: "nofile".into(), soft: 10, hard: 20 }));
+        assert_eq!(
+            ulimit("nofile=10:20"),
+            Ok(Ulimit { name: "nofile".into(), soft: 10, hard: 20 })
+        );
         assert_eq!(ulimit("core=-1"), Ok(Ulimit { name: "core".into(), soft: -1, hard: -1 }));
         assert_eq!(ulimit("nofile"), Err("invalid ulimit argument: nofile".into()));
         assert_eq!(ulimit("files=1"), Err("invalid ulimit type: files".into()));
-        assert_eq!(ulimit("nofile=20:10"), Err("ulimit soft limit must be less than or equal to hard limit: 20 > 10".into()));
-        assert_eq!(ulimit("nofile=x"), Err("strconv.ParseInt: parsing \"x\": invalid syntax".into()));
+        assert_eq!(
+            ulimit("nofile=20:10"),
+            Err("ulimit soft limit must be less than or equal to hard limit: 20 > 10".into())
+        );
+        assert_eq!(
+            ulimit("nofile=x"),
+            Err("strconv.ParseInt: parsing \"x\": invalid syntax".into())
+        );
     }
 
     #[test]
     fn only_spread_is_a_preference() {
         assert!(preference("spread=node.labels.rack").is_ok());
-        assert_eq!(preference("x"), Err("placement preference must be of the format \"<strategy>=<arg>\"".into()));
-        assert_eq!(preference("pack=x"), Err("unsupported placement preference pack (only spread is supported)".into()));
+        assert_eq!(
+            preference("x"),
+            Err("placement preference must be of the format \"<strategy>=<arg>\"".into())
+        );
+        assert_eq!(
+            preference("pack=x"),
+            Err("unsupported placement preference pack (only spread is supported)".into())
+        );
     }
 }

@@ -37,7 +37,8 @@ pub(crate) struct UpdatePolicyFlags {
     /// Promote the canary after it has stayed healthy this long (s|m|h) (0 to promote by hand)
     #[arg(long, value_name = "duration")]
     canary_auto: Option<String>,
-    /// Percentage of the proxy's requests that the canary gets (1 to 99) (default by the number of tasks)
+    /// Percentage of the proxy's requests that the canary gets (1 to 99) (default by the number of
+    /// tasks)
     #[arg(long, value_name = "percent")]
     canary_share: Option<String>,
 }
@@ -46,10 +47,16 @@ impl UpdatePolicyFlags {
     /// The manager validates the values.
     pub(crate) fn merge_canary_labels(&self, labels: &mut Labels) -> CliResult {
         let count = self.canary.map(|count| count.to_string());
-        for (name, value) in [(CANARY_LABEL, &count), (CANARY_AUTO_LABEL, &self.canary_auto), (CANARY_SHARE_LABEL, &self.canary_share)] {
+        for (name, value) in [
+            (CANARY_LABEL, &count),
+            (CANARY_AUTO_LABEL, &self.canary_auto),
+            (CANARY_SHARE_LABEL, &self.canary_share),
+        ] {
             labels.extend(value.clone().map(|value| (name.to_owned(), value)));
         }
-        if (self.canary_auto.is_some() || self.canary_share.is_some()) && labels.get(CANARY_LABEL).is_none_or(|count| count == "0") {
+        if (self.canary_auto.is_some() || self.canary_share.is_some())
+            && labels.get(CANARY_LABEL).is_none_or(|count| count == "0")
+        {
             return Err("--canary-auto and --canary-share need a canary: add --canary 1".into());
         }
         Ok(())
@@ -121,7 +128,8 @@ impl PolicyValues {
         *self != Self::default()
     }
 
-    /// Applies the flags that are set, starting from Docker's defaults if `config` is `None`. Does nothing if no flag is set.
+    /// Applies the flags that are set, starting from Docker's defaults if `config` is `None`. Does
+    /// nothing if no flag is set.
     pub(crate) fn merge(self, config: &mut Option<UpdateConfig>) {
         if !self.is_set() {
             return;

@@ -1,4 +1,5 @@
-//! Parses `--publish`: the short form `[PUBLISHED:]TARGET[/PROTOCOL]` and the long `key=value` form.
+//! Parses `--publish`: the short form `[PUBLISHED:]TARGET[/PROTOCOL]` and the long `key=value`
+//! form.
 
 use super::csv;
 use crate::command_line::values;
@@ -14,13 +15,18 @@ pub(crate) struct Ports {
 }
 
 pub(crate) fn ports(text: &str) -> Result<Ports, String> {
-    if has_keys(text) { long(text) } else { Ok(Ports { ports: swarm_compose::short::port::parse(text)?, explicit_mode: false }) }
+    if has_keys(text) {
+        long(text)
+    } else {
+        Ok(Ports { ports: swarm_compose::short::port::parse(text)?, explicit_mode: false })
+    }
 }
 
 /// Whether the text has a `key=value`.
 pub(super) fn has_keys(text: &str) -> bool {
     let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    text.match_indices('=').any(|(at, _)| text[..at].ends_with(word) && text[at + 1..].starts_with(word))
+    text.match_indices('=')
+        .any(|(at, _)| text[..at].ends_with(word) && text[at + 1..].starts_with(word))
 }
 
 fn long(text: &str) -> Result<Ports, String> {
@@ -31,13 +37,23 @@ fn long(text: &str) -> Result<Ports, String> {
         let Some((key, value)) = lower.split_once('=').filter(|(key, _)| !key.is_empty()) else {
             return Err(format!("invalid field: {field}"));
         };
-        let number = || values::port(value).map_err(|reason| format!("invalid {key} port ({value}): value must be an integer: {reason}"));
+        let number = || {
+            values::port(value).map_err(|reason| {
+                format!("invalid {key} port ({value}): value must be an integer: {reason}")
+            })
+        };
         match key {
-            "protocol" => port.protocol = value.parse().map_err(|_| format!("invalid protocol value '{value}'"))?,
+            "protocol" => {
+                port.protocol =
+                    value.parse().map_err(|_| format!("invalid protocol value '{value}'"))?
+            }
             "mode" => {
                 explicit_mode = true;
-                port.publish_mode =
-                    value.parse().map_err(|_| format!("invalid publish mode value ({value}): must be either 'ingress' or 'host'"))?;
+                port.publish_mode = value.parse().map_err(|_| {
+                    format!(
+                        "invalid publish mode value ({value}): must be either 'ingress' or 'host'"
+                    )
+                })?;
             }
             "target" => port.target_port = number()?,
             "published" => port.published_port = number()?,
@@ -59,7 +75,12 @@ mod tests {
             Ok(found) => found
                 .ports
                 .iter()
-                .map(|p| format!("{}:{}/{}/{}", p.published_port, p.target_port, p.protocol, p.publish_mode))
+                .map(|p| {
+                    format!(
+                        "{}:{}/{}/{}",
+                        p.published_port, p.target_port, p.protocol, p.publish_mode
+                    )
+                })
                 .collect::<Vec<_>>()
                 .join(" "),
             Err(error) => error,
@@ -71,7 +92,10 @@ mod tests {
         assert_eq!(render("8080:80"), "8080:80/tcp/ingress");
         assert_eq!(render("80"), "0:80/tcp/ingress");
         assert_eq!(render("53:53/UDP"), "53:53/udp/ingress");
-        assert_eq!(render("8000-8002:80-82"), "8000:80/tcp/ingress 8001:81/tcp/ingress 8002:82/tcp/ingress");
+        assert_eq!(
+            render("8000-8002:80-82"),
+            "8000:80/tcp/ingress 8001:81/tcp/ingress 8002:82/tcp/ingress"
+        );
         assert_eq!(render("8000-8001:80"), "8000:80/tcp/ingress 8001:80/tcp/ingress");
         assert_eq!(render("80-81"), "0:80/tcp/ingress 0:81/tcp/ingress");
         assert_eq!(render("target=80"), "0:80/tcp/ingress");
@@ -89,11 +113,23 @@ mod tests {
         assert_eq!(render("http"), "invalid containerPort: http");
         assert_eq!(render("70000:80"), "invalid hostPort: 70000");
         assert_eq!(render("80/icmp"), "invalid proto: icmp");
-        assert_eq!(render("1-2:80-82"), "invalid ranges specified for container and host Ports: 80-82 and 1-2");
+        assert_eq!(
+            render("1-2:80-82"),
+            "invalid ranges specified for container and host Ports: 80-82 and 1-2"
+        );
         assert_eq!(render("published=80"), "missing mandatory field 'target'");
-        assert_eq!(render("target=x"), "invalid target port (x): value must be an integer: invalid syntax");
-        assert_eq!(render("target=80,published=65536"), "invalid published port (65536): value must be an integer: value out of range");
-        assert_eq!(render("target=80,mode=vip"), "invalid publish mode value (vip): must be either 'ingress' or 'host'");
+        assert_eq!(
+            render("target=x"),
+            "invalid target port (x): value must be an integer: invalid syntax"
+        );
+        assert_eq!(
+            render("target=80,published=65536"),
+            "invalid published port (65536): value must be an integer: value out of range"
+        );
+        assert_eq!(
+            render("target=80,mode=vip"),
+            "invalid publish mode value (vip): must be either 'ingress' or 'host'"
+        );
         assert_eq!(render("target=80,protocol=x"), "invalid protocol value 'x'");
         assert_eq!(render("target=80,foo=bar"), "invalid field key: foo");
     }

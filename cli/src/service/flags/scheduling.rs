@@ -59,7 +59,8 @@ pub(crate) struct ServiceFlags {
     /// Endpoint mode (vip or dnsrr) (default "vip")
     #[arg(long, value_name = "string", value_parser = parse::api_enum::<EndpointMode>)]
     pub(crate) endpoint_mode: Option<EndpointMode>,
-    /// Write new versions of secrets and configs into the running tasks, and send this signal ("" replaces the tasks)
+    /// Write new versions of secrets and configs into the running tasks, and send this signal (""
+    /// replaces the tasks)
     #[arg(long, value_name = "string")]
     pub(crate) reload_signal: Option<String>,
     /// Keep the versions of secrets and configs until this text changes ("" follows new versions)

@@ -1,6 +1,9 @@
 //! The flags of `service update`.
 
-use super::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags, UpdatePolicyFlags};
+use super::{
+    ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags,
+    UpdatePolicyFlags,
+};
 use crate::command_line::values::{self, ShellWords};
 use crate::service::flags::file::{self, FileFlag};
 use crate::service::flags::generic_resource;
@@ -53,7 +56,11 @@ pub(crate) struct UpdateFlags {
     /// Remove a published port by its target port
     #[arg(long, value_name = "port", value_parser = parse::ports)]
     pub(crate) publish_rm: Vec<Ports>,
-    #[arg(long, value_name = "route", help = "Add a route of the proxy, or change its port (HOST[/PATH][:PORT])")]
+    #[arg(
+        long,
+        value_name = "route",
+        help = "Add a route of the proxy, or change its port (HOST[/PATH][:PORT])"
+    )]
     pub(crate) route_add: Vec<RouteSpec>,
     #[arg(long, value_name = "route", help = "Remove a route of the proxy (HOST[/PATH])")]
     pub(crate) route_rm: Vec<RouteSpec>,

@@ -41,7 +41,8 @@ pub(crate) struct LogsFlags {
     /// Do not neatly format logs
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     raw: Option<bool>,
-    /// Show logs since timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42 minutes)
+    /// Show logs since timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42
+    /// minutes)
     #[arg(long, value_name = "string")]
     since: Option<String>,
     /// Number of lines to show from the end of the logs (default "all")
@@ -50,7 +51,8 @@ pub(crate) struct LogsFlags {
     /// Show timestamps
     #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     timestamps: Option<bool>,
-    /// Show logs until timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42 minutes)
+    /// Show logs until timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42
+    /// minutes)
     #[arg(long, value_name = "string")]
     until: Option<String>,
 }
@@ -87,8 +89,15 @@ pub(super) async fn logs(flags: &LogsFlags, word: &str, cli: &Cli) -> CliResult 
     let includes_kept = on(flags.all);
     let target = match find(word, includes_kept, cli).await? {
         Some(target) => target,
-        None if includes_kept => LogTarget { kind: "service", id: word.to_owned(), slot_width: 1, has_tty: false },
-        None => return Err(CliError::new(format!("no such task or service: {word}{}", cli.api.suggest_name(&["/services"], word).await))),
+        None if includes_kept => {
+            LogTarget { kind: "service", id: word.to_owned(), slot_width: 1, has_tty: false }
+        }
+        None => {
+            return Err(CliError::new(format!(
+                "no such task or service: {word}{}",
+                cli.api.suggest_name(&["/services"], word).await
+            )));
+        }
     };
     if includes_kept || flags.grep.is_some() || flags.until.is_some() {
         return search(flags, &target, includes_kept, cli).await;
@@ -97,8 +106,11 @@ pub(super) async fn logs(flags: &LogsFlags, word: &str, cli: &Cli) -> CliResult 
         return Err(CliError::new("tty service logs only supported with --raw"));
     }
     let since = convert_time("since", flags.since.as_deref(), times::unix_seconds)?;
-    let parameters = [&flags.parameters()[..], &[("since", since.as_str()), ("stderr", "1"), ("stdout", "1")]].concat();
-    let url = Filters::default().url(&format!("/{}s/{}/logs", target.kind, escape(word)), &parameters);
+    let parameters =
+        [&flags.parameters()[..], &[("since", since.as_str()), ("stderr", "1"), ("stdout", "1")]]
+            .concat();
+    let url =
+        Filters::default().url(&format!("/{}s/{}/logs", target.kind, escape(word)), &parameters);
     if !target.has_tty {
         return print_frames(flags, &url, target.slot_width, cli).await;
     }
@@ -115,7 +127,12 @@ pub(crate) async fn stack_logs(flags: &LogsFlags, stack: &str, cli: &Cli) -> Cli
 }
 
 /// Uses our own endpoint, whose response always has frames.
-async fn search(flags: &LogsFlags, target: &LogTarget, includes_kept: bool, cli: &Cli) -> CliResult {
+async fn search(
+    flags: &LogsFlags,
+    target: &LogTarget,
+    includes_kept: bool,
+    cli: &Cli,
+) -> CliResult {
     let since = convert_time("since", flags.since.as_deref(), times::rfc_3339)?;
     let until = convert_time("until", flags.until.as_deref(), times::rfc_3339)?;
     let filters = [
@@ -125,11 +142,16 @@ async fn search(flags: &LogsFlags, target: &LogTarget, includes_kept: bool, cli:
         ("since", &since),
         ("until", &until),
     ];
-    let url = Filters::default().url(paths::STREAM_LOGS, &[&flags.parameters()[..], &filters].concat());
+    let url =
+        Filters::default().url(paths::STREAM_LOGS, &[&flags.parameters()[..], &filters].concat());
     print_frames(flags, &url, target.slot_width, cli).await
 }
 
-fn convert_time(flag: &str, value: Option<&str>, convert: fn(&str, &str, Timestamp) -> CliResult<String>) -> CliResult<String> {
+fn convert_time(
+    flag: &str,
+    value: Option<&str>,
+    convert: fn(&str, &str, Timestamp) -> CliResult<String>,
+) -> CliResult<String> {
     match value.unwrap_or_default() {
         "" => Ok(String::new()),
         text => convert(flag, text, Timestamp::from_system(std::time::SystemTime::now())),
@@ -158,7 +180,10 @@ async fn print_frames(flags: &LogsFlags, url: &str, slot_width: usize, cli: &Cli
                 continue;
             }
             let line = LogLine::parse(frame.text, on(flags.timestamps))?;
-            printer.print(frame.stream, &[line.time, names.prefix(line.attributes).await?, line.text])?;
+            printer.print(
+                frame.stream,
+                &[line.time, names.prefix(line.attributes).await?, line.text],
+            )?;
         }
         printer.flush()?;
     }
@@ -167,7 +192,10 @@ async fn print_frames(flags: &LogsFlags, url: &str, slot_width: usize, cli: &Cli
 
 /// Returns the last `lines` lines of both streams of a task.
 pub(super) async fn read_tail(task: &Task, lines: usize, cli: &Cli) -> CliResult<String> {
-    let mut chunks = cli.api.get_stream(&format!("/tasks/{}/logs?stdout=1&stderr=1&tail={lines}", task.id)).await?;
+    let mut chunks = cli
+        .api
+        .get_stream(&format!("/tasks/{}/logs?stdout=1&stderr=1&tail={lines}", task.id))
+        .await?;
     let mut decoder = FrameDecoder::default();
     let mut text = Vec::new();
     while let Some(chunk) = chunks.next().await {
@@ -188,12 +216,14 @@ fn has_tty(template: &TaskSpec) -> bool {
     template.container_spec.as_ref().is_some_and(|container| container.tty)
 }
 
-/// With `is_exact`, ignores an object whose id merely starts with a short word, which may be the name of a removed service.
+/// With `is_exact`, ignores an object whose id merely starts with a short word, which may be the
+/// name of a removed service.
 async fn find(word: &str, is_exact: bool, cli: &Cli) -> CliResult<Option<LogTarget>> {
     let allows_prefix = !is_exact || word.len() >= prefix::SHORT_ID_LEN;
     let service = cli.api.find::<Service>(&format!("/services/{}", escape(word))).await?;
     if let Some(service) = service.filter(|service| allows_prefix || service.spec.name == word) {
-        let replicas = service.spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
+        let replicas =
+            service.spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
         let slot_width = replicas.map_or(1, |replicas| replicas.to_string().len());
         return Ok(Some(LogTarget {
             kind: "service",
@@ -202,7 +232,11 @@ async fn find(word: &str, is_exact: bool, cli: &Cli) -> CliResult<Option<LogTarg
             has_tty: has_tty(&service.spec.task_template),
         }));
     }
-    let task = if allows_prefix { cli.api.find::<Task>(&format!("/tasks/{}", escape(word))).await? } else { None };
+    let task = if allows_prefix {
+        cli.api.find::<Task>(&format!("/tasks/{}", escape(word))).await?
+    } else {
+        None
+    };
     Ok(task.map(|task| LogTarget {
         kind: "task",
         id: task.id.to_string(),

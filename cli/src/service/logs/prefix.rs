@@ -32,12 +32,17 @@ impl<'a> PrefixCache<'a> {
         Self { cli, flags, slot_width, prefixes, nodes, services, slots }
     }
 
-    /// Returns `service.slot.task@node    | `, padded after a short slot number. `--details` appends the other attributes.
+    /// Returns `service.slot.task@node    | `, padded after a short slot number. `--details`
+    /// appends the other attributes.
     pub(super) async fn prefix(&mut self, attributes: &[u8]) -> CliResult<&[u8]> {
         if !self.prefixes.contains_key(attributes) {
             let (source, details) = LogSource::parse(attributes)?;
             self.look_up(&source).await;
-            let details = if self.flags.details.unwrap_or_default() { format!("{details} ") } else { String::new() };
+            let details = if self.flags.details.unwrap_or_default() {
+                format!("{details} ")
+            } else {
+                String::new()
+            };
             let prefix = format!("{}    | {details}", self.origin(&source));
             self.prefixes.insert(attributes.to_vec(), prefix.into_bytes());
         }
@@ -45,7 +50,8 @@ impl<'a> PrefixCache<'a> {
     }
 
     fn origin(&self, source: &LogSource) -> String {
-        let name = |names: &BTreeMap<String, String>, id: &String| names.get(id).unwrap_or(id).clone();
+        let name =
+            |names: &BTreeMap<String, String>, id: &String| names.get(id).unwrap_or(id).clone();
         // The slot is unknown if the task was deleted in the meantime.
         let slot = self.slots.get(&source.task).map_or_else(|| "?".to_owned(), u64::to_string);
         let task = match (self.flags.no_task_ids, self.flags.no_trunc) {
@@ -54,11 +60,15 @@ impl<'a> PrefixCache<'a> {
             _ => format!(".{}", source.task.get(..SHORT_ID_LEN).unwrap_or(&source.task)),
         };
         let padding = " ".repeat(self.slot_width.saturating_sub(slot.len()));
-        format!("{}.{slot}{task}@{}{padding}", name(&self.services, &source.service), name(&self.nodes, &source.node))
+        format!(
+            "{}.{slot}{task}@{}{padding}",
+            name(&self.services, &source.service),
+            name(&self.nodes, &source.node)
+        )
     }
 
-    /// Fetches missing names. Lists all nodes and all tasks of the service at once, because their lines will follow. If a lookup fails, the
-    /// prefix shows the id.
+    /// Fetches missing names. Lists all nodes and all tasks of the service at once, because their
+    /// lines will follow. If a lookup fails, the prefix shows the id.
     async fn look_up(&mut self, source: &LogSource) {
         let api = &self.cli.api;
         if let Some((service, slot)) = &source.names {
@@ -79,14 +89,19 @@ impl<'a> PrefixCache<'a> {
         }
         if !self.services.contains_key(&source.service)
             && !source.service.is_empty()
-            && let Ok(service) = api.get::<Service>(&format!("/services/{}", escape(&source.service))).await
+            && let Ok(service) =
+                api.get::<Service>(&format!("/services/{}", escape(&source.service))).await
         {
             self.services.insert(source.service.clone(), service.spec.name);
         }
         if !self.nodes.contains_key(&source.node) {
             let nodes: Vec<Node> = api.get("/nodes").await.unwrap_or_default();
             let named = nodes.into_iter().map(|node| {
-                let name = if node.spec.name.is_empty() { node.description.hostname } else { node.spec.name };
+                let name = if node.spec.name.is_empty() {
+                    node.description.hostname
+                } else {
+                    node.spec.name
+                };
                 (node.id.to_string(), name)
             });
             self.nodes.extend(named.filter(|(_, name)| !name.is_empty()));

@@ -10,7 +10,8 @@ const HEADER_BYTES: usize = 8;
 /// The stream on which the daemon reports its own errors.
 const DAEMON_ERROR_STREAM: u8 = 3;
 /// The attributes that identify the source of a line.
-const SOURCE_ATTRIBUTES: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
+const SOURCE_ATTRIBUTES: [&str; 3] =
+    ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
 /// Only our own endpoint sends it, as `SERVICE.SLOT`.
 const SLOT_ATTRIBUTE: &str = "com.docker.swarm.slot.name";
 
@@ -50,9 +51,13 @@ impl FrameDecoder {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// Returns the next complete frame. Fails on an invalid header and on an error frame from the daemon.
+    /// Returns the next complete frame. Fails on an invalid header and on an error frame from the
+    /// daemon.
     pub(crate) fn next(&mut self) -> CliResult<Option<Frame<'_>>> {
-        let Some((header, rest)) = self.buffer[self.read..].split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
+        let Some((header, rest)) = self.buffer[self.read..].split_first_chunk::<HEADER_BYTES>()
+        else {
+            return Ok(None);
+        };
         let [stream, _, _, _, length @ ..] = *header;
         if stream > DAEMON_ERROR_STREAM {
             return Err(CliError::new(format!("Unrecognized input header: {stream}")));
@@ -60,7 +65,10 @@ impl FrameDecoder {
         let length = u32::from_be_bytes(length) as usize;
         let Some(text) = rest.get(..length) else { return Ok(None) };
         if stream == DAEMON_ERROR_STREAM {
-            return Err(CliError::new(format!("error from daemon in stream: {}", reword_error(String::from_utf8_lossy(text).trim_end()))));
+            return Err(CliError::new(format!(
+                "error from daemon in stream: {}",
+                reword_error(String::from_utf8_lossy(text).trim_end())
+            )));
         }
         self.read += HEADER_BYTES + length;
         Ok(Some(Frame { stream, text }))
@@ -94,7 +102,8 @@ pub(super) struct LogLine<'a> {
 impl<'a> LogLine<'a> {
     /// Splits `[TIMESTAMP] ATTRIBUTES TEXT`.
     pub(super) fn parse(frame: &'a [u8], timestamps: bool) -> CliResult<Self> {
-        let space = |text: &[u8]| text.iter().position(|byte| *byte == b' ').ok_or_else(|| invalid(frame));
+        let space =
+            |text: &[u8]| text.iter().position(|byte| *byte == b' ').ok_or_else(|| invalid(frame));
         let (time, rest) = frame.split_at(if timestamps { space(frame)? + 1 } else { 0 });
         let (attributes, text) = rest.split_at(space(rest)?);
         Ok(Self { time, attributes, text: &text[1..] })
@@ -102,17 +111,25 @@ impl<'a> LogLine<'a> {
 }
 
 impl LogSource {
-    /// Parses comma-separated `name=value` attributes. Returns the source and the remaining attributes.
+    /// Parses comma-separated `name=value` attributes. Returns the source and the remaining
+    /// attributes.
     pub(super) fn parse(attributes: &[u8]) -> CliResult<(Self, String)> {
         let pairs = String::from_utf8_lossy(attributes);
-        let pair = |pair: &str| pair.split_once('=').map(|(name, value)| (decode_query_component(name), decode_query_component(value)));
+        let pair = |pair: &str| {
+            pair.split_once('=')
+                .map(|(name, value)| (decode_query_component(name), decode_query_component(value)))
+        };
         let mut pairs: BTreeMap<String, String> = pairs.split(',').filter_map(pair).collect();
-        let split_slot = |text: String| text.rsplit_once('.').and_then(|(service, slot)| Some((service.to_owned(), slot.parse().ok()?)));
+        let split_slot = |text: String| {
+            text.rsplit_once('.')
+                .and_then(|(service, slot)| Some((service.to_owned(), slot.parse().ok()?)))
+        };
         let names = pairs.remove(SLOT_ATTRIBUTE).and_then(split_slot);
         let mut part = |name: &str| pairs.remove(name).ok_or_else(|| invalid(attributes));
         let [node, service, task] = SOURCE_ATTRIBUTES;
         let source = Self { node: part(node)?, service: part(service)?, task: part(task)?, names };
-        let others: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let others: Vec<String> =
+            pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Ok((source, others.join(",")))
     }
 }
@@ -125,7 +142,8 @@ fn invalid(text: &[u8]) -> CliError {
 mod tests {
     use super::*;
 
-    const SOURCE: &str = "com.docker.swarm.node.id=n,com.docker.swarm.service.id=s,com.docker.swarm.task.id=t";
+    const SOURCE: &str =
+        "com.docker.swarm.node.id=n,com.docker.swarm.service.id=s,com.docker.swarm.task.id=t";
 
     fn framed(stream: u8, text: &str) -> Vec<u8> {
         let length = u32::try_from(text.len()).expect("is short").to_be_bytes();
@@ -140,7 +158,8 @@ mod tests {
             let mut seen = Vec::new();
             for chunk in bytes.chunks(size) {
                 decoder.extend(chunk);
-                while let Some(Frame { stream, text }) = decoder.next().expect("the input is valid") {
+                while let Some(Frame { stream, text }) = decoder.next().expect("the input is valid")
+                {
                     seen.push((stream, text.to_vec()));
                 }
             }
@@ -149,7 +168,10 @@ mod tests {
         }
         let mut decoder = FrameDecoder::default();
         decoder.extend(&framed(3, "Error grabbing logs: x\n"));
-        assert_eq!(decoder.next(), Err(CliError::new("error from daemon in stream: Error grabbing logs: x")));
+        assert_eq!(
+            decoder.next(),
+            Err(CliError::new("error from daemon in stream: Error grabbing logs: x"))
+        );
         decoder = FrameDecoder::default();
         decoder.extend(&framed(1, "cut off")[..9]);
         assert_eq!(decoder.next(), Ok(None));
@@ -160,13 +182,27 @@ mod tests {
     fn attributes_identify_the_source() {
         let text = format!("12:00 {SOURCE} a b\n");
         let line = LogLine::parse(text.as_bytes(), true).expect("the input is valid");
-        assert_eq!(line, LogLine { time: b"12:00 ", attributes: SOURCE.as_bytes(), text: b"a b\n" });
+        assert_eq!(
+            line,
+            LogLine { time: b"12:00 ", attributes: SOURCE.as_bytes(), text: b"a b\n" }
+        );
         let text = format!("{SOURCE} \n");
-        assert_eq!(LogLine::parse(text.as_bytes(), false), Ok(LogLine { time: b"", attributes: SOURCE.as_bytes(), text: b"\n" }));
-        let source = LogSource { node: "n".into(), service: "s".into(), task: "t".into(), names: Some(("a.b".into(), 2)) };
+        assert_eq!(
+            LogLine::parse(text.as_bytes(), false),
+            Ok(LogLine { time: b"", attributes: SOURCE.as_bytes(), text: b"\n" })
+        );
+        let source = LogSource {
+            node: "n".into(),
+            service: "s".into(),
+            task: "t".into(),
+            names: Some(("a.b".into(), 2)),
+        };
         let attributes = format!("a=1%2C2,{SOURCE},{SLOT_ATTRIBUTE}=a.b.2,zone=x+y");
         assert_eq!(LogSource::parse(attributes.as_bytes()), Ok((source, "a=1,2,zone=x y".into())));
         let invalid = |text| Err(CliError::new(format!("invalid context in log message: {text}")));
-        assert_eq!((LogLine::parse(b"nothing", false).map(drop), LogSource::parse(b"a=b").map(drop)), (invalid("nothing"), invalid("a=b")));
+        assert_eq!(
+            (LogLine::parse(b"nothing", false).map(drop), LogSource::parse(b"a=b").map(drop)),
+            (invalid("nothing"), invalid("a=b"))
+        );
     }
 }

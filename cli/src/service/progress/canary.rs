@@ -7,7 +7,8 @@ use super::{
 };
 use swarm_types::{Task, deploy::CanaryStatus};
 
-/// `tasks` are the canary tasks if `awaits_canary`, and the stable ones otherwise. `are_verified` rules out a crash loop.
+/// `tasks` are the canary tasks if `awaits_canary`, and the stable ones otherwise. `are_verified`
+/// rules out a crash loop.
 pub(super) fn observe_canary(
     name: &str,
     status: &CanaryStatus,
@@ -16,16 +17,34 @@ pub(super) fn observe_canary(
     are_verified: bool,
     out: &mut Vec<ProgressMessage>,
 ) -> PollOutcome {
-    let (title, group) = if awaits_canary { ("canary progress", &status.canary) } else { ("overall progress", &status.stable) };
-    out.push(ProgressMessage::line(title, format!("{} out of {} tasks", group.running, group.desired)));
+    let (title, group) = if awaits_canary {
+        ("canary progress", &status.canary)
+    } else {
+        ("overall progress", &status.stable)
+    };
+    out.push(ProgressMessage::line(
+        title,
+        format!("{} out of {} tasks", group.running, group.desired),
+    ));
     let slots = representatives(tasks, |task| task.slot, None);
-    out.extend(slots.into_iter().take(BARS_MAX).filter_map(|(slot, task)| line(&format!("{name}.{slot}"), task)));
+    out.extend(
+        slots
+            .into_iter()
+            .take(BARS_MAX)
+            .filter_map(|(slot, task)| line(&format!("{name}.{slot}"), task)),
+    );
     if group.running != group.desired || !are_verified {
         return PollOutcome::Pending;
     }
     out.push(ProgressMessage::line("canary", status.message.clone()));
     if !status.is_automatic {
-        out.push(ProgressMessage::Text(format!("Run `swarm service promote {name}` or `swarm service rollback {name}`.")));
+        out.push(ProgressMessage::Text(format!(
+            "Run `swarm service promote {name}` or `swarm service rollback {name}`."
+        )));
     }
-    if awaits_canary && status.is_automatic && group.desired > 0 { PollOutcome::Pending } else { PollOutcome::Finished }
+    if awaits_canary && status.is_automatic && group.desired > 0 {
+        PollOutcome::Pending
+    } else {
+        PollOutcome::Finished
+    }
 }

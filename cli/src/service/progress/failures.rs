@@ -1,16 +1,20 @@
 //! Detects that the tasks of a service keep failing, and describes a failed task.
 
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_types::{NodeId, RestartCondition, Service, Task, TaskId, TaskState, UpdateState, Version};
+use swarm_types::{
+    NodeId, RestartCondition, Service, Task, TaskId, TaskState, UpdateState, Version,
+};
 
 /// The slot of a replicated task, or the node of a global one.
 type SlotKey = (u64, Option<NodeId>);
 
-pub(super) const NOT_RESTARTED: &str = "a task ended, and the restart policy allows no further attempt";
+pub(super) const NOT_RESTARTED: &str =
+    "a task ended, and the restart policy allows no further attempt";
 
 #[derive(Debug, Default)]
 pub(super) struct FailureCounter {
-    /// The service's version at the first poll. Versions are log indexes, so a task with a lower one failed before this command.
+    /// The service's version at the first poll. Versions are log indexes, so a task with a lower
+    /// one failed before this command.
     baseline: Option<Version>,
     /// The desired tasks of the previous poll.
     desired: BTreeMap<TaskId, SlotKey>,
@@ -20,10 +24,17 @@ pub(super) struct FailureCounter {
 }
 
 impl FailureCounter {
-    /// Counts the failures among the tasks of the current spec. Returns the reason to stop waiting, if there is one.
+    /// Counts the failures among the tasks of the current spec. Returns the reason to stop waiting,
+    /// if there is one.
     ///
-    /// A slot may fail `failures_max` times, or as often as a limited restart policy allows. A running update has its own failure action.
-    pub(super) fn observe_tasks(&mut self, service: &Service, tasks: &[Task], failures_max: u64) -> Option<String> {
+    /// A slot may fail `failures_max` times, or as often as a limited restart policy allows. A
+    /// running update has its own failure action.
+    pub(super) fn observe_tasks(
+        &mut self,
+        service: &Service,
+        tasks: &[Task],
+        failures_max: u64,
+    ) -> Option<String> {
         let baseline = *self.baseline.get_or_insert(service.version);
         let mode = &service.spec.mode;
         let slot_of = |task: &Task| (task.slot, task.node_id.filter(|_| mode.is_global()));
@@ -46,27 +57,43 @@ impl FailureCounter {
         if is_updating(service) {
             return None;
         }
-        // With a task history limit of 0 or 1, the planner deletes a failed task before a poll sees it.
+        // With a task history limit of 0 or 1, the planner deletes a failed task before a poll sees
+        // it.
         for (id, slot) in deleted {
             self.failed.entry(slot).or_default().insert(id);
         }
-        let attempts = service.spec.task_template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
+        let attempts = service
+            .spec
+            .task_template
+            .restart_policy
+            .as_ref()
+            .and_then(|policy| policy.max_attempts)
+            .unwrap_or_default();
         let (slot, reason) = newest.into_iter().find_map(|(slot, task)| {
             if is_failure(task) && !is_desired(task) {
                 return Some((slot, NOT_RESTARTED.to_owned()));
             }
             let count = self.failed.get(&slot)?.len() as u64;
-            let keeps_failing = count >= failures_max && count > attempts && (task.status.state < TaskState::Running || is_failure(task));
-            keeps_failing.then(|| (slot, format!("a task failed {count} times; the cluster keeps restarting it")))
+            let keeps_failing = count >= failures_max
+                && count > attempts
+                && (task.status.state < TaskState::Running || is_failure(task));
+            keeps_failing.then(|| {
+                (slot, format!("a task failed {count} times; the cluster keeps restarting it"))
+            })
         })?;
-        let last_failure = tasks.iter().filter(|task| slot_of(task) == slot && is_failure(task)).max_by_key(|task| task.created_at);
+        let last_failure = tasks
+            .iter()
+            .filter(|task| slot_of(task) == slot && is_failure(task))
+            .max_by_key(|task| task.created_at);
         self.latest = last_failure.cloned().or(self.latest.take());
         Some(reason)
     }
 }
 
 pub(crate) fn is_updating(service: &Service) -> bool {
-    service.update_status.as_ref().is_some_and(|status| matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted))
+    service.update_status.as_ref().is_some_and(|status| {
+        matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted)
+    })
 }
 
 /// Whether the tasks are meant to exit with 0, once or periodically.
@@ -75,7 +102,9 @@ pub(super) fn may_exit(service: &Service) -> bool {
     let policy = service.spec.task_template.restart_policy.as_ref();
     service.endpoint.ports.is_empty()
         && !service.spec.labels.keys().any(|name| swarm_types::is_request_label(name))
-        && policy.is_some_and(|it| it.condition != RestartCondition::Any || it.delay >= Some(PERIOD_MIN_NANOS))
+        && policy.is_some_and(|it| {
+            it.condition != RestartCondition::Any || it.delay >= Some(PERIOD_MIN_NANOS)
+        })
 }
 
 pub(super) fn is_desired(task: &Task) -> bool {
@@ -86,19 +115,30 @@ pub(super) fn is_desired(task: &Task) -> bool {
 fn has_failed(task: &Task) -> bool {
     let state = task.status.state;
     task.desired_state != TaskState::Remove
-        && (matches!(state, TaskState::Failed | TaskState::Rejected) || state == TaskState::Complete && task.job_iteration.is_none())
+        && (matches!(state, TaskState::Failed | TaskState::Rejected)
+            || state == TaskState::Complete && task.job_iteration.is_none())
 }
 
 /// Returns a line such as `web.1 on h1: exit 3`, followed by the indented `log`.
-pub(super) fn describe_failure(service: &str, task: &Task, hostname: Option<&str>, log: &str) -> String {
+pub(super) fn describe_failure(
+    service: &str,
+    task: &Task,
+    hostname: Option<&str>,
+    log: &str,
+) -> String {
     let code = task.status.container_status.as_ref().map_or(0, |container| container.exit_code);
     let cause = match (task.status.state, task.status.err.as_str()) {
-        (TaskState::Complete, _) => "exit 0; a program that ends by itself needs --mode replicated-job".to_owned(),
+        (TaskState::Complete, _) => {
+            "exit 0; a program that ends by itself needs --mode replicated-job".to_owned()
+        }
         (state, "") if !state.is_terminal() => "its node is down or drained".to_owned(),
         (state, "") => state.to_string(),
-        (_, error) => error.replacen(&format!("task: non-zero exit ({code})"), &format!("exit {code}"), 1),
+        (_, error) => {
+            error.replacen(&format!("task: non-zero exit ({code})"), &format!("exit {code}"), 1)
+        }
     };
-    let cause = if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };
+    let cause =
+        if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };
     let slot = if task.slot == 0 { String::new() } else { format!(".{}", task.slot) };
     let node = hostname.map(|hostname| format!(" on {hostname}")).unwrap_or_default();
     log.lines().fold(format!("{service}{slot}{node}: {cause}"), |text, line| text + "\n  | " + line)

@@ -9,7 +9,12 @@ use swarm_types::{ReplicatedJob, Task, TaskState};
 const PROGRESS: &str = "job progress";
 
 /// Reports a replicated job. Returns whether it is complete.
-pub(super) fn replicated(job: &ReplicatedJob, tasks: &[Task], laid_out: &mut bool, out: &mut Vec<ProgressMessage>) -> bool {
+pub(super) fn replicated(
+    job: &ReplicatedJob,
+    tasks: &[Task],
+    laid_out: &mut bool,
+    out: &mut Vec<ProgressMessage>,
+) -> bool {
     let concurrent = job.max_concurrent.unwrap_or(1);
     let total = job.total_completions.unwrap_or(concurrent);
     let bars = usize::try_from(total).ok().filter(|total| *total <= BARS_MAX);
@@ -17,21 +22,35 @@ pub(super) fn replicated(job: &ReplicatedJob, tasks: &[Task], laid_out: &mut boo
     if !std::mem::replace(laid_out, true) {
         out.push(complete(0, total));
         out.push(ProgressMessage::line("active tasks", active(0, concurrent, total)));
-        out.extend((1..=total).take(bars.unwrap_or(0)).map(|number| ProgressMessage::line(id(number), " ")));
+        out.extend(
+            (1..=total)
+                .take(bars.unwrap_or(0))
+                .map(|number| ProgressMessage::line(id(number), " ")),
+        );
     }
     let tasks = representatives(tasks, |task| task.slot, None);
-    let done = tasks.iter().filter(|(_, task)| task.status.state == TaskState::Complete).count() as u64;
-    let open = tasks.iter().filter(|(_, task)| task.status.state < TaskState::Complete).count() as u64;
+    let done =
+        tasks.iter().filter(|(_, task)| task.status.state == TaskState::Complete).count() as u64;
+    let open =
+        tasks.iter().filter(|(_, task)| task.status.state < TaskState::Complete).count() as u64;
     for (slot, task) in tasks.iter().filter(|_| bars.is_some()) {
         out.extend(job_line(&id(slot + 1), task)); // Slots of jobs count from zero.
     }
     out.push(complete(done, total));
-    out.push(ProgressMessage::line("active tasks", active(open, concurrent, total - done.min(total))));
+    out.push(ProgressMessage::line(
+        "active tasks",
+        active(open, concurrent, total - done.min(total)),
+    ));
     done >= total
 }
 
 /// Reports a global job. Returns whether it is complete.
-pub(super) fn global(tasks: &[Task], active: &BTreeSet<String>, laid_out: &mut bool, out: &mut Vec<ProgressMessage>) -> bool {
+pub(super) fn global(
+    tasks: &[Task],
+    active: &BTreeSet<String>,
+    laid_out: &mut bool,
+    out: &mut Vec<ProgressMessage>,
+) -> bool {
     let tasks = representatives(tasks, |task| task.node_id, None);
     if tasks.is_empty() && !active.is_empty() {
         out.push(ProgressMessage::line(PROGRESS, "waiting for tasks"));
@@ -41,9 +60,14 @@ pub(super) fn global(tasks: &[Task], active: &BTreeSet<String>, laid_out: &mut b
     if !std::mem::replace(laid_out, true) {
         out.push(complete(0, total));
     }
-    let done = tasks.iter().filter(|(_, task)| task.status.state == TaskState::Complete).count() as u64;
+    let done =
+        tasks.iter().filter(|(_, task)| task.status.state == TaskState::Complete).count() as u64;
     for (node, task) in tasks.iter().filter(|_| tasks.len() <= BARS_MAX) {
-        out.extend(node.as_ref().filter(|node| active.contains(node.as_str())).and_then(|node| job_line(node.short(), task)));
+        out.extend(
+            node.as_ref()
+                .filter(|node| active.contains(node.as_str()))
+                .and_then(|node| job_line(node.short(), task)),
+        );
     }
     out.push(complete(done, total));
     done == total

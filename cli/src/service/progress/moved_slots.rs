@@ -17,20 +17,29 @@ use swarm_types::{Service, Task, TaskId, TaskState, sidecar::primary_name};
 /// The numbers of slots by the name of their service.
 pub(crate) type Slots = BTreeMap<String, BTreeSet<u64>>;
 
-/// Succeeds when each task is healthy or has run for its monitor period, of which it awaits at most the default. A slot may lack a task or a
-/// node for `placement_timeout`.
-pub(crate) async fn wait_for_slots(slots: &Slots, placement_timeout: Duration, cli: &Cli) -> CliResult {
+/// Succeeds when each task is healthy or has run for its monitor period, of which it awaits at most
+/// the default. A slot may lack a task or a node for `placement_timeout`.
+pub(crate) async fn wait_for_slots(
+    slots: &Slots,
+    placement_timeout: Duration,
+    cli: &Cli,
+) -> CliResult {
     if slots.is_empty() {
         return Ok(());
     }
-    let mut wait = SlotWait { placed_by: Instant::now() + placement_timeout, awaited: BTreeSet::new(), running_since: BTreeMap::new() };
+    let mut wait = SlotWait {
+        placed_by: Instant::now() + placement_timeout,
+        awaited: BTreeSet::new(),
+        running_since: BTreeMap::new(),
+    };
     poll(START_TIMEOUT, async || wait.check_services(slots, cli).await).await??;
     wait_for_dependencies(&Vec::from_iter(slots.keys().map(String::as_str)), cli).await
 }
 
 struct SlotWait {
     placed_by: Instant,
-    /// The tasks that have been the newest of their slot. A failure from before the wait does not count.
+    /// The tasks that have been the newest of their slot. A failure from before the wait does not
+    /// count.
     awaited: BTreeSet<TaskId>,
     running_since: BTreeMap<TaskId, Instant>,
 }
@@ -46,15 +55,34 @@ impl SlotWait {
     async fn check_services(&mut self, slots: &Slots, cli: &Cli) -> CliResult<CliResult> {
         let mut starting = None;
         let mut failures = Vec::new();
-        for service in cli.api.get::<Vec<Service>>("/services").await?.iter().filter(|service| !service.spec.mode.is_job()) {
+        for service in cli
+            .api
+            .get::<Vec<Service>>("/services")
+            .await?
+            .iter()
+            .filter(|service| !service.spec.mode.is_job())
+        {
             let name = &service.spec.name;
-            let Some(numbers) = slots.get(&primary_name(&service.spec.labels).unwrap_or_else(|| name.clone())) else { continue };
-            let tasks: Vec<Task> = cli.api.get(&Filters::from_flags(&[format!("service={}", service.id)]).url("/tasks", &[])).await?;
+            let Some(numbers) =
+                slots.get(&primary_name(&service.spec.labels).unwrap_or_else(|| name.clone()))
+            else {
+                continue;
+            };
+            let tasks: Vec<Task> = cli
+                .api
+                .get(&Filters::from_flags(&[format!("service={}", service.id)]).url("/tasks", &[]))
+                .await?;
             for slot in numbers {
-                match self.check_slot(service, &Vec::from_iter(tasks.iter().filter(|task| task.slot == *slot))) {
+                match self.check_slot(
+                    service,
+                    &Vec::from_iter(tasks.iter().filter(|task| task.slot == *slot)),
+                ) {
                     SlotState::Works => {}
-                    SlotState::Starting(state) => starting = Some(CliError::new(format!("{name}.{slot} {state}"))),
-                    SlotState::Failed(reason) => failures.push(CliError::new(format!("{name}.{slot} does not run: {reason}"))),
+                    SlotState::Starting(state) => {
+                        starting = Some(CliError::new(format!("{name}.{slot} {state}")))
+                    }
+                    SlotState::Failed(reason) => failures
+                        .push(CliError::new(format!("{name}.{slot} does not run: {reason}"))),
                 }
             }
         }
@@ -62,25 +90,50 @@ impl SlotWait {
     }
 
     fn check_slot(&mut self, service: &Service, tasks: &[&Task]) -> SlotState {
-        let newest = tasks.iter().max_by_key(|task| (task.desired_state <= TaskState::Running, task.created_at));
-        let Some(newest) = newest.filter(|task| task.desired_state != TaskState::Remove) else { return SlotState::Works };
+        let newest = tasks
+            .iter()
+            .max_by_key(|task| (task.desired_state <= TaskState::Running, task.created_at));
+        let Some(newest) = newest.filter(|task| task.desired_state != TaskState::Remove) else {
+            return SlotState::Works;
+        };
         self.awaited.insert(newest.id);
         let is_late = Instant::now() > self.placed_by;
-        let last_end = tasks.iter().filter(|task| task.status.state.is_terminal()).max_by_key(|task| task.created_at);
-        let has_completed = may_exit(service) && last_end.is_some_and(|task| task.status.state == TaskState::Complete);
-        let failed = tasks.iter().filter(|task| self.awaited.contains(&task.id)).find(|task| match task.status.state {
-            TaskState::Failed | TaskState::Rejected => true,
-            TaskState::Complete => !may_exit(service),
-            state => state < TaskState::Assigned && !task.status.err.is_empty() && is_late,
+        let last_end = tasks
+            .iter()
+            .filter(|task| task.status.state.is_terminal())
+            .max_by_key(|task| task.created_at);
+        let has_completed = may_exit(service)
+            && last_end.is_some_and(|task| task.status.state == TaskState::Complete);
+        let failed = tasks.iter().filter(|task| self.awaited.contains(&task.id)).find(|task| {
+            match task.status.state {
+                TaskState::Failed | TaskState::Rejected => true,
+                TaskState::Complete => !may_exit(service),
+                state => state < TaskState::Assigned && !task.status.err.is_empty() && is_late,
+            }
         });
         match (failed, newest.status.state) {
-            (Some(task), _) if task.status.err.is_empty() => SlotState::Failed(format!("its task is {}", task.status.state)),
+            (Some(task), _) if task.status.err.is_empty() => {
+                SlotState::Failed(format!("its task is {}", task.status.state))
+            }
             (Some(task), _) => SlotState::Failed(task.status.err.clone()),
             (None, TaskState::Running) => {
-                let nanos = service.spec.update_config.as_ref().and_then(|config| config.monitor).filter(|nanos| *nanos > 0);
-                let monitor = nanos.map_or(MONITOR, |nanos| Duration::from_nanos(nanos.unsigned_abs())).min(MONITOR);
-                let is_stable = is_healthy(newest) || self.running_since.entry(newest.id).or_insert_with(Instant::now).elapsed() >= monitor;
-                if is_stable { SlotState::Works } else { SlotState::Starting("has not run for its monitor period".to_owned()) }
+                let nanos = service
+                    .spec
+                    .update_config
+                    .as_ref()
+                    .and_then(|config| config.monitor)
+                    .filter(|nanos| *nanos > 0);
+                let monitor = nanos
+                    .map_or(MONITOR, |nanos| Duration::from_nanos(nanos.unsigned_abs()))
+                    .min(MONITOR);
+                let is_stable = is_healthy(newest)
+                    || self.running_since.entry(newest.id).or_insert_with(Instant::now).elapsed()
+                        >= monitor;
+                if is_stable {
+                    SlotState::Works
+                } else {
+                    SlotState::Starting("has not run for its monitor period".to_owned())
+                }
             }
             (None, _) if has_completed => SlotState::Works,
             (None, _) if is_late && newest.desired_state == TaskState::Shutdown => {

@@ -11,8 +11,15 @@ use swarm_types::deploy::ServiceObstacles;
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns `None` on Docker Swarm, on 0.1, and behind a proxy that permits only Docker's paths.
-pub(crate) async fn read_obstacles(service: &str, cli: &Cli) -> CliResult<Option<ServiceObstacles>> {
-    cli.api.find_permitted_text(&paths::inspect_obstacles(service)).await?.map(|text| decode(text.as_bytes())).transpose()
+pub(crate) async fn read_obstacles(
+    service: &str,
+    cli: &Cli,
+) -> CliResult<Option<ServiceObstacles>> {
+    cli.api
+        .find_permitted_text(&paths::inspect_obstacles(service))
+        .await?
+        .map(|text| decode(text.as_bytes()))
+        .transpose()
 }
 
 /// Waits for the dependencies that start, and fails at once for any other that does not work.
@@ -23,7 +30,9 @@ pub(super) async fn wait_for_dependencies(services: &[&str], cli: &Cli) -> CliRe
             unmet.extend(read_obstacles(service, cli).await?.unwrap_or_default().dependencies);
         }
         let may_start = unmet.iter().all(|dependency| dependency.is_starting);
-        let result = CliError::join(Vec::from_iter(unmet.into_iter().map(|dependency| CliError::new(dependency.message))));
+        let result = CliError::join(Vec::from_iter(
+            unmet.into_iter().map(|dependency| CliError::new(dependency.message)),
+        ));
         if may_start { result.map(Ok) } else { Ok(result) }
     })
     .await?

@@ -29,7 +29,11 @@ pub(crate) enum Screen {
 
 impl Screen {
     pub(crate) fn for_stdout() -> Self {
-        terminal_width().map_or_else(Self::plain, |width| Self::Terminal { width, has_colors: stdout_has_colors(), lines: Vec::new() })
+        terminal_width().map_or_else(Self::plain, |width| Self::Terminal {
+            width,
+            has_colors: stdout_has_colors(),
+            lines: Vec::new(),
+        })
     }
 
     pub(crate) fn terminal(width: usize) -> Self {
@@ -40,22 +44,37 @@ impl Screen {
         Self::Plain { last: BTreeMap::new() }
     }
 
-    /// Draws the messages, and `footer` below them. On a terminal the cursor stays above the footer, so that the next call replaces it.
-    pub(super) fn draw_with_footer(&mut self, messages: &[ProgressMessage], footer: &str) -> String {
+    /// Draws the messages, and `footer` below them. On a terminal the cursor stays above the
+    /// footer, so that the next call replaces it.
+    pub(super) fn draw_with_footer(
+        &mut self,
+        messages: &[ProgressMessage],
+        footer: &str,
+    ) -> String {
         let mut text: String = messages.iter().map(|message| self.draw(message)).collect();
         match self {
             Self::Terminal { width, has_colors, .. } => {
                 text.insert_str(0, "\r\x1b[J");
                 for (index, line) in footer.lines().enumerate() {
                     let line = ellipsis(&escape_control(&line.replace('\t', " ")), *width);
-                    let _ = writeln!(text, "{}", if *has_colors && index == 0 { color::paint(color::ERROR, &line) } else { line });
+                    let _ = writeln!(
+                        text,
+                        "{}",
+                        if *has_colors && index == 0 {
+                            color::paint(color::ERROR, &line)
+                        } else {
+                            line
+                        }
+                    );
                 }
                 if !footer.is_empty() {
                     let _ = write!(text, "\x1b[{}A", footer.lines().count());
                 }
             }
             Self::Plain { last } => {
-                if !footer.is_empty() && last.insert(String::new(), footer.to_owned()).as_deref() != Some(footer) {
+                if !footer.is_empty()
+                    && last.insert(String::new(), footer.to_owned()).as_deref() != Some(footer)
+                {
                     let _ = writeln!(text, "{footer}");
                 }
             }
@@ -70,7 +89,10 @@ impl Screen {
                 lines.clear();
                 format!("{}\n", escape_control(text))
             }
-            (Self::Terminal { width, has_colors, lines }, ProgressMessage::Line { id, text, bar }) => {
+            (
+                Self::Terminal { width, has_colors, lines },
+                ProgressMessage::Line { id, text, bar },
+            ) => {
                 let mut drawn = String::new();
                 let index = lines.iter().position(|line| line == id).unwrap_or_else(|| {
                     lines.push(id.clone());
@@ -78,11 +100,17 @@ impl Screen {
                     lines.len() - 1
                 });
                 let up = lines.len() - index;
-                let style = if *has_colors && bar.is_some() { color::state_style(text) } else { anstyle::Style::new() };
-                let bar = bar.filter(|_| *width > BARS_WIDTH_MIN).map(|(now, all)| self::bar(now, all));
+                let style = if *has_colors && bar.is_some() {
+                    color::state_style(text)
+                } else {
+                    anstyle::Style::new()
+                };
+                let bar =
+                    bar.filter(|_| *width > BARS_WIDTH_MIN).map(|(now, all)| self::bar(now, all));
                 let bar = bar.unwrap_or_default();
                 // A wrapped line would make the next redraw hit the wrong row.
-                let fitting: String = escape_control(&format!("{id}: {text} {bar}")).chars().take(*width).collect();
+                let fitting: String =
+                    escape_control(&format!("{id}: {text} {bar}")).chars().take(*width).collect();
                 let fitting = color::paint(style, &fitting);
                 let _ = write!(drawn, "\x1b[{up}A\x1b[2K\r{fitting}\r\x1b[{up}B");
                 drawn
@@ -91,7 +119,8 @@ impl Screen {
             (Self::Plain { last }, ProgressMessage::Line { id, text, bar }) => {
                 let text = text.trim_end();
                 // Placeholder lines and bars are useful only on a terminal.
-                if text.is_empty() || bar.is_some() || last.get(id).is_some_and(|last| last == text) {
+                if text.is_empty() || bar.is_some() || last.get(id).is_some_and(|last| last == text)
+                {
                     return String::new();
                 }
                 last.insert(id.clone(), text.to_owned());
@@ -118,11 +147,20 @@ mod tests {
     #[test]
     fn a_terminal_redraws_lines_in_place() {
         let mut screen = Screen::terminal(120);
-        assert_eq!(screen.draw(&line("a", "0 out of 1", None)), "\n\x1b[1A\x1b[2K\ra: 0 out of 1 \r\x1b[1B");
+        assert_eq!(
+            screen.draw(&line("a", "0 out of 1", None)),
+            "\n\x1b[1A\x1b[2K\ra: 0 out of 1 \r\x1b[1B"
+        );
         assert_eq!(screen.draw(&line("1/1", " ", None)), "\n\x1b[1A\x1b[2K\r1/1:   \r\x1b[1B");
         let bar = format!("[{}>{}] ", "=".repeat(33), " ".repeat(17));
-        assert_eq!(screen.draw(&line("1/1", "preparing", Some((6, 9)))), format!("\x1b[1A\x1b[2K\r1/1: preparing {bar}\r\x1b[1B"));
-        assert_eq!(screen.draw(&line("a", "1 out of 1", None)), "\x1b[2A\x1b[2K\ra: 1 out of 1 \r\x1b[2B");
+        assert_eq!(
+            screen.draw(&line("1/1", "preparing", Some((6, 9)))),
+            format!("\x1b[1A\x1b[2K\r1/1: preparing {bar}\r\x1b[1B")
+        );
+        assert_eq!(
+            screen.draw(&line("a", "1 out of 1", None)),
+            "\x1b[2A\x1b[2K\ra: 1 out of 1 \r\x1b[2B"
+        );
         assert_eq!(screen.draw(&ProgressMessage::Text("done".into())), "done\n");
         assert_eq!(screen.draw(&line("a", "x", None)), "\n\x1b[1A\x1b[2K\ra: x \r\x1b[1B");
     }
@@ -130,18 +168,33 @@ mod tests {
     #[test]
     fn a_footer_is_replaced_on_a_terminal_and_printed_once_elsewhere() {
         let footer = "exit 3\n\x1b[2J is cut";
-        assert_eq!(Screen::terminal(10).draw_with_footer(&[], footer), "\r\x1b[Jexit 3\n\\u{1b}[2J…\n\x1b[2A");
+        assert_eq!(
+            Screen::terminal(10).draw_with_footer(&[], footer),
+            "\r\x1b[Jexit 3\n\\u{1b}[2J…\n\x1b[2A"
+        );
         let mut plain = Screen::plain();
-        assert_eq!(["a", "a", "", "b"].map(|footer| plain.draw_with_footer(&[], footer)), ["a\n", "", "", "b\n"]);
+        assert_eq!(
+            ["a", "a", "", "b"].map(|footer| plain.draw_with_footer(&[], footer)),
+            ["a\n", "", "", "b\n"]
+        );
     }
 
     #[test]
     fn a_narrow_terminal_has_no_bars() {
         let mut screen = Screen::terminal(80);
-        assert_eq!(screen.draw(&line("1/1", "running  ", Some((9, 9)))), "\n\x1b[1A\x1b[2K\r1/1: running   \r\x1b[1B");
+        assert_eq!(
+            screen.draw(&line("1/1", "running  ", Some((9, 9)))),
+            "\n\x1b[1A\x1b[2K\r1/1: running   \r\x1b[1B"
+        );
         let mut screen = Screen::terminal(10);
-        assert_eq!(screen.draw(&line("1/1", "no suitable node", None)), "\n\x1b[1A\x1b[2K\r1/1: no su\r\x1b[1B");
-        assert_eq!(screen.draw(&line("2", "\x1b[2J", None)), "\n\x1b[1A\x1b[2K\r2: \\u{1b}[\r\x1b[1B");
+        assert_eq!(
+            screen.draw(&line("1/1", "no suitable node", None)),
+            "\n\x1b[1A\x1b[2K\r1/1: no su\r\x1b[1B"
+        );
+        assert_eq!(
+            screen.draw(&line("2", "\x1b[2J", None)),
+            "\n\x1b[1A\x1b[2K\r2: \\u{1b}[\r\x1b[1B"
+        );
     }
 
     #[test]

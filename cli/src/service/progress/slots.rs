@@ -21,7 +21,9 @@ pub(super) fn is_past_running(state: TaskState) -> bool {
 
 /// Whether the task is running with its current files, and is not being shut down.
 pub(super) fn is_running(task: &Task) -> bool {
-    !is_past_running(task.desired_state) && task.status.state == TaskState::Running && !task.status.has_failed_reload()
+    !is_past_running(task.desired_state)
+        && task.status.state == TaskState::Running
+        && !task.status.has_failed_reload()
 }
 
 pub(super) fn is_healthy(task: &Task) -> bool {
@@ -47,9 +49,11 @@ fn step(state: TaskState) -> u64 {
     }
 }
 
-/// Returns one task per key, sorted by key. The lowest desired state wins, then the lowest observed state.
+/// Returns one task per key, sorted by key. The lowest desired state wins, then the lowest observed
+/// state.
 ///
-/// Tasks share a slot while one replaces another. If `active` is set, tasks on other nodes are skipped.
+/// Tasks share a slot while one replaces another. If `active` is set, tasks on other nodes are
+/// skipped.
 pub(super) fn representatives<'a, K: Ord + Copy>(
     tasks: &'a [Task],
     key: impl Fn(&Task) -> K,
@@ -69,7 +73,9 @@ pub(super) fn representatives<'a, K: Ord + Copy>(
                 continue;
             }
         }
-        let reachable = |active: &BTreeSet<String>| task.node_id.is_none_or(|node| active.contains(node.as_str()));
+        let reachable = |active: &BTreeSet<String>| {
+            task.node_id.is_none_or(|node| active.contains(node.as_str()))
+        };
         if active.is_none_or(reachable) {
             chosen.insert(key, task);
         }
@@ -98,7 +104,11 @@ pub(super) fn job_line(id: &str, task: &Task) -> Option<ProgressMessage> {
     }
     let state = task.status.state;
     let bar = Some((step(state), JOB_STEPS));
-    (step(state) <= JOB_STEPS).then(|| ProgressMessage::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
+    (step(state) <= JOB_STEPS).then(|| ProgressMessage::Line {
+        id: id.to_owned(),
+        text: format!("{state:STATE_WIDTH$}"),
+        bar,
+    })
 }
 
 fn truncate_error(error: &str) -> String {

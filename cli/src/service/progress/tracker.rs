@@ -25,12 +25,14 @@ pub(crate) enum PollOutcome {
     Failed(CliError),
 }
 
-/// Tracks one service. Each poll calls [`Tracker::observe_service`], then [`Tracker::observe_tasks`].
+/// Tracks one service. Each poll calls [`Tracker::observe_service`], then
+/// [`Tracker::observe_tasks`].
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     converged_at: Option<Duration>,
     monitor: Option<Duration>,
-    /// The leader's time of the change that the command waits for. It replaces the client's clock, which may be wrong.
+    /// The leader's time of the change that the command waits for. It replaces the client's clock,
+    /// which may be wrong.
     changed_at: Option<Timestamp>,
     rolling_back: bool,
     /// Printed at the end of a rollback.
@@ -50,10 +52,18 @@ impl Tracker {
     }
 
     /// Checks whether the update has finished or the monitoring period has elapsed.
-    pub(crate) fn observe_service(&mut self, name: &str, service: &Service, now: Duration, out: &mut Vec<ProgressMessage>) -> PollOutcome {
+    pub(crate) fn observe_service(
+        &mut self,
+        name: &str,
+        service: &Service,
+        now: Duration,
+        out: &mut Vec<ProgressMessage>,
+    ) -> PollOutcome {
         self.changed_at.get_or_insert(service.updated_at);
         let given = service.spec.update_config.as_ref().and_then(|config| config.monitor);
-        if let Some(nanos) = given.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0) {
+        if let Some(nanos) =
+            given.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0)
+        {
             self.monitor = Some(Duration::from_nanos(nanos));
         }
         if let Some(status) = &service.update_status {
@@ -63,7 +73,9 @@ impl Tracker {
                 // An update may complete although its tasks fail, so the tasks decide.
                 UpdateState::Completed => {}
                 UpdateState::Paused => {
-                    return PollOutcome::Failed(CliError::new(format!("service update paused: {message}")));
+                    return PollOutcome::Failed(CliError::new(format!(
+                        "service update paused: {message}"
+                    )));
                 }
                 UpdateState::RollbackStarted => {
                     if !self.rolling_back && !status.message.is_empty() {
@@ -72,7 +84,9 @@ impl Tracker {
                     self.rolling_back = true;
                 }
                 UpdateState::RollbackPaused => {
-                    return PollOutcome::Failed(CliError::new(format!("service rollback paused: {message}")));
+                    return PollOutcome::Failed(CliError::new(format!(
+                        "service rollback paused: {message}"
+                    )));
                 }
                 UpdateState::RollbackCompleted => {
                     if !self.has_converged() {
@@ -82,9 +96,12 @@ impl Tracker {
                 }
             }
         }
-        // The up-to-date tasks of a global service do not tell how many nodes the update has yet to reach.
+        // The up-to-date tasks of a global service do not tell how many nodes the update has yet to
+        // reach.
         let has_all_tasks = !(service.spec.mode.is_global() && is_updating(service));
-        if has_all_tasks && self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor()) {
+        if has_all_tasks
+            && self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor())
+        {
             return self.report_convergence(name, out);
         }
         PollOutcome::Pending
@@ -98,18 +115,35 @@ impl Tracker {
         PollOutcome::Finished
     }
 
-    /// Whether every task has passed its health check or has run for the monitoring period. A running update may still be rolled back, so
-    /// its tasks do not count as stable.
-    pub(super) fn are_tasks_stable(&self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, now: Duration) -> bool {
+    /// Whether every task has passed its health check or has run for the monitoring period. A
+    /// running update may still be rolled back, so its tasks do not count as stable.
+    pub(super) fn are_tasks_stable(
+        &self,
+        service: &Service,
+        tasks: &[Task],
+        active: &BTreeSet<String>,
+        now: Duration,
+    ) -> bool {
         let leader_now = self.changed_at.unwrap_or_default().after(now);
-        // A task that reloads has passed its health check with the old files, and its time may precede the reload.
+        // A task that reloads has passed its health check with the old files, and its time may
+        // precede the reload.
         let reloads = service.spec.labels.contains_key(RELOAD_LABEL);
-        let is_stable = |task: &Task| match self.changed_at.filter(|at| reloads && task.created_at < *at) {
+        let is_stable = |task: &Task| match self
+            .changed_at
+            .filter(|at| reloads && task.created_at < *at)
+        {
             Some(changed_at) => leader_now.since(changed_at.max(task.updated_at)) >= self.monitor(),
             None => is_healthy(task) || leader_now.since(task.updated_at) >= self.monitor(),
         };
-        let is_live = |task: &&Task| !task.status.state.is_terminal() && task.node_id.is_none_or(|node| active.contains(node.as_str()));
-        !is_updating(service) && tasks.iter().filter(is_live).all(|task| task.desired_state == TaskState::Running && is_stable(task))
+        let is_live = |task: &&Task| {
+            !task.status.state.is_terminal()
+                && task.node_id.is_none_or(|node| active.contains(node.as_str()))
+        };
+        !is_updating(service)
+            && tasks
+                .iter()
+                .filter(is_live)
+                .all(|task| task.desired_state == TaskState::Running && is_stable(task))
     }
 
     /// Checks the tasks of the current spec version. `active` holds the nodes that are not down.
@@ -136,14 +170,16 @@ impl Tracker {
             self.replicated(replicas, tasks, active, out)
         };
         if converged && self.are_tasks_stable(service, tasks, active, now) {
-            // The first poll may precede the planner's reaction to the change, so a second poll must confirm it.
+            // The first poll may precede the planner's reaction to the change, so a second poll
+            // must confirm it.
             if self.converged_at.replace(now).is_some() {
                 return self.report_convergence(name, out);
             }
         } else if converged {
             let since = *self.converged_at.get_or_insert(now);
             if let Some(remaining) = self.monitor().checked_sub(now.saturating_sub(since)) {
-                let seconds = (remaining.as_secs() + u64::from(remaining.subsec_nanos() > 0)).max(1);
+                let seconds =
+                    (remaining.as_secs() + u64::from(remaining.subsec_nanos() > 0)).max(1);
                 let text = format!("Waiting {seconds} seconds to verify that tasks are stable...");
                 out.push(ProgressMessage::line("verify", text));
             }
@@ -154,9 +190,16 @@ impl Tracker {
     }
 
     /// A job has no monitoring period, because no task runs after it completes.
-    fn job(&mut self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<ProgressMessage>) -> PollOutcome {
+    fn job(
+        &mut self,
+        service: &Service,
+        tasks: &[Task],
+        active: &BTreeSet<String>,
+        out: &mut Vec<ProgressMessage>,
+    ) -> PollOutcome {
         let iteration = service.job_status.map(|status| status.job_iteration);
-        let tasks: Vec<Task> = tasks.iter().filter(|task| task.job_iteration == iteration).cloned().collect();
+        let tasks: Vec<Task> =
+            tasks.iter().filter(|task| task.job_iteration == iteration).cloned().collect();
         let done = match &service.spec.mode.replicated_job {
             Some(replicated) => job::replicated(replicated, &tasks, &mut self.laid_out, out),
             None => job::global(&tasks, active, &mut self.laid_out, out),
@@ -172,11 +215,20 @@ impl Tracker {
         self.monitor.unwrap_or(MONITOR)
     }
 
-    fn replicated(&mut self, replicas: u64, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<ProgressMessage>) -> bool {
+    fn replicated(
+        &mut self,
+        replicas: u64,
+        tasks: &[Task],
+        active: &BTreeSet<String>,
+        out: &mut Vec<ProgressMessage>,
+    ) -> bool {
         let bars = usize::try_from(replicas).ok().filter(|replicas| *replicas <= BARS_MAX);
         if !self.laid_out {
             out.push(self.overall(0, replicas));
-            out.extend((1..=bars.unwrap_or(0)).map(|number| ProgressMessage::line(format!("{number}/{replicas}"), " ")));
+            out.extend(
+                (1..=bars.unwrap_or(0))
+                    .map(|number| ProgressMessage::line(format!("{number}/{replicas}"), " ")),
+            );
             self.laid_out = true;
         }
         let tasks = representatives(tasks, |task| task.slot, Some(active));
@@ -194,8 +246,14 @@ impl Tracker {
         self.report_total(running, replicas, out)
     }
 
-    fn global(&mut self, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<ProgressMessage>) -> bool {
-        // The CLI does not know how many nodes are eligible, but the manager creates the tasks for all of them at once.
+    fn global(
+        &mut self,
+        tasks: &[Task],
+        active: &BTreeSet<String>,
+        out: &mut Vec<ProgressMessage>,
+    ) -> bool {
+        // The CLI does not know how many nodes are eligible, but the manager creates the tasks for
+        // all of them at once.
         let tasks = representatives(tasks, |task| task.node_id, None);
         let nodes = tasks.len() as u64;
         if !self.laid_out {
@@ -231,7 +289,10 @@ impl Tracker {
 
     fn overall(&self, running: u64, desired: u64) -> ProgressMessage {
         let prefix = if self.rolling_back { "rolling back update: " } else { "" };
-        ProgressMessage::line("overall progress", format!("{prefix}{running} out of {desired} tasks"))
+        ProgressMessage::line(
+            "overall progress",
+            format!("{prefix}{running} out of {desired} tasks"),
+        )
     }
 }
 
@@ -266,7 +327,8 @@ mod tests {
         .expect("the fixture is a service")
     }
 
-    /// Parses one `SLOT NODE STATE [ERROR]` per line. A failed task gets the desired state `shutdown`.
+    /// Parses one `SLOT NODE STATE [ERROR]` per line. A failed task gets the desired state
+    /// `shutdown`.
     fn tasks(text: &str) -> Vec<Task> {
         text.lines()
             .enumerate()
@@ -297,12 +359,20 @@ mod tests {
         let mut text = String::new();
         for poll in 0..30_u64 {
             let now = Duration::from_millis(200 * poll);
-            let (response, update) = &responses[usize::try_from(poll).expect("is small").min(responses.len() - 1)];
+            let (response, update) =
+                &responses[usize::try_from(poll).expect("is small").min(responses.len() - 1)];
             let service = service(mode, update);
             let mut out = Vec::new();
             let mut step = tracker.observe_service("web", &service, now, &mut out);
             if step == PollOutcome::Pending {
-                step = tracker.observe_tasks("web", &service, &tasks(response), &active, now, &mut out);
+                step = tracker.observe_tasks(
+                    "web",
+                    &service,
+                    &tasks(response),
+                    &active,
+                    now,
+                    &mut out,
+                );
             }
             text.extend(out.iter().map(|message| screen.draw(message)));
             match step {
@@ -336,7 +406,11 @@ mod tests {
         );
         let text = run(
             &json!({"GlobalJob": {}}),
-            &[("", json!(null)), ("0 x running\n0 y complete", json!(null)), ("0 x complete\n0 y complete", json!(null))],
+            &[
+                ("", json!(null)),
+                ("0 x running\n0 y complete", json!(null)),
+                ("0 x complete\n0 y complete", json!(null)),
+            ],
         );
         assert_eq!(text, "job progress: waiting for tasks\njob complete\ndone\n");
     }
@@ -347,7 +421,11 @@ mod tests {
     fn a_service_converges_and_is_verified() {
         let text = run(
             &replicated(2),
-            &[("", json!(null)), ("1 x preparing\n2 y running", json!(null)), ("1 x running\n2 y running", json!(null))],
+            &[
+                ("", json!(null)),
+                ("1 x preparing\n2 y running", json!(null)),
+                ("1 x running\n2 y running", json!(null)),
+            ],
         );
         let counts = "overall progress: 0 out of 2 tasks\noverall progress: 1 out of 2 tasks\noverall progress: 2 out of 2 tasks\n";
         assert_eq!(text, format!("{counts}{VERIFIED}"));
@@ -355,7 +433,10 @@ mod tests {
 
     #[test]
     fn errors_are_shown_until_the_task_runs() {
-        let text = run(&replicated(1), &[("1 x pending no suitable node", json!(null)), ("1 x running", json!(null))]);
+        let text = run(
+            &replicated(1),
+            &[("1 x pending no suitable node", json!(null)), ("1 x running", json!(null))],
+        );
         let before = "overall progress: 0 out of 1 tasks\n1/1: no suitable node\noverall progress: 1 out of 1 tasks\n";
         assert_eq!(text, format!("{before}{VERIFIED}"));
     }
@@ -364,7 +445,8 @@ mod tests {
     fn a_failure_restarts_the_monitoring_period() {
         let good = "1 x running";
         let bad = "1 x failed task: non-zero exit (1)\n1 x starting";
-        let text = run(&replicated(1), &[(good, json!(null)), (bad, json!(null)), (good, json!(null))]);
+        let text =
+            run(&replicated(1), &[(good, json!(null)), (bad, json!(null)), (good, json!(null))]);
         assert_eq!(
             text,
             format!(
@@ -379,7 +461,11 @@ mod tests {
     fn a_global_service_counts_nodes_that_have_tasks() {
         let text = run(
             &json!({"Global": {}}),
-            &[("", json!(null)), ("0 x preparing\n0 y running", json!(null)), ("0 x running\n0 y running", json!(null))],
+            &[
+                ("", json!(null)),
+                ("0 x preparing\n0 y running", json!(null)),
+                ("0 x running\n0 y running", json!(null)),
+            ],
         );
         let counts = "overall progress: waiting for new tasks\noverall progress: 0 out of 2 tasks\n\
                       overall progress: 1 out of 2 tasks\noverall progress: 2 out of 2 tasks\n";
@@ -394,27 +480,43 @@ mod tests {
 
     #[test]
     fn a_global_update_is_not_over_while_it_rests_between_two_nodes() {
-        assert!(run(&json!({"Global": {}}), &[("0 x running", json!({"State": "updating"}))]).ends_with("never\n"));
+        assert!(
+            run(&json!({"Global": {}}), &[("0 x running", json!({"State": "updating"}))])
+                .ends_with("never\n")
+        );
     }
 
     #[test]
     fn zero_replicas_converge_immediately() {
-        assert_eq!(run(&replicated(0), &[("", json!(null))]), "overall progress: 0 out of 0 tasks\nverify: Service web converged\ndone\n");
+        assert_eq!(
+            run(&replicated(0), &[("", json!(null))]),
+            "overall progress: 0 out of 0 tasks\nverify: Service web converged\ndone\n"
+        );
     }
 
     #[test]
     fn a_completed_update_succeeds_only_with_running_tasks() {
         let done = json!({"State": "completed", "Message": "update completed"});
-        let text = run(&replicated(1), &[("1 x preparing", json!({"State": "updating"})), ("1 x preparing", done)]);
+        let text = run(
+            &replicated(1),
+            &[("1 x preparing", json!({"State": "updating"})), ("1 x preparing", done)],
+        );
         assert_eq!(text, "overall progress: 0 out of 1 tasks\nnever\n");
-        assert!(run(&replicated(1), &[("1 x running", json!({"State": "completed"}))]).ends_with(VERIFIED));
+        assert!(
+            run(&replicated(1), &[("1 x running", json!({"State": "completed"}))])
+                .ends_with(VERIFIED)
+        );
     }
 
     #[test]
     fn a_paused_update_is_an_error() {
         let paused = json!({"State": "paused", "Message": "update paused due to failure"});
-        let text = run(&replicated(1), &[("1 x preparing", json!(null)), ("1 x preparing", paused)]);
-        assert_eq!(text, "overall progress: 0 out of 1 tasks\nfailed: service update paused: update paused due to failure\n");
+        let text =
+            run(&replicated(1), &[("1 x preparing", json!(null)), ("1 x preparing", paused)]);
+        assert_eq!(
+            text,
+            "overall progress: 0 out of 1 tasks\nfailed: service update paused: update paused due to failure\n"
+        );
         let paused = json!({"State": "rollback_paused", "Message": "m"});
         assert_eq!(run(&replicated(1), &[("", paused)]), "failed: service rollback paused: m\n");
     }
@@ -423,7 +525,14 @@ mod tests {
     fn a_rollback_is_reported() {
         let started = json!({"State": "rollback_started", "Message": "update rolled back"});
         let completed = json!({"State": "rollback_completed", "Message": "rollback completed"});
-        let text = run(&replicated(1), &[("1 x preparing", started.clone()), ("1 x running", started), ("1 x running", completed)]);
+        let text = run(
+            &replicated(1),
+            &[
+                ("1 x preparing", started.clone()),
+                ("1 x running", started),
+                ("1 x running", completed),
+            ],
+        );
         assert_eq!(
             text,
             "rollback: update rolled back\noverall progress: rolling back update: 0 out of 1 tasks\n\

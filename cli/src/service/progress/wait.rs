@@ -28,7 +28,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The wait ends when one slot has failed this often.
 const FAILURES_MAX: u64 = 3;
-/// Services that start together often fail until their database runs. With the default restart delay this allows about a minute.
+/// Services that start together often fail until their database runs. With the default restart
+/// delay this allows about a minute.
 const GROUP_FAILURES_MAX: u64 = 12;
 /// In this time an agent clears the error of an earlier reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,8 +50,8 @@ enum WaitOutcome {
     Interrupted,
 }
 
-/// Waits until the service has converged, unless `flags` detach. Fails if the update is paused, tasks keep failing, or a
-/// dependency does not work.
+/// Waits until the service has converged, unless `flags` detach. Fails if the update is paused,
+/// tasks keep failing, or a dependency does not work.
 ///
 /// SIGINT stops the wait, but the update continues in the cluster.
 pub(crate) async fn wait(name: &str, flags: WaitFlags, cli: &Cli) -> CliResult {
@@ -70,8 +71,14 @@ pub(crate) async fn wait_for(goal: WaitGoal, name: &str, flags: WaitFlags, cli: 
     }
 }
 
-/// Like [`wait_for`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
-pub(crate) async fn wait_for_all(goal: WaitGoal, names: &[impl AsRef<str>], quiet: bool, cli: &Cli) -> CliResult {
+/// Like [`wait_for`] for each service in turn, and collects the errors. SIGINT stops the wait for
+/// all services.
+pub(crate) async fn wait_for_all(
+    goal: WaitGoal,
+    names: &[impl AsRef<str>],
+    quiet: bool,
+    cli: &Cli,
+) -> CliResult {
     // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut failures = Vec::new();
@@ -129,19 +136,27 @@ impl<'a> ServiceWait<'a> {
 
     async fn run(mut self, quiet: bool, interrupt: &mut Signal) -> CliResult<WaitOutcome> {
         let mut screen = Screen::for_stdout();
-        let mut draw =
-            |messages: &[ProgressMessage], footer: &str| if quiet { Ok(()) } else { print_raw(&screen.draw_with_footer(messages, footer)) };
+        let mut draw = |messages: &[ProgressMessage], footer: &str| {
+            if quiet { Ok(()) } else { print_raw(&screen.draw_with_footer(messages, footer)) }
+        };
         loop {
             let mut messages = Vec::new();
             let step = tokio::select! {
                 step = outlast_outage(async || self.poll(&mut messages).await) => step,
                 _ = interrupt.recv() => break,
             };
-            draw(&messages, if matches!(step, Ok(PollOutcome::Pending)) { &self.failure_report } else { "" })?;
+            draw(
+                &messages,
+                if matches!(step, Ok(PollOutcome::Pending)) { &self.failure_report } else { "" },
+            )?;
             match step? {
                 PollOutcome::Pending => {}
                 PollOutcome::Finished => return Ok(WaitOutcome::Converged),
-                PollOutcome::Failed(failure) => return Err(CliError::new(format!("{failure}\n{}", self.failure_report).trim_end())),
+                PollOutcome::Failed(failure) => {
+                    return Err(CliError::new(
+                        format!("{failure}\n{}", self.failure_report).trim_end(),
+                    ));
+                }
             }
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -150,7 +165,10 @@ impl<'a> ServiceWait<'a> {
         }
         draw(&[], "")?;
         if !self.tracker.has_converged() && !quiet {
-            print(&format!("Operation continuing in background.\nUse `swarm service ps {}` to check progress.\n", self.name))?;
+            print(&format!(
+                "Operation continuing in background.\nUse `swarm service ps {}` to check progress.\n",
+                self.name
+            ))?;
         }
         Ok(WaitOutcome::Interrupted)
     }
@@ -159,19 +177,30 @@ impl<'a> ServiceWait<'a> {
         let api = &self.cli.api;
         let service: Service = api.get(&format!("/services/{}", escape(self.name))).await?;
         // The update that removes a schedule starts no run either.
-        if service.previous_spec.iter().chain([&service.spec]).any(swarm_types::schedule::is_scheduled) {
+        if service
+            .previous_spec
+            .iter()
+            .chain([&service.spec])
+            .any(swarm_types::schedule::is_scheduled)
+        {
             let next = describe_next_run(&read_schedule(service.id.as_str(), self.cli).await?);
             messages.push(ProgressMessage::Text(format!("Next run: {next}")));
             return Ok(PollOutcome::Finished);
         }
-        // The history may no longer hold the task that stopped an update. The update's message still has the reason.
-        if let Some(id) = service.update_status.as_ref().and_then(|status| task_in_update_message(&status.message))
+        // The history may no longer hold the task that stopped an update. The update's message
+        // still has the reason.
+        if let Some(id) = service
+            .update_status
+            .as_ref()
+            .and_then(|status| task_in_update_message(&status.message))
             && let Ok(task) = api.get::<Task>(&format!("/tasks/{id}")).await
         {
             self.failures.latest = Some(task);
         }
-        let mut outcome = self.tracker.observe_service(self.name, &service, self.start.elapsed(), messages);
-        if let Some(status) = service.update_status.as_ref().filter(|_| self.goal == WaitGoal::Verdict)
+        let mut outcome =
+            self.tracker.observe_service(self.name, &service, self.start.elapsed(), messages);
+        if let Some(status) =
+            service.update_status.as_ref().filter(|_| self.goal == WaitGoal::Verdict)
             && matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
         {
             outcome = PollOutcome::Failed(CliError::new(format!(
@@ -184,7 +213,9 @@ impl<'a> ServiceWait<'a> {
         } else if outcome == PollOutcome::Pending {
             outcome = self.poll_tasks(&service, messages).await?;
         }
-        if let Some(task) = self.failures.latest.as_ref().filter(|task| self.reported_task != Some(task.id)) {
+        if let Some(task) =
+            self.failures.latest.as_ref().filter(|task| self.reported_task != Some(task.id))
+        {
             self.failure_report = fetch_failure_report(&service.spec.name, task, self.cli).await;
             self.reported_task = Some(task.id);
         }
@@ -208,56 +239,110 @@ impl<'a> ServiceWait<'a> {
         let running = tasks.iter().filter(|task| is_running(task));
         let nodes = running.clone().filter_map(|task| Some(task.node_id?.to_string())).collect();
         let desired = if awaits_canary { canary.canary.desired } else { canary.stable.desired };
-        let are_verified =
-            running.count() as u64 >= desired && self.tracker.are_tasks_stable(&service, &tasks, &nodes, self.start.elapsed());
+        let are_verified = running.count() as u64 >= desired
+            && self.tracker.are_tasks_stable(&service, &tasks, &nodes, self.start.elapsed());
         Ok(match self.failures.observe_tasks(&service, &tasks, self.failures_max) {
-            Some(reason) => {
-                PollOutcome::Failed(CliError::new(format!("service {} did not converge during its canary: {reason}", self.name)))
-            }
+            Some(reason) => PollOutcome::Failed(CliError::new(format!(
+                "service {} did not converge during its canary: {reason}",
+                self.name
+            ))),
             None => {
                 let failure = self.report_dead_slot(obstacles, awaits_canary).await?;
-                failure.unwrap_or_else(|| observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages))
+                failure.unwrap_or_else(|| {
+                    observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages)
+                })
             }
         })
     }
 
-    async fn poll_tasks(&mut self, service: &Service, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
+    async fn poll_tasks(
+        &mut self,
+        service: &Service,
+        messages: &mut Vec<ProgressMessage>,
+    ) -> CliResult<PollOutcome> {
         let api = &self.cli.api;
         let now = self.start.elapsed();
         let mut filters = Filters::default();
         filters.add("service", service.id.as_str());
         filters.add("_up-to-date", "true");
         let path = filters.url("/tasks", &[]);
-        let obstacles = if is_updating(service) { None } else { read_obstacles(service.id.as_str(), self.cli).await? };
-        let (tasks, nodes) = futures_util::future::try_join(api.get::<Vec<Task>>(&path), api.get::<Vec<Node>>("/nodes")).await?;
-        let active: BTreeSet<String> =
-            nodes.into_iter().filter(|node| node.status.state != NodeState::Down).map(|node| node.id.to_string()).collect();
+        let obstacles = if is_updating(service) {
+            None
+        } else {
+            read_obstacles(service.id.as_str(), self.cli).await?
+        };
+        let (tasks, nodes) = futures_util::future::try_join(
+            api.get::<Vec<Task>>(&path),
+            api.get::<Vec<Node>>("/nodes"),
+        )
+        .await?;
+        let active: BTreeSet<String> = nodes
+            .into_iter()
+            .filter(|node| node.status.state != NodeState::Down)
+            .map(|node| node.id.to_string())
+            .collect();
         let has_exited = has_exited_as_intended(service, &tasks);
-        // A node that a global service has left keeps its last task. The manager tells it from a dead slot.
-        let skips_stopped = service.spec.mode.global.is_some() && obstacles.is_some() && !has_exited;
-        let desired = skips_stopped.then(|| Vec::from_iter(tasks.iter().filter(|task| is_desired(task)).cloned()));
-        let outcome = self.tracker.observe_tasks(self.name, service, desired.as_ref().unwrap_or(&tasks), &active, now, messages);
-        if let Some(task) = tasks.iter().find(|task| now >= RELOAD_TIMEOUT && task.status.has_failed_reload()) {
-            return Ok(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {}", service.spec.name, task.status.err))));
+        // A node that a global service has left keeps its last task. The manager tells it from a
+        // dead slot.
+        let skips_stopped =
+            service.spec.mode.global.is_some() && obstacles.is_some() && !has_exited;
+        let desired = skips_stopped
+            .then(|| Vec::from_iter(tasks.iter().filter(|task| is_desired(task)).cloned()));
+        let outcome = self.tracker.observe_tasks(
+            self.name,
+            service,
+            desired.as_ref().unwrap_or(&tasks),
+            &active,
+            now,
+            messages,
+        );
+        if let Some(task) =
+            tasks.iter().find(|task| now >= RELOAD_TIMEOUT && task.status.has_failed_reload())
+        {
+            return Ok(PollOutcome::Failed(CliError::new(format!(
+                "service {} did not converge: {}",
+                service.spec.name, task.status.err
+            ))));
         }
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {
-            return Ok(self.report_dead_slot(obstacles.filter(|_| !has_exited), false).await?.unwrap_or(outcome));
+            return Ok(self
+                .report_dead_slot(obstacles.filter(|_| !has_exited), false)
+                .await?
+                .unwrap_or(outcome));
         };
         if self.failures.latest.is_none() {
             NO_HISTORY.clone_into(&mut self.failure_report);
         }
-        Ok(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {reason}", service.spec.name))))
+        Ok(PollOutcome::Failed(CliError::new(format!(
+            "service {} did not converge: {reason}",
+            service.spec.name
+        ))))
     }
 
-    async fn report_dead_slot(&mut self, obstacles: Option<ServiceObstacles>, is_canary: bool) -> CliResult<Option<PollOutcome>> {
-        let Some(slot) = obstacles.unwrap_or_default().dead_slots.into_iter().find(|slot| slot.is_canary == is_canary) else {
+    async fn report_dead_slot(
+        &mut self,
+        obstacles: Option<ServiceObstacles>,
+        is_canary: bool,
+    ) -> CliResult<Option<PollOutcome>> {
+        let Some(slot) = obstacles
+            .unwrap_or_default()
+            .dead_slots
+            .into_iter()
+            .find(|slot| slot.is_canary == is_canary)
+        else {
             return Ok(None);
         };
-        let Some(task) = self.cli.api.find::<Task>(&format!("/tasks/{}", slot.last_task)).await? else { return Ok(None) };
+        let Some(task) = self.cli.api.find::<Task>(&format!("/tasks/{}", slot.last_task)).await?
+        else {
+            return Ok(None);
+        };
         self.failure_report = fetch_failure_report(&slot.service, &task, self.cli).await;
         self.failures.latest = None;
         let advice = format!("`swarm service update --force {}` starts it again.", slot.service);
-        Ok(Some(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {NOT_RESTARTED}. {advice}", self.name)))))
+        Ok(Some(PollOutcome::Failed(CliError::new(format!(
+            "service {} did not converge: {NOT_RESTARTED}. {advice}",
+            self.name
+        )))))
     }
 }
 
@@ -267,9 +352,15 @@ pub(crate) async fn fetch_failure_report(service: &str, task: &Task, cli: &Cli) 
     let node = async { cli.api.get::<Node>(&format!("/nodes/{}", task.node_id?)).await.ok() }.await;
     let log = if task.status.container_status.is_some() {
         let log = tokio::time::timeout(LOG_TIMEOUT, read_tail(task, LOG_LINES, cli)).await;
-        log.unwrap_or_else(|_| Err("the node does not respond".into())).unwrap_or_else(|error| format!("(could not read the log: {error})"))
+        log.unwrap_or_else(|_| Err("the node does not respond".into()))
+            .unwrap_or_else(|error| format!("(could not read the log: {error})"))
     } else {
         String::new()
     };
-    describe_failure(service, task, node.as_ref().map(|node| node.description.hostname.as_str()), &log)
+    describe_failure(
+        service,
+        task,
+        node.as_ref().map(|node| node.description.hostname.as_str()),
+        &log,
+    )
 }

@@ -11,11 +11,17 @@ use crate::service::flags::port::Ports;
 use crate::service::flags::{CreateFlags, HealthFlags, PolicyValues};
 use swarm_types::capabilities;
 use swarm_types::{
-    ContainerSpec, DnsConfig, EndpointSpec, GlobalJob, GlobalService, HealthConfig, Limits, Placement, PortConfig, ReplicatedJob,
-    ReplicatedService, ResourceRequirements, Resources, ServiceMode, ServiceSpec, TaskSpec, Ulimit,
+    ContainerSpec, DnsConfig, EndpointSpec, GlobalJob, GlobalService, HealthConfig, Limits,
+    Placement, PortConfig, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources,
+    ServiceMode, ServiceSpec, TaskSpec, Ulimit,
 };
 
-pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> CliResult<ServiceSpec> {
+pub(crate) fn build(
+    flags: &CreateFlags,
+    image: &str,
+    args: &[String],
+    lookup: Lookup<'_>,
+) -> CliResult<ServiceSpec> {
     let container = container(flags, image, args, lookup)?;
     let service = &flags.service;
     let endpoint_mode = service.endpoint_mode.unwrap_or_default();
@@ -25,10 +31,17 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     PolicyValues::from(&flags.rollback_policy).merge(&mut rollback_config);
     let mode = mode(flags)?;
     reject_update_config_for_jobs(&mode, update_config.is_some() || rollback_config.is_some())?;
-    let reservations = Resources { generic_resources: generic_resource::parse(&flags.generic_resource)?, ..Resources::default() };
+    let reservations = Resources {
+        generic_resources: generic_resource::parse(&flags.generic_resource)?,
+        ..Resources::default()
+    };
     let mut task = TaskSpec {
         container_spec: Some(container),
-        resources: Some(ResourceRequirements { limits: Some(Limits::default()), reservations: Some(reservations), ..Default::default() }),
+        resources: Some(ResourceRequirements {
+            limits: Some(Limits::default()),
+            reservations: Some(reservations),
+            ..Default::default()
+        }),
         placement: Some(Placement {
             constraints: flags.constraint.clone(),
             preferences: flags.placement_pref.clone(),
@@ -50,7 +63,10 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
         labels,
         mode,
         task_template: task,
-        endpoint_spec: Some(EndpointSpec { mode: Some(endpoint_mode), ports: ports(&flags.publish) }),
+        endpoint_spec: Some(EndpointSpec {
+            mode: Some(endpoint_mode),
+            ports: ports(&flags.publish),
+        }),
         update_config,
         rollback_config,
         ..ServiceSpec::default()
@@ -65,13 +81,19 @@ pub(super) fn ports(given: &[Ports]) -> Vec<PortConfig> {
 
 /// Rejects update and rollback settings for jobs, which are rerun instead of updated.
 pub(super) fn reject_update_config_for_jobs(mode: &ServiceMode, given: bool) -> CliResult {
-    if mode.is_job() && given { Err("update and rollback configuration is not supported for jobs".into()) } else { Ok(()) }
+    if mode.is_job() && given {
+        Err("update and rollback configuration is not supported for jobs".into())
+    } else {
+        Ok(())
+    }
 }
 
 fn mode(flags: &CreateFlags) -> CliResult<ServiceMode> {
     let service = &flags.service;
     let word = flags.mode.as_deref().unwrap_or(flags.extensions.schedule.default_mode()?);
-    let only = |flag: &str, modes: &str| Err(CliError::new(format!("{flag} can only be used with {modes} mode")));
+    let only = |flag: &str, modes: &str| {
+        Err(CliError::new(format!("{flag} can only be used with {modes} mode")))
+    };
     if matches!(word, "global" | "global-job") {
         if service.replicas.is_some() {
             return only("replicas", "replicated or replicated-job");
@@ -89,17 +111,28 @@ fn mode(flags: &CreateFlags) -> CliResult<ServiceMode> {
         "global" => mode.global = Some(GlobalService {}),
         "replicated-job" => {
             let max_concurrent = service.max_concurrent.or(service.replicas);
-            mode.replicated_job = Some(ReplicatedJob { max_concurrent, total_completions: service.replicas });
+            mode.replicated_job =
+                Some(ReplicatedJob { max_concurrent, total_completions: service.replicas });
         }
         "global-job" => mode.global_job = Some(GlobalJob {}),
-        _ => return Err(CliError::new(format!("unknown mode: {word}, only replicated and global supported"))),
+        _ => {
+            return Err(CliError::new(format!(
+                "unknown mode: {word}, only replicated and global supported"
+            )));
+        }
     }
     Ok(mode)
 }
 
-fn container(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> CliResult<ContainerSpec> {
+fn container(
+    flags: &CreateFlags,
+    image: &str,
+    args: &[String],
+    lookup: Lookup<'_>,
+) -> CliResult<ContainerSpec> {
     let given = &flags.container;
-    let (capability_add, capability_drop) = capabilities::effective(&given.cap_add, &given.cap_drop);
+    let (capability_add, capability_drop) =
+        capabilities::effective(&given.cap_add, &given.cap_drop);
     Ok(ContainerSpec {
         image: image.to_owned(),
         args: args.to_vec(),
@@ -114,12 +147,17 @@ fn container(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'
         stop_grace_period: given.stop_grace_period,
         tty: given.tty.unwrap_or_default(),
         read_only: given.read_only.unwrap_or_default(),
-        // The docker CLI always sets this, so that a service does not depend on each engine's default.
+        // The docker CLI always sets this, so that a service does not depend on each engine's
+        // default.
         init: Some(given.init.unwrap_or_default()),
         mounts: flags.mount.clone(),
         healthcheck: health(&flags.health)?,
         hosts: host_lines(&flags.host),
-        dns_config: Some(DnsConfig { nameservers: flags.dns.clone(), search: flags.dns_search.clone(), options: flags.dns_option.clone() }),
+        dns_config: Some(DnsConfig {
+            nameservers: flags.dns.clone(),
+            search: flags.dns_search.clone(),
+            options: flags.dns_option.clone(),
+        }),
         isolation: given.isolation.clone().unwrap_or_default(),
         sysctls: pairs(&flags.sysctl),
         capability_add,
@@ -132,7 +170,8 @@ fn container(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'
 
 /// Sorts by name. The last value for a name wins.
 fn ulimits(given: &[Ulimit]) -> Vec<Ulimit> {
-    let by_name: std::collections::BTreeMap<&str, &Ulimit> = given.iter().map(|limit| (limit.name.as_str(), limit)).collect();
+    let by_name: std::collections::BTreeMap<&str, &Ulimit> =
+        given.iter().map(|limit| (limit.name.as_str(), limit)).collect();
     by_name.into_values().cloned().collect()
 }
 
@@ -151,7 +190,11 @@ fn health(flags: &HealthFlags) -> CliResult<Option<HealthConfig>> {
         return Ok(Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() }));
     }
     Ok(given.then(|| HealthConfig {
-        test: if command.is_empty() { Vec::new() } else { vec!["CMD-SHELL".into(), command.to_owned()] },
+        test: if command.is_empty() {
+            Vec::new()
+        } else {
+            vec!["CMD-SHELL".into(), command.to_owned()]
+        },
         interval: flags.health_interval.unwrap_or_default(),
         timeout: flags.health_timeout.unwrap_or_default(),
         start_period: flags.health_start_period.unwrap_or_default(),

@@ -1,6 +1,7 @@
 //! Applies the flags of `service update` to an existing spec. Fields without a flag stay unchanged.
 //!
-//! Removals apply before additions, so one command can replace an entry. The docker CLI loses the new entry for some flags.
+//! Removals apply before additions, so one command can replace an entry. The docker CLI loses the
+//! new entry for some flags.
 
 use super::build::{ports, reject_update_config_for_jobs};
 use super::fields::{default_restart_policy, set_if_some};
@@ -14,8 +15,8 @@ use crate::service::flags::parse::pairs;
 use crate::service::flags::{ContainerFlags, generic_resource};
 use crate::service::flags::{PolicyValues, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
 use swarm_types::{
-    ContainerSpec, Driver, EndpointSpec, Labels, Limits, PIN_LABEL, Placement, PortConfig, RELOAD_LABEL, ResourceRequirements, Resources,
-    ServiceSpec, TaskSpec,
+    ContainerSpec, Driver, EndpointSpec, Labels, Limits, PIN_LABEL, Placement, PortConfig,
+    RELOAD_LABEL, ResourceRequirements, Resources, ServiceSpec, TaskSpec,
 };
 
 pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<'_>) -> CliResult {
@@ -23,14 +24,21 @@ pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<
     flags.update_policy.merge_canary_labels(&mut spec.labels)?;
     merge_routes(&mut spec.labels, &flags.route_rm, &flags.route_add)?;
     version_labels(&flags.service, &mut spec.labels);
-    merge_container::merge(flags, spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default), lookup)?;
+    merge_container::merge(
+        flags,
+        spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default),
+        lookup,
+    )?;
     resources(&flags.resources, &mut spec.task_template);
     generic_resources(flags, &mut spec.task_template)?;
     restart_policy(&flags.restart, &mut spec.task_template);
     placement(flags, &mut spec.task_template);
     let updates = PolicyValues::from(&flags.update_policy);
     let rollbacks = PolicyValues::from(&flags.rollback_policy);
-    reject_update_config_for_jobs(&spec.mode, updates != PolicyValues::default() || rollbacks != PolicyValues::default())?;
+    reject_update_config_for_jobs(
+        &spec.mode,
+        updates != PolicyValues::default() || rollbacks != PolicyValues::default(),
+    )?;
     updates.merge(&mut spec.update_config);
     rollbacks.merge(&mut spec.rollback_config);
     replicas(&flags.service, spec)?;
@@ -43,7 +51,8 @@ pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<
 }
 
 pub(super) fn resources(flags: &ResourceFlags, task: &mut TaskSpec) {
-    let limits = flags.limit_cpu.is_some() || flags.limit_memory.is_some() || flags.limit_pids.is_some();
+    let limits =
+        flags.limit_cpu.is_some() || flags.limit_memory.is_some() || flags.limit_pids.is_some();
     let reservations = flags.reserve_cpu.is_some() || flags.reserve_memory.is_some();
     let swap = flags.memory_swap.is_some() || flags.memory_swappiness.is_some();
     if !limits && !reservations && !swap {
@@ -66,13 +75,19 @@ fn generic_resources(flags: &UpdateFlags, task: &mut TaskSpec) -> CliResult {
         return Ok(());
     }
     let resources = task.resources.get_or_insert_with(ResourceRequirements::default);
-    let reserved = &mut resources.reservations.get_or_insert_with(Resources::default).generic_resources;
+    let reserved =
+        &mut resources.reservations.get_or_insert_with(Resources::default).generic_resources;
     generic_resource::merge(reserved, &flags.generic_resource_add, &flags.generic_resource_rm)
 }
 
 pub(super) fn restart_policy(flags: &RestartFlags, task: &mut TaskSpec) {
-    let RestartFlags { restart_condition, restart_delay, restart_max_attempts, restart_window } = flags;
-    if restart_condition.is_none() && restart_delay.is_none() && restart_max_attempts.is_none() && restart_window.is_none() {
+    let RestartFlags { restart_condition, restart_delay, restart_max_attempts, restart_window } =
+        flags;
+    if restart_condition.is_none()
+        && restart_delay.is_none()
+        && restart_max_attempts.is_none()
+        && restart_window.is_none()
+    {
         return;
     }
     let policy = task.restart_policy.get_or_insert_with(default_restart_policy);
@@ -154,7 +169,8 @@ pub(super) fn log_driver(flags: &ContainerFlags, task: &mut TaskSpec, lookup: Lo
     let Some(name) = flags.log_driver.as_deref().filter(|name| !name.is_empty()) else {
         return;
     };
-    let options: Vec<String> = flags.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
+    let options: Vec<String> =
+        flags.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });
 }
 

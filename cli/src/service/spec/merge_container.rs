@@ -9,13 +9,18 @@ use std::collections::BTreeMap;
 use swarm_types::capabilities;
 use swarm_types::{ContainerSpec, DnsConfig, HealthConfig, Mount, Ulimit};
 
-pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: Lookup<'_>) -> CliResult {
+pub(super) fn merge(
+    flags: &UpdateFlags,
+    container: &mut ContainerSpec,
+    lookup: Lookup<'_>,
+) -> CliResult {
     let given = &flags.container;
     merge_pairs(&mut container.labels, &flags.container_label_rm, &flags.container_label_add);
     set_if_some(&mut container.image, flags.image.clone());
     set_if_some(&mut container.args, flags.args.clone().map(|words| words.0));
     set_if_some(&mut container.command, given.entrypoint.clone().map(|words| words.0));
-    let added: Vec<String> = flags.env_add.iter().map(|variable| environment::inherit_value(variable, lookup)).collect();
+    let added: Vec<String> =
+        flags.env_add.iter().map(|variable| environment::inherit_value(variable, lookup)).collect();
     merge_env(&mut container.env, &flags.env_rm, &added);
     set_if_some(&mut container.dir, given.workdir.clone());
     set_if_some(&mut container.user, given.user.clone());
@@ -24,7 +29,8 @@ pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: 
     set_if_some(&mut container.isolation, given.isolation.clone());
     mounts(flags, &mut container.mounts)?;
     // `sysctl-rm` may also name the value, as in `--sysctl-rm key=value`.
-    let sysctls: Vec<String> = flags.sysctl_rm.iter().map(|text| environment::key(text).to_owned()).collect();
+    let sysctls: Vec<String> =
+        flags.sysctl_rm.iter().map(|text| environment::key(text).to_owned()).collect();
     merge_pairs(&mut container.sysctls, &sysctls, &flags.sysctl_add);
     ulimits(flags, &mut container.ulimits);
     set_if_some(&mut container.oom_score_adj, given.oom_score_adj);
@@ -42,7 +48,12 @@ pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: 
     set_if_some(&mut container.stop_signal, given.stop_signal.clone());
     if !given.cap_add.is_empty() || !given.cap_drop.is_empty() {
         let ContainerSpec { capability_add, capability_drop, .. } = container;
-        capabilities::apply_update(capability_add, capability_drop, &given.cap_add, &given.cap_drop);
+        capabilities::apply_update(
+            capability_add,
+            capability_drop,
+            &given.cap_add,
+            &given.cap_drop,
+        );
     }
     Ok(())
 }
@@ -71,7 +82,8 @@ fn ulimits(flags: &UpdateFlags, ulimits: &mut Vec<Ulimit>) {
     if flags.ulimit_add.is_empty() && flags.ulimit_rm.is_empty() {
         return;
     }
-    let mut by_name: BTreeMap<String, Ulimit> = ulimits.drain(..).map(|ulimit| (ulimit.name.clone(), ulimit)).collect();
+    let mut by_name: BTreeMap<String, Ulimit> =
+        ulimits.drain(..).map(|ulimit| (ulimit.name.clone(), ulimit)).collect();
     for name in &flags.ulimit_rm {
         by_name.remove(environment::key(name));
     }
@@ -80,13 +92,18 @@ fn ulimits(flags: &UpdateFlags, ulimits: &mut Vec<Ulimit>) {
 }
 
 fn dns(flags: &UpdateFlags, container: &mut ContainerSpec) {
-    let lists =
-        [(&flags.dns_rm, &flags.dns_add), (&flags.dns_search_rm, &flags.dns_search_add), (&flags.dns_option_rm, &flags.dns_option_add)];
+    let lists = [
+        (&flags.dns_rm, &flags.dns_add),
+        (&flags.dns_search_rm, &flags.dns_search_add),
+        (&flags.dns_option_rm, &flags.dns_option_add),
+    ];
     if lists.iter().all(|(remove, add)| remove.is_empty() && add.is_empty()) {
         return;
     }
     let dns = container.dns_config.get_or_insert_with(DnsConfig::default);
-    for (items, (remove, add)) in [&mut dns.nameservers, &mut dns.search, &mut dns.options].into_iter().zip(lists) {
+    for (items, (remove, add)) in
+        [&mut dns.nameservers, &mut dns.search, &mut dns.options].into_iter().zip(lists)
+    {
         merge_sorted(items, remove, add);
     }
 }
@@ -102,7 +119,8 @@ fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> CliResult {
         if settings {
             return Err("--no-healthcheck conflicts with --health-* options".into());
         }
-        container.healthcheck = Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
+        container.healthcheck =
+            Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
         return Ok(());
     }
     if !settings && flags.no_healthcheck.is_none() {
@@ -119,7 +137,8 @@ fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> CliResult {
     set_if_some(&mut health.start_interval, flags.health_start_interval);
     set_if_some(&mut health.retries, flags.health_retries);
     if let Some(command) = &flags.health_cmd {
-        health.test = if command.is_empty() { Vec::new() } else { vec!["CMD-SHELL".into(), command.clone()] };
+        health.test =
+            if command.is_empty() { Vec::new() } else { vec!["CMD-SHELL".into(), command.clone()] };
     }
     Ok(())
 }

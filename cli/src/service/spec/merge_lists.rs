@@ -27,7 +27,8 @@ pub(super) fn without_duplicates<T: PartialEq>(items: Vec<T>) -> Vec<T> {
     kept
 }
 
-/// Removes items, adds items, drops duplicates, and sorts, so that the order of flags changes nothing.
+/// Removes items, adds items, drops duplicates, and sorts, so that the order of flags changes
+/// nothing.
 pub(super) fn merge_sorted(items: &mut Vec<String>, remove: &[String], add: &[String]) {
     remove_items(items, remove);
     items.extend_from_slice(add);
@@ -47,7 +48,8 @@ pub(super) fn merge_env(env: &mut Vec<String>, remove: &[String], add: &[String]
     }
 }
 
-/// Removes names from `/etc/hosts` lines, then appends `add`. `NAME` matches every address, `NAME:IP` only that address.
+/// Removes names from `/etc/hosts` lines, then appends `add`. `NAME` matches every address,
+/// `NAME:IP` only that address.
 ///
 /// The order is preserved because the resolver uses the first address of a name.
 pub(super) fn merge_hosts(hosts: &mut Vec<String>, remove: &[String], add: Vec<String>) {
@@ -88,14 +90,31 @@ mod tests {
 
     #[test]
     fn hosts_are_removed_by_name_or_by_name_and_address() {
-        let before = ["127.0.0.2 host3 host1 host2 host4", "127.0.0.1 host1 host4", "127.0.0.3 host1", "127.0.0.1 host1"];
+        let before = [
+            "127.0.0.2 host3 host1 host2 host4",
+            "127.0.0.1 host1 host4",
+            "127.0.0.3 host1",
+            "127.0.0.1 host1",
+        ];
         let mut hosts = texts(&before);
         merge_hosts(&mut hosts, &texts(&["host1"]), Vec::new());
         assert_eq!(hosts, ["127.0.0.2 host3 host2 host4", "127.0.0.1 host4"]);
 
         let mut hosts = texts(&before);
-        merge_hosts(&mut hosts, &texts(&["host1:127.0.0.1"]), texts(&["127.0.0.3 host1", "127.0.0.9 new"]));
-        assert_eq!(hosts, ["127.0.0.2 host3 host1 host2 host4", "127.0.0.1 host4", "127.0.0.3 host1", "127.0.0.9 new"]);
+        merge_hosts(
+            &mut hosts,
+            &texts(&["host1:127.0.0.1"]),
+            texts(&["127.0.0.3 host1", "127.0.0.9 new"]),
+        );
+        assert_eq!(
+            hosts,
+            [
+                "127.0.0.2 host3 host1 host2 host4",
+                "127.0.0.1 host4",
+                "127.0.0.3 host1",
+                "127.0.0.9 new"
+            ]
+        );
     }
 
     #[test]

@@ -8,7 +8,11 @@ use swarm_engine_api::decode_response;
 use swarm_types::{Network, ServiceSpec};
 
 /// The spec refers to networks by id. The flags may use names or ids.
-pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, cli: &Cli) -> CliResult {
+pub(crate) async fn merge_networks(
+    flags: &UpdateFlags,
+    spec: &mut ServiceSpec,
+    cli: &Cli,
+) -> CliResult {
     if flags.network_add.is_empty() && flags.network_rm.is_empty() {
         return Ok(());
     }
@@ -24,7 +28,10 @@ pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, 
     for added in &flags.network_add {
         let id = network_id(&added.target, cli).await?;
         if networks.iter().any(|network| network.target == id) {
-            return Err(CliError::new(format!("service is already attached to network {}", added.target)));
+            return Err(CliError::new(format!(
+                "service is already attached to network {}",
+                added.target
+            )));
         }
         let mut added = added.clone();
         added.target = id;
@@ -33,11 +40,15 @@ pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, 
     Ok(())
 }
 
-/// Resolves a cluster network to its id. Any other name is returned unchanged: it is a predefined network, or the daemon rejects it.
+/// Resolves a cluster network to its id. Any other name is returned unchanged: it is a predefined
+/// network, or the daemon rejects it.
 pub(crate) async fn network_id(name_or_id: &str, cli: &Cli) -> CliResult<String> {
-    let Some(json) = cli.api.find_text(&format!("/networks/{}?scope=swarm", escape(name_or_id))).await? else {
+    let Some(json) =
+        cli.api.find_text(&format!("/networks/{}?scope=swarm", escape(name_or_id))).await?
+    else {
         return Ok(name_or_id.to_owned());
     };
-    let network: Network = decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
+    let network: Network =
+        decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
     Ok(if network.scope == swarm_types::SCOPE_SWARM { network.id } else { name_or_id.to_owned() })
 }

@@ -87,7 +87,11 @@ fn create_flags_of_the_container() {
         ),
         ("--cap-add net_admin --cap-drop all", "CapabilityAdd", json!(["CAP_NET_ADMIN"])),
         ("--cap-add net_admin --cap-drop all", "CapabilityDrop", json!(["ALL"])),
-        ("--mount type=bind,src=/a,dst=/b,ro", "Mounts", json!([{"Type": "bind", "Source": "/a", "Target": "/b", "ReadOnly": true}])),
+        (
+            "--mount type=bind,src=/a,dst=/b,ro",
+            "Mounts",
+            json!([{"Type": "bind", "Source": "/a", "Target": "/b", "ReadOnly": true}]),
+        ),
         ("--no-healthcheck", "Healthcheck", json!({"Test": ["NONE"]})),
         ("--health-start-period 1s", "Healthcheck", json!({"StartPeriod": 1_000_000_000})),
         (
@@ -165,13 +169,31 @@ fn contradictions_fail_with_docker_messages() {
     for (line, expected) in [
         ("--no-healthcheck --health-cmd x", "--no-healthcheck conflicts with --health-* options"),
         ("--mode x", "unknown mode: x, only replicated and global supported"),
-        ("--mode global --replicas 1", "replicas can only be used with replicated or replicated-job mode"),
-        ("--mode global --replicas-max-per-node 1", "replicas-max-per-node can only be used with replicated or replicated-job mode"),
-        ("--mode global-job --replicas 1", "replicas can only be used with replicated or replicated-job mode"),
-        ("--mode global --max-concurrent 1", "max-concurrent can only be used with replicated-job mode"),
+        (
+            "--mode global --replicas 1",
+            "replicas can only be used with replicated or replicated-job mode",
+        ),
+        (
+            "--mode global --replicas-max-per-node 1",
+            "replicas-max-per-node can only be used with replicated or replicated-job mode",
+        ),
+        (
+            "--mode global-job --replicas 1",
+            "replicas can only be used with replicated or replicated-job mode",
+        ),
+        (
+            "--mode global --max-concurrent 1",
+            "max-concurrent can only be used with replicated-job mode",
+        ),
         ("--max-concurrent 1", "max-concurrent can only be used with replicated-job mode"),
-        ("--mode replicated-job --update-delay 1s", "update and rollback configuration is not supported for jobs"),
-        ("--mode global-job --rollback-parallelism 2", "update and rollback configuration is not supported for jobs"),
+        (
+            "--mode replicated-job --update-delay 1s",
+            "update and rollback configuration is not supported for jobs",
+        ),
+        (
+            "--mode global-job --rollback-parallelism 2",
+            "update and rollback configuration is not supported for jobs",
+        ),
     ] {
         assert_eq!(created(line), Err(expected.to_owned()), "{line}");
     }
@@ -217,7 +239,11 @@ fn updated_from(mut raw: Value, line: &str) -> Result<Value, String> {
 }
 
 fn update(line: &str, pointer: &str) -> Value {
-    updated_from(existing(), line).expect("the flags are valid").pointer(pointer).cloned().unwrap_or(Value::Null)
+    updated_from(existing(), line)
+        .expect("the flags are valid")
+        .pointer(pointer)
+        .cloned()
+        .unwrap_or(Value::Null)
 }
 
 #[test]
@@ -240,14 +266,22 @@ fn one_update_removes_an_entry_and_adds_it_again() {
         ("publish", "90", "9090:90"),
     ] {
         let expected = update(&format!("--{flag}-add {added}"), "");
-        assert_eq!(updated_from(expected.clone(), &format!("--{flag}-rm {removed} --{flag}-add {added}")), Ok(expected), "{flag}");
+        assert_eq!(
+            updated_from(expected.clone(), &format!("--{flag}-rm {removed} --{flag}-add {added}")),
+            Ok(expected),
+            "{flag}"
+        );
     }
 }
 
 #[test]
 fn update_flags_of_the_container() {
     for (line, key, expected) in [
-        ("--env-add B=4 --env-add D=5 --env-add HOME --env-rm A", "Env", json!(["B=4", "C=3", "D=5", "HOME=/root"])),
+        (
+            "--env-add B=4 --env-add D=5 --env-add HOME --env-rm A",
+            "Env",
+            json!(["B=4", "C=3", "D=5", "HOME=/root"]),
+        ),
         ("--env-rm A --env-rm B --env-rm C", "Env", json!(null)),
         ("--env-rm A --env-add A=9", "Env", json!(["B=2", "C=3", "A=9"])),
         ("--args 'x \"y z\"'", "Args", json!(["x", "y z"])),
@@ -255,21 +289,41 @@ fn update_flags_of_the_container() {
         ("--entrypoint ''", "Command", json!(null)),
         ("--container-label-add a=b --container-label-rm x", "Labels", json!({"a": "b"})),
         ("--group-add a --group-rm g1", "Groups", json!(["a", "g2"])),
-        ("--host-rm host1 --host-add new:9.9.9.9", "Hosts", json!(["127.0.0.1 host2", "1.2.3.4 host3", "9.9.9.9 new"])),
-        ("--mount-add type=bind,src=/new,dst=/b --mount-rm /v", "Mounts", json!([{"Type": "bind", "Source": "/new", "Target": "/b"}])),
+        (
+            "--host-rm host1 --host-add new:9.9.9.9",
+            "Hosts",
+            json!(["127.0.0.1 host2", "1.2.3.4 host3", "9.9.9.9 new"]),
+        ),
+        (
+            "--mount-add type=bind,src=/new,dst=/b --mount-rm /v",
+            "Mounts",
+            json!([{"Type": "bind", "Source": "/new", "Target": "/b"}]),
+        ),
         ("--cap-add net_raw --cap-drop chown", "CapabilityAdd", json!(null)),
         ("--cap-add net_raw --cap-drop chown", "CapabilityDrop", json!(null)),
-        ("--cap-add chown --cap-add sys_time", "CapabilityAdd", json!(["CAP_CHOWN", "CAP_SYS_TIME"])),
+        (
+            "--cap-add chown --cap-add sys_time",
+            "CapabilityAdd",
+            json!(["CAP_CHOWN", "CAP_SYS_TIME"]),
+        ),
         ("--cap-add RESET", "CapabilityAdd", json!(null)),
         ("--sysctl-add net.b=2 --sysctl-rm net.a", "Sysctls", json!({"net.b": "2"})),
-        ("--ulimit-add core=1 --ulimit-rm nofile", "Ulimits", json!([{"Name": "core", "Hard": 1, "Soft": 1}])),
+        (
+            "--ulimit-add core=1 --ulimit-rm nofile",
+            "Ulimits",
+            json!([{"Name": "core", "Hard": 1, "Soft": 1}]),
+        ),
         (
             "--dns-add 1.1.1.1 --dns-search-rm a.com --dns-option-add x",
             "DNSConfig",
             json!({"Nameservers": ["1.1.1.1", "8.8.8.8"], "Search": ["b.com"], "Options": ["x"]}),
         ),
         ("--health-interval 3s", "Healthcheck", json!({"Interval": 3_000_000_000_i64})),
-        ("--health-cmd 'x y' --health-retries 2", "Healthcheck", json!({"Test": ["CMD-SHELL", "x y"], "Retries": 2})),
+        (
+            "--health-cmd 'x y' --health-retries 2",
+            "Healthcheck",
+            json!({"Test": ["CMD-SHELL", "x y"], "Retries": 2}),
+        ),
         ("--health-cmd x --health-cmd ''", "Healthcheck", json!({})),
         ("--tty=false", "TTY", json!(null)),
         ("--init=false", "Init", json!(false)),
@@ -288,23 +342,43 @@ fn update_flags_of_the_service() {
         ("--replicas 7", "/Mode", json!({"Replicated": {"Replicas": 7}})),
         ("--force", "/TaskTemplate/ForceUpdate", json!(5)),
         ("--force=false", "/TaskTemplate/ForceUpdate", json!(4)),
-        ("--limit-cpu 2", "/TaskTemplate/Resources/Limits", json!({"NanoCPUs": 2_000_000_000, "MemoryBytes": 67_108_864})),
+        (
+            "--limit-cpu 2",
+            "/TaskTemplate/Resources/Limits",
+            json!({"NanoCPUs": 2_000_000_000, "MemoryBytes": 67_108_864}),
+        ),
         ("--limit-memory 0", "/TaskTemplate/Resources/Limits", json!({"NanoCPUs": 1_500_000_000})),
-        ("--reserve-memory 10m", "/TaskTemplate/Resources/Reservations", json!({"MemoryBytes": 10_485_760})),
+        (
+            "--reserve-memory 10m",
+            "/TaskTemplate/Resources/Reservations",
+            json!({"MemoryBytes": 10_485_760}),
+        ),
         (
             "--restart-delay 3s",
             "/TaskTemplate/RestartPolicy",
             json!({"Condition": "on-failure", "MaxAttempts": 3, "Delay": 3_000_000_000_i64}),
         ),
-        ("--constraint-add 0==0 --constraint-rm a==b", "/TaskTemplate/Placement/Constraints", json!(["0==0", "c==d"])),
+        (
+            "--constraint-add 0==0 --constraint-rm a==b",
+            "/TaskTemplate/Placement/Constraints",
+            json!(["0==0", "c==d"]),
+        ),
         (
             "--placement-pref-add spread=c --placement-pref-rm spread=a",
             "/TaskTemplate/Placement/Preferences",
             json!([{"Spread": {"SpreadDescriptor": "b"}}, {"Spread": {"SpreadDescriptor": "c"}}]),
         ),
         ("--replicas-max-per-node 0", "/TaskTemplate/Placement/MaxReplicas", json!(null)),
-        ("--log-driver none --log-opt a=b", "/TaskTemplate/LogDriver", json!({"Name": "none", "Options": {"a": "b"}})),
-        ("--log-opt a=b", "/TaskTemplate/LogDriver", json!({"Name": "json-file", "Options": {"max-size": "1m"}})),
+        (
+            "--log-driver none --log-opt a=b",
+            "/TaskTemplate/LogDriver",
+            json!({"Name": "none", "Options": {"a": "b"}}),
+        ),
+        (
+            "--log-opt a=b",
+            "/TaskTemplate/LogDriver",
+            json!({"Name": "json-file", "Options": {"max-size": "1m"}}),
+        ),
         (
             "--publish-add mode=host,target=90,published=9090 --publish-rm 53/udp",
             "/EndpointSpec/Ports",
@@ -317,7 +391,11 @@ fn update_flags_of_the_service() {
             json!([{"Protocol": "udp", "TargetPort": 53, "PublishedPort": 53, "PublishMode": "host"},
                 {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "host"}]),
         ),
-        ("--image x", "/UpdateConfig", json!({"Parallelism": 2, "MaxFailureRatio": 0.25, "Order": "start-first"})),
+        (
+            "--image x",
+            "/UpdateConfig",
+            json!({"Parallelism": 2, "MaxFailureRatio": 0.25, "Order": "start-first"}),
+        ),
     ] {
         assert_eq!(update(line, pointer), expected, "{line}");
     }
@@ -327,10 +405,17 @@ fn update_flags_of_the_service() {
 fn conflicting_updates_fail_with_docker_messages() {
     let mut global = existing();
     global["Mode"] = json!({"Global": {}});
-    let refused = |spec: Value, line: &str| updated_from(spec, line).expect_err("the flags conflict");
+    let refused =
+        |spec: Value, line: &str| updated_from(spec, line).expect_err("the flags conflict");
     assert_eq!(refused(global, "--replicas 2"), "replicas can only be used with replicated mode");
-    assert_eq!(refused(existing(), "--mount-add dst=/x --mount-add dst=/x"), "duplicate mount target");
-    assert_eq!(refused(existing(), "--no-healthcheck --health-retries 2"), "--no-healthcheck conflicts with --health-* options");
+    assert_eq!(
+        refused(existing(), "--mount-add dst=/x --mount-add dst=/x"),
+        "duplicate mount target"
+    );
+    assert_eq!(
+        refused(existing(), "--no-healthcheck --health-retries 2"),
+        "--no-healthcheck conflicts with --health-* options"
+    );
 }
 
 #[test]
@@ -341,19 +426,38 @@ fn update_policies_begin_with_dockers_defaults() {
         config[key] = value;
         config
     };
-    assert_eq!(create("--update-parallelism 0", "/UpdateConfig"), defaults("Parallelism", json!(0)));
+    assert_eq!(
+        create("--update-parallelism 0", "/UpdateConfig"),
+        defaults("Parallelism", json!(0))
+    );
     assert_eq!(create("--update-parallelism 0", "/RollbackConfig"), Value::Null);
-    assert_eq!(create("--rollback-order start-first", "/RollbackConfig"), defaults("Order", json!("start-first")));
-    assert_eq!(create("--update-max-failure-ratio 0.5", "/UpdateConfig"), defaults("MaxFailureRatio", json!(0.5)));
-    assert_eq!(create("--update-delay 2s", "/UpdateConfig"), defaults("Delay", json!(2_000_000_000)));
-    assert_eq!(create("--update-failure-action rollback", "/UpdateConfig"), defaults("FailureAction", json!("rollback")));
+    assert_eq!(
+        create("--rollback-order start-first", "/RollbackConfig"),
+        defaults("Order", json!("start-first"))
+    );
+    assert_eq!(
+        create("--update-max-failure-ratio 0.5", "/UpdateConfig"),
+        defaults("MaxFailureRatio", json!(0.5))
+    );
+    assert_eq!(
+        create("--update-delay 2s", "/UpdateConfig"),
+        defaults("Delay", json!(2_000_000_000))
+    );
+    assert_eq!(
+        create("--update-failure-action rollback", "/UpdateConfig"),
+        defaults("FailureAction", json!("rollback"))
+    );
     assert!(created("--update-order sideways").is_err());
-    assert!(created("--rollback-max-failure-ratio half").is_err_and(|e| e.contains("strconv.ParseFloat")));
+    assert!(
+        created("--rollback-max-failure-ratio half")
+            .is_err_and(|e| e.contains("strconv.ParseFloat"))
+    );
 }
 
 #[test]
 fn route_flags_edit_one_label() {
-    let spec = created("--label swarm.route=a.test:81 --route a.test/api:82 --route b.test").unwrap();
+    let spec =
+        created("--label swarm.route=a.test:81 --route a.test/api:82 --route b.test").unwrap();
     let labels = |line| updated_from(spec.clone(), line).map(|spec| spec["Labels"].clone());
     for (line, expected) in [
         ("", "a.test:81,a.test/api:82,b.test"),

@@ -7,7 +7,9 @@ use crate::service::environment::open_error;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use swarm_compose::{Build, Dockerfile};
-use swarm_files::beneath::{Directory, EntryStatus, LinkPolicy, input_status, read_input, real_path};
+use swarm_files::beneath::{
+    Directory, EntryStatus, LinkPolicy, input_status, read_input, real_path,
+};
 use swarm_files::ignore_not_found;
 use tar::{Builder, EntryType};
 
@@ -26,8 +28,10 @@ pub(super) struct BuildContext {
 impl BuildContext {
     pub(super) fn open(build: &Build) -> CliResult<Self> {
         let describe = |path: &Path, error| open_error(&path.to_string_lossy(), &error);
-        let root = real_path(&build.context, LinkPolicy::Protected).map_err(|error| describe(&build.context, error))?;
-        let directory = Directory::open(&root, LinkPolicy::Protected).map_err(|error| describe(&build.context, error))?;
+        let root = real_path(&build.context, LinkPolicy::Protected)
+            .map_err(|error| describe(&build.context, error))?;
+        let directory = Directory::open(&root, LinkPolicy::Protected)
+            .map_err(|error| describe(&build.context, error))?;
 
         let mut ignore_file = root.join(".dockerignore");
         let (dockerfile, dockerfile_path) = match &build.dockerfile {
@@ -35,20 +39,35 @@ impl BuildContext {
             Dockerfile::Path(path) => {
                 let mut own = path.clone();
                 own.as_mut_os_string().push(".dockerignore");
-                if ignore_not_found(input_status(&own)).map_err(|error| describe(&own, error))?.is_some() {
+                if ignore_not_found(input_status(&own))
+                    .map_err(|error| describe(&own, error))?
+                    .is_some()
+                {
                     ignore_file = own;
                 }
-                (read_input(path).map_err(|error| describe(path, error))?, Some(real_path(path, LinkPolicy::Protected)?))
+                (
+                    read_input(path).map_err(|error| describe(path, error))?,
+                    Some(real_path(path, LinkPolicy::Protected)?),
+                )
             }
         };
         let patterns = match read_input(&ignore_file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             read => read.map_err(|error| describe(&ignore_file, error))?,
         };
-        let rules =
-            IgnoreRules::parse(&String::from_utf8_lossy(&patterns)).map_err(|error| format!("{}: {error}", ignore_file.display()))?;
-        let name = dockerfile_path.as_ref().and_then(|path| path.strip_prefix(&root).ok()).filter(|name| !rules.excludes(name));
-        Ok(Self { dockerfile_name: name.and_then(Path::to_str).unwrap_or(ADDED_DOCKERFILE).to_owned(), root, directory, rules, dockerfile })
+        let rules = IgnoreRules::parse(&String::from_utf8_lossy(&patterns))
+            .map_err(|error| format!("{}: {error}", ignore_file.display()))?;
+        let name = dockerfile_path
+            .as_ref()
+            .and_then(|path| path.strip_prefix(&root).ok())
+            .filter(|name| !rules.excludes(name));
+        Ok(Self {
+            dockerfile_name: name.and_then(Path::to_str).unwrap_or(ADDED_DOCKERFILE).to_owned(),
+            root,
+            directory,
+            rules,
+            dockerfile,
+        })
     }
 
     /// Blocks. Follows no link.
@@ -56,19 +75,28 @@ impl BuildContext {
         let mut archive = Builder::new(output);
         let root_status = owned_by_root(self.directory.status(".")?);
 
-        // BuildKit recognizes an archive by its first header, which therefore must not have a long name.
-        archive.append_data(&mut new_header(EntryType::Directory, &root_status), ".", io::empty())?;
+        // BuildKit recognizes an archive by its first header, which therefore must not have a long
+        // name.
+        archive.append_data(
+            &mut new_header(EntryType::Directory, &root_status),
+            ".",
+            io::empty(),
+        )?;
         self.append_children(&mut archive, &self.directory, Path::new(""), &mut Vec::new())?;
 
         if self.dockerfile_name == ADDED_DOCKERFILE {
-            let mut header = new_header(EntryType::Regular, &EntryStatus { mode: 0o600, modified_seconds: 0, ..root_status });
+            let mut header = new_header(
+                EntryType::Regular,
+                &EntryStatus { mode: 0o600, modified_seconds: 0, ..root_status },
+            );
             header.set_size(self.dockerfile.len() as u64);
             archive.append_data(&mut header, ADDED_DOCKERFILE, &self.dockerfile[..])?;
         }
         archive.finish()
     }
 
-    /// `unwritten` holds the excluded parents, which the archive needs as soon as it includes something below them.
+    /// `unwritten` holds the excluded parents, which the archive needs as soon as it includes
+    /// something below them.
     fn append_children(
         &self,
         archive: &mut Builder<impl Write>,
@@ -77,7 +105,11 @@ impl BuildContext {
         unwritten: &mut Vec<(PathBuf, EntryStatus)>,
     ) -> io::Result<()> {
         let names = match directory.sorted_names() {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !unwritten.is_empty() => return Ok(()),
+            Err(error)
+                if error.kind() == io::ErrorKind::PermissionDenied && !unwritten.is_empty() =>
+            {
+                return Ok(());
+            }
             names => names.map_err(|error| self.with_path(folder, &error))?,
         };
 
@@ -89,10 +121,18 @@ impl BuildContext {
             }
 
             let failed = |error| self.with_path(&path, &error);
-            let child = LocalFile { parent: directory, name: &name, status: owned_by_root(directory.status(&name).map_err(failed)?) };
+            let child = LocalFile {
+                parent: directory,
+                name: &name,
+                status: owned_by_root(directory.status(&name).map_err(failed)?),
+            };
             if !is_excluded {
                 for (parent_path, status) in unwritten.drain(..) {
-                    archive.append_data(&mut new_header(EntryType::Directory, &status), parent_path, io::empty())?;
+                    archive.append_data(
+                        &mut new_header(EntryType::Directory, &status),
+                        parent_path,
+                        io::empty(),
+                    )?;
                 }
                 // A context has no sockets, pipes and devices.
                 if child.status.is_dir() || child.status.is_file() || child.status.is_symlink() {
@@ -104,7 +144,9 @@ impl BuildContext {
                 continue;
             }
             let subdirectory = match child.open_directory(&path) {
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && is_excluded => continue,
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && is_excluded => {
+                    continue;
+                }
                 opened => opened.map_err(failed)?,
             };
             if is_excluded {

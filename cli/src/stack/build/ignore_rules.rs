@@ -1,6 +1,7 @@
 //! Decides which files a `.dockerignore` excludes.
 //!
-//! Unlike in Git, each pattern starts at the root of the context, and an exception also reaches into an excluded folder.
+//! Unlike in Git, each pattern starts at the root of the context, and an exception also reaches
+//! into an excluded folder.
 
 use regex_lite::{Regex, escape};
 use std::path::Path;
@@ -17,28 +18,40 @@ struct Rule {
 
 impl IgnoreRules {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#')).map(str::trim);
-        let rules = lines.filter(|line| !line.is_empty()).map(|line| parse_rule(line).ok_or_else(|| format!("invalid pattern {line:?}")));
+        let lines = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .map(str::trim);
+        let rules = lines
+            .filter(|line| !line.is_empty())
+            .map(|line| parse_rule(line).ok_or_else(|| format!("invalid pattern {line:?}")));
         rules.collect::<Result<_, _>>().map(Self)
     }
 
     /// The last matching rule decides.
     pub(super) fn excludes(&self, path: &Path) -> bool {
         let path = path.to_string_lossy();
-        let matches = |rule: &&Rule| path.starts_with(&rule.literal_prefix) && rule.regex.is_match(&path);
+        let matches =
+            |rule: &&Rule| path.starts_with(&rule.literal_prefix) && rule.regex.is_match(&path);
         self.0.iter().rfind(matches).is_some_and(|rule| !rule.is_exception)
     }
 
     pub(super) fn may_include_below(&self, folder: &Path) -> bool {
         let folder = format!("{}/", folder.display());
-        self.0
-            .iter()
-            .any(|rule| rule.is_exception && (rule.literal_prefix.starts_with(&folder) || folder.starts_with(&rule.literal_prefix)))
+        self.0.iter().any(|rule| {
+            rule.is_exception
+                && (rule.literal_prefix.starts_with(&folder)
+                    || folder.starts_with(&rule.literal_prefix))
+        })
     }
 }
 
 fn parse_rule(line: &str) -> Option<Rule> {
-    let pattern = clean_pattern(Some(line.strip_prefix('!').unwrap_or(line).trim()).filter(|pattern| !pattern.is_empty())?);
+    let pattern = clean_pattern(
+        Some(line.strip_prefix('!').unwrap_or(line).trim())
+            .filter(|pattern| !pattern.is_empty())?,
+    );
     Some(Rule {
         regex: Regex::new(&format!("(?s)^{}(?:/|$)", to_regex(&pattern)?)).ok()?,
         is_exception: line.starts_with('!'),
@@ -56,7 +69,9 @@ fn clean_pattern(pattern: &str) -> String {
     for part in pattern.split('/') {
         match part {
             "" | "." => {}
-            ".." if pattern.starts_with('/') || parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
+            ".." if pattern.starts_with('/') || parts.last().is_some_and(|last| *last != "..") => {
+                drop(parts.pop())
+            }
             part => parts.push(part),
         }
     }
@@ -65,7 +80,10 @@ fn clean_pattern(pattern: &str) -> String {
 
 fn to_regex(pattern: &str) -> Option<String> {
     // Docker reads `**.log` as any path with this ending.
-    if let Some(ending) = pattern.strip_prefix("**").filter(|rest| !rest.starts_with('/') && !rest.contains(is_special)) {
+    if let Some(ending) = pattern
+        .strip_prefix("**")
+        .filter(|rest| !rest.starts_with('/') && !rest.contains(is_special))
+    {
         return Some(format!(".*{}", escape(ending)));
     }
     let mut regex = String::new();
@@ -98,7 +116,10 @@ mod tests {
     #[test]
     fn an_invalid_pattern_is_an_error() {
         for pattern in ["!", "[a", "a\\"] {
-            assert_eq!(IgnoreRules::parse(pattern).err(), Some(format!("invalid pattern {pattern:?}")));
+            assert_eq!(
+                IgnoreRules::parse(pattern).err(),
+                Some(format!("invalid pattern {pattern:?}"))
+            );
         }
     }
 }

@@ -53,18 +53,27 @@ pub(crate) fn swarm() -> Value {
 }
 
 fn found(objects: &[Value], word: &str, kind: &str) -> Response {
-    let name =
-        |object: &Value| object.pointer("/Spec/Name").or_else(|| object.pointer("/Description/Hostname")).cloned().unwrap_or(Value::Null);
+    let name = |object: &Value| {
+        object
+            .pointer("/Spec/Name")
+            .or_else(|| object.pointer("/Description/Hostname"))
+            .cloned()
+            .unwrap_or(Value::Null)
+    };
     match objects.iter().find(|object| object["ID"] == word || name(object) == word) {
         Some(object) => (200, object.to_string()),
         None => (404, json!({"message": format!("{kind} {word} not found")}).to_string()),
     }
 }
 
-/// Serves two services, two nodes and two tasks. `create` and `update` succeed. The registry has the image `known:1`.
+/// Serves two services, two nodes and two tasks. `create` and `update` succeed. The registry has
+/// the image `known:1`.
 pub(crate) fn daemon() -> FakeDaemon {
     FakeDaemon::new(|request: &Request| {
-        let services = [service('a', "web", json!({"Replicated": {"Replicas": 2}})), service('b', "agent", json!({"Global": {}}))];
+        let services = [
+            service('a', "web", json!({"Replicated": {"Replicas": 2}})),
+            service('b', "agent", json!({"Global": {}})),
+        ];
         let leader = json!({"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"});
         let nodes = [node('x', "host-1", leader), node('y', "host-2", Value::Null)];
         let tasks = [task('t', 'a', 1), task('u', 'a', 2)];
@@ -78,13 +87,22 @@ pub(crate) fn daemon() -> FakeDaemon {
             ("GET", ["nodes"]) => ok(nodes.to_vec().into()),
             ("GET", ["nodes", word]) => Some(found(&nodes, word, "node")),
             ("GET", ["networks"]) => ok(networks.to_vec().into()),
-            ("GET", ["networks", word]) => match networks.iter().find(|n| n["Id"] == *word || n["Name"] == *word) {
-                Some(network) => ok(network.clone()),
-                None => Some((404, json!({"message": format!("network {word} not found")}).to_string())),
-            },
-            ("POST", ["networks", "create"]) => Some((201, json!({"Id": id('n'), "Warning": ""}).to_string())),
+            ("GET", ["networks", word]) => {
+                match networks.iter().find(|n| n["Id"] == *word || n["Name"] == *word) {
+                    Some(network) => ok(network.clone()),
+                    None => Some((
+                        404,
+                        json!({"message": format!("network {word} not found")}).to_string(),
+                    )),
+                }
+            }
+            ("POST", ["networks", "create"]) => {
+                Some((201, json!({"Id": id('n'), "Warning": ""}).to_string()))
+            }
             ("POST", ["networks", "prune"]) => ok(json!({"NetworksDeleted": ["blue", "green"]})),
-            ("DELETE", ["networks", "nope"]) => Some((404, json!({"message": "network nope not found"}).to_string())),
+            ("DELETE", ["networks", "nope"]) => {
+                Some((404, json!({"message": "network nope not found"}).to_string()))
+            }
             ("GET", ["tasks"]) => ok(tasks.to_vec().into()),
             ("GET", ["swarm"]) => ok(swarm()),
             ("GET", ["info"]) => ok(json!({"Swarm": {"NodeID": id('x'), "NodeAddr": "10.0.0.1",
@@ -92,7 +110,9 @@ pub(crate) fn daemon() -> FakeDaemon {
             ("GET", ["distribution", "known:1", "json"]) => ok(json!({
                 "Descriptor": {"digest": format!("sha256:{}", "0".repeat(64))},
                 "Platforms": [{"architecture": "amd64", "os": "linux"}]})),
-            ("POST", ["services", "create"]) => Some((201, json!({"ID": id('n'), "Warnings": ["careful"]}).to_string())),
+            ("POST", ["services", "create"]) => {
+                Some((201, json!({"ID": id('n'), "Warnings": ["careful"]}).to_string()))
+            }
             ("POST", ["services", _, "update"]) => ok(json!({"Warnings": null})),
             ("DELETE", ["services" | "nodes", word]) if word.starts_with("no") => {
                 Some((404, json!({"message": format!("service {word} not found")}).to_string()))

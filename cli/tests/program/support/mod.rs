@@ -37,7 +37,9 @@ pub(crate) struct FakeDaemon {
 
 impl FakeDaemon {
     /// Serves the responses of `handler`. `None` means "page not found".
-    pub(crate) fn new(handler: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(
+        handler: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static,
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(dir.path().join("s.sock")).unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
@@ -59,7 +61,13 @@ impl FakeDaemon {
 
     /// Returns the requests other than GET.
     pub(crate) fn writes(&self) -> Vec<Request> {
-        self.requests.lock().unwrap().iter().filter(|request| !request.route.starts_with("GET ")).cloned().collect()
+        self.requests
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|request| !request.route.starts_with("GET "))
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn requests(&self) -> Vec<Request> {
@@ -70,7 +78,10 @@ impl FakeDaemon {
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swarm"));
         command.env_clear().env("DOCKER_CONFIG", self.dir.path()).env("HOME", self.dir.path());
-        command.arg("-H").arg(format!("unix://{}", self.socket().display())).args(shlex::split(line).unwrap());
+        command
+            .arg("-H")
+            .arg(format!("unix://{}", self.socket().display()))
+            .args(shlex::split(line).unwrap());
         command
     }
 
@@ -137,7 +148,10 @@ fn serve(stream: UnixStream, handler: &Handler, log: &Mutex<Vec<Request>>) {
         let (method, rest) = line.split_once(' ').unwrap();
         let target = rest.split(' ').next().unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let path = path.strip_prefix("/v").and_then(|path| path.find('/').map(|at| &path[at..])).unwrap_or(path);
+        let path = path
+            .strip_prefix("/v")
+            .and_then(|path| path.find('/').map(|at| &path[at..]))
+            .unwrap_or(path);
         let request = Request {
             route: format!("{method} {path}"),
             query: query.to_owned(),
@@ -153,8 +167,9 @@ fn serve(stream: UnixStream, handler: &Handler, log: &Mutex<Vec<Request>>) {
         };
         let length = text.len();
         let text = if method == "HEAD" { "" } else { &text };
-        let head =
-            format!("HTTP/1.1 {status} X\r\nApi-Version: 1.50\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n");
+        let head = format!(
+            "HTTP/1.1 {status} X\r\nApi-Version: 1.50\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
+        );
         if writer.write_all(format!("{head}{text}").as_bytes()).is_err() {
             return;
         }

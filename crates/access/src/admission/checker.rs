@@ -46,13 +46,24 @@ pub(super) struct StackFile {
 }
 
 impl StackFile {
-    pub(super) fn new(state: &State, stack: &str, StackCheck { services, networks, secrets, configs }: &StackCheck) -> Self {
-        let mut names: BTreeSet<_> = networks.iter().map(|spec| (GrantKind::Network, spec.name.clone())).collect();
+    pub(super) fn new(
+        state: &State,
+        stack: &str,
+        StackCheck { services, networks, secrets, configs }: &StackCheck,
+    ) -> Self {
+        let mut names: BTreeSet<_> =
+            networks.iter().map(|spec| (GrantKind::Network, spec.name.clone())).collect();
         names.extend(secrets.iter().map(|spec| (GrantKind::Secret, spec.name.clone())));
         names.extend(configs.iter().map(|spec| (GrantKind::Config, spec.name.clone())));
         let stored: Vec<_> = state.stack_objects(stack).collect();
-        let specs = stored.iter().filter_map(|object| Some(&*object.as_service()?.current.spec)).chain(services);
-        Self { names, routing_objects: specs.flat_map(|spec| defined_objects(&spec.labels)).collect() }
+        let specs = stored
+            .iter()
+            .filter_map(|object| Some(&*object.as_service()?.current.spec))
+            .chain(services);
+        Self {
+            names,
+            routing_objects: specs.flat_map(|spec| defined_objects(&spec.labels)).collect(),
+        }
     }
 }
 
@@ -66,19 +77,38 @@ pub(super) struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Records a violation. It offers no invalid grant, and no wildcard for labels, which would allow more than the spec asks for.
-    pub(super) fn report(&mut self, risk: Risk, field: &str, message: impl AsRef<str>, grant: Option<Grant>) {
-        if matches!(self.origin, Origin::Stored(lowest) if risk < lowest) || self.violations.len() == VIOLATIONS_MAX {
+    /// Records a violation. It offers no invalid grant, and no wildcard for labels, which would
+    /// allow more than the spec asks for.
+    pub(super) fn report(
+        &mut self,
+        risk: Risk,
+        field: &str,
+        message: impl AsRef<str>,
+        grant: Option<Grant>,
+    ) {
+        if matches!(self.origin, Origin::Stored(lowest) if risk < lowest)
+            || self.violations.len() == VIOLATIONS_MAX
+        {
             return;
         }
-        let mut message: String = message.as_ref().chars().take(MESSAGE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
-        let grant = grant.filter(|grant| grant.kind != GrantKind::Label || !grant.value.ends_with('*'));
+        let mut message: String = message
+            .as_ref()
+            .chars()
+            .take(MESSAGE_CHARS_MAX)
+            .map(|c| if c.is_control() { ' ' } else { c })
+            .collect();
+        let grant =
+            grant.filter(|grant| grant.kind != GrantKind::Label || !grant.value.ends_with('*'));
         let grant = grant.and_then(|grant| normalize_grant(&grant).ok());
         if grant.as_ref().is_some_and(equals_root) {
             message.push_str(" (its grant equals root on the hosts)");
         }
-        let violation =
-            Violation { object: self.object.chars().take(MESSAGE_CHARS_MAX).collect(), field: field.to_owned(), message, grant };
+        let violation = Violation {
+            object: self.object.chars().take(MESSAGE_CHARS_MAX).collect(),
+            field: field.to_owned(),
+            message,
+            grant,
+        };
         if !self.violations.contains(&violation) {
             self.violations.push(violation);
         }
@@ -87,7 +117,12 @@ impl Checker<'_> {
     /// Records a violation unless the stack has exactly this grant.
     pub(super) fn require(&mut self, risk: Risk, field: &str, kind: GrantKind, value: &str) {
         if !self.policy.grants.has(kind, value) {
-            self.report(risk, field, format!("{} is not granted", format!("{kind} {value}").trim_end()), Some(Grant::new(kind, value)));
+            self.report(
+                risk,
+                field,
+                format!("{} is not granted", format!("{kind} {value}").trim_end()),
+                Some(Grant::new(kind, value)),
+            );
         }
     }
 
@@ -95,32 +130,58 @@ impl Checker<'_> {
     pub(super) fn check_field(&mut self, field: Field, is_valid: bool) {
         if !is_valid && !self.policy.grants.has(GrantKind::Field, field.name) {
             let risk = if field.equals_root { Risk::Host } else { Risk::Deployment };
-            self.report(risk, field.name, field.rule, Some(Grant::new(GrantKind::Field, field.name)));
+            self.report(
+                risk,
+                field.name,
+                field.rule,
+                Some(Grant::new(GrantKind::Field, field.name)),
+            );
         }
     }
 
-    /// `labels` are those of the stored object. An object of another stack and a missing one get the same message.
-    pub(super) fn check_reference(&mut self, field: &str, kind: GrantKind, name: &str, labels: Option<&Labels>) {
+    /// `labels` are those of the stored object. An object of another stack and a missing one get
+    /// the same message.
+    pub(super) fn check_reference(
+        &mut self,
+        field: &str,
+        kind: GrantKind,
+        name: &str,
+        labels: Option<&Labels>,
+    ) {
         let stack = self.policy.name.as_str();
         let is_declared = matches!(self.origin, Origin::File(file) if file.names.contains(&(kind, name.to_owned())));
-        if !is_declared && labels.and_then(stack_of) != Some(stack) && !self.policy.grants.has(kind, name) {
-            self.report(Risk::OtherStacks, field, format!("{kind} {name} not found in stack {stack}"), Some(Grant::new(kind, name)));
+        if !is_declared
+            && labels.and_then(stack_of) != Some(stack)
+            && !self.policy.grants.has(kind, name)
+        {
+            self.report(
+                Risk::OtherStacks,
+                field,
+                format!("{kind} {name} not found in stack {stack}"),
+                Some(Grant::new(kind, name)),
+            );
         }
     }
 
     /// Returns whether the other checks should run. Their time grows with the size.
     pub(super) fn check_size(&mut self, spec: &impl serde::Serialize) -> bool {
         let earlier = self.violations.len();
-        self.check_field(Field::SIZE, serde_json::to_vec(spec).is_ok_and(|json| json.len() <= SPEC_BYTES_MAX));
+        self.check_field(
+            Field::SIZE,
+            serde_json::to_vec(spec).is_ok_and(|json| json.len() <= SPEC_BYTES_MAX),
+        );
         self.violations.len() == earlier
     }
 
-    /// `stored` are the labels of the object that has the name. An object of the stack keeps its name beside a nested stack.
+    /// `stored` are the labels of the object that has the name. An object of the stack keeps its
+    /// name beside a nested stack.
     pub(super) fn check_name(&mut self, name: &str, stored: Option<&Labels>) {
         let stack = self.policy.name.as_str();
         let is_kept = stored.and_then(stack_of) == Some(stack) && has_stack_prefix(stack, name);
         if !is_kept && !self.names.owns(name) {
-            let message = format!("the name must start with {stack}_, and not with the name of another stack");
+            let message = format!(
+                "the name must start with {stack}_, and not with the name of another stack"
+            );
             self.report(Risk::Deployment, "Name", message, None);
         }
     }
@@ -128,21 +189,36 @@ impl Checker<'_> {
     /// Checks a name that needs no prefix, but that counts as the stack's own if it has one.
     pub(super) fn check_alias(&mut self, field: &str, name: &str) {
         if self.names.is_of_nested_stack(name) {
-            self.report(Risk::Deployment, field, format!("{name} must not start with the name of another stack"), None);
+            self.report(
+                Risk::Deployment,
+                field,
+                format!("{name} must not start with the name of another stack"),
+                None,
+            );
         }
     }
 
-    /// Allows only templates that insert values, because the agent or the engine expands them outside of the task's limits.
+    /// Allows only templates that insert values, because the agent or the engine expands them
+    /// outside of the task's limits.
     pub(super) fn check_go_template(&mut self, text: &str) {
         let inserts_value = |action: &str| {
-            let is_plain = action.chars().all(|c| c.is_ascii_alphanumeric() || " ._-/\"".contains(c));
+            let is_plain =
+                action.chars().all(|c| c.is_ascii_alphanumeric() || " ._-/\"".contains(c));
             let start = action.trim_start_matches(['-', ' ']);
-            is_plain && action.matches('"').count().is_multiple_of(2) && (start.starts_with('.') || start.starts_with("index "))
+            is_plain
+                && action.matches('"').count().is_multiple_of(2)
+                && (start.starts_with('.') || start.starts_with("index "))
         };
-        // `--compose` writes literal braces in this form. It only shortens the text, and an action around it counts as unclosed.
+        // `--compose` writes literal braces in this form. It only shortens the text, and an action
+        // around it counts as unclosed.
         let pieces = text.split(r#"{{"{{"}}"#);
-        let mut actions = pieces.flat_map(|piece| piece.split("{{").skip(1)).map(|rest| rest.split_once("}}")).enumerate();
-        let is_valid = actions.all(|(index, parts)| index < TEMPLATE_ACTIONS_MAX && parts.is_some_and(|(action, _)| inserts_value(action)));
+        let mut actions = pieces
+            .flat_map(|piece| piece.split("{{").skip(1))
+            .map(|rest| rest.split_once("}}"))
+            .enumerate();
+        let is_valid = actions.all(|(index, parts)| {
+            index < TEMPLATE_ACTIONS_MAX && parts.is_some_and(|(action, _)| inserts_value(action))
+        });
         self.check_field(Field::TEMPLATES, is_valid);
     }
 }

@@ -1,4 +1,5 @@
-//! Adds the limits and the constraints of a stack to a template. A second completion changes nothing, so it restarts no task.
+//! Adds the limits and the constraints of a stack to a template. A second completion changes
+//! nothing, so it restarts no task.
 
 use super::logging::complete_log_driver;
 use std::collections::BTreeSet;
@@ -16,17 +17,27 @@ const DEFAULT_PIDS: u64 = 4096;
 
 /// Returns the default that applies to every writer: an admin has set it, or a quota needs it.
 pub(crate) fn default_cpus(policy: &StackPolicy) -> Option<u64> {
-    policy.default_limits.nano_cpus.or(policy.quota.contains_key(&QuotaResource::Cpu).then_some(DEFAULT_NANO_CPUS))
+    policy
+        .default_limits
+        .nano_cpus
+        .or(policy.quota.contains_key(&QuotaResource::Cpu).then_some(DEFAULT_NANO_CPUS))
 }
 
 /// See [`default_cpus`].
 pub(crate) fn default_memory(policy: &StackPolicy) -> Option<u64> {
-    policy.default_limits.memory_bytes.or(policy.quota.contains_key(&QuotaResource::Memory).then_some(DEFAULT_MEMORY_BYTES))
+    policy
+        .default_limits
+        .memory_bytes
+        .or(policy.quota.contains_key(&QuotaResource::Memory).then_some(DEFAULT_MEMORY_BYTES))
 }
 
 /// Adds only the limits that the stack's quota needs, and the defaults that an admin has set.
 pub fn complete_admin_limits(policy: &StackPolicy, template: &mut TaskSpec) {
-    let defaults = DefaultLimits { nano_cpus: default_cpus(policy), memory_bytes: default_memory(policy), ..policy.default_limits };
+    let defaults = DefaultLimits {
+        nano_cpus: default_cpus(policy),
+        memory_bytes: default_memory(policy),
+        ..policy.default_limits
+    };
     if defaults != DefaultLimits::default() {
         insert_limits(template, defaults);
     }
@@ -34,10 +45,17 @@ pub fn complete_admin_limits(policy: &StackPolicy, template: &mut TaskSpec) {
 
 pub(super) fn complete(state: &State, policy: &StackPolicy, template: &mut TaskSpec) {
     complete_admin_limits(policy, template);
-    let built_in = DefaultLimits { nano_cpus: None, memory_bytes: Some(DEFAULT_MEMORY_BYTES), pids: Some(DEFAULT_PIDS) };
+    let built_in = DefaultLimits {
+        nano_cpus: None,
+        memory_bytes: Some(DEFAULT_MEMORY_BYTES),
+        pids: Some(DEFAULT_PIDS),
+    };
     let memory_bytes = insert_limits(template, built_in);
     let mounts = template.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
-    for options in mounts.filter(|mount| mount.kind == MountType::Tmpfs).map(|mount| mount.tmpfs_options.get_or_insert_default()) {
+    for options in mounts
+        .filter(|mount| mount.kind == MountType::Tmpfs)
+        .map(|mount| mount.tmpfs_options.get_or_insert_default())
+    {
         if options.size_bytes == 0 {
             options.size_bytes = memory_bytes;
         }
@@ -57,12 +75,21 @@ pub(super) fn required_constraints(policy: &StackPolicy) -> impl Iterator<Item =
 }
 
 /// Accepts the usual other spellings of an admin.
-pub(crate) fn missing_constraints<'a>(policy: &'a StackPolicy, template: &TaskSpec) -> Vec<&'a str> {
+pub(crate) fn missing_constraints<'a>(
+    policy: &'a StackPolicy,
+    template: &TaskSpec,
+) -> Vec<&'a str> {
     let normalize = |text: &str| match text.replace(" == ", "==").replace(" != ", "!=") {
         text if text == "node.role==worker" => NO_MANAGERS.to_owned(),
         text => text,
     };
-    let own = BTreeSet::from_iter(template.placement.iter().flat_map(|placement| &placement.constraints).map(|text| normalize(text)));
+    let own = BTreeSet::from_iter(
+        template
+            .placement
+            .iter()
+            .flat_map(|placement| &placement.constraints)
+            .map(|text| normalize(text)),
+    );
     required_constraints(policy).filter(|required| !own.contains(&normalize(required))).collect()
 }
 

@@ -1,4 +1,5 @@
-//! Checks the labels that give a task devices or privileges. Only the grant `host-option` allows them, and no grant of labels does.
+//! Checks the labels that give a task devices or privileges. Only the grant `host-option` allows
+//! them, and no grant of labels does.
 
 use super::checker::{Checker, Risk};
 use crate::View;
@@ -13,8 +14,13 @@ use swarm_types::{
 pub fn stack_host_access(View { state, principal }: &View, stack: &str) -> StackHostAccess {
     let enabled = state.has_host_access();
     let policy = state.access().policy(stack);
-    let is_granted = |option: &HostOption| policy.is_some_and(|policy| policy.grants.has(GrantKind::HostOption, option.as_str()));
-    let options = HostOption::ALL.iter().copied().filter(|option| enabled && (principal.is_cluster_admin() || is_granted(option)));
+    let is_granted = |option: &HostOption| {
+        policy.is_some_and(|policy| policy.grants.has(GrantKind::HostOption, option.as_str()))
+    };
+    let options = HostOption::ALL
+        .iter()
+        .copied()
+        .filter(|option| enabled && (principal.is_cluster_admin() || is_granted(option)));
     StackHostAccess { enabled, options: options.collect() }
 }
 

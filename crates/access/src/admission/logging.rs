@@ -1,4 +1,5 @@
-//! Bounds the logs of a task. Other drivers need a grant, because the engine connects to their servers from the host.
+//! Bounds the logs of a task. Other drivers need a grant, because the engine connects to their
+//! servers from the host.
 
 use super::checker::{Checker, Risk};
 use crate::grants::Field;
@@ -7,7 +8,17 @@ use swarm_types::{Driver, access::GrantKind, is_default};
 
 const FILE_DRIVERS: [&str; 2] = ["json-file", "local"];
 const DEFAULT_OPTIONS: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
-const FREE_OPTIONS: [&str; 9] = ["max-size", "max-file", "compress", "mode", "tag", "labels", "labels-regex", "env", "env-regex"];
+const FREE_OPTIONS: [&str; 9] = [
+    "max-size",
+    "max-file",
+    "compress",
+    "mode",
+    "tag",
+    "labels",
+    "labels-regex",
+    "env",
+    "env-regex",
+];
 /// The size of all log files of a task.
 const LOG_BYTES_MAX: u64 = 1 << 30;
 const LOG_FILES_MAX: u64 = 100;
@@ -15,7 +26,8 @@ const LOG_FILES_MAX: u64 = 100;
 /// Leaves the default driver of the cluster in effect, because an admin has chosen it.
 pub(super) fn complete_log_driver(state: &State, driver: &mut Option<Driver>) {
     driver.take_if(|driver| is_default(driver));
-    let of_cluster = state.cluster().and_then(|cluster| cluster.api.spec.task_defaults.log_driver.as_ref());
+    let of_cluster =
+        state.cluster().and_then(|cluster| cluster.api.spec.task_defaults.log_driver.as_ref());
     if driver.is_none() && of_cluster.is_some_and(|default| !default.name.is_empty()) {
         return;
     }
@@ -33,10 +45,16 @@ pub(super) fn complete_log_driver(state: &State, driver: &mut Option<Driver>) {
 pub(super) fn check_log_driver(checker: &mut Checker<'_>, Driver { name, options }: &Driver) {
     options.get("tag").into_iter().for_each(|tag| checker.check_go_template(tag));
     if FILE_DRIVERS.contains(&name.as_str()) {
-        let files = options.get("max-file").and_then(|count| count.parse().ok()).filter(|count| *count <= LOG_FILES_MAX);
+        let files = options
+            .get("max-file")
+            .and_then(|count| count.parse().ok())
+            .filter(|count| *count <= LOG_FILES_MAX);
         let bytes = options.get("max-size").and_then(|size| parse_size(size)?.checked_mul(files?));
         let is_capped = bytes.is_some_and(|bytes| (1..=LOG_BYTES_MAX).contains(&bytes));
-        checker.check_field(Field::LOG_OPTIONS, is_capped && options.keys().all(|key| FREE_OPTIONS.contains(&key.as_str())));
+        checker.check_field(
+            Field::LOG_OPTIONS,
+            is_capped && options.keys().all(|key| FREE_OPTIONS.contains(&key.as_str())),
+        );
     } else if name != "none" {
         checker.require(Risk::Deployment, "LogDriver", GrantKind::LogDriver, name);
     }

@@ -1,6 +1,8 @@
-//! Checks the specs of clients that are no admins of the cluster. `docs/reference/admission.md` lists the rules.
+//! Checks the specs of clients that are no admins of the cluster. `docs/reference/admission.md`
+//! lists the rules.
 //!
-//! Each check destructures its struct without `..`, so a new field does not compile until it has a rule. `field: _` marks a free field.
+//! Each check destructures its struct without `..`, so a new field does not compile until it has a
+//! rule. `field: _` marks a free field.
 
 mod checker;
 
@@ -28,8 +30,12 @@ use std::sync::Arc;
 use swarm_planner::is_on_node;
 use swarm_state::{State, Task};
 use swarm_types::{
-    Labels, Mount, MountType, NetworkCreate, PayloadSpec, ROUTE_LABEL, STACK_LABEL, ServiceSpec, StackPolicyId,
-    access::{API_LABEL, Grant, GrantKind, Grants, ServiceAccount, StackCheck, StackPolicy, Violation, stack_of},
+    Labels, Mount, MountType, NetworkCreate, PayloadSpec, ROUTE_LABEL, STACK_LABEL, ServiceSpec,
+    StackPolicyId,
+    access::{
+        API_LABEL, Grant, GrantKind, Grants, ServiceAccount, StackCheck, StackPolicy, Violation,
+        stack_of,
+    },
 };
 
 /// The rules for the objects of one stack.
@@ -40,8 +46,13 @@ pub struct Admission<'a> {
 }
 
 impl<'a> Admission<'a> {
-    /// Returns the rules for an object with these labels, or `None` for an admin of the cluster. An update passes the `stored` labels.
-    pub fn of(view: &'a View, labels: &Labels, stored: Option<&Labels>) -> Result<Option<Self>, Denial> {
+    /// Returns the rules for an object with these labels, or `None` for an admin of the cluster. An
+    /// update passes the `stored` labels.
+    pub fn of(
+        view: &'a View,
+        labels: &Labels,
+        stored: Option<&Labels>,
+    ) -> Result<Option<Self>, Denial> {
         let principal = &view.principal;
         if principal.is_cluster_admin() {
             return Ok(None);
@@ -52,10 +63,14 @@ impl<'a> Admission<'a> {
             }
             (None, _) => {
                 let stack = principal.rights.stacks.first().map_or("STACK", String::as_str);
-                format!("{principal} may deploy only to a stack; use the label {STACK_LABEL}={stack} and a name that starts with {stack}_")
+                format!(
+                    "{principal} may deploy only to a stack; use the label {STACK_LABEL}={stack} and a name that starts with {stack}_"
+                )
             }
             (Some(stack), _) if !is_deployable(stack) => STACK_NAME_RULE.to_owned(),
-            (Some(stack), _) if view.covers(labels) => return Ok(Some(Self::of_stack(view, stack))),
+            (Some(stack), _) if view.covers(labels) => {
+                return Ok(Some(Self::of_stack(view, stack)));
+            }
             (Some(stack), PrincipalName::User(user)) => {
                 format!(
                     "{principal} has no rights for stack {stack}; an admin grants them with `swarm user update {user} --stack-add {stack}`"
@@ -66,12 +81,18 @@ impl<'a> Admission<'a> {
         Err(Denial(reason))
     }
 
-    /// Whether a task of the stack may read this path or volume. Only then may a deployer learn which nodes have it.
+    /// Whether a task of the stack may read this path or volume. Only then may a deployer learn
+    /// which nodes have it.
     #[must_use]
     pub fn may_read(&self, source: &str) -> bool {
-        let kind = if swarm_types::claims::is_bind_path(source) { MountType::Bind } else { MountType::Volume };
+        let kind = if swarm_types::claims::is_bind_path(source) {
+            MountType::Bind
+        } else {
+            MountType::Volume
+        };
         let mount = Mount { kind, source: source.to_owned(), read_only: true, ..Mount::default() };
-        self.list(String::new(), Origin::Request, |checker| mounts::check_mount(checker, &mount)).is_empty()
+        self.list(String::new(), Origin::Request, |checker| mounts::check_mount(checker, &mount))
+            .is_empty()
     }
 
     /// Returns the constraints that admission adds to each service.
@@ -80,7 +101,8 @@ impl<'a> Admission<'a> {
     }
 
     pub(crate) fn of_stack(view: &'a View, stack: &str) -> Self {
-        let without_grants = || Arc::new(StackPolicy::new(StackPolicyId::from_random([0; 16]), stack));
+        let without_grants =
+            || Arc::new(StackPolicy::new(StackPolicyId::from_random([0; 16]), stack));
         Self {
             view,
             names: StackNames::new(&view.state, stack),
@@ -96,10 +118,15 @@ impl<'a> Admission<'a> {
     /// Whether a stored spec reaches a host or another stack beyond the current grants.
     #[must_use]
     pub fn is_privileged(&self, spec: &ServiceSpec) -> bool {
-        !self.list(String::new(), Origin::Stored(Risk::OtherStacks), |checker| service::check_service(checker, spec)).is_empty()
+        !self
+            .list(String::new(), Origin::Stored(Risk::OtherStacks), |checker| {
+                service::check_service(checker, spec)
+            })
+            .is_empty()
     }
 
-    /// Lists what would keep a deployer from deploying a stored spec now, and the constraints that it lacks.
+    /// Lists what would keep a deployer from deploying a stored spec now, and the constraints that
+    /// it lacks.
     pub(crate) fn list_stored(&self, stored: &ServiceSpec) -> Vec<Violation> {
         let mut spec = stored.clone();
         // The table of the built-in proxy follows the grants by itself.
@@ -109,45 +136,88 @@ impl<'a> Admission<'a> {
         self.list(String::new(), Origin::Stored(Risk::Deployment), |checker| {
             complete_and_check(checker, &mut spec);
             for constraint in missing_constraints(&self.policy, &stored.task_template) {
-                let grant = (!self.policy.constraints.contains(constraint)).then(|| Grant::new(GrantKind::Managers, ""));
-                checker.report(Risk::Host, "Placement", format!("the service lacks the constraint {constraint}"), grant);
+                let grant = (!self.policy.constraints.contains(constraint))
+                    .then(|| Grant::new(GrantKind::Managers, ""));
+                checker.report(
+                    Risk::Host,
+                    "Placement",
+                    format!("the service lacks the constraint {constraint}"),
+                    grant,
+                );
             }
         })
     }
 
     pub fn admit_network(&self, spec: &NetworkCreate) -> Result<(), Denial> {
-        self.enforce(format!("network {}", spec.name), |checker| objects::check_network(checker, spec))
+        self.enforce(format!("network {}", spec.name), |checker| {
+            objects::check_network(checker, spec)
+        })
     }
 
-    /// `kind` tells a secret from a config. `hosts` are the names in the certificate that a secret offers to the proxy.
-    pub fn admit_payload(&self, kind: GrantKind, spec: &PayloadSpec, hosts: &[String]) -> Result<(), Denial> {
-        self.enforce(format!("{kind} {}", spec.name), |checker| objects::check_payload(checker, kind, spec, hosts))
+    /// `kind` tells a secret from a config. `hosts` are the names in the certificate that a secret
+    /// offers to the proxy.
+    pub fn admit_payload(
+        &self,
+        kind: GrantKind,
+        spec: &PayloadSpec,
+        hosts: &[String],
+    ) -> Result<(), Denial> {
+        self.enforce(format!("{kind} {}", spec.name), |checker| {
+            objects::check_payload(checker, kind, spec, hosts)
+        })
     }
 
     fn enforce(&self, object: String, check: impl FnOnce(&mut Checker<'_>)) -> Result<(), Denial> {
         let violations = self.list(object, Origin::Request, check);
-        violations.first().map_or(Ok(()), |first| Err(self.refuse(&format!("may not deploy {}", first.object), &violations)))
+        violations.first().map_or(Ok(()), |first| {
+            Err(self.refuse(&format!("may not deploy {}", first.object), &violations))
+        })
     }
 
-    fn list(&self, object: String, origin: Origin<'_>, check: impl FnOnce(&mut Checker<'_>)) -> Vec<Violation> {
-        let mut checker = Checker { view: self.view, policy: &self.policy, names: &self.names, origin, object, violations: Vec::new() };
+    fn list(
+        &self,
+        object: String,
+        origin: Origin<'_>,
+        check: impl FnOnce(&mut Checker<'_>),
+    ) -> Vec<Violation> {
+        let mut checker = Checker {
+            view: self.view,
+            policy: &self.policy,
+            names: &self.names,
+            origin,
+            object,
+            violations: Vec::new(),
+        };
         check(&mut checker);
         checker.violations
     }
 
     fn refuse(&self, summary: &str, violations: &[Violation]) -> Denial {
         let mut lines = vec![format!("{} {summary}:", self.view.principal)];
-        lines.extend(violations.iter().map(|violation| format!("- {}: {}", violation.field, violation.message)));
-        let grants = Grants(violations.iter().filter_map(|violation| violation.grant.clone()).collect());
+        lines.extend(
+            violations
+                .iter()
+                .map(|violation| format!("- {}: {}", violation.field, violation.message)),
+        );
+        let grants =
+            Grants(violations.iter().filter_map(|violation| violation.grant.clone()).collect());
         if !grants.0.is_empty() && is_stack_name(&self.policy.name) {
-            let extent = if violations.iter().all(|violation| violation.grant.is_some()) { "this" } else { "a part of this" };
-            lines.push(format!("an admin grants {extent} with `{}`", grants.command(&self.policy.name)));
+            let extent = if violations.iter().all(|violation| violation.grant.is_some()) {
+                "this"
+            } else {
+                "a part of this"
+            };
+            lines.push(format!(
+                "an admin grants {extent} with `{}`",
+                grants.command(&self.policy.name)
+            ));
         }
         Denial(lines.join("\n"))
     }
 }
 
-const STACK_NAME_RULE: &str = "the name of a deployer's stack has only lower-case letters, digits and dashes";
+const STACK_NAME_RULE: &str =
+    "the name of a deployer's stack has only lower-case letters, digits and dashes";
 
 /// With a `_` in its name, a stack would own a part of the names of another.
 fn is_deployable(stack: &str) -> bool {
@@ -166,28 +236,39 @@ pub fn check_stack(view: &View, stack: &str, objects: &StackCheck) -> Vec<Violat
     let file = StackFile::new(&view.state, stack, objects);
     let origin = Origin::File(&file);
     if !is_deployable(stack) {
-        return admission
-            .list(format!("stack {stack}"), origin, |checker| checker.report(Risk::OtherStacks, "Name", STACK_NAME_RULE, None));
+        return admission.list(format!("stack {stack}"), origin, |checker| {
+            checker.report(Risk::OtherStacks, "Name", STACK_NAME_RULE, None)
+        });
     }
     let StackCheck { services, networks, secrets, configs } = objects;
     let mut violations = Vec::new();
     for spec in networks {
-        violations.extend(admission.list(format!("network {}", spec.name), origin, |checker| objects::check_network(checker, spec)));
+        violations.extend(admission.list(format!("network {}", spec.name), origin, |checker| {
+            objects::check_network(checker, spec)
+        }));
     }
-    for (kind, spec) in secrets.iter().map(|spec| (GrantKind::Secret, spec)).chain(configs.iter().map(|spec| (GrantKind::Config, spec))) {
-        violations
-            .extend(admission.list(format!("{kind} {}", spec.name), origin, |checker| objects::check_payload(checker, kind, spec, &[])));
+    for (kind, spec) in secrets
+        .iter()
+        .map(|spec| (GrantKind::Secret, spec))
+        .chain(configs.iter().map(|spec| (GrantKind::Config, spec)))
+    {
+        violations.extend(admission.list(format!("{kind} {}", spec.name), origin, |checker| {
+            objects::check_payload(checker, kind, spec, &[])
+        }));
     }
     for spec in services {
-        violations
-            .extend(admission.list(format!("service {}", spec.name), origin, |checker| complete_and_check(checker, &mut spec.clone())));
+        violations.extend(admission.list(format!("service {}", spec.name), origin, |checker| {
+            complete_and_check(checker, &mut spec.clone())
+        }));
     }
     violations
 }
 
-/// Checks that the principal gains nothing beyond its rights and the stack's grants by an exec or a copy in a visible task.
+/// Checks that the principal gains nothing beyond its rights and the stack's grants by an exec or a
+/// copy in a visible task.
 ///
-/// The task's own template counts, because its service may have changed since. So do the tasks whose namespaces it shares.
+/// The task's own template counts, because its service may have changed since. So do the tasks
+/// whose namespaces it shares.
 pub fn check_task_access(view: &View, task: &Task) -> Result<(), Denial> {
     check_task_entry(view, task, AccountLimit::OwnRights)
 }
@@ -201,8 +282,14 @@ pub(crate) enum AccountLimit {
     Grants,
 }
 
-pub(crate) fn check_task_entry(view: &View, task: &Task, accounts: AccountLimit) -> Result<(), Denial> {
-    namespace_group(&view.state, task).into_iter().try_for_each(|member| check_template_access(view, member, accounts))
+pub(crate) fn check_task_entry(
+    view: &View,
+    task: &Task,
+    accounts: AccountLimit,
+) -> Result<(), Denial> {
+    namespace_group(&view.state, task)
+        .into_iter()
+        .try_for_each(|member| check_template_access(view, member, accounts))
 }
 
 /// Returns the task, and then its primary and the sidecars of that primary.
@@ -236,18 +323,23 @@ fn check_template_access(view: &View, task: &Task, accounts: AccountLimit) -> Re
         && let Some(account) = ServiceAccount::rights(&spec.service_labels)
         && !principal.rights.includes(&account)
     {
-        let mut reason = format!("{principal} {summary}: its service account ({API_LABEL}) has more rights");
+        let mut reason =
+            format!("{principal} {summary}: its service account ({API_LABEL}) has more rights");
         if matches!(principal.name, PrincipalName::User(_)) {
-            let advice = principal.advise_role(account.role.max(principal.rights.role), account.cluster);
+            let advice =
+                principal.advise_role(account.role.max(principal.rights.role), account.cluster);
             reason = format!("{reason}; an admin grants them with {advice}");
         }
         return Err(Denial(reason));
     }
 
     let admission = Admission::of_stack(view, stack_of(labels).unwrap_or_default());
-    let origin = Origin::Stored(if principal.rights.cluster { Risk::Host } else { Risk::OtherStacks });
+    let origin =
+        Origin::Stored(if principal.rights.cluster { Risk::Host } else { Risk::OtherStacks });
     let violations = admission.list(String::new(), origin, |checker| {
-        if let (AccountLimit::Grants, Some(account)) = (accounts, spec.service_labels.get(API_LABEL)) {
+        if let (AccountLimit::Grants, Some(account)) =
+            (accounts, spec.service_labels.get(API_LABEL))
+        {
             labels::check_service_account(checker, account);
         }
         host_options::check_host_options(checker, &spec.service_labels);

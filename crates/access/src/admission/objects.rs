@@ -8,7 +8,8 @@ use crate::grants::Field;
 use std::collections::BTreeMap;
 use swarm_routing::is_host_granted;
 use swarm_types::{
-    DRIVER_OVERLAY, Driver, Ipam, NetworkCreate, OPTION_ENCRYPTED, OPTION_MTU, PayloadSpec, SCOPE_SWARM, access::GrantKind, is_default,
+    DRIVER_OVERLAY, Driver, Ipam, NetworkCreate, OPTION_ENCRYPTED, OPTION_MTU, PayloadSpec,
+    SCOPE_SWARM, access::GrantKind, is_default,
 };
 
 pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
@@ -31,7 +32,8 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
     if !checker.check_size(spec) {
         return;
     }
-    checker.check_name(name, checker.view.state.network_named(name).map(|stored| &stored.spec.labels));
+    checker
+        .check_name(name, checker.view.state.network_named(name).map(|stored| &stored.spec.labels));
     check_labels(checker, LabelOwner::Network, labels);
     for (field, is_valid) in [
         ("Driver", matches!(driver.as_str(), "" | DRIVER_OVERLAY)),
@@ -45,15 +47,30 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
         }
     }
     if let Some(Ipam { driver, options, config }) = ipam {
-        let has_default_driver = matches!(driver.as_str(), "" | "default") && options.iter().all(BTreeMap::is_empty);
+        let has_default_driver =
+            matches!(driver.as_str(), "" | "default") && options.iter().all(BTreeMap::is_empty);
         checker.check_field(Field::IPAM, has_default_driver && config.is_empty());
     }
-    checker.check_field(Field::NETWORK_OPTIONS, options.keys().all(|key| key == OPTION_ENCRYPTED || key == OPTION_MTU));
+    checker.check_field(
+        Field::NETWORK_OPTIONS,
+        options.keys().all(|key| key == OPTION_ENCRYPTED || key == OPTION_MTU),
+    );
 }
 
 /// A template in the data reads only what its task has anyway.
-pub(super) fn check_payload(checker: &mut Checker<'_>, kind: GrantKind, spec: &PayloadSpec, hosts: &[String]) {
-    let PayloadSpec { name, labels, data: _, driver, templating: None | Some(Driver { name: _, options: _ }) } = spec;
+pub(super) fn check_payload(
+    checker: &mut Checker<'_>,
+    kind: GrantKind,
+    spec: &PayloadSpec,
+    hosts: &[String],
+) {
+    let PayloadSpec {
+        name,
+        labels,
+        data: _,
+        driver,
+        templating: None | Some(Driver { name: _, options: _ }),
+    } = spec;
     if !checker.check_size(&(name, labels, &spec.templating)) {
         return;
     }

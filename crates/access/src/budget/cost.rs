@@ -1,4 +1,5 @@
-//! Computes what one object expands to, without expanding it. Whatever is copied per task, target or network needs a term here.
+//! Computes what one object expands to, without expanding it. Whatever is copied per task, target
+//! or network needs a term here.
 
 use super::footprint::footprint;
 use crate::{
@@ -28,7 +29,8 @@ const PAGE_BYTES: u64 = 4 << 10;
 pub(super) enum Measure {
     /// The bytes of specs, tasks and endpoints that a manager holds, or sends to one node.
     Records,
-    /// The bytes of secrets, configs and expanded templates that the nodes hold outside the limits of the containers.
+    /// The bytes of secrets, configs and expanded templates that the nodes hold outside the limits
+    /// of the containers.
     Files,
     /// On a network that the stack does not own.
     Addresses(NetworkId),
@@ -72,8 +74,15 @@ impl<'a> CostModel<'a> {
         let mut cost = Cost::default();
         match object {
             Object::Service(service) => {
-                let fallback = service.previous.iter().filter(|_| rollback_target(self.state, service).is_some());
-                for (measure, amount) in service.active_specs().chain(fallback).flat_map(|stored| self.spec_cost(service, stored).0) {
+                let fallback = service
+                    .previous
+                    .iter()
+                    .filter(|_| rollback_target(self.state, service).is_some());
+                for (measure, amount) in service
+                    .active_specs()
+                    .chain(fallback)
+                    .flat_map(|stored| self.spec_cost(service, stored).0)
+                {
                     cost.0.insert(measure, amount.max(cost.get(measure)));
                 }
             }
@@ -82,23 +91,39 @@ impl<'a> CostModel<'a> {
                 cost.add(Measure::Records, ROW_BYTES + rounded(&network.spec), 2);
                 cost.add(Measure::Subnets, 1, 1);
             }
-            Object::Secret(secret) => cost.add(Measure::Records, rounded(&(&secret.spec.labels, &secret.spec.templating)), 1),
-            Object::Config(config) => cost.add(Measure::Records, rounded(&(&config.spec.labels, &config.spec.templating)), 1),
+            Object::Secret(secret) => cost.add(
+                Measure::Records,
+                rounded(&(&secret.spec.labels, &secret.spec.templating)),
+                1,
+            ),
+            Object::Config(config) => cost.add(
+                Measure::Records,
+                rounded(&(&config.spec.labels, &config.spec.templating)),
+                1,
+            ),
             _ => {}
         }
         cost
     }
 
-    /// Adds what the former revisions and the old tasks take beyond the current spec, because a deployer can keep both for ever.
+    /// Adds what the former revisions and the old tasks take beyond the current spec, because a
+    /// deployer can keep both for ever.
     pub(super) fn add_remainders(self, service: &Service, cost: &mut Cost) {
         let spec_bytes = rounded(&service.current);
         for former in self.state.former_revisions(service.id) {
             cost.add(Measure::Records, rounded(&former.stored).saturating_sub(spec_bytes), 1);
         }
         let mut by_template = BTreeMap::new();
-        let mut cost_of =
-            |id| *by_template.entry(id).or_insert_with(|| self.state.spec(id).map(|it| self.task_cost(it)).unwrap_or_default());
-        for task in self.state.tasks_of_service(service.id).filter(|task| task.spec != service.current.template) {
+        let mut cost_of = |id| {
+            *by_template.entry(id).or_insert_with(|| {
+                self.state.spec(id).map(|it| self.task_cost(it)).unwrap_or_default()
+            })
+        };
+        for task in self
+            .state
+            .tasks_of_service(service.id)
+            .filter(|task| task.spec != service.current.template)
+        {
             let [old, current] = [task.spec, service.current.template].map(&mut cost_of);
             cost.add(Measure::Records, old.record.saturating_sub(current.record), 1);
             if is_on_node(task) {
@@ -115,12 +140,21 @@ impl<'a> CostModel<'a> {
         let slots = spec.mode.replicated_job.as_ref().map_or(tasks, |job| job_size(job).1);
         let primary = state.primary_of(spec).map(|primary| &primary.current);
         // A sidecar also keeps one task beside each ended task of its primary.
-        let histories =
-            primary.into_iter().chain([stored]).map(|it| tasks_per_slot(state, &it.spec.task_template, service.schedule.is_some()));
-        let task = state.spec(stored.template).map(|template| self.task_cost(template)).unwrap_or_default();
+        let histories = primary
+            .into_iter()
+            .chain([stored])
+            .map(|it| tasks_per_slot(state, &it.spec.task_template, service.schedule.is_some()));
+        let task = state
+            .spec(stored.template)
+            .map(|template| self.task_cost(template))
+            .unwrap_or_default();
         let mut cost = Cost::default();
         cost.add(Measure::Records, rounded(stored), SPEC_COPIES);
-        cost.add(Measure::Records, task.record, slots.saturating_mul(histories.fold(0, u64::saturating_add)));
+        cost.add(
+            Measure::Records,
+            task.record,
+            slots.saturating_mul(histories.fold(0, u64::saturating_add)),
+        );
         // The service has a row beside those of its tasks.
         cost.add(Measure::Records, task.endpoints, tasks.saturating_add(1));
         cost.add(Measure::Files, task.files, tasks);
@@ -128,12 +162,23 @@ impl<'a> CostModel<'a> {
         if let Some(template) = primary.and_then(|primary| state.spec(primary.template)) {
             cost.add(Measure::Files, self.expanded_bytes(template), tasks);
         }
-        let has_vip = spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.mode).unwrap_or_default() == EndpointMode::Vip;
-        // A new task has its address while the old one runs. The rest of the network has space for one per service.
+        let has_vip =
+            spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.mode).unwrap_or_default()
+                == EndpointMode::Vip;
+        // A new task has its address while the old one runs. The rest of the network has space for
+        // one per service.
         let overlap = tasks.min(UpdateSettings::of(service).parallelism as u64).saturating_sub(1);
         let ingress = state.ingress().filter(|_| needs_ingress(spec)).map(|network| &**network);
-        for network in self.networks(&spec.task_template).chain(ingress).filter(|network| self.is_shared(network)) {
-            cost.add(Measure::Addresses(network.id), 1, tasks.saturating_add(overlap).saturating_add(u64::from(has_vip)));
+        for network in self
+            .networks(&spec.task_template)
+            .chain(ingress)
+            .filter(|network| self.is_shared(network))
+        {
+            cost.add(
+                Measure::Addresses(network.id),
+                1,
+                tasks.saturating_add(overlap).saturating_add(u64::from(has_vip)),
+            );
         }
         cost
     }
@@ -141,13 +186,28 @@ impl<'a> CostModel<'a> {
     fn task_cost(self, shared: &SharedSpec) -> TaskCost {
         let template = &shared.template;
         let names_and_ports = footprint(&(&template.networks, &shared.endpoint));
-        let grants = footprint(&Vec::from_iter(self.policy.grants.0.iter().filter(|grant| is_node_grant(grant))));
-        let node_local: u64 = self.networks(template).filter(|it| it.spec.is_node_local()).map(|it| ROW_BYTES + footprint(&it.spec)).sum();
-        let attempts = template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
+        let grants = footprint(&Vec::from_iter(
+            self.policy.grants.0.iter().filter(|grant| is_node_grant(grant)),
+        ));
+        let node_local: u64 = self
+            .networks(template)
+            .filter(|it| it.spec.is_node_local())
+            .map(|it| ROW_BYTES + footprint(&it.spec))
+            .sum();
+        let attempts = template
+            .restart_policy
+            .as_ref()
+            .and_then(|policy| policy.max_attempts)
+            .unwrap_or_default();
         let restart_times = attempts.saturating_mul(size_of::<swarm_types::Timestamp>() as u64);
         let mounts = template.container_spec.as_ref().map_or(0, |container| container.mounts.len());
         let networks = template.networks.len() as u64;
-        let record = ROW_BYTES + rounded(shared) + names_and_ports + networks * ROW_BYTES / 8 + grants + node_local;
+        let record = ROW_BYTES
+            + rounded(shared)
+            + names_and_ports
+            + networks * ROW_BYTES / 8
+            + grants
+            + node_local;
         TaskCost {
             record: record.saturating_add(restart_times),
             // One more row is on the ingress network, or in the table of the proxies.
@@ -156,40 +216,58 @@ impl<'a> CostModel<'a> {
         }
     }
 
-    /// Counts each target with its own version or the current one, whichever is larger, because the service may follow that one.
+    /// Counts each target with its own version or the current one, whichever is larger, because the
+    /// service may follow that one.
     fn file_bytes(self, shared: &SharedSpec) -> u64 {
         let mut targets = BTreeMap::<PayloadVersionId, u64>::new();
-        shared.template.payloads(&shared.payload_versions).for_each(|id| *targets.entry(id).or_default() += 1);
+        shared
+            .template
+            .payloads(&shared.payload_versions)
+            .for_each(|id| *targets.entry(id).or_default() += 1);
         let mut bytes = 0;
         let mut has_template = false;
         for (id, count) in targets {
             let Some(current) = self.state.payload(id.payload) else { continue };
-            let own = self.state.payload_data(id.payload, id.number).map_or(0, |data| data.bytes().len());
-            bytes += count * (own.max(current.data.bytes().len()) as u64).next_multiple_of(PAGE_BYTES);
+            let own =
+                self.state.payload_data(id.payload, id.number).map_or(0, |data| data.bytes().len());
+            bytes +=
+                count * (own.max(current.data.bytes().len()) as u64).next_multiple_of(PAGE_BYTES);
             bytes += rounded(&(&current.labels, &current.templating));
             has_template |= current.templating.is_some();
         }
         bytes + u64::from(has_template) * EXPANDED_BYTES_MAX as u64
     }
 
-    /// Without a grant, an action of a template inserts at most all labels and the names of the task.
+    /// Without a grant, an action of a template inserts at most all labels and the names of the
+    /// task.
     fn expanded_bytes(self, shared: &SharedSpec) -> u64 {
         let Some(container) = &shared.template.container_spec else { return 0 };
-        let texts = serde_json::to_string(&(&container.env, &container.hostname, &container.mounts)).expect("a spec is plain JSON");
+        let texts =
+            serde_json::to_string(&(&container.env, &container.hostname, &container.mounts))
+                .expect("a spec is plain JSON");
         match texts.matches("{{").count() as u64 {
             0 => 0,
-            _ if self.policy.grants.has(GrantKind::Field, Field::TEMPLATES.name) => EXPANDED_BYTES_MAX as u64,
-            actions => (actions * (ROW_BYTES + rounded(&shared.service_labels))).min(EXPANDED_BYTES_MAX as u64),
+            _ if self.policy.grants.has(GrantKind::Field, Field::TEMPLATES.name) => {
+                EXPANDED_BYTES_MAX as u64
+            }
+            actions => (actions * (ROW_BYTES + rounded(&shared.service_labels)))
+                .min(EXPANDED_BYTES_MAX as u64),
         }
     }
 
     fn networks(self, template: &TaskSpec) -> impl Iterator<Item = &'a Network> {
-        let ids: BTreeSet<_> = template.networks.iter().filter_map(|config| NetworkId::parse(&config.target).ok()).collect();
+        let ids: BTreeSet<_> = template
+            .networks
+            .iter()
+            .filter_map(|config| NetworkId::parse(&config.target).ok())
+            .collect();
         ids.into_iter().filter_map(move |id| self.state.network(id)).map(|network| &**network)
     }
 
     fn is_shared(self, network: &Network) -> bool {
-        !network.spec.is_node_local() && (network.spec.ingress || stack_of(&network.spec.labels).unwrap_or_default() != self.policy.name)
+        !network.spec.is_node_local()
+            && (network.spec.ingress
+                || stack_of(&network.spec.labels).unwrap_or_default() != self.policy.name)
     }
 }
 

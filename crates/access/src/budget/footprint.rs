@@ -15,18 +15,28 @@ const ITEM_OVERHEAD: &[u8] = &[b' '; 32];
 #[must_use]
 pub fn footprint(value: &impl Serialize) -> u64 {
     let mut counter = ByteCounter(0);
-    value.serialize(&mut Serializer::with_formatter(&mut counter, PaddingFormatter)).expect("API objects are plain JSON");
+    value
+        .serialize(&mut Serializer::with_formatter(&mut counter, PaddingFormatter))
+        .expect("API objects are plain JSON");
     counter.0
 }
 
 struct PaddingFormatter;
 
 impl Formatter for PaddingFormatter {
-    fn begin_array_value<W: Write + ?Sized>(&mut self, writer: &mut W, _is_first: bool) -> io::Result<()> {
+    fn begin_array_value<W: Write + ?Sized>(
+        &mut self,
+        writer: &mut W,
+        _is_first: bool,
+    ) -> io::Result<()> {
         writer.write_all(ITEM_OVERHEAD)
     }
 
-    fn begin_object_key<W: Write + ?Sized>(&mut self, writer: &mut W, _is_first: bool) -> io::Result<()> {
+    fn begin_object_key<W: Write + ?Sized>(
+        &mut self,
+        writer: &mut W,
+        _is_first: bool,
+    ) -> io::Result<()> {
         writer.write_all(ITEM_OVERHEAD)
     }
 }

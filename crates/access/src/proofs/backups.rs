@@ -1,7 +1,8 @@
 //! Proves the parts of a backup: to read the data, to pause its writers, and to run a dump command.
 //!
-//! For example, an admin's privileged task runs in the stack `shop`. A deployer replaces its spec with one that has a dump command and fits
-//! no node. The old task keeps running, and the command must not run in it.
+//! For example, an admin's privileged task runs in the stack `shop`. A deployer replaces its spec
+//! with one that has a dump command and fits no node. The old task keeps running, and the command
+//! must not run in it.
 
 use super::{
     mounts::{MountProof, Reading, scope_of_authors},
@@ -35,20 +36,29 @@ pub struct DumpProof {
 impl DumpProof {
     /// The author of the label must be able to enter the task.
     pub fn new(state: &State, dump: &DumpCommand) -> Result<Self, Denial> {
-        let task = state.task(dump.task).ok_or_else(|| Denial(format!("task {} has ended before its dump command", dump.task)))?;
+        let task = state.task(dump.task).ok_or_else(|| {
+            Denial(format!("task {} has ended before its dump command", dump.task))
+        })?;
 
-        let restriction = state.task_owner_labels(task).and_then(|labels| state.access().restriction(labels));
+        let restriction =
+            state.task_owner_labels(task).and_then(|labels| state.access().restriction(labels));
         let author = match (&dump.author, restriction) {
-            // An admin takes a deployer's labels over with a new image. That makes them the admin's for the new tasks only.
+            // An admin takes a deployer's labels over with a new image. That makes them the admin's
+            // for the new tasks only.
             (SpecAuthor::Admin, Some(policy)) if !dump.is_meant_for_task(state) => {
-                SpecAuthor::Deployer { name: "(any deployer)".to_owned(), stack: policy.name.clone() }
+                SpecAuthor::Deployer {
+                    name: "(any deployer)".to_owned(),
+                    stack: policy.name.clone(),
+                }
             }
             (author, _) => author.clone(),
         };
 
         match TaskProof::for_author(state, &author, task) {
             Ok(entry) => Ok(Self { entry, command: dump.command.clone() }),
-            Err(denial) => Err(Denial(format!("the dump command is refused: {}", denial.0.replace('\n', " ")))),
+            Err(denial) => {
+                Err(Denial(format!("the dump command is refused: {}", denial.0.replace('\n', " "))))
+            }
         }
     }
 
@@ -72,7 +82,8 @@ pub struct FreezeProof {
 }
 
 impl FreezeProof {
-    /// `data` is any member of the group that is frozen together. `requester` has started the run, and pauses only what it could scale.
+    /// `data` is any member of the group that is frozen together. `requester` has started the run,
+    /// and pauses only what it could scale.
     pub fn new(state: &State, data: &CoveredData, requester: &Requester) -> Result<Self, Denial> {
         let PauseTerms { stacks, mut includes_other_writers } = data.pause.clone();
 
@@ -80,7 +91,8 @@ impl FreezeProof {
             let principal = current_principal(state, client, rights)?;
             principal.require(Right::Scale)?;
 
-            let pauses_other_stack = stacks.iter().any(|stack| !principal.rights.covers(Some(stack)));
+            let pauses_other_stack =
+                stacks.iter().any(|stack| !principal.rights.covers(Some(stack)));
             if pauses_other_stack {
                 let name = &data.location.name;
                 return Err(Denial(format!(
@@ -91,7 +103,11 @@ impl FreezeProof {
         }
 
         let node = data.location.node;
-        let scope = if includes_other_writers { PauseScope::Any } else { tasks_of_stacks(state, node, &stacks) };
+        let scope = if includes_other_writers {
+            PauseScope::Any
+        } else {
+            tasks_of_stacks(state, node, &stacks)
+        };
         Ok(Self { node, limit: data.freeze_limit, scope })
     }
 
@@ -112,6 +128,12 @@ impl FreezeProof {
 }
 
 fn tasks_of_stacks(state: &State, node: NodeId, stacks: &BTreeSet<String>) -> PauseScope {
-    let is_member = |task: &Task| state.task_owner_labels(task).is_some_and(|labels| stacks.contains(stack_of(labels).unwrap_or_default()));
-    PauseScope::Tasks(state.tasks_of_node(node).filter(|task| is_member(task)).map(|task| task.id).collect())
+    let is_member = |task: &Task| {
+        state
+            .task_owner_labels(task)
+            .is_some_and(|labels| stacks.contains(stack_of(labels).unwrap_or_default()))
+    };
+    PauseScope::Tasks(
+        state.tasks_of_node(node).filter(|task| is_member(task)).map(|task| task.id).collect(),
+    )
 }

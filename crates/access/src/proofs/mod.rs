@@ -1,7 +1,8 @@
 //! Proves that a client, or the author of a label, may use a task or a path of a node.
 //!
-//! The functions of the manager that reach a node take these values, and only this module can create them. So a new feature cannot skip
-//! the check. `docs/security.md` lists each use with its test.
+//! The functions of the manager that reach a node take these values, and only this module can
+//! create them. So a new feature cannot skip the check. `docs/security.md` lists each use with its
+//! test.
 //!
 //! | Proof | Allows |
 //! |---|---|
@@ -11,8 +12,10 @@
 //! | [`MountProof`] | to read or to write a volume or a bind |
 //!
 //! Invariants:
-//! - A proof holds for the state from which it was made. It is never stored, so each attempt of the leader needs a new one.
-//! - Work that the leader does later has the rights of the label's author or of the request's client, and not those of the leader.
+//! - A proof holds for the state from which it was made. It is never stored, so each attempt of the
+//!   leader needs a new one.
+//! - Work that the leader does later has the rights of the label's author or of the request's
+//!   client, and not those of the leader.
 //! - A proof judges names. It also says what the node must find behind them.
 
 mod backups;

@@ -58,8 +58,13 @@ impl<Access> MountProof<Access> {
     }
 }
 
-/// Returns the widest scope in which one of the authors could mount the data now. Returns the first refusal if none could.
-pub(super) fn scope_of_authors(state: &State, authors: &BTreeSet<SpecAuthor>, name: &str) -> Result<MountScope, Denial> {
+/// Returns the widest scope in which one of the authors could mount the data now. Returns the first
+/// refusal if none could.
+pub(super) fn scope_of_authors(
+    state: &State,
+    authors: &BTreeSet<SpecAuthor>,
+    name: &str,
+) -> Result<MountScope, Denial> {
     let scopes = Vec::from_iter(authors.iter().map(|author| scope_of_author(state, author, name)));
     let widest = scopes.into_iter().min_by_key(|scope| match scope {
         Ok(MountScope::Any) => 0,
@@ -75,8 +80,11 @@ fn scope_of_author(state: &State, author: &SpecAuthor, name: &str) -> Result<Mou
 
     let view = View { state: state.clone(), principal: Principal::deployer(deployer, stack) };
     if !Admission::of_stack(&view, stack).may_read(name) {
-        let grant =
-            if is_bind_path(name) { Grant::new(GrantKind::Bind, format!("{name}:ro")) } else { Grant::new(GrantKind::Volume, name) };
+        let grant = if is_bind_path(name) {
+            Grant::new(GrantKind::Bind, format!("{name}:ro"))
+        } else {
+            Grant::new(GrantKind::Volume, name)
+        };
         let command = Grants([grant].into()).command(stack);
         return Err(Denial(format!(
             "{deployer} wrote the spec that asks for the backup of {name}, which stack {stack} may not mount; an admin grants it with `{command}`"
@@ -85,7 +93,9 @@ fn scope_of_author(state: &State, author: &SpecAuthor, name: &str) -> Result<Mou
 
     if is_bind_path(name) {
         Ok(MountScope::ExactPath)
-    } else if has_grant(state, stack, GrantKind::Volume, name) || has_grant(state, stack, GrantKind::Field, Field::VOLUME_DRIVER.name) {
+    } else if has_grant(state, stack, GrantKind::Volume, name)
+        || has_grant(state, stack, GrantKind::Field, Field::VOLUME_DRIVER.name)
+    {
         Ok(MountScope::Any)
     } else {
         Ok(MountScope::OwnVolume { stack: stack.clone() })

@@ -1,4 +1,5 @@
-//! Records the client of a request that the leader serves later, and finds what is left of its rights by then.
+//! Records the client of a request that the leader serves later, and finds what is left of its
+//! rights by then.
 
 use crate::{Denial, Principal, PrincipalName};
 use swarm_state::{LimitedClient, Requester, State};
@@ -18,13 +19,20 @@ pub fn requester_of(principal: &Principal) -> Requester {
 /// Returns the client with the rights that it had at its request and still has.
 ///
 /// Its credential or its task may have ended, because the work continues without the client.
-pub(super) fn current_principal(state: &State, client: &LimitedClient, at_request: &Rights) -> Result<Principal, Denial> {
+pub(super) fn current_principal(
+    state: &State,
+    client: &LimitedClient,
+    at_request: &Rights,
+) -> Result<Principal, Denial> {
     let (name, current) = match client {
-        LimitedClient::User(name) => {
-            (PrincipalName::User(name.clone()), state.access().user_named(name).map(|user| user.api.rights.clone()))
-        }
+        LimitedClient::User(name) => (
+            PrincipalName::User(name.clone()),
+            state.access().user_named(name).map(|user| user.api.rights.clone()),
+        ),
         LimitedClient::ServiceAccount(name) => {
-            let rights = state.service_named(name).and_then(|service| ServiceAccount::rights(&service.current.spec.labels));
+            let rights = state
+                .service_named(name)
+                .and_then(|service| ServiceAccount::rights(&service.current.spec.labels));
             (PrincipalName::ServiceAccount(name.clone()), rights)
         }
     };

@@ -25,11 +25,13 @@ pub struct TaskProof {
 
 /// The volumes that must have neither a driver nor options on the node.
 ///
-/// The spec shows neither. But the engine ignores a spec for an existing volume, and an admin may have created that with `o: bind`.
+/// The spec shows neither. But the engine ignores a spec for an existing volume, and an admin may
+/// have created that with `o: bind`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PlainVolumes {
     names: BTreeSet<String>,
-    /// Only the node expands a name such as `shop_{{index .Service.Labels "env"}}`, so each volume that starts with `shop_` counts.
+    /// Only the node expands a name such as `shop_{{index .Service.Labels "env"}}`, so each volume
+    /// that starts with `shop_` counts.
     prefixes: BTreeSet<String>,
     granted: BTreeSet<String>,
 }
@@ -42,7 +44,11 @@ impl TaskProof {
     }
 
     /// For a label of a spec, which acts in a task that may have another spec.
-    pub(crate) fn for_author(state: &State, author: &SpecAuthor, task: &Task) -> Result<Self, Denial> {
+    pub(crate) fn for_author(
+        state: &State,
+        author: &SpecAuthor,
+        task: &Task,
+    ) -> Result<Self, Denial> {
         let principal = match author {
             SpecAuthor::Admin => Principal::local(),
             SpecAuthor::Deployer { name, stack } => Principal::deployer(name, stack),
@@ -61,7 +67,8 @@ impl TaskProof {
             }
         }
 
-        let container = task.status.container_status.as_ref().map(|status| status.container_id.clone());
+        let container =
+            task.status.container_status.as_ref().map(|status| status.container_id.clone());
         Ok(Self { task: task.id, node, container, plain_volumes })
     }
 
@@ -88,7 +95,8 @@ impl TaskProof {
 }
 
 impl PlainVolumes {
-    /// Returns texts of which each of these volumes starts with one. The list is empty if the node has nothing to confirm.
+    /// Returns texts of which each of these volumes starts with one. The list is empty if the node
+    /// has nothing to confirm.
     #[must_use]
     pub fn name_starts(&self) -> Vec<&str> {
         self.names.iter().chain(&self.prefixes).map(String::as_str).collect()
@@ -96,7 +104,8 @@ impl PlainVolumes {
 
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
-        let is_mounted = self.names.contains(name) || self.prefixes.iter().any(|prefix| name.starts_with(prefix));
+        let is_mounted = self.names.contains(name)
+            || self.prefixes.iter().any(|prefix| name.starts_with(prefix));
         is_mounted && !self.granted.contains(name)
     }
 
@@ -117,11 +126,18 @@ impl PlainVolumes {
             ".Task.ID" => Some(task.id.to_string()),
             // A global task has the id of its node as its slot.
             ".Task.Slot" if task.slot == 0 => Some(node.to_string()),
-            _ => resolve_name(&format!("{{{{{field}}}}}"), spec.service_id, &spec.service_name, task.slot),
+            _ => resolve_name(
+                &format!("{{{{{field}}}}}"),
+                spec.service_id,
+                &spec.service_name,
+                task.slot,
+            ),
         };
         let mounts = spec.template.container_spec.iter().flat_map(|container| &container.mounts);
 
-        for mount in mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty()) {
+        for mount in
+            mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())
+        {
             match expand_source(&mount.source, expand_field) {
                 Some(name) if self.granted.contains(&name) => {}
                 Some(name) => {

@@ -1,4 +1,5 @@
-//! Tests each proof in a cluster with one node. `ci` is a deployer of the stack `shop`, and `teller` one of `bank`.
+//! Tests each proof in a cluster with one node. `ci` is a deployer of the stack `shop`, and
+//! `teller` one of `bank`.
 
 use super::*;
 use crate::{Denial, Principal, View, user_data::USER_DATA_ADMISSION};
@@ -9,14 +10,17 @@ use swarm_planner::{
     new_service, start_restore, update_service_with,
 };
 use swarm_state::{
-    BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, Batch, Change, Object, Requester, RestoreKind, State, Task, VolumeMove,
+    BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, Batch, Change, Object, Requester,
+    RestoreKind, State, Task, VolumeMove,
 };
 use swarm_types::{
-    Actor, ContainerSpec, IdSource, Mount, MountType, NodeId, PayloadId, RELOAD_LABEL, STACK_LABEL, ServiceSpec, StackPolicyId, TaskId,
-    TaskState, Timestamp, UserId, Version,
+    Actor, ContainerSpec, IdSource, Mount, MountType, NodeId, PayloadId, RELOAD_LABEL, STACK_LABEL,
+    ServiceSpec, StackPolicyId, TaskId, TaskState, Timestamp, UserId, Version,
     access::{API_LABEL, Grant, GrantKind, MountScope, PauseScope, StackPolicy, User},
     backup::{BackupKey, BackupTarget},
-    backup_policy::{DEFAULT_FREEZE_LIMIT, DUMP_LABEL, FREEZE_LABEL, INCLUDE_LABEL, Retention, SCHEDULE_LABEL},
+    backup_policy::{
+        DEFAULT_FREEZE_LIMIT, DUMP_LABEL, FREEZE_LABEL, INCLUDE_LABEL, Retention, SCHEDULE_LABEL,
+    },
     deploy::PayloadVersions,
     sidecar::SIDECAR_LABEL,
 };
@@ -83,20 +87,36 @@ impl Cluster {
         cluster.put(Object::Node(Arc::new(swarm_fixtures::ready_node(node(), "n1", NOW))));
 
         for (name, stack) in [("ci", "shop"), ("teller", "bank")] {
-            let policy = StackPolicy { restricted: true, ..StackPolicy::new(StackPolicyId::from_random(cluster.ids.random()), stack) };
+            let policy = StackPolicy {
+                restricted: true,
+                ..StackPolicy::new(StackPolicyId::from_random(cluster.ids.random()), stack)
+            };
             cluster.put(Object::StackPolicy(Arc::new(policy)));
 
             let id = UserId::from_random(cluster.ids.random());
             let rights = Principal::deployer(name, stack).rights;
-            let api =
-                User { id, version: Version::default(), created_at: NOW, updated_at: NOW, name: name.into(), rights, credentials: vec![] };
-            cluster.put(Object::User(Arc::new(swarm_state::User { api, digests: Default::default() })));
+            let api = User {
+                id,
+                version: Version::default(),
+                created_at: NOW,
+                updated_at: NOW,
+                name: name.into(),
+                rights,
+                credentials: vec![],
+            };
+            cluster.put(Object::User(Arc::new(swarm_state::User {
+                api,
+                digests: Default::default(),
+            })));
         }
         cluster
     }
 
     fn commit(&mut self, changes: Vec<Change>) {
-        let outcome = self.state.apply(self.state.applied() + 1, vec![Batch { by: Actor::Planner, guards: Vec::new(), changes }]);
+        let outcome = self.state.apply(
+            self.state.applied() + 1,
+            vec![Batch { by: Actor::Planner, guards: Vec::new(), changes }],
+        );
         assert!(outcome.results[0].is_ok(), "{:?}", outcome.results);
     }
 
@@ -130,7 +150,11 @@ impl Cluster {
     /// Creates a service with one running task.
     fn run(&mut self, author: Option<&str>, mut spec: ServiceSpec) -> TaskId {
         spec.mode.replicated.get_or_insert_default().replicas = Some(1);
-        let primary = self.state.primary_of(&spec).and_then(|primary| self.state.tasks_of_service(primary.id).next()).map(|task| task.id);
+        let primary = self
+            .state
+            .primary_of(&spec)
+            .and_then(|primary| self.state.tasks_of_service(primary.id).next())
+            .map(|task| task.id);
         let name = spec.name.clone();
         self.update(author, spec);
 
@@ -161,7 +185,11 @@ impl Cluster {
     }
 
     fn data(&self, name: &str) -> CoveredData {
-        Coverage::of(&self.state).covered.into_iter().find(|data| data.location.name == name).unwrap()
+        Coverage::of(&self.state)
+            .covered
+            .into_iter()
+            .find(|data| data.location.name == name)
+            .unwrap()
     }
 
     fn dump(&self, name: &str) -> Result<DumpProof, Denial> {
@@ -173,7 +201,8 @@ impl Cluster {
     }
 
     fn freeze(&self, name: &str, requester: &Requester) -> Result<(Duration, PauseScope), Denial> {
-        FreezeProof::new(&self.state, &self.data(name), requester).map(|proof| (proof.limit(), proof.scope().clone()))
+        FreezeProof::new(&self.state, &self.data(name), requester)
+            .map(|proof| (proof.limit(), proof.scope().clone()))
     }
 
     /// Gives each source a snapshot.
@@ -189,11 +218,15 @@ impl Cluster {
             enabled_at: None,
         };
         self.commit(backups::enable(&self.state, settings, &[], NOW).unwrap());
-        let plan = backups::plan_backups(&self.state, &Coverage::of(&self.state), NOW, &mut self.ids);
+        let plan =
+            backups::plan_backups(&self.state, &Coverage::of(&self.state), NOW, &mut self.ids);
         self.commit(plan.changes);
 
         for source in self.state.clone().backups().sources() {
-            self.put(Object::BackupSource(Arc::new(BackupSource { snapshots: vec![BackupSnapshot::default()], ..(**source).clone() })));
+            self.put(Object::BackupSource(Arc::new(BackupSource {
+                snapshots: vec![BackupSnapshot::default()],
+                ..(**source).clone()
+            })));
         }
     }
 
@@ -202,11 +235,23 @@ impl Cluster {
     }
 
     fn time_to_backup(&self, name: &str) -> Duration {
-        backups::next_backup_at(&self.state, &Coverage::of(&self.state), &self.source(name), NOW).unwrap().since(NOW)
+        backups::next_backup_at(&self.state, &Coverage::of(&self.state), &self.source(name), NOW)
+            .unwrap()
+            .since(NOW)
     }
 
-    fn plan_restore(&mut self, requester: &Requester, volume: &str, beside: Option<&str>) -> VolumeMove {
-        let request = RestoreRequest { volume, beside, requester: Some(requester), ..RestoreRequest::default() };
+    fn plan_restore(
+        &mut self,
+        requester: &Requester,
+        volume: &str,
+        beside: Option<&str>,
+    ) -> VolumeMove {
+        let request = RestoreRequest {
+            volume,
+            beside,
+            requester: Some(requester),
+            ..RestoreRequest::default()
+        };
         start_restore(&self.state, request, NOW, &mut self.ids).unwrap().volume_move
     }
 
@@ -228,7 +273,10 @@ fn a_client_enters_no_old_task_beyond_the_grants() {
 
     cluster.update(CI, spec("shop_db", &[], &[]));
 
-    assert_denied(TaskProof::for_client(&cluster.view_of_ci(), cluster.state.task(task).unwrap()), "SYS_ADMIN");
+    assert_denied(
+        TaskProof::for_client(&cluster.view_of_ci(), cluster.state.task(task).unwrap()),
+        "SYS_ADMIN",
+    );
 }
 
 #[test]
@@ -238,7 +286,8 @@ fn the_node_must_confirm_each_volume_of_an_entered_task_that_has_no_grant() {
     let task = cluster.run(ADMIN, spec("shop_db", &["shop_data{{.Task.Slot}}", "nas"], &[]));
     cluster.run(ADMIN, spec("shop_log", &["shop_logs"], &[(SIDECAR_LABEL, "shop_db")]));
 
-    let proof = TaskProof::for_client(&cluster.view_of_ci(), cluster.state.task(task).unwrap()).unwrap();
+    let proof =
+        TaskProof::for_client(&cluster.view_of_ci(), cluster.state.task(task).unwrap()).unwrap();
 
     assert_eq!(proof.plain_volumes().name_starts(), ["shop_data1", "shop_logs"]);
 }
@@ -247,11 +296,14 @@ fn the_node_must_confirm_each_volume_of_an_entered_task_that_has_no_grant() {
 fn a_name_that_only_the_node_expands_stands_for_all_volumes_with_its_start() {
     let mut cluster = Cluster::new();
     cluster.grant("shop", &[(GrantKind::Volume, "shop_nas")]);
-    let task = cluster.run(ADMIN, spec("shop_db", &[r#"shop_{{index .Service.Labels "env"}}"#], &[]));
+    let task =
+        cluster.run(ADMIN, spec("shop_db", &[r#"shop_{{index .Service.Labels "env"}}"#], &[]));
 
-    let proof = TaskProof::for_client(&cluster.view_of_ci(), cluster.state.task(task).unwrap()).unwrap();
+    let proof =
+        TaskProof::for_client(&cluster.view_of_ci(), cluster.state.task(task).unwrap()).unwrap();
 
-    let confirmed = ["shop_test", "shop_nas", "bank_data"].map(|name| proof.plain_volumes().contains(name));
+    let confirmed =
+        ["shop_test", "shop_nas", "bank_data"].map(|name| proof.plain_volumes().contains(name));
     assert_eq!(confirmed, [true, false, false]);
 }
 
@@ -288,7 +340,10 @@ fn the_end_of_a_restriction_lets_no_dump_into_an_old_task() {
     cluster.run(ADMIN, privileged(spec("shop_db", &["shop_data"], &[])));
     cluster.update(CI, spec("shop_db", &["shop_data"], &[DUMP]));
 
-    let policy = StackPolicy { restricted: false, ..(**cluster.state.access().policy("shop").unwrap()).clone() };
+    let policy = StackPolicy {
+        restricted: false,
+        ..(**cluster.state.access().policy("shop").unwrap()).clone()
+    };
     cluster.put(Object::StackPolicy(Arc::new(policy)));
 
     assert_eq!(cluster.data("shop_data").dump, None);
@@ -322,7 +377,9 @@ fn a_dump_in_a_sidecar_needs_the_grants_of_its_primary_at_that_time() {
 
 #[test]
 fn a_task_that_the_author_may_not_enter_is_replaced_instead_of_reloaded() {
-    for (is_granted, author, is_reloaded) in [(true, CI, true), (false, CI, false), (false, ADMIN, true)] {
+    for (is_granted, author, is_reloaded) in
+        [(true, CI, true), (false, CI, false), (false, ADMIN, true)]
+    {
         let mut cluster = Cluster::new();
         if is_granted {
             cluster.grant("shop", &[(GrantKind::Capability, "SYS_ADMIN")]);
@@ -361,18 +418,39 @@ fn a_backup_reads_only_what_the_author_of_its_spec_may_mount() {
 
 #[test]
 fn another_stack_neither_lengthens_nor_repeats_the_pause_of_a_writer() {
-    for (owner, mount) in [(ADMIN, "/srv/ledger:ro"), (TELLER, "/srv/ledger:ro"), (ADMIN, "/srv/ledger"), (TELLER, "/srv/ledger")] {
+    for (owner, mount) in [
+        (ADMIN, "/srv/ledger:ro"),
+        (TELLER, "/srv/ledger:ro"),
+        (ADMIN, "/srv/ledger"),
+        (TELLER, "/srv/ledger"),
+    ] {
         let mut cluster = Cluster::new();
-        let own = cluster.run(CI, spec("shop_spy", &[mount, "shop_data"], &[(INCLUDE_LABEL, "/0"), LONG_FREEZE, EVERY_MINUTE]));
+        let own = cluster.run(
+            CI,
+            spec(
+                "shop_spy",
+                &[mount, "shop_data"],
+                &[(INCLUDE_LABEL, "/0"), LONG_FREEZE, EVERY_MINUTE],
+            ),
+        );
         cluster.run(owner, spec("bank_db", &["/srv/ledger"], &[(INCLUDE_LABEL, "/0")]));
         cluster.enable_backups();
 
-        assert_eq!(cluster.freeze("/srv/ledger", &Requester::Cluster).unwrap().0, DEFAULT_FREEZE_LIMIT);
+        assert_eq!(
+            cluster.freeze("/srv/ledger", &Requester::Cluster).unwrap().0,
+            DEFAULT_FREEZE_LIMIT
+        );
         assert!(cluster.time_to_backup("/srv/ledger") > Duration::from_secs(60));
-        assert_denied(cluster.freeze("/srv/ledger", &cluster.request_of_ci()), "pauses the tasks of another stack");
+        assert_denied(
+            cluster.freeze("/srv/ledger", &cluster.request_of_ci()),
+            "pauses the tasks of another stack",
+        );
 
         // The labels still count for the stack's own volume, which is frozen alone.
-        assert_eq!(cluster.freeze("shop_data", &Requester::Cluster), Ok((Duration::from_secs(600), PauseScope::Tasks([own].into()))));
+        assert_eq!(
+            cluster.freeze("shop_data", &Requester::Cluster),
+            Ok((Duration::from_secs(600), PauseScope::Tasks([own].into())))
+        );
         assert!(cluster.time_to_backup("shop_data") <= Duration::from_secs(60));
     }
 }
@@ -388,14 +466,19 @@ fn a_writer_that_the_state_does_not_show_is_paused_only_on_the_terms_of_the_clus
         (ADMIN, "/srv/ledger", &[(INCLUDE_LABEL, "/0"), LONG_FREEZE, EVERY_MINUTE], true),
     ] {
         let mut cluster = Cluster::new();
-        let own = PauseScope::Tasks([cluster.run(author, spec("shop_db", &[mount], labels))].into());
+        let own =
+            PauseScope::Tasks([cluster.run(author, spec("shop_db", &[mount], labels))].into());
         cluster.run(TELLER, spec("bank_db", &["/srv"], &[]));
         let name = mount.trim_end_matches(":ro");
 
         let scheduled = cluster.freeze(name, &Requester::Cluster).unwrap().1;
         let by_hand = cluster.freeze(name, &cluster.request_of_ci()).unwrap().1;
 
-        assert_eq!(scheduled, if pauses_others { PauseScope::Any } else { own.clone() }, "{mount} {labels:?}");
+        assert_eq!(
+            scheduled,
+            if pauses_others { PauseScope::Any } else { own.clone() },
+            "{mount} {labels:?}"
+        );
         assert_eq!(by_hand, own);
     }
 }
@@ -407,12 +490,31 @@ fn the_leader_does_not_repeat_the_refused_backup_of_a_stack_with_its_own_rights(
         cluster.run(CI, spec("shop_db", &["shop_data"], &[]));
         cluster.enable_backups();
         let requester = if is_of_stack { cluster.request_of_ci() } else { Requester::Cluster };
-        let (_, changes) =
-            backups::request_run(&cluster.state, BackupRunKind::Backup, requester, &|_| true, NOW, &mut cluster.ids).unwrap();
+        let (_, changes) = backups::request_run(
+            &cluster.state,
+            BackupRunKind::Backup,
+            requester,
+            &|_| true,
+            NOW,
+            &mut cluster.ids,
+        )
+        .unwrap();
         cluster.commit(changes);
 
-        for step in backups::next_steps(&cluster.state, &Coverage::of(&cluster.state), &[], &str::to_owned, NOW, NOW) {
-            cluster.commit(backups::record_step(&cluster.state, &step, &Err::<StepOutput, _>("refused".into()), NOW));
+        for step in backups::next_steps(
+            &cluster.state,
+            &Coverage::of(&cluster.state),
+            &[],
+            &str::to_owned,
+            NOW,
+            NOW,
+        ) {
+            cluster.commit(backups::record_step(
+                &cluster.state,
+                &step,
+                &Err::<StepOutput, _>("refused".into()),
+                NOW,
+            ));
         }
 
         assert_eq!(cluster.time_to_backup("shop_data") > Duration::from_secs(600), is_of_stack);
@@ -427,7 +529,11 @@ fn a_deployer_restores_only_a_plain_volume_from_the_snapshot_of_one() {
     let ci = cluster.request_of_ci();
 
     for beside in [None, Some("shop_copy")] {
-        for (requester, scope) in [(&ci, own_volume()), (&Requester::Unrecorded, own_volume()), (&Requester::Cluster, MountScope::Any)] {
+        for (requester, scope) in [
+            (&ci, own_volume()),
+            (&Requester::Unrecorded, own_volume()),
+            (&Requester::Cluster, MountScope::Any),
+        ] {
             let moving = cluster.plan_restore(requester, "shop_data", beside);
             assert_eq!(cluster.restore_scopes(&moving), Ok([scope.clone(), scope]));
         }
@@ -478,7 +584,13 @@ fn only_an_admin_exports_imports_removes_or_moves_a_volume() {
 
     let restore = cluster.plan_restore(&cluster.request_of_ci(), "shop_data", None);
 
-    assert_denied(MountProof::<Reading>::for_admin(&view, "shop_data", node()), "lacks the right 'cluster'");
-    assert_denied(MountProof::<Writing>::for_admin(&view, "shop_data", node()), "lacks the right 'cluster'");
+    assert_denied(
+        MountProof::<Reading>::for_admin(&view, "shop_data", node()),
+        "lacks the right 'cluster'",
+    );
+    assert_denied(
+        MountProof::<Writing>::for_admin(&view, "shop_data", node()),
+        "lacks the right 'cluster'",
+    );
     assert_denied(MoveProof::new(&restore, "shop_data"), "no admin");
 }

@@ -1,15 +1,25 @@
-//! Keeps *user data* within the grants, whichever client or controller uses it later. User data is a spec, or a version of a secret or
-//! config, from a client that is no admin of the cluster. `authors.rs` marks it.
+//! Keeps *user data* within the grants, whichever client or controller uses it later. User data is
+//! a spec, or a version of a secret or config, from a client that is no admin of the cluster.
+//! `authors.rs` marks it.
 //!
-//! Invariant: a change that extends the use of user data passes [`check_user_data`] with the policy of that moment. A
-//! restart and a smaller count extend nothing, so a revoked grant causes no outage.
+//! Invariant: a change that extends the use of user data passes [`check_user_data`] with the policy
+//! of that moment. A restart and a smaller count extend nothing, so a revoked grant causes no
+//! outage.
 
 mod authors;
 
-pub use authors::{attribute_payload_version, attribute_update, complete_placement, describe_takeover};
+pub use authors::{
+    attribute_payload_version, attribute_update, complete_placement, describe_takeover,
+};
 
-use crate::{Admission, Denial, Principal, View, check_budget, check_quota, check_sidecar_group, proofs::TaskProof};
-use swarm_planner::{SpecAdmission, backups::SpecAuthor, due_payload_versions, is_same_spec, job_size, update_service_with};
+use crate::{
+    Admission, Denial, Principal, View, check_budget, check_quota, check_sidecar_group,
+    proofs::TaskProof,
+};
+use swarm_planner::{
+    SpecAdmission, backups::SpecAuthor, due_payload_versions, is_same_spec, job_size,
+    update_service_with,
+};
 use swarm_state::{Batch, Key, Service, State, StoredSpec, Task};
 use swarm_types::{
     Actor, PayloadVersionId, ServiceSpec, Timestamp,
@@ -21,10 +31,13 @@ use swarm_types::{
 /// Lets the planner ask before a rollback, a promotion, a run or a reload.
 pub const USER_DATA_ADMISSION: SpecAdmission = SpecAdmission {
     check_use: |state, stored| check_user_data(state, stored).map_err(|denial| denial.0),
-    check_reload: |state, stored, task| check_reload(state, stored, task).map_err(|denial| denial.0),
+    check_reload: |state, stored, task| {
+        check_reload(state, stored, task).map_err(|denial| denial.0)
+    },
 };
 
-/// A reload writes files into a task and sends it a signal. So the author of the spec, or else that of the files, must be able to enter it.
+/// A reload writes files into a task and sends it a signal. So the author of the spec, or else that
+/// of the files, must be able to enter it.
 fn check_reload(state: &State, stored: &StoredSpec, task: &Task) -> Result<(), Denial> {
     // A task without a node has no container yet.
     if task.node_id.is_none() {
@@ -34,9 +47,10 @@ fn check_reload(state: &State, stored: &StoredSpec, task: &Task) -> Result<(), D
     let payload = user_payloads(state, &stored.spec, &stored.payload_versions).next();
     let author = match (SpecAuthor::of(state, stored), payload) {
         (SpecAuthor::Admin, None) => return Ok(()),
-        (SpecAuthor::Admin, Some((_, name))) => {
-            SpecAuthor::Deployer { name: name.to_owned(), stack: stack_of(&stored.spec.labels).unwrap_or_default().to_owned() }
-        }
+        (SpecAuthor::Admin, Some((_, name))) => SpecAuthor::Deployer {
+            name: name.to_owned(),
+            stack: stack_of(&stored.spec.labels).unwrap_or_default().to_owned(),
+        },
         (deployer, _) => deployer,
     };
     TaskProof::for_author(state, &author, task).map(drop)
@@ -46,22 +60,37 @@ fn check_reload(state: &State, stored: &StoredSpec, task: &Task) -> Result<(), D
 pub fn check_user_data(state: &State, stored: &StoredSpec) -> Result<(), Denial> {
     let spec = &*stored.spec;
     let payload = user_payloads(state, spec, &stored.payload_versions).next();
-    let of_spec = stored.limited_author.as_deref().filter(|_| state.access().restriction(&spec.labels).is_some());
+    let of_spec = stored
+        .limited_author
+        .as_deref()
+        .filter(|_| state.access().restriction(&spec.labels).is_some());
     let Some(author) = of_spec.or(payload.map(|(_, author)| author)) else { return Ok(()) };
     let Some(excess) = describe_excess(state, author, spec) else { return Ok(()) };
-    let (data, remedy) = match payload.filter(|_| of_spec.is_none()).and_then(|(id, _)| Some((id, &state.payload(id.payload)?.name))) {
+    let (data, remedy) = match payload
+        .filter(|_| of_spec.is_none())
+        .and_then(|(id, _)| Some((id, &state.payload(id.payload)?.name)))
+    {
         Some((id, name)) => {
             let kind = if state.secret(id.payload.into()).is_some() { "secret" } else { "config" };
-            let remedy = format!("an admin of the cluster can supply the data with `swarm {kind} update {name} FILE`");
+            let remedy = format!(
+                "an admin of the cluster can supply the data with `swarm {kind} update {name} FILE`"
+            );
             (format!("version {} of {kind} {name}", id.number), remedy)
         }
         None => ("its spec".to_owned(), "a new deployment can replace the spec".to_owned()),
     };
-    Err(Denial(format!("service {} must stay within the grants, because {author} wrote {data}: {excess}; {remedy}", spec.name)))
+    Err(Denial(format!(
+        "service {} must stay within the grants, because {author} wrote {data}: {excess}; {remedy}",
+        spec.name
+    )))
 }
 
 /// Checks a written service. `state` has the networks, secrets and configs of the same batch.
-pub fn check_service_change(state: &State, old: Option<&Service>, new: &Service) -> Result<(), Denial> {
+pub fn check_service_change(
+    state: &State,
+    old: Option<&Service>,
+    new: &Service,
+) -> Result<(), Denial> {
     if !has_user_data(state, &new.current) || old.is_some_and(|old| !extends_use(state, old, new)) {
         return Ok(());
     }
@@ -74,30 +103,47 @@ pub fn check_stored_service(state: &State, service: &Service) -> Result<(), Deni
     let Some(payload_versions) = due_payload_versions(state, service) else { return Ok(()) };
     let due = StoredSpec { payload_versions, ..service.current.clone() };
     check_user_data(state, &due)?;
-    if needs_admission(state, &due) { check_canary_quota(state, service, due.payload_versions) } else { Ok(()) }
+    if needs_admission(state, &due) {
+        check_canary_quota(state, service, due.payload_versions)
+    } else {
+        Ok(())
+    }
 }
 
-/// Whether the policy binds the leader when it gives new versions to a service. A deployer also sets the count of an admin's service.
+/// Whether the policy binds the leader when it gives new versions to a service. A deployer also
+/// sets the count of an admin's service.
 #[must_use]
 pub fn needs_admission(state: &State, stored: &StoredSpec) -> bool {
     state.access().restriction(&stored.spec.labels).is_some() || has_user_data(state, stored)
 }
 
 fn has_user_data(state: &State, stored: &StoredSpec) -> bool {
-    stored.limited_author.is_some() || user_payloads(state, &stored.spec, &stored.payload_versions).next().is_some()
+    stored.limited_author.is_some()
+        || user_payloads(state, &stored.spec, &stored.payload_versions).next().is_some()
 }
 
-/// A service that follows these versions takes from the quota and the budgets only by the canary that it starts.
-pub(crate) fn check_canary_quota(state: &State, service: &Service, versions: PayloadVersions) -> Result<(), Denial> {
+/// A service that follows these versions takes from the quota and the budgets only by the canary
+/// that it starts.
+pub(crate) fn check_canary_quota(
+    state: &State,
+    service: &Service,
+    versions: PayloadVersions,
+) -> Result<(), Denial> {
     let spec = &*service.current.spec;
     let policy = stack_of(&spec.labels).and_then(|stack| state.access().policy(stack));
     let Some(policy) = policy.filter(|_| CanaryPolicy::of(spec).count > 0) else { return Ok(()) };
-    let changes = update_service_with(service, spec.clone(), versions, Timestamp::default(), &mut || [0; 16]);
+    let changes =
+        update_service_with(service, spec.clone(), versions, Timestamp::default(), &mut || [0; 16]);
     let mut after = state.clone();
-    after.apply(state.applied() + 1, vec![Batch { by: Actor::Planner, guards: Vec::new(), changes }]);
+    after.apply(
+        state.applied() + 1,
+        vec![Batch { by: Actor::Planner, guards: Vec::new(), changes }],
+    );
     let Some(updated) = after.get(Key::Service(service.id)) else { return Ok(()) };
     let view = View::of_controller(state.clone(), &spec.labels);
-    let explain = |denial: Denial| Denial(format!("the new version needs a canary of service {}: {denial}", spec.name));
+    let explain = |denial: Denial| {
+        Denial(format!("the new version needs a canary of service {}: {denial}", spec.name))
+    };
     check_quota(&view, state, policy, &[&updated]).map_err(explain)?;
     if policy.restricted {
         check_budget(&view, &after, state, policy, &[&updated]).map_err(explain)?;
@@ -107,17 +153,31 @@ pub(crate) fn check_canary_quota(state: &State, service: &Service, versions: Pay
 
 /// Says in one line what keeps a deployer of its stack from deploying a stored spec.
 pub(crate) fn describe_excess(state: &State, author: &str, spec: &ServiceSpec) -> Option<String> {
-    let Some(stack) = stack_of(&spec.labels) else { return Some("it belongs to no stack".to_owned()) };
+    let Some(stack) = stack_of(&spec.labels) else {
+        return Some("it belongs to no stack".to_owned());
+    };
     let view = View { state: state.clone(), principal: Principal::deployer(author, stack) };
     let violations = Admission::of_stack(&view, stack).list_stored(spec);
-    let Some(first) = violations.first() else { return check_sidecar_group(&view, spec, None).err().map(|denial| denial.0) };
-    let more = if violations.len() > 1 { format!(" (and {} more)", violations.len() - 1) } else { String::new() };
-    let grants = Grants(violations.iter().filter_map(|violation| violation.grant.clone()).collect());
-    let advice = if grants.0.is_empty() { String::new() } else { format!("; an admin adds the grants with `{}`", grants.command(stack)) };
+    let Some(first) = violations.first() else {
+        return check_sidecar_group(&view, spec, None).err().map(|denial| denial.0);
+    };
+    let more = if violations.len() > 1 {
+        format!(" (and {} more)", violations.len() - 1)
+    } else {
+        String::new()
+    };
+    let grants =
+        Grants(violations.iter().filter_map(|violation| violation.grant.clone()).collect());
+    let advice = if grants.0.is_empty() {
+        String::new()
+    } else {
+        format!("; an admin adds the grants with `{}`", grants.command(stack))
+    };
     Some(format!("{}{more}{advice}", first.message))
 }
 
-/// Returns each version with its author. `stack reset` ends the restriction of a stack, and with it the marks of its data.
+/// Returns each version with its author. `stack reset` ends the restriction of a stack, and with it
+/// the marks of its data.
 fn user_payloads<'a>(
     state: &'a State,
     spec: &'a ServiceSpec,
@@ -129,16 +189,24 @@ fn user_payloads<'a>(
     })
 }
 
-/// Whether the change runs other user data, more tasks or a job, or promotes a canary. An admin's rotation of a secret does none of these.
+/// Whether the change runs other user data, more tasks or a job, or promotes a canary. An admin's
+/// rotation of a secret does none of these.
 fn extends_use(state: &State, old: &Service, new: &Service) -> bool {
     let spec = &*new.current.spec;
     let count = |spec: &ServiceSpec| match &spec.mode.replicated_job {
         Some(job) => job_size(job).1,
         None => spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1),
     };
-    let last_run = |service: &Service| (service.job.map(|job| job.job_iteration), service.schedule.as_ref().map(|it| it.last_number));
+    let last_run = |service: &Service| {
+        (
+            service.job.map(|job| job.job_iteration),
+            service.schedule.as_ref().map(|it| it.last_number),
+        )
+    };
     let running = old.stable().filter(|_| new.canary.is_none()).unwrap_or(&old.current);
-    let is_running = |id: PayloadVersionId| PayloadVersionId::selected(id.payload, &running.payload_versions) == id;
+    let is_running = |id: PayloadVersionId| {
+        PayloadVersionId::selected(id.payload, &running.payload_versions) == id
+    };
     count(spec) > count(&old.current.spec)
         || count(spec) > 0 && last_run(new) != last_run(old)
         || !user_payloads(state, spec, &new.current.payload_versions).all(|(id, _)| is_running(id))

@@ -9,14 +9,24 @@ use swarm_types::{Availability, RestartCondition, Service, TaskState, UpdateStat
 /// Matches no node. A global service has no count that could be 0.
 const FINISHED_CONSTRAINT: &str = "node.id==finished";
 
-pub(super) fn current_tasks<'a>(inventory: &'a Inventory, service: &Service) -> Vec<&'a DockerTask> {
-    let is_current = |task: &&DockerTask| task.service_id == Some(service.id) && task.desired_state != TaskState::Remove;
+pub(super) fn current_tasks<'a>(
+    inventory: &'a Inventory,
+    service: &Service,
+) -> Vec<&'a DockerTask> {
+    let is_current = |task: &&DockerTask| {
+        task.service_id == Some(service.id) && task.desired_state != TaskState::Remove
+    };
     let mut tasks: Vec<_> = inventory.tasks.iter().filter(is_current).collect();
     tasks.sort_by_key(|task| (task.is_running(), task.created_at));
     let mut by_slot = BTreeMap::new();
-    by_slot.extend(tasks.into_iter().map(|task| ((task.slot, task.node_id.filter(|_| task.slot == 0)), task)));
+    by_slot.extend(
+        tasks.into_iter().map(|task| ((task.slot, task.node_id.filter(|_| task.slot == 0)), task)),
+    );
     // The history keeps the tasks of slots that no longer exist.
-    by_slot.into_values().filter(|task| !matches!(task.status.state, TaskState::Shutdown | TaskState::Orphaned)).collect()
+    by_slot
+        .into_values()
+        .filter(|task| !matches!(task.status.state, TaskState::Shutdown | TaskState::Orphaned))
+        .collect()
 }
 
 pub(super) fn plan_activity(draft: &mut ServiceDraft, service: &Service) {
@@ -24,8 +34,13 @@ pub(super) fn plan_activity(draft: &mut ServiceDraft, service: &Service) {
     let mode = &service.spec.mode;
     let policy = service.spec.task_template.restart_policy.as_ref();
     let condition = policy.map_or(RestartCondition::Any, |policy| policy.condition);
-    let may_finish = condition != RestartCondition::Any || policy.is_some_and(|policy| policy.max_attempts > Some(0));
-    let live = draft.tasks.iter().filter(|task| !task.status.state.is_terminal() || awaits_restart(task, condition)).count() as u64;
+    let may_finish = condition != RestartCondition::Any
+        || policy.is_some_and(|policy| policy.max_attempts > Some(0));
+    let live = draft
+        .tasks
+        .iter()
+        .filter(|task| !task.status.state.is_terminal() || awaits_restart(task, condition))
+        .count() as u64;
     let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
     if draft.replicas() == Some(0) {
         draft.plan.handover = Handover::Idle;
@@ -37,12 +52,17 @@ pub(super) fn plan_activity(draft: &mut ServiceDraft, service: &Service) {
     } else {
         let running = draft.running_tasks().len() as u64;
         let desired = draft.replicas().unwrap_or(draft.tasks.len() as u64);
-        if may_finish && live < desired && draft.tasks.iter().any(|task| task.status.state == TaskState::Complete) {
+        if may_finish
+            && live < desired
+            && draft.tasks.iter().any(|task| task.status.state == TaskState::Complete)
+        {
             draft.block(
                 "some of its tasks have completed and would run again. Wait for the others, or run `docker service update --force`.",
             );
         } else if running < desired {
-            draft.note(format!("only {running} of {desired} tasks run now. The move waits for no more than that."));
+            draft.note(format!(
+                "only {running} of {desired} tasks run now. The move waits for no more than that."
+            ));
         }
         if condition == RestartCondition::None {
             draft.note("never restarts in Docker, but the move starts it again. If it must run only once, let it finish first.");
@@ -54,11 +74,14 @@ pub(super) fn plan_activity(draft: &mut ServiceDraft, service: &Service) {
 
 /// Docker changes the desired state when it has decided on a successor.
 fn awaits_restart(task: &DockerTask, condition: RestartCondition) -> bool {
-    task.desired_state <= TaskState::Running && task.status.state != TaskState::Complete && condition != RestartCondition::None
+    task.desired_state <= TaskState::Running
+        && task.status.state != TaskState::Complete
+        && condition != RestartCondition::None
 }
 
 fn check_update(draft: &mut ServiceDraft, service: &Service) {
-    let is_outdated = |task: &&DockerTask| task.spec.container_spec != service.spec.task_template.container_spec;
+    let is_outdated =
+        |task: &&DockerTask| task.spec.container_spec != service.spec.task_template.container_spec;
     match service.update_status.as_ref().map(|status| status.state) {
         // The state stays `updating` for the monitor period after the last task has started.
         Some(UpdateState::Updating | UpdateState::RollbackStarted)
@@ -66,7 +89,9 @@ fn check_update(draft: &mut ServiceDraft, service: &Service) {
         {
             draft.block("an update is in progress. Wait for it, or run `docker service rollback`.");
         }
-        Some(UpdateState::Paused | UpdateState::RollbackPaused) if draft.running_tasks().iter().any(is_outdated) => {
+        Some(UpdateState::Paused | UpdateState::RollbackPaused)
+            if draft.running_tasks().iter().any(is_outdated) =>
+        {
             draft.block("its update is paused, and tasks run an older spec. Complete it, or run `docker service rollback`.");
         }
         _ => {}
@@ -85,10 +110,13 @@ fn keep_finished(draft: &mut ServiceDraft) {
         draft.add_constraint(FINISHED_CONSTRAINT.to_owned());
         format!("update --constraint-rm {FINISHED_CONSTRAINT} {name}")
     };
-    draft.note(format!("has finished. It runs again only after a deploy, or after `swarm service {command}`."));
+    draft.note(format!(
+        "has finished. It runs again only after a deploy, or after `swarm service {command}`."
+    ));
 }
 
-/// Docker leaves gaps when it scales down. A new service numbers its slots from 1, so the slots above the count fill the gaps.
+/// Docker leaves gaps when it scales down. A new service numbers its slots from 1, so the slots
+/// above the count fill the gaps.
 fn number_slots(draft: &mut ServiceDraft) {
     let Some(replicas) = draft.replicas() else { return };
     let running = draft.running_tasks();
@@ -104,17 +132,30 @@ fn number_slots(draft: &mut ServiceDraft) {
 pub(super) fn check_placement(draft: &mut ServiceDraft) {
     let has_data = !draft.plan.data_nodes.is_empty();
     let highest = draft.running_tasks().iter().map(|task| task.slot).max().unwrap_or(0);
-    if has_data && draft.replicas().is_some_and(|replicas| highest > replicas) && draft.plan.docker_spec.to_string().contains(".Task.Slot")
+    if has_data
+        && draft.replicas().is_some_and(|replicas| highest > replicas)
+        && draft.plan.docker_spec.to_string().contains(".Task.Slot")
     {
         draft.block(format!(
             "its slots have gaps, so slot {highest} would get another number and lose its data. Scale it to {highest} first."
         ));
     }
     let nodes = draft.inventory.nodes.iter();
-    let active: BTreeSet<_> = nodes.filter(|node| node.spec.availability == Availability::Active).map(|node| node.id).collect();
-    let is_limited = draft.plan.spec.task_template.placement.as_ref().is_some_and(|placement| placement.max_replicas > 0);
+    let active: BTreeSet<_> = nodes
+        .filter(|node| node.spec.availability == Availability::Active)
+        .map(|node| node.id)
+        .collect();
+    let is_limited = draft
+        .plan
+        .spec
+        .task_template
+        .placement
+        .as_ref()
+        .is_some_and(|placement| placement.max_replicas > 0);
     if has_data || is_limited || draft.is_global() || draft.eligible_nodes.is_disjoint(&active) {
-        for host in draft.running_nodes().difference(&active).map(|node| draft.inventory.hostname(*node)) {
+        for host in
+            draft.running_nodes().difference(&active).map(|node| draft.inventory.hostname(*node))
+        {
             draft.block(format!("must start on {host}, which accepts no tasks. Run `docker node update --availability active {host}`."));
         }
     }

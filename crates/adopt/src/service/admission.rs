@@ -13,11 +13,21 @@ pub(super) fn check_unknown_fields(draft: &mut ServiceDraft) {
 
 fn dropped_fields(docker: &Value, ours: &Value, path: &str) -> Vec<String> {
     match docker {
-        Value::Object(fields) => {
-            fields.iter().flat_map(|(name, value)| dropped_fields(value, &ours[name], &format!("{path}.{name}"))).collect()
+        Value::Object(fields) => fields
+            .iter()
+            .flat_map(|(name, value)| dropped_fields(value, &ours[name], &format!("{path}.{name}")))
+            .collect(),
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .flat_map(|(index, item)| dropped_fields(item, &ours[index], path))
+            .collect(),
+        value
+            if ours.is_null()
+                && ![Value::Null, json!(false), json!(0), json!("")].contains(value) =>
+        {
+            vec![path.to_owned()]
         }
-        Value::Array(items) => items.iter().enumerate().flat_map(|(index, item)| dropped_fields(item, &ours[index], path)).collect(),
-        value if ours.is_null() && ![Value::Null, json!(false), json!(0), json!("")].contains(value) => vec![path.to_owned()],
         _ => Vec::new(),
     }
 }
@@ -41,7 +51,9 @@ fn validate_spec(spec: &ServiceSpec) -> Result<(), Box<dyn std::error::Error>> {
         literal.mounts.retain(|mount| !mount.source.contains("{{") && !mount.target.contains("{{"));
         validate::check_container(&literal)?;
     }
-    if template.networks.iter().any(|network| ENGINE_NETWORKS.contains(&network.target.as_str()) && !network.driver_opts.is_empty()) {
+    if template.networks.iter().any(|network| {
+        ENGINE_NETWORKS.contains(&network.target.as_str()) && !network.driver_opts.is_empty()
+    }) {
         return Err("driver options for the engine's own networks are not supported".into());
     }
     validate::check_service_name(&spec.name)?;

@@ -8,7 +8,8 @@ use swarm_types::{ContainerSpec, NodeId};
 pub(super) struct ServiceDraft<'a> {
     pub(super) inventory: &'a Inventory,
     pub(super) plan: ServicePlan,
-    /// The running task of each slot, or else its newest one. A global service has a slot on each node.
+    /// The running task of each slot, or else its newest one. A global service has a slot on each
+    /// node.
     pub(super) tasks: Vec<&'a DockerTask>,
     /// The nodes that the constraints allow.
     pub(super) eligible_nodes: BTreeSet<NodeId>,
@@ -50,19 +51,32 @@ impl<'a> ServiceDraft<'a> {
 
     /// Adds a constraint, unless the service can run only on these nodes anyway.
     pub(super) fn restrict_to(&mut self, nodes: &BTreeSet<NodeId>, cause: &str) {
-        if self.is_global() || self.eligible_nodes.is_subset(nodes) || self.eligible_nodes.is_disjoint(nodes) {
+        if self.is_global()
+            || self.eligible_nodes.is_subset(nodes)
+            || self.eligible_nodes.is_disjoint(nodes)
+        {
             return;
         }
         self.eligible_nodes.retain(|node| nodes.contains(node));
         let hosts = self.inventory.hostnames(&self.eligible_nodes);
-        let constraint =
-            if self.eligible_nodes.len() == 1 { format!("node.hostname=={hosts}") } else { format!("node.hostname in ({hosts})") };
-        self.note(format!("gets the constraint `{constraint}`, because other nodes may lack {cause}.{}", self.file_advice()));
+        let constraint = if self.eligible_nodes.len() == 1 {
+            format!("node.hostname=={hosts}")
+        } else {
+            format!("node.hostname in ({hosts})")
+        };
+        self.note(format!(
+            "gets the constraint `{constraint}`, because other nodes may lack {cause}.{}",
+            self.file_advice()
+        ));
         self.add_constraint(constraint);
     }
 
     /// Ends the note on a change that the next `stack deploy` would revert.
     pub(super) fn file_advice(&self) -> &'static str {
-        if self.plan.spec.labels.contains_key(swarm_types::STACK_LABEL) { crate::plan::FILE_ADVICE } else { "" }
+        if self.plan.spec.labels.contains_key(swarm_types::STACK_LABEL) {
+            crate::plan::FILE_ADVICE
+        } else {
+            ""
+        }
     }
 }

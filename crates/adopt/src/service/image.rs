@@ -8,7 +8,8 @@ pub(super) fn keep_image(draft: &mut ServiceDraft) {
     let name = draft.container().image.clone();
     let Ok(image) = ImageReference::parse(&name) else { return };
     let has_host = name.starts_with(&format!("{}/", image.domain));
-    let may_be_private = !image.path.starts_with("library/") && (has_host || image.digest.is_some());
+    let may_be_private =
+        !image.path.starts_with("library/") && (has_host || image.digest.is_some());
     if may_be_private && !draft.inventory.images_with_login.contains(&name) {
         let text = "Docker does not reveal its logins, and this user has none. If an image is private, run `docker login` first.";
         draft.remarks.note(&format!("registry {}", image.domain), text);
@@ -20,15 +21,21 @@ pub(super) fn keep_image(draft: &mut ServiceDraft) {
 
 fn keep_unpinned_image(draft: &mut ServiceDraft, name: &str) {
     let inventory = draft.inventory;
-    let containers = draft.running_tasks().into_iter().filter_map(|task| inventory.container_of(task));
+    let containers =
+        draft.running_tasks().into_iter().filter_map(|task| inventory.container_of(task));
     let running: BTreeSet<&String> = containers.map(|container| &container.image_id).collect();
-    let digests: BTreeSet<_> = running.iter().map(|id| inventory.registry_digests.get(&(name.to_owned(), (*id).clone()))).collect();
+    let digests: BTreeSet<_> = running
+        .iter()
+        .map(|id| inventory.registry_digests.get(&(name.to_owned(), (*id).clone())))
+        .collect();
     if let [Some(digest)] = Vec::from_iter(digests)[..] {
         draft.container().image = format!("{name}@{digest}");
         return;
     }
-    let is_same = |node: &NodeId| Some(running.contains(inventory.engines.get(node)?.image_ids.get(name)?));
-    let changed: Vec<_> = draft.running_nodes().into_iter().filter(|node| is_same(node) != Some(true)).collect();
+    let is_same =
+        |node: &NodeId| Some(running.contains(inventory.engines.get(node)?.image_ids.get(name)?));
+    let changed: Vec<_> =
+        draft.running_nodes().into_iter().filter(|node| is_same(node) != Some(true)).collect();
     if !changed.is_empty() {
         let hosts = inventory.hostnames(&changed);
         return draft.block(format!(
@@ -38,6 +45,11 @@ fn keep_unpinned_image(draft: &mut ServiceDraft, name: &str) {
     // A node without the tag fetches the image from a manager.
     let managers = inventory.nodes.iter().filter(|node| node.manager_status.is_some());
     let is_shared = managers.filter_map(|node| is_same(&node.id)).min() == Some(true);
-    let nodes = inventory.nodes.iter().map(|node| node.id).filter(|node| is_same(node).unwrap_or(is_shared)).collect();
+    let nodes = inventory
+        .nodes
+        .iter()
+        .map(|node| node.id)
+        .filter(|node| is_same(node).unwrap_or(is_shared))
+        .collect();
     draft.restrict_to(&nodes, &format!("this build of {name}"));
 }

@@ -19,10 +19,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::Service;
 
 /// Returns `None`, with a blocker, for a service that has no equivalent.
-pub(crate) fn plan_service(inventory: &Inventory, choices: &Choices, json: &Value, remarks: &mut Remarks) -> Option<ServicePlan> {
+pub(crate) fn plan_service(
+    inventory: &Inventory,
+    choices: &Choices,
+    json: &Value,
+    remarks: &mut Remarks,
+) -> Option<ServicePlan> {
     let object = format!("service {}", json["Spec"]["Name"].as_str().unwrap_or_default());
     let decoded = swarm_engine_api::decode_value::<Service>(json.clone());
-    let service = decoded.map_err(|error| remarks.block(&object, format!("{error}. Change the service in Docker."))).ok()?;
+    let service = decoded
+        .map_err(|error| remarks.block(&object, format!("{error}. Change the service in Docker.")))
+        .ok()?;
     if service.spec.task_template.container_spec.is_none() {
         remarks.block(&object, "plugins as services are not supported. Remove it, and install the plugin on each host.");
         return None;

@@ -1,4 +1,5 @@
-//! Rewrites the mounts whose sources would change with the move, and keeps a service with its bind mounts.
+//! Rewrites the mounts whose sources would change with the move, and keeps a service with its bind
+//! mounts.
 
 use super::draft::ServiceDraft;
 use crate::inventory::{Choices, ContainerMount, EngineContainer};
@@ -7,8 +8,17 @@ use std::{collections::BTreeSet, path::Path};
 use swarm_types::{Mount, MountType, volumes::expand_source};
 
 pub(crate) const AGENT_SOCKET: &str = "/run/swarm/swarm.sock";
-/// Every host has these. Any other path may be missing on another node, even one without data, such as a socket.
-const SYSTEM_PATHS: [&str; 7] = [AGENT_SOCKET, "/etc/localtime", "/etc/timezone", "/etc/hostname", "/usr/share/zoneinfo", "/proc", "/sys"];
+/// Every host has these. Any other path may be missing on another node, even one without data, such
+/// as a socket.
+const SYSTEM_PATHS: [&str; 7] = [
+    AGENT_SOCKET,
+    "/etc/localtime",
+    "/etc/timezone",
+    "/etc/hostname",
+    "/usr/share/zoneinfo",
+    "/proc",
+    "/sys",
+];
 
 pub(crate) fn is_docker_socket(source: &str) -> bool {
     ["/var/run/docker.sock", "/run/docker.sock"].map(Path::new).contains(&Path::new(source))
@@ -16,7 +26,8 @@ pub(crate) fn is_docker_socket(source: &str) -> bool {
 
 pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
     let running = draft.running_tasks();
-    let containers: Vec<_> = running.iter().filter_map(|task| draft.inventory.container_of(task)).collect();
+    let containers: Vec<_> =
+        running.iter().filter_map(|task| draft.inventory.container_of(task)).collect();
     if containers.len() < running.len() {
         draft.block("an engine does not list the container of a running task. Try again when the service is stable.");
     }
@@ -30,10 +41,16 @@ pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
     if !choices.renew_anonymous_volumes.contains(&draft.plan.spec.name) {
         name_anonymous_volumes(draft, &mut mounts, &containers);
     }
-    draft.plan.anonymous_task = running.first().filter(|_| !draft.plan.anonymous_mounts.is_empty()).map(|task| task.id);
+    draft.plan.anonymous_task =
+        running.first().filter(|_| !draft.plan.anonymous_mounts.is_empty()).map(|task| task.id);
     // After an undo Docker's spec has the name too, but the stack file still lacks it.
-    for mount @ Mount { target, source, .. } in mounts.iter().filter(|mount| crate::inventory::is_generated_name(&mount.source)) {
-        draft.note(format!("keeps its anonymous volume at {target}, as the external volume {source}.{}", draft.file_advice()));
+    for mount @ Mount { target, source, .. } in
+        mounts.iter().filter(|mount| crate::inventory::is_generated_name(&mount.source))
+    {
+        draft.note(format!(
+            "keeps its anonymous volume at {target}, as the external volume {source}.{}",
+            draft.file_advice()
+        ));
         if !draft.plan.anonymous_mounts.contains(mount) {
             draft.plan.anonymous_mounts.push(mount.clone());
         }
@@ -43,7 +60,9 @@ pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
 
 /// Services, tasks and nodes get new ids, so a source that contains one would name an empty volume.
 fn fix_ids_in_source(draft: &mut ServiceDraft, mount: &mut Mount, containers: &[&EngineContainer]) {
-    if !mount.source.contains("{{") || ![".ID", ".Task.Name"].iter().any(|field| mount.source.contains(field)) {
+    if !mount.source.contains("{{")
+        || ![".ID", ".Task.Name"].iter().any(|field| mount.source.contains(field))
+    {
         return;
     }
     let with_service_id = expand_source(&mount.source, |field| match field {
@@ -68,20 +87,31 @@ fn fix_ids_in_source(draft: &mut ServiceDraft, mount: &mut Mount, containers: &[
     let is_per_task = mount.source.contains(".Task.ID") || mount.source.contains(".Task.Name");
     match with_service_id.or_else(of_only_task) {
         Some(source) => {
-            draft.note(format!("mounts {source} in the place of {}, because the ids change.{}", mount.source, draft.file_advice()));
+            draft.note(format!(
+                "mounts {source} in the place of {}, because the ids change.{}",
+                mount.source,
+                draft.file_advice()
+            ));
             mount.source = source;
             if is_per_task {
                 draft.plan.anonymous_mounts.push(mount.clone());
             }
         }
         None if is_per_task && containers.is_empty() => {}
-        None => draft.block(format!("the ids in the mount {} change, so it would be empty. Use a source without ids.", mount.source)),
+        None => draft.block(format!(
+            "the ids in the mount {} change, so it would be empty. Use a source without ids.",
+            mount.source
+        )),
     }
 }
 
 fn plan_bind(draft: &mut ServiceDraft, mount: &mut Mount) {
     if is_docker_socket(&mount.source) {
-        draft.note(format!("mounts {AGENT_SOCKET} in the place of {}.{}", mount.source, draft.file_advice()));
+        draft.note(format!(
+            "mounts {AGENT_SOCKET} in the place of {}.{}",
+            mount.source,
+            draft.file_advice()
+        ));
         AGENT_SOCKET.clone_into(&mut mount.source);
     } else if is_docker_socket(&format!("{}/docker.sock", mount.source)) {
         draft.note(format!("still finds Docker's socket in {}. If it reads services, point it to swarm/swarm.sock there.", mount.source));
@@ -96,24 +126,45 @@ pub(super) fn stay_on_current_nodes(draft: &mut ServiceDraft, source: &str) {
     let is_idle = draft.plan.handover == Handover::Idle;
     let mut nodes = draft.running_nodes();
     nodes.extend(
-        draft.tasks.iter().filter(|task| is_idle && task.status.state == swarm_types::TaskState::Complete).filter_map(|task| task.node_id),
+        draft
+            .tasks
+            .iter()
+            .filter(|task| is_idle && task.status.state == swarm_types::TaskState::Complete)
+            .filter_map(|task| task.node_id),
     );
     if nodes.is_empty() && draft.eligible_nodes.len() > 1 && !draft.is_global() {
-        let text = format!("no running task shows which node has the data in {source}. Add a constraint");
-        if is_idle { draft.note(format!("{text} before you start it.")) } else { draft.block(format!("{text}, or scale it to 0.")) }
+        let text =
+            format!("no running task shows which node has the data in {source}. Add a constraint");
+        if is_idle {
+            draft.note(format!("{text} before you start it."))
+        } else {
+            draft.block(format!("{text}, or scale it to 0."))
+        }
     }
     draft.restrict_to(&nodes, source);
     draft.plan.data_nodes.extend(nodes);
 }
 
-fn name_anonymous_volumes(draft: &mut ServiceDraft, mounts: &mut Vec<Mount>, containers: &[&EngineContainer]) {
-    let has_target = |mount: &Mount, actual: &ContainerMount| Path::new(&mount.target) == Path::new(&actual.destination);
-    let is_named = |actual: &ContainerMount| mounts.iter().any(|mount| has_target(mount, actual) && !mount.source.is_empty());
+fn name_anonymous_volumes(
+    draft: &mut ServiceDraft,
+    mounts: &mut Vec<Mount>,
+    containers: &[&EngineContainer],
+) {
+    let has_target = |mount: &Mount, actual: &ContainerMount| {
+        Path::new(&mount.target) == Path::new(&actual.destination)
+    };
+    let is_named = |actual: &ContainerMount| {
+        mounts.iter().any(|mount| has_target(mount, actual) && !mount.source.is_empty())
+    };
     let actual = containers.iter().flat_map(|container| &container.mounts);
-    let mut anonymous: Vec<_> = actual.filter(|actual| actual.has_generated_name() && !is_named(actual)).collect();
+    let mut anonymous: Vec<_> =
+        actual.filter(|actual| actual.has_generated_name() && !is_named(actual)).collect();
     anonymous.sort_by_key(|actual| &actual.destination);
     if !anonymous.is_empty() && draft.replicas().unwrap_or(containers.len() as u64) > 1 {
-        let targets = Vec::from_iter(anonymous.iter().map(|actual| actual.destination.as_str()).collect::<BTreeSet<_>>()).join(", ");
+        let targets = Vec::from_iter(
+            anonymous.iter().map(|actual| actual.destination.as_str()).collect::<BTreeSet<_>>(),
+        )
+        .join(", ");
         return draft.block(format!(
             "each task has its own anonymous volume at {targets}, and one spec cannot name them all. \
              To start on empty ones, as after each update in Docker, pass --renew-anonymous-volumes {}. The old ones stay.",
@@ -121,7 +172,10 @@ fn name_anonymous_volumes(draft: &mut ServiceDraft, mounts: &mut Vec<Mount>, con
         ));
     }
     for actual in anonymous {
-        let declared = mounts.iter().position(|mount| has_target(mount, actual)).map(|index| mounts.remove(index));
+        let declared = mounts
+            .iter()
+            .position(|mount| has_target(mount, actual))
+            .map(|index| mounts.remove(index));
         let mount = Mount {
             kind: MountType::Volume,
             source: actual.name.clone(),

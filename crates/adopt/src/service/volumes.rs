@@ -7,14 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::volumes::{expand_source, is_local_volume};
 use swarm_types::{Driver, Mount, NodeId, VolumeOptions};
 
-/// A service may have had more replicas. The volumes of the slots above this number get no record while those slots do not exist.
+/// A service may have had more replicas. The volumes of the slots above this number get no record
+/// while those slots do not exist.
 const FORMER_SLOTS_MAX: u64 = 256;
 
 pub(super) fn locate_volumes(draft: &mut ServiceDraft, choices: &Choices) {
     let mounts = draft.container().mounts.clone();
     for mount in mounts.iter().filter(|mount| is_local_volume(mount)) {
         match slots_by_volume(draft, &mount.source).filter(|_| !draft.is_global()) {
-            Some(volumes) => volumes.iter().for_each(|(name, slots)| locate_volume(draft, choices, mount, name, slots)),
+            Some(volumes) => volumes
+                .iter()
+                .for_each(|(name, slots)| locate_volume(draft, choices, mount, name, slots)),
             None => stay_on_current_nodes(draft, &mount.source),
         }
     }
@@ -29,7 +32,11 @@ pub(super) fn locate_volumes(draft: &mut ServiceDraft, choices: &Choices) {
 
 /// Returns `None` if the name depends on more than the service and the slot.
 fn slots_by_volume(draft: &ServiceDraft, source: &str) -> Option<BTreeMap<String, Vec<u64>>> {
-    let count = draft.replicas().unwrap_or(1).max(if source.contains(".Task.Slot") { FORMER_SLOTS_MAX } else { 1 });
+    let count = draft.replicas().unwrap_or(1).max(if source.contains(".Task.Slot") {
+        FORMER_SLOTS_MAX
+    } else {
+        1
+    });
     let mut volumes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for slot in 1..=count {
         let name = expand_source(source, |field| match field {
@@ -42,17 +49,33 @@ fn slots_by_volume(draft: &ServiceDraft, source: &str) -> Option<BTreeMap<String
     Some(volumes)
 }
 
-fn locate_volume(draft: &mut ServiceDraft, choices: &Choices, mount: &Mount, name: &str, slots: &[u64]) {
+fn locate_volume(
+    draft: &mut ServiceDraft,
+    choices: &Choices,
+    mount: &Mount,
+    name: &str,
+    slots: &[u64],
+) {
     let inventory = draft.inventory;
-    let mut nodes: BTreeMap<u64, NodeId> = slots.iter().filter_map(|slot| Some((*slot, *draft.plan.slots.get(slot)?))).collect();
-    let remote: BTreeSet<_> = inventory.copies_of(name).filter(|(_, copy)| is_remote(mount, copy)).map(|(node, _)| node).collect();
-    let is_shared =
-        if nodes.is_empty() { inventory.copies_of(name).count() == remote.len() } else { nodes.values().all(|node| remote.contains(node)) };
+    let mut nodes: BTreeMap<u64, NodeId> =
+        slots.iter().filter_map(|slot| Some((*slot, *draft.plan.slots.get(slot)?))).collect();
+    let remote: BTreeSet<_> = inventory
+        .copies_of(name)
+        .filter(|(_, copy)| is_remote(mount, copy))
+        .map(|(node, _)| node)
+        .collect();
+    let is_shared = if nodes.is_empty() {
+        inventory.copies_of(name).count() == remote.len()
+    } else {
+        nodes.values().all(|node| remote.contains(node))
+    };
     if is_shared {
-        // Another node would create an empty local volume, because the mount does not name the storage.
+        // Another node would create an empty local volume, because the mount does not name the
+        // storage.
         return draft.restrict_to(&remote, &format!("the volume {name}"));
     }
-    let stopped: Vec<u64> = slots.iter().copied().filter(|slot| !nodes.contains_key(slot)).collect();
+    let stopped: Vec<u64> =
+        slots.iter().copied().filter(|slot| !nodes.contains_key(slot)).collect();
     let mut candidates = find_candidates(draft, choices, name, nodes.is_empty());
     candidates.retain(|candidate| !nodes.values().any(|node| node == candidate));
     if !stopped.is_empty() && candidates.len() > 1 {
@@ -63,24 +86,43 @@ fn locate_volume(draft: &mut ServiceDraft, choices: &Choices, mount: &Mount, nam
     } else {
         nodes.extend(stopped.into_iter().zip(candidates));
     }
-    draft.plan.volumes.extend(nodes.into_iter().map(|(slot, node)| SlotVolume { volume: name.to_owned(), slot, node }));
+    draft.plan.volumes.extend(nodes.into_iter().map(|(slot, node)| SlotVolume {
+        volume: name.to_owned(),
+        slot,
+        node,
+    }));
 }
 
 fn is_remote(mount: &Mount, copy: &EngineVolume) -> bool {
     let driver_config = Some(Driver { name: copy.driver.clone(), options: copy.options.clone() });
-    !is_local_volume(&Mount { volume_options: Some(VolumeOptions { driver_config, ..VolumeOptions::default() }), ..mount.clone() })
+    !is_local_volume(&Mount {
+        volume_options: Some(VolumeOptions { driver_config, ..VolumeOptions::default() }),
+        ..mount.clone()
+    })
 }
 
-/// Returns the nodes that may have the data of a slot without a running task. A stopped service follows the others that use its volume.
-fn find_candidates(draft: &ServiceDraft, choices: &Choices, name: &str, is_stopped: bool) -> BTreeSet<NodeId> {
+/// Returns the nodes that may have the data of a slot without a running task. A stopped service
+/// follows the others that use its volume.
+fn find_candidates(
+    draft: &ServiceDraft,
+    choices: &Choices,
+    name: &str,
+    is_stopped: bool,
+) -> BTreeSet<NodeId> {
     let inventory = draft.inventory;
     let copies = inventory.copies_of(name).map(|(node, _)| node);
     if let Some(host) = choices.volume_nodes.get(name) {
         return copies.filter(|node| inventory.hostname(*node) == *host).collect();
     }
-    let copies: BTreeSet<_> = copies.filter(|node| draft.eligible_nodes.is_empty() || draft.eligible_nodes.contains(node)).collect();
-    let running = inventory.tasks.iter().filter(|task| is_stopped && !copies.is_empty() && task.is_running());
-    let users = running.filter(|task| swarm_types::volumes::local_volume_sources(&task.spec).any(|source| source == name));
-    let in_use: BTreeSet<_> = users.filter_map(|task| task.node_id).filter(|node| copies.contains(node)).collect();
+    let copies: BTreeSet<_> = copies
+        .filter(|node| draft.eligible_nodes.is_empty() || draft.eligible_nodes.contains(node))
+        .collect();
+    let running =
+        inventory.tasks.iter().filter(|task| is_stopped && !copies.is_empty() && task.is_running());
+    let users = running.filter(|task| {
+        swarm_types::volumes::local_volume_sources(&task.spec).any(|source| source == name)
+    });
+    let in_use: BTreeSet<_> =
+        users.filter_map(|task| task.node_id).filter(|node| copies.contains(node)).collect();
     if in_use.is_empty() { copies } else { in_use }
 }

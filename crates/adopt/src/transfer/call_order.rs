@@ -1,13 +1,21 @@
-//! Orders the services of a group by their calls. A wrong order costs requests during a move, and no data.
+//! Orders the services of a group by their calls. A wrong order costs requests during a move, and
+//! no data.
 
 use std::collections::BTreeSet;
 
-/// Returns a rank for each service. A caller ranks below the services that it calls, and the services of a cycle share a rank.
+/// Returns a rank for each service. A caller ranks below the services that it calls, and the
+/// services of a cycle share a rank.
 ///
-/// `entrances` publish ports. Such a service is often a proxy with its targets in its image, so it counts as a caller of the others.
-pub(super) fn rank_services(count: usize, calls: impl Fn(usize, usize) -> bool, entrances: &[usize]) -> Vec<usize> {
+/// `entrances` publish ports. Such a service is often a proxy with its targets in its image, so it
+/// counts as a caller of the others.
+pub(super) fn rank_services(
+    count: usize,
+    calls: impl Fn(usize, usize) -> bool,
+    entrances: &[usize],
+) -> Vec<usize> {
     let all = || 0..count;
-    let mut callers: Vec<BTreeSet<usize>> = all().map(|callee| all().filter(|caller| calls(*caller, callee)).collect()).collect();
+    let mut callers: Vec<BTreeSet<usize>> =
+        all().map(|callee| all().filter(|caller| calls(*caller, callee)).collect()).collect();
     close_transitively(&mut callers);
     for callee in all().filter(|index| !entrances.contains(index)) {
         if !entrances.iter().any(|entrance| callers[*entrance].contains(&callee)) {
@@ -18,7 +26,8 @@ pub(super) fn rank_services(count: usize, calls: impl Fn(usize, usize) -> bool, 
     let mut ranks = vec![0; count];
     for _ in all() {
         for callee in all() {
-            let outside_cycle = callers[callee].iter().filter(|caller| !callers[**caller].contains(&callee));
+            let outside_cycle =
+                callers[callee].iter().filter(|caller| !callers[**caller].contains(&callee));
             ranks[callee] = outside_cycle.map(|caller| ranks[*caller] + 1).max().unwrap_or(0);
         }
     }
@@ -28,7 +37,10 @@ pub(super) fn rank_services(count: usize, calls: impl Fn(usize, usize) -> bool, 
 fn close_transitively(callers: &mut [BTreeSet<usize>]) {
     for middle in 0..callers.len() {
         let indirect = callers[middle].clone();
-        callers.iter_mut().filter(|direct| direct.contains(&middle)).for_each(|direct| direct.extend(&indirect));
+        callers
+            .iter_mut()
+            .filter(|direct| direct.contains(&middle))
+            .for_each(|direct| direct.extend(&indirect));
     }
 }
 

@@ -26,15 +26,24 @@ pub fn park(spec: &mut Value) {
     if replicas(spec).is_some() {
         spec["Mode"]["Replicated"]["Replicas"] = 0.into();
     } else if !is_parked(spec) {
-        spec["TaskTemplate"]["Placement"]["Constraints"] = list(spec, CONSTRAINTS).cloned().chain([CONSTRAINT.into()]).collect();
+        spec["TaskTemplate"]["Placement"]["Constraints"] =
+            list(spec, CONSTRAINTS).cloned().chain([CONSTRAINT.into()]).collect();
     }
 }
 
-/// Returns the command with which an operator parks the service in Docker. `DOCKER_HOST` may already name our socket.
+/// Returns the command with which an operator parks the service in Docker. `DOCKER_HOST` may
+/// already name our socket.
 #[must_use]
 pub fn park_command(spec: &Value) -> String {
-    let flag = if replicas(spec).is_some() { "--replicas 0".to_owned() } else { format!("--constraint-add {CONSTRAINT}") };
-    format!("docker -H unix:///var/run/docker.sock service update -d {flag} {}", spec["Name"].as_str().unwrap_or_default())
+    let flag = if replicas(spec).is_some() {
+        "--replicas 0".to_owned()
+    } else {
+        format!("--constraint-add {CONSTRAINT}")
+    };
+    format!(
+        "docker -H unix:///var/run/docker.sock service update -d {flag} {}",
+        spec["Name"].as_str().unwrap_or_default()
+    )
 }
 
 /// A global service ignores `count`.
@@ -49,8 +58,10 @@ pub fn unpark(spec: &mut Value, count: u64) {
 /// Adds `mounts` in the place of those with the same targets.
 pub fn replace_mounts(spec: &mut Value, mounts: &[Mount]) {
     if !mounts.is_empty() {
-        let kept = list(spec, MOUNTS).filter(|old| mounts.iter().all(|new| old["Target"] != new.target));
-        spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = kept.cloned().chain(mounts.iter().map(|mount| json!(mount))).collect();
+        let kept =
+            list(spec, MOUNTS).filter(|old| mounts.iter().all(|new| old["Target"] != new.target));
+        spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+            kept.cloned().chain(mounts.iter().map(|mount| json!(mount))).collect();
     }
 }
 
@@ -95,10 +106,14 @@ mod tests {
     #[test]
     fn the_digest_ignores_the_name_of_an_anonymous_volume_but_no_other_change() {
         let original = json!({"TaskTemplate": {"ContainerSpec": {"Mounts": [{"Target": "/data"}, {"Target": "/etc"}]}}});
-        let named = [Mount { source: "0a1b".to_owned(), target: "/data".to_owned(), ..Mount::default() }];
+        let named =
+            [Mount { source: "0a1b".to_owned(), target: "/data".to_owned(), ..Mount::default() }];
         let mut spec = original.clone();
         replace_mounts(&mut spec, &named);
-        assert_eq!(Vec::from_iter(list(&spec, MOUNTS).map(|mount| mount["Source"].as_str())), [None, Some("0a1b")]);
+        assert_eq!(
+            Vec::from_iter(list(&spec, MOUNTS).map(|mount| mount["Source"].as_str())),
+            [None, Some("0a1b")]
+        );
         assert_eq!(digest_spec(&spec, &named), digest_spec(&original, &named));
         spec["TaskTemplate"]["ContainerSpec"]["Image"] = "other".into();
         assert_ne!(digest_spec(&spec, &named), digest_spec(&original, &named));

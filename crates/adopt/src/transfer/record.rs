@@ -1,4 +1,5 @@
-//! Holds what a move must remember of a service. The specs stay in the two swarms, because their variables may hold passwords.
+//! Holds what a move must remember of a service. The specs stay in the two swarms, because their
+//! variables may hold passwords.
 
 use super::{call_order::rank_services, parking};
 use crate::plan::{Group, Handover, ServicePlan};
@@ -12,7 +13,8 @@ pub enum Concurrency {
     Overlapping,
     #[default]
     Exclusive,
-    /// The service runs in neither swarm. A move never updates it, because an update runs a job again.
+    /// The service runs in neither swarm. A move never updates it, because an update runs a job
+    /// again.
     Idle,
 }
 
@@ -34,7 +36,8 @@ pub struct ServiceRecord {
     pub data_nodes: BTreeSet<NodeId>,
     /// The node that has the data of each slot.
     pub slots: BTreeMap<u64, NodeId>,
-    /// Whether our scheduler finds those nodes by itself, from a constraint or from the records of the volumes.
+    /// Whether our scheduler finds those nodes by itself, from a constraint or from the records of
+    /// the volumes.
     pub is_pinned: bool,
     pub anonymous_mounts: Vec<Mount>,
     pub docker_digest: String,
@@ -50,11 +53,16 @@ impl ServiceRecord {
             && parking::replicas(spec).is_none_or(|count| count == 0 || count == self.replicas)
     }
 
-    /// Expects no task from a node that is lost. It stays among the data nodes, because a service without any starts anywhere.
+    /// Expects no task from a node that is lost. It stays among the data nodes, because a service
+    /// without any starts anywhere.
     pub fn lose_node(&mut self, node: NodeId) {
         let slots = self.slots.values().filter(|used| **used == node).count() as u64;
         self.slots.retain(|_, used| *used != node);
-        let tasks = if self.replicas > 0 { slots } else { u64::from(self.data_nodes.is_empty() || self.data_nodes.contains(&node)) };
+        let tasks = if self.replicas > 0 {
+            slots
+        } else {
+            u64::from(self.data_nodes.is_empty() || self.data_nodes.contains(&node))
+        };
         self.running_tasks = self.running_tasks.saturating_sub(tasks);
         self.returning_tasks = self.returning_tasks.min(self.running_tasks);
     }
@@ -64,9 +72,16 @@ impl ServiceRecord {
 #[must_use]
 pub fn record_services(group: &Group) -> Vec<ServiceRecord> {
     let services = &group.services;
-    let has_ports = |index: &usize| services[*index].spec.endpoint_spec.iter().any(|endpoint| !endpoint.ports.is_empty());
-    let calls = |caller: usize, callee: usize| services[caller].calls.contains(&services[callee].spec.name);
-    let ranks = rank_services(services.len(), calls, &Vec::from_iter((0..services.len()).filter(has_ports)));
+    let has_ports = |index: &usize| {
+        services[*index].spec.endpoint_spec.iter().any(|endpoint| !endpoint.ports.is_empty())
+    };
+    let calls =
+        |caller: usize, callee: usize| services[caller].calls.contains(&services[callee].spec.name);
+    let ranks = rank_services(
+        services.len(),
+        calls,
+        &Vec::from_iter((0..services.len()).filter(has_ports)),
+    );
     group.services.iter().zip(ranks).map(|(service, rank)| record_service(service, rank)).collect()
 }
 
@@ -85,7 +100,12 @@ fn record_service(service: &ServicePlan, rank: usize) -> ServiceRecord {
         returning_tasks: service.running_tasks,
         has_ingress_ports: ports.any(|port| port.publish_mode == PublishMode::Ingress),
         data_nodes: service.data_nodes.clone(),
-        slots: service.volumes.iter().map(|volume| (volume.slot, volume.node)).chain(service.slots.clone()).collect(),
+        slots: service
+            .volumes
+            .iter()
+            .map(|volume| (volume.slot, volume.node))
+            .chain(service.slots.clone())
+            .collect(),
         is_pinned: service.data_nodes.len() == 1 || !service.volumes.is_empty(),
         anonymous_mounts: service.anonymous_mounts.clone(),
         docker_digest: parking::digest_spec(&service.docker_spec, &service.anonymous_mounts),

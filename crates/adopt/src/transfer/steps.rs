@@ -31,11 +31,13 @@ impl fmt::Display for Side {
 /// The numbers are indexes of services.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Parks the services that an interrupted switch was stopping or placing, and then resumes the nodes.
+    /// Parks the services that an interrupted switch was stopping or placing, and then resumes the
+    /// nodes.
     Recover,
     /// Unparks services in the target.
     Start(Vec<usize>),
-    /// Waits until each service is healthy in the target, or seems to need a service that has not started there.
+    /// Waits until each service is healthy in the target, or seems to need a service that has not
+    /// started there.
     AwaitStart(Vec<usize>),
     /// Defers signals until [`Step::EndSwitch`].
     BeginSwitch,
@@ -43,7 +45,8 @@ pub enum Step {
     PauseNodes,
     /// Checks the source for the last time, and records where the data is.
     Verify,
-    /// Stops Docker's containers at their engines. Docker's own shutdown of a task takes it out of service 2 s before the stop signal.
+    /// Stops Docker's containers at their engines. Docker's own shutdown of a task takes it out of
+    /// service 2 s before the stop signal.
     StopContainers(Vec<usize>),
     /// Parks services in the source, and waits until none of their containers runs.
     Park(Vec<usize>),
@@ -62,7 +65,12 @@ pub fn plan_steps(services: &[ServiceRecord], has_containers: bool, target: Side
     let overlapping = order_stops(services, Concurrency::Overlapping);
     let exclusive = order_stops(services, Concurrency::Exclusive);
     let mut steps = vec![Step::Recover];
-    steps.extend(overlapping.iter().rev().flat_map(|batch| [Step::Start(batch.clone()), Step::AwaitStart(batch.clone())]));
+    steps.extend(
+        overlapping
+            .iter()
+            .rev()
+            .flat_map(|batch| [Step::Start(batch.clone()), Step::AwaitStart(batch.clone())]),
+    );
     let is_complete = exclusive.is_empty() && !has_containers;
     steps.extend(is_complete.then_some(Step::AwaitHealth));
     steps.push(Step::BeginSwitch);
@@ -74,7 +82,10 @@ pub fn plan_steps(services: &[ServiceRecord], has_containers: bool, target: Side
             steps.extend((target == Side::Swarm).then(|| Step::StopContainers(batch.clone())));
             steps.push(Step::Park(batch.clone()));
         }
-        steps.extend([Step::Start(exclusive.into_iter().rev().flatten().collect()), Step::ResumeNodes]);
+        steps.extend([
+            Step::Start(exclusive.into_iter().rev().flatten().collect()),
+            Step::ResumeNodes,
+        ]);
     }
     steps.extend([Step::Redirect, Step::EndSwitch]);
     if !is_complete {
@@ -84,10 +95,13 @@ pub fn plan_steps(services: &[ServiceRecord], has_containers: bool, target: Side
     steps
 }
 
-/// Returns batches, callers first. An exclusive service with data stops last, so that the others can write to it until they end.
+/// Returns batches, callers first. An exclusive service with data stops last, so that the others
+/// can write to it until they end.
 fn order_stops(services: &[ServiceRecord], concurrency: Concurrency) -> Vec<Vec<usize>> {
     let mut batches: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-    for (index, service) in services.iter().enumerate().filter(|(_, service)| service.concurrency == concurrency) {
+    for (index, service) in
+        services.iter().enumerate().filter(|(_, service)| service.concurrency == concurrency)
+    {
         let is_store = concurrency == Concurrency::Exclusive && !service.data_nodes.is_empty();
         batches.entry((is_store, service.rank)).or_default().push(index);
     }
@@ -108,7 +122,13 @@ mod tests {
     fn shop() -> Vec<ServiceRecord> {
         use Concurrency::{Exclusive, Idle, Overlapping};
         let kinds = [Overlapping, Overlapping, Exclusive, Exclusive, Idle].into_iter().enumerate();
-        kinds.map(|(rank, concurrency)| ServiceRecord { concurrency, rank, ..ServiceRecord::default() }).collect()
+        kinds
+            .map(|(rank, concurrency)| ServiceRecord {
+                concurrency,
+                rank,
+                ..ServiceRecord::default()
+            })
+            .collect()
     }
 
     #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -131,22 +151,36 @@ mod tests {
         fn apply(&mut self, step: &Step, target: Side) {
             match step {
                 Step::Recover => {
-                    self.desired[Side::Docker as usize].retain(|service| !self.stopped.contains(service));
+                    self.desired[Side::Docker as usize]
+                        .retain(|service| !self.stopped.contains(service));
                     self.is_paused = false;
                 }
                 Step::Start(batch) => self.desired[target as usize].extend(batch),
                 Step::PauseNodes | Step::ResumeNodes => self.is_paused = *step == Step::PauseNodes,
                 Step::StopContainers(batch) => self.stopped.extend(batch),
-                Step::Park(batch) => self.desired[target.opposite() as usize].retain(|service| !batch.contains(service)),
+                Step::Park(batch) => self.desired[target.opposite() as usize]
+                    .retain(|service| !batch.contains(service)),
                 Step::Redirect | Step::PassPorts => self.port_side = target as usize,
                 Step::AwaitStart(_) => assert!(!self.is_paused, "no task starts on a paused node"),
-                Step::AwaitHealth => assert!(!self.is_paused && self.desired[target as usize].contains(&DB), "the wait never ends"),
+                Step::AwaitHealth => assert!(
+                    !self.is_paused && self.desired[target as usize].contains(&DB),
+                    "the wait never ends"
+                ),
                 Step::BeginSwitch | Step::EndSwitch | Step::Verify => {}
             }
             self.stopped.retain(|service| self.desired[Side::Docker as usize].contains(service));
-            assert!(self.is_paused || self.stopped.is_empty(), "Docker may restart a task on an empty volume");
-            assert!(!self.desired.iter().all(|side| side.contains(&DB) || side.contains(&BACKUP)), "both swarms write");
-            assert!(self.desired.iter().all(|side| !side.contains(&WEB) || side.contains(&API)), "a caller runs alone");
+            assert!(
+                self.is_paused || self.stopped.is_empty(),
+                "Docker may restart a task on an empty volume"
+            );
+            assert!(
+                !self.desired.iter().all(|side| side.contains(&DB) || side.contains(&BACKUP)),
+                "both swarms write"
+            );
+            assert!(
+                self.desired.iter().all(|side| !side.contains(&WEB) || side.contains(&API)),
+                "a caller runs alone"
+            );
             assert!(self.desired[self.port_side].contains(&WEB), "the port has no service");
         }
     }

@@ -17,12 +17,18 @@ fn networks_volumes_containers_and_traefik_form_groups() {
         .service("f", 0, on("host"))
         .service("g", 0, json!({"Labels": {"traefik.enable": "true"}}))
         .service("h", 0, json!({"TaskTemplate": {"ContainerSpec": {"Image": "traefik:3"}}}));
+    world.inventory.networks.extend(
+        ["front", "back", "host"]
+            .map(|name| object(0, json!({"Id": name, "Name": name, "Driver": "overlay"}))),
+    );
     world
-        .inventory
-        .networks
-        .extend(["front", "back", "host"].map(|name| object(0, json!({"Id": name, "Name": name, "Driver": "overlay"}))));
-    world.engine(2).containers.push(object(0, json!({"NetworkSettings": {"Networks": {"front": {}, "back": {}}}})));
-    assert_eq!(Vec::from_iter(world.plan().groups.into_iter().map(|group| group.name)), ["c, d", "e", "f", "g, h", "a, b"]);
+        .engine(2)
+        .containers
+        .push(object(0, json!({"NetworkSettings": {"Networks": {"front": {}, "back": {}}}})));
+    assert_eq!(
+        Vec::from_iter(world.plan().groups.into_iter().map(|group| group.name)),
+        ["c, d", "e", "f", "g, h", "a, b"]
+    );
     assert_eq!(world.planned("h").calls, ["g".to_owned()].into());
 }
 
@@ -41,7 +47,10 @@ fn ingress_loses_its_vni_and_a_subnet_that_contains_a_host() {
 #[test]
 fn a_secret_that_no_manager_can_read_needs_a_file() {
     let mut world = World::new();
-    world.inventory.secrets.push(object(0, json!({"Spec": {"Name": "key", "Templating": {"Name": "golang"}}})));
+    world
+        .inventory
+        .secrets
+        .push(object(0, json!({"Spec": {"Name": "key", "Templating": {"Name": "golang"}}})));
     world.assert_blocked("--secret-file key=FILE");
     world.inventory.secrets[0].spec.templating = None;
     world.inventory.nodes[0].spec.availability = Availability::Drain;

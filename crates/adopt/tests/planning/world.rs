@@ -18,14 +18,17 @@ pub(crate) fn node(number: usize) -> NodeId {
 /// Adds the fields that all objects have.
 pub(crate) fn object<T: DeserializeOwned>(number: usize, fields: Value) -> T {
     let time = format!("2026-01-01T00:00:{number:02}Z");
-    let mut object = json!({"ID": node(number), "Version": {"Index": 1}, "CreatedAt": time, "UpdatedAt": time});
+    let mut object =
+        json!({"ID": node(number), "Version": {"Index": 1}, "CreatedAt": time, "UpdatedAt": time});
     merge(&mut object, fields);
     serde_json::from_value(object).expect("a valid object")
 }
 
 fn merge(target: &mut Value, patch: Value) {
     match patch {
-        Value::Object(fields) if target.is_object() => fields.into_iter().for_each(|(name, value)| merge(&mut target[name], value)),
+        Value::Object(fields) if target.is_object() => {
+            fields.into_iter().for_each(|(name, value)| merge(&mut target[name], value))
+        }
         other => *target = other,
     }
 }
@@ -41,7 +44,10 @@ impl World {
             let description = json!({"Hostname": format!("h{number}")});
             object(number, json!({"Spec": {}, "Description": description, "Status": {"State": "ready"}, "ManagerStatus": manager}))
         });
-        let engine = EngineInventory { image_ids: [("app:1".into(), "build".into())].into(), ..EngineInventory::default() };
+        let engine = EngineInventory {
+            image_ids: [("app:1".into(), "build".into())].into(),
+            ..EngineInventory::default()
+        };
         let inventory = Inventory {
             cluster: ClusterId::from_random([0; 16]),
             has_external_ca: false,
@@ -60,10 +66,11 @@ impl World {
     }
 
     pub(crate) fn service(mut self, name: &str, replicas: u64, patch: Value) -> Self {
-        let mut spec =
-            json!({"Name": name, "Mode": {"Replicated": {"Replicas": replicas}}, "TaskTemplate": {"ContainerSpec": {"Image": "app:1"}}});
+        let mut spec = json!({"Name": name, "Mode": {"Replicated": {"Replicas": replicas}}, "TaskTemplate": {"ContainerSpec": {"Image": "app:1"}}});
         merge(&mut spec, patch);
-        self.inventory.services.push(object(self.inventory.services.len(), json!({"Spec": spec, "Endpoint": {}})));
+        self.inventory
+            .services
+            .push(object(self.inventory.services.len(), json!({"Spec": spec, "Endpoint": {}})));
         self
     }
 
@@ -87,7 +94,9 @@ impl World {
 
     pub(crate) fn volume(mut self, name: &str, hosts: &[usize]) -> Self {
         for host in hosts {
-            self.engine(*host).volumes.insert(name.into(), object(0, json!({"Name": name, "Driver": "local"})));
+            self.engine(*host)
+                .volumes
+                .insert(name.into(), object(0, json!({"Name": name, "Driver": "local"})));
         }
         self
     }

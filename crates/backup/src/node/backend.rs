@@ -1,4 +1,5 @@
-//! Presents the server to `rustic_core` as a repository that has only an index and accepts only packs.
+//! Presents the server to `rustic_core` as a repository that has only an index and accepts only
+//! packs.
 
 use super::connection::ServerConnection;
 use crate::{
@@ -8,7 +9,10 @@ use crate::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustic_core::{BytesList, DataId, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend, repofile::Node};
+use rustic_core::{
+    BytesList, DataId, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult,
+    WriteBackend, repofile::Node,
+};
 use std::{
     collections::{HashSet, VecDeque},
     sync::Arc,
@@ -22,7 +26,8 @@ pub(super) struct BlobCatalog {
     pub(super) chunk_lists: ChunkLists,
 }
 
-/// The chunks of each file, in the order of the files. A file that `rustic_core` has skipped is an error.
+/// The chunks of each file, in the order of the files. A file that `rustic_core` has skipped is an
+/// error.
 #[derive(Default)]
 pub(super) struct ChunkLists {
     ids: VecDeque<DataId>,
@@ -71,11 +76,15 @@ impl ReadBackend for ServerBackend {
     /// The ID of an index file begins with the number of its part.
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
         let parts = if kind == FileType::Index { self.index_parts } else { 0 };
-        Ok((0..parts).map(|part| (Id::new(std::array::from_fn(|at| part.to_le_bytes()[at % 4])), 0)).collect())
+        Ok((0..parts)
+            .map(|part| (Id::new(std::array::from_fn(|at| part.to_le_bytes()[at % 4])), 0))
+            .collect())
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        match (kind == FileType::Index).then(|| self.call(&Request::ReadIndex { part: id.as_u32() })) {
+        match (kind == FileType::Index)
+            .then(|| self.call(&Request::ReadIndex { part: id.as_u32() }))
+        {
             Some(Response::Index { chunks, trees }) => {
                 self.catalog.lock().stored_trees.extend(trees);
                 Ok(chunks.into_vec().into())
@@ -95,11 +104,19 @@ impl ReadBackend for ServerBackend {
 
 impl WriteBackend for ServerBackend {
     /// Drops the configuration, the index and the snapshot, because the server writes its own.
-    fn write_bytes(&self, kind: FileType, _: &Id, has_trees: bool, content: BytesList) -> RusticResult<()> {
+    fn write_bytes(
+        &self,
+        kind: FileType,
+        _: &Id,
+        has_trees: bool,
+        content: BytesList,
+    ) -> RusticResult<()> {
         if kind == FileType::Pack {
             let pack = content.into_vec().concat();
             if has_trees {
-                let outcome = visit_packed_nodes(&self.cipher, &pack, &mut |node| self.catalog.lock().chunk_lists.add_node(node));
+                let outcome = visit_packed_nodes(&self.cipher, &pack, &mut |node| {
+                    self.catalog.lock().chunk_lists.add_node(node)
+                });
                 outcome.unwrap_or_else(|error| self.server.abort(error));
             } else {
                 self.call(&Request::AddPack(pack.into()));

@@ -20,8 +20,16 @@ pub(super) struct ServerConnection {
 }
 
 impl ServerConnection {
-    pub(super) fn new(socket: UnixStream, outcome_tx: SyncSender<Result<Snapshot>>) -> Result<Self> {
-        Ok(Self { progress: Mutex::default(), reader: Mutex::new(socket.try_clone()?), writer: Mutex::new(socket), outcome_tx })
+    pub(super) fn new(
+        socket: UnixStream,
+        outcome_tx: SyncSender<Result<Snapshot>>,
+    ) -> Result<Self> {
+        Ok(Self {
+            progress: Mutex::default(),
+            reader: Mutex::new(socket.try_clone()?),
+            writer: Mutex::new(socket),
+            outcome_tx,
+        })
     }
 
     pub(super) fn send(&self, request: &Request) -> std::io::Result<()> {
@@ -42,7 +50,8 @@ impl ServerConnection {
         _ = self.outcome_tx.try_send(outcome);
     }
 
-    /// Fails the transfer from a callback of `rustic_core`, which would skip the file and report a success. The process exits soon.
+    /// Fails the transfer from a callback of `rustic_core`, which would skip the file and report a
+    /// success. The process exits soon.
     pub(super) fn abort(&self, error: VolumeError) -> ! {
         self.finish(Err(error));
         loop {

@@ -1,6 +1,7 @@
 //! Makes `rustic_core` split, deduplicate, compress, encrypt and pack the contents of files.
 //!
-//! It gets numbered files in small directories. Its listings stay in this process, and only reveal the chunks of each file.
+//! It gets numbered files in small directories. Its listings stay in this process, and only reveal
+//! the chunks of each file.
 
 use super::{
     backend::{BlobCatalog, ServerBackend},
@@ -12,8 +13,8 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rustic_core::{
-    BackupOptions, Credentials, KeyOptions, ParentOptions, ReadSource, ReadSourceEntry, Repository, RepositoryBackends, RepositoryOptions,
-    RusticResult,
+    BackupOptions, Credentials, KeyOptions, ParentOptions, ReadSource, ReadSourceEntry, Repository,
+    RepositoryBackends, RepositoryOptions, RusticResult,
     repofile::{Chunker, ConfigFile, Metadata, Node, NodeType, SnapshotFile},
 };
 use std::{
@@ -56,13 +57,29 @@ pub(super) fn send_contents(
         ..new_config()
     };
     let source = Source { server: server.clone(), files: Mutex::new(Some(files)) };
-    let backend = Arc::new(ServerBackend { server: server.clone(), cipher: cipher.clone(), index_parts, catalog: Mutex::default() });
+    let backend = Arc::new(ServerBackend {
+        server: server.clone(),
+        cipher: cipher.clone(),
+        index_parts,
+        catalog: Mutex::default(),
+    });
     let options = BackupOptions::default().parent_opts(ParentOptions::default().force(true));
-    Repository::new(&RepositoryOptions::default().no_cache(true), &RepositoryBackends::new(backend.clone(), None))
-        .and_then(|repository| repository.init_with_config(&Credentials::Masterkey(cipher.master_key()), &KeyOptions::default(), config))
-        .and_then(Repository::to_indexed_ids)
-        .and_then(|repository| repository.archive(&options, &source, SnapshotFile::default(), &[PathBuf::new()]))
-        .map_err(|error| refused(format!("could not pack the files: {}", error.display_log())))?;
+    Repository::new(
+        &RepositoryOptions::default().no_cache(true),
+        &RepositoryBackends::new(backend.clone(), None),
+    )
+    .and_then(|repository| {
+        repository.init_with_config(
+            &Credentials::Masterkey(cipher.master_key()),
+            &KeyOptions::default(),
+            config,
+        )
+    })
+    .and_then(Repository::to_indexed_ids)
+    .and_then(|repository| {
+        repository.archive(&options, &source, SnapshotFile::default(), &[PathBuf::new()])
+    })
+    .map_err(|error| refused(format!("could not pack the files: {}", error.display_log())))?;
     Ok(take(&mut backend.catalog.lock()))
 }
 
@@ -83,13 +100,22 @@ impl ReadSource for Source {
         let server = self.server.clone();
         // With a random value in it, no listing has the ID of a chunk.
         let inode = rand::random();
-        Box::new(self.files.lock().take().into_iter().flatten().enumerate().map(move |(number, file)| {
-            let file = file.unwrap_or_else(|error| server.abort(error));
-            let node =
-                Node::new_node(number.to_string().as_ref(), NodeType::File, Metadata { size: file.bytes, inode, ..Metadata::default() });
-            let path = format!("{}/{number}", number / FILES_PER_DIRECTORY).into();
-            Ok(ReadSourceEntry { path, node, open: Some(SourceReader { server: server.clone(), file }) })
-        }))
+        Box::new(self.files.lock().take().into_iter().flatten().enumerate().map(
+            move |(number, file)| {
+                let file = file.unwrap_or_else(|error| server.abort(error));
+                let node = Node::new_node(
+                    number.to_string().as_ref(),
+                    NodeType::File,
+                    Metadata { size: file.bytes, inode, ..Metadata::default() },
+                );
+                let path = format!("{}/{number}", number / FILES_PER_DIRECTORY).into();
+                Ok(ReadSourceEntry {
+                    path,
+                    node,
+                    open: Some(SourceReader { server: server.clone(), file }),
+                })
+            },
+        ))
     }
 }
 
@@ -102,7 +128,9 @@ struct SourceReader {
 impl Read for SourceReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.contents.read(buffer);
-        let count = count.unwrap_or_else(|error| self.server.abort(refused(format!("could not read {}: {error}", self.file.name))));
+        let count = count.unwrap_or_else(|error| {
+            self.server.abort(refused(format!("could not read {}: {error}", self.file.name)))
+        });
         self.server.progress.lock().done_bytes += count as u64;
         Ok(count)
     }

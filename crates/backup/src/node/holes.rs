@@ -1,13 +1,15 @@
 //! Keeps the holes of files away from `rustic_core`, and lists them as chunks of zeros afterwards.
 //!
-//! A file has 64 KiB of data, a hole of 16 MiB, and 100 bytes. `rustic_core` reads only the data, and returns the chunks A and B. The listing
-//! gets A, twice the chunk of 8 MiB of zeros, and B.
+//! A file has 64 KiB of data, a hole of 16 MiB, and 100 bytes. `rustic_core` reads only the data,
+//! and returns the chunks A and B. The listing gets A, twice the chunk of 8 MiB of zeros, and B.
 
 use super::connection::ServerConnection;
 use crate::{
     error::{Result, refused},
     messages::{Request, Response},
-    repository::{Blob, COMPRESSION_LEVEL, Cipher, INDEX_JSON_BYTES_MAX, IndexFile, PackBuilder, ZeroChunk},
+    repository::{
+        Blob, COMPRESSION_LEVEL, Cipher, INDEX_JSON_BYTES_MAX, IndexFile, PackBuilder, ZeroChunk,
+    },
 };
 use rustic_core::{DataId, repofile::BlobType};
 use std::{collections::BTreeMap, num::NonZeroU32, ops::Range};
@@ -16,13 +18,16 @@ use swarm_volumes::{
     backup::{data_between, whole_blocks},
 };
 
-/// A database changes pages in place. With restic's chunks of about 1 MiB, its backups would be three times as large.
+/// A database changes pages in place. With restic's chunks of about 1 MiB, its backups would be
+/// three times as large.
 const FILE_CHUNK_BYTES: u64 = 64 << 10;
-/// Volumes with more data get larger chunks, so that the index takes less memory. The backup that passes this size saves all data again.
+/// Volumes with more data get larger chunks, so that the index takes less memory. The backup that
+/// passes this size saves all data again.
 const LARGE_VOLUME_BYTES: u64 = 64 << 30;
 const LARGE_CHUNK_BYTES: u64 = 1 << 20;
 
-/// Says how the files of a frozen copy become chunks. The contents and the listings both follow it, so they agree on each hole.
+/// Says how the files of a frozen copy become chunks. The contents and the listings both follow it,
+/// so they agree on each hole.
 pub(super) struct ChunkLayout {
     pub(super) chunk_bytes: u64,
     /// Of all files, without their holes.
@@ -45,7 +50,10 @@ impl ChunkLayout {
         if copy.bytes - sum_hole_bytes(&holes) > LARGE_VOLUME_BYTES {
             chunk_bytes = LARGE_CHUNK_BYTES;
             for of_file in holes.values_mut() {
-                *of_file = of_file.drain(..).filter_map(|hole| whole_blocks(hole, LARGE_CHUNK_BYTES)).collect();
+                *of_file = of_file
+                    .drain(..)
+                    .filter_map(|hole| whole_blocks(hole, LARGE_CHUNK_BYTES))
+                    .collect();
             }
         }
 
@@ -79,9 +87,19 @@ impl ChunkLayout {
         chunks
     }
 
-    /// Adds the chunks of zeros that the holes need and that the repository lacks. The server refuses any other.
-    pub(super) fn send_zero_chunks(&self, server: &ServerConnection, cipher: &Cipher, index_parts: u32) -> Result {
-        let needed = self.holes.values().flatten().flat_map(|hole| ZeroChunk::split_hole(hole.end - hole.start));
+    /// Adds the chunks of zeros that the holes need and that the repository lacks. The server
+    /// refuses any other.
+    pub(super) fn send_zero_chunks(
+        &self,
+        server: &ServerConnection,
+        cipher: &Cipher,
+        index_parts: u32,
+    ) -> Result {
+        let needed = self
+            .holes
+            .values()
+            .flatten()
+            .flat_map(|hole| ZeroChunk::split_hole(hole.end - hole.start));
         let mut missing = BTreeMap::new();
         missing.extend(needed.map(|(zeros, _)| (zeros.id(), zeros)));
 
@@ -93,8 +111,9 @@ impl ChunkLayout {
             let Response::Index { chunks, .. } = server.call(&Request::ReadIndex { part })? else {
                 return Err(VolumeError::unexpected_message());
             };
-            let index: IndexFile =
-                cipher.unseal_json(&chunks, INDEX_JSON_BYTES_MAX).ok_or_else(|| refused("the leader sent an invalid index"))?;
+            let index: IndexFile = cipher
+                .unseal_json(&chunks, INDEX_JSON_BYTES_MAX)
+                .ok_or_else(|| refused("the leader sent an invalid index"))?;
             for blob in index.packs.iter().flat_map(|pack| &pack.blobs) {
                 missing.remove(&blob.id);
             }
@@ -107,7 +126,13 @@ impl ChunkLayout {
         let mut pack = PackBuilder::default();
         for (id, zeros) in missing {
             let sealed = cipher.seal(&zstd::bulk::compress(&zeros.contents(), COMPRESSION_LEVEL)?);
-            let blob = Blob { id, kind: BlobType::Data, offset: 0, length: 0, uncompressed_length: NonZeroU32::new(zeros.bytes) };
+            let blob = Blob {
+                id,
+                kind: BlobType::Data,
+                offset: 0,
+                length: 0,
+                uncompressed_length: NonZeroU32::new(zeros.bytes),
+            };
             pack.add_sealed(&blob, &sealed);
         }
         server.call(&Request::AddPack(pack.finish(cipher).into())).map(drop)

@@ -1,6 +1,7 @@
 //! Builds the listings of the directories, and sends those that the repository lacks.
 //!
-//! `rustic_core` would hold about 600 bytes for each entry of a directory. Here a listing is compressed while it grows.
+//! `rustic_core` would hold about 600 bytes for each entry of a directory. Here a listing is
+//! compressed while it grows.
 
 use super::connection::ServerConnection;
 use crate::{
@@ -33,8 +34,19 @@ pub(super) struct ListingWriter<'a> {
 }
 
 impl<'a> ListingWriter<'a> {
-    pub(super) fn new(server: &'a ServerConnection, cipher: Cipher, stored_trees: HashSet<Id>) -> Self {
-        Self { server, cipher, stored_trees, pack: PackBuilder::default(), current: Listing::default(), ancestors: Vec::new() }
+    pub(super) fn new(
+        server: &'a ServerConnection,
+        cipher: Cipher,
+        stored_trees: HashSet<Id>,
+    ) -> Self {
+        Self {
+            server,
+            cipher,
+            stored_trees,
+            pack: PackBuilder::default(),
+            current: Listing::default(),
+            ancestors: Vec::new(),
+        }
     }
 
     /// The nodes come depth first. The top node has the depth zero.
@@ -72,14 +84,18 @@ impl<'a> ListingWriter<'a> {
         if self.stored_trees.insert(id) {
             let sealed = self.cipher.seal(&take(&mut listing.compressed));
             let uncompressed_length = NonZeroU32::new(listing.plain_bytes as u32);
-            self.pack.add_sealed(&Blob { id, kind: BlobType::Tree, offset: 0, length: 0, uncompressed_length }, &sealed);
+            self.pack.add_sealed(
+                &Blob { id, kind: BlobType::Tree, offset: 0, length: 0, uncompressed_length },
+                &sealed,
+            );
         }
         Ok(id)
     }
 
     fn send_pack_above(&mut self, bytes: usize) -> Result {
         if self.pack.bytes() > bytes {
-            self.server.call(&Request::AddPack(take(&mut self.pack).finish(&self.cipher).into()))?;
+            self.server
+                .call(&Request::AddPack(take(&mut self.pack).finish(&self.cipher).into()))?;
         }
         Ok(())
     }
@@ -97,7 +113,13 @@ struct Listing {
 impl Default for Listing {
     fn default() -> Self {
         let digest = digest::Context::new(&digest::SHA256);
-        Self { json: br#"{"nodes":["#.to_vec(), compressed: Vec::new(), digest, plain_bytes: 0, has_nodes: false }
+        Self {
+            json: br#"{"nodes":["#.to_vec(),
+            compressed: Vec::new(),
+            digest,
+            plain_bytes: 0,
+            has_nodes: false,
+        }
     }
 }
 
@@ -115,7 +137,9 @@ impl Listing {
         self.plain_bytes += json.len();
         self.compressed.extend(zstd::bulk::compress(&json, COMPRESSION_LEVEL)?);
         if self.compressed.len() > COMPRESSED_BYTES_MAX || self.plain_bytes > u32::MAX as usize {
-            return Err(refused("one directory has too many files; spread them over subdirectories, or use a dump command"));
+            return Err(refused(
+                "one directory has too many files; spread them over subdirectories, or use a dump command",
+            ));
         }
         Ok(())
     }

@@ -23,15 +23,23 @@ pub(super) fn restore_tree(server: &ServerConnection, root: &Path) -> Result<Sna
 
     loop {
         match receiver.next_item()? {
-            RestoreItem::Entry { entry, bytes } => tree.add(&entry, |file| receiver.write_file(file, bytes))?,
+            RestoreItem::Entry { entry, bytes } => {
+                tree.add(&entry, |file| receiver.write_file(file, bytes))?
+            }
             RestoreItem::HardLink { path, original } => tree.add_hard_link(&path, &original)?,
-            RestoreItem::Chunk { .. } | RestoreItem::Hole(_) => return Err(VolumeError::unexpected_message()),
+            RestoreItem::Chunk { .. } | RestoreItem::Hole(_) => {
+                return Err(VolumeError::unexpected_message());
+            }
             RestoreItem::End => return Ok(receiver.snapshot),
         }
     }
 }
 
-pub(super) fn restore_stream(server: &ServerConnection, range: Range<u64>, output: &mut dyn Write) -> Result<Snapshot> {
+pub(super) fn restore_stream(
+    server: &ServerConnection,
+    range: Range<u64>,
+    output: &mut dyn Write,
+) -> Result<Snapshot> {
     let mut receiver = ItemReceiver::begin(server, Some(range))?;
     while let Some(data) = receiver.next_chunk()? {
         output.write_all(&data)?;
@@ -48,7 +56,9 @@ struct ItemReceiver<'a> {
 
 impl<'a> ItemReceiver<'a> {
     fn begin(server: &'a ServerConnection, range: Option<Range<u64>>) -> Result<Self> {
-        let Response::Restore { cipher, snapshot, offers_holes } = server.call(&Request::BeginRestore(range))? else {
+        let Response::Restore { cipher, snapshot, offers_holes } =
+            server.call(&Request::BeginRestore(range))?
+        else {
             return Err(VolumeError::unexpected_message());
         };
         if offers_holes {
@@ -77,7 +87,8 @@ impl<'a> ItemReceiver<'a> {
     fn unseal_chunk(&self, item: RestoreItem) -> Result<Option<Bytes>> {
         match item {
             RestoreItem::Chunk { blob, pack, sealed, range } => {
-                let data = blob.unseal_chunk(&self.cipher, &sealed).ok_or_else(|| damaged_pack(pack))?;
+                let data =
+                    blob.unseal_chunk(&self.cipher, &sealed).ok_or_else(|| damaged_pack(pack))?;
                 if data.get(range.clone()).is_none() {
                     return Err(VolumeError::unexpected_message());
                 }

@@ -23,14 +23,19 @@ pub(crate) struct Streams {
     pub(crate) output: Box<dyn Write + Send>,
 }
 
-pub(crate) fn run_transfer(transfer: Transfer, peer: UnixStream, streams: Streams) -> Result<Snapshot> {
+pub(crate) fn run_transfer(
+    transfer: Transfer,
+    peer: UnixStream,
+    streams: Streams,
+) -> Result<Snapshot> {
     let (outcome_tx, outcome_rx) = sync_channel(1);
     let server = Arc::new(ServerConnection::new(peer, outcome_tx)?);
     thread::spawn({
         let server = server.clone();
         move || server.finish(copy_data(&server, transfer, streams))
     });
-    // The writes here may fail. The next call of the transfer reports a broken stream, and the server fails without `End`.
+    // The writes here may fail. The next call of the transfer reports a broken stream, and the
+    // server fails without `End`.
     loop {
         if let Ok(outcome) = outcome_rx.recv_timeout(PROGRESS_INTERVAL) {
             _ = server.send(&Request::End(outcome.clone().map(drop)));
@@ -41,7 +46,11 @@ pub(crate) fn run_transfer(transfer: Transfer, peer: UnixStream, streams: Stream
     }
 }
 
-fn copy_data(server: &Arc<ServerConnection>, transfer: Transfer, mut streams: Streams) -> Result<Snapshot> {
+fn copy_data(
+    server: &Arc<ServerConnection>,
+    transfer: Transfer,
+    mut streams: Streams,
+) -> Result<Snapshot> {
     match transfer {
         Transfer::SaveTree { copy, labels } => save_tree(server, &copy, &labels),
         Transfer::SaveStream { name, labels } => save_stream(server, &name, streams.input, labels),

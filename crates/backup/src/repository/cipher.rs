@@ -21,7 +21,8 @@ const COMPRESSED_MARK: u8 = 2;
 /// The backup key is random, so a higher cost of scrypt would add no protection.
 const SCRYPT_COST: u32 = 1024;
 
-/// The master key of one repository. It reveals neither the backup key nor the key of another repository.
+/// The master key of one repository. It reveals neither the backup key nor the key of another
+/// repository.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Cipher(ByteArray<64>);
 
@@ -29,7 +30,9 @@ impl Cipher {
     /// A change of this function makes all existing backups unreadable.
     pub(crate) fn derive(key: &BackupKey, repository: &str) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA512, key.as_str().as_bytes());
-        Self::from_slice(hmac::sign(&key, format!("swarm backup repository {repository}").as_bytes()).as_ref())
+        Self::from_slice(
+            hmac::sign(&key, format!("swarm backup repository {repository}").as_bytes()).as_ref(),
+        )
     }
 
     fn from_slice(key: &[u8]) -> Self {
@@ -48,8 +51,21 @@ impl Cipher {
     pub(super) fn key_file(&self, password: &BackupKey) -> Result<Vec<u8>> {
         let salt = random_bytes::<64>().to_vec();
         let kdf = "scrypt".to_owned();
-        let mut file = KeyFile { hostname: None, username: None, created: None, kdf, n: SCRYPT_COST, r: 8, p: 1, data: Vec::new(), salt };
-        let (encrypt, k, r) = file.kdf_key(&password.as_str()).map_err(|error| refused(error.display_log()))?.to_keys();
+        let mut file = KeyFile {
+            hostname: None,
+            username: None,
+            created: None,
+            kdf,
+            n: SCRYPT_COST,
+            r: 8,
+            p: 1,
+            data: Vec::new(),
+            salt,
+        };
+        let (encrypt, k, r) = file
+            .kdf_key(&password.as_str())
+            .map_err(|error| refused(error.display_log()))?
+            .to_keys();
         file.data = Self::from_slice(&[encrypt, k, r].concat()).seal(&to_json(&self.master_key()));
         Ok(to_json(&file))
     }
@@ -57,7 +73,8 @@ impl Cipher {
     pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
         let nonce = random_bytes::<16>();
         let mut sealed = [&nonce, plain].concat();
-        let tag = self.aead().encrypt_in_place_detached(&nonce.into(), &[], &mut sealed[nonce.len()..]);
+        let tag =
+            self.aead().encrypt_in_place_detached(&nonce.into(), &[], &mut sealed[nonce.len()..]);
         sealed.extend(tag.expect("an object is below the limit of the cipher"));
         sealed
     }
@@ -71,15 +88,26 @@ impl Cipher {
     }
 
     pub(crate) fn seal_json(&self, value: &impl Serialize) -> Result<Vec<u8>> {
-        Ok(self.seal(&[vec![COMPRESSED_MARK], zstd::bulk::compress(&to_json(value), COMPRESSION_LEVEL)?].concat()))
+        Ok(self.seal(
+            &[vec![COMPRESSED_MARK], zstd::bulk::compress(&to_json(value), COMPRESSION_LEVEL)?]
+                .concat(),
+        ))
     }
 
     /// Returns `None` for a file that is invalid, or whose JSON exceeds `bytes_max`.
-    pub(crate) fn unseal_json<T: DeserializeOwned>(&self, sealed: &[u8], bytes_max: usize) -> Option<T> {
+    pub(crate) fn unseal_json<T: DeserializeOwned>(
+        &self,
+        sealed: &[u8],
+        bytes_max: usize,
+    ) -> Option<T> {
         let mut json = self.unseal(sealed)?;
         if let [COMPRESSED_MARK, compressed @ ..] = &json[..] {
             let mut expanded = Vec::new();
-            decompress(compressed).ok()?.take(bytes_max as u64 + 1).read_to_end(&mut expanded).ok()?;
+            decompress(compressed)
+                .ok()?
+                .take(bytes_max as u64 + 1)
+                .read_to_end(&mut expanded)
+                .ok()?;
             json = expanded;
         }
 

@@ -51,7 +51,10 @@ impl OpenRepository {
     pub(crate) fn open(location: &Repository) -> Result<Self> {
         let repository = Self::connect(location)?;
         if !repository.has_config(&location.path)? {
-            return Err(refused(format!("{} has no backups in {}/", location.target.url, location.path)));
+            return Err(refused(format!(
+                "{} has no backups in {}/",
+                location.target.url, location.path
+            )));
         }
         Ok(repository)
     }
@@ -114,10 +117,15 @@ impl OpenRepository {
 
     fn connect(location: &Repository) -> Result<Self> {
         if location.path.split('/').any(|name| matches!(name, "" | "." | "..")) {
-            return Err(refused(format!("{:?} is not a valid path for a repository", location.path)));
+            return Err(refused(format!(
+                "{:?} is not a valid path for a repository",
+                location.path
+            )));
         }
         let store: Box<dyn Store> = match location.target.location().map_err(refused)? {
-            BackupLocation::Bucket { name, prefix } => Box::new(Bucket::new(&location.target, name, prefix)?),
+            BackupLocation::Bucket { name, prefix } => {
+                Box::new(Bucket::new(&location.target, name, prefix)?)
+            }
             BackupLocation::Directory(path) => Box::new(Directory(path.into())),
         };
         Ok(Self::in_store(location, store))
@@ -125,7 +133,11 @@ impl OpenRepository {
 
     /// Ignores the target of `location`.
     pub(crate) fn in_store(location: &Repository, store: Box<dyn Store>) -> Self {
-        Self { cipher: Cipher::derive(&location.key, &location.path), location: location.clone(), store }
+        Self {
+            cipher: Cipher::derive(&location.key, &location.path),
+            location: location.clone(),
+            store,
+        }
     }
 
     #[cfg(test)]
@@ -136,9 +148,10 @@ impl OpenRepository {
     fn has_config(&self, repository: &str) -> Result<bool> {
         let cipher = Cipher::derive(&self.location.key, repository);
         match self.store.read(&format!("{repository}/config"), None)? {
-            Some(sealed) if cipher.unseal(&sealed).is_none() => {
-                Err(refused(format!("the key does not open the backups in {}", self.location.target.url)))
-            }
+            Some(sealed) if cipher.unseal(&sealed).is_none() => Err(refused(format!(
+                "the key does not open the backups in {}",
+                self.location.target.url
+            ))),
             config => Ok(config.is_some()),
         }
     }
@@ -146,26 +159,42 @@ impl OpenRepository {
     /// Two leaders may do this at once, because both derive the same key.
     fn create(&self) -> Result {
         self.add(Folder::Keys, self.cipher.key_file(&self.location.key)?)?;
-        self.writable_store()?.write(&format!("{}/config", self.location.path), self.cipher.seal(&to_json(&new_config())).into())
+        self.writable_store()?.write(
+            &format!("{}/config", self.location.path),
+            self.cipher.seal(&to_json(&new_config())).into(),
+        )
     }
 
     fn writable_store(&self) -> Result<&dyn Store> {
-        if self.location.is_read_only { Err(refused(format!("{} is read-only", self.location.target.url))) } else { Ok(&*self.store) }
+        if self.location.is_read_only {
+            Err(refused(format!("{} is read-only", self.location.target.url)))
+        } else {
+            Ok(&*self.store)
+        }
     }
 
     pub(crate) fn path_of(&self, folder: Folder, id: Id) -> String {
         let name = id.to_hex();
-        let shard = if folder == Folder::Packs { format!("{}/", &name[..2]) } else { String::new() };
+        let shard =
+            if folder == Folder::Packs { format!("{}/", &name[..2]) } else { String::new() };
         format!("{}/{}/{shard}{}", self.location.path, folder.name(), name.as_str())
     }
 
     /// Returns the size of each file.
     pub(crate) fn list(&self, folder: Folder) -> Result<BTreeMap<Id, u64>> {
         let objects = self.store.list(&format!("{}/{}", self.location.path, folder.name()))?;
-        Ok(objects.into_iter().filter_map(|(name, bytes)| Some((name.parse().ok()?, bytes))).collect())
+        Ok(objects
+            .into_iter()
+            .filter_map(|(name, bytes)| Some((name.parse().ok()?, bytes)))
+            .collect())
     }
 
-    pub(super) fn read(&self, folder: Folder, id: Id, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+    pub(super) fn read(
+        &self,
+        folder: Folder,
+        id: Id,
+        range: Option<Range<u64>>,
+    ) -> Result<Option<Bytes>> {
         self.store.read(&self.path_of(folder, id), range)
     }
 
@@ -174,8 +203,14 @@ impl OpenRepository {
         Ok(self.read(folder, id, None)?.filter(|data| hash(data) == id))
     }
 
-    /// Returns `None` for a file that is invalid, does not match its name, or has more than `json_bytes_max` of JSON.
-    pub(super) fn decode<T: DeserializeOwned>(&self, id: Id, sealed: &[u8], json_bytes_max: usize) -> Option<T> {
+    /// Returns `None` for a file that is invalid, does not match its name, or has more than
+    /// `json_bytes_max` of JSON.
+    pub(super) fn decode<T: DeserializeOwned>(
+        &self,
+        id: Id,
+        sealed: &[u8],
+        json_bytes_max: usize,
+    ) -> Option<T> {
         if hash(sealed) != id {
             return None;
         }
@@ -194,7 +229,11 @@ impl OpenRepository {
 
     /// Fails if a backup of that size would take the space that is left for the state.
     pub(crate) fn require_room_for_state(&self, bytes: u64) -> Result {
-        if self.location.path == STATE_REPOSITORY { Ok(()) } else { self.store.require_room_for_state(bytes) }
+        if self.location.path == STATE_REPOSITORY {
+            Ok(())
+        } else {
+            self.store.require_room_for_state(bytes)
+        }
     }
 
     pub(crate) fn remove(&self, folder: Folder, id: Id) -> Result {
@@ -205,7 +244,8 @@ impl OpenRepository {
         self.writable_store()?.remove_partial_objects(&self.location.path)
     }
 
-    /// The next backup saves the blobs of a marked pack again. A read-only repository stays as it is.
+    /// The next backup saves the blobs of a marked pack again. A read-only repository stays as it
+    /// is.
     pub(crate) fn set_damage_mark(&self, pack: Id, is_damaged: bool) -> Result {
         let Ok(store) = self.writable_store() else { return Ok(()) };
         let path = self.path_of(Folder::DamageMarks, pack);

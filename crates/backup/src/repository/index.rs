@@ -15,9 +15,11 @@ use std::{
     ops::Range,
 };
 
-/// An index file ends with the pack that reaches this number. An interrupted backup repeats only what no index file lists.
+/// An index file ends with the pack that reaches this number. An interrupted backup repeats only
+/// what no index file lists.
 pub(crate) const INDEX_BLOBS_MAX: usize = 20_000;
-/// Holds that number of blobs and the fullest pack, at 170 bytes each. A larger file counts as damaged.
+/// Holds that number of blobs and the fullest pack, at 170 bytes each. A larger file counts as
+/// damaged.
 pub(crate) const INDEX_JSON_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -29,7 +31,8 @@ pub(crate) struct IndexFile {
 }
 
 impl IndexFile {
-    /// Sorts the blobs of each pack. Returns `None` unless each blob starts where the previous one ends, which the readers rely on.
+    /// Sorts the blobs of each pack. Returns `None` unless each blob starts where the previous one
+    /// ends, which the readers rely on.
     fn check_layout(mut self) -> Option<Self> {
         for pack in self.packs.iter_mut().chain(&mut self.packs_to_delete) {
             pack.blobs.sort_unstable_by_key(|blob| blob.offset);
@@ -77,7 +80,8 @@ impl Pack {
         if range.end as u64 > self.bytes {
             return Err(damaged_pack(self.id));
         }
-        let data = repository.read(Folder::Packs, self.id, Some(range.start as u64..range.end as u64))?;
+        let data =
+            repository.read(Folder::Packs, self.id, Some(range.start as u64..range.end as u64))?;
         data.filter(|data| data.len() == range.len()).ok_or_else(|| damaged_pack(self.id))
     }
 }
@@ -90,7 +94,8 @@ pub(crate) struct Index {
     pub(crate) blobs: Vec<Blob>,
     /// Whether two files list the same pack, as after an interrupted cleanup.
     pub(crate) has_duplicates: bool,
-    /// A file with wrong contents. The packs themselves supply its entries, until a cleanup replaces it.
+    /// A file with wrong contents. The packs themselves supply its entries, until a cleanup
+    /// replaces it.
     pub(crate) damaged_file: Option<Id>,
     /// The position of the best copy of each blob, ordered by type and ID.
     lookup: Vec<u32>,
@@ -100,7 +105,8 @@ impl Index {
     pub(crate) fn load(repository: &OpenRepository) -> Result<Self> {
         let mut index = Self::default();
         let mut packs = BTreeMap::new();
-        // A cleanup writes its files before it removes the old ones, so another listing has the successors of a vanished file.
+        // A cleanup writes its files before it removes the old ones, so another listing has the
+        // successors of a vanished file.
         while !index.read_new_files(repository, &mut packs)? {}
         let mut sizes = repository.list(Folder::Packs)?;
         for &id in sizes.keys() {
@@ -114,9 +120,16 @@ impl Index {
         let marks = repository.list(Folder::DamageMarks)?;
         for pack in packs.values_mut() {
             pack.bytes = sizes.remove(&pack.id).unwrap_or(0);
-            pack.is_damaged = marks.contains_key(&pack.id) || pack.bytes != pack_bytes(&index.blobs[pack.blobs.clone()]);
+            pack.is_damaged = marks.contains_key(&pack.id)
+                || pack.bytes != pack_bytes(&index.blobs[pack.blobs.clone()]);
         }
-        index.packs.extend(sizes.into_iter().map(|(id, bytes)| Pack { id, bytes, blobs: 0..0, retired_at: None, is_damaged: false }));
+        index.packs.extend(sizes.into_iter().map(|(id, bytes)| Pack {
+            id,
+            bytes,
+            blobs: 0..0,
+            retired_at: None,
+            is_damaged: false,
+        }));
         index.packs.extend(packs.into_values());
         index.packs.sort_unstable_by_key(|pack| (pack.blobs.end, pack.blobs.start));
         index.choose_copies();
@@ -124,7 +137,11 @@ impl Index {
     }
 
     /// Returns whether all listed files still existed.
-    fn read_new_files(&mut self, repository: &OpenRepository, packs: &mut BTreeMap<Id, Pack>) -> Result<bool> {
+    fn read_new_files(
+        &mut self,
+        repository: &OpenRepository,
+        packs: &mut BTreeMap<Id, Pack>,
+    ) -> Result<bool> {
         let mut is_complete = true;
         for id in repository.list(Folder::Indexes)?.into_keys() {
             if !self.files.insert(id) {
@@ -134,20 +151,38 @@ impl Index {
                 is_complete = false;
                 continue;
             };
-            let Some(file) = repository.decode(id, &sealed, INDEX_JSON_BYTES_MAX).and_then(IndexFile::check_layout) else {
+            let Some(file) = repository
+                .decode(id, &sealed, INDEX_JSON_BYTES_MAX)
+                .and_then(IndexFile::check_layout)
+            else {
                 self.damaged_file = Some(id);
                 continue;
             };
-            for listed in file.packs.into_iter().map(|pack| IndexPack { time: None, ..pack }).chain(file.packs_to_delete) {
+            for listed in file
+                .packs
+                .into_iter()
+                .map(|pack| IndexPack { time: None, ..pack })
+                .chain(file.packs_to_delete)
+            {
                 self.add_pack(packs, listed);
             }
         }
         Ok(is_complete)
     }
 
-    fn add_pack(&mut self, packs: &mut BTreeMap<Id, Pack>, IndexPack { id, blobs, time }: IndexPack) {
+    fn add_pack(
+        &mut self,
+        packs: &mut BTreeMap<Id, Pack>,
+        IndexPack { id, blobs, time }: IndexPack,
+    ) {
         self.has_duplicates |= packs.contains_key(&id);
-        let pack = packs.entry(id).or_insert(Pack { id, bytes: 0, blobs: 0..0, retired_at: time, is_damaged: false });
+        let pack = packs.entry(id).or_insert(Pack {
+            id,
+            bytes: 0,
+            blobs: 0..0,
+            retired_at: time,
+            is_damaged: false,
+        });
         pack.retired_at = pack.retired_at.zip(time).map(|(first, second)| first.max(second));
         if pack.blobs.is_empty() {
             pack.blobs = self.blobs.len()..self.blobs.len() + blobs.len();
@@ -155,26 +190,33 @@ impl Index {
         }
     }
 
-    /// All processes prefer the same copy, so two cleanups do not each retire the copy that the other keeps.
+    /// All processes prefer the same copy, so two cleanups do not each retire the copy that the
+    /// other keeps.
     pub(crate) fn choose_copies(&mut self) {
         let rank = |position: &u32| {
             let pack = self.pack_of(*position as usize);
             (pack.is_damaged, pack.retired_at.is_some(), pack.id)
         };
         let mut lookup: Vec<_> = (0..self.blobs.len() as u32).collect();
-        lookup.sort_unstable_by(|left, right| self.key_of(*left).cmp(&self.key_of(*right)).then_with(|| rank(left).cmp(&rank(right))));
+        lookup.sort_unstable_by(|left, right| {
+            self.key_of(*left).cmp(&self.key_of(*right)).then_with(|| rank(left).cmp(&rank(right)))
+        });
         lookup.dedup_by_key(|position| self.key_of(*position));
         self.lookup = lookup;
     }
 
-    /// A file may have the same contents as the listing of a directory, so the ID alone names no blob.
+    /// A file may have the same contents as the listing of a directory, so the ID alone names no
+    /// blob.
     fn key_of(&self, position: u32) -> (BlobType, &Id) {
         let blob = &self.blobs[position as usize];
         (blob.kind, &blob.id)
     }
 
     pub(crate) fn find(&self, kind: BlobType, id: Id) -> Option<usize> {
-        self.lookup.binary_search_by_key(&(kind, &id), |position| self.key_of(*position)).ok().map(|at| self.lookup[at] as usize)
+        self.lookup
+            .binary_search_by_key(&(kind, &id), |position| self.key_of(*position))
+            .ok()
+            .map(|at| self.lookup[at] as usize)
     }
 
     pub(crate) fn require(&self, kind: BlobType, id: Id) -> Result<usize> {
@@ -191,7 +233,10 @@ impl Index {
 }
 
 /// Returns `None` for a damaged pack.
-pub(crate) fn read_checked_blobs(repository: &OpenRepository, pack: Id) -> Result<Option<Vec<Blob>>> {
+pub(crate) fn read_checked_blobs(
+    repository: &OpenRepository,
+    pack: Id,
+) -> Result<Option<Vec<Blob>>> {
     repository.read_intact(Folder::Packs, pack).map(|data| check_pack(&repository.cipher, &data?))
 }
 
@@ -210,26 +255,36 @@ impl<'a> IndexWriter<'a> {
 
     pub(crate) fn store_built_pack(&mut self, builder: PackBuilder) -> Result {
         let pack = builder.finish(&self.repository.cipher);
-        let blobs = check_pack(&self.repository.cipher, &pack).ok_or_else(|| damaged("a copied blob has wrong contents"))?;
+        let blobs = check_pack(&self.repository.cipher, &pack)
+            .ok_or_else(|| damaged("a copied blob has wrong contents"))?;
         self.store_pack(pack, blobs)
     }
 
     pub(crate) fn store_pack(&mut self, pack: Vec<u8>, blobs: Vec<Blob>) -> Result {
         self.written_bytes += pack.len() as u64;
-        self.list_pack(IndexPack { id: self.repository.add(Folder::Packs, pack)?, blobs, time: None })
+        self.list_pack(IndexPack {
+            id: self.repository.add(Folder::Packs, pack)?,
+            blobs,
+            time: None,
+        })
     }
 
     pub(crate) fn list_pack(&mut self, pack: IndexPack) -> Result {
         self.blobs += pack.blobs.len().max(1);
-        let list = if pack.time.is_some() { &mut self.file.packs_to_delete } else { &mut self.file.packs };
+        let list =
+            if pack.time.is_some() { &mut self.file.packs_to_delete } else { &mut self.file.packs };
         list.push(pack);
         if self.blobs >= INDEX_BLOBS_MAX { self.flush() } else { Ok(()) }
     }
 
-    /// Deletes the packs that were stored since the last flush. No index lists them, so no other backup can refer to them.
+    /// Deletes the packs that were stored since the last flush. No index lists them, so no other
+    /// backup can refer to them.
     pub(crate) fn discard_unlisted_packs(&mut self) -> Result {
         self.blobs = 0;
-        take(&mut self.file).packs.iter().try_for_each(|pack| self.repository.remove(Folder::Packs, pack.id))
+        take(&mut self.file)
+            .packs
+            .iter()
+            .try_for_each(|pack| self.repository.remove(Folder::Packs, pack.id))
     }
 
     pub(crate) fn flush(&mut self) -> Result {

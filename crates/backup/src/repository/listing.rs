@@ -1,7 +1,8 @@
 //! Parses the listing of one directory, `{"nodes": [...]}`, node by node.
 //!
-//! A node has the key of its repository, so it can store 130 kB of zstd that expand to one file name of 4 GB. The leader reads that listing
-//! before it accepts the snapshot. The parser therefore bounds the text of each node, and counts the chunks of a file separately.
+//! A node has the key of its repository, so it can store 130 kB of zstd that expand to one file
+//! name of 4 GB. The leader reads that listing before it accepts the snapshot. The parser therefore
+//! bounds the text of each node, and counts the chunks of a file separately.
 
 use super::{cipher::decompress, pack::BlobContents};
 use crate::error::{Result, damaged, refused};
@@ -20,7 +21,8 @@ use std::{
 use swarm_types::read_limit::ReadLimit;
 use swarm_volumes::VolumeError;
 
-/// Limits the text of a node without its chunks. The extended attributes of a volume's file take at most 1.4 MB of it.
+/// Limits the text of a node without its chunks. The extended attributes of a volume's file take at
+/// most 1.4 MB of it.
 const NODE_BYTES_MAX: u64 = 2 << 20;
 /// Linux allows 255 bytes on most file systems, and 1024 with FUSE.
 const NAME_BYTES_MAX: usize = 1024;
@@ -30,10 +32,16 @@ const FILE_CHUNKS_MAX: usize = 16 << 20;
 const CHUNK_ID_TEXT_BYTES: u64 = 67;
 
 /// Visits the nodes in their order, and stops at the first error.
-pub(super) fn parse_listing(tree: Id, contents: &BlobContents, visit: &mut dyn FnMut(Node) -> Result) -> Result {
+pub(super) fn parse_listing(
+    tree: Id,
+    contents: &BlobContents,
+    visit: &mut dyn FnMut(Node) -> Result,
+) -> Result {
     match contents {
         BlobContents::Plain(json) => parse_json(tree, &mut json.as_slice(), FILE_CHUNKS_MAX, visit),
-        BlobContents::Compressed(data) => parse_json(tree, &mut decompress(data)?, FILE_CHUNKS_MAX, visit),
+        BlobContents::Compressed(data) => {
+            parse_json(tree, &mut decompress(data)?, FILE_CHUNKS_MAX, visit)
+        }
     }
 }
 
@@ -41,9 +49,15 @@ pub(super) fn invalid_tree(tree: Id) -> VolumeError {
     damaged(format!("the directory listing {tree} is invalid"))
 }
 
-fn parse_json(tree: Id, json: &mut dyn Read, chunks_max: usize, visit: &mut dyn FnMut(Node) -> Result) -> Result {
+fn parse_json(
+    tree: Id,
+    json: &mut dyn Read,
+    chunks_max: usize,
+    visit: &mut dyn FnMut(Node) -> Result,
+) -> Result {
     let text_limit = ReadLimit::new("the description of a file", NODE_BYTES_MAX);
-    let limits = NodeLimits { text: &text_limit, chunks_max, has_too_many_chunks: Cell::new(false) };
+    let limits =
+        NodeLimits { text: &text_limit, chunks_max, has_too_many_chunks: Cell::new(false) };
     let mut visitor = ListingVisitor { limits: &limits, visit, outcome: Ok(()) };
 
     // The buffer reads ahead, so the limit is exact only to a few kilobytes.
@@ -103,7 +117,10 @@ impl<'de> Visitor<'de> for &mut ListingVisitor<'_> {
 impl<'de> DeserializeSeed<'de> for &mut ListingVisitor<'_> {
     type Value = ();
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> std::result::Result<(), D::Error> {
+    fn deserialize<D: Deserializer<'de>>(
+        self,
+        deserializer: D,
+    ) -> std::result::Result<(), D::Error> {
         deserializer.deserialize_seq(self)
     }
 }
@@ -148,7 +165,10 @@ impl<'de> Visitor<'de> for NodeVisitor<'_> {
 impl<'de> DeserializeSeed<'de> for NodeVisitor<'_> {
     type Value = Node;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> std::result::Result<Node, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(
+        self,
+        deserializer: D,
+    ) -> std::result::Result<Node, D::Error> {
         deserializer.deserialize_map(self)
     }
 }
@@ -167,7 +187,10 @@ impl<'de> Visitor<'de> for ChunksVisitor<'_> {
         Ok(None)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut ids: A) -> std::result::Result<Self::Value, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(
+        self,
+        mut ids: A,
+    ) -> std::result::Result<Self::Value, A::Error> {
         let mut chunks = Vec::new();
         while let Some(id) = ids.next_element()? {
             if chunks.len() == self.0.chunks_max {
@@ -184,7 +207,10 @@ impl<'de> Visitor<'de> for ChunksVisitor<'_> {
 impl<'de> DeserializeSeed<'de> for ChunksVisitor<'_> {
     type Value = Option<Vec<DataId>>;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> std::result::Result<Self::Value, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(
+        self,
+        deserializer: D,
+    ) -> std::result::Result<Self::Value, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
@@ -199,8 +225,13 @@ mod tests {
         let chunks = (NODE_BYTES_MAX / CHUNK_ID_TEXT_BYTES) as usize + 1000;
         let listing = json!({ "nodes": [{ "name": "a", "type": "file", "content": vec![Id::default(); chunks] }] }).to_string();
 
-        let outcomes = [chunks, chunks - 1].map(|limit| parse_json(Id::default(), &mut listing.as_bytes(), limit, &mut |_| Ok(())));
+        let outcomes = [chunks, chunks - 1].map(|limit| {
+            parse_json(Id::default(), &mut listing.as_bytes(), limit, &mut |_| Ok(()))
+        });
 
-        assert_eq!(outcomes, [Ok(()), Err(refused(format!("a file has more than {} chunks", chunks - 1)))]);
+        assert_eq!(
+            outcomes,
+            [Ok(()), Err(refused(format!("a file has more than {} chunks", chunks - 1)))]
+        );
     }
 }

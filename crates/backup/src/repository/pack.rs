@@ -1,4 +1,5 @@
-//! Checks and builds packs. A pack has encrypted blobs, an encrypted header that lists them, and the length of that header.
+//! Checks and builds packs. A pack has encrypted blobs, an encrypted header that lists them, and
+//! the length of that header.
 
 use super::cipher::{Cipher, decompress, hash, id_of};
 use crate::error::damaged;
@@ -10,11 +11,13 @@ use swarm_volumes::VolumeError;
 
 /// A backup holds about six packs in memory.
 pub(crate) const PACK_BYTES: u32 = 8 << 20;
-/// The largest chunk of restic. Only the listing of a directory may be larger, and it is never decompressed as a whole.
+/// The largest chunk of restic. Only the listing of a directory may be larger, and it is never
+/// decompressed as a whole.
 const PLAIN_BYTES_MAX: u32 = 8 << 20;
 /// A nonce and a tag.
 const SEAL_BYTES: u32 = 32;
-/// A pack of [`PACK_BYTES`] has this many empty blobs. A pack with more is invalid, because its index file could exceed the limit.
+/// A pack of [`PACK_BYTES`] has this many empty blobs. A pack with more is invalid, because its
+/// index file could exceed the limit.
 const PACK_BLOBS_MAX: usize = (PACK_BYTES / SEAL_BYTES) as usize;
 
 /// A chunk of a file or the listing of a directory, as an index describes it.
@@ -41,7 +44,9 @@ impl Blob {
     }
 
     pub(crate) fn plain_bytes(&self) -> u64 {
-        self.uncompressed_length.map_or(self.length.saturating_sub(SEAL_BYTES), NonZeroU32::get).into()
+        self.uncompressed_length
+            .map_or(self.length.saturating_sub(SEAL_BYTES), NonZeroU32::get)
+            .into()
     }
 
     /// Includes the entry in the header.
@@ -50,20 +55,28 @@ impl Blob {
     }
 
     pub(crate) fn unseal_chunk(&self, cipher: &Cipher, sealed: &[u8]) -> Option<Vec<u8>> {
-        if let BlobContents::Plain(plain) = self.unseal(cipher, sealed)? { Some(plain) } else { None }
+        if let BlobContents::Plain(plain) = self.unseal(cipher, sealed)? {
+            Some(plain)
+        } else {
+            None
+        }
     }
 
     pub(super) fn unseal(&self, cipher: &Cipher, sealed: &[u8]) -> Option<BlobContents> {
         let data = cipher.unseal(sealed)?;
         let plain = match self.uncompressed_length.map(NonZeroU32::get) {
             None => data,
-            Some(bytes @ ..=PLAIN_BYTES_MAX) => zstd::bulk::decompress(&data, bytes as usize).ok()?,
+            Some(bytes @ ..=PLAIN_BYTES_MAX) => {
+                zstd::bulk::decompress(&data, bytes as usize).ok()?
+            }
             Some(bytes) => {
-                let is_valid = self.kind == BlobType::Tree && hash_compressed(&data, bytes as usize)? == self.id;
+                let is_valid = self.kind == BlobType::Tree
+                    && hash_compressed(&data, bytes as usize)? == self.id;
                 return is_valid.then_some(BlobContents::Compressed(data));
             }
         };
-        (plain.len() as u64 == self.plain_bytes() && hash(&plain) == self.id).then_some(BlobContents::Plain(plain))
+        (plain.len() as u64 == self.plain_bytes() && hash(&plain) == self.id)
+            .then_some(BlobContents::Plain(plain))
     }
 }
 
@@ -89,7 +102,8 @@ pub(crate) fn damaged_pack(pack: Id) -> VolumeError {
 /// Returns the blobs if they fill the pack, have one type, and match their IDs.
 pub(crate) fn check_pack(cipher: &Cipher, pack: &[u8]) -> Option<Vec<Blob>> {
     let (rest, header_bytes) = pack.split_last_chunk()?;
-    let (body, header) = rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*header_bytes) as usize)?);
+    let (body, header) =
+        rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*header_bytes) as usize)?);
     let header = cipher.unseal(header)?;
     let blobs = read_header(&header)?;
 
@@ -124,9 +138,16 @@ fn read_header_entry(header: &mut &[u8], offset: u32) -> Option<Blob> {
     let flags = *header.split_off_first().filter(|flags| **flags < 4)?;
     let mut read_number = || Some(u32::from_le_bytes(header.split_off(..4)?.try_into().ok()?));
     let length = read_number()?;
-    let uncompressed_length = if flags & 2 == 0 { None } else { Some(NonZeroU32::new(read_number()?)?) };
+    let uncompressed_length =
+        if flags & 2 == 0 { None } else { Some(NonZeroU32::new(read_number()?)?) };
     let kind = if flags & 1 == 0 { BlobType::Data } else { BlobType::Tree };
-    Some(Blob { id: Id::new(header.split_off(..32)?.try_into().ok()?), kind, offset, length, uncompressed_length })
+    Some(Blob {
+        id: Id::new(header.split_off(..32)?.try_into().ok()?),
+        kind,
+        offset,
+        length,
+        uncompressed_length,
+    })
 }
 
 #[derive(Default)]
@@ -142,17 +163,29 @@ impl PackBuilder {
 
     pub(crate) fn add_sealed(&mut self, blob: &Blob, sealed: &[u8]) {
         self.body.extend_from_slice(sealed);
-        self.header.push(u8::from(blob.kind == BlobType::Tree) + 2 * u8::from(blob.uncompressed_length.is_some()));
+        self.header.push(
+            u8::from(blob.kind == BlobType::Tree)
+                + 2 * u8::from(blob.uncompressed_length.is_some()),
+        );
         self.header.extend((sealed.len() as u32).to_le_bytes());
-        self.header.extend(blob.uncompressed_length.into_iter().flat_map(|bytes| bytes.get().to_le_bytes()));
+        self.header.extend(
+            blob.uncompressed_length.into_iter().flat_map(|bytes| bytes.get().to_le_bytes()),
+        );
         // `Id` reveals its bytes only as text.
         let digits = blob.id.to_hex();
-        self.header.extend((0..64).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).expect("an ID is hexadecimal")));
+        self.header.extend(
+            (0..64).step_by(2).map(|at| {
+                u8::from_str_radix(&digits[at..at + 2], 16).expect("an ID is hexadecimal")
+            }),
+        );
     }
 
     pub(crate) fn add_plain(&mut self, cipher: &Cipher, kind: BlobType, plain: &[u8]) -> Id {
         let id = hash(plain);
-        self.add_sealed(&Blob { id, kind, offset: 0, length: 0, uncompressed_length: None }, &cipher.seal(plain));
+        self.add_sealed(
+            &Blob { id, kind, offset: 0, length: 0, uncompressed_length: None },
+            &cipher.seal(plain),
+        );
         id
     }
 
@@ -172,7 +205,9 @@ mod tests {
     fn a_header_lists_a_limited_number_of_blobs() {
         let empty_chunk = [0; 37];
 
-        let counts = [0, 1].map(|excess| read_header(&empty_chunk.repeat(PACK_BLOBS_MAX + excess)).map(|blobs| blobs.len()));
+        let counts = [0, 1].map(|excess| {
+            read_header(&empty_chunk.repeat(PACK_BLOBS_MAX + excess)).map(|blobs| blobs.len())
+        });
 
         assert_eq!(counts, [Some(PACK_BLOBS_MAX), None]);
     }

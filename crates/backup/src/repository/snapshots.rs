@@ -34,9 +34,14 @@ impl OpenRepository {
 
     pub(crate) fn find_snapshot(&self, id: &str) -> Result<StoredSnapshot> {
         if id == LATEST_SNAPSHOT {
-            return self.list_snapshots()?.pop().ok_or_else(|| refused("the target has no backups yet"));
+            return self
+                .list_snapshots()?
+                .pop()
+                .ok_or_else(|| refused("the target has no backups yet"));
         }
-        id.parse().map_or(Ok(None), |id| self.read_snapshot(id))?.ok_or_else(|| refused(format!("the target has no snapshot {id}")))
+        id.parse()
+            .map_or(Ok(None), |id| self.read_snapshot(id))?
+            .ok_or_else(|| refused(format!("the target has no snapshot {id}")))
     }
 
     /// A snapshot that restic wrote has no labels, and may have no summary.
@@ -45,7 +50,9 @@ impl OpenRepository {
         // It may be the newest snapshot, so only a person may give it up.
         let Some(file) = self.decode::<SnapshotFile>(id, &sealed, SNAPSHOT_JSON_BYTES_MAX) else {
             let path = self.path_of(Folder::Snapshots, id);
-            return Err(damaged(format!("{path} has wrong contents; delete that file to continue with the other snapshots")));
+            return Err(damaged(format!(
+                "{path} has wrong contents; delete that file to continue with the other snapshots"
+            )));
         };
         let summary = file.summary.unwrap_or_default();
         let snapshot = Snapshot {
@@ -56,14 +63,19 @@ impl OpenRepository {
             bytes: summary.total_bytes_processed,
             added_bytes: summary.data_added_packed,
             stream: Some(file.label).filter(|name| !name.is_empty()),
-            labels: file.description.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default(),
+            labels: file
+                .description
+                .and_then(|text| serde_json::from_str(&text).ok())
+                .unwrap_or_default(),
         };
         Ok(Some(StoredSnapshot { snapshot, tree: *file.tree }))
     }
 
     /// Returns the snapshot with its ID.
     pub(crate) fn add_snapshot(&self, snapshot: Snapshot, tree: Id) -> Result<Snapshot> {
-        let time = jiff::Timestamp::from_nanosecond(snapshot.time.as_nanos().into()).map_err(refused)?.to_zoned(TimeZone::UTC);
+        let time = jiff::Timestamp::from_nanosecond(snapshot.time.as_nanos().into())
+            .map_err(refused)?
+            .to_zoned(TimeZone::UTC);
         let mut summary = SnapshotSummary::default();
         summary.backup_start = time.clone();
         summary.total_files_processed = snapshot.files;

@@ -19,15 +19,19 @@ use std::{
     os::unix::ffi::OsStrExt as _,
 };
 
-/// Keeps whole packs of listings, because a request for each directory would take too long. The least recently used pack leaves first.
+/// Keeps whole packs of listings, because a request for each directory would take too long. The
+/// least recently used pack leaves first.
 const CACHE_BYTES_MAX: usize = 32 << 20;
-/// The levels of directories in a volume. This bounds the stack. No tree has a cycle, because a listing names the hashes of its children.
+/// The levels of directories in a volume. This bounds the stack. No tree has a cycle, because a
+/// listing names the hashes of its children.
 const VOLUME_LEVELS_MAX: usize = 200;
 /// The root of a snapshot, and the directory that stands for the volume.
 const OUTER_LEVELS: usize = 2;
-/// Directories with equal contents share a listing, so 40 listings that each name the next one twice describe a trillion entries.
+/// Directories with equal contents share a listing, so 40 listings that each name the next one
+/// twice describe a trillion entries.
 const SNAPSHOT_ENTRIES_MAX: u64 = 1 << 28;
-/// A restore remembers the paths of files with several links. This suffices for about 20 million such paths.
+/// A restore remembers the paths of files with several links. This suffices for about 20 million
+/// such paths.
 const LINK_TABLE_BYTES_MAX: u64 = 4 << 30;
 const LINK_OVERHEAD_BYTES: u64 = 96;
 
@@ -46,7 +50,8 @@ impl<'a> TreeReader<'a> {
         let position = self.index.require(BlobType::Tree, tree)?;
         let blob = &self.index.blobs[position];
         let pack = self.index.pack_of(position);
-        let Some(contents) = blob.unseal(&self.repository.cipher, &self.read_sealed(pack, blob)?) else {
+        let Some(contents) = blob.unseal(&self.repository.cipher, &self.read_sealed(pack, blob)?)
+        else {
             self.repository.set_damage_mark(pack.id, true)?;
             return Err(damaged_pack(pack.id));
         };
@@ -56,7 +61,9 @@ impl<'a> TreeReader<'a> {
     /// Returns the only node in the root of a snapshot.
     pub(crate) fn read_top_node(&self, tree: Id) -> Result<Node> {
         let mut top = None;
-        self.visit_nodes(tree, &mut |node| if top.replace(node).is_none() { Ok(()) } else { Err(invalid_tree(tree)) })?;
+        self.visit_nodes(tree, &mut |node| {
+            if top.replace(node).is_none() { Ok(()) } else { Err(invalid_tree(tree)) }
+        })?;
         top.ok_or_else(|| invalid_tree(tree))
     }
 
@@ -65,10 +72,11 @@ impl<'a> TreeReader<'a> {
             return pack.read(self.repository, blob.range());
         }
         let mut cache = self.cache.borrow_mut();
-        let data = match cache.iter().position(|(id, _)| *id == pack.id).and_then(|at| cache.remove(at)) {
-            Some((_, data)) => data,
-            None => pack.read(self.repository, 0..pack.bytes as usize)?,
-        };
+        let data =
+            match cache.iter().position(|(id, _)| *id == pack.id).and_then(|at| cache.remove(at)) {
+                Some((_, data)) => data,
+                None => pack.read(self.repository, 0..pack.bytes as usize)?,
+            };
         cache.push_front((pack.id, data.clone()));
         while cache.iter().map(|(_, data)| data.len()).sum::<usize>() > CACHE_BYTES_MAX {
             cache.pop_back();
@@ -78,9 +86,17 @@ impl<'a> TreeReader<'a> {
 }
 
 /// Visits the nodes of all listings in a pack.
-pub(crate) fn visit_packed_nodes(cipher: &Cipher, pack: &[u8], visit: &mut dyn FnMut(Node) -> Result) -> Result {
+pub(crate) fn visit_packed_nodes(
+    cipher: &Cipher,
+    pack: &[u8],
+    visit: &mut dyn FnMut(Node) -> Result,
+) -> Result {
     for blob in check_pack(cipher, pack).ok_or_else(|| damaged("a new pack is invalid"))? {
-        parse_listing(blob.id, &blob.unseal(cipher, &pack[blob.range()]).ok_or_else(|| invalid_tree(blob.id))?, visit)?;
+        parse_listing(
+            blob.id,
+            &blob.unseal(cipher, &pack[blob.range()]).ok_or_else(|| invalid_tree(blob.id))?,
+            visit,
+        )?;
     }
     Ok(())
 }
@@ -98,20 +114,31 @@ pub(crate) struct TreeTotals {
 }
 
 impl TreeTotals {
-    /// Fails for a tree that no restore may expand. A cleanup does not ask, because it reads each listing only once.
+    /// Fails for a tree that no restore may expand. A cleanup does not ask, because it reads each
+    /// listing only once.
     pub(crate) fn check_limits(&self) -> Result {
         if self.entries > SNAPSHOT_ENTRIES_MAX {
-            return Err(refused(format!("the snapshot has more than {SNAPSHOT_ENTRIES_MAX} entries")));
+            return Err(refused(format!(
+                "the snapshot has more than {SNAPSHOT_ENTRIES_MAX} entries"
+            )));
         }
         if self.link_table_bytes > LINK_TABLE_BYTES_MAX {
-            return Err(refused(format!("the paths of the hard links in the snapshot exceed {LINK_TABLE_BYTES_MAX} bytes")));
+            return Err(refused(format!(
+                "the paths of the hard links in the snapshot exceed {LINK_TABLE_BYTES_MAX} bytes"
+            )));
         }
         Ok(())
     }
 
     fn of_file(node: &Node) -> Self {
         let linked_files = u64::from(node.meta.links > 1);
-        Self { files: 1, bytes: node.meta.size, linked_files, link_table_bytes: linked_files * LINK_OVERHEAD_BYTES, ..Self::default() }
+        Self {
+            files: 1,
+            bytes: node.meta.size,
+            linked_files,
+            link_table_bytes: linked_files * LINK_OVERHEAD_BYTES,
+            ..Self::default()
+        }
     }
 
     fn add_child(&mut self, name: &[u8], child: Self) {
@@ -123,11 +150,13 @@ impl TreeTotals {
         // The name and a separator are part of each path below it.
         let name_bytes = child.linked_files.saturating_mul(name.len() as u64 + 1);
         self.linked_files = self.linked_files.saturating_add(child.linked_files);
-        self.link_table_bytes = self.link_table_bytes.saturating_add(child.link_table_bytes).saturating_add(name_bytes);
+        self.link_table_bytes =
+            self.link_table_bytes.saturating_add(child.link_table_bytes).saturating_add(name_bytes);
     }
 }
 
-/// Proves that trees are well-formed and that the index has all their blobs. Reads a shared directory once.
+/// Proves that trees are well-formed and that the index has all their blobs. Reads a shared
+/// directory once.
 pub(crate) struct TreeScan<'a> {
     reader: &'a TreeReader<'a>,
     totals: HashMap<Id, TreeTotals>,
@@ -145,7 +174,10 @@ impl<'a> TreeScan<'a> {
     }
 
     pub(crate) fn needed_blobs(&self, pack: &Pack) -> impl Iterator<Item = &Blob> {
-        pack.blobs.clone().filter(|position| self.is_needed[*position]).map(|position| &self.reader.index.blobs[position])
+        pack.blobs
+            .clone()
+            .filter(|position| self.is_needed[*position])
+            .map(|position| &self.reader.index.blobs[position])
     }
 
     pub(crate) fn needs(&self, pack: &Pack) -> bool {
@@ -167,21 +199,31 @@ impl<'a> TreeScan<'a> {
         match self.totals.get(&tree) {
             Some(totals) if totals.levels <= levels_max => return Ok(*totals),
             None if levels_max > 0 => self.add_blob(BlobType::Tree, tree)?,
-            _ => return Err(refused(format!("the snapshot has more than {VOLUME_LEVELS_MAX} levels of directories"))),
+            _ => {
+                return Err(refused(format!(
+                    "the snapshot has more than {VOLUME_LEVELS_MAX} levels of directories"
+                )));
+            }
         };
 
         let mut totals = TreeTotals { levels: 1, ..TreeTotals::default() };
         let mut previous_name = Vec::new();
         self.reader.visit_nodes(tree, &mut |node| {
             let name = node.name().as_bytes().to_vec();
-            if name <= previous_name || matches!(&name[..], b"." | b"..") || name.contains(&b'/') || name.contains(&0) {
+            if name <= previous_name
+                || matches!(&name[..], b"." | b"..")
+                || name.contains(&b'/')
+                || name.contains(&0)
+            {
                 return Err(invalid_tree(tree));
             }
 
             let child = match node.subtree {
                 Some(subtree) if node.is_dir() => self.add_tree(*subtree, levels_max - 1)?,
                 None if node.is_special() => TreeTotals { files: 1, ..TreeTotals::default() },
-                None if node.is_file() && self.add_contents(&node)? == node.meta.size => TreeTotals::of_file(&node),
+                None if node.is_file() && self.add_contents(&node)? == node.meta.size => {
+                    TreeTotals::of_file(&node)
+                }
                 _ => return Err(invalid_tree(tree)),
             };
             totals.add_child(&name, child);

@@ -1,13 +1,15 @@
 //! The chunks that stand for holes.
 //!
-//! restic's format has no holes: a file is a list of chunks. A hole of 4 TiB therefore becomes the largest chunk of zeros, listed half a
-//! million times. The IDs of these chunks are known, so neither a backup nor a restore reads or hashes the hole.
+//! restic's format has no holes: a file is a list of chunks. A hole of 4 TiB therefore becomes the
+//! largest chunk of zeros, listed half a million times. The IDs of these chunks are known, so
+//! neither a backup nor a restore reads or hashes the hole.
 
 use super::{cipher::hash, pack::Blob};
 use rustic_core::Id;
 use std::sync::OnceLock;
 
-/// The sizes are the powers of two from the smallest chunk of a file to the largest chunk of restic.
+/// The sizes are the powers of two from the smallest chunk of a file to the largest chunk of
+/// restic.
 static ZERO_CHUNKS: [ZeroChunk; 8] = [
     ZeroChunk::new(8 << 20),
     ZeroChunk::new(4 << 20),
@@ -29,7 +31,8 @@ impl ZeroChunk {
         Self { bytes, id: OnceLock::new() }
     }
 
-    /// Returns the fewest chunks that fill a hole, each with its count. `hole_bytes` is a multiple of 64 KiB.
+    /// Returns the fewest chunks that fill a hole, each with its count. `hole_bytes` is a multiple
+    /// of 64 KiB.
     pub(crate) fn split_hole(mut hole_bytes: u64) -> Vec<(&'static Self, usize)> {
         let mut chunks = Vec::new();
         for chunk in &ZERO_CHUNKS {
@@ -46,7 +49,9 @@ impl ZeroChunk {
 
     /// Also recognizes the zeros that an earlier release has saved.
     pub(crate) fn matches(blob: &Blob) -> bool {
-        ZERO_CHUNKS.iter().any(|chunk| u64::from(chunk.bytes) == blob.plain_bytes() && chunk.id() == blob.id)
+        ZERO_CHUNKS
+            .iter()
+            .any(|chunk| u64::from(chunk.bytes) == blob.plain_bytes() && chunk.id() == blob.id)
     }
 
     pub(crate) fn id(&self) -> Id {

@@ -1,13 +1,15 @@
 //! Adds one snapshot from a node, which may be hostile.
 //!
-//! The node has the repository's key, so a valid encryption proves nothing. It names no file, and it reads only the IDs of the blobs.
+//! The node has the repository's key, so a valid encryption proves nothing. It names no file, and
+//! it reads only the IDs of the blobs.
 
 use super::connection::NodeConnection;
 use crate::{
     error::{Result, damaged, refused},
     messages::{Request, Response},
     repository::{
-        Blob, INDEX_BLOBS_MAX, Index, IndexFile, IndexPack, IndexWriter, OpenRepository, TREE_ROOT, TreeReader, TreeScan, check_pack,
+        Blob, INDEX_BLOBS_MAX, Index, IndexFile, IndexPack, IndexWriter, OpenRepository, TREE_ROOT,
+        TreeReader, TreeScan, check_pack,
     },
 };
 use rustic_core::{Id, repofile::BlobType};
@@ -33,14 +35,25 @@ pub(super) fn receive_snapshot(
         let request = receive_packs(repository, node, &mut writer, limit);
         // The next backup reuses the packs of a failed one.
         let flushed = writer.flush();
-        let Request::Commit { tree, labels } = request? else { return Err(VolumeError::unexpected_message()) };
+        let Request::Commit { tree, labels } = request? else {
+            return Err(VolumeError::unexpected_message());
+        };
         flushed?;
-        if labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > LABEL_BYTES_MAX {
-            return Err(refused(format!("the labels of the volume exceed {LABEL_BYTES_MAX} bytes")));
+        if labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+            > LABEL_BYTES_MAX
+        {
+            return Err(refused(format!(
+                "the labels of the volume exceed {LABEL_BYTES_MAX} bytes"
+            )));
         }
-        match check_snapshot(repository, tree, Snapshot { labels, added_bytes: writer.written_bytes, ..template.clone() }) {
+        match check_snapshot(
+            repository,
+            tree,
+            Snapshot { labels, added_bytes: writer.written_bytes, ..template.clone() },
+        ) {
             Ok(snapshot) => return repository.add_snapshot(snapshot, tree),
-            // A pack may have been retired or found damaged meanwhile. A second pass adds its blobs again.
+            // A pack may have been retired or found damaged meanwhile. A second pass adds its blobs
+            // again.
             Err(VolumeError::Refused(_)) if is_first_pass => is_first_pass = false,
             Err(error) => return Err(error),
         }
@@ -56,13 +69,17 @@ fn receive_packs(
 ) -> Result<Request> {
     let cipher = &repository.cipher;
     let index = Index::load(repository)?;
-    let mut response = Response::Backup { cipher: cipher.clone(), index_parts: index.blobs.len().div_ceil(INDEX_BLOBS_MAX) as u32 };
+    let mut response = Response::Backup {
+        cipher: cipher.clone(),
+        index_parts: index.blobs.len().div_ceil(INDEX_BLOBS_MAX) as u32,
+    };
     loop {
         node.respond(Ok(response))?;
         response = match node.receive()? {
             Request::ReadIndex { part } => list_usable_blobs(repository, &index, part as usize)?,
             Request::AddPack(pack) => {
-                let blobs = check_pack(cipher, &pack).ok_or_else(|| refused("the node sent an invalid pack"))?;
+                let blobs = check_pack(cipher, &pack)
+                    .ok_or_else(|| refused("the node sent an invalid pack"))?;
                 // Another copy could take the place of the one that older snapshots use.
                 if blobs.iter().any(|blob| index.has_usable(blob.kind, blob.id)) {
                     return Err(refused("the node sent a blob that the repository already has"));
@@ -82,21 +99,41 @@ fn receive_packs(
     }
 }
 
-fn check_growth(repository: &OpenRepository, writer: &IndexWriter<'_>, pack_bytes: u64, limit: Option<&GrowthLimit>) -> Result {
+fn check_growth(
+    repository: &OpenRepository,
+    writer: &IndexWriter<'_>,
+    pack_bytes: u64,
+    limit: Option<&GrowthLimit>,
+) -> Result {
     match limit {
-        Some(limit) if writer.written_bytes + pack_bytes > limit.bytes => Err(refused(&limit.refusal)),
+        Some(limit) if writer.written_bytes + pack_bytes > limit.bytes => {
+            Err(refused(&limit.refusal))
+        }
         _ => repository.require_room_for_state(pack_bytes),
     }
 }
 
 fn list_usable_blobs(repository: &OpenRepository, index: &Index, part: usize) -> Result<Response> {
     let usable = |kind| {
-        let blobs = index.blobs.iter().enumerate().skip(part * INDEX_BLOBS_MAX).take(INDEX_BLOBS_MAX);
-        blobs.filter(move |(position, blob)| blob.kind == kind && index.pack_of(*position).is_usable()).map(|(_, blob)| *blob)
+        let blobs =
+            index.blobs.iter().enumerate().skip(part * INDEX_BLOBS_MAX).take(INDEX_BLOBS_MAX);
+        blobs
+            .filter(move |(position, blob)| {
+                blob.kind == kind && index.pack_of(*position).is_usable()
+            })
+            .map(|(_, blob)| *blob)
     };
-    let blobs = usable(BlobType::Data).map(|blob| Blob { offset: 0, length: 0, uncompressed_length: None, ..blob }).collect();
-    let file = IndexFile { packs: vec![IndexPack { id: Id::default(), blobs, time: None }], packs_to_delete: Vec::new() };
-    Ok(Response::Index { chunks: repository.cipher.seal_json(&file)?.into(), trees: usable(BlobType::Tree).map(|blob| blob.id).collect() })
+    let blobs = usable(BlobType::Data)
+        .map(|blob| Blob { offset: 0, length: 0, uncompressed_length: None, ..blob })
+        .collect();
+    let file = IndexFile {
+        packs: vec![IndexPack { id: Id::default(), blobs, time: None }],
+        packs_to_delete: Vec::new(),
+    };
+    Ok(Response::Index {
+        chunks: repository.cipher.seal_json(&file)?.into(),
+        trees: usable(BlobType::Tree).map(|blob| blob.id).collect(),
+    })
 }
 
 /// Proves from the target alone that the snapshot is complete, and fills in what it contains.
@@ -112,7 +149,9 @@ fn check_snapshot(repository: &OpenRepository, tree: Id, snapshot: Snapshot) -> 
     let totals = scan.add_root(tree)?;
     totals.check_limits()?;
     match index.packs.iter().find(|pack| !pack.is_usable() && scan.needs(pack)) {
-        Some(pack) => Err(damaged(format!("the pack {} was removed while the backup ran", pack.id))),
+        Some(pack) => {
+            Err(damaged(format!("the pack {} was removed while the backup ran", pack.id)))
+        }
         None => Ok(Snapshot { stream, files: totals.files, bytes: totals.bytes, ..snapshot }),
     }
 }

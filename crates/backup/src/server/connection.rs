@@ -36,7 +36,11 @@ impl<'a> NodeConnection<'a> {
                 Request::Progress(progress) => (self.report)(progress),
                 Request::End(Err(mut error)) => {
                     let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
-                    *text = text.chars().filter(|character| !character.is_control()).take(ERROR_CHARACTERS_MAX).collect();
+                    *text = text
+                        .chars()
+                        .filter(|character| !character.is_control())
+                        .take(ERROR_CHARACTERS_MAX)
+                        .collect();
                     return Err(error);
                 }
                 request => return Ok(request),
@@ -47,7 +51,9 @@ impl<'a> NodeConnection<'a> {
     pub(super) fn respond(&self, response: Result<Response>) -> Result {
         write_frame(&self.socket, &response).map_err(|error| match error.kind() {
             // The node may have sent the reason before it closed the stream.
-            std::io::ErrorKind::BrokenPipe => self.receive().err().unwrap_or_else(|| broken_stream(error)),
+            std::io::ErrorKind::BrokenPipe => {
+                self.receive().err().unwrap_or_else(|| broken_stream(error))
+            }
             _ => broken_stream(error),
         })
     }

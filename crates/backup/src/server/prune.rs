@@ -1,15 +1,17 @@
 //! Removes snapshots, and frees the space of the blobs that no other snapshot needs.
 //!
-//! A deposed leader may still run this while its successor adds a snapshot. So an unneeded pack is first only retired: backups no longer
-//! refer to it, but a restore still reads it. A later cleanup deletes it, or makes it active again if a snapshot needs it.
+//! A deposed leader may still run this while its successor adds a snapshot. So an unneeded pack is
+//! first only retired: backups no longer refer to it, but a restore still reads it. A later cleanup
+//! deletes it, or makes it active again if a snapshot needs it.
 //!
-//! `rustic_core` has the same two steps. Its cleanup holds several whole directories in memory, and knows no damaged packs.
+//! `rustic_core` has the same two steps. Its cleanup holds several whole directories in memory, and
+//! knows no damaged packs.
 
 use crate::{
     error::{Result, refused},
     repository::{
-        Blob, Folder, INDEX_BLOBS_MAX, Index, IndexPack, IndexWriter, OpenRepository, PACK_BYTES, Pack, PackBuilder, TreeReader, TreeScan,
-        damaged_pack,
+        Blob, Folder, INDEX_BLOBS_MAX, Index, IndexPack, IndexWriter, OpenRepository, PACK_BYTES,
+        Pack, PackBuilder, TreeReader, TreeScan, damaged_pack,
     },
 };
 use jiff::{SignedDuration, Timestamp};
@@ -33,8 +35,14 @@ enum PackDecision {
 }
 
 /// Returns whether retired packs remain, which a later call deletes.
-pub(crate) fn forget_snapshots(repository: &OpenRepository, ids: &[String], now: Timestamp) -> Result<bool> {
-    let parse = |id: &String| id.parse().map_err(|_| refused(format!("{id:?} is not the ID of a snapshot")));
+pub(crate) fn forget_snapshots(
+    repository: &OpenRepository,
+    ids: &[String],
+    now: Timestamp,
+) -> Result<bool> {
+    let parse = |id: &String| {
+        id.parse().map_err(|_| refused(format!("{id:?} is not the ID of a snapshot")))
+    };
     for id in ids.iter().map(parse).collect::<Result<Vec<Id>>>()? {
         repository.remove(Folder::Snapshots, id)?;
     }
@@ -45,20 +53,28 @@ pub(crate) fn forget_snapshots(repository: &OpenRepository, ids: &[String], now:
     for stored in repository.list_snapshots()? {
         scan.add_root(stored.tree)?;
     }
-    let decisions: Vec<_> = index.packs.iter().map(|pack| (pack, decide(pack, &index, &scan, now))).collect();
-    let packs_to = |selected| decisions.iter().filter(move |(_, decision)| *decision == selected).map(|(pack, _)| *pack);
+    let decisions: Vec<_> =
+        index.packs.iter().map(|pack| (pack, decide(pack, &index, &scan, now))).collect();
+    let packs_to = |selected| {
+        decisions.iter().filter(move |(_, decision)| *decision == selected).map(|(pack, _)| *pack)
+    };
     let has_retired_packs = decisions.iter().any(|(pack, decision)| match decision {
         PackDecision::Keep => pack.retired_at.is_some(),
         PackDecision::Repack | PackDecision::Retire => true,
         PackDecision::Reactivate | PackDecision::Delete => false,
     });
 
-    let is_index_compact = !index.has_duplicates && index.files.len() <= index.blobs.len() / INDEX_BLOBS_MAX + SMALL_INDEX_FILES_MAX;
-    if is_index_compact && index.damaged_file.is_none() && packs_to(PackDecision::Keep).count() == decisions.len() {
+    let is_index_compact = !index.has_duplicates
+        && index.files.len() <= index.blobs.len() / INDEX_BLOBS_MAX + SMALL_INDEX_FILES_MAX;
+    if is_index_compact
+        && index.damaged_file.is_none()
+        && packs_to(PackDecision::Keep).count() == decisions.len()
+    {
         return Ok(has_retired_packs);
     }
 
-    // The deletions come first, and a failed repack stops nothing else. So a full target gets space back.
+    // The deletions come first, and a failed repack stops nothing else. So a full target gets space
+    // back.
     for pack in packs_to(PackDecision::Delete) {
         repository.remove(Folder::Packs, pack.id)?;
         if pack.is_damaged {
@@ -75,7 +91,11 @@ pub(crate) fn forget_snapshots(repository: &OpenRepository, ids: &[String], now:
             PackDecision::Retire => Some(now),
             PackDecision::Delete => continue,
         };
-        writer.list_pack(IndexPack { id: pack.id, blobs: index.blobs[pack.blobs.clone()].to_vec(), time })?;
+        writer.list_pack(IndexPack {
+            id: pack.id,
+            blobs: index.blobs[pack.blobs.clone()].to_vec(),
+            time,
+        })?;
     }
     writer.flush()?;
     index.files.iter().try_for_each(|id| repository.remove(Folder::Indexes, *id))?;
@@ -89,7 +109,11 @@ fn decide(pack: &Pack, index: &Index, scan: &TreeScan<'_>, now: Timestamp) -> Pa
         Some(_) if needed_bytes > 0 => PackDecision::Reactivate,
         Some(time) if now.duration_since(time) >= RETIREMENT => PackDecision::Delete,
         None if needed_bytes == 0 => PackDecision::Retire,
-        None if !pack.is_damaged && (total_bytes - needed_bytes) * 100 > total_bytes * UNNEEDED_PERCENT_MAX => PackDecision::Repack,
+        None if !pack.is_damaged
+            && (total_bytes - needed_bytes) * 100 > total_bytes * UNNEEDED_PERCENT_MAX =>
+        {
+            PackDecision::Repack
+        }
         _ => PackDecision::Keep,
     }
 }
@@ -110,6 +134,9 @@ fn repack(repository: &OpenRepository, packs: &[&Pack], scan: &TreeScan<'_>) -> 
             }
         }
     }
-    builders.into_iter().filter(|builder| builder.bytes() > 0).try_for_each(|builder| writer.store_built_pack(builder))?;
+    builders
+        .into_iter()
+        .filter(|builder| builder.bytes() > 0)
+        .try_for_each(|builder| writer.store_built_pack(builder))?;
     writer.flush()
 }

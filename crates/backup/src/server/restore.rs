@@ -1,4 +1,5 @@
-//! Sends one snapshot to a node. The chunks stay compressed and encrypted, and the node checks them.
+//! Sends one snapshot to a node. The chunks stay compressed and encrypted, and the node checks
+//! them.
 
 use super::connection::NodeConnection;
 use crate::{
@@ -34,29 +35,44 @@ pub(super) fn send_snapshot(
         return Err(refused("the snapshot has a directory, not a stream"));
     }
 
-    // The walk below trusts the names, the depth and the size of the tree. Another writer than a leader may have stored the snapshot.
+    // The walk below trusts the names, the depth and the size of the tree. Another writer than a
+    // leader may have stored the snapshot.
     if range.is_none() {
         TreeScan::new(&reader).add_root(stored.tree)?.check_limits()?;
     }
 
     // A stream has no holes.
     let offers_holes = range.is_none();
-    node.respond(Ok(Response::Restore { cipher: repository.cipher.clone(), snapshot: stored.snapshot.clone(), offers_holes }))?;
+    node.respond(Ok(Response::Restore {
+        cipher: repository.cipher.clone(),
+        snapshot: stored.snapshot.clone(),
+        offers_holes,
+    }))?;
     let (sends_holes, is_batch_requested) = match node.receive()? {
         Request::AcceptHoles if offers_holes => (true, false),
         Request::ReadItems => (false, true),
         _ => return Err(VolumeError::unexpected_message()),
     };
 
-    let mut sender =
-        ItemSender { reader: &reader, node, sends_holes, is_batch_requested, batch: Batch::default(), linked_files: HashMap::new() };
+    let mut sender = ItemSender {
+        reader: &reader,
+        node,
+        sends_holes,
+        is_batch_requested,
+        batch: Batch::default(),
+        linked_files: HashMap::new(),
+    };
     match range {
         Some(range) => sender.add_chunks(&top, &range)?,
         None => sender.add_node(if top.is_dir() { b"" } else { top.name.as_bytes() }, &top)?,
     }
     sender.batch.items.push(RestoreItem::End);
     sender.send_batch()?;
-    if matches!(node.receive()?, Request::End(Ok(()))) { Ok(stored.snapshot) } else { Err(VolumeError::unexpected_message()) }
+    if matches!(node.receive()?, Request::End(Ok(()))) {
+        Ok(stored.snapshot)
+    } else {
+        Err(VolumeError::unexpected_message())
+    }
 }
 
 struct ItemSender<'a> {
@@ -81,22 +97,35 @@ struct Batch {
 impl ItemSender<'_> {
     fn add_node(&mut self, path: &[u8], node: &Node) -> Result {
         if node.is_file() && node.meta.links > 1 {
-            let original = self.linked_files.entry((node.meta.device_id, node.meta.inode)).or_insert_with(|| path.to_vec()).clone();
+            let original = self
+                .linked_files
+                .entry((node.meta.device_id, node.meta.inode))
+                .or_insert_with(|| path.to_vec())
+                .clone();
             if original != path {
                 let bytes = path.len() + original.len();
-                return self.add_item(RestoreItem::HardLink { path: path.to_vec().into(), original: original.into() }, bytes);
+                return self.add_item(
+                    RestoreItem::HardLink { path: path.to_vec().into(), original: original.into() },
+                    bytes,
+                );
             }
         }
         let entry = entry_of(path, node);
-        let xattr_bytes: usize = entry.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let xattr_bytes: usize =
+            entry.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
         let target_bytes = if let Kind::Symlink(target) = &entry.kind { target.len() } else { 0 };
-        self.add_item(RestoreItem::Entry { entry, bytes: node.meta.size }, path.len() + xattr_bytes + target_bytes)?;
+        self.add_item(
+            RestoreItem::Entry { entry, bytes: node.meta.size },
+            path.len() + xattr_bytes + target_bytes,
+        )?;
         if node.is_file() {
             return self.add_chunks(node, &WHOLE_FILE);
         }
         let Some(tree) = node.subtree else { return Ok(()) };
         let separator: &[u8] = if path.is_empty() { b"" } else { b"/" };
-        self.reader.visit_nodes(*tree, &mut |child| self.add_node(&[path, separator, child.name().as_bytes()].concat(), &child))
+        self.reader.visit_nodes(*tree, &mut |child| {
+            self.add_node(&[path, separator, child.name().as_bytes()].concat(), &child)
+        })
     }
 
     fn add_chunks(&mut self, node: &Node, selection: &Range<u64>) -> Result {
@@ -105,7 +134,8 @@ impl ItemSender<'_> {
         for id in node.content.iter().flatten() {
             let position = index.require(BlobType::Data, **id)?;
             let blob = index.blobs[position];
-            let within_chunk = |offset: u64| offset.saturating_sub(start).min(blob.plain_bytes()) as usize;
+            let within_chunk =
+                |offset: u64| offset.saturating_sub(start).min(blob.plain_bytes()) as usize;
             let range = within_chunk(selection.start)..within_chunk(selection.end);
             start += blob.plain_bytes();
 
@@ -113,14 +143,20 @@ impl ItemSender<'_> {
                 self.add_hole(blob.plain_bytes())?;
             } else if !range.is_empty() {
                 self.batch.chunks.push((position, self.batch.items.len()));
-                let chunk = RestoreItem::Chunk { blob, pack: index.pack_of(position).id, sealed: Vec::new().into(), range };
+                let chunk = RestoreItem::Chunk {
+                    blob,
+                    pack: index.pack_of(position).id,
+                    sealed: Vec::new().into(),
+                    range,
+                };
                 self.add_item(chunk, blob.length as usize)?;
             }
         }
         Ok(())
     }
 
-    /// The entry of a file precedes its contents, so a hole at the end of the batch belongs to the same file.
+    /// The entry of a file precedes its contents, so a hole at the end of the batch belongs to the
+    /// same file.
     fn add_hole(&mut self, bytes: u64) -> Result {
         if let Some(RestoreItem::Hole(earlier_bytes)) = self.batch.items.last_mut() {
             *earlier_bytes += bytes;
@@ -143,22 +179,28 @@ impl ItemSender<'_> {
         let range_of = |position: usize| index.blobs[position].range();
         chunks.sort_unstable();
         let runs = chunks.chunk_by(|&(left, _), &(right, _)| {
-            index.pack_of(left).blobs.contains(&right) && range_of(right).start <= range_of(left).end + GAP_BYTES_MAX
+            index.pack_of(left).blobs.contains(&right)
+                && range_of(right).start <= range_of(left).end + GAP_BYTES_MAX
         });
         for run in runs {
             let (first, _) = run[0];
             let (last, _) = run[run.len() - 1];
             let start = range_of(first).start;
-            let data = index.pack_of(first).read(self.reader.repository, start..range_of(last).end)?;
+            let data =
+                index.pack_of(first).read(self.reader.repository, start..range_of(last).end)?;
             for (_, item) in run {
                 if let RestoreItem::Chunk { blob, sealed, .. } = &mut items[*item] {
-                    sealed.extend_from_slice(&data[blob.range().start - start..blob.range().end - start]);
+                    sealed.extend_from_slice(
+                        &data[blob.range().start - start..blob.range().end - start],
+                    );
                 }
             }
         }
 
         if !take(&mut self.is_batch_requested) {
-            let Request::ReadItems = self.node.receive()? else { return Err(VolumeError::unexpected_message()) };
+            let Request::ReadItems = self.node.receive()? else {
+                return Err(VolumeError::unexpected_message());
+            };
         }
         self.node.respond(Ok(Response::Items(items)))
     }

@@ -3,12 +3,18 @@
 use super::connection::ProgressReporter;
 use crate::{
     error::{Result, damaged},
-    repository::{Folder, Index, OpenRepository, Pack, TreeReader, TreeScan, damaged_pack, read_checked_blobs},
+    repository::{
+        Folder, Index, OpenRepository, Pack, TreeReader, TreeScan, damaged_pack, read_checked_blobs,
+    },
 };
 use swarm_volumes::backup::Progress;
 
 /// Fails for newly found damage, and for as long as a snapshot needs a damaged pack.
-pub(crate) fn verify_repository(repository: &OpenRepository, part: Option<(u32, u32)>, report: ProgressReporter<'_>) -> Result {
+pub(crate) fn verify_repository(
+    repository: &OpenRepository,
+    part: Option<(u32, u32)>,
+    report: ProgressReporter<'_>,
+) -> Result {
     // The index that is read afterwards covers these snapshots, even while a backup runs.
     let snapshots = repository.list_snapshots()?;
     let mut index = Index::load(repository)?;
@@ -23,7 +29,10 @@ pub(crate) fn verify_repository(repository: &OpenRepository, part: Option<(u32, 
         return Err(damaged_pack(pack.id));
     }
     if let Some(id) = index.damaged_file {
-        return Err(damaged(format!("{} has wrong contents; the next backup replaces it", repository.path_of(Folder::Indexes, id))));
+        return Err(damaged(format!(
+            "{} has wrong contents; the next backup replaces it",
+            repository.path_of(Folder::Indexes, id)
+        )));
     }
     for key in repository.list(Folder::Keys)?.into_keys() {
         if repository.read_intact(Folder::Keys, key)?.is_some() {
@@ -33,12 +42,23 @@ pub(crate) fn verify_repository(repository: &OpenRepository, part: Option<(u32, 
     Err(damaged("the key file that restic needs is missing or has wrong contents"))
 }
 
-fn read_packs(repository: &OpenRepository, index: &mut Index, (part, parts): (u32, u32), report: ProgressReporter<'_>) -> Result {
+fn read_packs(
+    repository: &OpenRepository,
+    index: &mut Index,
+    (part, parts): (u32, u32),
+    report: ProgressReporter<'_>,
+) -> Result {
     // A damaged pack is always read, because the operator may have replaced it.
-    let is_selected = |pack: &Pack| pack.is_damaged || pack.id.as_u32().checked_rem(parts) == part.checked_rem(parts);
-    let packs: Vec<_> =
-        index.packs.iter_mut().filter(|pack| pack.retired_at.is_none() && !pack.blobs.is_empty() && is_selected(pack)).collect();
-    let mut progress = Progress { done_bytes: 0, total_bytes: packs.iter().map(|pack| pack.bytes).sum() };
+    let is_selected = |pack: &Pack| {
+        pack.is_damaged || pack.id.as_u32().checked_rem(parts) == part.checked_rem(parts)
+    };
+    let packs: Vec<_> = index
+        .packs
+        .iter_mut()
+        .filter(|pack| pack.retired_at.is_none() && !pack.blobs.is_empty() && is_selected(pack))
+        .collect();
+    let mut progress =
+        Progress { done_bytes: 0, total_bytes: packs.iter().map(|pack| pack.bytes).sum() };
     let mut outcome = Ok(());
     for pack in packs {
         let blobs = read_checked_blobs(repository, pack.id)?;

@@ -5,7 +5,8 @@ use crate::error::{Result, refused};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use object_store::{
-    BackoffConfig, Certificate, ClientOptions, Error, GetOptions, GetResult, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
+    BackoffConfig, Certificate, ClientOptions, Error, GetOptions, GetResult, ObjectStore as _,
+    ObjectStoreExt as _, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder},
     path::Path,
 };
@@ -33,26 +34,43 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(crate) fn new(target: &BackupTarget, name: &str, prefix: &str) -> Result<Self> {
-        let invalid = |error: Error| refused(format!("the settings for {} are invalid: {}", target.url, root_cause(&error)));
+        let invalid = |error: Error| {
+            refused(format!("the settings for {} are invalid: {}", target.url, root_cause(&error)))
+        };
         let is_plain_http = target.endpoint.starts_with("http://");
-        let options =
-            ClientOptions::new().with_allow_http(is_plain_http).with_no_system_certificates(is_plain_http).with_timeout(REQUEST_TIMEOUT);
+        let options = ClientOptions::new()
+            .with_allow_http(is_plain_http)
+            .with_no_system_certificates(is_plain_http)
+            .with_timeout(REQUEST_TIMEOUT);
         let roots = Certificate::from_pem_bundle(target.ca_bundle.as_bytes()).map_err(invalid)?;
-        let backoff = BackoffConfig { init_backoff: Duration::from_millis(500), max_backoff: Duration::from_secs(2), base: 3.0 };
+        let backoff = BackoffConfig {
+            init_backoff: Duration::from_millis(500),
+            max_backoff: Duration::from_secs(2),
+            base: 3.0,
+        };
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(name)
-            .with_client_options(roots.into_iter().fold(options, ClientOptions::with_root_certificate))
-            .with_retry(RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: REQUEST_TIMEOUT + FIRST_REQUEST_TIMEOUT })
+            .with_client_options(
+                roots.into_iter().fold(options, ClientOptions::with_root_certificate),
+            )
+            .with_retry(RetryConfig {
+                backoff,
+                max_retries: RETRIES_MAX,
+                retry_timeout: REQUEST_TIMEOUT + FIRST_REQUEST_TIMEOUT,
+            })
             .with_disable_bulk_delete(true);
         if !target.endpoint.is_empty() {
-            let endpoint = url::Url::parse(&target.endpoint).map_err(|error| refused(format!("the S3 endpoint is invalid: {error}")))?;
+            let endpoint = url::Url::parse(&target.endpoint)
+                .map_err(|error| refused(format!("the S3 endpoint is invalid: {error}")))?;
             builder = builder.with_endpoint(endpoint.as_str().trim_end_matches('/'));
         }
         if !target.region.is_empty() {
             builder = builder.with_region(&target.region);
         }
         if !target.access_key_id.is_empty() {
-            builder = builder.with_access_key_id(&target.access_key_id).with_secret_access_key(&target.secret_access_key);
+            builder = builder
+                .with_access_key_id(&target.access_key_id)
+                .with_secret_access_key(&target.secret_access_key);
         }
         if !target.session_token.is_empty() {
             builder = builder.with_token(&target.session_token);
@@ -66,15 +84,28 @@ impl Bucket {
         })
     }
 
-    fn request<T>(&self, verb: &str, path: &str, send: impl AsyncFnOnce(&Path) -> object_store::Result<T>) -> Result<T> {
+    fn request<T>(
+        &self,
+        verb: &str,
+        path: &str,
+        send: impl AsyncFnOnce(&Path) -> object_store::Result<T>,
+    ) -> Result<T> {
         let path = Path::parse(format!("{}/{path}", self.prefix)).map_err(refused)?;
-        let timeout = if self.is_first_request.replace(false) { FIRST_REQUEST_TIMEOUT } else { Duration::MAX };
+        let timeout = if self.is_first_request.replace(false) {
+            FIRST_REQUEST_TIMEOUT
+        } else {
+            Duration::MAX
+        };
         let describe = |cause: &str| format!("could not {verb} {}: {cause}", self.url);
         match self.runtime.block_on(async { tokio::time::timeout(timeout, send(&path)).await }) {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error @ Error::Generic { .. })) => Err(VolumeError::Interrupted(describe(&root_cause(&error)))),
+            Ok(Err(error @ Error::Generic { .. })) => {
+                Err(VolumeError::Interrupted(describe(&root_cause(&error))))
+            }
             Ok(Err(error)) => Err(refused(describe(&root_cause(&error)))),
-            Err(_) => Err(VolumeError::Interrupted(describe("the service does not respond; check the endpoint and the credentials"))),
+            Err(_) => Err(VolumeError::Interrupted(describe(
+                "the service does not respond; check the endpoint and the credentials",
+            ))),
         }
     }
 }
@@ -82,11 +113,15 @@ impl Bucket {
 impl Store for Bucket {
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
         let options = GetOptions::new().with_range(range);
-        let outcome = self.request("read from", path, async |path| match self.client.get_opts(path, options).await {
-            Err(error) if is_missing_object(&error) => Ok(None),
-            response => read_body(response?).await.map(Some),
+        let outcome = self.request("read from", path, async |path| {
+            match self.client.get_opts(path, options).await {
+                Err(error) if is_missing_object(&error) => Ok(None),
+                response => read_body(response?).await.map(Some),
+            }
         })?;
-        outcome.transpose().map_err(|error| refused(format!("could not read {}/{path}: {error}", self.url)))
+        outcome
+            .transpose()
+            .map_err(|error| refused(format!("could not read {}/{path}: {error}", self.url)))
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
@@ -96,17 +131,21 @@ impl Store for Bucket {
             while check_object_count(objects.len()).is_ok()
                 && let Some(object) = listing.try_next().await?
             {
-                objects.push((object.location.filename().unwrap_or_default().to_owned(), object.size));
+                objects
+                    .push((object.location.filename().unwrap_or_default().to_owned(), object.size));
             }
             Ok(objects)
         })?;
 
-        check_object_count(objects.len()).map_err(|error| refused(format!("could not list {}/{folder}: {error}", self.url)))?;
+        check_object_count(objects.len())
+            .map_err(|error| refused(format!("could not list {}/{folder}: {error}", self.url)))?;
         Ok(objects)
     }
 
     fn write(&self, path: &str, data: Bytes) -> Result {
-        self.request("write to", path, async |path| self.client.put(path, data.into()).await.map(drop))
+        self.request("write to", path, async |path| {
+            self.client.put(path, data.into()).await.map(drop)
+        })
     }
 
     fn remove(&self, path: &str) -> Result {
@@ -139,10 +178,18 @@ fn is_missing_object(error: &Error) -> bool {
     matches!(error, Error::NotFound { .. }) && !root_cause(error).contains("NoSuchBucket")
 }
 
-/// Takes only the code and the message from a response, because the rest may quote the request with its session token.
+/// Takes only the code and the message from a response, because the rest may quote the request with
+/// its session token.
 fn root_cause(error: &dyn std::error::Error) -> String {
     let text = successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string();
     let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-    let summary = element("Code").map(|code| format!("{} ({code})", element("Message").unwrap_or("the request failed")));
-    summary.as_ref().unwrap_or(&text).chars().filter(|character| !character.is_control()).take(CAUSE_CHARACTERS_MAX).collect()
+    let summary = element("Code")
+        .map(|code| format!("{} ({code})", element("Message").unwrap_or("the request failed")));
+    summary
+        .as_ref()
+        .unwrap_or(&text)
+        .chars()
+        .filter(|character| !character.is_control())
+        .take(CAUSE_CHARACTERS_MAX)
+        .collect()
 }

@@ -1,7 +1,8 @@
 //! Stores objects as files.
 //!
-//! The target may be a share that other hosts write, or the folder of a user. A link `volumes -> /etc` in it must not make the leader write
-//! or delete there, so no access follows a link below the root.
+//! The target may be a share that other hosts write, or the folder of a user. A link
+//! `volumes -> /etc` in it must not make the leader write or delete there, so no access follows a
+//! link below the root.
 
 use super::objects::{Store, check_object_bytes, check_object_count};
 use crate::error::{Result, refused};
@@ -21,8 +22,8 @@ use swarm_files::{
 /// Another process may still write a younger temporary file.
 const PARTIAL_FILE_AGE: Duration = Duration::from_secs(3600);
 const FOLDER_MODE: u32 = 0o700;
-/// The backups of volumes and images leave this much free, or a tenth of a small disk. That of the state goes on to the lower reserve of
-/// [`Store::require_space`].
+/// The backups of volumes and images leave this much free, or a tenth of a small disk. That of the
+/// state goes on to the lower reserve of [`Store::require_space`].
 const STATE_RESERVE_BYTES: u64 = 2 << 30;
 
 pub(crate) struct Directory(pub(crate) PathBuf);
@@ -31,8 +32,15 @@ pub(crate) struct Directory(pub(crate) PathBuf);
 type FileVisitor<'a> = dyn FnMut(&beneath::Directory, &OsStr, &EntryStatus) -> io::Result<()> + 'a;
 
 impl Directory {
-    fn access<T>(&self, verb: &str, path: &str, action: impl FnOnce() -> io::Result<T>) -> Result<T> {
-        action().map_err(|error| refused(format!("could not {verb} {}: {error}", self.0.join(path).display())))
+    fn access<T>(
+        &self,
+        verb: &str,
+        path: &str,
+        action: impl FnOnce() -> io::Result<T>,
+    ) -> Result<T> {
+        action().map_err(|error| {
+            refused(format!("could not {verb} {}: {error}", self.0.join(path).display()))
+        })
     }
 
     /// Never creates the root, which is missing if its file system is not mounted.
@@ -110,23 +118,30 @@ impl Store for Directory {
     }
 
     fn create_root(&self) -> Result {
-        self.access("create", "", || beneath::Directory::ensure(&self.0, LinkPolicy::Protected, FOLDER_MODE).map(drop))
+        self.access("create", "", || {
+            beneath::Directory::ensure(&self.0, LinkPolicy::Protected, FOLDER_MODE).map(drop)
+        })
     }
 
     fn require_space(&self) -> Result {
-        self.access("write to", "", || swarm_volumes::backup::require_space(&self.open_root()?).map_err(io::Error::other))
+        self.access("write to", "", || {
+            swarm_volumes::backup::require_space(&self.open_root()?).map_err(io::Error::other)
+        })
     }
 
     fn require_room_for_state(&self, bytes: u64) -> Result {
         self.access("write to", "", || {
             let disk = rustix::fs::fstatvfs(self.open_root()?)?;
             let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-            let reserved_bytes = STATE_RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
+            let reserved_bytes =
+                STATE_RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
 
             // Some network file systems report no size.
             let has_size = disk.f_blocks > 0;
             if has_size && free_bytes < reserved_bytes.saturating_add(bytes) {
-                return Err(io::Error::other("the remaining space is reserved for the backups of the state"));
+                return Err(io::Error::other(
+                    "the remaining space is reserved for the backups of the state",
+                ));
             }
             Ok(())
         })
@@ -142,9 +157,15 @@ fn split_path(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
-fn remove_if_abandoned(folder: &beneath::Directory, name: &OsStr, status: &EntryStatus) -> io::Result<()> {
-    let is_partial = name.to_str().is_some_and(|name| name.starts_with('.') && name.ends_with(".new"));
-    let modified_at = UNIX_EPOCH + Duration::from_secs(status.modified_seconds.try_into().unwrap_or(0));
+fn remove_if_abandoned(
+    folder: &beneath::Directory,
+    name: &OsStr,
+    status: &EntryStatus,
+) -> io::Result<()> {
+    let is_partial =
+        name.to_str().is_some_and(|name| name.starts_with('.') && name.ends_with(".new"));
+    let modified_at =
+        UNIX_EPOCH + Duration::from_secs(status.modified_seconds.try_into().unwrap_or(0));
     let is_old = modified_at.elapsed().is_ok_and(|age| age > PARTIAL_FILE_AGE);
 
     if is_partial && is_old {
@@ -153,8 +174,13 @@ fn remove_if_abandoned(folder: &beneath::Directory, name: &OsStr, status: &Entry
     Ok(())
 }
 
-/// Skips the files that vanish meanwhile. A link counts as a file, so its object fails to read instead of seeming lost.
-fn visit_files(folder: &beneath::Directory, depth: usize, visit: &mut FileVisitor<'_>) -> io::Result<()> {
+/// Skips the files that vanish meanwhile. A link counts as a file, so its object fails to read
+/// instead of seeming lost.
+fn visit_files(
+    folder: &beneath::Directory,
+    depth: usize,
+    visit: &mut FileVisitor<'_>,
+) -> io::Result<()> {
     if depth > DEPTH_MAX {
         return Err(io::Error::other(format!("the folder has more than {DEPTH_MAX} levels")));
     }

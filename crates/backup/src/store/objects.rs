@@ -4,7 +4,8 @@ use crate::error::Result;
 use bytes::Bytes;
 use std::{io, ops::Range};
 
-/// The largest object is a pack of 8 MiB that ends with a listing of 128 MiB. A store refuses to read more.
+/// The largest object is a pack of 8 MiB that ends with a listing of 128 MiB. A store refuses to
+/// read more.
 const OBJECT_BYTES_MAX: u64 = 160 << 20;
 /// As many packs hold 80 TB, and their list takes 1 GB of memory. A store refuses to list more.
 const LISTED_OBJECTS_MAX: usize = 10_000_000;
@@ -28,7 +29,8 @@ pub(crate) trait Store {
         Ok(())
     }
 
-    /// Fails if `bytes` more would take the space that only the backups of the state may use. A bucket has no known size.
+    /// Fails if `bytes` more would take the space that only the backups of the state may use. A
+    /// bucket has no known size.
     fn require_room_for_state(&self, _bytes: u64) -> Result {
         Ok(())
     }
@@ -39,10 +41,13 @@ pub(crate) trait Store {
     }
 }
 
-/// A store calls this before it allocates, because each writer of the target chooses the size of an object.
+/// A store calls this before it allocates, because each writer of the target chooses the size of an
+/// object.
 pub(super) fn check_object_bytes(bytes: u64) -> io::Result<usize> {
     if bytes > OBJECT_BYTES_MAX {
-        return Err(io::Error::other(format!("it exceeds {OBJECT_BYTES_MAX} bytes, so no backup has written it")));
+        return Err(io::Error::other(format!(
+            "it exceeds {OBJECT_BYTES_MAX} bytes, so no backup has written it"
+        )));
     }
     Ok(bytes as usize)
 }

@@ -37,9 +37,22 @@ impl<F: Fn(usize) -> Result> Store for InterruptedStore<F> {
     }
 }
 
-fn forget_interrupted(fixture: &Fixture, snapshot: Snapshot, interrupt: impl Fn(usize) -> Result + 'static) -> Result {
-    let store = InterruptedStore { directory: Directory(fixture.path("target")), changes: Cell::new(0), interrupt };
-    forget_snapshots(&fixture.open().with_store(Box::new(store)), &[snapshot.id], jiff::Timestamp::now()).map(drop)
+fn forget_interrupted(
+    fixture: &Fixture,
+    snapshot: Snapshot,
+    interrupt: impl Fn(usize) -> Result + 'static,
+) -> Result {
+    let store = InterruptedStore {
+        directory: Directory(fixture.path("target")),
+        changes: Cell::new(0),
+        interrupt,
+    };
+    forget_snapshots(
+        &fixture.open().with_store(Box::new(store)),
+        &[snapshot.id],
+        jiff::Timestamp::now(),
+    )
+    .map(drop)
 }
 
 #[test]
@@ -64,7 +77,9 @@ fn a_cleanup_may_end_at_any_point() {
         let fixture = Fixture::new();
         let old = fixture.save_file(&data);
         let new = fixture.save_file(&data[..CHUNK]);
-        let outcome = forget_interrupted(&fixture, old.clone(), move |change| if change < point { Ok(()) } else { Err(refused("lost")) });
+        let outcome = forget_interrupted(&fixture, old.clone(), move |change| {
+            if change < point { Ok(()) } else { Err(refused("lost")) }
+        });
         fixture.assert_restores(&new, &data[..CHUNK]);
         (0..3).for_each(|day| fixture.forget(&[&old], day));
         fixture.assert_restores(&new, &data[..CHUNK]);
@@ -91,7 +106,9 @@ fn the_cleanup_of_a_deposed_leader_spares_the_backup_of_its_successor() {
                 move |change| {
                     if change == point {
                         newest.set(fixture.save()?).unwrap();
-                        (0..2).filter(|_| successor_cleans_up).for_each(|day| fixture.forget(&[], day));
+                        (0..2)
+                            .filter(|_| successor_cleans_up)
+                            .for_each(|day| fixture.forget(&[], day));
                     }
                     Ok(())
                 }

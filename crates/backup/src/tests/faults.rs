@@ -2,10 +2,16 @@ use super::*;
 
 /// Returns the pack of the listings and the pack of the chunks.
 fn pack_paths(fixture: &Fixture) -> [PathBuf; 2] {
-    let mut packs: Vec<_> =
-        fixture.open().list(Folder::Packs).unwrap().into_iter().map(|(id, bytes)| (bytes, id.to_hex().to_string())).collect();
+    let mut packs: Vec<_> = fixture
+        .open()
+        .list(Folder::Packs)
+        .unwrap()
+        .into_iter()
+        .map(|(id, bytes)| (bytes, id.to_hex().to_string()))
+        .collect();
     packs.sort();
-    [&packs[0].1, &packs[1].1].map(|name| fixture.path(&format!("target/volumes/db/data/{}/{name}", &name[..2])))
+    [&packs[0].1, &packs[1].1]
+        .map(|name| fixture.path(&format!("target/volumes/db/data/{}/{name}", &name[..2])))
 }
 
 fn flip_bit(path: &Path) {
@@ -16,16 +22,21 @@ fn flip_bit(path: &Path) {
 
 #[test]
 fn a_damaged_pack_is_one_error_and_the_next_backup_replaces_it() {
-    let faults: [fn(&Path); 3] = [flip_bit, |path| fs::remove_file(path).unwrap(), |path| fs::write(path, "short").unwrap()];
+    let faults: [fn(&Path); 3] =
+        [flip_bit, |path| fs::remove_file(path).unwrap(), |path| fs::write(path, "short").unwrap()];
     for (fault, pack) in faults.into_iter().flat_map(|fault| [(fault, 0), (fault, 1)]) {
         let fixture = Fixture::new();
         let data = random_chunks(1);
         let snapshot = fixture.save_file(&data);
         let path = &pack_paths(&fixture)[pack];
         fault(path);
-        let expected = format!("the backup is damaged: the pack {}", path.file_name().unwrap().display());
+        let expected =
+            format!("the backup is damaged: the pack {}", path.file_name().unwrap().display());
         assert_fails(fixture.restore(&snapshot), &expected);
-        assert_fails((0..3).try_for_each(|part| fixture.run(Operation::Verify(Some((part, 3)))).map(drop)), &expected);
+        assert_fails(
+            (0..3).try_for_each(|part| fixture.run(Operation::Verify(Some((part, 3)))).map(drop)),
+            &expected,
+        );
         assert_fails(fixture.run(Operation::Verify(None)), &expected);
         fixture.save().unwrap();
         fixture.assert_restores(&snapshot, &data);
@@ -49,7 +60,14 @@ fn a_backup_replaces_a_damaged_listing_that_it_needs() {
 fn a_damaged_index_or_snapshot_file_stops_no_other_backup() {
     let fixture = Fixture::new();
     let first = fixture.save_file(b"old");
-    let only_file = |folder| fs::read_dir(fixture.path("target/volumes/db").join(folder)).unwrap().next().unwrap().unwrap().path();
+    let only_file = |folder| {
+        fs::read_dir(fixture.path("target/volumes/db").join(folder))
+            .unwrap()
+            .next()
+            .unwrap()
+            .unwrap()
+            .path()
+    };
     let snapshot_file = only_file("snapshots");
     flip_bit(&only_file("index"));
     assert_fails(fixture.run(Operation::Verify(None)), "the next backup replaces it");
@@ -104,9 +122,21 @@ fn no_backup_goes_to_an_empty_mount_point() {
 #[test]
 fn a_target_has_a_valid_url() {
     let mut fixture = Fixture::new();
-    for url in ["", "/backups", "file://backups", "file:///", "file:///a/../b", "s3://", "s3://user:secret@bucket", "s3://bucket//a"] {
+    for url in [
+        "",
+        "/backups",
+        "file://backups",
+        "file:///",
+        "file:///a/../b",
+        "s3://",
+        "s3://user:secret@bucket",
+        "s3://bucket//a",
+    ] {
         fixture.location.target.url = url.to_owned();
-        assert_fails(fixture.run(Operation::List), "must be s3://BUCKET[/PREFIX] or file:///DIRECTORY");
+        assert_fails(
+            fixture.run(Operation::List),
+            "must be s3://BUCKET[/PREFIX] or file:///DIRECTORY",
+        );
     }
 }
 

@@ -15,15 +15,23 @@ pub(super) fn serve(fixture: &Fixture, access: &Access, requests: &[Request]) ->
     requests.iter().try_for_each(|request| write_frame(&mut frames, request))?;
 
     std::thread::scope(|scope| {
-        // A large pack exceeds the buffer of the socket. The write fails if the server refuses an earlier request.
-        scope.spawn(|| (&node_end).write_all(&frames).and_then(|()| node_end.shutdown(std::net::Shutdown::Write)));
+        // A large pack exceeds the buffer of the socket. The write fails if the server refuses an
+        // earlier request.
+        scope.spawn(|| {
+            (&node_end)
+                .write_all(&frames)
+                .and_then(|()| node_end.shutdown(std::net::Shutdown::Write))
+        });
         serve_node(&fixture.location, access, server_end, &|_| {})
     })
 }
 
 fn pack_with(cipher: &Cipher, id: Id, contents: &[u8]) -> Request {
     let mut pack = PackBuilder::default();
-    pack.add_sealed(&Blob { id, kind: BlobType::Data, offset: 0, length: 0, uncompressed_length: None }, &cipher.seal(contents));
+    pack.add_sealed(
+        &Blob { id, kind: BlobType::Data, offset: 0, length: 0, uncompressed_length: None },
+        &cipher.seal(contents),
+    );
     Request::AddPack(pack.finish(cipher).into())
 }
 
@@ -40,10 +48,16 @@ fn a_node_cannot_replace_a_blob_or_exceed_its_access() {
     assert_fails(append(pack_with(&cipher, id, b"good")), "already has");
     assert_fails(append(Request::AddPack(vec![9; 99].into())), "invalid pack");
     assert_fails(append(Request::End(Ok(()))), "invalid message");
-    assert_fails(serve(&fixture, &append_access(), &[Request::BeginRestore(None)]), "invalid message");
+    assert_fails(
+        serve(&fixture, &append_access(), &[Request::BeginRestore(None)]),
+        "invalid message",
+    );
     let read = Access::Read { snapshot: snapshot.id };
     assert_fails(serve(&fixture, &read, &[Request::BeginBackup]), "invalid message");
-    assert_fails(serve(&fixture, &read, &[Request::BeginRestore(None), pack_with(&cipher, id, b"good")]), "invalid message");
+    assert_fails(
+        serve(&fixture, &read, &[Request::BeginRestore(None), pack_with(&cipher, id, b"good")]),
+        "invalid message",
+    );
     assert_eq!(describe_tree(&fixture.path("target")), before);
 }
 
@@ -54,16 +68,37 @@ fn a_node_cannot_commit_a_snapshot_that_does_not_restore() {
     let cipher = fixture.open().cipher;
     let commit = |nodes: Value| {
         let mut pack = PackBuilder::default();
-        let mut add_tree = |nodes| pack.add_plain(&cipher, BlobType::Tree, json!({ "nodes": nodes }).to_string().as_bytes());
+        let mut add_tree = |nodes| {
+            pack.add_plain(
+                &cipher,
+                BlobType::Tree,
+                json!({ "nodes": nodes }).to_string().as_bytes(),
+            )
+        };
         let subtree = add_tree(nodes);
         let tree = add_tree(json!([{ "name": "data", "type": "dir", "subtree": subtree }]));
         let request = || Request::Commit { tree, labels: Labels::new() };
-        serve(&fixture, &append_access(), &[Request::BeginBackup, Request::AddPack(pack.finish(&cipher).into()), request(), request()])
+        serve(
+            &fixture,
+            &append_access(),
+            &[
+                Request::BeginBackup,
+                Request::AddPack(pack.finish(&cipher).into()),
+                request(),
+                request(),
+            ],
+        )
     };
-    assert_fails(commit(json!([{ "name": "a", "type": "file", "content": [Id::random()] }])), "no index lists the blob");
+    assert_fails(
+        commit(json!([{ "name": "a", "type": "file", "content": [Id::random()] }])),
+        "no index lists the blob",
+    );
     assert_fails(commit(json!([{ "name": "a", "type": "file", "size": 9 }])), "is invalid");
     assert_fails(commit(json!([{ "name": "a/b", "type": "file" }])), "is invalid");
-    assert_fails(commit(json!([{ "name": "b", "type": "file" }, { "name": "a", "type": "file" }])), "is invalid");
+    assert_fails(
+        commit(json!([{ "name": "b", "type": "file" }, { "name": "a", "type": "file" }])),
+        "is invalid",
+    );
     assert_eq!(fixture.run(Operation::List).unwrap().snapshots.len(), 1);
     assert_eq!(commit(json!([{ "name": "a", "type": "file" }])).unwrap().files, 1);
 }

@@ -42,8 +42,16 @@ impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("volume")).unwrap();
-        let target = BackupTarget { url: format!("file://{}/target", dir.path().display()), ..BackupTarget::default() };
-        let state = Repository { target, key: BackupKey::from_random([7; 32]), path: STATE_REPOSITORY.to_owned(), is_read_only: false };
+        let target = BackupTarget {
+            url: format!("file://{}/target", dir.path().display()),
+            ..BackupTarget::default()
+        };
+        let state = Repository {
+            target,
+            key: BackupKey::from_random([7; 32]),
+            path: STATE_REPOSITORY.to_owned(),
+            is_read_only: false,
+        };
         OpenRepository::prepare(&state).unwrap();
         Self { dir, location: Repository { path: "volumes/db".to_owned(), ..state } }
     }
@@ -57,9 +65,21 @@ impl Fixture {
     }
 
     /// A restored stream goes to the file `output`.
-    fn run_with_input(&self, operation: Operation, input: impl Read + Send + 'static) -> Result<Report> {
-        let streams = Streams { input: Box::new(input), output: Box::new(fs::File::create(self.path("output"))?) };
-        run_job(Job::Manager(self.location.clone().into(), operation.into()), UnixStream::pair()?.0, streams, &|_| {})
+    fn run_with_input(
+        &self,
+        operation: Operation,
+        input: impl Read + Send + 'static,
+    ) -> Result<Report> {
+        let streams = Streams {
+            input: Box::new(input),
+            output: Box::new(fs::File::create(self.path("output"))?),
+        };
+        run_job(
+            Job::Manager(self.location.clone().into(), operation.into()),
+            UnixStream::pair()?.0,
+            streams,
+            &|_| {},
+        )
     }
 
     fn run(&self, operation: Operation) -> Result<Report> {
@@ -69,7 +89,11 @@ impl Fixture {
     fn save(&self) -> Result<Snapshot> {
         let files = FrozenFiles::of_idle(&self.path("volume"))?;
         let labels = Labels::from([("stack".to_owned(), "shop".to_owned())]);
-        self.run(Operation::Local(append_access(), Transfer::SaveTree { copy: files.copy(), labels }))?.into_snapshot()
+        self.run(Operation::Local(
+            append_access(),
+            Transfer::SaveTree { copy: files.copy(), labels },
+        ))?
+        .into_snapshot()
     }
 
     fn save_file(&self, contents: &[u8]) -> Snapshot {
@@ -83,7 +107,8 @@ impl Fixture {
     }
 
     fn read(&self, snapshot: &Snapshot, transfer: Transfer) -> Result<Snapshot> {
-        self.run(Operation::Local(Access::Read { snapshot: snapshot.id.clone() }, transfer))?.into_snapshot()
+        self.run(Operation::Local(Access::Read { snapshot: snapshot.id.clone() }, transfer))?
+            .into_snapshot()
     }
 
     fn restore(&self, snapshot: &Snapshot) -> Result<Snapshot> {
@@ -99,7 +124,12 @@ impl Fixture {
 
     fn forget(&self, snapshots: &[&Snapshot], days_later: i64) {
         let ids: Vec<_> = snapshots.iter().map(|snapshot| snapshot.id.clone()).collect();
-        forget_snapshots(&self.open(), &ids, jiff::Timestamp::now() + SignedDuration::from_hours(24 * days_later)).unwrap();
+        forget_snapshots(
+            &self.open(),
+            &ids,
+            jiff::Timestamp::now() + SignedDuration::from_hours(24 * days_later),
+        )
+        .unwrap();
     }
 
     fn stored_chunks(&self) -> usize {
@@ -108,7 +138,11 @@ impl Fixture {
 }
 
 fn append_access() -> Access {
-    Access::Append { time: Timestamp::from_system(std::time::SystemTime::now()), hostname: "h1".to_owned(), limit: None }
+    Access::Append {
+        time: Timestamp::from_system(std::time::SystemTime::now()),
+        hostname: "h1".to_owned(),
+        limit: None,
+    }
 }
 
 /// The result does not compress.
@@ -126,7 +160,12 @@ fn describe_tree(root: &Path) -> Vec<String> {
         let mut contents = Vec::new();
         frozen.contents.read_to_end(&mut contents).unwrap();
         frozen.entry.attributes.accessed = (0, 0);
-        format!("{:?} {} {:?}", frozen.entry, frozen.links, aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &contents))
+        format!(
+            "{:?} {} {:?}",
+            frozen.entry,
+            frozen.links,
+            aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &contents)
+        )
     });
     entries.collect()
 }

@@ -40,8 +40,12 @@ fn a_restore_keeps_each_kind_of_file_with_its_attributes() {
 fn holes_of_any_size_and_position_return_as_holes() {
     let fixture = Fixture::new();
     let data = random_chunks(1);
-    let layouts: [(&[usize], usize); 4] =
-        [(&[], 255 * CHUNK + 7), (&[0, 3 * CHUNK + 5, 200 * CHUNK], 201 * CHUNK), (&[CHUNK], 9 * CHUNK), (&[130 * CHUNK - 1], 0)];
+    let layouts: [(&[usize], usize); 4] = [
+        (&[], 255 * CHUNK + 7),
+        (&[0, 3 * CHUNK + 5, 200 * CHUNK], 201 * CHUNK),
+        (&[CHUNK], 9 * CHUNK),
+        (&[130 * CHUNK - 1], 0),
+    ];
     for (name, (offsets, bytes)) in layouts.into_iter().enumerate() {
         let file = fs::File::create(fixture.path(&format!("volume/{name}"))).unwrap();
         file.set_len(bytes as u64).unwrap();
@@ -81,9 +85,14 @@ fn a_backup_reads_no_hole() {
 fn a_directory_may_be_empty_or_large() {
     let fixture = Fixture::new();
     for count in [0, 1100] {
-        (0..count).for_each(|number| fs::write(fixture.path(&format!("volume/{number:099}")), number.to_string()).unwrap());
+        (0..count).for_each(|number| {
+            fs::write(fixture.path(&format!("volume/{number:099}")), number.to_string()).unwrap()
+        });
         assert_eq!(fixture.restore(&fixture.save().unwrap()).unwrap().files, count);
-        assert_eq!(describe_tree(&fixture.path("restored")), describe_tree(&fixture.path("volume")));
+        assert_eq!(
+            describe_tree(&fixture.path("restored")),
+            describe_tree(&fixture.path("volume"))
+        );
     }
 }
 
@@ -111,7 +120,9 @@ fn a_stream_returns_whole_in_parts_and_as_a_file() {
     let snapshot = fixture.save_stream(Cursor::new(data.clone())).unwrap();
     assert_eq!((snapshot.stream.as_deref(), snapshot.bytes), (Some("dump"), data.len() as u64));
     for range in [0..data.len(), 5..data.len() - 1, 32 * CHUNK + 1..32 * CHUNK + 9] {
-        fixture.read(&snapshot, Transfer::RestoreRange(range.start as u64..range.end as u64)).unwrap();
+        fixture
+            .read(&snapshot, Transfer::RestoreRange(range.start as u64..range.end as u64))
+            .unwrap();
         assert!(fs::read(fixture.path("output")).unwrap() == data[range]);
     }
     fixture.restore(&snapshot).unwrap();

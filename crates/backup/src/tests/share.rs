@@ -19,10 +19,17 @@ impl Read for FailingDump {
 fn a_stream_without_an_end_stops_at_the_limit_and_leaves_no_pack() {
     let fixture = Fixture::new();
     let limit = GrowthLimit { bytes: 12 * MIB as u64, refusal: "the quota is used up".to_owned() };
-    let access = Access::Append { time: Timestamp::from_nanos(1), hostname: "h1".to_owned(), limit: Some(limit) };
+    let access = Access::Append {
+        time: Timestamp::from_nanos(1),
+        hostname: "h1".to_owned(),
+        limit: Some(limit),
+    };
     let transfer = Transfer::SaveStream { name: "dump".to_owned(), labels: Labels::new() };
 
-    let outcome = fixture.run_with_input(Operation::Local(access, transfer), fs::File::open("/dev/urandom").unwrap());
+    let outcome = fixture.run_with_input(
+        Operation::Local(access, transfer),
+        fs::File::open("/dev/urandom").unwrap(),
+    );
 
     assert_fails(outcome, "the quota is used up");
     assert_eq!(fixture.stored_chunks(), 0);

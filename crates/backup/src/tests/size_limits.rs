@@ -13,15 +13,28 @@ use std::{
     num::NonZeroU32,
 };
 
-/// Packs the directory `data` of a snapshot. It has `innermost` below `levels` directories, each of which exists under all `names`.
-fn pack_tree(fixture: &Fixture, innermost: Value, levels: usize, names: &[&str]) -> (PackBuilder, Id) {
+/// Packs the directory `data` of a snapshot. It has `innermost` below `levels` directories, each of
+/// which exists under all `names`.
+fn pack_tree(
+    fixture: &Fixture,
+    innermost: Value,
+    levels: usize,
+    names: &[&str],
+) -> (PackBuilder, Id) {
     let cipher = fixture.open().cipher;
     let mut pack = PackBuilder::default();
-    let mut add_listing = |nodes: Value| pack.add_plain(&cipher, BlobType::Tree, json!({ "nodes": nodes }).to_string().as_bytes());
+    let mut add_listing = |nodes: Value| {
+        pack.add_plain(&cipher, BlobType::Tree, json!({ "nodes": nodes }).to_string().as_bytes())
+    };
 
     let mut subtree = add_listing(innermost);
     for _ in 0..levels {
-        subtree = add_listing(names.iter().map(|name| json!({ "name": name, "type": "dir", "subtree": subtree })).collect());
+        subtree = add_listing(
+            names
+                .iter()
+                .map(|name| json!({ "name": name, "type": "dir", "subtree": subtree }))
+                .collect(),
+        );
     }
     let root = add_listing(json!([{ "name": "data", "type": "dir", "subtree": subtree }]));
     (pack, root)
@@ -41,10 +54,20 @@ fn commit_tree(innermost: Value, levels: usize, names: &[&str]) -> Result<Snapsh
 fn a_node_cannot_commit_a_file_with_a_huge_description() {
     let commit = |node: Value| commit_tree(json!([node]), 0, &[]);
 
-    commit(json!({ "name": "a".repeat(1024), "type": "file", "user": "a".repeat(1_500_000) })).unwrap();
-    assert_fails(commit(json!({ "name": "a".repeat(1025), "type": "file" })), "the name of a file exceeds 1024 bytes");
-    assert_fails(commit(json!({ "name": "a", "type": "file", "user": "a".repeat(3 << 20) })), "the description of a file exceeds");
-    assert_fails(commit(json!({ "name": "a", "type": "fifo", "content": [Id::default()] })), "is invalid");
+    commit(json!({ "name": "a".repeat(1024), "type": "file", "user": "a".repeat(1_500_000) }))
+        .unwrap();
+    assert_fails(
+        commit(json!({ "name": "a".repeat(1025), "type": "file" })),
+        "the name of a file exceeds 1024 bytes",
+    );
+    assert_fails(
+        commit(json!({ "name": "a", "type": "file", "user": "a".repeat(3 << 20) })),
+        "the description of a file exceeds",
+    );
+    assert_fails(
+        commit(json!({ "name": "a", "type": "fifo", "content": [Id::default()] })),
+        "is invalid",
+    );
 }
 
 #[test]
@@ -84,7 +107,13 @@ fn a_chunk_expands_only_to_its_announced_size_and_to_the_largest_chunk() {
     let is_valid = |bytes: usize, announced_bytes: usize| {
         let plain = vec![0; bytes];
         let uncompressed_length = NonZeroU32::new(announced_bytes as u32);
-        let blob = Blob { id: hash(&plain), kind: BlobType::Data, offset: 0, length: 0, uncompressed_length };
+        let blob = Blob {
+            id: hash(&plain),
+            kind: BlobType::Data,
+            offset: 0,
+            length: 0,
+            uncompressed_length,
+        };
         let mut pack = PackBuilder::default();
         pack.add_sealed(&blob, &cipher.seal(&zstd::bulk::compress(&plain, 1).unwrap()));
         check_pack(&cipher, &pack.finish(&cipher)).is_some()
@@ -99,16 +128,29 @@ fn a_chunk_expands_only_to_its_announced_size_and_to_the_largest_chunk() {
 fn a_snapshot_file_expands_only_to_its_limit() {
     let fixture = Fixture::new();
     fixture.save_file(b"good");
-    fixture.open().add_snapshot(Snapshot { hostname: "a".repeat(2 << 20), ..Snapshot::default() }, Id::default()).unwrap();
+    fixture
+        .open()
+        .add_snapshot(
+            Snapshot { hostname: "a".repeat(2 << 20), ..Snapshot::default() },
+            Id::default(),
+        )
+        .unwrap();
 
     assert_fails(fixture.run(Operation::List), "has wrong contents; delete that file");
 }
 
 #[test]
 fn an_index_file_that_is_too_large_or_has_overlapping_blobs_counts_as_damaged() {
-    let blob = |offset| Blob { id: Id::random(), kind: BlobType::Data, offset, length: 100, uncompressed_length: None };
+    let blob = |offset| Blob {
+        id: Id::random(),
+        kind: BlobType::Data,
+        offset,
+        length: 100,
+        uncompressed_length: None,
+    };
     let pack = IndexPack { id: Id::random(), blobs: vec![blob(0), blob(50)], time: None };
-    let overlapping = serde_json::to_vec(&IndexFile { packs: vec![pack], packs_to_delete: Vec::new() }).unwrap();
+    let overlapping =
+        serde_json::to_vec(&IndexFile { packs: vec![pack], packs_to_delete: Vec::new() }).unwrap();
     let padded = [&br#"{"packs":[]}"#[..], &vec![b' '; 64 << 20]].concat();
     let compressed = [vec![2], zstd::bulk::compress(&padded, 1).unwrap()].concat();
 
@@ -128,7 +170,9 @@ fn a_huge_file_in_the_target_is_not_read() {
     let fixture = Fixture::new();
     fixture.save_file(b"good");
     let name = Id::default().to_hex();
-    let file = fs::File::create(fixture.path(&format!("target/volumes/db/snapshots/{}", name.as_str()))).unwrap();
+    let file =
+        fs::File::create(fixture.path(&format!("target/volumes/db/snapshots/{}", name.as_str())))
+            .unwrap();
     file.set_len((160 << 20) + 1).unwrap();
 
     let outcome = fixture.run(Operation::List);

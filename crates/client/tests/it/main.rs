@@ -13,7 +13,10 @@ use futures_util::StreamExt;
 use http::StatusCode;
 use serde_json::{Value, json};
 use server::{Server, authority};
-use swarm_client::{ApiVersion, Client, ClientError, ClientOptions, ConnectError, Endpoint, TlsMaterial, Transport, dial};
+use swarm_client::{
+    ApiVersion, Client, ClientError, ClientOptions, ConnectError, Endpoint, TlsMaterial, Transport,
+    dial,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -52,7 +55,10 @@ async fn ping_decodes_the_response_headers() {
 #[tokio::test]
 async fn requests_carry_query_headers_and_body() {
     let server = Server::unix("1.51");
-    let options = ClientOptions { headers: vec![("X-Custom".into(), "1".into()), ("bad name".into(), "x".into())], ..Default::default() };
+    let options = ClientOptions {
+        headers: vec![("X-Custom".into(), "1".into()), ("bad name".into(), "x".into())],
+        ..Default::default()
+    };
     let client = Client::with_options(server.endpoint(), options);
     let echo: Value = client
         .post("/services/create")
@@ -98,7 +104,11 @@ async fn error_responses_carry_the_daemon_message() {
     for (path, status, text) in [
         ("/error/json", 404, "Error response from daemon: no such service: x"),
         ("/error/text", 500, "Error response from daemon: plain trouble"),
-        ("/error/silent", 503, "Error response from daemon: API returned a 503 (Service Unavailable) but provided no error-message"),
+        (
+            "/error/silent",
+            503,
+            "Error response from daemon: API returned a 503 (Service Unavailable) but provided no error-message",
+        ),
         ("/error/charset", 409, "Error response from daemon: taken"),
     ] {
         let error = client.get(path).send().await.unwrap_err();
@@ -208,14 +218,21 @@ async fn permission_errors_name_the_socket() {
         endpoint: "unix:///s".into(),
         source: std::sync::Arc::new(io::Error::from(io::ErrorKind::PermissionDenied)),
     };
-    assert_eq!(denied.to_string(), "permission denied while trying to connect to swarm-agent at unix:///s: permission denied");
+    assert_eq!(
+        denied.to_string(),
+        "permission denied while trying to connect to swarm-agent at unix:///s: permission denied"
+    );
 }
 
 #[tokio::test]
 async fn transport_errors_differ_from_connect_errors() {
-    for (reply, reason) in
-        [("", "EOF"), ("garbage\r\n\r\n", "malformed HTTP response.\n* Are you trying to connect to a TLS-enabled daemon without TLS?")]
-    {
+    for (reply, reason) in [
+        ("", "EOF"),
+        (
+            "garbage\r\n\r\n",
+            "malformed HTTP response.\n* Are you trying to connect to a TLS-enabled daemon without TLS?",
+        ),
+    ] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = tokio::spawn(async move {
@@ -226,7 +243,10 @@ async fn transport_errors_differ_from_connect_errors() {
         });
         let client = Client::new(Endpoint::parse(&address.to_string(), None).unwrap());
         let error = client.ping().await.unwrap_err();
-        assert_eq!(error.to_string(), format!("error during connect: Head \"http://{address}/_ping\": {reason}"));
+        assert_eq!(
+            error.to_string(),
+            format!("error during connect: Head \"http://{address}/_ping\": {reason}")
+        );
         server.await.unwrap();
     }
 }
@@ -249,7 +269,9 @@ async fn tls_needs_the_right_certificates() {
     let error = tls_of(unknown.clone(), &address).ping().await.unwrap_err().to_string();
     assert_eq!(
         error,
-        format!("error during connect: tcp://{address}: tls: failed to verify certificate: x509: certificate signed by unknown authority")
+        format!(
+            "error during connect: tcp://{address}: tls: failed to verify certificate: x509: certificate signed by unknown authority"
+        )
     );
     let loose = TlsMaterial { skip_verify: true, ..unknown };
     assert!(tls_of(loose, &address).ping().await.is_ok());
@@ -275,7 +297,10 @@ async fn plain_client_of_a_tls_server_gets_a_hint() {
     let server = Server::tls("1.51", &authority()).await;
     let client = Client::new(Endpoint::parse(&server.address(), None).unwrap());
     let error = client.ping().await.unwrap_err();
-    assert!(error.to_string().contains("without TLS?") || error.to_string().ends_with("EOF"), "{error}");
+    assert!(
+        error.to_string().contains("without TLS?") || error.to_string().ends_with("EOF"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

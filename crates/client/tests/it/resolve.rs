@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
-use swarm_client::{ConfigError, ConfigFile, ConnectFlags, Endpoint, Environment, Transport, config_dir, resolve};
+use swarm_client::{
+    ConfigError, ConfigFile, ConnectFlags, Endpoint, Environment, Transport, config_dir, resolve,
+};
 
 const NO_CONFIG: &str = "/nonexistent";
 
@@ -57,9 +59,18 @@ fn invalid_addresses_fail_with_docker_messages() {
         ("tcp://unix://x", "invalid proto, expected tcp: unix://x"),
         ("unix://tcp://x", "invalid proto, expected unix: tcp://x"),
         ("ssh://", "ssh host connection is not valid: invalid SSH URL: hostname is empty"),
-        ("ssh://a:b@c", "ssh host connection is not valid: invalid SSH URL: plain-text password is not supported"),
-        ("ssh://a@c/?x=y", r#"ssh host connection is not valid: invalid SSH URL: query parameters are not allowed: "x=y""#),
-        ("ssh://-oProxyCommand=x", "ssh host connection is not valid: invalid SSH URL: user and host must not start with a dash"),
+        (
+            "ssh://a:b@c",
+            "ssh host connection is not valid: invalid SSH URL: plain-text password is not supported",
+        ),
+        (
+            "ssh://a@c/?x=y",
+            r#"ssh host connection is not valid: invalid SSH URL: query parameters are not allowed: "x=y""#,
+        ),
+        (
+            "ssh://-oProxyCommand=x",
+            "ssh host connection is not valid: invalid SSH URL: user and host must not start with a dash",
+        ),
         ("ssh://h:x", r#"ssh host connection is not valid: invalid SSH URL: invalid port "x""#),
     ] {
         let want = format!("unable to resolve docker endpoint: {error}");
@@ -76,9 +87,15 @@ fn endpoint_sources_follow_docker_precedence() {
     assert_eq!(resolved(&none, &both[1..]).unwrap(), "tcp://d:1");
     assert_eq!(resolved(&none, &[("SWARM_HOST", ""), both[1]]).unwrap(), "tcp://d:1");
     assert_eq!(resolved(&flags(&["h"]), &both).unwrap(), "tcp://h:2375");
-    assert_eq!(resolved(&flags(&["a", "b"]), &[]).unwrap_err(), "unable to resolve docker endpoint: Specify only one -H");
+    assert_eq!(
+        resolved(&flags(&["a", "b"]), &[]).unwrap_err(),
+        "unable to resolve docker endpoint: Specify only one -H"
+    );
     let conflict = ConnectFlags { context: Some("c".into()), ..flags(&["h"]) };
-    assert_eq!(resolved(&conflict, &[]).unwrap_err(), "conflicting options: cannot specify both --host and --context");
+    assert_eq!(
+        resolved(&conflict, &[]).unwrap_err(),
+        "conflicting options: cannot specify both --host and --context"
+    );
     let default = ConnectFlags { context: Some("default".into()), ..Default::default() };
     assert_eq!(resolved(&default, &both).unwrap(), "tcp://s:1");
 }
@@ -95,7 +112,9 @@ fn write_context(dir: &Path, name: &str, meta: &str) -> std::path::PathBuf {
 fn contexts_are_found_by_flag_environment_and_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let meta = |host: &str, skip: bool| {
-        format!(r#"{{"Name":"x","Metadata":{{}},"Endpoints":{{"docker":{{"Host":"{host}","SkipTLSVerify":{skip}}}}}}}"#)
+        format!(
+            r#"{{"Name":"x","Metadata":{{}},"Endpoints":{{"docker":{{"Host":"{host}","SkipTLSVerify":{skip}}}}}}}"#
+        )
     };
     write_context(dir.path(), "far", &meta("ssh://u@h", false));
     write_context(dir.path(), "plain", &meta("tcp://p:1", true));
@@ -127,7 +146,9 @@ fn contexts_are_found_by_flag_environment_and_configuration() {
     }
 
     let missing = at(&by_flag("nope"), &none, &current("")).unwrap_err();
-    let path = dir.path().join("contexts/meta/ca3704aa0b06f5954c79ee837faa152d84d6b2d42838f0637a15eda8337dbdce/meta.json");
+    let path = dir.path().join(
+        "contexts/meta/ca3704aa0b06f5954c79ee837faa152d84d6b2d42838f0637a15eda8337dbdce/meta.json",
+    );
     assert_eq!(
         missing,
         format!(
@@ -135,7 +156,11 @@ fn contexts_are_found_by_flag_environment_and_configuration() {
             path.display()
         )
     );
-    assert!(at(&by_flag("kube"), &none, &current("")).unwrap_err().contains("does not have a docker endpoint"));
+    assert!(
+        at(&by_flag("kube"), &none, &current(""))
+            .unwrap_err()
+            .contains("does not have a docker endpoint")
+    );
     assert!(at(&by_flag("broken"), &none, &current("")).unwrap_err().contains("EOF while parsing"));
 }
 
@@ -162,7 +187,8 @@ fn flags_and_environment_enable_tls() {
     assert_eq!(loose.ca.as_deref(), Some(&b"default CA"[..]));
 
     let path = certs.path().to_str().unwrap();
-    let strict = material(&host, &[("DOCKER_TLS_VERIFY", "1"), ("DOCKER_CERT_PATH", path)]).unwrap();
+    let strict =
+        material(&host, &[("DOCKER_TLS_VERIFY", "1"), ("DOCKER_CERT_PATH", path)]).unwrap();
     assert!(!strict.skip_verify);
     assert_eq!(strict.key.as_deref(), Some(&b"key.pem"[..]));
 
@@ -171,15 +197,23 @@ fn flags_and_environment_enable_tls() {
 
     // Without a host, TLS means docker's TLS port.
     let alone = ConnectFlags { tls_verify: Some(true), ..Default::default() };
-    let endpoint = resolve(&alone, &Environment::default(), &ConfigFile::default(), dir.path()).unwrap();
+    let endpoint =
+        resolve(&alone, &Environment::default(), &ConfigFile::default(), dir.path()).unwrap();
     assert_eq!(endpoint.to_string(), "tcp://localhost:2376");
 
     // A client certificate must exist only if a flag names it.
     let named = ConnectFlags { tls: true, tls_cert: Some("/nope".into()), ..host };
     let error = resolve(&named, &Environment::default(), &ConfigFile::default(), dir.path());
-    assert_eq!(error.unwrap_err().to_string(), "unable to resolve docker endpoint: open /nope: no such file or directory");
-    let error = resolve(&alone, &Environment::default(), &ConfigFile::default(), Path::new(NO_CONFIG));
-    assert_eq!(error.unwrap_err().to_string(), "unable to resolve docker endpoint: open /nonexistent/ca.pem: no such file or directory");
+    assert_eq!(
+        error.unwrap_err().to_string(),
+        "unable to resolve docker endpoint: open /nope: no such file or directory"
+    );
+    let error =
+        resolve(&alone, &Environment::default(), &ConfigFile::default(), Path::new(NO_CONFIG));
+    assert_eq!(
+        error.unwrap_err().to_string(),
+        "unable to resolve docker endpoint: open /nonexistent/ca.pem: no such file or directory"
+    );
 }
 
 #[test]
@@ -196,7 +230,9 @@ fn configuration_files_are_read_leniently() {
     fs::write(&path, "{bad").unwrap();
     let error = ConfigFile::load(dir.path()).unwrap_err();
     assert!(matches!(error, ConfigError::Parse { .. }));
-    assert!(error.to_string().starts_with(&format!("Error parsing config file ({}): ", path.display())));
+    assert!(
+        error.to_string().starts_with(&format!("Error parsing config file ({}): ", path.display()))
+    );
 }
 
 #[test]

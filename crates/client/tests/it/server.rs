@@ -151,7 +151,10 @@ where
         async move { Ok::<_, Infallible>(respond(request, shared).await) }
     });
     // Some tests disconnect on purpose.
-    let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades().await;
+    let _ = hyper::server::conn::http1::Builder::new()
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades()
+        .await;
 }
 
 async fn respond(mut request: Request<Incoming>, shared: Arc<ServerState>) -> Response<Body> {
@@ -174,7 +177,9 @@ async fn respond(mut request: Request<Incoming>, shared: Arc<ServerState>) -> Re
             response
         }
         "/error/json" => reply(404, "application/json", r#"{"message":"no such service: x"}"#),
-        "/error/charset" => reply(409, "application/json; charset=utf-8", r#"{"message":" taken "}"#),
+        "/error/charset" => {
+            reply(409, "application/json; charset=utf-8", r#"{"message":" taken "}"#)
+        }
         "/error/text" => reply(500, "text/plain", "plain trouble\n"),
         "/error/silent" => reply(503, "application/json", "{}"),
         "/error/empty" => reply(500, "application/json", ""),
@@ -215,8 +220,11 @@ async fn respond(mut request: Request<Incoming>, shared: Arc<ServerState>) -> Re
 async fn echo(request: Request<Incoming>) -> Response<Body> {
     let (parts, incoming) = request.into_parts();
     let received = incoming.collect().await.unwrap().to_bytes();
-    let headers: BTreeMap<String, String> =
-        parts.headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_string())).collect();
+    let headers: BTreeMap<String, String> = parts
+        .headers
+        .iter()
+        .map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_string()))
+        .collect();
     let seen = json!({
         "method": parts.method.as_str(),
         "path": parts.uri.path(),
@@ -236,7 +244,11 @@ fn streamed(shared: Arc<ServerState>, whole: bool) -> Response<Body> {
                 (0, _) => Ok(Frame::data(Bytes::from("one\n"))),
                 (1, _) => {
                     shared.steps.0.acquire().await.unwrap().forget();
-                    if whole { Ok(Frame::data(Bytes::from("two\n"))) } else { Err(std::io::Error::other("broken on purpose")) }
+                    if whole {
+                        Ok(Frame::data(Bytes::from("two\n")))
+                    } else {
+                        Err(std::io::Error::other("broken on purpose"))
+                    }
                 }
                 _ => return None,
             };
@@ -246,7 +258,9 @@ fn streamed(shared: Arc<ServerState>, whole: bool) -> Response<Body> {
     Response::new(BodyExt::boxed(StreamBody::new(Box::pin(chunks) as ChunkStream)))
 }
 
-type ChunkStream = std::pin::Pin<Box<dyn futures_util::Stream<Item = std::io::Result<Frame<Bytes>>> + Send + Sync>>;
+type ChunkStream = std::pin::Pin<
+    Box<dyn futures_util::Stream<Item = std::io::Result<Frame<Bytes>>> + Send + Sync>,
+>;
 
 fn reply(status: u16, content_type: &str, text: &str) -> Response<Body> {
     Response::builder().status(status).header(CONTENT_TYPE, content_type).body(body(text)).unwrap()
@@ -287,7 +301,10 @@ impl Authority {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(&self.ca).unwrap()).unwrap();
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build().unwrap();
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
+                .build()
+                .unwrap();
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

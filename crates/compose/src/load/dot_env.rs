@@ -1,6 +1,7 @@
 //! Parses env files as Compose does: with quotes, escapes, comments and variables.
 //!
-//! The crates for this format follow the shell instead. They reject `A=b c`, and lack `${A:-b}` or read the variables of the process.
+//! The crates for this format follow the shell instead. They reject `A=b c`, and lack `${A:-b}` or
+//! read the variables of the process.
 
 use super::interpolate::Expansion;
 use crate::budget::{Budget, VALUE_COST, text_cost};
@@ -18,8 +19,15 @@ pub(super) struct DotEnv {
 }
 
 impl DotEnv {
-    /// Adds all valid entries, and returns the first error. A reference prefers `lookup` to the files.
-    pub(super) fn add_file(&mut self, path: &Path, bytes: &[u8], lookup: Lookup<'_>, budget: Budget<'_>) -> Result<()> {
+    /// Adds all valid entries, and returns the first error. A reference prefers `lookup` to the
+    /// files.
+    pub(super) fn add_file(
+        &mut self,
+        path: &Path,
+        bytes: &[u8],
+        lookup: Lookup<'_>,
+        budget: Budget<'_>,
+    ) -> Result<()> {
         let file = path.display().to_string();
         // A comment may have another encoding.
         let text = String::from_utf8_lossy(bytes);
@@ -28,15 +36,27 @@ impl DotEnv {
         while !rest.is_empty() {
             budget.charge(|| VALUE_COST)?;
             let offset = text.len() - rest.len();
-            let result = take_entry(&mut rest).and_then(|entry| entry.map_or(Ok(()), |entry| self.add_entry(&file, entry, lookup, budget)));
+            let result = take_entry(&mut rest).and_then(|entry| {
+                entry.map_or(Ok(()), |entry| self.add_entry(&file, entry, lookup, budget))
+            });
             first_error = first_error.or(result.err().map(|reason| (offset, reason)));
             rest = rest.trim_start();
         }
         let Some((offset, reason)) = first_error else { return Ok(()) };
-        Err(ComposeError::EnvFile { path: path.to_owned(), line: text[..offset].matches('\n').count() + 1, reason })
+        Err(ComposeError::EnvFile {
+            path: path.to_owned(),
+            line: text[..offset].matches('\n').count() + 1,
+            reason,
+        })
     }
 
-    fn add_entry(&mut self, file: &str, entry: Entry<'_>, lookup: Lookup<'_>, budget: Budget<'_>) -> std::result::Result<(), String> {
+    fn add_entry(
+        &mut self,
+        file: &str,
+        entry: Entry<'_>,
+        lookup: Lookup<'_>,
+        budget: Budget<'_>,
+    ) -> std::result::Result<(), String> {
         let Some(template) = entry.template else {
             self.values.extend(lookup(entry.name).map(|value| (entry.name.to_owned(), value)));
             return Ok(());
@@ -44,10 +64,13 @@ impl DotEnv {
         if template.contains(char::REPLACEMENT_CHARACTER) {
             return Err("the value is not valid UTF-8".to_owned());
         }
-        let lookup = |name: &str| lookup(name).or_else(|| copy_value(self.values.get(name)?, budget));
+        let lookup =
+            |name: &str| lookup(name).or_else(|| copy_value(self.values.get(name)?, budget));
         let mut expansion = Expansion::new(file, &template, &lookup, Dialect::Compose);
         let value = expansion.run().map_err(|error| match error {
-            ComposeError::Interpolation { .. } => "the value has an invalid `${`; put it in single quotes".to_owned(),
+            ComposeError::Interpolation { .. } => {
+                "the value has an invalid `${`; put it in single quotes".to_owned()
+            }
             error => error.to_string(),
         })?;
         for name in std::mem::take(&mut expansion.unset_without_default) {
@@ -62,7 +85,11 @@ impl DotEnv {
 
 /// Returns `None` once the budget is exhausted, which fails the whole conversion.
 pub(super) fn copy_value(value: &str, budget: Budget<'_>) -> Option<String> {
-    budget.charge(|| 0).and_then(|()| budget.charge(|| text_cost(value))).ok().map(|()| value.to_owned())
+    budget
+        .charge(|| 0)
+        .and_then(|()| budget.charge(|| text_cost(value)))
+        .ok()
+        .map(|()| value.to_owned())
 }
 
 struct Entry<'a> {
@@ -71,14 +98,16 @@ struct Entry<'a> {
     template: Option<String>,
 }
 
-/// Returns `None` for a comment. It advances `rest` also after an error, which never quotes the text.
+/// Returns `None` for a comment. It advances `rest` also after an error, which never quotes the
+/// text.
 fn take_entry<'a>(rest: &mut &'a str) -> std::result::Result<Option<Entry<'a>>, String> {
     if rest.starts_with('#') {
         take_line(rest);
         return Ok(None);
     }
     let text: &'a str = rest;
-    let text = text.strip_prefix("export").filter(|after| after.starts_with([' ', '\t'])).unwrap_or(text);
+    let text =
+        text.strip_prefix("export").filter(|after| after.starts_with([' ', '\t'])).unwrap_or(text);
     let (name, after) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
     let name = name.trim();
     if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "_.-[]".contains(c)) {
@@ -122,7 +151,8 @@ fn take_quoted<'a>(rest: &mut &'a str, quote: char) -> std::result::Result<&'a s
 /// An unknown escape keeps its backslash.
 fn expand_escapes(mut text: &str) -> String {
     const LETTERS: &str = "abfnrtv\"\\$";
-    const MEANINGS: [&str; 10] = ["\x07", "\x08", "\x0c", "\n", "\r", "\t", "\x0b", "\"", "\\", "$$"];
+    const MEANINGS: [&str; 10] =
+        ["\x07", "\x08", "\x0c", "\n", "\r", "\t", "\x0b", "\"", "\\", "$$"];
     let mut expanded = String::new();
     while let Some((before, after)) = text.split_once('\\') {
         expanded.push_str(before);
@@ -130,7 +160,11 @@ fn expand_escapes(mut text: &str) -> String {
         if let Some(index) = after.chars().next().and_then(|letter| LETTERS.find(letter)) {
             expanded.push_str(MEANINGS[index]);
             text = &after[1..];
-        } else if let Some(code) = after.get(..4).filter(|it| it.starts_with('0')).and_then(|it| u8::from_str_radix(it, 8).ok()) {
+        } else if let Some(code) = after
+            .get(..4)
+            .filter(|it| it.starts_with('0'))
+            .and_then(|it| u8::from_str_radix(it, 8).ok())
+        {
             expanded.push(code.into());
             text = &after[4..];
         } else {
@@ -152,8 +186,13 @@ mod tests {
     #[test]
     fn an_error_names_its_line_and_no_value() {
         for line in [&b"a b=hush"[..], b"a='hush", b"a=hush${", b"a=hush\xe4", b"hush/"] {
-            let error = parse(&[&b"# \xe4\nb='\n'\n"[..], line].concat()).expect_err("the line is invalid").to_string();
-            assert!(error.starts_with("failed to read a.env: line 4: ") && !error.contains("hush"), "{error}");
+            let error = parse(&[&b"# \xe4\nb='\n'\n"[..], line].concat())
+                .expect_err("the line is invalid")
+                .to_string();
+            assert!(
+                error.starts_with("failed to read a.env: line 4: ") && !error.contains("hush"),
+                "{error}"
+            );
         }
     }
 

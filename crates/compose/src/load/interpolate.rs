@@ -1,7 +1,8 @@
-//! Interpolates variables: `$V`, `${V}`, `${V:-default}`, `${V-default}`, `${V:?error}`, `${V?error}`, `${V:+other}`, `${V+other}`, and
-//! `$$` for a literal dollar sign.
+//! Interpolates variables: `$V`, `${V}`, `${V:-default}`, `${V-default}`, `${V:?error}`,
+//! `${V?error}`, `${V:+other}`, `${V+other}`, and `$$` for a literal dollar sign.
 //!
-//! A default may contain variables. Keys are not interpolated. See the Compose Specification, chapter Interpolation.
+//! A default may contain variables. Keys are not interpolated. See the Compose Specification,
+//! chapter Interpolation.
 
 use crate::error::Result;
 use crate::{ComposeError, Dialect, Lookup};
@@ -25,8 +26,21 @@ pub(super) struct Expansion<'a> {
 
 impl<'a> Expansion<'a> {
     /// `path` appears in error messages.
-    pub(super) fn new(path: &'a str, original: &'a str, lookup: Lookup<'a>, dialect: Dialect) -> Self {
-        Self { path, original, lookup, dialect, unset: BTreeSet::new(), unset_without_default: BTreeSet::new(), difference: None }
+    pub(super) fn new(
+        path: &'a str,
+        original: &'a str,
+        lookup: Lookup<'a>,
+        dialect: Dialect,
+    ) -> Self {
+        Self {
+            path,
+            original,
+            lookup,
+            dialect,
+            unset: BTreeSet::new(),
+            unset_without_default: BTreeSet::new(),
+            difference: None,
+        }
     }
 
     pub(super) fn run(&mut self) -> Result<String> {
@@ -48,8 +62,9 @@ impl<'a> Expansion<'a> {
                 expanded.push('$');
                 rest = behind;
             } else if let Some(inside) = after.strip_prefix('{') {
-                let end =
-                    closing_brace(inside, self.dialect).or_else(|| closing_brace(inside, Dialect::Stack)).ok_or_else(|| self.invalid())?;
+                let end = closing_brace(inside, self.dialect)
+                    .or_else(|| closing_brace(inside, Dialect::Stack))
+                    .ok_or_else(|| self.invalid())?;
                 expanded.push_str(&self.braced(&inside[..end])?);
                 rest = &inside[end + 1..];
             } else {
@@ -86,7 +101,8 @@ impl<'a> Expansion<'a> {
         };
         let word = operator.get(1..).ok_or_else(|| self.invalid())?;
         let is_default = operator.starts_with('-');
-        let has_substitution = word.split('$').skip(1).any(|after| !self::name(after).is_empty()) || word.contains("$$");
+        let has_substitution = word.split('$').skip(1).any(|after| !self::name(after).is_empty())
+            || word.contains("$$");
         if word.contains("${") || (is_default && full.is_none() && has_substitution) {
             self.difference = Some("it expands neither `$$` nor a variable inside `${…}`");
         } else if inside.find(":-").or_else(|| inside.find('-')).is_some_and(|at| at > name.len()) {
@@ -96,7 +112,11 @@ impl<'a> Expansion<'a> {
             (b'-' | b'?', Some(value)) => Ok(value),
             (b'-', None) | (b'+', Some(_)) => self.expand(word),
             (b'+', None) => Ok(String::new()),
-            (b'?', None) => Err(ComposeError::Required { path: self.path.to_owned(), name: name.to_owned(), reason: self.expand(word)? }),
+            (b'?', None) => Err(ComposeError::Required {
+                path: self.path.to_owned(),
+                name: name.to_owned(),
+                reason: self.expand(word)?,
+            }),
             _ => Err(self.invalid()),
         }
     }
@@ -138,7 +158,9 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         };
-        Expansion::new("services.x.image", text, &lookup, Dialect::Stack).run().map_err(|e| e.to_string())
+        Expansion::new("services.x.image", text, &lookup, Dialect::Stack)
+            .run()
+            .map_err(|e| e.to_string())
     }
 
     #[test]
@@ -168,7 +190,10 @@ mod tests {
         for text in ["$", "$1", "${}", "${A:}", "${A!x}", "a$ b"] {
             assert!(expand(text).is_err(), "{text}");
         }
-        assert_eq!(expand("${NONE:?give it}").expect_err("required"), "required variable NONE is missing a value: give it");
+        assert_eq!(
+            expand("${NONE:?give it}").expect_err("required"),
+            "required variable NONE is missing a value: give it"
+        );
     }
 
     proptest! {

@@ -1,13 +1,14 @@
 //! Merges one compose file over another.
 //!
-//! Maps are merged, scalars are replaced and lists are appended. Ports, mounts, secrets and configs merge by key. Commands are replaced as
-//! a whole. See the Compose Specification, chapter Merge.
+//! Maps are merged, scalars are replaced and lists are appended. Ports, mounts, secrets and configs
+//! merge by key. Commands are replaced as a whole. See the Compose Specification, chapter Merge.
 
 use crate::Lookup;
 use crate::node::scalar;
 use serde_norway::{Mapping, Value};
 
-/// The tools differ in aliases, in the identity of a secret or config, and in a key without a value.
+/// The tools differ in aliases, in the identity of a secret or config, and in a key without a
+/// value.
 #[derive(Clone, Copy)]
 pub(super) enum MergeRules<'a> {
     /// For the files of the command line.
@@ -17,28 +18,47 @@ pub(super) enum MergeRules<'a> {
 }
 
 impl MergeRules<'_> {
-    /// Merges `over` into `base`. `path` holds the keys from the root to `base`. `differences` gets those from Compose.
-    pub(super) fn merge(self, path: &[&str], base: &mut Mapping, over: Mapping, differences: &mut Vec<String>) {
+    /// Merges `over` into `base`. `path` holds the keys from the root to `base`. `differences` gets
+    /// those from Compose.
+    pub(super) fn merge(
+        self,
+        path: &[&str],
+        base: &mut Mapping,
+        over: Mapping,
+        differences: &mut Vec<String>,
+    ) {
         for (key, value) in over {
             match base.get_mut(&key) {
-                Some(existing) => {
-                    self.merge_value(&[path, &[scalar(&key).unwrap_or_default().as_str()]].concat(), existing, value, differences)
-                }
+                Some(existing) => self.merge_value(
+                    &[path, &[scalar(&key).unwrap_or_default().as_str()]].concat(),
+                    existing,
+                    value,
+                    differences,
+                ),
                 None => drop(base.insert(key, value)),
             }
         }
     }
 
-    fn merge_value(self, path: &[&str], base: &mut Value, over: Value, differences: &mut Vec<String>) {
+    fn merge_value(
+        self,
+        path: &[&str],
+        base: &mut Value,
+        over: Value,
+        differences: &mut Vec<String>,
+    ) {
         if self.is_replaced(path, base, &over) {
             *base = over;
             return;
         }
         match (base, over) {
-            (Value::Mapping(base), Value::Mapping(over)) => self.merge(path, base, over, differences),
+            (Value::Mapping(base), Value::Mapping(over)) => {
+                self.merge(path, base, over, differences)
+            }
             (Value::Sequence(base), Value::Sequence(over)) => {
                 for item in over {
-                    match base.iter_mut().find(|existing| self.is_same_item(path, existing, &item)) {
+                    match base.iter_mut().find(|existing| self.is_same_item(path, existing, &item))
+                    {
                         Some(existing) => {
                             differences.extend(describe_replaced_port(path, existing, &item));
                             *existing = item;
@@ -55,9 +75,17 @@ impl MergeRules<'_> {
     /// Whether `over` replaces `base`, even if it is null or a collection.
     fn is_replaced(self, path: &[&str], base: &Value, over: &Value) -> bool {
         match (self, path) {
-            (_, ["services", _, "logging"]) => base.get("driver").zip(over.get("driver")).is_some_and(|(base, over)| base != over),
-            (Self::DockerStack { variables }, ["services", _, "environment", name]) => base == "" || variables(name).is_some(),
-            (Self::DockerStack { .. }, ["services", _, "networks", _, "aliases"] | ["services", _, "logging", "options", _]) => true,
+            (_, ["services", _, "logging"]) => {
+                base.get("driver").zip(over.get("driver")).is_some_and(|(base, over)| base != over)
+            }
+            (Self::DockerStack { variables }, ["services", _, "environment", name]) => {
+                base == "" || variables(name).is_some()
+            }
+            (
+                Self::DockerStack { .. },
+                ["services", _, "networks", _, "aliases"]
+                | ["services", _, "logging", "options", _],
+            ) => true,
             _ => matches!(
                 path,
                 ["services", _, "command" | "entrypoint"]
@@ -74,12 +102,18 @@ impl MergeRules<'_> {
         let identity: fn(&Value) -> Option<String> = match (self, path) {
             // A short form with a variable has no keys before the interpolation.
             _ if !one.is_mapping() || !other.is_mapping() => return one == other,
-            (Self::Compose, ["services", _, "ports"]) if one.get("host_ip").zip(other.get("host_ip")).is_some_and(|(a, b)| a != b) => {
+            (Self::Compose, ["services", _, "ports"])
+                if one.get("host_ip").zip(other.get("host_ip")).is_some_and(|(a, b)| a != b) =>
+            {
                 return false;
             }
             (_, ["services", _, "ports"]) => port_identity,
-            (_, ["services", _, "volumes"]) => |mount| Some(mount["target"].as_str()?.trim_end_matches('/').to_owned()),
-            (Self::DockerStack { .. }, ["services", _, "secrets" | "configs"]) => |file| scalar(&file["source"]),
+            (_, ["services", _, "volumes"]) => {
+                |mount| Some(mount["target"].as_str()?.trim_end_matches('/').to_owned())
+            }
+            (Self::DockerStack { .. }, ["services", _, "secrets" | "configs"]) => {
+                |file| scalar(&file["source"])
+            }
             (_, ["services", _, "secrets"]) => |file| target_below("/run/secrets/", file),
             (_, ["services", _, "configs"]) => |file| target_below("/", file),
             (_, ["services", _, "env_file"]) => |file| scalar(&file["path"]),
@@ -136,7 +170,10 @@ mod tests {
 
     #[test]
     fn service_names_are_not_keywords_and_ports_merge_by_published_port() {
-        let files = ["services: {command: {image: a, ports: ['80:80']}}", "services: {command: {tty: true, ports: ['80:8080', '81']}}"];
+        let files = [
+            "services: {command: {image: a, ports: ['80:80']}}",
+            "services: {command: {tty: true, ports: ['80:8080', '81']}}",
+        ];
         let base = load_texts(&files).expect("the input is valid").tree;
         let expected: Value = serde_norway::from_str(
             "{image: a, tty: true, ports: [{mode: ingress, target: 8080, published: 80, protocol: tcp}, {mode: ingress, target: 81, protocol: tcp}]}",
@@ -151,6 +188,10 @@ mod tests {
             "services: {w: {image: a, environment: {A: 1}, ports: ['80:80'], dns: [1.1.1.1]}}",
             "services: {w: {ports: !reset [], dns: !override [2.2.2.2], environment: {A: !reset null}}}",
         );
-        assert_eq!(web, serde_norway::from_str::<Value>("{image: a, environment: {}, dns: [2.2.2.2]}").expect("the YAML is valid"));
+        assert_eq!(
+            web,
+            serde_norway::from_str::<Value>("{image: a, environment: {}, dns: [2.2.2.2]}")
+                .expect("the YAML is valid")
+        );
     }
 }

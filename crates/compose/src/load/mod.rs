@@ -1,4 +1,5 @@
-//! Loads compose files into one project: resolves `include` and `extends`, merges the files and applies profiles.
+//! Loads compose files into one project: resolves `include` and `extends`, merges the files and
+//! applies profiles.
 
 mod discovery;
 mod docker_stack;
@@ -55,27 +56,51 @@ pub struct LoadError {
     pub warnings: Vec<String>,
 }
 
-/// Loads and merges files. Later files override earlier ones. Relative paths resolve against the directory of the first file.
-pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> std::result::Result<Project, LoadError> {
+/// Loads and merges files. Later files override earlier ones. Relative paths resolve against the
+/// directory of the first file.
+pub fn load(
+    sources: &[Source],
+    load_options: &LoadOptions<'_>,
+) -> std::result::Result<Project, LoadError> {
     load_from(None, sources, load_options)
 }
 
-/// Like [`load`]. `working_dir` is the folder from which [`find_files`] has found the files. Its `.env` wins over that of the project.
-pub fn load_from(working_dir: Option<&Path>, sources: &[Source], options: &LoadOptions<'_>) -> std::result::Result<Project, LoadError> {
-    let mut warnings = LoadWarnings { needs_compose: options.dialect == Dialect::Compose, ..LoadWarnings::default() };
+/// Like [`load`]. `working_dir` is the folder from which [`find_files`] has found the files. Its
+/// `.env` wins over that of the project.
+pub fn load_from(
+    working_dir: Option<&Path>,
+    sources: &[Source],
+    options: &LoadOptions<'_>,
+) -> std::result::Result<Project, LoadError> {
+    let mut warnings = LoadWarnings {
+        needs_compose: options.dialect == Dialect::Compose,
+        ..LoadWarnings::default()
+    };
     let result = load_project(working_dir, sources, options, &mut warnings);
     let missing_variables = std::mem::take(&mut warnings.missing_variables);
     let (warnings, dialect_differences) = warnings.into_messages();
     match result {
         Ok(project) => Ok(Project { warnings, dialect_differences, missing_variables, ..project }),
-        Err(error) => Err(LoadError { error, warnings: warnings.into_iter().chain(dialect_differences.warning()).collect() }),
+        Err(error) => Err(LoadError {
+            error,
+            warnings: warnings.into_iter().chain(dialect_differences.warning()).collect(),
+        }),
     }
 }
 
-fn load_project(working_dir: Option<&Path>, sources: &[Source], options: &LoadOptions<'_>, warnings: &mut LoadWarnings) -> Result<Project> {
+fn load_project(
+    working_dir: Option<&Path>,
+    sources: &[Source],
+    options: &LoadOptions<'_>,
+    warnings: &mut LoadWarnings,
+) -> Result<Project> {
     let dir = sources.first().map(|first| first.dir.clone()).unwrap_or_default();
-    let outer = working_dir.filter(|outer| *outer != dir).map(|outer| VariableScope::root(outer, options, warnings)).transpose()?;
-    let mut scope = VariableScope::new(EnvFiles::of_project(&dir, options), outer.as_ref(), options, warnings)?;
+    let outer = working_dir
+        .filter(|outer| *outer != dir)
+        .map(|outer| VariableScope::root(outer, options, warnings))
+        .transpose()?;
+    let mut scope =
+        VariableScope::new(EnvFiles::of_project(&dir, options), outer.as_ref(), options, warnings)?;
     let mut project = Project { dir, ..Project::default() };
     if scope.is_compose() {
         let declared = discovery::declared_name(sources, &scope, warnings)?;
@@ -83,12 +108,18 @@ fn load_project(working_dir: Option<&Path>, sources: &[Source], options: &LoadOp
         project.name = declared.or_else(|| discovery::folder_name(&project.dir));
         scope.project_name.clone_from(&project.name);
     }
-    let mut loader = ProjectLoader { scope: &scope, warnings, payload_variables: &mut project.payload_variables };
+    let mut loader = ProjectLoader {
+        scope: &scope,
+        warnings,
+        payload_variables: &mut project.payload_variables,
+    };
     (project.version, project.tree) = loader.load_sources(sources)?;
     loader.inherit_variables(&mut project.tree)?;
     service_variables::inline_env_files(&mut project.tree, &project.dir, &scope, warnings)?;
     for (key, value) in &project.payload_variables {
-        if !read_variable(&key.1, &project.dir, options).is_ok_and(|own| own.as_ref() == Some(value)) {
+        if !read_variable(&key.1, &project.dir, options)
+            .is_ok_and(|own| own.as_ref() == Some(value))
+        {
             project.foreign_variables.insert(key.clone());
         }
     }
@@ -106,13 +137,17 @@ impl ProjectLoader<'_> {
     /// Returns the version and the sections.
     fn load_sources(&mut self, sources: &[Source]) -> Result<(String, Mapping)> {
         let options = self.scope.options;
-        let Some((first, others)) = sources.split_first() else { return Ok((VERSION.to_owned(), Mapping::new())) };
+        let Some((first, others)) = sources.split_first() else {
+            return Ok((VERSION.to_owned(), Mapping::new()));
+        };
         let Document { version, mut tree, .. } = self.load_file(first, &mut Vec::new())?;
         // An upload has one file and no shell, and its budget does not cover this comparison.
-        let compares_environment = options.interpolate && options.budget.spend.is_none() && !self.scope.is_compose();
+        let compares_environment =
+            options.interpolate && options.budget.spend.is_none() && !self.scope.is_compose();
         let mut files = Vec::from_iter(compares_environment.then(|| tree.clone()));
         for source in others {
-            let over = self.load_file(&Source { dir: first.dir.clone(), ..source.clone() }, &mut Vec::new())?;
+            let over = self
+                .load_file(&Source { dir: first.dir.clone(), ..source.clone() }, &mut Vec::new())?;
             let of_compose = self.merge(&[], tree.clone(), over.tree.clone(), &over.resets)?;
             if self.scope.is_compose() {
                 tree = of_compose;
@@ -121,12 +156,25 @@ impl ProjectLoader<'_> {
             if over.version != version {
                 self.warnings.dialect_differences.add("version");
                 let first = format!("{}:{version}", first.name);
-                return Err(ComposeError::VersionMismatch { first, second: format!("{}:{}", source.name, over.version) });
+                return Err(ComposeError::VersionMismatch {
+                    first,
+                    second: format!("{}:{}", source.name, over.version),
+                });
             }
             let base = Value::from(tree.clone());
             apply_resets(&mut tree, &over.resets);
-            MergeRules::DockerStack { variables: options.variables }.merge(&[], &mut tree, over.tree.clone(), &mut Vec::new());
-            let step = MergeStep { base: &base, over: &over.tree.clone().into(), resets: &over.resets, merged: &tree.clone().into() };
+            MergeRules::DockerStack { variables: options.variables }.merge(
+                &[],
+                &mut tree,
+                over.tree.clone(),
+                &mut Vec::new(),
+            );
+            let step = MergeStep {
+                base: &base,
+                over: &over.tree.clone().into(),
+                resets: &over.resets,
+                merged: &tree.clone().into(),
+            };
             step.find_differences(&[], &mut self.warnings.differences);
             if tree != of_compose {
                 self.warnings.dialect_differences.add(format!("the merge of {}", source.name));
@@ -135,31 +183,50 @@ impl ProjectLoader<'_> {
         }
         self.apply_profiles(&mut tree)?;
         if compares_environment {
-            self.warnings.differences.extend(environment_differences(&files, &tree, &first.dir, options));
+            self.warnings
+                .differences
+                .extend(environment_differences(&files, &tree, &first.dir, options));
         }
         Ok((version, tree))
     }
 
-    /// Loads one file and resolves its `include` and `extends`. `visited` holds the including files, to detect cycles.
+    /// Loads one file and resolves its `include` and `extends`. `visited` holds the including
+    /// files, to detect cycles.
     fn load_file(&mut self, source: &Source, visited: &mut Vec<PathBuf>) -> Result<Document> {
         let file_path = clean_path(Path::new(&source.name));
         if visited.contains(&file_path) {
-            return Err(ComposeError::invalid("include", format!("{}: files include each other", source.name)));
+            return Err(ComposeError::invalid(
+                "include",
+                format!("{}: files include each other", source.name),
+            ));
         }
         if visited.len() == CHAIN_MAX {
-            return Err(ComposeError::invalid("include", format!("must not nest more than {CHAIN_MAX} files")));
+            return Err(ComposeError::invalid(
+                "include",
+                format!("must not nest more than {CHAIN_MAX} files"),
+            ));
         }
         visited.push(file_path);
         let mut document = parse(&source.name, &source.text, self.scope, self.warnings)?;
         // The including file wins, and then the earlier entry.
-        for entry in Node::new("include", &document.tree.remove("include").unwrap_or_default()).items()? {
+        for entry in
+            Node::new("include", &document.tree.remove("include").unwrap_or_default()).items()?
+        {
             self.warnings.needs_compose = true;
             let included = self.load_included(source, &entry, visited)?;
             document.tree = self.merge(&[], included, document.tree, &document.resets)?;
         }
         let mut services = Mapping::new();
-        for name in document.tree["services"].as_mapping().into_iter().flat_map(Mapping::keys).filter_map(Value::as_str) {
-            services.insert(name.into(), self.resolve_extends(source, &document, name, &mut Vec::new())?.into());
+        for name in document.tree["services"]
+            .as_mapping()
+            .into_iter()
+            .flat_map(Mapping::keys)
+            .filter_map(Value::as_str)
+        {
+            services.insert(
+                name.into(),
+                self.resolve_extends(source, &document, name, &mut Vec::new())?.into(),
+            );
         }
         document.tree.insert("services".into(), services.into());
         visited.pop();
@@ -167,28 +234,53 @@ impl ProjectLoader<'_> {
     }
 
     /// The files of one entry form a project, by default in the directory of the first one.
-    fn load_included(&mut self, source: &Source, entry: &Node<'_>, visited: &mut Vec<PathBuf>) -> Result<Mapping> {
+    fn load_included(
+        &mut self,
+        source: &Source,
+        entry: &Node<'_>,
+        visited: &mut Vec<PathBuf>,
+    ) -> Result<Mapping> {
         let options = self.scope.options;
         let paths = included_paths(entry)?;
         if !self.scope.is_compose() && entry.value.is_mapping() {
-            entry.check_keys(&["path"]).inspect_err(|_| self.warnings.dialect_differences.add("the options of include"))?;
+            entry
+                .check_keys(&["path"])
+                .inspect_err(|_| self.warnings.dialect_differences.add("the options of include"))?;
         }
-        let Some((first_path, other_paths)) = paths.split_first() else { return Ok(Mapping::new()) };
+        let Some((first_path, other_paths)) = paths.split_first() else {
+            return Ok(Mapping::new());
+        };
         let project_dir = entry.get("project_directory").map(|dir| dir.text()).transpose()?;
-        let dir = project_dir.as_deref().map(Path::new).or(Path::new(first_path).parent()).unwrap_or(Path::new(""));
+        let dir = project_dir
+            .as_deref()
+            .map(Path::new)
+            .or(Path::new(first_path).parent())
+            .unwrap_or(Path::new(""));
         let first = Source { dir: source.dir.join(dir), ..open(source, first_path, options)? };
         let env_files = match entry.get("env_file") {
-            Some(files) => EnvFiles::Named(files.texts()?.iter().map(|file| source.dir.join(file)).collect()),
+            Some(files) => {
+                EnvFiles::Named(files.texts()?.iter().map(|file| source.dir.join(file)).collect())
+            }
             None => EnvFiles::Default(first.dir.join(".env")),
         };
         let scope = VariableScope::new(env_files, Some(self.scope), options, self.warnings)?;
-        let mut loader = ProjectLoader { scope: &scope, warnings: self.warnings, payload_variables: self.payload_variables };
+        let mut loader = ProjectLoader {
+            scope: &scope,
+            warnings: self.warnings,
+            payload_variables: self.payload_variables,
+        };
         let mut tree = loader.load_file(&first, visited)?.tree;
         for path in other_paths {
-            let over = loader.load_file(&Source { dir: first.dir.clone(), ..open(source, path, options)? }, visited)?;
+            let over = loader.load_file(
+                &Source { dir: first.dir.clone(), ..open(source, path, options)? },
+                visited,
+            )?;
             tree = loader.merge(&[], tree, over.tree, &over.resets)?;
         }
-        loader.warnings.messages.extend(service_variables::describe_included_values(&mut tree, &scope, self.scope));
+        loader
+            .warnings
+            .messages
+            .extend(service_variables::describe_included_values(&mut tree, &scope, self.scope));
         loader.inherit_variables(&mut tree)?;
         PathPrefix::of_dir(dir, options.interpolate).rebase_project(&mut tree);
         Ok(tree)
@@ -198,7 +290,8 @@ impl ProjectLoader<'_> {
     fn inherit_variables(&mut self, tree: &mut Mapping) -> Result<()> {
         service_variables::fill_bare_keys(tree, self.scope);
         for section in ["secrets", "configs"].into_iter().filter(|_| self.scope.is_compose()) {
-            let objects = Node::new(section, tree.get(section).unwrap_or(&Value::Null)).entries()?;
+            let objects =
+                Node::new(section, tree.get(section).unwrap_or(&Value::Null)).entries()?;
             for variable in objects.values().filter_map(|object| object.get("environment")) {
                 let name = variable.text()?;
                 if let Some(value) = self.scope.lookup(&name) {
@@ -209,7 +302,8 @@ impl ProjectLoader<'_> {
         Ok(())
     }
 
-    /// Merges the service `name` over the service that it extends. `visited` holds the services visited, to detect cycles.
+    /// Merges the service `name` over the service that it extends. `visited` holds the services
+    /// visited, to detect cycles.
     fn resolve_extends(
         &mut self,
         source: &Source,
@@ -220,26 +314,39 @@ impl ProjectLoader<'_> {
         let options = self.scope.options;
         let step = (source.name.clone(), name.to_owned());
         if visited.contains(&step) {
-            return Err(ComposeError::Circular { service: visited[0].1.clone(), through: name.to_owned() });
+            return Err(ComposeError::Circular {
+                service: visited[0].1.clone(),
+                through: name.to_owned(),
+            });
         }
         if visited.len() == CHAIN_MAX {
-            return Err(ComposeError::service(&visited[0].1, format!("extends a chain of more than {CHAIN_MAX} services")));
+            return Err(ComposeError::service(
+                &visited[0].1,
+                format!("extends a chain of more than {CHAIN_MAX} services"),
+            ));
         }
         visited.push(step);
         let Some(service) = document.tree["services"][name].as_mapping() else {
-            let reason = format!("cannot extend service {name:?} in {}: service not found", source.name);
+            let reason =
+                format!("cannot extend service {name:?} in {}: service not found", source.name);
             return Err(ComposeError::service(&visited[0].1, reason));
         };
         if visited.len() > 1 {
-            options.budget.charge(|| service.keys().chain(service.values()).map(copy_cost).sum())?;
+            options
+                .budget
+                .charge(|| service.keys().chain(service.values()).map(copy_cost).sum())?;
         }
         let mut service = service.clone();
-        let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else { return Ok(service) };
+        let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else {
+            return Ok(service);
+        };
         self.warnings.needs_compose = true;
         let node = Node::new(format!("services.{name}.extends"), &extends);
         let (file, other) = if extends.is_mapping() {
             node.check_keys(&["file", "service"])?;
-            let other = node.get("service").map_or_else(|| Err(node.invalid("must have a service")), |other| other.text())?;
+            let other = node
+                .get("service")
+                .map_or_else(|| Err(node.invalid("must have a service")), |other| other.text())?;
             (node.get("file").map(|file| file.text()).transpose()?, other)
         } else {
             (None, node.text()?)
@@ -257,7 +364,13 @@ impl ProjectLoader<'_> {
         self.merge(&["services", name], base, service, &document.resets["services"][name])
     }
 
-    fn merge(&mut self, path: &[&str], mut base: Mapping, over: Mapping, resets: &Value) -> Result<Mapping> {
+    fn merge(
+        &mut self,
+        path: &[&str],
+        mut base: Mapping,
+        over: Mapping,
+        resets: &Value,
+    ) -> Result<Mapping> {
         self.scope.options.budget.charge(|| merge_cost(base.values().chain(over.values())))?;
         apply_resets(&mut base, resets);
         let mut differences = Vec::new();
@@ -311,8 +424,13 @@ fn open(source: &Source, path: &str, load_options: &LoadOptions<'_>) -> Result<S
 fn disabled_services(tree: &Mapping, enabled: &BTreeSet<&str>) -> Result<BTreeSet<String>> {
     let mut disabled = BTreeSet::new();
     for (name, service) in Node::new("services", &tree["services"]).entries()? {
-        let profiles = service.get("profiles").map_or_else(|| Ok(Vec::new()), |profiles| profiles.texts())?;
-        if !profiles.is_empty() && !profiles.iter().any(|profile| enabled.contains(profile.as_str()) || enabled.contains("*")) {
+        let profiles =
+            service.get("profiles").map_or_else(|| Ok(Vec::new()), |profiles| profiles.texts())?;
+        if !profiles.is_empty()
+            && !profiles
+                .iter()
+                .any(|profile| enabled.contains(profile.as_str()) || enabled.contains("*"))
+        {
             disabled.insert(name);
         }
     }
@@ -324,7 +442,11 @@ mod tests {
     use super::*;
 
     pub(super) fn load_texts(texts: &[&str]) -> std::result::Result<Project, LoadError> {
-        let sources = texts.iter().map(|text| Source { name: "a.yml".into(), dir: PathBuf::new(), text: (*text).into() });
+        let sources = texts.iter().map(|text| Source {
+            name: "a.yml".into(),
+            dir: PathBuf::new(),
+            text: (*text).into(),
+        });
         let variables = &|name: &str| (name == "TAG").then(|| "2".to_owned());
         let options = LoadOptions {
             dialect: Default::default(),
@@ -337,10 +459,17 @@ mod tests {
         load(&Vec::from_iter(sources), &options)
     }
 
-    fn loaded(files: &[(&str, &str)], take: usize, profiles: &[&str]) -> std::result::Result<String, String> {
+    fn loaded(
+        files: &[(&str, &str)],
+        take: usize,
+        profiles: &[&str],
+    ) -> std::result::Result<String, String> {
         let read = |path: &Path| {
             let path = clean_path(path);
-            let file = files.iter().find(|(file, _)| Path::new(file) == path).ok_or("no such file or directory")?;
+            let file = files
+                .iter()
+                .find(|(file, _)| Path::new(file) == path)
+                .ok_or("no such file or directory")?;
             Ok(file.1.as_bytes().to_vec())
         };
         let sources: Vec<Source> = files[..take]
@@ -366,8 +495,14 @@ mod tests {
     #[test]
     fn extends_works_across_files() {
         let files = [
-            ("a/main.yml", "services: {w: {extends: {file: sub/base.yml, service: b}, tty: true}, v: {extends: w, image: y}}"),
-            ("a/sub/base.yml", "services: {b: {image: x, env_file: e.env, volumes: ['./d:/d', 'n:/n']}}"),
+            (
+                "a/main.yml",
+                "services: {w: {extends: {file: sub/base.yml, service: b}, tty: true}, v: {extends: w, image: y}}",
+            ),
+            (
+                "a/sub/base.yml",
+                "services: {b: {image: x, env_file: e.env, volumes: ['./d:/d', 'n:/n']}}",
+            ),
             ("a/sub/e.env", ""),
         ];
         let text = loaded(&files, 1, &[]).expect("the files load");
@@ -381,11 +516,17 @@ mod tests {
         let circle = [("a.yml", "services: {a: {extends: b}, b: {extends: a}}")];
         assert_eq!(loaded(&circle, 1, &[]), Err("service a extends itself through a".into()));
         let gap = [("a.yml", "services: {a: {extends: b}}")];
-        assert_eq!(loaded(&gap, 1, &[]), Err("service a: cannot extend service \"b\" in a.yml: service not found".into()));
+        assert_eq!(
+            loaded(&gap, 1, &[]),
+            Err("service a: cannot extend service \"b\" in a.yml: service not found".into())
+        );
         let file = [("a.yml", "include: [b.yml]")];
         assert_eq!(loaded(&file, 1, &[]), Err("open b.yml: no such file or directory".into()));
-        let roundabout = [("x/a.yml", "include: [./b.yml, ../x/b.yml]"), ("x/b.yml", "include: [../x/./a.yml]")];
-        assert!(loaded(&roundabout, 1, &[]).is_err_and(|error| error.contains("include each other")));
+        let roundabout =
+            [("x/a.yml", "include: [./b.yml, ../x/b.yml]"), ("x/b.yml", "include: [../x/./a.yml]")];
+        assert!(
+            loaded(&roundabout, 1, &[]).is_err_and(|error| error.contains("include each other"))
+        );
         let itself = [("a.yml", "include: [a.yml]")];
         assert_eq!(loaded(&itself, 1, &[]), Err("include a.yml: files include each other".into()));
     }
@@ -401,6 +542,9 @@ mod tests {
     #[test]
     fn versions_must_agree() {
         let files = [("a.yml", "version: '3.1'"), ("b.yml", "version: '3.2'")];
-        assert_eq!(loaded(&files, 2, &[]), Err("version mismatched between two composefiles : a.yml:3.1 and b.yml:3.2".into()));
+        assert_eq!(
+            loaded(&files, 2, &[]),
+            Err("version mismatched between two composefiles : a.yml:3.1 and b.yml:3.2".into())
+        );
     }
 }

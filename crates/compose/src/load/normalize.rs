@@ -1,5 +1,5 @@
-//! Normalizes alternative syntaxes so that files can be merged. Lists of pairs become maps, short forms become long forms, and single
-//! strings become lists.
+//! Normalizes alternative syntaxes so that files can be merged. Lists of pairs become maps, short
+//! forms become long forms, and single strings become lists.
 
 use crate::ComposeError;
 use crate::error::Result;
@@ -12,12 +12,18 @@ const PAIRS: [&str; 4] = ["environment", "labels", "sysctls", "annotations"];
 /// Lists that may be written as one string.
 const LISTS: [&str; 5] = ["dns", "dns_search", "dns_opt", "tmpfs", "expose"];
 
-/// Normalizes all services. Without interpolation, short forms that contain a variable stay unchanged, because they cannot be split yet.
+/// Normalizes all services. Without interpolation, short forms that contain a variable stay
+/// unchanged, because they cannot be split yet.
 pub(super) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
     let Value::Mapping(services) = services else { return Ok(()) };
     for (name, service) in services.iter_mut() {
-        let path =
-            format!("services.{}", name.as_str().ok_or_else(|| ComposeError::invalid("services", "must have keys that are strings"))?);
+        let path = format!(
+            "services.{}",
+            name.as_str().ok_or_else(|| ComposeError::invalid(
+                "services",
+                "must have keys that are strings"
+            ))?
+        );
         match service {
             Value::Mapping(map) => normalize_service(&path, map, interpolated)?,
             _ => return Err(ComposeError::invalid(&path, "must be a mapping")),
@@ -30,14 +36,24 @@ pub(super) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
 pub(super) fn objects(section: &str, objects: &mut Value) -> Result<()> {
     for (name, object) in objects.as_mapping_mut().into_iter().flatten() {
         if let Value::Mapping(object) = object {
-            change(&format!("{section}.{}", scalar(name).unwrap_or_default()), object, "labels", pairs)?;
+            change(
+                &format!("{section}.{}", scalar(name).unwrap_or_default()),
+                object,
+                "labels",
+                pairs,
+            )?;
         }
     }
     Ok(())
 }
 
 /// Applies `change` to the value under `key`, if any.
-fn change(path: &str, map: &mut Mapping, key: &str, change: impl FnOnce(&Node<'_>) -> Result<Value>) -> Result<()> {
+fn change(
+    path: &str,
+    map: &mut Mapping,
+    key: &str,
+    change: impl FnOnce(&Node<'_>) -> Result<Value>,
+) -> Result<()> {
     let Some(inner) = map.get_mut(key) else { return Ok(()) };
     if inner.is_null() {
         return Ok(());
@@ -47,7 +63,9 @@ fn change(path: &str, map: &mut Mapping, key: &str, change: impl FnOnce(&Node<'_
 }
 
 fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Result<()> {
-    let has_variable = |node: &Node<'_>| !interpolated && node.value.as_str().is_some_and(|text| text.contains('$'));
+    let has_variable = |node: &Node<'_>| {
+        !interpolated && node.value.as_str().is_some_and(|text| text.contains('$'))
+    };
     for key in PAIRS {
         change(path, map, key, pairs)?;
     }
@@ -63,13 +81,27 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
         change(path, map, key, settings_by_name)?;
     }
     change(path, map, "ports", |node| {
-        expand_items(node, |node| if has_variable(node) { Ok(vec![node.value.clone()]) } else { port::to_long_syntax(node) })
+        expand_items(node, |node| {
+            if has_variable(node) {
+                Ok(vec![node.value.clone()])
+            } else {
+                port::to_long_syntax(node)
+            }
+        })
     })?;
     change(path, map, "volumes", |node| {
-        expand_items(node, |node| Ok(vec![if has_variable(node) { node.value.clone() } else { volume::to_long_syntax(node)? }]))
+        expand_items(node, |node| {
+            Ok(vec![if has_variable(node) {
+                node.value.clone()
+            } else {
+                volume::to_long_syntax(node)?
+            }])
+        })
     })?;
     for key in ["secrets", "configs"] {
-        change(path, map, key, |node| expand_items(node, |node| Ok(vec![to_mapping(node, "source")?])))?;
+        change(path, map, key, |node| {
+            expand_items(node, |node| Ok(vec![to_mapping(node, "source")?]))
+        })?;
     }
     change(path, map, "build", |node| to_mapping(node, "context"))?;
     if let Some(Value::Mapping(build)) = map.get_mut("build") {
@@ -77,7 +109,9 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
         change(path, build, "args", pairs)?;
         change(path, build, "labels", pairs)?;
         change(path, build, "extra_hosts", extra_hosts)?;
-        change(path, build, "secrets", |node| expand_items(node, |node| Ok(vec![to_mapping(node, "source")?])))?;
+        change(path, build, "secrets", |node| {
+            expand_items(node, |node| Ok(vec![to_mapping(node, "source")?]))
+        })?;
     }
     if let Some(Value::Mapping(health)) = map.get_mut("healthcheck") {
         change(&format!("{path}.healthcheck"), health, "test", health_test)?;
@@ -89,14 +123,20 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
 }
 
 fn pairs(node: &Node<'_>) -> Result<Value> {
-    Ok(Value::Mapping(node.pairs()?.into_iter().map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from))).collect()))
+    Ok(Value::Mapping(
+        node.pairs()?
+            .into_iter()
+            .map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from)))
+            .collect(),
+    ))
 }
 
 /// Accepts a list of words, or a string to split like a shell.
 fn words(node: &Node<'_>) -> Result<Vec<String>> {
     match node.value {
         Value::Sequence(_) => node.texts(),
-        _ => crate::split_words(&node.text()?).ok_or_else(|| node.invalid("invalid command line string")),
+        _ => crate::split_words(&node.text()?)
+            .ok_or_else(|| node.invalid("invalid command line string")),
     }
 }
 
@@ -108,8 +148,8 @@ fn health_test(node: &Node<'_>) -> Result<Value> {
     })
 }
 
-/// Returns `NAME:IP` entries. As in Docker, a list keeps its order and a map is sorted. A different order would change the spec and restart
-/// the tasks.
+/// Returns `NAME:IP` entries. As in Docker, a list keeps its order and a map is sorted. A different
+/// order would change the spec and restart the tasks.
 fn extra_hosts(node: &Node<'_>) -> Result<Value> {
     if let Value::Sequence(_) = node.value {
         let line = |line: String| match line.split_once('=') {
@@ -137,7 +177,9 @@ fn env_files(node: &Node<'_>) -> Result<Value> {
         to_mapping(node, "path")
     };
     match node.value {
-        Value::Sequence(_) => Ok(Value::Sequence(node.items()?.iter().map(long).collect::<Result<_>>()?)),
+        Value::Sequence(_) => {
+            Ok(Value::Sequence(node.items()?.iter().map(long).collect::<Result<_>>()?))
+        }
         _ => Ok(Value::Sequence(vec![long(node)?])),
     }
 }
@@ -145,7 +187,9 @@ fn env_files(node: &Node<'_>) -> Result<Value> {
 /// A name in a list has no settings.
 fn settings_by_name(node: &Node<'_>) -> Result<Value> {
     if let Value::Sequence(_) = node.value {
-        return Ok(Value::Mapping(node.texts()?.into_iter().map(|name| (name.into(), Value::Null)).collect()));
+        return Ok(Value::Mapping(
+            node.texts()?.into_iter().map(|name| (name.into(), Value::Null)).collect(),
+        ));
     }
     node.entries()?;
     Ok(node.value.clone())

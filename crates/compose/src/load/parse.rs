@@ -1,4 +1,5 @@
-//! Parses one compose file: applies YAML merge keys, interpolates variables and normalizes the services.
+//! Parses one compose file: applies YAML merge keys, interpolates variables and normalizes the
+//! services.
 
 use super::normalize;
 use super::tags::extract_resets;
@@ -18,8 +19,10 @@ const MINOR_MAX: u32 = 13;
 /// The sections in which variables are interpolated.
 const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
 /// The valid top-level keys.
-const KEYS: [&str; 7] = ["version", "include", "services", "networks", "volumes", "secrets", "configs"];
-/// The top-level keys of the Compose Specification that have no effect. The command line names the stack.
+const KEYS: [&str; 7] =
+    ["version", "include", "services", "networks", "volumes", "secrets", "configs"];
+/// The top-level keys of the Compose Specification that have no effect. The command line names the
+/// stack.
 const IGNORED: [&str; 3] = ["jobs", "models", "name"];
 
 /// A normalized compose file.
@@ -32,29 +35,44 @@ pub(super) struct Document {
     pub(super) resets: Value,
 }
 
-pub(super) fn parse(file: &str, text: &str, scope: &VariableScope<'_>, warnings: &mut LoadWarnings) -> Result<Document> {
+pub(super) fn parse(
+    file: &str,
+    text: &str,
+    scope: &VariableScope<'_>,
+    warnings: &mut LoadWarnings,
+) -> Result<Document> {
     let budget = scope.options.budget;
     budget.charge(|| scan_cost(text))?;
     let yaml = |error: granit_parser::ScanError| ComposeError::Yaml {
         file: file.to_owned(),
-        reason: format!("{} at line {} column {}", error.info(), error.marker().line(), error.marker().col() + 1),
+        reason: format!(
+            "{} at line {} column {}",
+            error.info(),
+            error.marker().line(),
+            error.marker().col() + 1
+        ),
         line: Some(error.marker().line()),
     };
     let (mut value, has_more) = decode::first_document(text, budget).map_err(yaml)?;
-    apply_merge_keys(&mut value).map_err(|reason| ComposeError::Yaml { file: file.to_owned(), reason: reason.to_owned(), line: None })?;
+    apply_merge_keys(&mut value).map_err(|reason| ComposeError::Yaml {
+        file: file.to_owned(),
+        reason: reason.to_owned(),
+        line: None,
+    })?;
     let Value::Mapping(tree) = &value else {
         return Err(ComposeError::invalid("(root)", "Top-level object must be a mapping"));
     };
     Node::new("(root)", &value).check_keys(&[&KEYS[..], &IGNORED].concat())?;
     // Compose ignores the version.
-    let version =
-        version(tree.get("version").filter(|_| !scope.is_compose())).inspect_err(|_| warnings.dialect_differences.add("version"))?;
+    let version = version(tree.get("version").filter(|_| !scope.is_compose()))
+        .inspect_err(|_| warnings.dialect_differences.add("version"))?;
     let Value::Mapping(mut tree) = value else { unreachable!("it was a mapping above") };
     tree.remove("version");
     if scope.is_compose() {
         tree.remove("name");
     }
-    let ignored: Vec<&str> = IGNORED.into_iter().filter(|key| tree.remove(*key).is_some()).collect();
+    let ignored: Vec<&str> =
+        IGNORED.into_iter().filter(|key| tree.remove(*key).is_some()).collect();
     let mut resets = Mapping::new();
     for section in SECTIONS {
         let mut part = tree.remove(section).unwrap_or_default();
@@ -81,20 +99,31 @@ pub(super) fn parse(file: &str, text: &str, scope: &VariableScope<'_>, warnings:
     }
     scope.report_inherited(&tree, warnings);
     let messages = &mut warnings.messages;
-    messages.extend(has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")));
-    messages.extend((!ignored.is_empty()).then(|| format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {}", ignored.join(", "))));
+    messages.extend(
+        has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")),
+    );
+    messages.extend((!ignored.is_empty()).then(|| {
+        format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {}", ignored.join(", "))
+    }));
     Ok(Document { version, tree, resets: resets.into() })
 }
 
-/// Splits the commands as Compose does. Without `--compose`, it only reports those that would differ.
-fn split_commands(services: &mut Value, scope: &VariableScope<'_>, warnings: &LoadWarnings) -> Result<()> {
+/// Splits the commands as Compose does. Without `--compose`, it only reports those that would
+/// differ.
+fn split_commands(
+    services: &mut Value,
+    scope: &VariableScope<'_>,
+    warnings: &LoadWarnings,
+) -> Result<()> {
     for (name, service) in services.as_mapping_mut().into_iter().flatten() {
         for key in ["command", "entrypoint"] {
             let Some(text) = service[key].as_str() else { continue };
             let path = format!("services.{}.{key}", scalar(name).unwrap_or_default());
             let words = split_words_as(Dialect::Compose, text);
             if scope.is_compose() {
-                service[key] = words.ok_or_else(|| ComposeError::invalid(&path, "invalid command line string"))?.into();
+                service[key] = words
+                    .ok_or_else(|| ComposeError::invalid(&path, "invalid command line string"))?
+                    .into();
             } else if words != split_words(text) {
                 warnings.dialect_differences.add(format!("the words of {path}"));
             }
@@ -127,7 +156,9 @@ fn apply_merge_keys(value: &mut Value) -> std::result::Result<(), &'static str> 
                 Some(one) => vec![one],
             };
             for one in merged {
-                let Value::Mapping(one) = one else { return Err("expected a mapping or list of mappings for merging") };
+                let Value::Mapping(one) = one else {
+                    return Err("expected a mapping or list of mappings for merging");
+                };
                 for (key, value) in one {
                     map.entry(key).or_insert(value);
                 }
@@ -140,7 +171,8 @@ fn apply_merge_keys(value: &mut Value) -> std::result::Result<(), &'static str> 
 
 fn version(given: Option<&Value>) -> Result<String> {
     let Some(given) = given.filter(|given| !given.is_null()) else { return Ok(VERSION.to_owned()) };
-    let version = scalar(given).ok_or_else(|| ComposeError::invalid("version", "must be a string"))?;
+    let version =
+        scalar(given).ok_or_else(|| ComposeError::invalid("version", "must be a string"))?;
     let minor = match version.split_once('.') {
         None if version == "3" => return Ok(VERSION.to_owned()),
         Some(("3", minor)) => minor.parse::<u32>().ok(),
@@ -166,22 +198,35 @@ mod tests {
         assert_eq!(version_of("services: {}").as_deref(), Ok("3.13"));
         assert_eq!(version_of("version: '3'\nservices: {}").as_deref(), Ok("3.13"));
         assert_eq!(version_of("version: 3.8\nservices: {}").as_deref(), Ok("3.8"));
-        assert_eq!(version_of("version: '2.4'"), Err("unsupported Compose file version: 2.4".into()));
-        assert_eq!(version_of("version: '3.14'"), Err("unsupported Compose file version: 3.14".into()));
+        assert_eq!(
+            version_of("version: '2.4'"),
+            Err("unsupported Compose file version: 2.4".into())
+        );
+        assert_eq!(
+            version_of("version: '3.14'"),
+            Err("unsupported Compose file version: 3.14".into())
+        );
     }
 
     #[test]
     fn invalid_top_level_structure_is_rejected() {
         assert_eq!(version_of("- a"), Err("(root) Top-level object must be a mapping".into()));
-        assert_eq!(version_of("servces: {}"), Err("(root) Additional property servces is not allowed".into()));
+        assert_eq!(
+            version_of("servces: {}"),
+            Err("(root) Additional property servces is not allowed".into())
+        );
         assert!(version_of("x-common: &c {a: 1}\nservices: {}").is_ok());
-        assert!(version_of("services: {a: {image: x}, a: {image: y}}").is_err_and(|e| e.starts_with("failed to parse a.yml: ")));
+        assert!(
+            version_of("services: {a: {image: x}, a: {image: y}}")
+                .is_err_and(|e| e.starts_with("failed to parse a.yml: "))
+        );
         assert_eq!(version_of("services: [a]"), Err("services must be a mapping".into()));
     }
 
     #[test]
     fn merge_keys_and_variables_are_applied() {
-        let text = "x-base: &base {image: 'web:$TAG'}\nservices:\n  web:\n    <<: *base\n    tty: true\n";
+        let text =
+            "x-base: &base {image: 'web:$TAG'}\nservices:\n  web:\n    <<: *base\n    tty: true\n";
         let document = load_texts(&[text]).expect("the input is valid");
         let web = &document.tree["services"]["web"];
         assert_eq!(web["image"], Value::from("web:2"));
@@ -197,8 +242,10 @@ x-c: &c {<<: [{user: c}, *b], init: true}
 services: {s: {<<: *c, init: false, deploy: {<<: {<<: {replicas: 2}}}}}
 ";
         let document = load_texts(&[text]).expect("the input is valid");
-        let expected: Value =
-            serde_norway::from_str("{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}").expect("the YAML is valid");
+        let expected: Value = serde_norway::from_str(
+            "{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}",
+        )
+        .expect("the YAML is valid");
         assert_eq!(document.tree["services"]["s"], expected);
         assert_eq!(
             version_of("services: {s: {<<: [a]}}"),

@@ -1,4 +1,5 @@
-//! Rewrites the relative paths of an included or extended file, so that they resolve from the file that names it.
+//! Rewrites the relative paths of an included or extended file, so that they resolve from the file
+//! that names it.
 
 use crate::project::{binds_device, clean_path};
 use crate::stack::build::is_remote_context;
@@ -37,12 +38,17 @@ impl<'a> PathPrefix<'a> {
     }
 
     pub(super) fn rebase_service(&self, service: &mut Mapping) {
-        if let Some(build) = service.get_mut("build").filter(|build| !build["context"].as_str().is_some_and(is_remote_context)) {
+        if let Some(build) = service
+            .get_mut("build")
+            .filter(|build| !build["context"].as_str().is_some_and(is_remote_context))
+        {
             self.rebase_key(build, "context");
         }
         items(service, "env_file").for_each(|file| self.rebase_key(file, "path"));
         for mount in items(service, "volumes") {
-            if mount["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("bind")) && mount["source"] != "" {
+            if mount["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("bind"))
+                && mount["source"] != ""
+            {
                 self.rebase_key(mount, "source");
             }
         }
@@ -50,10 +56,14 @@ impl<'a> PathPrefix<'a> {
 
     fn rebase_key(&self, value: &mut Value, key: &str) {
         let Some(Value::String(path)) = value.get_mut(key) else { return };
-        let is_relative = !path.starts_with(['/', '~']) && (self.is_interpolated || !path.starts_with('$'));
+        let is_relative =
+            !path.starts_with(['/', '~']) && (self.is_interpolated || !path.starts_with('$'));
         if is_relative {
-            let joined: PathBuf = Path::new(".").join(self.dir).join(path.as_str()).components().collect();
-            *path = if joined.is_absolute() { clean_path(&joined) } else { joined }.display().to_string();
+            let joined: PathBuf =
+                Path::new(".").join(self.dir).join(path.as_str()).components().collect();
+            *path = if joined.is_absolute() { clean_path(&joined) } else { joined }
+                .display()
+                .to_string();
         }
     }
 }

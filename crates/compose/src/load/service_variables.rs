@@ -12,8 +12,14 @@ use std::path::Path;
 /// Gives the bare keys their values.
 pub(super) fn fill_bare_keys(tree: &mut Mapping, scope: &VariableScope<'_>) {
     let fill = |pairs: Option<&mut Value>| {
-        for (key, value) in pairs.and_then(Value::as_mapping_mut).into_iter().flatten().filter(|(_, value)| value.is_null()) {
-            *value = key.as_str().and_then(|name| scope.lookup(name)).map_or(Value::Null, Value::from);
+        for (key, value) in pairs
+            .and_then(Value::as_mapping_mut)
+            .into_iter()
+            .flatten()
+            .filter(|(_, value)| value.is_null())
+        {
+            *value =
+                key.as_str().and_then(|name| scope.lookup(name)).map_or(Value::Null, Value::from);
         }
     };
     for (_, service) in services(tree).filter(|_| scope.is_compose() && scope.options.interpolate) {
@@ -22,21 +28,45 @@ pub(super) fn fill_bare_keys(tree: &mut Mapping, scope: &VariableScope<'_>) {
     }
 }
 
-/// Names the bare keys whose value only the `.env` of an included file has. Compose 5.5 leaves most of them unset.
-pub(super) fn describe_included_values(tree: &mut Mapping, scope: &VariableScope<'_>, parent: &VariableScope<'_>) -> Vec<String> {
+/// Names the bare keys whose value only the `.env` of an included file has. Compose 5.5 leaves most
+/// of them unset.
+pub(super) fn describe_included_values(
+    tree: &mut Mapping,
+    scope: &VariableScope<'_>,
+    parent: &VariableScope<'_>,
+) -> Vec<String> {
     let describe = |(name, service): (&Value, &mut Value)| {
-        let pairs = [&service["environment"], &service["build"]["args"]].into_iter().filter_map(Value::as_mapping).flatten();
+        let pairs = [&service["environment"], &service["build"]["args"]]
+            .into_iter()
+            .filter_map(Value::as_mapping)
+            .flatten();
         let bare = pairs.filter(|(_, value)| value.is_null()).filter_map(|(key, _)| key.as_str());
-        let keys = Vec::from_iter(bare.filter(|key| parent.lookup(key).is_none() && scope.lookup(key).is_some())).join(", ");
+        let keys = Vec::from_iter(
+            bare.filter(|key| parent.lookup(key).is_none() && scope.lookup(key).is_some()),
+        )
+        .join(", ");
         let name = scalar(name).filter(|_| !keys.is_empty())?;
-        Some(format!("services.{name}: the included .env fills {keys}; Compose does that only for a list under environment"))
+        Some(format!(
+            "services.{name}: the included .env fills {keys}; Compose does that only for a list under environment"
+        ))
     };
-    services(tree).filter(|_| scope.is_compose() && scope.options.interpolate).filter_map(describe).collect()
+    services(tree)
+        .filter(|_| scope.is_compose() && scope.options.interpolate)
+        .filter_map(describe)
+        .collect()
 }
 
-/// Moves the variables of each `env_file` to `environment`. Without `--compose`, it only reports the files that would differ.
-pub(super) fn inline_env_files(tree: &mut Mapping, dir: &Path, scope: &VariableScope<'_>, warnings: &mut LoadWarnings) -> Result<()> {
-    for (name, service) in services(tree).filter(|(_, service)| scope.options.interpolate && !service["env_file"].is_null()) {
+/// Moves the variables of each `env_file` to `environment`. Without `--compose`, it only reports
+/// the files that would differ.
+pub(super) fn inline_env_files(
+    tree: &mut Mapping,
+    dir: &Path,
+    scope: &VariableScope<'_>,
+    warnings: &mut LoadWarnings,
+) -> Result<()> {
+    for (name, service) in services(tree)
+        .filter(|(_, service)| scope.options.interpolate && !service["env_file"].is_null())
+    {
         let node = Node::new(format!("services.{}", scalar(name).unwrap_or_default()), service);
         let files = environment::read_files(dir, scope.options, &node)?;
         let parsed = parse_files(&files, &service["environment"], scope);
@@ -49,7 +79,9 @@ pub(super) fn inline_env_files(tree: &mut Mapping, dir: &Path, scope: &VariableS
         }
         let parsed = parsed?;
         warnings.unset_variables.extend(parsed.unset_variables);
-        let mut variables = Mapping::from_iter(parsed.values.into_iter().map(|(name, value)| (name.into(), value.into())));
+        let mut variables = Mapping::from_iter(
+            parsed.values.into_iter().map(|(name, value)| (name.into(), value.into())),
+        );
         variables.extend(service["environment"].as_mapping().cloned().unwrap_or_default());
         service["environment"] = variables.into();
         service["env_file"] = Value::Null;
@@ -60,7 +92,9 @@ pub(super) fn inline_env_files(tree: &mut Mapping, dir: &Path, scope: &VariableS
 /// A reference in a file can also name a variable of the service's `environment`.
 fn parse_files(files: &[EnvFile], own: &Value, scope: &VariableScope<'_>) -> Result<DotEnv> {
     let budget = scope.options.budget;
-    let lookup = |name: &str| scope.lookup_as_compose(name).or_else(|| copy_value(own[name].as_str()?, budget));
+    let lookup = |name: &str| {
+        scope.lookup_as_compose(name).or_else(|| copy_value(own[name].as_str()?, budget))
+    };
     let mut parsed = DotEnv::default();
     for file in files {
         if file.is_raw {

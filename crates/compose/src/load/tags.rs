@@ -1,30 +1,48 @@
-//! Handles `!reset` and `!override`. Both remove a key from everything that their file is merged over, and `!override` sets it again.
+//! Handles `!reset` and `!override`. Both remove a key from everything that their file is merged
+//! over, and `!override` sets it again.
 
 use super::warnings::LoadWarnings;
 use crate::node::scalar;
 use serde_norway::{Mapping, Value};
 
-/// Removes all tags below `value`, and the values with `!reset`. Returns the tagged keys as nested maps that end in `true`.
+/// Removes all tags below `value`, and the values with `!reset`. Returns the tagged keys as nested
+/// maps that end in `true`.
 pub(super) fn extract_resets(path: &str, value: &mut Value, warnings: &mut LoadWarnings) -> Value {
-    let has_tag = |value: &Value, tag: &str| matches!(value, Value::Tagged(tagged) if tagged.tag == tag);
+    let has_tag =
+        |value: &Value, tag: &str| matches!(value, Value::Tagged(tagged) if tagged.tag == tag);
     let is_reset = has_tag(value, "!reset") || has_tag(value, "!override");
-    let is_empty = value.as_sequence().is_some_and(Vec::is_empty) || value.as_mapping().is_some_and(Mapping::is_empty);
-    warnings.differences.extend((has_tag(value, "!reset") && !is_empty).then(|| (path.to_owned(), "it ignores `!reset`")));
+    let is_empty = value.as_sequence().is_some_and(Vec::is_empty)
+        || value.as_mapping().is_some_and(Mapping::is_empty);
+    warnings.differences.extend(
+        (has_tag(value, "!reset") && !is_empty).then(|| (path.to_owned(), "it ignores `!reset`")),
+    );
     if let Value::Tagged(tagged) = value {
-        *value = if tagged.value.is_null() && !is_reset { "".into() } else { std::mem::take(&mut tagged.value) };
-        warnings.messages.extend((!is_reset).then(|| format!("{path}: its YAML tag has no effect; quote a value that starts with `!`")));
+        *value = if tagged.value.is_null() && !is_reset {
+            "".into()
+        } else {
+            std::mem::take(&mut tagged.value)
+        };
+        warnings.messages.extend((!is_reset).then(|| {
+            format!("{path}: its YAML tag has no effect; quote a value that starts with `!`")
+        }));
     }
     let mut resets = Mapping::new();
     let mut visit = |key: Value, inner: &mut Value| {
         let is_kept = !has_tag(inner, "!reset");
-        let inner_resets = extract_resets(&format!("{path}.{}", scalar(&key).unwrap_or_default()), inner, warnings);
+        let inner_resets = extract_resets(
+            &format!("{path}.{}", scalar(&key).unwrap_or_default()),
+            inner,
+            warnings,
+        );
         resets.extend((!inner_resets.is_null()).then_some((key, inner_resets)));
         is_kept
     };
     let mut indexes = 0_usize..;
     match value {
         Value::Mapping(map) => map.retain(|key, inner| visit(key.clone(), inner)),
-        Value::Sequence(items) => items.retain_mut(|item| visit(indexes.next().unwrap_or_default().into(), item)),
+        Value::Sequence(items) => {
+            items.retain_mut(|item| visit(indexes.next().unwrap_or_default().into(), item))
+        }
         _ => {}
     }
     match resets {

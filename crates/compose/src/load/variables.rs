@@ -1,4 +1,5 @@
-//! Applies variables to a file, and reports the unset ones. Without `--compose`, it also reports those that Compose would add.
+//! Applies variables to a file, and reports the unset ones. Without `--compose`, it also reports
+//! those that Compose would add.
 
 use super::dot_env::{DotEnv, copy_value};
 use super::interpolate::Expansion;
@@ -19,7 +20,8 @@ pub fn read_variable(name: &str, dir: &Path, options: &LoadOptions<'_>) -> Resul
     Ok(VariableScope::root(dir, options, &mut LoadWarnings::default())?.lookup(name))
 }
 
-/// The variables of a project, or of a project that it includes. The shell wins, and then the outermost scope.
+/// The variables of a project, or of a project that it includes. The shell wins, and then the
+/// outermost scope.
 pub(super) struct VariableScope<'a> {
     pub(super) options: &'a LoadOptions<'a>,
     pub(super) project_name: Option<String>,
@@ -40,7 +42,9 @@ impl EnvFiles {
         let setting = |name: &str| (options.variables)(name).filter(|value| !value.is_empty());
         match (setting("COMPOSE_ENV_FILES"), setting("COMPOSE_DISABLE_ENV_FILE")) {
             (Some(list), _) => Self::Named(list.split(',').map(PathBuf::from).collect()),
-            (None, Some(switch)) if switch == "1" || switch.eq_ignore_ascii_case("true") => Self::Named(Vec::new()),
+            (None, Some(switch)) if switch == "1" || switch.eq_ignore_ascii_case("true") => {
+                Self::Named(Vec::new())
+            }
             _ => Self::Default(dir.join(".env")),
         }
     }
@@ -54,7 +58,11 @@ impl EnvFiles {
 }
 
 impl<'a> VariableScope<'a> {
-    pub(super) fn root(dir: &Path, options: &'a LoadOptions<'a>, warnings: &mut LoadWarnings) -> Result<Self> {
+    pub(super) fn root(
+        dir: &Path,
+        options: &'a LoadOptions<'a>,
+        warnings: &mut LoadWarnings,
+    ) -> Result<Self> {
         Self::new(EnvFiles::of_project(dir, options), None, options, warnings)
     }
 
@@ -64,7 +72,8 @@ impl<'a> VariableScope<'a> {
         options: &'a LoadOptions<'a>,
         warnings: &mut LoadWarnings,
     ) -> Result<Self> {
-        let project_name = parent.and_then(|parent| copy_value(parent.project_name.as_ref()?, options.budget));
+        let project_name =
+            parent.and_then(|parent| copy_value(parent.project_name.as_ref()?, options.budget));
         let mut scope = Self { options, project_name, parent, files, dot_env: OnceCell::new() };
         if scope.is_compose() {
             let (mut dot_env, result) = scope.read_files();
@@ -77,13 +86,23 @@ impl<'a> VariableScope<'a> {
 
     /// Returns the valid entries also after an error.
     fn read_files(&self) -> (DotEnv, Result<()>) {
-        let lookup = |name: &str| self.parent.map_or_else(|| (self.options.variables)(name), |parent| parent.lookup_as_compose(name));
+        let lookup = |name: &str| {
+            self.parent.map_or_else(
+                || (self.options.variables)(name),
+                |parent| parent.lookup_as_compose(name),
+            )
+        };
         let mut dot_env = DotEnv::default();
-        let result = self.files.paths().iter().try_for_each(|path| match (self.options.read)(path) {
-            Ok(bytes) => dot_env.add_file(path, &bytes, &lookup, self.options.budget),
-            Err(reason) if matches!(self.files, EnvFiles::Default(_)) && is_missing_file(&reason) => Ok(()),
-            Err(reason) => Err(ComposeError::Unreadable { path: path.clone(), reason }),
-        });
+        let result =
+            self.files.paths().iter().try_for_each(|path| match (self.options.read)(path) {
+                Ok(bytes) => dot_env.add_file(path, &bytes, &lookup, self.options.budget),
+                Err(reason)
+                    if matches!(self.files, EnvFiles::Default(_)) && is_missing_file(&reason) =>
+                {
+                    Ok(())
+                }
+                Err(reason) => Err(ComposeError::Unreadable { path: path.clone(), reason }),
+            });
         (dot_env, result)
     }
 
@@ -92,34 +111,55 @@ impl<'a> VariableScope<'a> {
     }
 
     pub(super) fn lookup(&self, name: &str) -> Option<String> {
-        if self.is_compose() { self.lookup_as_compose(name) } else { (self.options.variables)(name) }
+        if self.is_compose() {
+            self.lookup_as_compose(name)
+        } else {
+            (self.options.variables)(name)
+        }
     }
 
     pub(super) fn lookup_as_compose(&self, name: &str) -> Option<String> {
         match &self.project_name {
-            Some(project_name) if name == PROJECT_NAME_VARIABLE => copy_value(project_name, self.options.budget),
-            _ => (self.options.variables)(name).or_else(|| copy_value(self.find_in_dot_env(name)?.1, self.options.budget)),
+            Some(project_name) if name == PROJECT_NAME_VARIABLE => {
+                copy_value(project_name, self.options.budget)
+            }
+            _ => (self.options.variables)(name)
+                .or_else(|| copy_value(self.find_in_dot_env(name)?.1, self.options.budget)),
         }
     }
 
     /// Interpolates all strings in `value`.
-    pub(super) fn interpolate(&self, path: &str, value: &mut Value, warnings: &mut LoadWarnings) -> Result<()> {
+    pub(super) fn interpolate(
+        &self,
+        path: &str,
+        value: &mut Value,
+        warnings: &mut LoadWarnings,
+    ) -> Result<()> {
         match value {
             Value::String(text) if text.contains('$') && self.options.interpolate => {
                 *text = self.expand(path, text, warnings)?;
                 Ok(())
             }
-            Value::Sequence(items) => {
-                items.iter_mut().enumerate().try_for_each(|(at, item)| self.interpolate(&format!("{path}.{at}"), item, warnings))
-            }
-            Value::Mapping(map) => map
-                .iter_mut()
-                .try_for_each(|(key, item)| self.interpolate(&format!("{path}.{}", scalar(key).unwrap_or_default()), item, warnings)),
+            Value::Sequence(items) => items.iter_mut().enumerate().try_for_each(|(at, item)| {
+                self.interpolate(&format!("{path}.{at}"), item, warnings)
+            }),
+            Value::Mapping(map) => map.iter_mut().try_for_each(|(key, item)| {
+                self.interpolate(
+                    &format!("{path}.{}", scalar(key).unwrap_or_default()),
+                    item,
+                    warnings,
+                )
+            }),
             _ => Ok(()),
         }
     }
 
-    pub(super) fn expand(&self, path: &str, text: &str, warnings: &mut LoadWarnings) -> Result<String> {
+    pub(super) fn expand(
+        &self,
+        path: &str,
+        text: &str,
+        warnings: &mut LoadWarnings,
+    ) -> Result<String> {
         let budget = self.options.budget;
         let lookup = |name: &str| self.lookup(name);
         let mut expansion = Expansion::new(path, text, &lookup, self.options.dialect);
@@ -133,18 +173,29 @@ impl<'a> VariableScope<'a> {
             warnings.missing_variables.extend(expansion.unset.into_iter().map(str::to_owned));
             return result;
         }
-        let is_file_mode = matches!(path.rsplit('.').take(3).collect::<Vec<_>>()[..], ["mode", _, "secrets" | "configs"]);
-        let difference = expansion.difference.or(is_file_mode.then_some("it reads a mode from a variable as decimal, not as octal"));
+        let is_file_mode = matches!(
+            path.rsplit('.').take(3).collect::<Vec<_>>()[..],
+            ["mode", _, "secrets" | "configs"]
+        );
+        let difference = expansion
+            .difference
+            .or(is_file_mode.then_some("it reads a mode from a variable as decimal, not as octal"));
         warnings.differences.extend(difference.map(|reason| (path.to_owned(), reason)));
-        if expansion.unset.contains(PROJECT_NAME_VARIABLE) && self.find_in_dot_env(PROJECT_NAME_VARIABLE).is_none() {
+        if expansion.unset.contains(PROJECT_NAME_VARIABLE)
+            && self.find_in_dot_env(PROJECT_NAME_VARIABLE).is_none()
+        {
             warnings.dialect_differences.add(PROJECT_NAME_VARIABLE);
         }
-        let differs =
-            |lookup: crate::Lookup<'_>| Expansion::new(path, text, lookup, Dialect::Compose).run().as_ref().ok() != result.as_ref().ok();
+        let differs = |lookup: crate::Lookup<'_>| {
+            Expansion::new(path, text, lookup, Dialect::Compose).run().as_ref().ok()
+                != result.as_ref().ok()
+        };
         if differs(&lookup) {
             warnings.dialect_differences.add(format!("the `$` in {path}"));
         }
-        if expansion.unset.iter().any(|name| self.find_in_dot_env(name).is_some()) && differs(&|name| self.lookup_as_compose(name)) {
+        if expansion.unset.iter().any(|name| self.find_in_dot_env(name).is_some())
+            && differs(&|name| self.lookup_as_compose(name))
+        {
             expansion.unset.iter().for_each(|name| self.report_if_unset(name, warnings));
         }
         result
@@ -152,11 +203,22 @@ impl<'a> VariableScope<'a> {
 
     /// Checks the variables that a normalized file reads without a `$`.
     pub(super) fn report_inherited(&self, tree: &Mapping, warnings: &mut LoadWarnings) {
-        let objects = |section: &str| tree.get(section).and_then(Value::as_mapping).into_iter().flat_map(Mapping::values);
-        let maps = objects("services").flat_map(|service| [&service["environment"], &service["build"]["args"]]);
-        let bare_keys = maps.filter_map(Value::as_mapping).flatten().filter(|(_, value)| value.is_null()).map(|(key, _)| key);
-        let sources = objects("secrets").chain(objects("configs")).map(|object| &object["environment"]);
-        bare_keys.chain(sources).filter_map(Value::as_str).for_each(|name| self.report_if_unset(name, warnings));
+        let objects = |section: &str| {
+            tree.get(section).and_then(Value::as_mapping).into_iter().flat_map(Mapping::values)
+        };
+        let maps = objects("services")
+            .flat_map(|service| [&service["environment"], &service["build"]["args"]]);
+        let bare_keys = maps
+            .filter_map(Value::as_mapping)
+            .flatten()
+            .filter(|(_, value)| value.is_null())
+            .map(|(key, _)| key);
+        let sources =
+            objects("secrets").chain(objects("configs")).map(|object| &object["environment"]);
+        bare_keys
+            .chain(sources)
+            .filter_map(Value::as_str)
+            .for_each(|name| self.report_if_unset(name, warnings));
     }
 
     pub(super) fn report_if_unset(&self, name: &str, warnings: &mut LoadWarnings) {
@@ -172,7 +234,8 @@ impl<'a> VariableScope<'a> {
 
     /// Returns the file and the value.
     fn find_in_dot_env(&self, name: &str) -> Option<(&Path, &str)> {
-        // Only a project without `--compose` reads the file here. It does not use the values, so an error does not matter.
+        // Only a project without `--compose` reads the file here. It does not use the values, so an
+        // error does not matter.
         let values = || &self.dot_env.get_or_init(|| self.read_files().0).values;
         let own = || Some((self.files.paths().last()?.as_path(), values().get(name)?.as_str()));
         self.parent.and_then(|parent| parent.find_in_dot_env(name)).or_else(own)

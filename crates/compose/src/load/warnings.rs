@@ -1,4 +1,5 @@
-//! Collects the warnings of all files of a project. No warning quotes a value, because a value may be a password.
+//! Collects the warnings of all files of a project. No warning quotes a value, because a value may
+//! be a password.
 
 use crate::dialect::DialectDifferences;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,8 @@ pub(super) struct LoadWarnings {
     pub(super) dot_env_variables: BTreeMap<PathBuf, BTreeSet<String>>,
     /// Why `docker stack` gets another value, by key path.
     pub(super) differences: BTreeMap<String, &'static str>,
-    /// `docker stack` has no result to differ from, because it lacks `include`, `extends` and `--compose`.
+    /// `docker stack` has no result to differ from, because it lacks `include`, `extends` and
+    /// `--compose`.
     pub(super) needs_compose: bool,
 }
 

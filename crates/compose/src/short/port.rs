@@ -6,7 +6,8 @@ use serde_norway::{Mapping, Value};
 use std::ops::RangeInclusive;
 use swarm_types::{PortConfig, PortProtocol, PublishMode};
 
-/// Parses a port or a range, published on the routing mesh. Rejects a host IP. Error messages match Docker's.
+/// Parses a port or a range, published on the routing mesh. Rejects a host IP. Error messages match
+/// Docker's.
 pub fn parse(text: &str) -> Result<Vec<PortConfig>, String> {
     match parse_with_host_ip(text)? {
         ("", ports) => Ok(ports),
@@ -32,8 +33,13 @@ fn parse_with_host_ip(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
         "" => 0..=0,
         _ => range(published).ok_or_else(|| format!("invalid hostPort: {published}"))?,
     };
-    if !published.is_empty() && several_targets && targets.end() - targets.start() != publishes.end() - publishes.start() {
-        return Err(format!("invalid ranges specified for container and host Ports: {target} and {published}"));
+    if !published.is_empty()
+        && several_targets
+        && targets.end() - targets.start() != publishes.end() - publishes.start()
+    {
+        return Err(format!(
+            "invalid ranges specified for container and host Ports: {target} and {published}"
+        ));
     }
     let protocol: PortProtocol = match protocol {
         "" => PortProtocol::Tcp,
@@ -47,7 +53,10 @@ fn parse_with_host_ip(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
         ..PortConfig::default()
     };
     let ports = if several_targets {
-        targets.zip(publishes.chain(std::iter::repeat(0))).map(|(target, published)| port(target, published)).collect()
+        targets
+            .zip(publishes.chain(std::iter::repeat(0)))
+            .map(|(target, published)| port(target, published))
+            .collect()
     } else {
         publishes.map(|published| port(*targets.start(), published)).collect()
     };
@@ -56,7 +65,11 @@ fn parse_with_host_ip(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
 
 fn check_host(host: &str) -> Result<(), String> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    if bare.is_empty() || bare.parse::<std::net::IpAddr>().is_ok() { Ok(()) } else { Err(format!("invalid IP address: {host}")) }
+    if bare.is_empty() || bare.parse::<std::net::IpAddr>().is_ok() {
+        Ok(())
+    } else {
+        Err(format!("invalid IP address: {host}"))
+    }
 }
 
 /// Parses `PORT` or `FIRST-LAST`.

@@ -17,7 +17,9 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts[..] {
         [target] => ("", target, ""),
-        [target, options] if target.starts_with('/') && !options.contains(['/', '{']) => ("", target, options),
+        [target, options] if target.starts_with('/') && !options.contains(['/', '{']) => {
+            ("", target, options)
+        }
         [source, target] => (source, target, ""),
         [source, target, options] => (source, target, options),
         _ => return Err(node.invalid(format!("invalid spec: {text}: too many colons"))),
@@ -32,7 +34,10 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
         map.insert("source".into(), source.into());
     }
     map.insert("target".into(), target.into());
-    options.split(',').filter(|option| !option.is_empty()).for_each(|option| apply(&mut map, bind, option));
+    options
+        .split(',')
+        .filter(|option| !option.is_empty())
+        .for_each(|option| apply(&mut map, bind, option));
     Ok(map.into())
 }
 
@@ -51,10 +56,15 @@ fn apply(map: &mut Mapping, bind: bool, option: &str) {
         "ro" => drop(map.insert("read_only".into(), true.into())),
         "rw" => drop(map.remove("read_only")),
         "nocopy" if !bind => within("volume", "nocopy", true.into()),
-        propagation if bind && PROPAGATIONS.contains(&propagation) => within("bind", "propagation", propagation.into()),
+        propagation if bind && PROPAGATIONS.contains(&propagation) => {
+            within("bind", "propagation", propagation.into())
+        }
         // An SELinux relabelling option.
-        label @ ("z" | "Z") => within(if bind { "bind" } else { "volume" }, "selinux", label.into()),
-        // Docker ignores these in the short syntax. Keeping them would change the spec and restart the tasks.
+        label @ ("z" | "Z") => {
+            within(if bind { "bind" } else { "volume" }, "selinux", label.into())
+        }
+        // Docker ignores these in the short syntax. Keeping them would change the spec and restart
+        // the tasks.
         "cached" | "delegated" | "consistent" => {}
         other => within(IGNORED_OPTIONS, other, Value::Null),
     }
@@ -67,7 +77,10 @@ mod tests {
     fn read(text: &str) -> String {
         let value = Value::from(text);
         match to_long_syntax(&Node::new("v", &value)) {
-            Ok(long) => serde_norway::to_string(&long).expect("writing succeeds").trim_end().replace('\n', " "),
+            Ok(long) => serde_norway::to_string(&long)
+                .expect("writing succeeds")
+                .trim_end()
+                .replace('\n', " "),
             Err(error) => error.to_string(),
         }
     }
@@ -76,12 +89,30 @@ mod tests {
     fn short_mounts_are_read() {
         assert_eq!(read("/data"), "type: volume target: /data");
         assert_eq!(read("db:/data:ro"), "type: volume source: db target: /data read_only: true");
-        assert_eq!(read("./conf:/etc/conf:rshared"), "type: bind source: ./conf target: /etc/conf bind:   propagation: rshared");
-        assert_eq!(read("./a:/b:rshared,z"), "type: bind source: ./a target: /b bind:   propagation: rshared   selinux: z");
-        assert_eq!(read("db:/data:nocopy"), "type: volume source: db target: /data volume:   nocopy: true");
-        assert_eq!(read("db:/data:z"), "type: volume source: db target: /data volume:   selinux: z");
-        assert_eq!(read("./src:/src:cached,ro"), "type: bind source: ./src target: /src read_only: true");
-        assert_eq!(read("a:/b:xx"), "type: volume source: a target: /b x-ignored-options:   xx: null");
+        assert_eq!(
+            read("./conf:/etc/conf:rshared"),
+            "type: bind source: ./conf target: /etc/conf bind:   propagation: rshared"
+        );
+        assert_eq!(
+            read("./a:/b:rshared,z"),
+            "type: bind source: ./a target: /b bind:   propagation: rshared   selinux: z"
+        );
+        assert_eq!(
+            read("db:/data:nocopy"),
+            "type: volume source: db target: /data volume:   nocopy: true"
+        );
+        assert_eq!(
+            read("db:/data:z"),
+            "type: volume source: db target: /data volume:   selinux: z"
+        );
+        assert_eq!(
+            read("./src:/src:cached,ro"),
+            "type: bind source: ./src target: /src read_only: true"
+        );
+        assert_eq!(
+            read("a:/b:xx"),
+            "type: volume source: a target: /b x-ignored-options:   xx: null"
+        );
         assert_eq!(read("a:/b:c:d"), "v invalid spec: a:/b:c:d: too many colons");
     }
 }

@@ -27,8 +27,10 @@ const SUPPORTED: &[&str] = &[
     "secrets",
 ];
 /// The image has the same contents without these keys.
-const IGNORED: &[&str] = &["cache_to", "isolation", "provenance", "sbom", "shm_size", "tags", "ulimits"];
-const FORBIDDEN: &[&str] = &["additional_contexts", "entitlements", "no_cache_filter", "privileged", "ssh"];
+const IGNORED: &[&str] =
+    &["cache_to", "isolation", "provenance", "sbom", "shm_size", "tags", "ulimits"];
+const FORBIDDEN: &[&str] =
+    &["additional_contexts", "entitlements", "no_cache_filter", "privileged", "ssh"];
 
 /// The source of the image of one service.
 #[derive(Debug, Clone)]
@@ -39,7 +41,8 @@ pub struct ServiceBuild {
     pub tag: String,
     /// Whether the file names an image, with which the service can run without a build.
     has_image: bool,
-    /// The error counts only if the client builds, because `docker stack deploy` ignores the section.
+    /// The error counts only if the client builds, because `docker stack deploy` ignores the
+    /// section.
     pub build: std::result::Result<Build, String>,
 }
 
@@ -61,21 +64,43 @@ pub enum Dockerfile {
 
 impl ServiceBuild {
     pub fn set_image(&self, spec: &mut ServiceSpec, image: &BuiltImage) {
-        set_built_image(spec, format!("{}@{}", self.tag, image.digest), vec![image.platform.clone()]);
+        set_built_image(
+            spec,
+            format!("{}@{}", self.tag, image.digest),
+            vec![image.platform.clone()],
+        );
     }
 
-    /// Gives the spec the image of the deployed service, if that comes from a build under the same name. Returns whether it does.
+    /// Gives the spec the image of the deployed service, if that comes from a build under the same
+    /// name. Returns whether it does.
     ///
     /// # Errors
     /// If the service has no image at all.
-    pub(super) fn keep_deployed_image(&self, spec: &mut ServiceSpec, deployed: Option<&ServiceSpec>) -> Result<bool> {
-        let built =
-            deployed.filter(|old| old.labels.contains_key(BUILT_LABEL) && old.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL));
-        let Some((task, container)) = built.and_then(|old| Some((&old.task_template, old.task_template.container_spec.as_ref()?))) else {
-            let reason = "no image specified, and none is built yet; use `swarm stack deploy --build`";
-            return if self.has_image { Ok(false) } else { Err(ComposeError::service(&self.key, reason)) };
+    pub(super) fn keep_deployed_image(
+        &self,
+        spec: &mut ServiceSpec,
+        deployed: Option<&ServiceSpec>,
+    ) -> Result<bool> {
+        let built = deployed.filter(|old| {
+            old.labels.contains_key(BUILT_LABEL)
+                && old.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL)
+        });
+        let Some((task, container)) = built
+            .and_then(|old| Some((&old.task_template, old.task_template.container_spec.as_ref()?)))
+        else {
+            let reason =
+                "no image specified, and none is built yet; use `swarm stack deploy --build`";
+            return if self.has_image {
+                Ok(false)
+            } else {
+                Err(ComposeError::service(&self.key, reason))
+            };
         };
-        set_built_image(spec, container.image.clone(), task.placement.clone().unwrap_or_default().platforms);
+        set_built_image(
+            spec,
+            container.image.clone(),
+            task.placement.clone().unwrap_or_default().platforms,
+        );
         Ok(true)
     }
 }
@@ -90,11 +115,16 @@ fn set_built_image(spec: &mut ServiceSpec, image: String, platforms: Vec<Platfor
 }
 
 /// Returns the `image` of a service, or else the name of its build.
-pub(super) fn image_name(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<String> {
+pub(super) fn image_name(
+    context: &StackContext<'_>,
+    key: &str,
+    service: &Node<'_>,
+) -> Result<String> {
     service.get("image").map_or_else(|| Ok(default_name(context, key)), |image| image.text())
 }
 
-/// No user of the default registry can own a name without a slash, and a restricted stack may run the images with its prefix.
+/// No user of the default registry can own a name without a slash, and a restricted stack may run
+/// the images with its prefix.
 fn default_name(context: &StackContext<'_>, key: &str) -> String {
     let name = context.scoped_name(key).to_lowercase();
     // The name of a service allows more sequences of separators.
@@ -102,45 +132,59 @@ fn default_name(context: &StackContext<'_>, key: &str) -> String {
     if ImageReference::parse(&name).is_ok() { name } else { Vec::from_iter(words).join("_") }
 }
 
-/// The stack `shop` would own the build `shop_eu_web` before `shop_eu` is deployed. No deployer's stack has a dot in its name.
+/// The stack `shop` would own the build `shop_eu_web` before `shop_eu` is deployed. No deployer's
+/// stack has a dot in its name.
 fn default_tag(context: &StackContext<'_>, key: &str) -> String {
     let name = default_name(context, key);
     let is_unambiguous = name.split_once('_').is_some_and(|(stack, _)| stack == context.namespace);
     format!("{}{name}:latest", if is_unambiguous { "" } else { "stack." })
 }
 
-/// Returns the builds by the full name of a service. A service without `build` gets the build that has its `image`.
+/// Returns the builds by the full name of a service. A service without `build` gets the build that
+/// has its `image`.
 pub(super) fn for_stack(context: &StackContext<'_>) -> Result<BTreeMap<String, ServiceBuild>> {
     let mut builds = BTreeMap::new();
     let mut by_image = BTreeMap::<String, ServiceBuild>::new();
     let mut without_build = Vec::new();
     for (key, service) in context.section("services") {
         let image = ImageReference::parse(&image_name(context, key, service)?);
-        let image = image.map_err(|error| ComposeError::service(key, error.to_string()))?.with_default_tag();
+        let image = image
+            .map_err(|error| ComposeError::service(key, error.to_string()))?
+            .with_default_tag();
         let name = image.familiar();
         let Some(section) = service.get("build") else {
             without_build.push((key, name));
             continue;
         };
         // A digest under the name of a registry stands for a manifest in that registry.
-        let is_in_registry = image.digest.is_some() || name.starts_with(&format!("{}/", image.domain));
+        let is_in_registry =
+            image.digest.is_some() || name.starts_with(&format!("{}/", image.domain));
         let own = ServiceBuild {
             key: key.clone(),
-            tag: if is_in_registry || service.get("image").is_none() { default_tag(context, key) } else { name.clone() },
+            tag: if is_in_registry || service.get("image").is_none() {
+                default_tag(context, key)
+            } else {
+                name.clone()
+            },
             has_image: service.get("image").is_some(),
             build: convert(context, service, &section).map_err(|error| error.to_string()),
         };
-        let shared = by_image.entry(name.clone()).or_insert_with(|| ServiceBuild { has_image: true, ..own.clone() });
+        let shared = by_image
+            .entry(name.clone())
+            .or_insert_with(|| ServiceBuild { has_image: true, ..own.clone() });
         if shared.build != own.build {
-            shared.build = Err(format!("several services build the image {name} differently, and another service uses it"));
+            shared.build = Err(format!(
+                "several services build the image {name} differently, and another service uses it"
+            ));
         }
         builds.insert(context.service_name(key), own);
     }
-    builds.extend(
-        without_build.into_iter().filter_map(|(key, image)| {
-            Some((context.service_name(key), ServiceBuild { key: key.clone(), ..by_image.get(&image)?.clone() }))
-        }),
-    );
+    builds.extend(without_build.into_iter().filter_map(|(key, image)| {
+        Some((
+            context.service_name(key),
+            ServiceBuild { key: key.clone(), ..by_image.get(&image)?.clone() },
+        ))
+    }));
     Ok(builds)
 }
 
@@ -151,7 +195,8 @@ fn convert(context: &StackContext<'_>, service: &Node<'_>, node: &Node<'_>) -> R
     }
     node.check_keys(&[SUPPORTED, IGNORED, FORBIDDEN].concat())?;
     if let Some(forbidden) = FORBIDDEN.iter().find_map(|key| node.get(key)) {
-        return Err(forbidden.invalid("is not supported; build this image with `docker build` on a manager"));
+        return Err(forbidden
+            .invalid("is not supported; build this image with `docker build` on a manager"));
     }
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
     let texts = |key: &str| node.get(key).map_or_else(|| Ok(Vec::new()), |node| node.texts());
@@ -162,18 +207,24 @@ fn convert(context: &StackContext<'_>, service: &Node<'_>, node: &Node<'_>) -> R
     }
     let folder = clean_path(context.project.host_path(&folder, context.load_options).as_ref());
     let dockerfile = match (node.get("dockerfile"), node.get("dockerfile_inline")) {
-        (Some(_), Some(_)) => return Err(node.invalid("cannot have both dockerfile and dockerfile_inline")),
+        (Some(_), Some(_)) => {
+            return Err(node.invalid("cannot have both dockerfile and dockerfile_inline"));
+        }
         (Some(path), None) => Dockerfile::Path(clean_path(&folder.join(path.text()?))),
         (None, Some(inline)) => Dockerfile::Inline(inline.text()?),
         (None, None) => Dockerfile::Path(folder.join("Dockerfile")),
     };
-    let mut platforms = service.get("platform").map_or_else(|| texts("platforms"), |platform| platform.texts())?;
+    let mut platforms =
+        service.get("platform").map_or_else(|| texts("platforms"), |platform| platform.texts())?;
     if platforms.len() > 1 {
-        return Err(node.invalid("has several platforms; choose one with the `platform` of the service"));
+        return Err(
+            node.invalid("has several platforms; choose one with the `platform` of the service")
+        );
     }
     let args = node.get("args").map(|args| args.pairs()).transpose()?.unwrap_or_default();
-    let inherit =
-        |(name, value): (String, Option<String>)| value.or_else(|| (context.load_options.variables)(&name)).map(|value| (name, value));
+    let inherit = |(name, value): (String, Option<String>)| {
+        value.or_else(|| (context.load_options.variables)(&name)).map(|value| (name, value))
+    };
     let request = BuildRequest {
         args: args.into_iter().filter_map(inherit).collect(),
         labels: node.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default(),
@@ -187,7 +238,12 @@ fn convert(context: &StackContext<'_>, service: &Node<'_>, node: &Node<'_>) -> R
         secrets: secrets(context, node)?,
         ..BuildRequest::default()
     };
-    Ok(Build { context: folder, dockerfile, request, ignored_keys: node.present_keys("build", IGNORED) })
+    Ok(Build {
+        context: folder,
+        dockerfile,
+        request,
+        ignored_keys: node.present_keys("build", IGNORED),
+    })
 }
 
 pub(crate) fn is_remote_context(context: &str) -> bool {
@@ -198,8 +254,11 @@ fn secrets(context: &StackContext<'_>, build: &Node<'_>) -> Result<BTreeMap<Stri
     let mut secrets = BTreeMap::new();
     for item in build.get("secrets").map_or_else(|| Ok(Vec::new()), |secrets| secrets.items())? {
         item.check_keys(&["source", "target"])?;
-        let source = item.get("source").ok_or_else(|| item.invalid("must have a source"))?.text()?;
-        let secret = context.object("secrets", &source).ok_or_else(|| item.invalid(format!("undefined secret {source:?}")))?;
+        let source =
+            item.get("source").ok_or_else(|| item.invalid("must have a source"))?.text()?;
+        let secret = context
+            .object("secrets", &source)
+            .ok_or_else(|| item.invalid(format!("undefined secret {source:?}")))?;
         if external(secret)?.is_some() {
             return Err(item.invalid("cannot be an external secret"));
         }

@@ -6,22 +6,35 @@ use crate::error::Result;
 use crate::node::Node;
 use std::collections::BTreeMap;
 use swarm_types::capabilities;
-use swarm_types::{ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, Nanos, Privileges, Ulimit};
+use swarm_types::{
+    ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, Nanos, Privileges, Ulimit,
+};
 
-pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<ContainerSpec> {
+pub(super) fn spec(
+    context: &StackContext<'_>,
+    key: &str,
+    node: &Node<'_>,
+) -> Result<ContainerSpec> {
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
     let texts = |key: &str| node.get(key).map_or_else(|| Ok(Vec::new()), |node| node.texts());
     let boolean = |key: &str| node.get(key).map(|node| node.boolean()).transpose();
-    let (capability_add, capability_drop) = capabilities::effective(&texts("cap_add")?, &texts("cap_drop")?);
+    let (capability_add, capability_drop) =
+        capabilities::effective(&texts("cap_add")?, &texts("cap_drop")?);
     let mut hosts = Vec::new();
     for host in texts("extra_hosts")? {
-        let (name, ip) = host.split_once(':').ok_or_else(|| node.invalid(format!("bad format for extra_hosts: {host:?}")))?;
+        let (name, ip) = host
+            .split_once(':')
+            .ok_or_else(|| node.invalid(format!("bad format for extra_hosts: {host:?}")))?;
         let ip = ip.strip_prefix('[').and_then(|ip| ip.strip_suffix(']')).unwrap_or(ip);
         hosts.push(format!("{ip} {name}"));
     }
-    let labels = node.get("labels").map_or_else(|| Ok(BTreeMap::new()), |labels| labels.labels())?;
+    let labels =
+        node.get("labels").map_or_else(|| Ok(BTreeMap::new()), |labels| labels.labels())?;
     let mut command = texts("entrypoint")?;
-    if command.is_empty() && node.get("entrypoint").is_some() && context.follows_compose("an empty entrypoint") {
+    if command.is_empty()
+        && node.get("entrypoint").is_some()
+        && context.follows_compose("an empty entrypoint")
+    {
         // The engine then drops the entrypoint of the image.
         command.push(String::new());
     }
@@ -49,7 +62,9 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Re
         secrets: payloads::secrets(context, key, node)?,
         configs: payloads::configs(context, key, node)?,
         isolation: text("isolation")?,
-        sysctls: node.get("sysctls").map_or_else(|| Ok(BTreeMap::new()), |sysctls| sysctls.labels())?,
+        sysctls: node
+            .get("sysctls")
+            .map_or_else(|| Ok(BTreeMap::new()), |sysctls| sysctls.labels())?,
         capability_add,
         capability_drop,
         ulimits: ulimits(node)?,
@@ -64,7 +79,15 @@ fn dns(nameservers: Vec<String>, search: Vec<String>, options: Vec<String>) -> O
 
 /// `disable` maps to the test `NONE`.
 pub(super) fn health(context: &StackContext<'_>, node: &Node<'_>) -> Result<HealthConfig> {
-    node.check_keys(&["disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"])?;
+    node.check_keys(&[
+        "disable",
+        "interval",
+        "retries",
+        "test",
+        "timeout",
+        "start_period",
+        "start_interval",
+    ])?;
     let test = node.get("test").map_or_else(|| Ok(Vec::new()), |test| test.texts())?;
     if node.get("disable").map(|node| node.boolean()).transpose()?.unwrap_or_default() {
         if !test.is_empty() && !context.follows_compose("a disabled healthcheck with a test") {
@@ -92,7 +115,12 @@ fn ulimits(node: &Node<'_>) -> Result<Vec<Ulimit>> {
             return Ok(Ulimit { name, soft: both, hard: both });
         }
         node.check_keys(&["soft", "hard"])?;
-        let limit = |key: &str| node.get(key).map_or_else(|| Err(node.invalid(format!("must have a {key} limit"))), |node| node.integer());
+        let limit = |key: &str| {
+            node.get(key).map_or_else(
+                || Err(node.invalid(format!("must have a {key} limit"))),
+                |node| node.integer(),
+            )
+        };
         Ok(Ulimit { name, soft: limit("soft")?, hard: limit("hard")? })
     };
     limits.entries()?.into_iter().map(one).collect()
@@ -103,16 +131,25 @@ pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
     logging.check_keys(&["driver", "options"])?;
     Ok(Some(Driver {
         name: logging.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default(),
-        options: logging.get("options").map_or_else(|| Ok(BTreeMap::new()), |options| options.labels())?,
+        options: logging
+            .get("options")
+            .map_or_else(|| Ok(BTreeMap::new()), |options| options.labels())?,
     }))
 }
 
 fn privileges(node: &Node<'_>) -> Result<Option<Privileges>> {
     let Some(credentials) = node.get("credential_spec") else { return Ok(None) };
     credentials.check_keys(&["config", "file", "registry"])?;
-    let text = |key: &str| credentials.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
-    let spec = CredentialSpec { config: text("config")?, file: text("file")?, registry: text("registry")? };
-    if [&spec.config, &spec.file, &spec.registry].iter().filter(|text| !text.is_empty()).count() != 1 {
+    let text =
+        |key: &str| credentials.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
+    let spec = CredentialSpec {
+        config: text("config")?,
+        file: text("file")?,
+        registry: text("registry")?,
+    };
+    if [&spec.config, &spec.file, &spec.registry].iter().filter(|text| !text.is_empty()).count()
+        != 1
+    {
         return Err(credentials.invalid("must have exactly one of config, file and registry"));
     }
     Ok(Some(Privileges { credential_spec: Some(spec), ..Privileges::default() }))

@@ -10,7 +10,8 @@ use swarm_types::Labels;
 
 /// The label that holds the stack's name on each of its objects.
 pub const NAMESPACE_LABEL: &str = swarm_types::STACK_LABEL;
-/// The label that records a service's image as written in the compose file, before it is pinned to a digest.
+/// The label that records a service's image as written in the compose file, before it is pinned to
+/// a digest.
 pub const IMAGE_LABEL: &str = swarm_types::STACK_IMAGE_LABEL;
 
 /// The inputs that the conversion of every object needs.
@@ -26,8 +27,9 @@ impl StackContext<'_> {
         self.load_options.dialect == Dialect::Compose
     }
 
-    /// Like [`Self::is_compose`], for a rule that changes this project. Without `--compose`, the one warning about the flag names
-    /// `subject`: a key or a few words, such as `tmpfs` or `relative binds`, and never a value. Equal subjects appear once.
+    /// Like [`Self::is_compose`], for a rule that changes this project. Without `--compose`, the
+    /// one warning about the flag names `subject`: a key or a few words, such as `tmpfs` or
+    /// `relative binds`, and never a value. Equal subjects appear once.
     pub(crate) fn follows_compose(&self, subject: impl Into<String>) -> bool {
         if !self.is_compose() {
             self.project.dialect_differences.add(subject);
@@ -46,7 +48,9 @@ impl StackContext<'_> {
     }
 
     pub(super) fn network_name(&self, key: &str) -> Result<String> {
-        let name = self.object("networks", key).map_or_else(|| Ok(self.scoped_name(key)), |network| self.name_of(key, network))?;
+        let name = self
+            .object("networks", key)
+            .map_or_else(|| Ok(self.scoped_name(key)), |network| self.name_of(key, network))?;
         Ok(self.replace_dots(name))
     }
 
@@ -61,7 +65,10 @@ impl StackContext<'_> {
             let mut names = BTreeMap::new();
             for (key, node) in self.section(section) {
                 let name = self.name_of(key, node)?;
-                if let Some(other) = names.insert(self.replace_dots(name.clone()), name.clone()).filter(|other| *other != name) {
+                if let Some(other) = names
+                    .insert(self.replace_dots(name.clone()), name.clone())
+                    .filter(|other| *other != name)
+                {
                     return Err(node.invalid(format!("would have the name of {other}, because a dash replaces each dot; rename one")));
                 }
             }
@@ -86,7 +93,9 @@ impl StackContext<'_> {
 
     /// Returns the object's `name`, else its external name, else its key with the stack prefix.
     pub(crate) fn name_of(&self, key: &str, object: &Node<'_>) -> Result<String> {
-        self.load_options.budget.charge(|| copy_cost(&object.value["name"]) + copy_cost(&object.value["external"]))?;
+        self.load_options
+            .budget
+            .charge(|| copy_cost(&object.value["name"]) + copy_cost(&object.value["external"]))?;
         if let Some(name) = object.get("name") {
             return name.text();
         }

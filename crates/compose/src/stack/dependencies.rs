@@ -6,7 +6,8 @@ use crate::node::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::deploy::{Dependency, DependencyCondition};
 
-/// The entries of `depends_on` by the key of their service. The graph has no cycle, and each entry names one of its services.
+/// The entries of `depends_on` by the key of their service. The graph has no cycle, and each entry
+/// names one of its services.
 pub(super) struct DependencyGraph<'a> {
     entries: BTreeMap<&'a str, Vec<DependencyEntry<'a>>>,
 }
@@ -27,17 +28,25 @@ impl<'a> DependencyGraph<'a> {
             let mut entries = Vec::new();
             let mut nodes = entry_nodes(service)?;
             for link in super::compose_keys::aliases::read_links(context, service)? {
-                nodes.entry(link.service_key).or_insert(Node::new(link.node.path, &serde_norway::Value::Null));
+                nodes
+                    .entry(link.service_key)
+                    .or_insert(Node::new(link.node.path, &serde_norway::Value::Null));
             }
             for (other, node) in nodes {
                 let entry = DependencyEntry::parse(other, node)?;
                 if let Some(awaited) = context.object("services", &entry.key) {
-                    context.load_options.budget.charge(|| crate::budget::copy_cost(&awaited.value["healthcheck"]))?;
+                    context
+                        .load_options
+                        .budget
+                        .charge(|| crate::budget::copy_cost(&awaited.value["healthcheck"]))?;
                     entry.check_condition(context, awaited)?;
                     entries.push(entry);
                 } else if entry.is_required && !entry.node.is_null() {
-                    // The short form gets only a warning, because `docker stack deploy` accepts any name there.
-                    return Err(entry.node.invalid("names a service that is undefined or whose profile is not enabled"));
+                    // The short form gets only a warning, because `docker stack deploy` accepts any
+                    // name there.
+                    return Err(entry.node.invalid(
+                        "names a service that is undefined or whose profile is not enabled",
+                    ));
                 }
             }
             graph.entries.insert(key, entries);
@@ -58,7 +67,10 @@ impl<'a> DependencyGraph<'a> {
     /// Returns the keys of the services whose completion another service awaits.
     pub(super) fn migrations(&self) -> BTreeSet<&str> {
         let entries = self.entries.values().flatten();
-        entries.filter(|entry| entry.condition == DependencyCondition::CompletedSuccessfully).map(|entry| entry.key.as_str()).collect()
+        entries
+            .filter(|entry| entry.condition == DependencyCondition::CompletedSuccessfully)
+            .map(|entry| entry.key.as_str())
+            .collect()
     }
 
     /// Searches depth first. It does not recurse, because the file decides the depth.
@@ -77,8 +89,15 @@ impl<'a> DependencyGraph<'a> {
                 if visited.insert(next) {
                     path.push((next, self.entries[next].iter()));
                 } else if !finished.contains(next) {
-                    let cycle = Vec::from_iter(path.iter().map(|(key, _)| *key).skip_while(|key| *key != next).chain([next]));
-                    return Err(entry.node.invalid(format!("closes a dependency cycle: {}", cycle.join(" -> "))));
+                    let cycle = Vec::from_iter(
+                        path.iter()
+                            .map(|(key, _)| *key)
+                            .skip_while(|key| *key != next)
+                            .chain([next]),
+                    );
+                    return Err(entry
+                        .node
+                        .invalid(format!("closes a dependency cycle: {}", cycle.join(" -> "))));
                 }
             }
         }
@@ -90,7 +109,11 @@ impl<'a> DependencyEntry<'a> {
     fn parse(key: String, node: Node<'a>) -> Result<Self> {
         node.check_keys(&["condition", "required", "restart"])?;
         let condition = node.get("condition").map(|node| {
-            node.text()?.parse().map_err(|_| node.invalid("must be service_started, service_healthy or service_completed_successfully"))
+            node.text()?.parse().map_err(|_| {
+                node.invalid(
+                    "must be service_started, service_healthy or service_completed_successfully",
+                )
+            })
         });
         let is_required = node.get("required").map_or(Ok(true), |required| required.boolean())?;
         node.get("restart").map(|restart| restart.boolean()).transpose()?;
@@ -98,14 +121,30 @@ impl<'a> DependencyEntry<'a> {
     }
 
     fn check_condition(&self, context: &StackContext<'_>, awaited: &Node<'_>) -> Result<()> {
-        let mode = awaited.get("deploy").and_then(|deploy| deploy.get("mode")).map(|mode| mode.text()).transpose()?.unwrap_or_default();
-        let health = awaited.get("healthcheck").map(|node| super::container::health(context, &node)).transpose()?;
+        let mode = awaited
+            .get("deploy")
+            .and_then(|deploy| deploy.get("mode"))
+            .map(|mode| mode.text())
+            .transpose()?
+            .unwrap_or_default();
+        let health = awaited
+            .get("healthcheck")
+            .map(|node| super::container::health(context, &node))
+            .transpose()?;
         match self.condition {
-            DependencyCondition::CompletedSuccessfully if mode == "replicated" || mode == "global" => {
-                Err(self.node.invalid(format!("awaits the completion of a {mode} service: change its mode to {mode}-job")))
+            DependencyCondition::CompletedSuccessfully
+                if mode == "replicated" || mode == "global" =>
+            {
+                Err(self.node.invalid(format!(
+                    "awaits the completion of a {mode} service: change its mode to {mode}-job"
+                )))
             }
-            DependencyCondition::Healthy if health.is_some_and(|health| health.test == ["NONE"]) => {
-                Err(self.node.invalid("awaits the health of a service whose health check is disabled"))
+            DependencyCondition::Healthy
+                if health.is_some_and(|health| health.test == ["NONE"]) =>
+            {
+                Err(self
+                    .node
+                    .invalid("awaits the health of a service whose health check is disabled"))
             }
             _ => Ok(()),
         }
@@ -123,9 +162,16 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         for (key, node) in entry_nodes(service)? {
             let path = &node.path;
             if context.object("services", &key).is_none() {
-                warnings.push(format!("Ignoring {path}: the service is undefined, or its profile is not enabled"));
-            } else if node.get("restart").is_some_and(|restart| matches!(restart.boolean(), Ok(true))) {
-                warnings.push(format!("Ignoring {path}.restart: an update of {key} restarts no other service"));
+                warnings.push(format!(
+                    "Ignoring {path}: the service is undefined, or its profile is not enabled"
+                ));
+            } else if node
+                .get("restart")
+                .is_some_and(|restart| matches!(restart.boolean(), Ok(true)))
+            {
+                warnings.push(format!(
+                    "Ignoring {path}.restart: an update of {key} restarts no other service"
+                ));
             }
         }
     }

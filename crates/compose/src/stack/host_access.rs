@@ -1,4 +1,5 @@
-//! Converts the keys for devices and privileges into labels. A key whose option the caller does not allow is ignored, with a warning.
+//! Converts the keys for devices and privileges into labels. A key whose option the caller does not
+//! allow is ignored, with a warning.
 
 use super::context::StackContext;
 use crate::ComposeError;
@@ -33,13 +34,19 @@ pub(super) struct HostKey<'a> {
 pub(super) fn find_keys<'a>(service: &Node<'a>) -> Vec<HostKey<'a>> {
     let mut keys = Vec::new();
     for (name, option) in KEYS.into_iter().chain([(RESERVED_DEVICES, HostOption::Gpus)]) {
-        let Some(node) = name.split('.').try_fold(service.clone(), |node, key| node.get(key)) else { continue };
+        let Some(node) = name.split('.').try_fold(service.clone(), |node, key| node.get(key))
+        else {
+            continue;
+        };
         match option {
-            HostOption::Pid | HostOption::Ipc if node.value.as_str().is_some_and(|mode| mode.starts_with("service:")) => {}
-            HostOption::Gpus => keys.extend(node.items().unwrap_or_else(|_| vec![node]).into_iter().map(|node| {
-                let is_cdi = node.value["driver"].as_str() == Some("cdi");
-                HostKey { name, option: if is_cdi { HostOption::Device } else { option }, node }
-            })),
+            HostOption::Pid | HostOption::Ipc
+                if node.value.as_str().is_some_and(|mode| mode.starts_with("service:")) => {}
+            HostOption::Gpus => {
+                keys.extend(node.items().unwrap_or_else(|_| vec![node]).into_iter().map(|node| {
+                    let is_cdi = node.value["driver"].as_str() == Some("cdi");
+                    HostKey { name, option: if is_cdi { HostOption::Device } else { option }, node }
+                }))
+            }
             _ => keys.push(HostKey { name, option, node }),
         }
     }
@@ -48,7 +55,10 @@ pub(super) fn find_keys<'a>(service: &Node<'a>) -> Vec<HostKey<'a>> {
 
 /// Omits the keys that need no host access with `--compose`.
 fn find_guarded_keys<'a>(context: &StackContext<'_>, service: &Node<'a>) -> Vec<HostKey<'a>> {
-    find_keys(service).into_iter().filter(|key| !super::compose_keys::converts(context, service, key.name)).collect()
+    find_keys(service)
+        .into_iter()
+        .filter(|key| !super::compose_keys::converts(context, service, key.name))
+        .collect()
 }
 
 /// Whether this module converts or reports the service's key.
@@ -58,7 +68,10 @@ pub(super) fn has_key(service: &Node<'_>, name: &str) -> bool {
 
 /// Returns the ignored keys of all services, and the line that says what they need.
 pub(super) fn ignored_keys(context: &StackContext<'_>) -> (Vec<String>, Option<String>) {
-    let keys = context.section("services").values().flat_map(|service| find_guarded_keys(context, service));
+    let keys = context
+        .section("services")
+        .values()
+        .flat_map(|service| find_guarded_keys(context, service));
     let keys = keys.filter(|key| !context.project.host_options.contains(&key.option));
     let (names, grants): (BTreeSet<_>, BTreeSet<_>) =
         keys.map(|key| (key.name.to_owned(), format!("--host-option {}", key.option))).unzip();
@@ -70,16 +83,31 @@ pub(super) fn ignored_keys(context: &StackContext<'_>) -> (Vec<String>, Option<S
     (names, hint)
 }
 
-pub(super) fn apply_keys(context: &StackContext<'_>, service: &Node<'_>, spec: &mut ServiceSpec) -> Result<()> {
+pub(super) fn apply_keys(
+    context: &StackContext<'_>,
+    service: &Node<'_>,
+    spec: &mut ServiceSpec,
+) -> Result<()> {
     let mut labels: BTreeMap<HostOption, Vec<String>> = BTreeMap::new();
-    for key in find_guarded_keys(context, service).into_iter().filter(|key| context.project.host_options.contains(&key.option)) {
+    for key in find_guarded_keys(context, service)
+        .into_iter()
+        .filter(|key| context.project.host_options.contains(&key.option))
+    {
         let HostKey { option, node, .. } = &key;
         for mut value in read_values(&key)?.into_iter().filter(|value| !value.is_empty()) {
-            if let Some(file) = seccomp_file(&value).filter(|_| *option == HostOption::SecurityOpt) {
+            if let Some(file) = seccomp_file(&value).filter(|_| *option == HostOption::SecurityOpt)
+            {
                 let path = context.project.path(file);
-                let profile = (context.load_options.read)(&path).map_err(|reason| ComposeError::Unreadable { path, reason })?;
-                let seccomp = SeccompOpts::custom(&profile).ok_or_else(|| node.invalid(format!("names {file}, which is not JSON")))?;
-                spec.task_template.container_spec.get_or_insert_default().privileges.get_or_insert_default().seccomp = Some(seccomp);
+                let profile = (context.load_options.read)(&path)
+                    .map_err(|reason| ComposeError::Unreadable { path, reason })?;
+                let seccomp = SeccompOpts::custom(&profile)
+                    .ok_or_else(|| node.invalid(format!("names {file}, which is not JSON")))?;
+                spec.task_template
+                    .container_spec
+                    .get_or_insert_default()
+                    .privileges
+                    .get_or_insert_default()
+                    .seccomp = Some(seccomp);
                 CUSTOM_SECCOMP.clone_into(&mut value);
             }
             if !option.accepts(&value) {
@@ -93,13 +121,17 @@ pub(super) fn apply_keys(context: &StackContext<'_>, service: &Node<'_>, spec: &
             }
         }
     }
-    spec.labels.extend(labels.into_iter().map(|(option, values)| (option.label().to_owned(), values.join(","))));
+    spec.labels.extend(
+        labels.into_iter().map(|(option, values)| (option.label().to_owned(), values.join(","))),
+    );
     Ok(())
 }
 
 fn read_values(HostKey { name, option, node }: &HostKey<'_>) -> Result<Vec<String>> {
     Ok(match option {
-        HostOption::Device if *name == "devices" => node.items()?.iter().map(read_device).collect::<Result<_>>()?,
+        HostOption::Device if *name == "devices" => {
+            node.items()?.iter().map(read_device).collect::<Result<_>>()?
+        }
         HostOption::Device => {
             node.check_keys(&["capabilities", "driver", "device_ids"])?;
             node.get("device_ids").ok_or_else(|| node.invalid("must have device_ids"))?.texts()?
@@ -108,7 +140,11 @@ fn read_values(HostKey { name, option, node }: &HostKey<'_>) -> Result<Vec<Strin
         HostOption::DeviceCgroupRule | HostOption::SecurityOpt => node.texts()?,
         HostOption::Privileged => Vec::from_iter(node.boolean()?.then(|| "true".to_owned())),
         HostOption::ShmSize => vec![format_shm_size(node.bytes()?)],
-        HostOption::Gpus | HostOption::Ipc | HostOption::Pid | HostOption::Runtime | HostOption::Userns => vec![node.text()?],
+        HostOption::Gpus
+        | HostOption::Ipc
+        | HostOption::Pid
+        | HostOption::Runtime
+        | HostOption::Userns => vec![node.text()?],
     })
 }
 
@@ -123,7 +159,12 @@ fn read_device(node: &Node<'_>) -> Result<String> {
     if !source.starts_with('/') {
         return Ok(source);
     }
-    Ok(PARTS.iter().filter_map(|part| node.get(part)).map(|part| part.text()).collect::<Result<Vec<_>>>()?.join(":"))
+    Ok(PARTS
+        .iter()
+        .filter_map(|part| node.get(part))
+        .map(|part| part.text())
+        .collect::<Result<Vec<_>>>()?
+        .join(":"))
 }
 
 /// As in Compose, a request without a count and without ids takes all GPUs.
@@ -133,7 +174,8 @@ fn read_gpu_request(node: &Node<'_>) -> Result<String> {
     if let Some(capabilities) = node.get("capabilities").filter(|_| driver.is_none())
         && !capabilities.texts()?.iter().any(|name| name == "gpu")
     {
-        return Err(capabilities.invalid("must include gpu; other devices need `driver: cdi` and device_ids"));
+        return Err(capabilities
+            .invalid("must include gpu; other devices need `driver: cdi` and device_ids"));
     }
     let selection = match (node.get("count"), node.get("device_ids")) {
         (Some(_), Some(_)) => return Err(node.invalid("must not have both count and device_ids")),

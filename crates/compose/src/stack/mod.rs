@@ -36,9 +36,11 @@ use swarm_types::deploy::{StackServiceSpec, StackSpec};
 pub struct Stack {
     /// The objects, sorted by their keys in the compose files. Unused networks are omitted.
     pub spec: StackSpec,
-    /// By the name of a secret. A secret with a driver or with its value in a compose file has no entry.
+    /// By the name of a secret. A secret with a driver or with its value in a compose file has no
+    /// entry.
     pub secret_sources: BTreeMap<String, SecretSource>,
-    /// By the full name of a service. The caller builds these images, or calls [`Self::keep_deployed_images`].
+    /// By the full name of a service. The caller builds these images, or calls
+    /// [`Self::keep_deployed_images`].
     pub builds: BTreeMap<String, ServiceBuild>,
     /// Warnings about options that have no effect.
     pub warnings: Vec<String>,
@@ -48,9 +50,15 @@ pub struct Stack {
 }
 
 impl Stack {
-    /// Rejects a port with a host address, unless its service already publishes it. `deployed` finds a service by its name.
-    pub fn check_host_addresses<'a>(&self, deployed: impl Fn(&str) -> Option<&'a ServiceSpec>) -> Result<()> {
-        self.host_address_ports.iter().try_for_each(|ports| ports.reject_new(deployed(&ports.service_name)))
+    /// Rejects a port with a host address, unless its service already publishes it. `deployed`
+    /// finds a service by its name.
+    pub fn check_host_addresses<'a>(
+        &self,
+        deployed: impl Fn(&str) -> Option<&'a ServiceSpec>,
+    ) -> Result<()> {
+        self.host_address_ports
+            .iter()
+            .try_for_each(|ports| ports.reject_new(deployed(&ports.service_name)))
     }
 
     /// Whether [`Self::check_host_addresses`] needs the deployed services.
@@ -59,13 +67,24 @@ impl Stack {
         !self.host_address_ports.is_empty()
     }
 
-    /// Prepares a deployment that builds nothing. `deployed` finds a service by its name. Returns a warning for each of [`Self::builds`].
-    pub fn keep_deployed_images<'a>(&mut self, deployed: impl Fn(&str) -> Option<&'a ServiceSpec>) -> Result<Vec<String>> {
+    /// Prepares a deployment that builds nothing. `deployed` finds a service by its name. Returns a
+    /// warning for each of [`Self::builds`].
+    pub fn keep_deployed_images<'a>(
+        &mut self,
+        deployed: impl Fn(&str) -> Option<&'a ServiceSpec>,
+    ) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
         for StackServiceSpec { spec, .. } in &mut self.spec.services {
             let Some(build) = self.builds.get(&spec.name) else { continue };
-            let effect = if build.keep_deployed_image(spec, deployed(&spec.name))? { "keeps its deployed build" } else { "is not built" };
-            warnings.push(format!("service {}: {effect}; `swarm stack deploy --build` builds it", build.key));
+            let effect = if build.keep_deployed_image(spec, deployed(&spec.name))? {
+                "keeps its deployed build"
+            } else {
+                "is not built"
+            };
+            warnings.push(format!(
+                "service {}: {effect}; `swarm stack deploy --build` builds it",
+                build.key
+            ));
         }
         Ok(warnings)
     }
@@ -84,7 +103,10 @@ impl Project {
             let mut spec = service::spec(&context, key, node, migrations.contains(key.as_str()))?;
             compose_keys::apply(&context, node, &mut spec)?;
             host_access::apply_keys(&context, node, &mut spec)?;
-            services.push(StackServiceSpec { spec, depends_on: dependencies.for_service(&context, key) });
+            services.push(StackServiceSpec {
+                spec,
+                depends_on: dependencies.for_service(&context, key),
+            });
         }
         compose_keys::aliases::add_to_services(&context, &mut services)?;
         let networks = networks::for_stack(&context)?;
@@ -104,13 +126,15 @@ impl Project {
     /// Whether [`Self::host_options`] affects the stack.
     #[must_use]
     pub fn has_host_keys(&self) -> bool {
-        let mut services = self.tree.get("services").and_then(Value::as_mapping).into_iter().flatten();
+        let mut services =
+            self.tree.get("services").and_then(Value::as_mapping).into_iter().flatten();
         services.any(|(_, service)| !host_access::find_keys(&Node::new("", service)).is_empty())
     }
 
     fn has_inline_secret(&self) -> bool {
         let secrets = self.tree.get("secrets").and_then(Value::as_mapping);
-        secrets.is_some_and(|secrets| secrets.values().any(|secret| secret.get("content").is_some()))
+        secrets
+            .is_some_and(|secrets| secrets.values().any(|secret| secret.get("content").is_some()))
     }
 
     /// Returns the [`Stack::warnings`], also for a project that is not complete enough for a stack.
@@ -122,7 +146,11 @@ impl Project {
         unsupported::warnings(&self.context("", load_options)?)
     }
 
-    pub(crate) fn context<'a>(&'a self, namespace: &'a str, load_options: &'a LoadOptions<'a>) -> Result<StackContext<'a>> {
+    pub(crate) fn context<'a>(
+        &'a self,
+        namespace: &'a str,
+        load_options: &'a LoadOptions<'a>,
+    ) -> Result<StackContext<'a>> {
         let mut sections = BTreeMap::new();
         for name in ["services", "networks", "volumes", "secrets", "configs"] {
             let section = self.tree.get(name).unwrap_or(&Value::Null);

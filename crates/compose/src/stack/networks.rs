@@ -11,20 +11,46 @@ use swarm_types::{DRIVER_OVERLAY, Ipam, IpamConfig, NetworkAttachmentConfig, Net
 /// The network of services that list no networks.
 const DEFAULT: &str = "default";
 /// Per-container settings, which do not apply to a service with many tasks.
-const IGNORED: [&str; 7] = ["ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "priority", "gw_priority", "interface_name"];
+const IGNORED: [&str; 7] = [
+    "ipv4_address",
+    "ipv6_address",
+    "link_local_ips",
+    "mac_address",
+    "priority",
+    "gw_priority",
+    "interface_name",
+];
 /// Starts the options of the driver `bridge`.
 const BRIDGE_OPTION: &str = "com.docker.network.bridge.";
 
 /// Returns the `network_mode` that keeps the service off all other networks.
-pub(super) fn exclusive_network<'a>(context: &StackContext<'_>, service: &Node<'a>) -> Option<&'a str> {
-    service.get("network_mode")?.value.as_str().filter(|mode| matches!(*mode, "host" | "none") && context.follows_compose("network_mode"))
+pub(super) fn exclusive_network<'a>(
+    context: &StackContext<'_>,
+    service: &Node<'a>,
+) -> Option<&'a str> {
+    service
+        .get("network_mode")?
+        .value
+        .as_str()
+        .filter(|mode| matches!(*mode, "host" | "none") && context.follows_compose("network_mode"))
 }
 
 /// Returns the options of a bridge, which an overlay network replaces.
 pub(super) fn ignored_options(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut ignored = Vec::new();
-    for options in context.section("networks").values().filter(|_| context.is_compose()).filter_map(|node| node.get("driver_opts")) {
-        ignored.extend(options.labels()?.keys().filter(|key| key.starts_with(BRIDGE_OPTION)).map(|key| format!("{}.{key}", options.path)));
+    for options in context
+        .section("networks")
+        .values()
+        .filter(|_| context.is_compose())
+        .filter_map(|node| node.get("driver_opts"))
+    {
+        ignored.extend(
+            options
+                .labels()?
+                .keys()
+                .filter(|key| key.starts_with(BRIDGE_OPTION))
+                .map(|key| format!("{}.{key}", options.path)),
+        );
     }
     Ok(ignored)
 }
@@ -36,11 +62,18 @@ fn network_settings<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>
 
 /// Returns the attachment options that have no effect.
 pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
-    Ok(network_settings(service)?.values().flat_map(|node| node.present_keys("networks", &IGNORED)).collect())
+    Ok(network_settings(service)?
+        .values()
+        .flat_map(|node| node.present_keys("networks", &IGNORED))
+        .collect())
 }
 
 /// Returns the service's attachments, sorted by network name.
-pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<NetworkAttachmentConfig>> {
+pub(super) fn for_service(
+    context: &StackContext<'_>,
+    key: &str,
+    service: &Node<'_>,
+) -> Result<Vec<NetworkAttachmentConfig>> {
     let used = network_settings(service)?;
     if let Some(network) = exclusive_network(context, service) {
         if !used.is_empty() {
@@ -49,7 +82,12 @@ pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<
         return Ok(vec![attachment(network.to_owned(), Vec::new(), key, BTreeMap::new())]);
     }
     if used.is_empty() && super::sidecar::primary_key(service).is_none() {
-        return Ok(vec![attachment(context.network_name(DEFAULT)?, Vec::new(), key, BTreeMap::new())]);
+        return Ok(vec![attachment(
+            context.network_name(DEFAULT)?,
+            Vec::new(),
+            key,
+            BTreeMap::new(),
+        )]);
     }
     let mut attachments = Vec::new();
     for (name, settings) in used {
@@ -58,8 +96,11 @@ pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<
         }
         let target = context.network_name(&name)?;
         settings.check_keys(&[&IGNORED[..], &["aliases", "driver_opts"]].concat())?;
-        let aliases = settings.get("aliases").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
-        let options = settings.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
+        let aliases =
+            settings.get("aliases").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
+        let options = settings
+            .get("driver_opts")
+            .map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
         attachments.push(attachment(target, aliases, key, options));
     }
     attachments.sort_by(|one, other| one.target.cmp(&other.target));
@@ -67,7 +108,12 @@ pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<
 }
 
 /// Adds the service's key as an alias, except on predefined networks.
-fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: BTreeMap<String, String>) -> NetworkAttachmentConfig {
+fn attachment(
+    target: String,
+    mut aliases: Vec<String>,
+    key: &str,
+    driver_opts: BTreeMap<String, String>,
+) -> NetworkAttachmentConfig {
     if !PREDEFINED_NETWORKS.contains(&target.as_str()) {
         aliases.push(key.to_owned());
     }
@@ -79,7 +125,10 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<NetworkCreate>
     let mut names = BTreeSet::new();
     for service in context.section("services").values() {
         let used = network_settings(service)?;
-        if used.is_empty() && super::sidecar::primary_key(service).is_none() && exclusive_network(context, service).is_none() {
+        if used.is_empty()
+            && super::sidecar::primary_key(service).is_none()
+            && exclusive_network(context, service).is_none()
+        {
             names.insert(DEFAULT.to_owned());
         }
         names.extend(used.into_keys());
@@ -111,13 +160,20 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<NetworkCreate>
 }
 
 fn default_request(context: &StackContext<'_>) -> NetworkCreate {
-    NetworkCreate { driver: DRIVER_OVERLAY.to_owned(), labels: context.labels(BTreeMap::new()), ..NetworkCreate::default() }
+    NetworkCreate {
+        driver: DRIVER_OVERLAY.to_owned(),
+        labels: context.labels(BTreeMap::new()),
+        ..NetworkCreate::default()
+    }
 }
 
 fn create(context: &StackContext<'_>, network: &Node<'_>) -> Result<NetworkCreate> {
     let boolean = |key: &str| network.get(key).map(|node| node.boolean()).transpose();
     let mut create = default_request(context);
-    if let Some(driver) = network.get("driver").filter(|driver| !context.is_compose() || driver.value.as_str() != Some("bridge")) {
+    if let Some(driver) = network
+        .get("driver")
+        .filter(|driver| !context.is_compose() || driver.value.as_str() != Some("bridge"))
+    {
         create.driver = driver.text()?;
         if create.driver == "bridge" {
             return Err(
@@ -125,14 +181,22 @@ fn create(context: &StackContext<'_>, network: &Node<'_>) -> Result<NetworkCreat
             );
         }
     }
-    create.options = network.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
+    create.options =
+        network.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
     if context.is_compose() {
-        if create.options.get(&format!("{BRIDGE_OPTION}host_binding_ipv4")).is_some_and(|address| address != "0.0.0.0") {
-            return Err(network.invalid("cannot give its ports a default address; write the address before each port"));
+        if create
+            .options
+            .get(&format!("{BRIDGE_OPTION}host_binding_ipv4"))
+            .is_some_and(|address| address != "0.0.0.0")
+        {
+            return Err(network.invalid(
+                "cannot give its ports a default address; write the address before each port",
+            ));
         }
         create.options.retain(|key, _| !key.starts_with(BRIDGE_OPTION));
     }
-    create.labels = context.labels(network.get("labels").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?);
+    create.labels = context
+        .labels(network.get("labels").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?);
     create.internal = boolean("internal")?.unwrap_or_default();
     create.attachable = boolean("attachable")?.unwrap_or_default();
     create.enable_ipv4 = boolean("enable_ipv4")?;
@@ -155,7 +219,9 @@ fn ipam(node: &Node<'_>) -> Result<Ipam> {
             subnet,
             ip_range: text("ip_range")?,
             gateway: text("gateway")?,
-            auxiliary_addresses: item.get("aux_addresses").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?,
+            auxiliary_addresses: item
+                .get("aux_addresses")
+                .map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?,
         });
     }
     let driver = node.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default();

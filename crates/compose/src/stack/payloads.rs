@@ -7,7 +7,9 @@ use crate::node::Node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use swarm_types::{ConfigReference, Driver, FileTarget, PayloadSpec, RuntimeTarget, SecretReference};
+use swarm_types::{
+    ConfigReference, Driver, FileTarget, PayloadSpec, RuntimeTarget, SecretReference,
+};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PayloadKind {
@@ -25,27 +27,48 @@ const MODE: u32 = 0o444;
 pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result<Vec<PayloadSpec>> {
     let mut specs = Vec::new();
     for (key, node) in context.section(kind.section) {
-        node.check_keys(&["name", "file", "content", "environment", "external", "labels", "driver", "driver_opts", "template_driver"])?;
+        node.check_keys(&[
+            "name",
+            "file",
+            "content",
+            "environment",
+            "external",
+            "labels",
+            "driver",
+            "driver_opts",
+            "template_driver",
+        ])?;
         if external(node)?.is_some() {
             continue;
         }
         let driver = Driver {
             name: node.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default(),
-            options: node.get("driver_opts").map(|options| options.labels()).transpose()?.unwrap_or_default(),
+            options: node
+                .get("driver_opts")
+                .map(|options| options.labels())
+                .transpose()?
+                .unwrap_or_default(),
         };
         let driver = (driver != Driver::default()).then_some(driver);
         let data = if driver.is_some() { Ok(Vec::new()) } else { data(context, kind, node) };
         // Such an object often belongs to a disabled profile.
-        if data.is_err() && !is_used(context, kind, key)? && context.follows_compose(format!("unused {} without data", kind.section)) {
+        if data.is_err()
+            && !is_used(context, kind, key)?
+            && context.follows_compose(format!("unused {} without data", kind.section))
+        {
             continue;
         }
         let template = node.get("template_driver").map(|driver| driver.text()).transpose()?;
         specs.push(PayloadSpec {
             name: context.name_of(key, node)?,
-            labels: context.labels(node.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default()),
+            labels: context.labels(
+                node.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default(),
+            ),
             data: data?.into(),
             driver,
-            templating: template.filter(|name| !name.is_empty()).map(|name| Driver { name, ..Driver::default() }),
+            templating: template
+                .filter(|name| !name.is_empty())
+                .map(|name| Driver { name, ..Driver::default() }),
         });
     }
     Ok(specs)
@@ -53,21 +76,29 @@ pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result
 
 fn is_used(context: &StackContext<'_>, kind: PayloadKind, key: &str) -> Result<bool> {
     let services = context.section("services");
-    let references = || services.values().filter_map(|service| service.value[kind.section].as_sequence()).flatten();
+    let references = || {
+        services.values().filter_map(|service| service.value[kind.section].as_sequence()).flatten()
+    };
     context.load_options.budget.charge(|| services.len() + references().count())?;
     Ok(references().any(|reference| reference["source"] == key))
 }
 
-pub(super) fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_>) -> Result<Vec<u8>> {
+pub(super) fn data(
+    context: &StackContext<'_>,
+    kind: PayloadKind,
+    node: &Node<'_>,
+) -> Result<Vec<u8>> {
     if let Some(file) = node.get("file") {
         let path = context.project.path(&file.text()?);
-        return (context.load_options.read)(&path).map_err(|reason| ComposeError::Unreadable { path, reason });
+        return (context.load_options.read)(&path)
+            .map_err(|reason| ComposeError::Unreadable { path, reason });
     }
     if let Some(content) = node.get("content") {
         return Ok(content.text()?.into_bytes());
     }
     let Some(variable) = node.get("environment") else {
-        return Err(node.invalid(format!("{} must have a file, content, environment or external", kind.word)));
+        return Err(node
+            .invalid(format!("{} must have a file, content, environment or external", kind.word)));
     };
     let name = variable.text()?;
     let value = context
@@ -98,7 +129,11 @@ pub(super) fn secret_sources(context: &StackContext<'_>) -> Result<BTreeMap<Stri
             [None, None, None, Some(variable)] if context.is_compose() => {
                 let name = variable.text()?;
                 let dir = context.project.dir.clone();
-                if context.project.foreign_variables.contains(&(variable.path.clone(), name.clone())) {
+                if context
+                    .project
+                    .foreign_variables
+                    .contains(&(variable.path.clone(), name.clone()))
+                {
                     continue;
                 }
                 SecretSource::DotEnv { name, dir }
@@ -117,14 +152,22 @@ struct Reference {
     file: FileTarget,
 }
 
-fn references(context: &StackContext<'_>, kind: PayloadKind, service: &str, node: &Node<'_>) -> Result<Vec<Reference>> {
+fn references(
+    context: &StackContext<'_>,
+    kind: PayloadKind,
+    service: &str,
+    node: &Node<'_>,
+) -> Result<Vec<Reference>> {
     let mut references = Vec::new();
     for item in node.get(kind.section).map_or_else(|| Ok(Vec::new()), |node| node.items())? {
         item.check_keys(&["source", "target", "uid", "gid", "mode"])?;
         let text = |key: &str| item.get(key).map(|node| node.text()).transpose();
         let source = text("source")?.ok_or_else(|| item.invalid("must have a source"))?;
         let Some(object) = context.object(kind.section, &source) else {
-            return Err(ComposeError::service(service, format!("undefined {} {source:?}", kind.word)));
+            return Err(ComposeError::service(
+                service,
+                format!("undefined {} {source:?}", kind.word),
+            ));
         };
         references.push(Reference {
             name: context.name_of(&source, object)?,
@@ -141,24 +184,46 @@ fn references(context: &StackContext<'_>, kind: PayloadKind, service: &str, node
 }
 
 /// Returns a service's secret references without ids.
-pub(super) fn secrets(context: &StackContext<'_>, service: &str, node: &Node<'_>) -> Result<Vec<SecretReference>> {
+pub(super) fn secrets(
+    context: &StackContext<'_>,
+    service: &str,
+    node: &Node<'_>,
+) -> Result<Vec<SecretReference>> {
     let references = references(context, SECRETS, service, node)?;
-    let secret = |Reference { name, file }| SecretReference { file: Some(file), secret_id: String::new(), secret_name: name };
+    let secret = |Reference { name, file }| SecretReference {
+        file: Some(file),
+        secret_id: String::new(),
+        secret_name: name,
+    };
     Ok(references.into_iter().map(secret).collect())
 }
 
-/// Returns a service's config references without ids. The credential spec's config has a runtime target instead of a file.
-pub(super) fn configs(context: &StackContext<'_>, service: &str, node: &Node<'_>) -> Result<Vec<ConfigReference>> {
+/// Returns a service's config references without ids. The credential spec's config has a runtime
+/// target instead of a file.
+pub(super) fn configs(
+    context: &StackContext<'_>,
+    service: &str,
+    node: &Node<'_>,
+) -> Result<Vec<ConfigReference>> {
     let references = references(context, CONFIGS, service, node)?;
-    let config = |Reference { name, file }| ConfigReference { file: Some(file), config_name: name, ..ConfigReference::default() };
+    let config = |Reference { name, file }| ConfigReference {
+        file: Some(file),
+        config_name: name,
+        ..ConfigReference::default()
+    };
     let mut configs: Vec<ConfigReference> = references.into_iter().map(config).collect();
-    if let Some(key) = node.get("credential_spec").and_then(|credentials| credentials.get("config")) {
+    if let Some(key) = node.get("credential_spec").and_then(|credentials| credentials.get("config"))
+    {
         let key = key.text()?;
         let Some(object) = context.object(CONFIGS.section, &key) else {
             return Err(ComposeError::service(service, format!("undefined config {key:?}")));
         };
         let config_name = context.name_of(&key, object)?;
-        configs.push(ConfigReference { runtime: Some(RuntimeTarget {}), config_name, ..ConfigReference::default() });
+        configs.push(ConfigReference {
+            runtime: Some(RuntimeTarget {}),
+            config_name,
+            ..ConfigReference::default()
+        });
     }
     Ok(configs)
 }

@@ -1,4 +1,5 @@
-//! Lists the mounts whose sources depend on the folder or the name of the project. The manager decides what they become.
+//! Lists the mounts whose sources depend on the folder or the name of the project. The manager
+//! decides what they become.
 
 use super::context::{StackContext, external};
 use crate::clean_path;
@@ -9,23 +10,33 @@ use swarm_types::deploy::{ComposeProject, RelativeBind, StackServiceSpec};
 use swarm_types::volumes::sticky_label;
 
 /// The caller adds what the folder has.
-pub(super) fn describe_project(context: &StackContext<'_>, services: &[StackServiceSpec]) -> Result<Option<ComposeProject>> {
-    let mut unlabelled = services.iter().map(|it| &it.spec).filter(|spec| !spec.mode.is_global() && sticky_label(&spec.labels).is_none());
+pub(super) fn describe_project(
+    context: &StackContext<'_>,
+    services: &[StackServiceSpec],
+) -> Result<Option<ComposeProject>> {
+    let mut unlabelled = services
+        .iter()
+        .map(|it| &it.spec)
+        .filter(|spec| !spec.mode.is_global() && sticky_label(&spec.labels).is_none());
     // The author of a constraint has chosen the nodes.
     if unlabelled.any(|spec| {
-        spec.task_template.placement.iter().all(|it| it.constraints.is_empty()) && DataClaim::of_spec(spec).any(DataClaim::has_home)
+        spec.task_template.placement.iter().all(|it| it.constraints.is_empty())
+            && DataClaim::of_spec(spec).any(DataClaim::has_home)
     }) {
         context.follows_compose("the nodes of volumes and binds");
     }
     let folder = clean_path(&context.project.dir);
     let name = context.project.name.clone().unwrap_or_default();
-    let mut project = ComposeProject { name, folder: folder.display().to_string(), ..ComposeProject::default() };
+    let mut project =
+        ComposeProject { name, folder: folder.display().to_string(), ..ComposeProject::default() };
     for (key, service) in context.section("services") {
-        if service.value["restart"].is_null() && service.value["deploy"]["restart_policy"].is_null() {
+        if service.value["restart"].is_null() && service.value["deploy"]["restart_policy"].is_null()
+        {
             project.without_restart.insert(context.scoped_name(key));
         }
     }
-    for volumes in context.section("services").values().filter_map(|service| service.get("volumes")) {
+    for volumes in context.section("services").values().filter_map(|service| service.get("volumes"))
+    {
         for mount in volumes.items()? {
             let Some((kind, source)) = mount.get("type").zip(mount.get("source")) else { continue };
             let source = source.text()?;
@@ -33,7 +44,9 @@ pub(super) fn describe_project(context: &StackContext<'_>, services: &[StackServ
                 if !source.starts_with(['/', '~']) && context.follows_compose("relative binds") {
                     let source = context.project.host_path(&source, context.load_options);
                     let path = relative_path(&folder, Path::new(&source));
-                    project.relative_binds.insert(source, RelativeBind { path, ..RelativeBind::default() });
+                    project
+                        .relative_binds
+                        .insert(source, RelativeBind { path, ..RelativeBind::default() });
                 }
             } else if let Some(volume) = context.object("volumes", &source)
                 && volume.get("name").is_none()
@@ -50,7 +63,8 @@ pub(super) fn describe_project(context: &StackContext<'_>, services: &[StackServ
 fn relative_path(folder: &Path, source: &Path) -> String {
     let shared = folder.iter().zip(source).take_while(|(one, other)| one == other).count();
     let ups = folder.iter().count() - shared;
-    let mut path = if ups == 0 { PathBuf::from(".") } else { std::iter::repeat_n("..", ups).collect() };
+    let mut path =
+        if ups == 0 { PathBuf::from(".") } else { std::iter::repeat_n("..", ups).collect() };
     path.extend(source.iter().skip(shared));
     path.display().to_string()
 }

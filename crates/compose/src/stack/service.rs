@@ -6,17 +6,34 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use swarm_types::validate::{ImageReference, check_service_name};
-use swarm_types::{EndpointMode, EndpointSpec, PortConfig, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec};
+use swarm_types::{
+    EndpointMode, EndpointSpec, PortConfig, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec,
+};
 
 /// By default a migration is a replicated job with one attempt, as in Compose.
-pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_migration: bool) -> Result<ServiceSpec> {
+pub(super) fn spec(
+    context: &StackContext<'_>,
+    key: &str,
+    node: &Node<'_>,
+    is_migration: bool,
+) -> Result<ServiceSpec> {
     let deploy = node.get("deploy");
     let image = super::build::image_name(context, key, node)?;
-    ImageReference::parse(&image).map_err(|error| ComposeError::Image { service: key.to_owned(), reason: error.to_string() })?;
+    ImageReference::parse(&image).map_err(|error| ComposeError::Image {
+        service: key.to_owned(),
+        reason: error.to_string(),
+    })?;
     let name = context.service_name(key);
-    let hint = if key.contains('.') && !context.is_compose() { "; --compose allows dots" } else { "" };
-    check_service_name(&name).map_err(|error| ComposeError::service(key, format!("{error}{hint}")))?;
-    let mut labels = deploy.as_ref().and_then(|deploy| deploy.get("labels")).map(|labels| labels.labels()).transpose()?.unwrap_or_default();
+    let hint =
+        if key.contains('.') && !context.is_compose() { "; --compose allows dots" } else { "" };
+    check_service_name(&name)
+        .map_err(|error| ComposeError::service(key, format!("{error}{hint}")))?;
+    let mut labels = deploy
+        .as_ref()
+        .and_then(|deploy| deploy.get("labels"))
+        .map(|labels| labels.labels())
+        .transpose()?
+        .unwrap_or_default();
     labels.extend(super::sidecar::labels(context, node)?);
     labels.insert(IMAGE_LABEL.to_owned(), image);
     let (ports, bound_ports) = super::ports::for_service(context, node)?;
@@ -24,8 +41,15 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_mi
     if context.is_compose() {
         swarm_types::deploy::add_compose_labels(&mut labels);
     }
-    let policy = |key: &str| deploy.as_ref().and_then(|deploy| deploy.get(key)).map(|node| deploy::policy(&node)).transpose();
-    let default_restart = is_migration.then(|| RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
+    let policy = |key: &str| {
+        deploy
+            .as_ref()
+            .and_then(|deploy| deploy.get(key))
+            .map(|node| deploy::policy(&node))
+            .transpose()
+    };
+    let default_restart = is_migration
+        .then(|| RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     Ok(ServiceSpec {
         name,
         labels: context.labels(labels),
@@ -48,7 +72,12 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_mi
 
 fn endpoint(mut ports: Vec<PortConfig>, deploy: Option<&Node<'_>>) -> Result<EndpointSpec> {
     let mode = deploy.and_then(|deploy| deploy.get("endpoint_mode"));
-    let mode = mode.map(|mode| mode.text()?.to_lowercase().parse::<EndpointMode>().map_err(|error| mode.invalid(error.to_string())));
+    let mode = mode.map(|mode| {
+        mode.text()?
+            .to_lowercase()
+            .parse::<EndpointMode>()
+            .map_err(|error| mode.invalid(error.to_string()))
+    });
     ports.sort_by_key(|port| port.published_port);
     Ok(EndpointSpec { mode: mode.transpose()?, ports })
 }

@@ -1,4 +1,5 @@
-//! Converts `network_mode: service:NAME`, and the `volumes_from`, `pid` and `ipc` that name the same service.
+//! Converts `network_mode: service:NAME`, and the `volumes_from`, `pid` and `ipc` that name the
+//! same service.
 
 use super::context::StackContext;
 use crate::error::Result;
@@ -23,21 +24,35 @@ pub(super) fn converts(service: &Node<'_>, key: &str) -> bool {
 }
 
 pub(super) fn labels(context: &StackContext<'_>, service: &Node<'_>) -> Result<Labels> {
-    let Some((primary, mode)) = primary_key(service).zip(service.get("network_mode")) else { return Ok(Labels::new()) };
+    let Some((primary, mode)) = primary_key(service).zip(service.get("network_mode")) else {
+        return Ok(Labels::new());
+    };
     if context.object("services", &primary).is_none() {
-        return Err(mode.invalid("names a service that is undefined or whose profile is not enabled"));
+        return Err(
+            mode.invalid("names a service that is undefined or whose profile is not enabled")
+        );
     }
     let mut labels = Labels::from([(SIDECAR_LABEL.to_owned(), context.service_name(&primary))]);
-    for entry in service.get("volumes_from").map_or_else(|| Ok(Vec::new()), |entries| entries.items())? {
+    for entry in
+        service.get("volumes_from").map_or_else(|| Ok(Vec::new()), |entries| entries.items())?
+    {
         let access = match entry.text()?.strip_prefix(&primary) {
             Some("" | ":rw") => "rw",
             Some(":ro") => "ro",
-            _ => return Err(entry.invalid(format!("must be {primary} or {primary}:ro, the service of network_mode"))),
+            _ => {
+                return Err(entry.invalid(format!(
+                    "must be {primary} or {primary}:ro, the service of network_mode"
+                )));
+            }
         };
         labels.insert(SIDECAR_VOLUMES_LABEL.to_owned(), access.to_owned());
     }
-    let namespaces = Vec::from_iter(["pid", "ipc"].into_iter().filter(|key| converts(service, key)));
-    labels.extend((!namespaces.is_empty()).then(|| (SIDECAR_NAMESPACES_LABEL.to_owned(), namespaces.join(","))));
+    let namespaces =
+        Vec::from_iter(["pid", "ipc"].into_iter().filter(|key| converts(service, key)));
+    labels.extend(
+        (!namespaces.is_empty())
+            .then(|| (SIDECAR_NAMESPACES_LABEL.to_owned(), namespaces.join(","))),
+    );
     Ok(labels)
 }
 

@@ -1,4 +1,5 @@
-//! Classifies service options. An unsupported option causes a warning, or an error if it is unsafe to ignore.
+//! Classifies service options. An unsupported option causes a warning, or an error if it is unsafe
+//! to ignore.
 
 use super::context::{StackContext, external};
 use crate::ComposeError;
@@ -102,14 +103,20 @@ const IGNORED: &[&str] = &[
 
 /// The ignored keys for which `docker stack deploy` and this crate have another notation.
 const ALTERNATIVES: &[(&str, &str)] = &[
-    ("network_mode", "For `host` or `none`, attach the service to a network with `external: true` and that `name`."),
+    (
+        "network_mode",
+        "For `host` or `none`, attach the service to a network with `external: true` and that `name`.",
+    ),
     ("tmpfs", "Add an entry with `type: tmpfs` and a `target` to the `volumes` of the service."),
 ];
 
 /// Obsolete keys without effect, each with an explanation.
 const DEPRECATED: &[(&str, &str)] = &[
     ("container_name", "Setting the container name is not supported."),
-    ("expose", "Exposing ports is unnecessary - services on the same network can access each other's containers on any port."),
+    (
+        "expose",
+        "Exposing ports is unnecessary - services on the same network can access each other's containers on any port.",
+    ),
 ];
 
 /// Keys that are unsafe to ignore, each with its alternative.
@@ -129,7 +136,8 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("cpuset", "Set resource limits using deploy.resources"),
 ];
 
-/// The forbidden keys of version 2 that `--compose` accepts. The first have an effect, and the others only tune the speed.
+/// The forbidden keys of version 2 that `--compose` accepts. The first have an effect, and the
+/// others only tune the speed.
 const CPU_LIMIT_KEYS: [&str; 2] = ["cpu_period", "cpu_quota"];
 const IGNORED_CPU_KEYS: [&str; 3] = ["cpu_count", "cpu_shares", "cpuset"];
 
@@ -146,7 +154,10 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
     for (key, service) in context.section("services") {
         check_service_keys(service)?;
         if service.get("image").is_none() && service.get("build").is_none() {
-            return Err(ComposeError::Image { service: key.clone(), reason: "no image specified".into() });
+            return Err(ComposeError::Image {
+                service: key.clone(),
+                reason: "no image specified".into(),
+            });
         }
     }
     let is_accepted = |key: &str| {
@@ -154,7 +165,10 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
             && context.section("services").values().any(|service| service.get(key).is_some())
             && context.follows_compose(key)
     };
-    let keys = explain(context, &Vec::from_iter(FORBIDDEN.iter().copied().filter(|(key, _)| !is_accepted(key))));
+    let keys = explain(
+        context,
+        &Vec::from_iter(FORBIDDEN.iter().copied().filter(|(key, _)| !is_accepted(key))),
+    );
     if keys.is_empty() { Ok(()) } else { Err(ComposeError::Forbidden { keys }) }
 }
 
@@ -166,7 +180,11 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     ignored.extend(super::networks::ignored_options(context)?);
     for service in context.section("services").values() {
         ignored.extend(
-            IGNORED.iter().chain(&IGNORED_CPU_KEYS).filter(|key| has_unconverted(context, service, key)).map(|key| (*key).to_owned()),
+            IGNORED
+                .iter()
+                .chain(&IGNORED_CPU_KEYS)
+                .filter(|key| has_unconverted(context, service, key))
+                .map(|key| (*key).to_owned()),
         );
         ignored.extend(super::networks::ignored_keys(service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
@@ -177,7 +195,10 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     }
     let mut warnings = context.project.warnings.clone();
     if !ignored.is_empty() {
-        warnings.push(format!("{IGNORING_UNSUPPORTED} options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
+        warnings.push(format!(
+            "{IGNORING_UNSUPPORTED} options: {}\n",
+            ignored.into_iter().collect::<Vec<_>>().join(", ")
+        ));
     }
     warnings.extend(explain(context, ALTERNATIVES).into_iter().filter(|_| !context.is_compose()));
     warnings.extend(host_hint);
@@ -191,7 +212,11 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     }
     warnings.extend(restart_warnings(context)?);
     warnings.extend(external_name_warnings(context)?);
-    let other_name = context.project.name.as_ref().filter(|name| !["", name.as_str()].contains(&context.namespace));
+    let other_name = context
+        .project
+        .name
+        .as_ref()
+        .filter(|name| !["", name.as_str()].contains(&context.namespace));
     warnings.extend(other_name.filter(|_| context.project.is_name_declared).map(|name| {
         format!("name: new objects get the name of the stack {} as their prefix, not that of the project {name}", context.namespace)
     }));
@@ -204,13 +229,19 @@ fn restart_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let services = context.section("services");
     let mut migrations = BTreeSet::new();
     for dependencies in services.values().filter_map(|service| service.get("depends_on")) {
-        let awaited = dependencies.entries()?.into_iter().filter(|(_, entry)| entry.value["condition"] == "service_completed_successfully");
+        let awaited = dependencies
+            .entries()?
+            .into_iter()
+            .filter(|(_, entry)| entry.value["condition"] == "service_completed_successfully");
         migrations.extend(awaited.map(|(key, _)| key));
     }
     let restarted = services.iter().filter(|(key, service)| {
-        super::compose_keys::runs_once(service) && !migrations.contains(*key) && !context.follows_compose("restart: \"no\"")
+        super::compose_keys::runs_once(service)
+            && !migrations.contains(*key)
+            && !context.follows_compose("restart: \"no\"")
     });
-    let advice = "\"no\" does not keep a task from restarting; set deploy.restart_policy.condition to none";
+    let advice =
+        "\"no\" does not keep a task from restarting; set deploy.restart_policy.condition to none";
     Ok(restarted.map(|(key, _)| format!("Ignoring services.{key}.restart: {advice}")).collect())
 }
 
@@ -223,21 +254,38 @@ fn has_unconverted(context: &StackContext<'_>, service: &Node<'_>, key: &str) ->
 
 /// Returns `KEY: TEXT` for each key of the table that a service has.
 fn explain(context: &StackContext<'_>, table: &[(&str, &str)]) -> Vec<String> {
-    let is_used = |key: &str| context.section("services").values().any(|service| has_unconverted(context, service, key));
-    table.iter().filter(|(key, _)| is_used(key)).map(|(key, text)| format!("{key}: {text}")).collect::<BTreeSet<_>>().into_iter().collect()
+    let is_used = |key: &str| {
+        context.section("services").values().any(|service| has_unconverted(context, service, key))
+    };
+    table
+        .iter()
+        .filter(|(key, _)| is_used(key))
+        .map(|(key, text)| format!("{key}: {text}"))
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect()
 }
 
-/// Returns the settings of external objects, and the sources of a secret or config after its first one.
+/// Returns the settings of external objects, and the sources of a secret or config after its first
+/// one.
 fn ignored_object_keys(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut ignored = Vec::new();
     for section in ["networks", "volumes", "secrets", "configs"] {
         for (name, object) in context.section(section) {
             let path = format!("{section}.{name}");
             if external(object)?.is_some() {
-                let keys = object.entries()?.into_keys().filter(|key| key != "name" && key != "external" && !key.starts_with("x-"));
+                let keys = object
+                    .entries()?
+                    .into_keys()
+                    .filter(|key| key != "name" && key != "external" && !key.starts_with("x-"));
                 ignored.extend(keys.map(|key| format!("{path}.{key}")));
             } else {
-                ignored.extend(object.present_keys(&path, &["file", "content", "environment"]).into_iter().skip(1));
+                ignored.extend(
+                    object
+                        .present_keys(&path, &["file", "content", "environment"])
+                        .into_iter()
+                        .skip(1),
+                );
             }
         }
     }
@@ -247,7 +295,12 @@ fn ignored_object_keys(context: &StackContext<'_>) -> Result<Vec<String>> {
 /// Returns a warning for each deprecated `external.name`.
 fn external_name_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
-    for (section, kind) in [("networks", "network"), ("volumes", "volume"), ("secrets", "secret"), ("configs", "config")] {
+    for (section, kind) in [
+        ("networks", "network"),
+        ("volumes", "volume"),
+        ("secrets", "secret"),
+        ("configs", "config"),
+    ] {
         for (key, node) in context.section(section) {
             if let Some(Some(_)) = external(node)? {
                 warnings.push(format!("{kind} {key}: {kind}.external.name is deprecated. Please set {kind}.name with external: true"));

@@ -17,7 +17,8 @@ pub(super) struct LineIndex {
 
 struct LineEntry {
     path: String,
-    /// The path within a service, without the indexes of lists. The warnings name an option in this way.
+    /// The path within a service, without the indexes of lists. The warnings name an option in this
+    /// way.
     option: String,
     /// Empty for a key.
     text: String,
@@ -33,21 +34,30 @@ impl LineIndex {
     }
 
     fn add_value(&mut self, path: &str, value: &Value) {
-        let join = |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
+        let join =
+            |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
         if let Some((text, line)) = split_mark(value) {
             self.add_entry(path, text, line);
         }
         for (index, item) in value.as_sequence().into_iter().flatten().enumerate() {
             let path = join(&index.to_string());
-            if let Some((_, line)) = item.as_mapping().and_then(|map| split_mark(map.keys().next()?)) {
+            if let Some((_, line)) =
+                item.as_mapping().and_then(|map| split_mark(map.keys().next()?))
+            {
                 self.add_entry(&path, "", line);
             }
             self.add_value(&path, item);
         }
         let mut merged = Vec::new();
-        for ((key, line), inner) in value.as_mapping().into_iter().flatten().filter_map(|(key, inner)| Some((split_mark(key)?, inner))) {
+        for ((key, line), inner) in value
+            .as_mapping()
+            .into_iter()
+            .flatten()
+            .filter_map(|(key, inner)| Some((split_mark(key)?, inner)))
+        {
             if key == "<<" {
-                merged.extend(inner.as_sequence().map_or(std::slice::from_ref(inner), Vec::as_slice));
+                merged
+                    .extend(inner.as_sequence().map_or(std::slice::from_ref(inner), Vec::as_slice));
             } else {
                 self.add_entry(&join(key), "", line);
                 self.add_value(&join(key), inner);
@@ -66,29 +76,45 @@ impl LineIndex {
     pub(super) fn locate_error(&self, error: &ComposeError) -> Vec<Diagnostic> {
         let line = match error {
             ComposeError::Forbidden { keys } => {
-                let locate =
-                    |text| Diagnostic { message: format!("unsupported option {text}"), is_error: true, line: self.find_subject(text) };
+                let locate = |text| Diagnostic {
+                    message: format!("unsupported option {text}"),
+                    is_error: true,
+                    line: self.find_subject(text),
+                };
                 return keys.iter().map(String::as_str).map(locate).collect();
             }
             ComposeError::Yaml { file, line, .. } if file == FILE_NAME => *line,
             ComposeError::Yaml { file, .. } => self.find_file(Path::new(file)),
-            ComposeError::Unreadable { path, .. } | ComposeError::EnvFile { path, .. } => self.find_file(path),
-            ComposeError::Version { .. } | ComposeError::VersionMismatch { .. } => self.find_path("version"),
-            ComposeError::Interpolation { path, .. } | ComposeError::Required { path, .. } | ComposeError::Invalid { path, .. } => {
-                self.find_path(path)
+            ComposeError::Unreadable { path, .. } | ComposeError::EnvFile { path, .. } => {
+                self.find_file(path)
             }
-            ComposeError::UnknownKey { path, key } => self.find_path(format!("{path}.{key}").trim_start_matches("(root).")),
-            ComposeError::Image { service, .. } => self.find_path(&format!("services.{service}.image")),
-            ComposeError::Circular { service, .. } => self.find_path(&format!("services.{service}.extends")),
+            ComposeError::Version { .. } | ComposeError::VersionMismatch { .. } => {
+                self.find_path("version")
+            }
+            ComposeError::Interpolation { path, .. }
+            | ComposeError::Required { path, .. }
+            | ComposeError::Invalid { path, .. } => self.find_path(path),
+            ComposeError::UnknownKey { path, key } => {
+                self.find_path(format!("{path}.{key}").trim_start_matches("(root)."))
+            }
+            ComposeError::Image { service, .. } => {
+                self.find_path(&format!("services.{service}.image"))
+            }
+            ComposeError::Circular { service, .. } => {
+                self.find_path(&format!("services.{service}.extends"))
+            }
             ComposeError::Service { service, reason } => {
-                let undefined = reason.strip_prefix("undefined ").and_then(|rest| rest.split_once(' '));
-                let reference = undefined.map(|(kind, name)| format!(".{kind}s.{}", name.trim_matches('"')));
+                let undefined =
+                    reason.strip_prefix("undefined ").and_then(|rest| rest.split_once(' '));
+                let reference =
+                    undefined.map(|(kind, name)| format!(".{kind}s.{}", name.trim_matches('"')));
                 self.find_path(&format!("services.{service}{}", reference.unwrap_or_default()))
             }
             ComposeError::HostAddress { service, port } => {
                 let path = format!("services.{service}.ports");
                 let is_port = |text: &str| text == port || port.strip_suffix("/tcp") == Some(text);
-                self.find(|entry| entry.path.starts_with(&path) && is_port(&entry.text)).or_else(|| self.find_path(&path))
+                self.find(|entry| entry.path.starts_with(&path) && is_port(&entry.text))
+                    .or_else(|| self.find_path(&path))
             }
             ComposeError::TooComplex => None,
         };
@@ -96,44 +122,69 @@ impl LineIndex {
     }
 
     /// Splits a warning that lists several options. Each points to the first use of its option.
-    pub(super) fn locate_warning<'a>(&'a self, warning: &'a str) -> impl Iterator<Item = Diagnostic> + 'a {
+    pub(super) fn locate_warning<'a>(
+        &'a self,
+        warning: &'a str,
+    ) -> impl Iterator<Item = Diagnostic> + 'a {
         let (prefix, items): (_, Vec<_>) = match warning.split_once(':') {
             Some((head, list)) if head.starts_with(IGNORING_UNSUPPORTED) => {
                 ("Ignoring unsupported option ", list.trim().split(", ").collect())
             }
-            Some(("Ignoring deprecated options", list)) => ("Ignoring deprecated option ", list.trim().lines().collect()),
+            Some(("Ignoring deprecated options", list)) => {
+                ("Ignoring deprecated option ", list.trim().lines().collect())
+            }
             _ => ("", vec![warning]),
         };
-        items.into_iter().map(move |item| Diagnostic { message: format!("{prefix}{item}"), is_error: false, line: self.find_subject(item) })
+        items.into_iter().map(move |item| Diagnostic {
+            message: format!("{prefix}{item}"),
+            is_error: false,
+            line: self.find_subject(item),
+        })
     }
 
     /// Finds what a text names before its first colon.
     fn find_subject(&self, text: &str) -> Option<usize> {
         let subject = text.split(':').next()?.trim_start_matches("Ignoring ");
         if let Some(address) = subject.strip_prefix("ignoring IP-address (") {
-            return self.find(|entry| entry.option.starts_with("ports") && entry.text.starts_with(address));
+            return self.find(|entry| {
+                entry.option.starts_with("ports") && entry.text.starts_with(address)
+            });
         }
         // "network front" is the key `networks.front`.
         let subject = subject.replacen(' ', "s.", 1);
-        self.find(|entry| entry.path == subject).or_else(|| self.find(|entry| entry.option == subject)).or_else(|| self.find_path(&subject))
+        self.find(|entry| entry.path == subject)
+            .or_else(|| self.find(|entry| entry.option == subject))
+            .or_else(|| self.find_path(&subject))
     }
 
     /// Finds the key, the list item that is its short form, or else its nearest parent.
     fn find_path(&self, path: &str) -> Option<usize> {
         const KEYS_MAX: usize = 12;
-        let ends = Vec::from_iter(path.match_indices('.').map(|(at, _)| at).take(KEYS_MAX).chain([path.len()]));
+        let ends = Vec::from_iter(
+            path.match_indices('.').map(|(at, _)| at).take(KEYS_MAX).chain([path.len()]),
+        );
         ends.into_iter().rev().map(|end| &path[..end]).find_map(|path| {
             self.find(|entry| entry.path == path).or_else(|| {
-                let (parent, key) = path.rsplit_once('.').filter(|(parent, _)| parent.contains('.'))?;
-                let is_named = |text: &str| text.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '=']));
-                self.find(|entry| is_named(&entry.text) && entry.path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('.')))
+                let (parent, key) =
+                    path.rsplit_once('.').filter(|(parent, _)| parent.contains('.'))?;
+                let is_named = |text: &str| {
+                    text.strip_prefix(key)
+                        .is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '=']))
+                };
+                self.find(|entry| {
+                    is_named(&entry.text)
+                        && entry.path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('.'))
+                })
             })
         })
     }
 
     fn find_file(&self, path: &Path) -> Option<usize> {
         let path = clean_path(path);
-        self.find(|entry| (entry.path.contains("file") || entry.path.starts_with("include")) && clean_path(Path::new(&entry.text)) == path)
+        self.find(|entry| {
+            (entry.path.contains("file") || entry.path.starts_with("include"))
+                && clean_path(Path::new(&entry.text)) == path
+        })
     }
 
     fn find(&self, is_match: impl Fn(&LineEntry) -> bool) -> Option<usize> {

@@ -1,4 +1,5 @@
-//! Converts a stack file for a client of the API. It reads only the files and the variables of the request.
+//! Converts a stack file for a client of the API. It reads only the files and the variables of the
+//! request.
 
 mod lines;
 
@@ -47,7 +48,12 @@ impl Upload<'_> {
     pub fn convert(&self) -> (Option<Stack>, Vec<Diagnostic>) {
         let remaining = Cell::new(Some(COST_MAX));
         let spend = |cost: usize| {
-            remaining.set(remaining.get().and_then(|remaining| remaining.checked_sub(cost)).filter(|_| !(self.is_late)()));
+            remaining.set(
+                remaining
+                    .get()
+                    .and_then(|remaining| remaining.checked_sub(cost))
+                    .filter(|_| !(self.is_late)()),
+            );
             remaining.get().is_some()
         };
         let budget = Budget { spend: Some(&spend) };
@@ -67,34 +73,64 @@ impl Upload<'_> {
             if let Err(error) = budget.charge(|| 0) {
                 return (None, lines.locate_error(&error));
             }
-            if let Some(reason) = (self.find_error)(spec).filter(|_| diagnostics.len() < DIAGNOSTICS_MAX) {
-                diagnostics.extend(lines.locate_error(&ComposeError::service(&spec.name[self.stack.len() + 1..], reason)));
+            if let Some(reason) =
+                (self.find_error)(spec).filter(|_| diagnostics.len() < DIAGNOSTICS_MAX)
+            {
+                diagnostics.extend(lines.locate_error(&ComposeError::service(
+                    &spec.name[self.stack.len() + 1..],
+                    reason,
+                )));
             }
         }
         let is_valid = diagnostics.is_empty();
-        diagnostics.extend(stack.warnings.iter().flat_map(|warning| lines.locate_warning(warning)).take(DIAGNOSTICS_MAX));
+        diagnostics.extend(
+            stack
+                .warnings
+                .iter()
+                .flat_map(|warning| lines.locate_warning(warning))
+                .take(DIAGNOSTICS_MAX),
+        );
         (is_valid.then_some(stack), diagnostics)
     }
 
     fn load_stack(&self, budget: Budget<'_>) -> Result<Stack> {
         let ConvertRequest { text, files, variables } = self.request;
-        let files: BTreeMap<_, _> = files.iter().map(|(path, data)| (file_key(Path::new(path)), data.bytes())).collect();
-        let pay = |cost: &dyn Fn() -> usize| budget.charge(|| VALUE_COST).and_then(|()| budget.charge(cost));
+        let files: BTreeMap<_, _> =
+            files.iter().map(|(path, data)| (file_key(Path::new(path)), data.bytes())).collect();
+        let pay = |cost: &dyn Fn() -> usize| {
+            budget.charge(|| VALUE_COST).and_then(|()| budget.charge(cost))
+        };
         let read = |path: &Path| {
-            let file = (path.as_os_str().len() <= PATH_BYTES_MAX).then(|| files.get(&file_key(path))).flatten();
+            let file = (path.as_os_str().len() <= PATH_BYTES_MAX)
+                .then(|| files.get(&file_key(path)))
+                .flatten();
             let data = file.ok_or(FILE_NOT_SENT)?;
-            pay(&|| data.len() + data.split(|byte| *byte == b'\n').count() * VALUE_COST).map_err(|error| error.to_string())?;
+            pay(&|| data.len() + data.split(|byte| *byte == b'\n').count() * VALUE_COST)
+                .map_err(|error| error.to_string())?;
             Ok(data.to_vec())
         };
-        let lookup = |name: &str| variables.get(name).filter(|value| pay(&|| text_cost(value)).is_ok()).cloned();
-        let profiles = variables.get("COMPOSE_PROFILES").into_iter().flat_map(|list| list.split(','));
-        let profiles: Vec<_> = profiles.map(|name| budget.charge(|| COST_MAX / 1000).map(|()| name.to_owned())).collect::<Result<_>>()?;
-        let options =
-            LoadOptions { dialect: self.dialect, variables: &lookup, read: &read, interpolate: true, profiles: &profiles, budget };
+        let lookup = |name: &str| {
+            variables.get(name).filter(|value| pay(&|| text_cost(value)).is_ok()).cloned()
+        };
+        let profiles =
+            variables.get("COMPOSE_PROFILES").into_iter().flat_map(|list| list.split(','));
+        let profiles: Vec<_> = profiles
+            .map(|name| budget.charge(|| COST_MAX / 1000).map(|()| name.to_owned()))
+            .collect::<Result<_>>()?;
+        let options = LoadOptions {
+            dialect: self.dialect,
+            variables: &lookup,
+            read: &read,
+            interpolate: true,
+            profiles: &profiles,
+            budget,
+        };
         let source = Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() };
         let mut project = load(&[source], &options).map_err(|failure| failure.error)?;
         // The managers store the text of a stack, and not the `.env` with which it was deployed.
-        if !project.missing_variables.is_empty() && !files.contains_key(&file_key(Path::new(".env"))) {
+        if !project.missing_variables.is_empty()
+            && !files.contains_key(&file_key(Path::new(".env")))
+        {
             let names = Vec::from_iter(project.missing_variables.iter().cloned()).join(", ");
             project
                 .warnings
@@ -112,27 +148,42 @@ impl Upload<'_> {
         Ok(stack)
     }
 
-    /// Gives empty data to each stored secret and config whose file or variable was not sent. A deployment then keeps the stored data.
+    /// Gives empty data to each stored secret and config whose file or variable was not sent. A
+    /// deployment then keeps the stored data.
     fn keep_stored_data(&self, project: &mut Project, options: &LoadOptions<'_>) -> Result<()> {
         let context = project.context(self.stack, options)?;
         let mut kept = Vec::new();
         for (section, kind) in [("secrets", ObjectKind::Secret), ("configs", ObjectKind::Config)] {
             for (key, node) in context.section(section) {
-                let missing = match (node.get("file"), node.get("content"), node.get("environment")) {
-                    (Some(file), ..) if (options.read)(&project.path(&file.text()?)).is_err() => "file",
-                    (None, None, Some(name)) if project.payload_variable(&name, options)?.is_none() => "environment",
+                let missing = match (node.get("file"), node.get("content"), node.get("environment"))
+                {
+                    (Some(file), ..) if (options.read)(&project.path(&file.text()?)).is_err() => {
+                        "file"
+                    }
+                    (None, None, Some(name))
+                        if project.payload_variable(&name, options)?.is_none() =>
+                    {
+                        "environment"
+                    }
                     _ => continue,
                 };
-                if external(node)?.is_none() && (self.is_stored)(kind, &context.name_of(key, node)?) {
+                if external(node)?.is_none() && (self.is_stored)(kind, &context.name_of(key, node)?)
+                {
                     kept.push((section, kind, key.clone(), missing));
                 }
             }
         }
         for (section, kind, key, source) in kept {
-            if let Some(object) = project.tree.get_mut(section).and_then(|objects| objects.get_mut(&key)?.as_mapping_mut()) {
+            if let Some(object) = project
+                .tree
+                .get_mut(section)
+                .and_then(|objects| objects.get_mut(&key)?.as_mapping_mut())
+            {
                 object.remove(source);
                 object.insert("content".into(), "".into());
-                project.warnings.push(format!("{section}.{key}.{source}: it was not sent, so the {kind} keeps its stored data"));
+                project.warnings.push(format!(
+                    "{section}.{key}.{source}: it was not sent, so the {kind} keeps its stored data"
+                ));
             }
         }
         Ok(())
@@ -147,11 +198,17 @@ fn file_key(path: &Path) -> PathBuf {
 fn reject_relative_binds(services: &Node<'_>) -> Result<()> {
     for volumes in services.entries()?.values().filter_map(|service| service.get("volumes")) {
         for mount in volumes.items()? {
-            let is_bind = mount.get("type").map(|kind| kind.text()).transpose()?.is_some_and(|kind| kind.eq_ignore_ascii_case("bind"));
+            let is_bind = mount
+                .get("type")
+                .map(|kind| kind.text())
+                .transpose()?
+                .is_some_and(|kind| kind.eq_ignore_ascii_case("bind"));
             if let Some(source) = mount.get("source").filter(|_| is_bind)
                 && !source.text()?.starts_with('/')
             {
-                return Err(source.invalid("must be an absolute path, because this stack file has no folder and no home"));
+                return Err(source.invalid(
+                    "must be an absolute path, because this stack file has no folder and no home",
+                ));
             }
         }
     }

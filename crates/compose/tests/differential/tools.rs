@@ -1,4 +1,5 @@
-//! Runs the programs in `SWARM_COMPOSE_TOOLS`, and judges the loader by their output. They need no engine.
+//! Runs the programs in `SWARM_COMPOSE_TOOLS`, and judges the loader by their output. They need no
+//! engine.
 
 use crate::case::{Case, SHELL};
 use crate::fields::{Fields, parse_fields};
@@ -13,10 +14,15 @@ pub(crate) enum Tool {
     Compose,
 }
 
-/// Returns the tool that served as the reference, or `None` if both reject the files. The error lists the differences.
+/// Returns the tool that served as the reference, or `None` if both reject the files. The error
+/// lists the differences.
 pub(crate) fn compare(case: &Case) -> Result<Option<Tool>, String> {
     check_flag_is_named(case)?;
-    let stack = if case.dialect == Dialect::Stack { Tool::DockerStack.run(case) } else { Err(String::new()) };
+    let stack = if case.dialect == Dialect::Stack {
+        Tool::DockerStack.run(case)
+    } else {
+        Err(String::new())
+    };
     let compose = Tool::Compose.run(case);
     let (tool, reference) = match (&stack, &compose) {
         (Ok(fields), _) => (Tool::DockerStack, fields),
@@ -27,17 +33,27 @@ pub(crate) fn compare(case: &Case) -> Result<Option<Tool>, String> {
         }
     };
     let (own, warnings) = case.load(case.dialect)?;
-    let warned = Vec::from_iter(
-        warnings.iter().filter_map(|warning| Some(warning.split_once(": `docker stack`")?.0.replace("env_file", "environment"))),
-    );
+    let warned = Vec::from_iter(warnings.iter().filter_map(|warning| {
+        Some(warning.split_once(": `docker stack`")?.0.replace("env_file", "environment"))
+    }));
     let mut differences = String::new();
     for path in BTreeSet::from_iter(own.keys().chain(reference.keys())) {
-        let [of_stack, of_compose] = [&stack, &compose].map(|result| result.as_ref().ok().map(|fields| fields.get(path)));
+        let [of_stack, of_compose] =
+            [&stack, &compose].map(|result| result.as_ref().ok().map(|fields| fields.get(path)));
         // The index of a list ends the comparison, because the output may have a map there.
-        let covers = |key: &String| key.split('.').take_while(|key| key.parse::<u8>().is_err()).zip(path.split('.')).all(|(a, b)| a == b);
-        let is_explained = tool == Tool::DockerStack && of_stack != of_compose && warned.iter().any(covers);
+        let covers = |key: &String| {
+            key.split('.')
+                .take_while(|key| key.parse::<u8>().is_err())
+                .zip(path.split('.'))
+                .all(|(a, b)| a == b)
+        };
+        let is_explained =
+            tool == Tool::DockerStack && of_stack != of_compose && warned.iter().any(covers);
         if own.get(path) != reference.get(path) && !is_explained {
-            differences += &format!("{path}: ours {:?}, docker stack {of_stack:?}, Compose {of_compose:?}\n", own.get(path));
+            differences += &format!(
+                "{path}: ours {:?}, docker stack {of_stack:?}, Compose {of_compose:?}\n",
+                own.get(path)
+            );
         }
     }
     if differences.is_empty() { Ok(Some(tool)) } else { Err(differences) }
@@ -45,15 +61,26 @@ pub(crate) fn compare(case: &Case) -> Result<Option<Tool>, String> {
 
 /// If `--compose` changes the result, exactly one warning names the flag. The check needs no tool.
 pub(crate) fn check_flag_is_named(case: &Case) -> Result<(), String> {
-    let (Ok((without, warnings)), Ok((with, _))) = (case.load(Dialect::Stack), case.load(Dialect::Compose)) else { return Ok(()) };
+    let (Ok((without, warnings)), Ok((with, _))) =
+        (case.load(Dialect::Stack), case.load(Dialect::Compose))
+    else {
+        return Ok(());
+    };
     let count = warnings.iter().filter(|warning| warning.contains("--compose")).count();
-    if without == with || count == 1 || case.sources.is_empty() { Ok(()) } else { Err(format!("{count} warnings name --compose")) }
+    if without == with || count == 1 || case.sources.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{count} warnings name --compose"))
+    }
 }
 
 impl Tool {
     fn run(self, case: &Case) -> Result<Fields, String> {
-        let dir = std::env::var("SWARM_COMPOSE_TOOLS").expect("SWARM_COMPOSE_TOOLS names the folder of the tools");
-        let files = |flag: &str| String::from_iter(case.sources.iter().map(|source| format!(" {flag} {}", source.name)));
+        let dir = std::env::var("SWARM_COMPOSE_TOOLS")
+            .expect("SWARM_COMPOSE_TOOLS names the folder of the tools");
+        let files = |flag: &str| {
+            String::from_iter(case.sources.iter().map(|source| format!(" {flag} {}", source.name)))
+        };
         let (program, arguments) = match self {
             Self::DockerStack => ("docker", format!("stack config{}", files("-c"))),
             Self::Compose => ("docker-compose", format!("--all-resources{} config", files("-f"))),

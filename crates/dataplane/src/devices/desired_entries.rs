@@ -1,4 +1,5 @@
-//! Computes the desired addresses, neighbours, FDB entries, policy rules and routes of each namespace. Does no I/O.
+//! Computes the desired addresses, neighbours, FDB entries, policy rules and routes of each
+//! namespace. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,20 +12,29 @@ use crate::devices::kernel::Link;
 use crate::devices::routes::{Entries, Key, MAIN, Value, task_links, unspecified};
 use crate::devices::vxlan::MESH_VNI;
 use crate::names::{
-    Prefix, TRANSIT_LINK, TRANSIT_RANGE, UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, node_mac, target_link, transit_address,
-    tunnel_address,
+    Prefix, TRANSIT_LINK, TRANSIT_RANGE, UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop,
+    node_mac, target_link, transit_address, tunnel_address,
 };
 
-/// Returns the entries of a network's namespace. `uplinks` has the host's uplink addresses, for the ingress network only.
-pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTreeMap<String, Link>, uplinks: &[IpAddr]) -> Entries {
+/// Returns the entries of a network's namespace. `uplinks` has the host's uplink addresses, for the
+/// ingress network only.
+pub(crate) fn in_network(
+    desired: &DesiredState,
+    network: &Network,
+    links: &BTreeMap<String, Link>,
+    uplinks: &[IpAddr],
+) -> Entries {
     let mut entries = Entries::new();
     for subnet in &network.subnets {
         entries.insert(Key::Address(subnet.gateway), Value::Present);
-        entries.insert(Key::Route(MAIN, subnet.range.network(), subnet.range.prefix_len()), Value::Unreachable);
+        entries.insert(
+            Key::Route(MAIN, subnet.range.network(), subnet.range.prefix_len()),
+            Value::Unreachable,
+        );
     }
     entries.extend(network.services.keys().map(|vip| (Key::Address(*vip), Value::Present)));
-    // The restarted container of an ended task may have the address of a newer task. Later entries replace earlier ones, so the route
-    // leads to the newest link, or to the other node.
+    // The restarted container of an ended task may have the address of a newer task. Later entries
+    // replace earlier ones, so the route leads to the newest link, or to the other node.
     let mut oldest_first: Vec<_> = task_links(links).collect();
     oldest_first.sort_by_key(|(_, link)| link.index);
     for (task, link) in oldest_first {
@@ -38,7 +48,10 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
     }
     for host in uplinks {
         if let Some(device) = links.get(UPLINK) {
-            entries.insert(Key::Route(MAIN, unspecified(Family::of(*host)), 0), Value::Via(*host, device.index));
+            entries.insert(
+                Key::Route(MAIN, unspecified(Family::of(*host)), 0),
+                Value::Via(*host, device.index),
+            );
         }
     }
     entries.extend(over_transit_links(desired, network, links));
@@ -51,51 +64,101 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
         for (node, peer) in &desired.nodes {
             let hop = mesh_hop(*node, family);
             entries.insert(Key::Neighbour(hop), Value::Mac(mesh_mac(*node)));
-            entries.insert(Key::Forwarding(mesh_mac(*node)), Value::Vtep(vtep(network, *node, peer.vtep), Some(MESH_VNI)));
+            entries.insert(
+                Key::Forwarding(mesh_mac(*node)),
+                Value::Vtep(vtep(network, *node, peer.vtep), Some(MESH_VNI)),
+            );
             entries.extend(rules_of(*node, family).map(|rule| (Key::Rule(rule), Value::Present)));
-            entries.insert(Key::Route(NODE_MARKS + u32::from(*node), unspecified(family), 0), Value::Via(hop, vxlan));
+            entries.insert(
+                Key::Route(NODE_MARKS + u32::from(*node), unspecified(family), 0),
+                Value::Via(hop, vxlan),
+            );
             // The return route for VIP connections that this node's ingress namespace SNATed.
             let address = node_address(*node, family);
-            entries.insert(Key::Route(MAIN, address, family.bits()), Value::Via(node_hop(*node, family), vxlan));
+            entries.insert(
+                Key::Route(MAIN, address, family.bits()),
+                Value::Via(node_hop(*node, family), vxlan),
+            );
         }
     }
     entries
 }
 
 /// Returns the entries of the host's mesh device, which reach the ingress tasks on other nodes.
-pub(crate) fn in_host(prefix: Prefix, desired: &DesiredState, ingress: &Network, families: &BTreeSet<Family>, mesh_device: u32) -> Entries {
+pub(crate) fn in_host(
+    prefix: Prefix,
+    desired: &DesiredState,
+    ingress: &Network,
+    families: &BTreeSet<Family>,
+    mesh_device: u32,
+) -> Entries {
     let mut entries = to_nodes(desired, ingress, families, Some(ingress.vni));
     entries.extend(to_tasks(desired, ingress, families, prefix.mesh_table(), mesh_device));
     entries
 }
 
 /// Returns the routes from a transit network to the local tasks, or those back to the proxies.
-fn over_transit_links(desired: &DesiredState, network: &Network, links: &BTreeMap<String, Link>) -> Entries {
+fn over_transit_links(
+    desired: &DesiredState,
+    network: &Network,
+    links: &BTreeMap<String, Link>,
+) -> Entries {
     let route = |to: Ipv4Net, hop: IpAddr, link: &str| {
-        Some((Key::Route(MAIN, to.network().into(), to.prefix_len()), Value::Via(hop, links.get(link)?.index)))
+        Some((
+            Key::Route(MAIN, to.network().into(), to.prefix_len()),
+            Value::Via(hop, links.get(link)?.index),
+        ))
     };
     match &network.transit {
         TransitRole::None => Entries::new(),
-        TransitRole::Target(_) => route(TRANSIT_RANGE, transit_address(desired.node).into(), TRANSIT_LINK).into_iter().collect(),
-        TransitRole::Transit(tasks) => {
-            tasks.iter().filter_map(|(task, target)| route((*task).into(), target.gateway, &target_link(target.vni))).collect()
+        TransitRole::Target(_) => {
+            route(TRANSIT_RANGE, transit_address(desired.node).into(), TRANSIT_LINK)
+                .into_iter()
+                .collect()
         }
+        TransitRole::Transit(tasks) => tasks
+            .iter()
+            .filter_map(|(task, target)| {
+                route((*task).into(), target.gateway, &target_link(target.vni))
+            })
+            .collect(),
     }
 }
 
-/// Returns the neighbour and FDB entries for the other nodes. `vni` overrides the local device's VNI.
-fn to_nodes(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, vni: Option<u32>) -> Entries {
+/// Returns the neighbour and FDB entries for the other nodes. `vni` overrides the local device's
+/// VNI.
+fn to_nodes(
+    desired: &DesiredState,
+    network: &Network,
+    families: &BTreeSet<Family>,
+    vni: Option<u32>,
+) -> Entries {
     let mut entries = Entries::new();
     for (node, peer) in &desired.nodes {
-        entries.extend(families.iter().map(|family| (Key::Neighbour(node_hop(*node, *family)), Value::Mac(node_mac(*node)))));
-        entries.insert(Key::Forwarding(node_mac(*node)), Value::Vtep(vtep(network, *node, peer.vtep), vni));
+        entries.extend(
+            families.iter().map(|family| {
+                (Key::Neighbour(node_hop(*node, *family)), Value::Mac(node_mac(*node)))
+            }),
+        );
+        entries.insert(
+            Key::Forwarding(node_mac(*node)),
+            Value::Vtep(vtep(network, *node, peer.vtep), vni),
+        );
     }
     entries
 }
 
 /// Returns the routes to the tasks on other nodes.
-fn to_tasks(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, table: u32, device: u32) -> Entries {
-    let known = network.remote.iter().filter(|(task, node)| families.contains(&Family::of(**task)) && desired.nodes.contains_key(node));
+fn to_tasks(
+    desired: &DesiredState,
+    network: &Network,
+    families: &BTreeSet<Family>,
+    table: u32,
+    device: u32,
+) -> Entries {
+    let known = network.remote.iter().filter(|(task, node)| {
+        families.contains(&Family::of(**task)) && desired.nodes.contains_key(node)
+    });
     let route = |(task, node): (&IpAddr, &u16)| {
         let family = Family::of(*task);
         (Key::Route(table, *task, family.bits()), Value::Via(node_hop(*node, family), device))
@@ -120,14 +183,25 @@ mod tests {
         let old = Ipv4Addr::new(10, 0, 1, 4);
         let new = Ipv4Addr::new(10, 0, 1, 3);
         let ipv6 = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 4);
-        let link = |index, ipv6| Link { index, up: true, mtu: 1450, mac: Vec::new(), group: 0, vxlan: None, ipv6, is_wireguard: false };
+        let link = |index, ipv6| Link {
+            index,
+            up: true,
+            mtu: 1450,
+            mac: Vec::new(),
+            group: 0,
+            vxlan: None,
+            ipv6,
+            is_wireguard: false,
+        };
         let links = BTreeMap::from([
             (VXLAN.to_owned(), link(2, None)),
             (task_link(old), link(3, Some(ipv6))),
             (task_link(new), link(4, Some(ipv6))),
         ]);
-        let subnet =
-            |range: &str, gateway: &str| Subnet { range: range.parse().expect("a subnet"), gateway: gateway.parse().expect("an address") };
+        let subnet = |range: &str, gateway: &str| Subnet {
+            range: range.parse().expect("a subnet"),
+            gateway: gateway.parse().expect("an address"),
+        };
         let network = Network {
             vni: 4097,
             subnets: vec![subnet("10.0.1.0/24", "10.0.1.1"), subnet("fd00::/64", "fd00::1")],
@@ -154,6 +228,9 @@ mod tests {
         };
         let entries = in_network(&desired, &network, &links, &[]);
         assert_eq!(entries[&Key::Route(MAIN, ipv6.into(), 128)], Value::Link(4));
-        assert_eq!(entries[&Key::Route(MAIN, old.into(), 32)], Value::Via(node_hop(2, Family::V4), 2));
+        assert_eq!(
+            entries[&Key::Route(MAIN, old.into(), 32)],
+            Value::Via(node_hop(2, Family::V4), 2)
+        );
     }
 }

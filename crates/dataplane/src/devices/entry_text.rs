@@ -24,16 +24,26 @@ pub(crate) fn kind(key: Key) -> &'static str {
 
 /// Formats an entry after its kind.
 pub(crate) fn describe_entry(context: DeviceContext<'_>, key: Key, value: Value) -> String {
-    format!("the entry `{}` of the {}", format_entry(context, key, value), if kind(key) == "forwarding" { "FDB" } else { kind(key) })
+    format!(
+        "the entry `{}` of the {}",
+        format_entry(context, key, value),
+        if kind(key) == "forwarding" { "FDB" } else { kind(key) }
+    )
 }
 
 /// Formats an entry like `ip` and `bridge` do.
 pub(crate) fn format_entry((links, vxlan): DeviceContext<'_>, key: Key, value: Value) -> String {
-    let device =
-        |index: u32| links.iter().find(|(_, link)| link.index == index).map_or_else(|| format!("if{index}"), |(name, _)| name.clone());
+    let device = |index: u32| {
+        links
+            .iter()
+            .find(|(_, link)| link.index == index)
+            .map_or_else(|| format!("if{index}"), |(name, _)| name.clone())
+    };
     let subject = match key {
         Key::Address(address) => format!("{address}/{} dev lo", Family::of(address).bits()),
-        Key::Router(link, address) => format!("{address}/{} dev {}", Family::of(address).bits(), device(link)),
+        Key::Router(link, address) => {
+            format!("{address}/{} dev {}", Family::of(address).bits(), device(link))
+        }
         Key::Neighbour(hop) => format!("{hop} dev {vxlan}"),
         Key::Forwarding(mac) => format!("{} dev {vxlan}", Mac(&mac)),
         Key::Rule(rule) => rule.to_string(),

@@ -1,7 +1,8 @@
-//! The policy routing rules that send marked replies back to the node at which their connection entered the routing mesh.
+//! The policy routing rules that send marked replies back to the node at which their connection
+//! entered the routing mesh.
 //!
-//! The kernel evaluates rules linearly for each packet, and a cluster may have a thousand nodes. Unmarked packets therefore match the first
-//! rule, and marked packets jump to a group of 32 nodes.
+//! The kernel evaluates rules linearly for each packet, and a cluster may have a thousand nodes.
+//! Unmarked packets therefore match the first rule, and marked packets jump to a group of 32 nodes.
 
 use std::fmt;
 
@@ -68,7 +69,13 @@ impl MarkRule {
                 _ => {}
             }
         }
-        Some(Self { family, priority, mark, mask: mask?, target: target.map_or(Target::Table(table), Target::Priority) })
+        Some(Self {
+            family,
+            priority,
+            mark,
+            mask: mask?,
+            target: target.map_or(Target::Table(table), Target::Priority),
+        })
     }
 
     pub(crate) fn message(self) -> RuleMessage {
@@ -83,7 +90,12 @@ impl MarkRule {
         };
         message.header.action = action;
         let Self { priority, mark, mask, .. } = self;
-        message.attributes = vec![RuleAttribute::Priority(priority), RuleAttribute::FwMark(mark), RuleAttribute::FwMask(mask), to];
+        message.attributes = vec![
+            RuleAttribute::Priority(priority),
+            RuleAttribute::FwMark(mark),
+            RuleAttribute::FwMask(mask),
+            to,
+        ];
         message
     }
 }
@@ -130,12 +142,18 @@ mod tests {
 
     #[test]
     fn few_rules_are_tried_however_many_nodes_there_are() {
-        let rules = (1..=1000).flat_map(|node| rules_of(node, Family::V4)).map(|rule| (rule.priority, rule)).collect();
+        let rules = (1..=1000)
+            .flat_map(|node| rules_of(node, Family::V4))
+            .map(|rule| (rule.priority, rule))
+            .collect();
         assert_eq!(walk(&rules, 0), (Some(MAIN), 1));
         for node in 1..=1000 {
             let mark = NODE_MARKS + node;
             let (table, tried) = walk(&rules, mark);
-            assert!(table == Some(mark) && tried <= 65, "node {node}: {table:?} after {tried} rules");
+            assert!(
+                table == Some(mark) && tried <= 65,
+                "node {node}: {table:?} after {tried} rules"
+            );
         }
         assert_eq!(walk(&rules, NODE_MARKS + 2000).0, None, "an unknown node has no return route");
     }

@@ -9,7 +9,9 @@ use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
 use netlink_packet_route::address::AddressHeaderFlags;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
-use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::link::{
+    InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth};
 
 use crate::error::Error;
@@ -51,9 +53,12 @@ pub(crate) struct VethEnd<'a> {
 
 impl Kernel {
     /// Runs `work` with a connection of the calling thread's namespace. Blocks.
-    pub(crate) fn with_connection<T>(work: impl AsyncFnOnce(&Self) -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn with_connection<T>(
+        work: impl AsyncFnOnce(&Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let failed = |source| Error::Run { program: "netlink", source };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         runtime.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection().map_err(failed)?;
             let driver = tokio::spawn(connection);
@@ -74,16 +79,31 @@ impl Kernel {
 
     /// Returns each address with the index of its device.
     pub(crate) async fn addresses(&self) -> Result<Vec<(u32, IpNet)>, Error> {
-        let messages: Vec<_> = self.handle.address().get().execute().try_collect().await.map_err(Error::netlink("list addresses"))?;
-        let read =
-            |message: &AddressMessage| Some((message.header.index, IpNet::new(local_address(message)?, message.header.prefix_len).ok()?));
+        let messages: Vec<_> = self
+            .handle
+            .address()
+            .get()
+            .execute()
+            .try_collect()
+            .await
+            .map_err(Error::netlink("list addresses"))?;
+        let read = |message: &AddressMessage| {
+            Some((
+                message.header.index,
+                IpNet::new(local_address(message)?, message.header.prefix_len).ok()?,
+            ))
+        };
         Ok(messages.iter().filter_map(read).collect())
     }
 
     /// The index of the device that has an address.
     pub(crate) async fn device_with(&self, address: IpAddr) -> Result<Option<u32>, Error> {
         let mut found = self.handle.address().get().set_address_filter(address).execute();
-        Ok(found.try_next().await.map_err(Error::netlink("list addresses"))?.map(|message| message.header.index))
+        Ok(found
+            .try_next()
+            .await
+            .map_err(Error::netlink("list addresses"))?
+            .map(|message| message.header.index))
     }
 
     /// The MTU of the device that has an address.
@@ -94,7 +114,8 @@ impl Kernel {
 
     /// Succeeds if the device no longer exists.
     pub(crate) async fn delete_link(&self, index: u32) -> Result<(), Error> {
-        ignore(self.handle.link().del(index).execute().await, nix::libc::ENODEV).map_err(Error::netlink(format!("remove device {index}")))
+        ignore(self.handle.link().del(index).execute().await, nix::libc::ENODEV)
+            .map_err(Error::netlink(format!("remove device {index}")))
     }
 
     /// Removes the device of this name, if there is one.
@@ -107,10 +128,20 @@ impl Kernel {
 
     pub(crate) async fn set_up(&self, index: u32) -> Result<(), Error> {
         let message = LinkUnspec::new_with_index(index).up().build();
-        self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("bring device {index} up")))
+        self.handle
+            .link()
+            .set(message)
+            .execute()
+            .await
+            .map_err(Error::netlink(format!("bring device {index} up")))
     }
 
-    pub(crate) async fn ensure_up(&self, name: &str, link: &Link, report: &mut Report) -> Result<(), Error> {
+    pub(crate) async fn ensure_up(
+        &self,
+        name: &str,
+        link: &Link,
+        report: &mut Report,
+    ) -> Result<(), Error> {
         if !link.up {
             self.set_up(link.index).await?;
             report.record_replacement(format_args!("the state of device {name}"));
@@ -118,7 +149,13 @@ impl Kernel {
         Ok(())
     }
 
-    pub(crate) async fn ensure_group(&self, name: &str, link: &Link, group: u32, report: &mut Report) -> Result<(), Error> {
+    pub(crate) async fn ensure_group(
+        &self,
+        name: &str,
+        link: &Link,
+        group: u32,
+        report: &mut Report,
+    ) -> Result<(), Error> {
         if link.group != group {
             self.set_group(link.index, group).await?;
             report.record_replacement(format_args!("the group of device {name}"));
@@ -127,9 +164,22 @@ impl Kernel {
     }
 
     /// Adds the address unless the device has it.
-    pub(crate) async fn ensure_address(&self, index: u32, address: IpAddr, bits: u8, report: &mut Report) -> Result<(), Error> {
-        let found = self.handle.address().get().set_link_index_filter(index).set_address_filter(address).execute();
-        if found.try_collect::<Vec<_>>().await.map_err(Error::netlink("list addresses"))?.is_empty() {
+    pub(crate) async fn ensure_address(
+        &self,
+        index: u32,
+        address: IpAddr,
+        bits: u8,
+        report: &mut Report,
+    ) -> Result<(), Error> {
+        let found = self
+            .handle
+            .address()
+            .get()
+            .set_link_index_filter(index)
+            .set_address_filter(address)
+            .execute();
+        if found.try_collect::<Vec<_>>().await.map_err(Error::netlink("list addresses"))?.is_empty()
+        {
             self.add_address(index, address, bits).await?;
             report.record_addition(format_args!("address {address}/{bits}"));
         }
@@ -138,22 +188,47 @@ impl Kernel {
 
     pub(crate) async fn set_mtu(&self, index: u32, mtu: u32) -> Result<(), Error> {
         let message = LinkUnspec::new_with_index(index).mtu(mtu).build();
-        self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("set the MTU of device {index}")))
+        self.handle
+            .link()
+            .set(message)
+            .execute()
+            .await
+            .map_err(Error::netlink(format!("set the MTU of device {index}")))
     }
 
     async fn set_group(&self, index: u32, group: u32) -> Result<(), Error> {
         let mut message = LinkUnspec::new_with_index(index).build();
         message.attributes.push(LinkAttribute::Group(group));
-        self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("put device {index} into group {group}")))
+        self.handle
+            .link()
+            .set(message)
+            .execute()
+            .await
+            .map_err(Error::netlink(format!("put device {index} into group {group}")))
     }
 
-    /// Creates a veth pair. `here` is brought up, and `there` is placed in the namespace with the descriptor `namespace`.
-    pub(crate) async fn add_veth_pair(&self, here: VethEnd<'_>, there: VethEnd<'_>, namespace: i32, mtu: u32) -> Result<(), Error> {
+    /// Creates a veth pair. `here` is brought up, and `there` is placed in the namespace with the
+    /// descriptor `namespace`.
+    pub(crate) async fn add_veth_pair(
+        &self,
+        here: VethEnd<'_>,
+        there: VethEnd<'_>,
+        namespace: i32,
+        mtu: u32,
+    ) -> Result<(), Error> {
         let with_mac = |mac: Option<[u8; 6]>| mac.map(|mac| LinkAttribute::Address(mac.to_vec()));
-        let mut peer = LinkMessageBuilder::<LinkUnspec>::new().name(there.name).mtu(mtu).setns_by_fd(namespace).build();
+        let mut peer = LinkMessageBuilder::<LinkUnspec>::new()
+            .name(there.name)
+            .mtu(mtu)
+            .setns_by_fd(namespace)
+            .build();
         peer.attributes.extend(with_mac(there.mac));
         let info = InfoData::Veth(netlink_packet_route::link::InfoVeth::Peer(peer));
-        let mut pair = LinkMessageBuilder::<LinkVeth>::new(here.name, there.name).set_info_data(info).mtu(mtu).up().build();
+        let mut pair = LinkMessageBuilder::<LinkVeth>::new(here.name, there.name)
+            .set_info_data(info)
+            .mtu(mtu)
+            .up()
+            .build();
         pair.attributes.extend(with_mac(here.mac));
         let what = format!("create the devices {} and {}", here.name, there.name);
         self.handle.link().add(pair).execute().await.map_err(Error::netlink(what))
@@ -163,11 +238,22 @@ impl Kernel {
     pub(crate) async fn set_ipv6(&self, index: u32, address: Ipv6Addr) -> Result<(), Error> {
         let mut message = LinkUnspec::new_with_index(index).build();
         message.attributes.push(LinkAttribute::IfAlias(address.to_string()));
-        self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("set the alias of device {index} to {address}")))
+        self.handle
+            .link()
+            .set(message)
+            .execute()
+            .await
+            .map_err(Error::netlink(format!("set the alias of device {index} to {address}")))
     }
 
-    /// Adds or replaces an address. It skips duplicate address detection, so the address is usable immediately.
-    pub(crate) async fn add_address(&self, index: u32, address: IpAddr, bits: u8) -> Result<(), Error> {
+    /// Adds or replaces an address. It skips duplicate address detection, so the address is usable
+    /// immediately.
+    pub(crate) async fn add_address(
+        &self,
+        index: u32,
+        address: IpAddr,
+        bits: u8,
+    ) -> Result<(), Error> {
         let what = format!("add the address {address}/{bits}");
         let mut request = self.handle.address().add(index, address, bits).replace();
         if address.is_ipv6() {
@@ -178,7 +264,10 @@ impl Kernel {
 }
 
 /// Turns the error `code` into success.
-pub(crate) fn ignore(result: Result<(), rtnetlink::Error>, code: i32) -> Result<(), rtnetlink::Error> {
+pub(crate) fn ignore(
+    result: Result<(), rtnetlink::Error>,
+    code: i32,
+) -> Result<(), rtnetlink::Error> {
     match result {
         Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code().abs() == code => Ok(()),
         other => other,
@@ -199,7 +288,10 @@ pub(crate) fn ensure_setting(name: &str, value: &str, report: &mut Report) -> Re
 /// Sets the sysctls and disables IPv6.
 pub(crate) fn ensure_settings(settings: &[(&str, &str)], report: &mut Report) -> Result<(), Error> {
     let no_ipv6 = has_ipv6().then_some(("ipv6/conf/all/disable_ipv6", "1"));
-    settings.iter().chain(&no_ipv6).try_for_each(|(name, value)| ensure_setting(name, value, report))
+    settings
+        .iter()
+        .chain(&no_ipv6)
+        .try_for_each(|(name, value)| ensure_setting(name, value, report))
 }
 
 pub(crate) fn has_ipv6() -> bool {
@@ -218,8 +310,16 @@ pub(crate) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
 fn read_link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let up = message.header.flags.contains(LinkFlags::Up);
-    let mut link =
-        Link { index: message.header.index, up, mtu: 0, mac: Vec::new(), group: 0, vxlan: None, ipv6: None, is_wireguard: false };
+    let mut link = Link {
+        index: message.header.index,
+        up,
+        mtu: 0,
+        mac: Vec::new(),
+        group: 0,
+        vxlan: None,
+        ipv6: None,
+        is_wireguard: false,
+    };
     for attribute in &message.attributes {
         match attribute {
             LinkAttribute::IfName(text) => name = Some(text.clone()),

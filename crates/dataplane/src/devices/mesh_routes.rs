@@ -1,8 +1,9 @@
-//! Keeps the routes to the ingress tasks apart from those of the host, whose networks may use the same addresses. The functions run in the
-//! host namespace.
+//! Keeps the routes to the ingress tasks apart from those of the host, whose networks may use the
+//! same addresses. The functions run in the host namespace.
 //!
-//! The routes are in a table of their own. One policy rule selects it for the packets that `netfilter::mesh_marks` has marked. Another one
-//! selects it if the host has no way to the subnet, because the kernel needs some route for a reply and for `rp_filter`.
+//! The routes are in a table of their own. One policy rule selects it for the packets that
+//! `netfilter::mesh_marks` has marked. Another one selects it if the host has no way to the subnet,
+//! because the kernel needs some route for a reply and for `rp_filter`.
 
 use std::net::Ipv4Addr;
 
@@ -25,7 +26,8 @@ use crate::report::Report;
 const PRIORITY_BEFORE_MAIN: u32 = 32_765;
 const PRIORITY_AFTER_MAIN: u32 = 32_768;
 
-/// The rule for marked packets precedes those of other programs, because a VPN may claim all destinations.
+/// The rule for marked packets precedes those of other programs, because a VPN may claim all
+/// destinations.
 pub(crate) async fn ensure_rules(
     kernel: &Kernel,
     prefix: Prefix,
@@ -34,7 +36,11 @@ pub(crate) async fn ensure_rules(
     report: &mut Report,
 ) -> Result<(), Error> {
     let (own, others) = observe_rules(kernel, prefix, family).await?;
-    let first_other = others.iter().map(priority_of).filter(|priority| *priority > 1).fold(PRIORITY_BEFORE_MAIN, u32::min);
+    let first_other = others
+        .iter()
+        .map(priority_of)
+        .filter(|priority| *priority > 1)
+        .fold(PRIORITY_BEFORE_MAIN, u32::min);
     let first = own.first().map_or(u32::MAX, priority_of).min(first_other - 1);
     let (_, routes) = observe_routes(kernel, prefix).await?;
     let is_rejected = ingress.subnets(family).all(|subnet| is_null_routed(subnet.range, &routes));
@@ -44,58 +50,100 @@ pub(crate) async fn ensure_rules(
         if own.iter().any(|rule| priority_of(rule) == priority) {
             continue;
         }
-        let mut request = kernel.handle.rule().add().priority(priority).table_id(prefix.mesh_table()).action(RuleAction::ToTable);
+        let mut request = kernel
+            .handle
+            .rule()
+            .add()
+            .priority(priority)
+            .table_id(prefix.mesh_table())
+            .action(RuleAction::ToTable);
         let message = request.message_mut();
-        message.header.family = if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        message.header.family =
+            if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
         // systemd-networkd deletes the rules of other protocols.
         message.attributes.push(RuleAttribute::Protocol(RouteProtocol::Kernel));
         message.attributes.extend_from_slice(selectors);
         request.execute().await.map_err(Error::netlink("add a policy rule"))?;
         report.record_addition(format_args!("the policy rule {priority}"));
     }
-    delete_rules(kernel, own.into_iter().filter(|rule| ![first, fallback].contains(&priority_of(rule)))).await
+    delete_rules(
+        kernel,
+        own.into_iter().filter(|rule| ![first, fallback].contains(&priority_of(rule))),
+    )
+    .await
 }
 
-/// Returns whether the host rejects the whole subnet, as some providers advise for private addresses. Such a route ends a lookup.
+/// Returns whether the host rejects the whole subnet, as some providers advise for private
+/// addresses. Such a route ends a lookup.
 fn is_null_routed(subnet: IpNet, routes: &[MainRoute]) -> bool {
     let covering = routes.iter().filter(|route| route.destination.contains(&subnet));
     covering.map(|route| route.destination).max_by_key(IpNet::prefix_len).is_some_and(|closest| {
-        let mut deciding = routes.iter().filter(|route| route.destination == closest || subnet.contains(&route.destination));
+        let mut deciding = routes
+            .iter()
+            .filter(|route| route.destination == closest || subnet.contains(&route.destination));
         deciding.all(|route| route.value == Value::Unreachable)
     })
 }
 
 /// Returns the routes of 0.1.0 in the main table, and those of the host.
-async fn observe_routes(kernel: &Kernel, prefix: Prefix) -> Result<(Vec<MainRoute>, Vec<MainRoute>), Error> {
+async fn observe_routes(
+    kernel: &Kernel,
+    prefix: Prefix,
+) -> Result<(Vec<MainRoute>, Vec<MainRoute>), Error> {
     let links = kernel.links().await?;
-    let devices = [prefix.uplink(), prefix.mesh_device()].map(|name| links.get(&name).map(|link| link.index));
+    let devices =
+        [prefix.uplink(), prefix.mesh_device()].map(|name| links.get(&name).map(|link| link.index));
     let is_own = |route: &MainRoute| matches!(route.value, Value::Via(_, device) if devices.contains(&Some(device)));
     Ok(observe_main_routes(kernel).await?.into_iter().partition(is_own))
 }
 
-pub(crate) async fn remove_rules(kernel: &Kernel, prefix: Prefix, family: Family) -> Result<(), Error> {
+pub(crate) async fn remove_rules(
+    kernel: &Kernel,
+    prefix: Prefix,
+    family: Family,
+) -> Result<(), Error> {
     delete_rules(kernel, observe_rules(kernel, prefix, family).await?.0).await
 }
 
 /// Returns the rules of this agent and the others, each in the order of their priorities.
-async fn observe_rules(kernel: &Kernel, prefix: Prefix, family: Family) -> Result<(Vec<RuleMessage>, Vec<RuleMessage>), Error> {
-    let rules = kernel.handle.rule().get(if family == Family::V4 { IpVersion::V4 } else { IpVersion::V6 }).execute();
+async fn observe_rules(
+    kernel: &Kernel,
+    prefix: Prefix,
+    family: Family,
+) -> Result<(Vec<RuleMessage>, Vec<RuleMessage>), Error> {
+    let rules = kernel
+        .handle
+        .rule()
+        .get(if family == Family::V4 { IpVersion::V4 } else { IpVersion::V6 })
+        .execute();
     let rules: Vec<_> = rules.try_collect().await.map_err(Error::netlink("list rules"))?;
-    Ok(rules.into_iter().partition(|rule| rule.attributes.contains(&RuleAttribute::Table(prefix.mesh_table()))))
+    Ok(rules
+        .into_iter()
+        .partition(|rule| rule.attributes.contains(&RuleAttribute::Table(prefix.mesh_table()))))
 }
 
 fn priority_of(rule: &RuleMessage) -> u32 {
-    rule.attributes.iter().find_map(|it| if let RuleAttribute::Priority(priority) = it { Some(*priority) } else { None }).unwrap_or(0)
+    rule.attributes
+        .iter()
+        .find_map(
+            |it| if let RuleAttribute::Priority(priority) = it { Some(*priority) } else { None },
+        )
+        .unwrap_or(0)
 }
 
-async fn delete_rules(kernel: &Kernel, rules: impl IntoIterator<Item = RuleMessage>) -> Result<(), Error> {
+async fn delete_rules(
+    kernel: &Kernel,
+    rules: impl IntoIterator<Item = RuleMessage>,
+) -> Result<(), Error> {
     for rule in rules {
-        ignore(kernel.handle.rule().del(rule).execute().await, libc::ENOENT).map_err(Error::netlink("remove a policy rule"))?;
+        ignore(kernel.handle.rule().del(rule).execute().await, libc::ENOENT)
+            .map_err(Error::netlink("remove a policy rule"))?;
     }
     Ok(())
 }
 
-/// Removes the routes that 0.1.0 put into the main table. If one has replaced the route of an interface, restores that.
+/// Removes the routes that 0.1.0 put into the main table. If one has replaced the route of an
+/// interface, restores that.
 pub(crate) async fn restore_main_table(kernel: &Kernel, prefix: Prefix) -> Result<(), Error> {
     let links = kernel.links().await?;
     let mut addresses = kernel.addresses().await?;
@@ -103,7 +151,10 @@ pub(crate) async fn restore_main_table(kernel: &Kernel, prefix: Prefix) -> Resul
     let (own, others) = observe_routes(kernel, prefix).await?;
     for route in own {
         let is_only_route = others.iter().all(|other| other.destination != route.destination);
-        let result = match addresses.iter().find(|(_, address)| address.trunc() == route.destination) {
+        let result = match addresses
+            .iter()
+            .find(|(_, address)| address.trunc() == route.destination)
+        {
             Some((device, IpNet::V4(address))) if is_only_route && address.prefix_len() < 32 => {
                 let connected = RouteMessageBuilder::<Ipv4Addr>::new()
                     .destination_prefix(address.network(), address.prefix_len())
@@ -119,7 +170,10 @@ pub(crate) async fn restore_main_table(kernel: &Kernel, prefix: Prefix) -> Resul
                 ignore(kernel.handle.route().del(message).execute().await, libc::ESRCH)
             }
         };
-        result.map_err(Error::netlink(format!("remove the route to {} from the main table", route.destination)))?;
+        result.map_err(Error::netlink(format!(
+            "remove the route to {} from the main table",
+            route.destination
+        )))?;
     }
     Ok(())
 }

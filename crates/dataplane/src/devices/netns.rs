@@ -72,7 +72,8 @@ impl Netns {
         Ok(())
     }
 
-    /// Removes the name, if it exists. The kernel destroys the namespace when its last reference is dropped.
+    /// Removes the name, if it exists. The kernel destroys the namespace when its last reference is
+    /// dropped.
     pub fn remove(name: &str) -> Result<(), Error> {
         let path = Path::new(NETNS_DIR).join(name);
         let failed = |source| Error::Namespace { action: "remove", path: path.clone(), source };
@@ -85,7 +86,11 @@ impl Netns {
     /// Lists the namespaces whose names start with `prefix`.
     pub fn names(prefix: &str) -> Result<Vec<String>, Error> {
         let failed = |source| Error::Namespace { action: "list", path: NETNS_DIR.into(), source };
-        let Some(entries) = swarm_files::ignore_not_found(fs::read_dir(NETNS_DIR)).map_err(failed)? else { return Ok(Vec::new()) };
+        let Some(entries) =
+            swarm_files::ignore_not_found(fs::read_dir(NETNS_DIR)).map_err(failed)?
+        else {
+            return Ok(Vec::new());
+        };
         let mut names = Vec::new();
         for entry in entries {
             let name = entry.map_err(failed)?.file_name();
@@ -95,13 +100,18 @@ impl Netns {
     }
 
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
-        let file = File::open(path).map_err(|source| Error::Namespace { action: "open", path: path.into(), source })?;
+        let file = File::open(path).map_err(|source| Error::Namespace {
+            action: "open",
+            path: path.into(),
+            source,
+        })?;
         Ok(Self { path: path.into(), file: Arc::new(file) })
     }
 
     /// The inode number, which is unique among the existing namespaces.
     pub(crate) fn id(&self) -> Result<u64, Error> {
-        let failed = |source| Error::Namespace { action: "inspect", path: self.path.clone(), source };
+        let failed =
+            |source| Error::Namespace { action: "inspect", path: self.path.clone(), source };
         Ok(self.file.metadata().map_err(failed)?.ino())
     }
 
@@ -111,16 +121,26 @@ impl Netns {
     }
 
     /// Runs `work` on a thread inside the namespace and waits for it.
-    pub fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
+    pub fn enter<T: Send>(
+        &self,
+        work: impl FnOnce() -> Result<T, Error> + Send,
+    ) -> Result<T, Error> {
         let result = on_a_thread(|| {
             setns(self.file.as_fd(), CloneFlags::CLONE_NEWNET)?;
             Ok(work())
         });
-        result.map_err(|source| Error::Namespace { action: "enter", path: self.path.clone(), source })?
+        result.map_err(|source| Error::Namespace {
+            action: "enter",
+            path: self.path.clone(),
+            source,
+        })?
     }
 
-    /// Runs `work` on a new thread in the namespace of the caller. Unlike [`Self::enter`], it needs no privilege.
-    pub(crate) fn run_in_current<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
+    /// Runs `work` on a new thread in the namespace of the caller. Unlike [`Self::enter`], it needs
+    /// no privilege.
+    pub(crate) fn run_in_current<T: Send>(
+        work: impl FnOnce() -> Result<T, Error> + Send,
+    ) -> Result<T, Error> {
         on_a_thread(|| Ok(work())).map_err(|source| Error::Run { program: "a thread", source })?
     }
 }
@@ -128,26 +148,48 @@ impl Netns {
 /// Mounts at `path` the namespace that `enter` moves its thread to.
 fn pin(path: &Path, enter: impl FnOnce() -> nix::Result<()> + Send) -> Result<(), Error> {
     let failed = |source| Error::Namespace { action: "create", path: path.into(), source };
-    // `ip netns` takes the same lock. A concurrent bind mount of the directory would miss this mount.
+    // `ip netns` takes the same lock. A concurrent bind mount of the directory would miss this
+    // mount.
     let _lock = lock_dir().map_err(failed)?;
     File::create(path).map_err(failed)?;
     on_a_thread(|| {
         enter()?;
-        Ok(mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+        Ok(mount(
+            Some("/proc/thread-self/ns/net"),
+            path,
+            None::<&str>,
+            MsFlags::MS_BIND,
+            None::<&str>,
+        )?)
     })
     .map_err(failed)
 }
 
-/// Locks the directory and turns it into a shared mount, as `ip netns` does. If `ip netns` did so later, its mount would hide the existing
-/// bind mounts, which could then never be removed.
+/// Locks the directory and turns it into a shared mount, as `ip netns` does. If `ip netns` did so
+/// later, its mount would hide the existing bind mounts, which could then never be removed.
 fn lock_dir() -> io::Result<Flock<File>> {
     fs::create_dir_all(NETNS_DIR)?;
-    let dir = Flock::lock(File::open(NETNS_DIR)?, FlockArg::LockExclusive).map_err(|(_, error)| io::Error::from(error))?;
-    let share = || mount(None::<&str>, NETNS_DIR, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>);
+    let dir = Flock::lock(File::open(NETNS_DIR)?, FlockArg::LockExclusive)
+        .map_err(|(_, error)| io::Error::from(error))?;
+    let share = || {
+        mount(
+            None::<&str>,
+            NETNS_DIR,
+            None::<&str>,
+            MsFlags::MS_SHARED | MsFlags::MS_REC,
+            None::<&str>,
+        )
+    };
     match share() {
         // The directory is not a mount point yet.
         Err(nix::Error::EINVAL) => {
-            mount(Some(NETNS_DIR), NETNS_DIR, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
+            mount(
+                Some(NETNS_DIR),
+                NETNS_DIR,
+                None::<&str>,
+                MsFlags::MS_BIND | MsFlags::MS_REC,
+                None::<&str>,
+            )?;
             share()?;
         }
         other => other?,
@@ -157,7 +199,8 @@ fn lock_dir() -> io::Result<Flock<File>> {
 
 /// Returns whether a namespace is bind-mounted at `path`.
 pub(crate) fn is_pinned(path: &Path) -> bool {
-    nix::sys::statfs::statfs(path).is_ok_and(|it| it.filesystem_type() == nix::sys::statfs::NSFS_MAGIC)
+    nix::sys::statfs::statfs(path)
+        .is_ok_and(|it| it.filesystem_type() == nix::sys::statfs::NSFS_MAGIC)
 }
 
 fn on_a_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {

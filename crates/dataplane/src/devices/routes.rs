@@ -1,4 +1,5 @@
-//! Observes and reconciles the *entries* of a namespace: addresses, neighbours, FDB entries, policy rules and routes.
+//! Observes and reconciles the *entries* of a namespace: addresses, neighbours, FDB entries, policy
+//! rules and routes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -7,8 +8,12 @@ use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressMessage;
-use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState};
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
+use netlink_packet_route::neighbour::{
+    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
+};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
+};
 use nix::libc;
 use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
 
@@ -28,7 +33,8 @@ pub(crate) const MAIN: u32 = 254;
 pub(crate) enum Key {
     /// An address of the loopback device.
     Address(IpAddr),
-    /// The router's IPv6 address on the task link with this index. A device answers neighbour discovery only for its own addresses.
+    /// The router's IPv6 address on the task link with this index. A device answers neighbour
+    /// discovery only for its own addresses.
     Router(u32, IpAddr),
     /// A neighbour on the VXLAN device.
     Neighbour(IpAddr),
@@ -64,7 +70,8 @@ pub(crate) async fn ensure_entries(
     report: &mut Report,
 ) -> Result<(), Error> {
     let actual = observe_entries(kernel, devices, families).await?;
-    // Reverse order removes routes before their neighbours. The route of a moved task is replaced below, without a gap.
+    // Reverse order removes routes before their neighbours. The route of a moved task is replaced
+    // below, without a gap.
     for (key, value) in actual.iter().rev().filter(|(key, _)| !desired.contains_key(key)) {
         remove(kernel, devices, *key, *value).await?;
         report.record_removal(describe_entry(context, *key, *value));
@@ -78,7 +85,11 @@ pub(crate) async fn ensure_entries(
             }
             add(kernel, devices, *key, *value).await?;
             let entry = describe_entry(context, *key, *value);
-            if before.is_some() { report.record_replacement(entry) } else { report.record_addition(entry) }
+            if before.is_some() {
+                report.record_replacement(entry)
+            } else {
+                report.record_addition(entry)
+            }
         }
     }
     Ok(())
@@ -96,7 +107,10 @@ impl Devices {
     /// Manages a network's whole namespace.
     pub(crate) fn of_network(links: &BTreeMap<String, Link>) -> Self {
         let index = |name: &str| links.get(name).map(|link| link.index);
-        Self { vxlan: index(VXLAN).unwrap_or_default(), own: Some((index("lo").unwrap_or_default(), index(UPLINK))) }
+        Self {
+            vxlan: index(VXLAN).unwrap_or_default(),
+            own: Some((index("lo").unwrap_or_default(), index(UPLINK))),
+        }
     }
 
     /// Manages one VXLAN device in a shared namespace, without the main table.
@@ -110,17 +124,26 @@ impl Devices {
     }
 }
 
-pub(crate) fn task_links(links: &BTreeMap<String, Link>) -> impl Iterator<Item = (Ipv4Addr, &Link)> {
+pub(crate) fn task_links(
+    links: &BTreeMap<String, Link>,
+) -> impl Iterator<Item = (Ipv4Addr, &Link)> {
     links.iter().filter_map(|(name, link)| Some((task_of(name)?, link)))
 }
 
 /// Reads the managed entries. FDB entries are read regardless of `families`.
-pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families: &[Family]) -> Result<Entries, Error> {
+pub(crate) async fn observe_entries(
+    kernel: &Kernel,
+    devices: Devices,
+    families: &[Family],
+) -> Result<Entries, Error> {
     let mut entries = Entries::new();
     if let Some((loopback, uplink)) = devices.own {
         let mut addresses = kernel.handle.address().get().execute();
-        while let Some(message) = addresses.try_next().await.map_err(Error::netlink("list addresses"))? {
-            entries.extend(read_address(&message, loopback, uplink).map(|key| (key, Value::Present)));
+        while let Some(message) =
+            addresses.try_next().await.map_err(Error::netlink("list addresses"))?
+        {
+            entries
+                .extend(read_address(&message, loopback, uplink).map(|key| (key, Value::Present)));
         }
     }
     let mut neighbour_families = vec![AddressFamily::Bridge];
@@ -132,17 +155,30 @@ pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families:
         neighbour_families.push(neighbours);
         if devices.own.is_some() {
             let mut rules = kernel.handle.rule().get(version).execute();
-            while let Some(message) = rules.try_next().await.map_err(Error::netlink("list rules"))? {
-                entries.extend(MarkRule::read(*family, &message).map(|rule| (Key::Rule(rule), Value::Present)));
+            while let Some(message) =
+                rules.try_next().await.map_err(Error::netlink("list rules"))?
+            {
+                entries.extend(
+                    MarkRule::read(*family, &message).map(|rule| (Key::Rule(rule), Value::Present)),
+                );
             }
         }
-        for message in list_routes(kernel, *family).await?.iter().filter(|message| message.header.protocol != RouteProtocol::Kernel) {
-            entries.extend(read_route(*family, message).filter(|(key, value)| devices.manages_route(key, value)));
+        for message in list_routes(kernel, *family)
+            .await?
+            .iter()
+            .filter(|message| message.header.protocol != RouteProtocol::Kernel)
+        {
+            entries.extend(
+                read_route(*family, message)
+                    .filter(|(key, value)| devices.manages_route(key, value)),
+            );
         }
     }
     for family in neighbour_families {
         let mut found = kernel.handle.neighbours().get().set_address_family(family).execute();
-        while let Some(message) = found.try_next().await.map_err(Error::netlink("list neighbours"))? {
+        while let Some(message) =
+            found.try_next().await.map_err(Error::netlink("list neighbours"))?
+        {
             if message.header.ifindex == devices.vxlan {
                 entries.extend(read_neighbour(&message));
             }
@@ -157,7 +193,14 @@ async fn list_routes(kernel: &Kernel, family: Family) -> Result<Vec<RouteMessage
         Family::V4 => RouteMessageBuilder::<Ipv4Addr>::new().table_id(0).build(),
         Family::V6 => RouteMessageBuilder::<Ipv6Addr>::new().table_id(0).build(),
     };
-    kernel.handle.route().get(everything).execute().try_collect().await.map_err(Error::netlink("list routes"))
+    kernel
+        .handle
+        .route()
+        .get(everything)
+        .execute()
+        .try_collect()
+        .await
+        .map_err(Error::netlink("list routes"))
 }
 
 pub(crate) struct MainRoute {
@@ -167,7 +210,10 @@ pub(crate) struct MainRoute {
 
 impl MainRoute {
     pub(crate) fn message(&self) -> RouteMessage {
-        route(Key::Route(MAIN, self.destination.network(), self.destination.prefix_len()), self.value)
+        route(
+            Key::Route(MAIN, self.destination.network(), self.destination.prefix_len()),
+            self.value,
+        )
     }
 }
 
@@ -176,7 +222,9 @@ pub(crate) async fn observe_main_routes(kernel: &Kernel) -> Result<Vec<MainRoute
     for family in [Family::V4, Family::V6] {
         for message in list_routes(kernel, family).await? {
             if let Some((Key::Route(MAIN, address, bits), value)) = read_route(family, &message) {
-                routes.extend(IpNet::new(address, bits).map(|destination| MainRoute { destination, value }));
+                routes.extend(
+                    IpNet::new(address, bits).map(|destination| MainRoute { destination, value }),
+                );
             }
         }
     }
@@ -201,12 +249,19 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(Key, Value)> {
     let mut vni = None;
     for attribute in &message.attributes {
         match attribute {
-            NeighbourAttribute::LinkLayerAddress(bytes) => mac = <[u8; 6]>::try_from(bytes.as_slice()).ok(),
-            NeighbourAttribute::Destination(NeighbourAddress::Inet(address)) => destination = Some(IpAddr::from(*address)),
-            NeighbourAttribute::Destination(NeighbourAddress::Inet6(address)) => destination = Some(IpAddr::from(*address)),
+            NeighbourAttribute::LinkLayerAddress(bytes) => {
+                mac = <[u8; 6]>::try_from(bytes.as_slice()).ok()
+            }
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(address)) => {
+                destination = Some(IpAddr::from(*address))
+            }
+            NeighbourAttribute::Destination(NeighbourAddress::Inet6(address)) => {
+                destination = Some(IpAddr::from(*address))
+            }
             NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
                 let v4 = <[u8; 4]>::try_from(bytes.as_slice()).map(IpAddr::from);
-                destination = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from)).ok();
+                destination =
+                    v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from)).ok();
             }
             NeighbourAttribute::Vni(other) => vni = Some(*other),
             _ => {}
@@ -221,7 +276,8 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(Key, Value)> {
 }
 
 fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
-    let is_of_family = message.header.address_family == if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let is_of_family = message.header.address_family
+        == if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
     if !is_of_family {
         return None;
     }
@@ -244,7 +300,9 @@ fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
         }
     }
     let value = match (message.header.kind, gateway) {
-        (RouteType::Unreachable | RouteType::BlackHole | RouteType::Prohibit, _) => Value::Unreachable,
+        (RouteType::Unreachable | RouteType::BlackHole | RouteType::Prohibit, _) => {
+            Value::Unreachable
+        }
         (_, Some(gateway)) => Value::Via(gateway, device),
         (_, None) => Value::Link(device),
     };
@@ -258,13 +316,22 @@ pub(crate) fn unspecified(family: Family) -> IpAddr {
     }
 }
 
-async fn add(kernel: &Kernel, Devices { vxlan, own }: Devices, key: Key, value: Value) -> Result<(), Error> {
+async fn add(
+    kernel: &Kernel,
+    Devices { vxlan, own }: Devices,
+    key: Key,
+    value: Value,
+) -> Result<(), Error> {
     let loopback = own.map_or(0, |(loopback, _)| loopback);
     let what = Error::netlink(format!("add {key:?} {value:?}"));
     let handle = &kernel.handle;
     match (key, value) {
-        (Key::Address(address), _) => kernel.add_address(loopback, address, Family::of(address).bits()).await?,
-        (Key::Router(link, address), _) => kernel.add_address(link, address, Family::of(address).bits()).await?,
+        (Key::Address(address), _) => {
+            kernel.add_address(loopback, address, Family::of(address).bits()).await?
+        }
+        (Key::Router(link, address), _) => {
+            kernel.add_address(link, address, Family::of(address).bits()).await?
+        }
         (Key::Neighbour(hop), Value::Mac(mac)) => {
             let request = handle.neighbours().add(vxlan, hop).link_layer_address(&mac);
             request.replace().execute().await.map_err(what)?;
@@ -283,23 +350,35 @@ async fn add(kernel: &Kernel, Devices { vxlan, own }: Devices, key: Key, value: 
         (key @ Key::Route(..), value) => {
             handle.route().add(route(key, value)).replace().execute().await.map_err(what)?;
         }
-        (Key::Neighbour(_) | Key::Forwarding(_), _) => unreachable!("{key:?} cannot have the value {value:?}"),
+        (Key::Neighbour(_) | Key::Forwarding(_), _) => {
+            unreachable!("{key:?} cannot have the value {value:?}")
+        }
     }
     Ok(())
 }
 
-async fn remove(kernel: &Kernel, Devices { vxlan, own }: Devices, key: Key, value: Value) -> Result<(), Error> {
+async fn remove(
+    kernel: &Kernel,
+    Devices { vxlan, own }: Devices,
+    key: Key,
+    value: Value,
+) -> Result<(), Error> {
     let loopback = own.map_or(0, |(loopback, _)| loopback);
     let handle = &kernel.handle;
     let result = match (key, value) {
-        (Key::Address(address), _) => handle.address().del(address_message(loopback, address)).execute().await,
-        (Key::Router(link, address), _) => handle.address().del(address_message(link, address)).execute().await,
+        (Key::Address(address), _) => {
+            handle.address().del(address_message(loopback, address)).execute().await
+        }
+        (Key::Router(link, address), _) => {
+            handle.address().del(address_message(link, address)).execute().await
+        }
         (Key::Neighbour(hop), _) => {
             let mut request = handle.neighbours().add(vxlan, hop);
             handle.neighbours().del(request.message_mut().clone()).execute().await
         }
         (Key::Forwarding(mac), _) => {
-            let mut request = handle.neighbours().add_bridge(vxlan, &mac).flags(NeighbourFlags::Own);
+            let mut request =
+                handle.neighbours().add_bridge(vxlan, &mac).flags(NeighbourFlags::Own);
             handle.neighbours().del(request.message_mut().clone()).execute().await
         }
         (Key::Rule(rule), _) => handle.rule().del(rule.message()).execute().await,
@@ -316,8 +395,12 @@ async fn remove(kernel: &Kernel, Devices { vxlan, own }: Devices, key: Key, valu
 
 fn address_message(index: u32, address: IpAddr) -> AddressMessage {
     match address {
-        IpAddr::V4(address) => AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, 32).build(),
-        IpAddr::V6(address) => AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build(),
+        IpAddr::V4(address) => {
+            AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, 32).build()
+        }
+        IpAddr::V6(address) => {
+            AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build()
+        }
     }
 }
 
@@ -332,13 +415,21 @@ pub(crate) fn match_any(message: &mut RouteMessage) {
 pub(crate) fn route(key: Key, value: Value) -> RouteMessage {
     let Key::Route(table, destination, bits) = key else { unreachable!("{key:?} is not a route") };
     let builder = RouteMessageBuilder::<IpAddr>::new().table_id(table);
-    let builder = builder.destination_prefix(destination, bits).expect("the prefix length is valid");
+    let builder =
+        builder.destination_prefix(destination, bits).expect("the prefix length is valid");
     match value {
         // IPv6 next hops are link-local and need no `onlink`.
-        Value::Via(hop @ IpAddr::V6(_), device) => {
-            builder.gateway(hop).expect("the address families match").output_interface(device).build()
-        }
-        Value::Via(hop, device) => builder.gateway(hop).expect("the address families match").output_interface(device).onlink().build(),
+        Value::Via(hop @ IpAddr::V6(_), device) => builder
+            .gateway(hop)
+            .expect("the address families match")
+            .output_interface(device)
+            .build(),
+        Value::Via(hop, device) => builder
+            .gateway(hop)
+            .expect("the address families match")
+            .output_interface(device)
+            .onlink()
+            .build(),
         Value::Link(device) => builder.output_interface(device).scope(RouteScope::Link).build(),
         _ => builder.kind(RouteType::Unreachable).build(),
     }

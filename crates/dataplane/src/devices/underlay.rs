@@ -22,15 +22,25 @@ pub struct Underlay {
 }
 
 impl Underlay {
-    /// Returns the interface that has `address`, or else the one that leads to the first routable address of `beyond_nat`.
-    pub fn observe(address: IpAddr, beyond_nat: impl Iterator<Item = IpAddr> + Send) -> Result<Option<Self>, Error> {
+    /// Returns the interface that has `address`, or else the one that leads to the first routable
+    /// address of `beyond_nat`.
+    pub fn observe(
+        address: IpAddr,
+        beyond_nat: impl Iterator<Item = IpAddr> + Send,
+    ) -> Result<Option<Self>, Error> {
         let source_towards = |to: IpAddr| {
             let socket = UdpSocket::bind((unspecified(Family::of(address)), 0)).ok()?;
-            socket.connect((to, DISCARD_PORT)).and_then(|()| socket.local_addr()).ok().map(|local| local.ip())
+            socket
+                .connect((to, DISCARD_PORT))
+                .and_then(|()| socket.local_addr())
+                .ok()
+                .map(|local| local.ip())
         };
         Netns::run_in_current(|| {
             Kernel::with_connection(async |kernel| {
-                for address in std::iter::once(address).chain(beyond_nat.filter_map(source_towards).take(1)) {
+                for address in
+                    std::iter::once(address).chain(beyond_nat.filter_map(source_towards).take(1))
+                {
                     if let Some(mtu) = kernel.mtu_of(address).await? {
                         return Ok(Some(Self { address, mtu }));
                     }
@@ -41,7 +51,8 @@ impl Underlay {
     }
 }
 
-/// Returns the destinations in the main routing table, each with the name of its device if it has one.
+/// Returns the destinations in the main routing table, each with the name of its device if it has
+/// one.
 pub fn observe_host_routes() -> Result<Vec<(IpNet, Option<String>)>, Error> {
     Netns::run_in_current(|| {
         Kernel::with_connection(async |kernel| {
@@ -50,7 +61,11 @@ pub fn observe_host_routes() -> Result<Vec<(IpNet, Option<String>)>, Error> {
                 let (Value::Link(index) | Value::Via(_, index)) = value else { return None };
                 links.iter().find(|(_, link)| link.index == index).map(|(name, _)| name.clone())
             };
-            Ok(observe_main_routes(kernel).await?.iter().map(|route| (route.destination, device_of(route.value))).collect())
+            Ok(observe_main_routes(kernel)
+                .await?
+                .iter()
+                .map(|route| (route.destination, device_of(route.value)))
+                .collect())
         })
     })
 }

@@ -1,7 +1,8 @@
 //! Creates and reconciles VXLAN devices.
 //!
-//! Each network has one in its namespace. The host has the mesh device (see `mesh`). All mesh devices share [`MESH_VNI`], so the FDB
-//! entries between a mesh device and the ingress network specify the remote VNI.
+//! Each network has one in its namespace. The host has the mesh device (see `mesh`). All mesh
+//! devices share [`MESH_VNI`], so the FDB entries between a mesh device and the ingress network
+//! specify the remote VNI.
 
 use std::net::IpAddr;
 
@@ -30,17 +31,40 @@ pub(crate) struct Device {
 
 impl Device {
     pub(crate) fn of_network(desired: &DesiredState, network: &Network) -> Self {
-        let vxlan = Vxlan { vni: network.vni, port: desired.data_port, local: Some(local(desired, network)) };
-        Self { name: VXLAN.to_owned(), vxlan, mac: node_mac(desired.node), group: VXLAN_GROUP, mtu: network.mtu }
+        let vxlan = Vxlan {
+            vni: network.vni,
+            port: desired.data_port,
+            local: Some(local(desired, network)),
+        };
+        Self {
+            name: VXLAN.to_owned(),
+            vxlan,
+            mac: node_mac(desired.node),
+            group: VXLAN_GROUP,
+            mtu: network.mtu,
+        }
     }
 
     pub(crate) fn mesh_device(prefix: Prefix, desired: &DesiredState, ingress: &Network) -> Self {
-        let vxlan = Vxlan { vni: MESH_VNI, port: desired.data_port, local: Some(local(desired, ingress)) };
-        Self { name: prefix.mesh_device(), vxlan, mac: mesh_mac(desired.node), group: MESH_GROUP, mtu: ingress.mtu }
+        let vxlan =
+            Vxlan { vni: MESH_VNI, port: desired.data_port, local: Some(local(desired, ingress)) };
+        Self {
+            name: prefix.mesh_device(),
+            vxlan,
+            mac: mesh_mac(desired.node),
+            group: MESH_GROUP,
+            mtu: ingress.mtu,
+        }
     }
 
-    /// Updates the existing device, or deletes it if an immutable setting differs. Returns whether the device must be created.
-    pub(crate) async fn prepare(&self, kernel: &Kernel, link: Option<&Link>, report: &mut Report) -> Result<bool, Error> {
+    /// Updates the existing device, or deletes it if an immutable setting differs. Returns whether
+    /// the device must be created.
+    pub(crate) async fn prepare(
+        &self,
+        kernel: &Kernel,
+        link: Option<&Link>,
+        report: &mut Report,
+    ) -> Result<bool, Error> {
         let Some(link) = link else { return Ok(true) };
         if link.vxlan != Some(self.vxlan) || link.mac != self.mac {
             kernel.delete_link(link.index).await?;
@@ -55,7 +79,8 @@ impl Device {
         Ok(false)
     }
 
-    /// Creates the device in `namespace`, still down. Its UDP socket stays in the calling thread's namespace and uses that one's routes.
+    /// Creates the device in `namespace`, still down. Its UDP socket stays in the calling thread's
+    /// namespace and uses that one's routes.
     pub(crate) fn add(&self, namespace: &Netns) -> Result<(), Error> {
         let Vxlan { vni, port, local } = self.vxlan;
         let device = LinkVxlan::new(&self.name, vni);
@@ -64,10 +89,15 @@ impl Device {
             Some(IpAddr::V6(local)) => device.local6(local),
             None => device,
         };
-        let mut message = device.port(port).learning(false).mtu(self.mtu).setns_by_fd(namespace.fd()).build();
-        message.attributes.extend([LinkAttribute::Address(self.mac.to_vec()), LinkAttribute::Group(self.group)]);
+        let mut message =
+            device.port(port).learning(false).mtu(self.mtu).setns_by_fd(namespace.fd()).build();
+        message
+            .attributes
+            .extend([LinkAttribute::Address(self.mac.to_vec()), LinkAttribute::Group(self.group)]);
         let failed = Error::netlink(format!("create VXLAN {vni} on port {port}"));
-        Kernel::with_connection(async |kernel| kernel.handle.link().add(message).execute().await.map_err(failed))
+        Kernel::with_connection(async |kernel| {
+            kernel.handle.link().add(message).execute().await.map_err(failed)
+        })
     }
 }
 

@@ -11,7 +11,8 @@ use super::zone::{Client, Forward, Tables, Zone};
 
 /// Answers must not be cached, because a task can go out of service at any time.
 const TTL: u32 = 0;
-/// The advertised EDNS payload size and the limit for UDP answers. It avoids fragmentation on common networks.
+/// The advertised EDNS payload size and the limit for UDP answers. It avoids fragmentation on
+/// common networks.
 const UDP_BYTES_MAX: u16 = 1232;
 /// The UDP payload size without EDNS (RFC 1035 §4.2.1).
 const UDP_BYTES_MIN: u16 = 512;
@@ -38,12 +39,25 @@ pub enum Decision {
 }
 
 /// Decides on a message that arrived at the gateway of `network`. `seed` shuffles the addresses.
-pub fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8], transport: Transport, seed: u64) -> Decision {
+pub fn decide(
+    tables: &Tables,
+    network: &str,
+    source: IpAddr,
+    bytes: &[u8],
+    transport: Transport,
+    seed: u64,
+) -> Decision {
     decide_for(tables, tables.client(network, source), bytes, transport, seed)
 }
 
 /// Like [`decide`], for a known sender. `None` is a sender that is not a client.
-pub(crate) fn decide_for(tables: &Tables, client: Option<&Client>, bytes: &[u8], transport: Transport, seed: u64) -> Decision {
+pub(crate) fn decide_for(
+    tables: &Tables,
+    client: Option<&Client>,
+    bytes: &[u8],
+    transport: Transport,
+    seed: u64,
+) -> Decision {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Decision::Ignore };
     if header[2] & 0x80 != 0 {
         return Decision::Ignore;
@@ -54,7 +68,8 @@ pub(crate) fn decide_for(tables: &Tables, client: Option<&Client>, bytes: &[u8],
     if header[2] & 0x78 != 0 {
         return Decision::Reply(failure(bytes, ResponseCode::NotImp));
     }
-    // Require one question and no answer or authority records before the parser allocates memory for these counts.
+    // Require one question and no answer or authority records before the parser allocates memory
+    // for these counts.
     if header[4..10] != [0, 1, 0, 0, 0, 0] {
         return Decision::Reply(failure(bytes, ResponseCode::FormErr));
     }
@@ -67,11 +82,16 @@ pub(crate) fn decide_for(tables: &Tables, client: Option<&Client>, bytes: &[u8],
     if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
         return Decision::Reply(reply(&request, ResponseCode::BADVERS, Vec::new(), transport));
     }
-    // A record takes at least 16 bytes. One record more than fits makes `reply` set the truncation flag.
+    // A record takes at least 16 bytes. One record more than fits makes `reply` set the truncation
+    // flag.
     let records_max = usize::from(bytes_max(&request, transport)) / 16 + 1;
     match resolve_locally(tables, client, query, records_max, seed) {
-        Some(LocalAnswer::Records(records)) => Decision::Reply(reply(&request, ResponseCode::NoError, records, transport)),
-        Some(LocalAnswer::NxDomain) => Decision::Reply(reply(&request, ResponseCode::NXDomain, Vec::new(), transport)),
+        Some(LocalAnswer::Records(records)) => {
+            Decision::Reply(reply(&request, ResponseCode::NoError, records, transport))
+        }
+        Some(LocalAnswer::NxDomain) => {
+            Decision::Reply(reply(&request, ResponseCode::NXDomain, Vec::new(), transport))
+        }
         None => decide_forward(tables, client, &request, transport),
     }
 }
@@ -116,7 +136,13 @@ enum LocalAnswer {
 }
 
 /// Resolves the query in the client's networks. Returns `None` if the name is not theirs.
-fn resolve_locally(tables: &Tables, client: &Client, query: &Query, records_max: usize, seed: u64) -> Option<LocalAnswer> {
+fn resolve_locally(
+    tables: &Tables,
+    client: &Client,
+    query: &Query,
+    records_max: usize,
+    seed: u64,
+) -> Option<LocalAnswer> {
     if query.query_class() != DNSClass::IN {
         return None;
     }
@@ -125,7 +151,9 @@ fn resolve_locally(tables: &Tables, client: &Client, query: &Query, records_max:
     {
         let zone = tables.zones_of(client).find(|zone| zone.contains(address))?;
         let owner = zone.owner(address).and_then(|owner| name(&owner));
-        return Some(owner.map_or(LocalAnswer::NxDomain, |owner| LocalAnswer::Records(vec![record(query, RData::PTR(PTR(owner)))])));
+        return Some(owner.map_or(LocalAnswer::NxDomain, |owner| {
+            LocalAnswer::Records(vec![record(query, RData::PTR(PTR(owner)))])
+        }));
     }
     let name = text(query.name())?;
     let own = client.own_names.get(&name).map(Vec::as_slice);
@@ -153,7 +181,12 @@ fn find<'a>(zones: impl Iterator<Item = &'a Zone> + Clone, name: &str) -> Option
         .or_else(|| zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)))
 }
 
-fn decide_forward(tables: &Tables, client: &Client, request: &Message, transport: Transport) -> Decision {
+fn decide_forward(
+    tables: &Tables,
+    client: &Client,
+    request: &Message,
+    transport: Transport,
+) -> Decision {
     let fail = |code| Decision::Reply(reply(request, code, Vec::new(), transport));
     match &client.forward {
         Forward::Host => Decision::ForwardToHost,
@@ -161,13 +194,19 @@ fn decide_forward(tables: &Tables, client: &Client, request: &Message, transport
         Forward::Disabled(true) => fail(ResponseCode::ServFail),
         Forward::Servers(servers) => {
             let inside = |address| tables.zones_of(client).any(|zone| zone.contains(address));
-            let servers: Vec<_> = servers.iter().filter(|server| !inside(server.ip())).copied().collect();
-            if servers.is_empty() { fail(ResponseCode::ServFail) } else { Decision::ForwardTo(servers) }
+            let servers: Vec<_> =
+                servers.iter().filter(|server| !inside(server.ip())).copied().collect();
+            if servers.is_empty() {
+                fail(ResponseCode::ServFail)
+            } else {
+                Decision::ForwardTo(servers)
+            }
         }
     }
 }
 
-/// Returns the name in lower case without the trailing dot, or `None` if a label is not printable or contains a dot.
+/// Returns the name in lower case without the trailing dot, or `None` if a label is not printable
+/// or contains a dot.
 fn text(name: &Name) -> Option<String> {
     let mut text = String::with_capacity(name.len());
     for label in name.iter() {
@@ -196,8 +235,14 @@ fn record(query: &Query, data: RData) -> Record {
     Record::from_rdata(query.name().clone(), TTL, data)
 }
 
-/// Encodes a response. Drops the records that do not fit the transport and sets the truncation flag.
-fn reply(request: &Message, code: ResponseCode, records: Vec<Record>, transport: Transport) -> Vec<u8> {
+/// Encodes a response. Drops the records that do not fit the transport and sets the truncation
+/// flag.
+fn reply(
+    request: &Message,
+    code: ResponseCode,
+    records: Vec<Record>,
+    transport: Transport,
+) -> Vec<u8> {
     let requested = &request.metadata;
     let mut metadata = Metadata::new(requested.id, MessageType::Response, OpCode::Query);
     metadata.authoritative = matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
@@ -211,7 +256,9 @@ fn reply(request: &Message, code: ResponseCode, records: Vec<Record>, transport:
     message.answers = records;
     let edns = request.edns.as_ref().map(|requested| {
         let mut edns = Edns::new();
-        edns.set_max_payload(UDP_BYTES_MAX).set_version(0).set_dnssec_ok(requested.flags().dnssec_ok);
+        edns.set_max_payload(UDP_BYTES_MAX)
+            .set_version(0)
+            .set_dnssec_ok(requested.flags().dnssec_ok);
         edns
     });
     // Reserve space for the OPT record, which the encoder would not do.
@@ -249,7 +296,8 @@ fn failure_of(id: u16) -> Vec<u8> {
     failure(&id.to_be_bytes(), ResponseCode::ServFail)
 }
 
-/// Keeps a random sample of at most `count_max` addresses in random order (Fisher-Yates with xorshift).
+/// Keeps a random sample of at most `count_max` addresses in random order (Fisher-Yates with
+/// xorshift).
 fn sample(addresses: &mut Vec<IpAddr>, count_max: usize, seed: u64) {
     // The xorshift state must not be zero.
     let mut state = seed | 1;

@@ -23,7 +23,8 @@ impl Limits {
         Self { in_flight: Arc::default(), each_max, all_max }
     }
 
-    /// Returns `None` if a limit is reached. A client gets at most half of the capacity that other clients leave, so it cannot starve them.
+    /// Returns `None` if a limit is reached. A client gets at most half of the capacity that other
+    /// clients leave, so it cannot starve them.
     pub(crate) fn take(&self, client: IpAddr) -> Option<Permit> {
         let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = in_flight.values().sum();

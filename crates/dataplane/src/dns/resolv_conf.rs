@@ -14,7 +14,8 @@ const PORT: u16 = 53;
 /// Inode, length and modification time.
 type Stamp = (u64, u64, i64, i64);
 
-/// Reloads the file when it changes. One `stat` per query is cheaper and more reliable than watching a path that may be a symlink.
+/// Reloads the file when it changes. One `stat` per query is cheaper and more reliable than
+/// watching a path that may be a symlink.
 #[derive(Debug)]
 pub(crate) struct ResolvConf {
     path: PathBuf,
@@ -28,7 +29,9 @@ impl ResolvConf {
 
     /// Returns the servers in file order, or none if the file does not exist.
     pub(crate) fn servers(&self) -> io::Result<Arc<[SocketAddr]>> {
-        let Some(metadata) = swarm_files::ignore_not_found(fs::metadata(&self.path))? else { return Ok(Arc::default()) };
+        let Some(metadata) = swarm_files::ignore_not_found(fs::metadata(&self.path))? else {
+            return Ok(Arc::default());
+        };
         let stamp = stamp(&metadata);
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, servers)) = &*read
@@ -48,7 +51,9 @@ fn stamp(metadata: &Metadata) -> Stamp {
 
 fn parse(text: &str) -> Vec<SocketAddr> {
     let mut words = text.lines().map(str::split_whitespace);
-    let servers = words.by_ref().filter_map(|mut line| (line.next() == Some("nameserver")).then(|| line.next())?);
+    let servers = words
+        .by_ref()
+        .filter_map(|mut line| (line.next() == Some("nameserver")).then(|| line.next())?);
     servers.filter_map(address).take(SERVERS_MAX).collect()
 }
 
@@ -78,7 +83,10 @@ mod tests {
         let path = std::env::temp_dir().join(format!("resolv-{}.conf", std::process::id()));
         let conf = ResolvConf::new(path.clone());
         assert!(conf.servers().expect("no file is no error").is_empty());
-        for (text, expected) in [("nameserver 192.0.2.1\n", "192.0.2.1:53"), ("nameserver 192.0.2.22\n", "192.0.2.22:53")] {
+        for (text, expected) in [
+            ("nameserver 192.0.2.1\n", "192.0.2.1:53"),
+            ("nameserver 192.0.2.22\n", "192.0.2.22:53"),
+        ] {
             // Most tools replace this file by rename.
             let new = path.with_extension("new");
             fs::write(&new, text).expect("a file");

@@ -1,4 +1,5 @@
-//! Serves DNS over UDP and TCP on the gateway addresses, and inside the containers that have a redirect.
+//! Serves DNS over UDP and TCP on the gateway addresses, and inside the containers that have a
+//! redirect.
 
 mod handover;
 
@@ -17,7 +18,9 @@ use tokio::time;
 
 use super::answer::{Decision, Transport, decide, decide_for, failure};
 use super::limits::{Limits, Permit};
-use super::redirect::{EMBEDDED_RESOLVER, LISTEN_ADDRESS, Redirect, load_rules, open_container, query_embedded};
+use super::redirect::{
+    EMBEDDED_RESOLVER, LISTEN_ADDRESS, Redirect, load_rules, open_container, query_embedded,
+};
 use super::resolv_conf::ResolvConf;
 use super::upstream::{Upstream, read_message, write_message};
 use super::zone::{Client, Forward, Tables};
@@ -25,7 +28,8 @@ use crate::devices::netns::Netns;
 use crate::error::Error;
 
 const PORT: u16 = 53;
-/// Concurrent forwarded queries, per client and in total. Each uses one of at least 1024 file descriptors. Excess queries fail.
+/// Concurrent forwarded queries, per client and in total. Each uses one of at least 1024 file
+/// descriptors. Excess queries fail.
 const FORWARDS_MAX: (usize, usize) = (128, 512);
 /// Open TCP connections, per client and in total. Excess connections are closed.
 const STREAMS_MAX: (usize, usize) = (16, 128);
@@ -118,40 +122,69 @@ impl Server {
         self.shared.tables()
     }
 
-    /// Listens on a network's gateway addresses, even if they are not assigned yet. Idempotent; reopens the sockets if the namespace was
-    /// replaced. Needs a tokio runtime and blocks for a few system calls.
-    pub fn listen(&self, network: &str, namespace: &Netns, addresses: &[IpAddr]) -> Result<(), Error> {
+    /// Listens on a network's gateway addresses, even if they are not assigned yet. Idempotent;
+    /// reopens the sockets if the namespace was replaced. Needs a tokio runtime and blocks for a
+    /// few system calls.
+    pub fn listen(
+        &self,
+        network: &str,
+        namespace: &Netns,
+        addresses: &[IpAddr],
+    ) -> Result<(), Error> {
         let id = namespace.id()?;
         let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
-        let listener = listeners.entry(network.into()).or_insert_with(|| Listener { namespace: id, addresses: HashMap::new() });
+        let listener = listeners
+            .entry(network.into())
+            .or_insert_with(|| Listener { namespace: id, addresses: HashMap::new() });
         if listener.namespace != id {
             *listener = Listener { namespace: id, addresses: HashMap::new() };
         }
         listener.addresses.retain(|address, _| addresses.contains(address));
         for address in addresses {
             if !listener.addresses.contains_key(address) {
-                listener.addresses.insert(*address, self.open(QueryOrigin::Gateway(network.into()), namespace, (*address, PORT).into())?.0);
+                listener.addresses.insert(
+                    *address,
+                    self.open(
+                        QueryOrigin::Gateway(network.into()),
+                        namespace,
+                        (*address, PORT).into(),
+                    )?
+                    .0,
+                );
             }
         }
         Ok(())
     }
 
-    /// Serves the queries of the container whose namespace is at `container`, and replaces its previous redirect. Returns `None` if that
-    /// namespace does not exist. Needs a tokio runtime and blocks.
-    pub fn redirect(&self, container: &Path, redirect: Redirect) -> Result<Option<RedirectListener>, Error> {
+    /// Serves the queries of the container whose namespace is at `container`, and replaces its
+    /// previous redirect. Returns `None` if that namespace does not exist. Needs a tokio runtime
+    /// and blocks.
+    pub fn redirect(
+        &self,
+        container: &Path,
+        redirect: Redirect,
+    ) -> Result<Option<RedirectListener>, Error> {
         let Some(namespace) = open_container(container)? else { return Ok(None) };
         let resolver = redirect.resolver;
         // The container may have its own server on port 53.
         let origin = QueryOrigin::Container(redirect, namespace.clone());
-        let (loops, udp_port, tcp_port) = self.open(origin, &namespace, (LISTEN_ADDRESS, 0).into())?;
+        let (loops, udp_port, tcp_port) =
+            self.open(origin, &namespace, (LISTEN_ADDRESS, 0).into())?;
         namespace.enter(|| load_rules(resolver, udp_port, tcp_port))?;
         Ok(Some(RedirectListener { _loops: loops }))
     }
 
     /// Returns the loops, and the ports for UDP and for TCP.
-    fn open(&self, origin: QueryOrigin, namespace: &Netns, at: SocketAddr) -> Result<(JoinSet<()>, u16, u16), Error> {
+    fn open(
+        &self,
+        origin: QueryOrigin,
+        namespace: &Netns,
+        at: SocketAddr,
+    ) -> Result<(JoinSet<()>, u16, u16), Error> {
         let failed = |source| Error::Listen { address: at.ip(), source };
-        let open = || Ok((open(at, Type::DGRAM).map_err(failed)?, open(at, Type::STREAM).map_err(failed)?));
+        let open = || {
+            Ok((open(at, Type::DGRAM).map_err(failed)?, open(at, Type::STREAM).map_err(failed)?))
+        };
         let (datagrams, streams) = namespace.enter(open)?;
         let datagrams = UdpSocket::from_std(datagrams.into()).map_err(failed)?;
         let streams = TcpListener::from_std(streams.into()).map_err(failed)?;
@@ -191,7 +224,8 @@ fn open(to: SocketAddr, kind: Type) -> io::Result<Socket> {
         IpAddr::V4(_) => socket.set_freebind_v4(true)?,
         IpAddr::V6(_) => socket.set_freebind_v6(true)?,
     }
-    // The standby of the previous agent may still have the port. The newer socket gets all datagrams.
+    // The standby of the previous agent may still have the port. The newer socket gets all
+    // datagrams.
     if to.port() == PORT {
         socket.set_reuse_address(true)?;
         socket.set_reuse_port(kind == Type::STREAM)?;
@@ -208,15 +242,30 @@ impl ServerState {
         self.tables.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn decide(&self, origin: &QueryOrigin, source: IpAddr, bytes: &[u8], transport: Transport) -> Action {
+    fn decide(
+        &self,
+        origin: &QueryOrigin,
+        source: IpAddr,
+        bytes: &[u8],
+        transport: Transport,
+    ) -> Action {
         let tables = self.tables();
         let (network, source) = origin.client(source);
         let decision = match origin {
             // The embedded resolver knows the container's other networks and its upstream servers.
             QueryOrigin::Container(Redirect { resolver: EMBEDDED_RESOLVER, .. }, container) => {
-                let client = Client { forward: Forward::Host, ..tables.client(network, source).cloned().unwrap_or_default() };
+                let client = Client {
+                    forward: Forward::Host,
+                    ..tables.client(network, source).cloned().unwrap_or_default()
+                };
                 match decide_for(&tables, Some(&client), bytes, transport, rand::random()) {
-                    Decision::ForwardToHost => return self.forward(source, bytes, ForwardTarget::Embedded(container.clone())),
+                    Decision::ForwardToHost => {
+                        return self.forward(
+                            source,
+                            bytes,
+                            ForwardTarget::Embedded(container.clone()),
+                        );
+                    }
                     decision => decision,
                 }
             }
@@ -225,7 +274,9 @@ impl ServerState {
         match decision {
             Decision::Ignore => Action::Ignore,
             Decision::Reply(reply) | Decision::Refuse(reply) => Action::Reply(reply),
-            Decision::ForwardTo(servers) => self.forward(source, bytes, ForwardTarget::Servers(servers.into())),
+            Decision::ForwardTo(servers) => {
+                self.forward(source, bytes, ForwardTarget::Servers(servers.into()))
+            }
             Decision::ForwardToHost => match self.host.servers() {
                 Ok(servers) => self.forward(source, bytes, ForwardTarget::Servers(servers)),
                 Err(error) => {
@@ -244,7 +295,12 @@ impl ServerState {
     }
 
     /// Returns the upstream response, or SERVFAIL if there is none.
-    async fn query_upstream(&self, target: &ForwardTarget, query: &[u8], transport: Transport) -> Vec<u8> {
+    async fn query_upstream(
+        &self,
+        target: &ForwardTarget,
+        query: &[u8],
+        transport: Transport,
+    ) -> Vec<u8> {
         let answer = match target {
             ForwardTarget::Servers(servers) => self.upstream.query(servers, query, transport).await,
             ForwardTarget::Embedded(container) => {
@@ -327,7 +383,12 @@ async fn serve_streams(shared: Arc<ServerState>, sockets: Arc<Sockets>) {
     }
 }
 
-async fn serve_stream(shared: &ServerState, origin: &QueryOrigin, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
+async fn serve_stream(
+    shared: &ServerState,
+    origin: &QueryOrigin,
+    mut stream: TcpStream,
+    client: IpAddr,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut query = Vec::new();
     loop {
@@ -335,7 +396,9 @@ async fn serve_stream(shared: &ServerState, origin: &QueryOrigin, mut stream: Tc
         let reply = match shared.decide(origin, client, &query, Transport::Tcp) {
             Action::Ignore => return Ok(()),
             Action::Reply(reply) => reply,
-            Action::ForwardTo(target, _permit) => shared.query_upstream(&target, &query, Transport::Tcp).await,
+            Action::ForwardTo(target, _permit) => {
+                shared.query_upstream(&target, &query, Transport::Tcp).await
+            }
         };
         time::timeout(IDLE_MAX, write_message(&mut stream, &reply)).await??;
     }

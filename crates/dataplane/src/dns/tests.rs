@@ -19,7 +19,8 @@ fn ips(texts: &[&str]) -> Vec<IpAddr> {
     texts.iter().map(|text| ip(text)).collect()
 }
 
-/// Two networks: `front`, where `web` has a VIP, and `back`, where `db` has none. 10.0.1.9 is on both, 10.0.2.8 only on `back`.
+/// Two networks: `front`, where `web` has a VIP, and `back`, where `db` has none. 10.0.1.9 is on
+/// both, 10.0.2.8 only on `back`.
 fn tables() -> Tables {
     let mut front = Zone::new("Front", vec!["10.0.1.0/24".parse().expect("a subnet")]);
     front.add_service(["Web", "www"], &ips(&["10.0.1.2"]), &ips(&["10.0.1.3", "10.0.1.4"]));
@@ -33,15 +34,31 @@ fn tables() -> Tables {
     back.add_service(["empty"], &[], &[]);
     back.add_task(["db.1.jkl"], &ips(&["10.0.2.3", "fd00:2::3"]), true);
     let client = |networks: &[&str], forward| {
-        Arc::new(Client { networks: networks.iter().map(|id| (*id).into()).collect(), forward, ..Client::default() })
+        Arc::new(Client {
+            networks: networks.iter().map(|id| (*id).into()).collect(),
+            forward,
+            ..Client::default()
+        })
     };
     let both = client(&["n1", "n2"], Forward::Host);
-    let servers = Forward::Servers(vec!["192.0.2.53:53".parse().expect("an address"), "10.0.2.77:53".parse().expect("an address")]);
+    let servers = Forward::Servers(vec![
+        "192.0.2.53:53".parse().expect("an address"),
+        "10.0.2.77:53".parse().expect("an address"),
+    ]);
     Tables {
         zones: HashMap::from([("n1".into(), Arc::new(front)), ("n2".into(), Arc::new(back))]),
         clients: HashMap::from([
-            ("n1".into(), HashMap::from([(ip("10.0.1.9"), both.clone()), (ip("10.0.1.8"), client(&["n1"], servers.clone()))])),
-            ("n2".into(), HashMap::from([(ip("10.0.2.9"), both), (ip("10.0.2.8"), client(&["n2"], servers))])),
+            (
+                "n1".into(),
+                HashMap::from([
+                    (ip("10.0.1.9"), both.clone()),
+                    (ip("10.0.1.8"), client(&["n1"], servers.clone())),
+                ]),
+            ),
+            (
+                "n2".into(),
+                HashMap::from([(ip("10.0.2.9"), both), (ip("10.0.2.8"), client(&["n2"], servers))]),
+            ),
         ]),
     }
 }
@@ -49,7 +66,9 @@ fn tables() -> Tables {
 fn question(name: &str, kind: RecordType) -> Message {
     let mut message = Message::new(4711, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
-    let name = Name::from_labels(name.split('.').filter(|label| !label.is_empty()).map(str::as_bytes)).expect("a name");
+    let name =
+        Name::from_labels(name.split('.').filter(|label| !label.is_empty()).map(str::as_bytes))
+            .expect("a name");
     message.add_query(Query::query(name, kind));
     message
 }
@@ -63,13 +82,19 @@ fn resolve(network: &str, from: &str, name: &str, kind: RecordType) -> String {
     match ask(network, from, &question(name, kind), Transport::Udp) {
         Decision::Reply(bytes) | Decision::Refuse(bytes) => {
             let reply = Message::from_vec(&bytes).expect("a reply");
-            assert_eq!((reply.metadata.id, reply.metadata.message_type), (4711, MessageType::Response));
+            assert_eq!(
+                (reply.metadata.id, reply.metadata.message_type),
+                (4711, MessageType::Response)
+            );
             assert_eq!(reply.queries, question(name, kind).queries);
-            let mut data: Vec<_> = reply.answers.iter().map(|record| record.data.to_string()).collect();
+            let mut data: Vec<_> =
+                reply.answers.iter().map(|record| record.data.to_string()).collect();
             data.sort();
             format!("{:?} {}", reply.metadata.response_code, data.join(" "))
         }
-        Decision::ForwardTo(servers) => format!("ask {}", servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")),
+        Decision::ForwardTo(servers) => {
+            format!("ask {}", servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
+        }
         other => format!("{other:?}"),
     }
 }
@@ -95,9 +120,17 @@ fn names_resolve_to_vips_or_to_tasks_in_service() {
 
 #[test]
 fn the_own_names_of_a_client_hide_those_of_its_zones() {
-    let client = Client { networks: vec!["n1".into()], own_names: [("web".into(), ips(&["10.0.1.5"]))].into(), ..Client::default() };
+    let client = Client {
+        networks: vec!["n1".into()],
+        own_names: [("web".into(), ips(&["10.0.1.5"]))].into(),
+        ..Client::default()
+    };
     let query = question("WEB", RecordType::A).to_vec().expect("a message");
-    let Decision::Reply(bytes) = super::answer::decide_for(&tables(), Some(&client), &query, Transport::Udp, 7) else { panic!("no reply") };
+    let Decision::Reply(bytes) =
+        super::answer::decide_for(&tables(), Some(&client), &query, Transport::Udp, 7)
+    else {
+        panic!("no reply")
+    };
     let answers = Message::from_vec(&bytes).expect("a reply").answers;
     assert_eq!(Vec::from_iter(answers.iter().map(|record| record.data.to_string())), ["10.0.1.5"]);
 }
@@ -144,10 +177,18 @@ fn reverse_lookups_return_names() {
 fn an_internal_client_cannot_resolve_external_names() {
     for (go_on, expected) in [(false, "NXDomain"), (true, "ServFail")] {
         let mut tables = tables();
-        let client = Arc::new(Client { networks: vec!["n1".into()], forward: Forward::Disabled(go_on), ..Client::default() });
+        let client = Arc::new(Client {
+            networks: vec!["n1".into()],
+            forward: Forward::Disabled(go_on),
+            ..Client::default()
+        });
         tables.clients.insert("n1".into(), HashMap::from([(ip("10.0.1.9"), client)]));
         let query = question("example.com", RecordType::A).to_vec().expect("a message");
-        let Decision::Reply(reply) = decide(&tables, "n1", ip("10.0.1.9"), &query, Transport::Udp, 0) else { panic!("no reply") };
+        let Decision::Reply(reply) =
+            decide(&tables, "n1", ip("10.0.1.9"), &query, Transport::Udp, 0)
+        else {
+            panic!("no reply")
+        };
         let code = Message::from_vec(&reply).expect("a reply").metadata.response_code;
         assert_eq!(format!("{code:?}"), expected);
     }
@@ -182,7 +223,9 @@ fn invalid_queries_are_ignored_or_rejected() {
     let mut edns = Edns::new();
     edns.set_version(1);
     future.set_edns(edns);
-    let Decision::Reply(reply) = ask("n1", "10.0.1.9", &future, Transport::Udp) else { panic!("no reply") };
+    let Decision::Reply(reply) = ask("n1", "10.0.1.9", &future, Transport::Udp) else {
+        panic!("no reply")
+    };
     assert_eq!(Message::from_vec(&reply).expect("a reply").metadata.response_code.high(), 1);
 }
 
@@ -191,7 +234,11 @@ fn large_tables(count: u32) -> Tables {
     let mut zone = Zone::new("crowd", vec!["10.0.0.0/8".parse().expect("a subnet")]);
     let addresses: Vec<_> = (1..=count).map(|n| IpAddr::V4((0x0a00_0000 + n).into())).collect();
     zone.add_service(["many"], &[], &addresses);
-    let client = Arc::new(Client { networks: vec!["n".into()], forward: Forward::Host, ..Client::default() });
+    let client = Arc::new(Client {
+        networks: vec!["n".into()],
+        forward: Forward::Host,
+        ..Client::default()
+    });
     Tables {
         zones: HashMap::from([("n".into(), Arc::new(zone))]),
         clients: HashMap::from([("n".into(), HashMap::from([(ip("10.0.0.1"), client)]))]),
@@ -209,7 +256,10 @@ fn large_answers_are_truncated_to_the_clients_limit() {
             message.set_edns(edns);
         }
         let bytes = message.to_vec().expect("a message");
-        let Decision::Reply(reply) = decide(&tables, "n", ip("10.0.0.1"), &bytes, transport, 1) else { panic!("no reply") };
+        let Decision::Reply(reply) = decide(&tables, "n", ip("10.0.0.1"), &bytes, transport, 1)
+        else {
+            panic!("no reply")
+        };
         let message = Message::from_vec(&reply).expect("a reply");
         assert_eq!(message.edns.is_some(), payload.is_some());
         assert!(message.metadata.truncation);
@@ -232,23 +282,39 @@ fn answers_are_shuffled_evenly() {
     let mut first = BTreeMap::<String, u32>::new();
     for seed in 0..1000_u64 {
         let seed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let Decision::Reply(reply) = decide(&tables, "n", ip("10.0.0.1"), &query, Transport::Udp, seed) else { panic!("no reply") };
+        let Decision::Reply(reply) =
+            decide(&tables, "n", ip("10.0.0.1"), &query, Transport::Udp, seed)
+        else {
+            panic!("no reply")
+        };
         let reply = Message::from_vec(&reply).expect("a reply");
         assert!(!reply.metadata.truncation && reply.answers.iter().all(|record| record.ttl == 0));
         *first.entry(reply.answers[0].data.to_string()).or_default() += 1;
     }
-    assert!(first.len() == 5 && first.values().all(|count| (120..280).contains(count)), "{first:?}");
+    assert!(
+        first.len() == 5 && first.values().all(|count| (120..280).contains(count)),
+        "{first:?}"
+    );
 }
 
 #[test]
 fn five_thousand_endpoints_become_a_zone() {
     let mut zone = Zone::new("large", Vec::new());
     for service in 0..500_u32 {
-        let tasks: Vec<_> = (0..10).map(|task| IpAddr::V4((0x0a00_0000 + service * 16 + task).into())).collect();
+        let tasks: Vec<_> =
+            (0..10).map(|task| IpAddr::V4((0x0a00_0000 + service * 16 + task).into())).collect();
         for (slot, task) in tasks.iter().enumerate() {
-            zone.add_task([format!("service{service}.{slot}.abcdefghijklmnopqrstuvwxy").as_str()], &[*task], true);
+            zone.add_task(
+                [format!("service{service}.{slot}.abcdefghijklmnopqrstuvwxy").as_str()],
+                &[*task],
+                true,
+            );
         }
-        zone.add_service([format!("service{service}").as_str(), "alias"], &[IpAddr::V4((0x0b00_0000 + service).into())], &tasks);
+        zone.add_service(
+            [format!("service{service}").as_str(), "alias"],
+            &[IpAddr::V4((0x0b00_0000 + service).into())],
+            &tasks,
+        );
     }
     assert_eq!(zone.entries().len(), 5000 + 1000 + 2);
 }
@@ -257,17 +323,31 @@ fn five_thousand_endpoints_become_a_zone() {
 type Task = (usize, usize, bool);
 
 fn address(index: usize, network: usize) -> IpAddr {
-    IpAddr::from([10, 0, u8::try_from(network).expect("few networks"), u8::try_from(index).expect("few tasks") + 10])
+    IpAddr::from([
+        10,
+        0,
+        u8::try_from(network).expect("few networks"),
+        u8::try_from(index).expect("few tasks") + 10,
+    ])
 }
 
 /// Tables of random tasks, with a client on networks 0 and 1 of three.
 fn random_tables(tasks: &[Task], dnsrr: bool) -> Tables {
     let mut zones = HashMap::new();
     for network in 0..3 {
-        let mut zone = Zone::new(&format!("net{network}"), vec![format!("10.0.{network}.0/24").parse().expect("a subnet")]);
+        let mut zone = Zone::new(
+            &format!("net{network}"),
+            vec![format!("10.0.{network}.0/24").parse().expect("a subnet")],
+        );
         let mut services = BTreeMap::<usize, Vec<IpAddr>>::new();
-        for (index, (_, service, in_service)) in tasks.iter().enumerate().filter(|(_, task)| task.0 == network) {
-            zone.add_task([format!("s{service}.{index}.t").as_str()], &[address(index, network)], *in_service);
+        for (index, (_, service, in_service)) in
+            tasks.iter().enumerate().filter(|(_, task)| task.0 == network)
+        {
+            zone.add_task(
+                [format!("s{service}.{index}.t").as_str()],
+                &[address(index, network)],
+                *in_service,
+            );
             let healthy = services.entry(*service).or_default();
             if *in_service {
                 healthy.push(address(index, network));
@@ -275,12 +355,23 @@ fn random_tables(tasks: &[Task], dnsrr: bool) -> Tables {
         }
         for (service, healthy) in services {
             let vip = IpAddr::from([10, 0, u8::try_from(network).expect("few networks"), 2]);
-            zone.add_service([format!("s{service}").as_str()], if dnsrr { &[] } else { std::slice::from_ref(&vip) }, &healthy);
+            zone.add_service(
+                [format!("s{service}").as_str()],
+                if dnsrr { &[] } else { std::slice::from_ref(&vip) },
+                &healthy,
+            );
         }
         zones.insert(network.to_string(), Arc::new(zone));
     }
-    let client = Arc::new(Client { networks: vec!["0".into(), "1".into()], forward: Forward::Host, ..Client::default() });
-    Tables { zones, clients: HashMap::from([("0".into(), HashMap::from([(ip("10.0.0.1"), client)]))]) }
+    let client = Arc::new(Client {
+        networks: vec!["0".into(), "1".into()],
+        forward: Forward::Host,
+        ..Client::default()
+    });
+    Tables {
+        zones,
+        clients: HashMap::from([("0".into(), HashMap::from([(ip("10.0.0.1"), client)]))]),
+    }
 }
 
 fn addresses_in(decision: &Decision) -> BTreeSet<IpAddr> {

@@ -15,7 +15,8 @@ use tokio::time;
 use super::answer::{HEADER_BYTES, Transport, question_end};
 use super::resolv_conf::SERVERS_MAX;
 
-/// After this delay the next server is queried in parallel. Each of three servers gets at least 1 s of the container's 4 s timeout.
+/// After this delay the next server is queried in parallel. Each of three servers gets at least 1 s
+/// of the container's 4 s timeout.
 const NEXT_AFTER: Duration = Duration::from_millis(1000);
 const GIVE_UP_AFTER: Duration = Duration::from_millis(3700);
 /// How long a silent server stays last in the order.
@@ -36,9 +37,14 @@ enum QueryOutcome {
 }
 
 impl Upstream {
-    /// Queries the servers in order and returns the first answer, with the id of `query`. Returns the last refusal if no server answers, or
-    /// `None` if none responds. Cancel-safe.
-    pub(crate) async fn query(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    /// Queries the servers in order and returns the first answer, with the id of `query`. Returns
+    /// the last refusal if no server answers, or `None` if none responds. Cancel-safe.
+    pub(crate) async fn query(
+        &self,
+        servers: &[SocketAddr],
+        query: &[u8],
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
         let mut servers = self.order(servers).into_iter();
         let mut in_flight = FuturesUnordered::new();
         let mut refusal = None;
@@ -71,7 +77,9 @@ impl Upstream {
     fn order(&self, servers: &[SocketAddr]) -> Vec<SocketAddr> {
         let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         let mut servers: Vec<_> = servers.iter().copied().take(SERVERS_MAX).collect();
-        servers.sort_by_key(|server| silent.get(server).is_some_and(|since| since.elapsed() < DEMOTED_FOR));
+        servers.sort_by_key(|server| {
+            silent.get(server).is_some_and(|since| since.elapsed() < DEMOTED_FOR)
+        });
         servers
     }
 
@@ -88,7 +96,11 @@ impl Upstream {
     }
 }
 
-async fn query_server(server: SocketAddr, query: &[u8], transport: Transport) -> (SocketAddr, QueryOutcome) {
+async fn query_server(
+    server: SocketAddr,
+    query: &[u8],
+    transport: Transport,
+) -> (SocketAddr, QueryOutcome) {
     let answer = match transport {
         Transport::Udp => query_udp(server, query).await,
         Transport::Tcp => query_tcp(server, query).await,
@@ -102,9 +114,11 @@ async fn query_server(server: SocketAddr, query: &[u8], transport: Transport) ->
     (server, outcome)
 }
 
-/// Uses a new source port for each query. Together with the random id, this prevents spoofed responses.
+/// Uses a new source port for each query. Together with the random id, this prevents spoofed
+/// responses.
 async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
     let (sent, id) = with_new_id(query);
@@ -154,9 +168,11 @@ fn with_new_id(query: &[u8]) -> (Vec<u8>, [u8; 2]) {
     (sent, id)
 }
 
-/// Restores the client's id in the response. Returns `None` if the message is not a response to `sent`.
+/// Restores the client's id in the response. Returns `None` if the message is not a response to
+/// `sent`.
 fn with_old_id(answer: &[u8], sent: &[u8], id: [u8; 2]) -> Option<Vec<u8>> {
-    let is_answer = answer.len() >= HEADER_BYTES && answer[..2] == sent[..2] && answer[2] & 0x80 != 0;
+    let is_answer =
+        answer.len() >= HEADER_BYTES && answer[..2] == sent[..2] && answer[2] & 0x80 != 0;
     if !is_answer {
         return None;
     }
@@ -164,7 +180,8 @@ fn with_old_id(answer: &[u8], sent: &[u8], id: [u8; 2]) -> Option<Vec<u8>> {
         (Some(end), Some(sent_end)) => {
             // A question consists of a name and four bytes of type and class.
             let (name, kind) = answer[HEADER_BYTES..end].split_at(end - HEADER_BYTES - 4);
-            let (sent_name, sent_kind) = sent[HEADER_BYTES..sent_end].split_at(sent_end - HEADER_BYTES - 4);
+            let (sent_name, sent_kind) =
+                sent[HEADER_BYTES..sent_end].split_at(sent_end - HEADER_BYTES - 4);
             name.eq_ignore_ascii_case(sent_name) && kind == sent_kind
         }
         // Some servers leave the question out when they refuse it.

@@ -27,9 +27,14 @@ impl Zone {
         Self { name: name.to_ascii_lowercase(), subnets, ..Self::default() }
     }
 
-    /// Adds a service. Its names resolve to `vips`, or to `tasks` if it has no VIP. `tasks.NAME` always resolves to `tasks`, the addresses
-    /// of the tasks in service.
-    pub fn add_service<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, vips: &[IpAddr], tasks: &[IpAddr]) {
+    /// Adds a service. Its names resolve to `vips`, or to `tasks` if it has no VIP. `tasks.NAME`
+    /// always resolves to `tasks`, the addresses of the tasks in service.
+    pub fn add_service<'a>(
+        &mut self,
+        names: impl IntoIterator<Item = &'a str>,
+        vips: &[IpAddr],
+        tasks: &[IpAddr],
+    ) {
         for (position, name) in names.into_iter().enumerate() {
             self.add(name, if vips.is_empty() { tasks } else { vips });
             self.add(&format!("tasks.{name}"), tasks);
@@ -39,8 +44,14 @@ impl Zone {
         }
     }
 
-    /// Adds a task or standalone container. Its names resolve only while it is in service. Reverse lookups always return the first name.
-    pub fn add_task<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, addresses: &[IpAddr], in_service: bool) {
+    /// Adds a task or standalone container. Its names resolve only while it is in service. Reverse
+    /// lookups always return the first name.
+    pub fn add_task<'a>(
+        &mut self,
+        names: impl IntoIterator<Item = &'a str>,
+        addresses: &[IpAddr],
+        in_service: bool,
+    ) {
         for (position, name) in names.into_iter().enumerate() {
             self.add(name, if in_service { addresses } else { &[] });
             if position == 0 {
@@ -49,7 +60,8 @@ impl Zone {
         }
     }
 
-    /// Adds those names of `guests` that this zone lacks. They resolve only for a client that finds them in no other zone.
+    /// Adds those names of `guests` that this zone lacks. They resolve only for a client that finds
+    /// them in no other zone.
     pub fn add_guests(&mut self, guests: Self) {
         self.owners.extend(guests.owners);
         for (name, addresses) in guests.addresses {
@@ -71,7 +83,8 @@ impl Zone {
             known.extend_from_slice(addresses);
             return;
         }
-        let new: Vec<_> = addresses.iter().filter(|address| !known.contains(address)).copied().collect();
+        let new: Vec<_> =
+            addresses.iter().filter(|address| !known.contains(address)).copied().collect();
         known.extend(new);
     }
 
@@ -105,7 +118,11 @@ impl Zone {
     /// Returns the names and their addresses, sorted.
     #[must_use]
     pub fn entries(&self) -> Vec<(String, Vec<IpAddr>)> {
-        let mut entries: Vec<_> = self.addresses.iter().map(|(name, addresses)| (name.to_string(), addresses.clone())).collect();
+        let mut entries: Vec<_> = self
+            .addresses
+            .iter()
+            .map(|(name, addresses)| (name.to_string(), addresses.clone()))
+            .collect();
         entries.sort();
         entries
     }
@@ -117,10 +134,11 @@ pub enum Forward {
     /// To the servers that the host uses.
     #[default]
     Host,
-    /// To these servers, in order. Only the container can reach a server inside its networks. If no other server remains, the query fails
-    /// and the container's resolver queries them itself.
+    /// To these servers, in order. Only the container can reach a server inside its networks. If no
+    /// other server remains, the query fails and the container's resolver queries them itself.
     Servers(Vec<SocketAddr>),
-    /// The client has only internal networks. `true` means that it has other servers, so it gets SERVFAIL instead of NXDOMAIN.
+    /// The client has only internal networks. `true` means that it has other servers, so it gets
+    /// SERVFAIL instead of NXDOMAIN.
     Disabled(bool),
 }
 
@@ -148,7 +166,10 @@ impl Tables {
         self.clients.get(network)?.get(&source).map(Arc::as_ref)
     }
 
-    pub(crate) fn zones_of<'a>(&'a self, client: &'a Client) -> impl Iterator<Item = &'a Zone> + Clone {
+    pub(crate) fn zones_of<'a>(
+        &'a self,
+        client: &'a Client,
+    ) -> impl Iterator<Item = &'a Zone> + Clone {
         client.networks.iter().filter_map(|id| self.zones.get(id)).map(Arc::as_ref)
     }
 }

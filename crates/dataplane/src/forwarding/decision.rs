@@ -8,7 +8,8 @@ pub(super) enum Owner {
     /// The agent has not needed forwarding, and has no opinion.
     #[default]
     Unclaimed,
-    /// The agent drops them. This lasts until a reboot, or until the host's configuration declares a router.
+    /// The agent drops them. This lasts until a reboot, or until the host's configuration declares
+    /// a router.
     Agent,
     /// The policy of `FORWARD` drops them, usually because dockerd has turned forwarding on.
     Firewall,
@@ -41,7 +42,8 @@ pub(super) fn decide_owner(previous: Owner, facts: Facts) -> Owner {
     match (previous, facts) {
         (_, Facts { is_declared_router: true, .. }) => Owner::Declaration,
 
-        // The chain outlasts the agent's need, because containers may have come to rely on forwarding.
+        // The chain outlasts the agent's need, because containers may have come to rely on
+        // forwarding.
         (Owner::Agent, _) | (_, Facts { has_drop_chain: true, .. }) => Owner::Agent,
 
         // The agent is about to turn forwarding on.
@@ -50,9 +52,11 @@ pub(super) fn decide_owner(previous: Owner, facts: Facts) -> Owner {
 
         (_, Facts { has_drop_policy: true, .. }) => Owner::Firewall,
 
-        // A flush has taken the policy together with dockerd's rules, and dockerd never sets the policy again.
+        // A flush has taken the policy together with dockerd's rules, and dockerd never sets the
+        // policy again.
         (Owner::Firewall, Facts { has_engine_rules: false, .. }) => Owner::Agent,
-        // Only the policy or the declaration is gone. That may be the operator's intent, or a side effect of `ufw disable` or of a tool.
+        // Only the policy or the declaration is gone. That may be the operator's intent, or a side
+        // effect of `ufw disable` or of a tool.
         (Owner::Firewall | Owner::Declaration | Owner::Unexplained, _) => Owner::Unexplained,
 
         // The host forwarded before the agent needed it.
@@ -86,11 +90,21 @@ mod tests {
             ("the host is a router already", Unclaimed, "needed on engine", Operator),
             ("a router restarts its firewall", Operator, "needed on", Operator),
             ("a router stops forwarding", Operator, "needed", Agent),
-            ("the operator declares a router later", Agent, "needed on chain declared", Declaration),
+            (
+                "the operator declares a router later",
+                Agent,
+                "needed on chain declared",
+                Declaration,
+            ),
             ("the operator deletes the declaration", Declaration, "needed on engine", Unexplained),
             ("a flush takes the agent's chain", Agent, "needed on", Agent),
             ("a flush follows a leave", Agent, "on", Agent),
-            ("dockerd adds its policy to the agent's chain", Agent, "needed on chain policy engine", Agent),
+            (
+                "dockerd adds its policy to the agent's chain",
+                Agent,
+                "needed on chain policy engine",
+                Agent,
+            ),
             ("the agent has lost its record", Unclaimed, "needed on chain", Agent),
             ("a flush takes dockerd's policy", Firewall, "needed on", Agent),
             ("only dockerd's policy is gone", Firewall, "needed on engine", Unexplained),
@@ -109,8 +123,14 @@ mod tests {
     #[test]
     fn the_agent_turns_forwarding_on_without_its_chain_only_for_a_declared_router() {
         for previous in [Unclaimed, Agent, Firewall, Operator, Declaration, Unexplained] {
-            for facts in ["needed", "needed chain", "needed policy", "needed engine", "needed policy engine"] {
-                assert_eq!(decide_owner(previous, parse_facts(facts)), Agent, "{previous:?} with {facts}");
+            for facts in
+                ["needed", "needed chain", "needed policy", "needed engine", "needed policy engine"]
+            {
+                assert_eq!(
+                    decide_owner(previous, parse_facts(facts)),
+                    Agent,
+                    "{previous:?} with {facts}"
+                );
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Reads from the host's configuration whether the operator wants a router.
 //!
-//! For example, the guide of a VPN has the operator write `net.ipv4.ip_forward=1` to `/etc/sysctl.d/99-vpn.conf` on a running node.
-//! Forwarding is on already, so the kernel shows no change, and only the file tells of the intent.
+//! For example, the guide of a VPN has the operator write `net.ipv4.ip_forward=1` to
+//! `/etc/sysctl.d/99-vpn.conf` on a running node. Forwarding is on already, so the kernel shows no
+//! change, and only the file tells of the intent.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -11,14 +12,17 @@ use std::path::{Path, PathBuf};
 use crate::desired::Family;
 
 /// A file hides the files of the same name in the later directories; see sysctl.d(5).
-const SYSCTL_DIRS: [&str; 5] = ["etc/sysctl.d", "run/sysctl.d", "usr/local/lib/sysctl.d", "usr/lib/sysctl.d", "lib/sysctl.d"];
+const SYSCTL_DIRS: [&str; 5] =
+    ["etc/sysctl.d", "run/sysctl.d", "usr/local/lib/sysctl.d", "usr/lib/sysctl.d", "lib/sysctl.d"];
 /// With this option, dockerd 28 and later turns forwarding on and drops nothing.
 const NO_DROP_OPTION: &str = "ip-forward-no-drop";
 
-/// Returns whether the configuration below `root` declares a router. A file that cannot be read declares nothing.
+/// Returns whether the configuration below `root` declares a router. A file that cannot be read
+/// declares nothing.
 pub(super) fn is_declared_router(root: &Path, family: Family) -> bool {
     let sysctl_files = list_sysctl_files(root);
-    let sysctl_texts: Vec<_> = sysctl_files.iter().filter_map(|path| fs::read_to_string(path).ok()).collect();
+    let sysctl_texts: Vec<_> =
+        sysctl_files.iter().filter_map(|path| fs::read_to_string(path).ok()).collect();
 
     enables_forwarding(&sysctl_texts.join("\n"), family) || has_no_drop_option(root)
 }
@@ -43,7 +47,9 @@ fn list_sysctl_files(root: &Path) -> Vec<PathBuf> {
 /// The last assignment wins.
 fn enables_forwarding(settings: &str, family: Family) -> bool {
     let keys: &[&str] = match family {
-        Family::V4 => &["net.ipv4.ip_forward", "net.ipv4.conf.all.forwarding", "net.ipv4.conf.*.forwarding"],
+        Family::V4 => {
+            &["net.ipv4.ip_forward", "net.ipv4.conf.all.forwarding", "net.ipv4.conf.*.forwarding"]
+        }
         Family::V6 => &["net.ipv6.conf.all.forwarding", "net.ipv6.conf.*.forwarding"],
     };
 
@@ -58,7 +64,8 @@ fn enables_forwarding(settings: &str, family: Family) -> bool {
     is_enabled
 }
 
-/// The flags of dockerd count only while it runs. After a boot the agent therefore drops until dockerd has started.
+/// The flags of dockerd count only while it runs. After a boot the agent therefore drops until
+/// dockerd has started.
 fn has_no_drop_option(root: &Path) -> bool {
     let pid = fs::read_to_string(root.join("run/docker.pid")).unwrap_or_default();
     let command_line = match pid.trim().parse::<u32>() {
@@ -74,7 +81,8 @@ fn has_no_drop_option(root: &Path) -> bool {
 
     let config_path = find_config_file(&arguments).unwrap_or("/etc/docker/daemon.json");
     let config = fs::read(root.join(config_path.trim_start_matches('/'))).unwrap_or_default();
-    serde_json::from_slice::<serde_json::Value>(&config).is_ok_and(|config| config[NO_DROP_OPTION] == true)
+    serde_json::from_slice::<serde_json::Value>(&config)
+        .is_ok_and(|config| config[NO_DROP_OPTION] == true)
 }
 
 fn find_config_file<'a>(arguments: &[&'a str]) -> Option<&'a str> {
@@ -106,11 +114,32 @@ mod tests {
         let off = "net.ipv4.ip_forward=0";
 
         assert_eq!(read_declarations(&[]), [false, false]);
-        assert_eq!(read_declarations(&[("etc/sysctl.conf", on), ("etc/sysctl.d/60-cloud.conf", off)]), [true, false]);
-        assert_eq!(read_declarations(&[("etc/sysctl.d/10-a.conf", on), ("usr/lib/sysctl.d/20-b.conf", off)]), [false, false]);
-        assert_eq!(read_declarations(&[("etc/sysctl.d/a.conf", ""), ("usr/lib/sysctl.d/a.conf", on)]), [false, false]);
-        assert_eq!(read_declarations(&[("etc/sysctl.d/a.conf.bak", on), ("etc/sysctl.conf", "#net.ipv4.ip_forward=1")]), [false, false]);
-        assert_eq!(read_declarations(&[("run/sysctl.d/a.conf", "-net/ipv6/conf/all/forwarding=1")]), [false, true]);
+        assert_eq!(
+            read_declarations(&[("etc/sysctl.conf", on), ("etc/sysctl.d/60-cloud.conf", off)]),
+            [true, false]
+        );
+        assert_eq!(
+            read_declarations(&[
+                ("etc/sysctl.d/10-a.conf", on),
+                ("usr/lib/sysctl.d/20-b.conf", off)
+            ]),
+            [false, false]
+        );
+        assert_eq!(
+            read_declarations(&[("etc/sysctl.d/a.conf", ""), ("usr/lib/sysctl.d/a.conf", on)]),
+            [false, false]
+        );
+        assert_eq!(
+            read_declarations(&[
+                ("etc/sysctl.d/a.conf.bak", on),
+                ("etc/sysctl.conf", "#net.ipv4.ip_forward=1")
+            ]),
+            [false, false]
+        );
+        assert_eq!(
+            read_declarations(&[("run/sysctl.d/a.conf", "-net/ipv6/conf/all/forwarding=1")]),
+            [false, true]
+        );
     }
 
     #[test]
@@ -119,8 +148,21 @@ mod tests {
         let pid = ("run/docker.pid", "7");
 
         assert_eq!(read_declarations(&[("etc/docker/daemon.json", config)]), [true, true]);
-        assert_eq!(read_declarations(&[pid, ("proc/7/cmdline", "dockerd\0--ip-forward-no-drop\0")]), [true, true]);
-        assert_eq!(read_declarations(&[pid, ("proc/7/cmdline", "dockerd\0--config-file\0/d.json\0"), ("d.json", config)]), [true, true]);
-        assert_eq!(read_declarations(&[pid, ("proc/7/cmdline", "dockerd\0--ip-forward-no-drop=false\0")]), [false, false]);
+        assert_eq!(
+            read_declarations(&[pid, ("proc/7/cmdline", "dockerd\0--ip-forward-no-drop\0")]),
+            [true, true]
+        );
+        assert_eq!(
+            read_declarations(&[
+                pid,
+                ("proc/7/cmdline", "dockerd\0--config-file\0/d.json\0"),
+                ("d.json", config)
+            ]),
+            [true, true]
+        );
+        assert_eq!(
+            read_declarations(&[pid, ("proc/7/cmdline", "dockerd\0--ip-forward-no-drop=false\0")]),
+            [false, false]
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! Counts, marks and deletes conntrack entries over ctnetlink, in the calling thread's namespace.
 //!
-//! A NATed flow keeps its backend for as long as the kernel tracks it. For a UDP client that reuses its source port this is forever, even
-//! after the backend is removed. An unanswered SYN is tracked for two minutes, and captures the next connection from its source port.
-//! Likewise, a flow that started without a backend stays untranslated after one appears.
+//! A NATed flow keeps its backend for as long as the kernel tracks it. For a UDP client that reuses
+//! its source port this is forever, even after the backend is removed. An unanswered SYN is tracked
+//! for two minutes, and captures the next connection from its source port. Likewise, a flow that
+//! started without a backend stays untranslated after one appears.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -46,8 +47,8 @@ const CTA_IP_V4: (u16, u16) = (1, 2);
 const CTA_IP_V6: (u16, u16) = (3, 4);
 
 struct Flow {
-    /// The raw `CTA_TUPLE_REPLY` attribute, which identifies the flow. The original tuple lacks the backend, so it also matches the
-    /// client's next connection from the same port.
+    /// The raw `CTA_TUPLE_REPLY` attribute, which identifies the flow. The original tuple lacks the
+    /// backend, so it also matches the client's next connection from the same port.
     tuple: Vec<u8>,
     source: IpAddr,
     destination: IpAddr,
@@ -55,7 +56,8 @@ struct Flow {
     udp_port: Option<u16>,
     /// Differs from `destination` after DNAT.
     reply_source: IpAddr,
-    /// Whether the flow is a TCP connection that the server has accepted and neither side has closed.
+    /// Whether the flow is a TCP connection that the server has accepted and neither side has
+    /// closed.
     is_open_tcp: bool,
     has_reply: bool,
     mark: u32,
@@ -68,7 +70,12 @@ pub(crate) fn check_support() -> Result<(), Error> {
 
 pub(crate) fn count_open_tcp(sources: IpNet, destination: IpAddr) -> Result<usize, Error> {
     let (_, flows) = list_flows(Family::of(destination))?;
-    Ok(flows.iter().filter(|flow| flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)).count())
+    Ok(flows
+        .iter()
+        .filter(|flow| {
+            flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)
+        })
+        .count())
 }
 
 /// Deletes the DNATed flows whose backend is gone or avoided, and returns their number.
@@ -78,49 +85,81 @@ pub(crate) fn purge(family: Family, network: &Network) -> Result<usize, Error> {
         Some(StaleFlows::Unconnected) => !flow.has_reply || flow.udp_port.is_some(),
         None => false,
     };
-    delete_matching(family, |flow| flow.destination != flow.reply_source && flow.mark & FOREIGN_SERVER_MARK == 0 && is_stale(flow))
+    delete_matching(family, |flow| {
+        flow.destination != flow.reply_source
+            && flow.mark & FOREIGN_SERVER_MARK == 0
+            && is_stale(flow)
+    })
 }
 
-/// Marks the host's flows with machines in the subnets of a new ingress network, which has no flows of its own yet; see `mesh_marks`.
+/// Marks the host's flows with machines in the subnets of a new ingress network, which has no flows
+/// of its own yet; see `mesh_marks`.
 pub(crate) fn mark_foreign(family: Family, ingress: &Network) -> Result<(), Error> {
     let (socket, flows) = list_flows(family)?;
     for flow in flows {
         let client = ingress.subnet_of(flow.source).map_or(0, |_| FOREIGN_CLIENT_MARK);
-        let server =
-            ingress.subnet_of(flow.reply_source).filter(|_| flow.destination != flow.reply_source).map_or(0, |_| FOREIGN_SERVER_MARK);
+        let server = ingress
+            .subnet_of(flow.reply_source)
+            .filter(|_| flow.destination != flow.reply_source)
+            .map_or(0, |_| FOREIGN_SERVER_MARK);
         let mark = flow.mark | client | server;
         if mark != flow.mark {
-            let attributes = [&flow.tuple[..], &8_u16.to_ne_bytes(), &CTA_MARK.to_ne_bytes(), &mark.to_be_bytes()].concat();
-            change_flow(&socket, family, UPDATE, &attributes).map_err(|source| Error::Conntrack { action: "mark", source })?;
+            let attributes = [
+                &flow.tuple[..],
+                &8_u16.to_ne_bytes(),
+                &CTA_MARK.to_ne_bytes(),
+                &mark.to_be_bytes(),
+            ]
+            .concat();
+            change_flow(&socket, family, UPDATE, &attributes)
+                .map_err(|source| Error::Conntrack { action: "mark", source })?;
         }
     }
     Ok(())
 }
 
-/// Deletes the untranslated UDP flows whose destination now has a backend, and returns their number.
+/// Deletes the untranslated UDP flows whose destination now has a backend, and returns their
+/// number.
 ///
-/// NAT rules see only the first packet of a flow, and each further packet refreshes the flow. TCP is excluded: a refused connection ends by
-/// itself, and an accepted one must continue.
-pub(crate) fn purge_untranslated(family: Family, has_backend: impl Fn(IpAddr, u16) -> bool) -> Result<usize, Error> {
+/// NAT rules see only the first packet of a flow, and each further packet refreshes the flow. TCP
+/// is excluded: a refused connection ends by itself, and an accepted one must continue.
+pub(crate) fn purge_untranslated(
+    family: Family,
+    has_backend: impl Fn(IpAddr, u16) -> bool,
+) -> Result<usize, Error> {
     delete_matching(family, |flow| {
-        flow.destination == flow.reply_source && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
+        flow.destination == flow.reply_source
+            && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
     })
 }
 
 /// Deletes the UDP flows that DNAT leads to `backend`, and returns their number.
 pub(crate) fn purge_redirected(backend: IpAddr) -> Result<usize, Error> {
-    delete_matching(Family::of(backend), |flow| flow.udp_port.is_some() && flow.reply_source == backend)
+    delete_matching(Family::of(backend), |flow| {
+        flow.udp_port.is_some() && flow.reply_source == backend
+    })
 }
 
-/// Deletes the UDP flows that still reach Docker's routing mesh through a port that overrides it, and returns their number.
-pub(crate) fn purge_overridden(family: Family, mesh: &Mesh, ingress: &Network) -> Result<usize, Error> {
-    let overriding = mesh.ports.iter().filter(|(_, published)| published.overrides_docker && !published.backends.is_empty());
-    let ports: Vec<u16> = overriding.filter_map(|(&(protocol, port), _)| (protocol == Protocol::Udp).then_some(port)).collect();
+/// Deletes the UDP flows that still reach Docker's routing mesh through a port that overrides it,
+/// and returns their number.
+pub(crate) fn purge_overridden(
+    family: Family,
+    mesh: &Mesh,
+    ingress: &Network,
+) -> Result<usize, Error> {
+    let overriding = mesh
+        .ports
+        .iter()
+        .filter(|(_, published)| published.overrides_docker && !published.backends.is_empty());
+    let ports: Vec<u16> = overriding
+        .filter_map(|(&(protocol, port), _)| (protocol == Protocol::Udp).then_some(port))
+        .collect();
     if ports.is_empty() {
         return Ok(0);
     }
     delete_matching(family, |flow| {
-        let is_foreign = flow.udp_port.is_some_and(|port| ports.contains(&port)) && ingress.subnet_of(flow.reply_source).is_none();
+        let is_foreign = flow.udp_port.is_some_and(|port| ports.contains(&port))
+            && ingress.subnet_of(flow.reply_source).is_none();
         // An address is local if it can be bound.
         is_foreign && UdpSocket::bind((flow.destination, 0)).is_ok()
     })
@@ -136,14 +175,18 @@ fn list_flows(family: Family) -> Result<(Socket, Vec<Flow>), Error> {
 
 fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
     // A dump walks the hash table of the whole kernel, however few flows the namespace has.
-    if std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count").is_ok_and(|count| count.trim() == "0") {
+    if std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count")
+        .is_ok_and(|count| count.trim() == "0")
+    {
         return Ok(0);
     }
     let (socket, flows) = list_flows(family)?;
     let mut purged = 0;
     for flow in flows.iter().filter(|flow| is_stale(flow)) {
-        purged +=
-            usize::from(change_flow(&socket, family, DELETE, &flow.tuple).map_err(|source| Error::Conntrack { action: "delete", source })?);
+        purged += usize::from(
+            change_flow(&socket, family, DELETE, &flow.tuple)
+                .map_err(|source| Error::Conntrack { action: "delete", source })?,
+        );
     }
     Ok(purged)
 }
@@ -164,7 +207,12 @@ fn dump(socket: &Socket, family: Family) -> io::Result<Vec<Flow>> {
 }
 
 /// Returns whether the flow still existed.
-fn change_flow(socket: &Socket, family: Family, request: u16, attributes: &[u8]) -> io::Result<bool> {
+fn change_flow(
+    socket: &Socket,
+    family: Family,
+    request: u16,
+    attributes: &[u8],
+) -> io::Result<bool> {
     send(socket, family, request, REQUEST_ACK, attributes)?;
     let (packet, _) = socket.recv_from_full()?;
     for (kind, body) in messages(&packet) {
@@ -178,7 +226,13 @@ fn change_flow(socket: &Socket, family: Family, request: u16, attributes: &[u8])
     Ok(true)
 }
 
-fn send(socket: &Socket, family: Family, kind: u16, flags: u16, attributes: &[u8]) -> io::Result<()> {
+fn send(
+    socket: &Socket,
+    family: Family,
+    kind: u16,
+    flags: u16,
+    attributes: &[u8],
+) -> io::Result<()> {
     let family = match family {
         Family::V4 => nix::libc::AF_INET as u8,
         Family::V6 => nix::libc::AF_INET6 as u8,
@@ -227,10 +281,22 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
     let tcp_state = [CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE]
         .into_iter()
         .try_fold(bytes, |outer, kind| find(outer, kind).map(|(_, _, value)| value));
-    let is_open_tcp = matches!(tcp_state, Some([TCP_CONNTRACK_SYN_RECV | TCP_CONNTRACK_ESTABLISHED]));
+    let is_open_tcp =
+        matches!(tcp_state, Some([TCP_CONNTRACK_SYN_RECV | TCP_CONNTRACK_ESTABLISHED]));
     let has_reply = find(bytes, CTA_STATUS)?.2.last()? & IPS_SEEN_REPLY != 0;
-    let mark = find(bytes, CTA_MARK).and_then(|(_, _, mark)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
-    Some(Flow { tuple: whole.to_vec(), source, destination, udp_port, reply_source, is_open_tcp, has_reply, mark })
+    let mark = find(bytes, CTA_MARK)
+        .and_then(|(_, _, mark)| mark.try_into().ok())
+        .map_or(0, u32::from_be_bytes);
+    Some(Flow {
+        tuple: whole.to_vec(),
+        source,
+        destination,
+        udp_port,
+        reply_source,
+        is_open_tcp,
+        has_reply,
+        mark,
+    })
 }
 
 #[cfg(test)]

@@ -1,12 +1,14 @@
 //! Lets the routing mesh pass the host's firewall. The functions run in the host namespace.
 //!
-//! A drop in any table is final, so the agent's own nftables table cannot accept packets on behalf of iptables. The agent therefore has a
-//! chain in iptables' `filter` table. `FORWARD` jumps to it. It passes the packets of the agent's devices to `DOCKER-USER`, if that chain
-//! exists and they have not passed it yet, and then accepts them.
+//! A drop in any table is final, so the agent's own nftables table cannot accept packets on behalf
+//! of iptables. The agent therefore has a chain in iptables' `filter` table. `FORWARD` jumps to it.
+//! It passes the packets of the agent's devices to `DOCKER-USER`, if that chain exists and they
+//! have not passed it yet, and then accepts them.
 //!
-//! firewalld needs two more things. The uplink must be in a zone that accepts its packets. And a reload flushes iptables but not the agent's
-//! DNAT rules, which would open the ports that `DOCKER-USER` closes. So a rule in iptables sets [`FILTERED_MARK`], and the agent's table
-//! drops new connections without it. The agent restores that rule last.
+//! firewalld needs two more things. The uplink must be in a zone that accepts its packets. And a
+//! reload flushes iptables but not the agent's DNAT rules, which would open the ports that
+//! `DOCKER-USER` closes. So a rule in iptables sets [`FILTERED_MARK`], and the agent's table drops
+//! new connections without it. The agent restores that rule last.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +20,8 @@ use crate::names::Prefix;
 use crate::program;
 use crate::report::Report;
 
-/// The packet mark bit that shows that iptables has its rules. It exists only within the forward hook, for packets to the agent's devices.
+/// The packet mark bit that shows that iptables has its rules. It exists only within the forward
+/// hook, for packets to the agent's devices.
 pub(crate) const FILTERED_MARK: u32 = 0x1000_0000;
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
 /// firewalld creates this directory when it starts, and may leave it behind.
@@ -27,13 +30,19 @@ const FIREWALLD_DIR: &str = "/run/firewalld";
 const FIREWALLD_TIMEOUT: Duration = Duration::from_secs(5);
 const FIREWALLD_BUS_NAME: &str = "org.fedoraproject.FirewallD1";
 
-/// Returns whether the agent's table must require [`FILTERED_MARK`]; `is_mark_required` is the previous result. Does nothing on a host
-/// without iptables.
-pub(crate) fn ensure_rules(prefix: Prefix, family: Family, is_mark_required: bool, report: &mut Report) -> Result<bool, Error> {
+/// Returns whether the agent's table must require [`FILTERED_MARK`]; `is_mark_required` is the
+/// previous result. Does nothing on a host without iptables.
+pub(crate) fn ensure_rules(
+    prefix: Prefix,
+    family: Family,
+    is_mark_required: bool,
+    report: &mut Report,
+) -> Result<bool, Error> {
     let mark = mark_rule(prefix);
     // A reload that starts after this listing must not get the mark back in this pass.
     let mangle = if Path::new(FIREWALLD_DIR).exists() { list(family, "mangle")? } else { None };
-    let has_mark = mangle.as_ref().is_some_and(|rules| rules.lines().any(|line| line == format!("-A {mark}")));
+    let has_mark =
+        mangle.as_ref().is_some_and(|rules| rules.lines().any(|line| line == format!("-A {mark}")));
     let has_firewalld = mangle.is_some() && is_firewalld_running();
     // firewalld responds only after it has finished a reload.
     let started_at = Instant::now();
@@ -46,10 +55,15 @@ pub(crate) fn ensure_rules(prefix: Prefix, family: Family, is_mark_required: boo
     if !forward.commands.is_empty() {
         restore(family, "filter", &forward.commands)?;
     }
-    forward.missing.iter().for_each(|subject| report.record_addition(format!("{} {subject}", iptables(family))));
+    forward
+        .missing
+        .iter()
+        .for_each(|subject| report.record_addition(format!("{} {subject}", iptables(family))));
     match (has_firewalld, has_mark) {
         (true, false) if may_be_reloading => {
-            report.warnings.push("the published ports wait for firewalld to finish its reload".to_owned());
+            report
+                .warnings
+                .push("the published ports wait for firewalld to finish its reload".to_owned());
             return Ok(is_mark_required);
         }
         (true, false) => {
@@ -63,11 +77,15 @@ pub(crate) fn ensure_rules(prefix: Prefix, family: Family, is_mark_required: boo
 }
 
 /// Returns the missing parts of the agent's chain. `None` means that the host has no iptables.
-pub(crate) fn observe_missing(prefix: Prefix, family: Family) -> Result<Option<Vec<String>>, Error> {
+pub(crate) fn observe_missing(
+    prefix: Prefix,
+    family: Family,
+) -> Result<Option<Vec<String>>, Error> {
     Ok(list(family, "filter")?.map(|listing| ForwardChain::compare(prefix, &listing).missing))
 }
 
-/// Returns whether `FORWARD` drops packets by default and has none of dockerd's rules, which cuts off its bridges. Blocks.
+/// Returns whether `FORWARD` drops packets by default and has none of dockerd's rules, which cuts
+/// off its bridges. Blocks.
 pub fn observe_blocked_bridges() -> Result<bool, Error> {
     let listing = list(Family::V4, "filter")?.unwrap_or_default();
     Ok(has_drop_policy(&listing) && !has_engine_rules(&listing))
@@ -85,10 +103,15 @@ pub(crate) fn has_engine_rules(listing: &str) -> bool {
 
 pub(crate) fn remove_rules(prefix: Prefix, family: Family) -> Result<(), Error> {
     let chain = prefix.forward_chain();
-    for (table, rule) in [("filter", format!("FORWARD -j {chain}")), ("mangle", mark_rule(prefix))] {
+    for (table, rule) in [("filter", format!("FORWARD -j {chain}")), ("mangle", mark_rule(prefix))]
+    {
         // A table that iptables cannot read has never got a rule from the agent.
         let listing = list(family, table).ok().flatten().unwrap_or_default();
-        let mut commands: Vec<_> = listing.lines().filter(|line| *line == format!("-A {rule}")).map(|_| format!("-D {rule}")).collect();
+        let mut commands: Vec<_> = listing
+            .lines()
+            .filter(|line| *line == format!("-A {rule}"))
+            .map(|_| format!("-D {rule}"))
+            .collect();
         if listing.lines().any(|line| line == format!("-N {chain}")) {
             commands.extend([format!("-F {chain}"), format!("-X {chain}")]);
         }
@@ -129,9 +152,12 @@ impl ForwardChain {
         let forward = rules_of(listing, "FORWARD");
         let position = |rule: &str| forward.iter().position(|known| *known == rule);
         let own = position(&to_chain);
-        // dockerd moves its jump to the top. A packet must pass DOCKER-USER only once, because its rules may count packets.
-        let has_passed = own.zip(position(&to_docker_user)).is_some_and(|(own, dockers)| dockers < own);
-        let short = vec![format!("! -i {prefix}+ ! -o {prefix}+ -j RETURN"), "-j ACCEPT".to_owned()];
+        // dockerd moves its jump to the top. A packet must pass DOCKER-USER only once, because its
+        // rules may count packets.
+        let has_passed =
+            own.zip(position(&to_docker_user)).is_some_and(|(own, dockers)| dockers < own);
+        let short =
+            vec![format!("! -i {prefix}+ ! -o {prefix}+ -j RETURN"), "-j ACCEPT".to_owned()];
         let long = vec![short[0].clone(), to_docker_user, short[1].clone()];
         let has_docker_user = listing.lines().any(|line| line == format!("-N {DOCKER_USER}"));
         let desired = if has_docker_user && !has_passed { &long } else { &short };
@@ -140,9 +166,11 @@ impl ForwardChain {
         if observed != *desired {
             diff.commands.push(format!(":{chain} - [0:0]"));
             diff.commands.extend(desired.iter().map(|rule| format!("-A {chain} {rule}")));
-            diff.missing.extend((observed != short && observed != long).then(|| format!("chain {chain}")));
+            diff.missing
+                .extend((observed != short && observed != long).then(|| format!("chain {chain}")));
         }
-        // An existing jump never moves, so the rules that the operator inserts above it keep their precedence.
+        // An existing jump never moves, so the rules that the operator inserts above it keep their
+        // precedence.
         if own.is_none() {
             diff.commands.push(format!("-I FORWARD 1 {to_chain}"));
             diff.missing.push(format!("rule FORWARD {to_chain}"));
@@ -174,7 +202,12 @@ pub(crate) fn restore(family: Family, table: &str, commands: &[String]) -> Resul
         Family::V4 => "iptables-restore",
         Family::V6 => "ip6tables-restore",
     };
-    program::run(name, &["--wait", "--noflush"], &format!("*{table}\n{}\nCOMMIT\n", commands.join("\n"))).map(drop)
+    program::run(
+        name,
+        &["--wait", "--noflush"],
+        &format!("*{table}\n{}\nCOMMIT\n", commands.join("\n")),
+    )
+    .map(drop)
 }
 
 pub(crate) fn iptables(family: Family) -> &'static str {
@@ -184,13 +217,18 @@ pub(crate) fn iptables(family: Family) -> &'static str {
     }
 }
 
-/// Puts the device into the zone `docker`, unless the operator has chosen a zone. firewalld keeps that across reloads, but not restarts.
+/// Puts the device into the zone `docker`, unless the operator has chosen a zone. firewalld keeps
+/// that across reloads, but not restarts.
 fn ensure_zone(device: &str, report: &mut Report) -> Result<(), Error> {
     if !is_firewalld_running() || !call_firewalld("getZoneOfInterface", &[device])?.is_empty() {
         return Ok(());
     }
     // dockerd creates its zone only if firewalld ran first. Both zones accept everything.
-    let zone = if call_firewalld("getZones", &[])?.iter().any(|zone| zone == "docker") { "docker" } else { "trusted" };
+    let zone = if call_firewalld("getZones", &[])?.iter().any(|zone| zone == "docker") {
+        "docker"
+    } else {
+        "trusted"
+    };
     call_firewalld("addInterface", &[zone, device])?;
     report.record_addition(format!("device {device} in firewalld's zone {zone}"));
     Ok(())
@@ -199,17 +237,35 @@ fn ensure_zone(device: &str, report: &mut Report) -> Result<(), Error> {
 /// The call fails on a host without D-Bus, where firewalld cannot run either.
 fn is_firewalld_running() -> bool {
     const BUS: &str = "org.freedesktop.DBus";
-    let response = program::run("busctl", &["call", BUS, "/org/freedesktop/DBus", BUS, "NameHasOwner", "s", FIREWALLD_BUS_NAME], "");
+    let response = program::run(
+        "busctl",
+        &["call", BUS, "/org/freedesktop/DBus", BUS, "NameHasOwner", "s", FIREWALLD_BUS_NAME],
+        "",
+    );
     response.is_ok_and(|response| response.trim() == "b true")
 }
 
-/// Calls a method of the zone interface, and returns the non-empty strings of the response. `busctl` comes with systemd, and takes a
-/// hundredth of the time of `firewall-cmd`.
+/// Calls a method of the zone interface, and returns the non-empty strings of the response.
+/// `busctl` comes with systemd, and takes a hundredth of the time of `firewall-cmd`.
 fn call_firewalld(method: &str, arguments: &[&str]) -> Result<Vec<String>, Error> {
     let interface = format!("{FIREWALLD_BUS_NAME}.zone");
     let signature = "s".repeat(arguments.len());
     let timeout = format!("--timeout={}", FIREWALLD_TIMEOUT.as_secs());
-    let call = ["call", "--auto-start=no", &timeout, FIREWALLD_BUS_NAME, "/org/fedoraproject/FirewallD1", &interface, method];
+    let call = [
+        "call",
+        "--auto-start=no",
+        &timeout,
+        FIREWALLD_BUS_NAME,
+        "/org/fedoraproject/FirewallD1",
+        &interface,
+        method,
+    ];
     let response = program::run("busctl", &[&call[..], &[&signature], arguments].concat(), "")?;
-    Ok(response.split('"').skip(1).step_by(2).filter(|text| !text.is_empty()).map(str::to_owned).collect())
+    Ok(response
+        .split('"')
+        .skip(1)
+        .step_by(2)
+        .filter(|text| !text.is_empty())
+        .map(str::to_owned)
+        .collect())
 }

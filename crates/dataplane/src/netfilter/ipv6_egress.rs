@@ -1,6 +1,7 @@
 //! Lets the tasks of an IPv6-only host reach the outside through bridges of the engine.
 //!
-//! The agent creates the bridges. Engines before 27 neither masquerade nor filter IPv6, so the table of `isolation` does both.
+//! The agent creates the bridges. Engines before 27 neither masquerade nor filter IPv6, so the
+//! table of `isolation` does both.
 
 use ipnet::IpNet;
 
@@ -23,9 +24,15 @@ pub struct EgressBridge {
 
 impl EgressBridge {
     /// The engine adds it to a container whose networks have no gateway.
-    pub const GATEWAY: Self = Self { network: "docker_gwbridge", device: "docker_gwbridge", subnet: "fdfe:7377:7400::/64" };
-    /// Replaces the default bridge for tasks without a network. On the other bridge their hostnames would hide the names of services.
-    pub const DEFAULT: Self = Self { network: "swarm-ipv6", device: "br-737700000006", subnet: "fdfe:7377:7400:1::/64" };
+    pub const GATEWAY: Self = Self {
+        network: "docker_gwbridge",
+        device: "docker_gwbridge",
+        subnet: "fdfe:7377:7400::/64",
+    };
+    /// Replaces the default bridge for tasks without a network. On the other bridge their hostnames
+    /// would hide the names of services.
+    pub const DEFAULT: Self =
+        Self { network: "swarm-ipv6", device: "br-737700000006", subnet: "fdfe:7377:7400:1::/64" };
 }
 
 /// How the containers of this host get outside.
@@ -43,18 +50,29 @@ impl HostEgress {
     pub fn observe() -> Result<Self, Error> {
         let observe = async |kernel: &Kernel| {
             let routes = observe_main_routes(kernel).await?;
-            let defaults = routes.iter().filter(|route| route.destination.prefix_len() == 0 && route.value != Value::Unreachable);
-            let has_default = |is_ipv4| defaults.clone().any(|route| route.destination.addr().is_ipv4() == is_ipv4);
+            let defaults = routes.iter().filter(|route| {
+                route.destination.prefix_len() == 0 && route.value != Value::Unreachable
+            });
+            let has_default = |is_ipv4| {
+                defaults.clone().any(|route| route.destination.addr().is_ipv4() == is_ipv4)
+            };
             let range: IpNet = RANGE.parse().expect("the constant is a subnet");
             let has_ipv6 = |index| {
-                let is_routable = |to: IpNet| matches!(to, IpNet::V6(to) if !to.addr().is_unicast_link_local());
-                routes.iter().any(|route| route.value == Value::Link(index) && is_routable(route.destination))
+                let is_routable =
+                    |to: IpNet| matches!(to, IpNet::V6(to) if !to.addr().is_unicast_link_local());
+                routes.iter().any(|route| {
+                    route.value == Value::Link(index) && is_routable(route.destination)
+                })
             };
             let is_ipv6_only = has_default(false) && !has_default(true);
             Ok(Self {
                 is_ipv6_only,
                 has_ipv4_gateway_bridge: is_ipv6_only
-                    && kernel.links().await?.get(EgressBridge::GATEWAY.device).is_some_and(|link| !has_ipv6(link.index)),
+                    && kernel
+                        .links()
+                        .await?
+                        .get(EgressBridge::GATEWAY.device)
+                        .is_some_and(|link| !has_ipv6(link.index)),
                 has_ipv6_bridge: routes.iter().any(|route| range.contains(&route.destination)),
             })
         };
@@ -68,11 +86,18 @@ impl HostEgress {
 }
 
 pub(super) fn add_chains(table: &mut String) {
-    let masquerade = format!("ip6 saddr {RANGE} ip6 daddr != {RANGE} ip6 daddr != ff00::/8 masquerade");
-    block(table, "chain egress_source", &["type nat hook postrouting priority srcnat - 5; policy accept;".into(), masquerade]);
+    let masquerade =
+        format!("ip6 saddr {RANGE} ip6 daddr != {RANGE} ip6 daddr != ff00::/8 masquerade");
+    block(
+        table,
+        "chain egress_source",
+        &["type nat hook postrouting priority srcnat - 5; policy accept;".into(), masquerade],
+    );
     let mut rules = vec!["type filter hook forward priority -1; policy accept;".to_owned()];
     // With br_netfilter this also separates the containers of one bridge.
-    let closed = |bridge: EgressBridge| format!("oifname \"{}\" ct state new ct status & dnat == 0 drop", bridge.device);
+    let closed = |bridge: EgressBridge| {
+        format!("oifname \"{}\" ct state new ct status & dnat == 0 drop", bridge.device)
+    };
     rules.extend([EgressBridge::GATEWAY, EgressBridge::DEFAULT].map(closed));
     block(table, "chain egress_only", &rules);
 }

@@ -1,11 +1,14 @@
-//! Keeps the containers of a host out of the networks that they are not attached to. The functions run in the host namespace.
+//! Keeps the containers of a host out of the networks that they are not attached to. The functions
+//! run in the host namespace.
 //!
-//! VXLAN has no authentication, and masquerading gives a container's packets the address of its node. So each node drops what its
-//! containers send to the VXLAN port, on this host and on any other. The rules ignore the VNI, because one segmented (GSO) packet can
-//! carry several. The same table keeps the tasks of the ingress network off the engine's bridges, and other machines off
+//! VXLAN has no authentication, and masquerading gives a container's packets the address of its
+//! node. So each node drops what its containers send to the VXLAN port, on this host and on any
+//! other. The rules ignore the VNI, because one segmented (GSO) packet can carry several. The same
+//! table keeps the tasks of the ingress network off the engine's bridges, and other machines off
 //! `docker_gwbridge`.
 //!
-//! The rules know the engine's default names for bridges, so they cover a new bridge at once. A full pass adds the other names.
+//! The rules know the engine's default names for bridges, so they cover a new bridge at once. A
+//! full pass adds the other names.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -46,9 +49,17 @@ struct Settings {
 impl Settings {
     fn of(desired: &DesiredState) -> Self {
         let ingress = desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network));
-        let families = ingress.into_iter().flat_map(|ingress| ingress.families()).chain([Family::of(desired.vtep)]);
+        let families = ingress
+            .into_iter()
+            .flat_map(|ingress| ingress.families())
+            .chain([Family::of(desired.vtep)]);
         let families = families.filter(|family| *family == Family::V4 || has_ipv6()).collect();
-        Self { vtep: desired.vtep, data_port: desired.data_port, families, filter: DataPathFilter::of(desired) }
+        Self {
+            vtep: desired.vtep,
+            data_port: desired.data_port,
+            families,
+            filter: DataPathFilter::of(desired),
+        }
     }
 }
 
@@ -57,7 +68,12 @@ impl Isolation {
         self.settings == Some(Settings::of(desired))
     }
 
-    pub(crate) fn ensure(&mut self, prefix: Prefix, desired: &DesiredState, report: &mut Report) -> Result<(), Error> {
+    pub(crate) fn ensure(
+        &mut self,
+        prefix: Prefix,
+        desired: &DesiredState,
+        report: &mut Report,
+    ) -> Result<(), Error> {
         self.settings = None;
         let mut previous = std::mem::take(&mut self.tables);
         let settings = Settings::of(desired);
@@ -68,10 +84,15 @@ impl Isolation {
         let masquerade = lost_masquerade::plan_chain(prefix)?;
         let with_previous = |family: &Family| {
             let position = previous.iter().position(|loaded| loaded.table.family == *family);
-            (table(prefix, *family, &settings, &bridges, has_egress, &masquerade), position.map(|position| previous.swap_remove(position)))
+            (
+                table(prefix, *family, &settings, &bridges, has_egress, &masquerade),
+                position.map(|position| previous.swap_remove(position)),
+            )
         };
         let tables: Vec<_> = families.iter().map(with_previous).collect();
-        let is_unchanged = tables.iter().all(|(table, before)| before.as_ref().is_some_and(|before| before.table == *table));
+        let is_unchanged = tables
+            .iter()
+            .all(|(table, before)| before.as_ref().is_some_and(|before| before.table == *table));
         self.tables = load(tables, true, report)?;
         report.end_step("isolation of containers", is_unchanged);
         self.settings = Some(settings);
@@ -124,10 +145,13 @@ pub(super) struct Bridges {
 
 impl Bridges {
     pub(super) fn observe(vtep: Option<IpAddr>) -> Result<Self, Error> {
-        Ok(Self::classify(&Kernel::with_connection(async |kernel| observe_devices(kernel, vtep).await)?))
+        Ok(Self::classify(&Kernel::with_connection(async |kernel| {
+            observe_devices(kernel, vtep).await
+        })?))
     }
 
-    /// Returns the last rules of a chain. They drop a packet if the expression `device` names a bridge of containers.
+    /// Returns the last rules of a chain. They drop a packet if the expression `device` names a
+    /// bridge of containers.
     pub(super) fn drop_rules(&self, device: &str) -> Vec<String> {
         let external = self.external.iter().map(|name| format!("{device} \"{name}\" return"));
         let containers = ENGINE_BRIDGES.into_iter().chain(self.renamed.iter().map(String::as_str));
@@ -150,24 +174,50 @@ impl Bridges {
     }
 }
 
-pub(crate) async fn observe_devices(kernel: &Kernel, vtep: Option<IpAddr>) -> Result<Vec<HostDevice>, Error> {
-    let links: Vec<LinkMessage> = kernel.handle.link().get().execute().try_collect().await.map_err(Error::netlink("list devices"))?;
+pub(crate) async fn observe_devices(
+    kernel: &Kernel,
+    vtep: Option<IpAddr>,
+) -> Result<Vec<HostDevice>, Error> {
+    let links: Vec<LinkMessage> = kernel
+        .handle
+        .link()
+        .get()
+        .execute()
+        .try_collect()
+        .await
+        .map_err(Error::netlink("list devices"))?;
     let underlay = if let Some(vtep) = vtep { kernel.device_with(vtep).await? } else { None };
     let is_kind = |link: &LinkMessage, kind: InfoKind| {
         let kind = LinkInfo::Kind(kind);
         link.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::LinkInfo(infos) if infos.contains(&kind)))
     };
     let describe = |link: &LinkMessage| {
-        let name = link.attributes.iter().find_map(|it| if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None })?;
-        let mut ports = links.iter().filter(|port| port.attributes.contains(&LinkAttribute::Controller(link.header.index)));
+        let name = link.attributes.iter().find_map(|it| {
+            if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None }
+        })?;
+        let mut ports = links
+            .iter()
+            .filter(|port| port.attributes.contains(&LinkAttribute::Controller(link.header.index)));
         let is_bridge = is_kind(link, InfoKind::Bridge);
         let has_only_containers = is_bridge && ports.all(|port| is_kind(port, InfoKind::Veth));
-        Some(HostDevice { name, is_bridge, has_only_containers, has_vtep: underlay == Some(link.header.index) })
+        Some(HostDevice {
+            name,
+            is_bridge,
+            has_only_containers,
+            has_vtep: underlay == Some(link.header.index),
+        })
     };
     Ok(links.iter().filter_map(describe).collect())
 }
 
-fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges, has_egress: bool, masquerade: &str) -> Table {
+fn table(
+    prefix: Prefix,
+    family: Family,
+    settings: &Settings,
+    bridges: &Bridges,
+    has_egress: bool,
+    masquerade: &str,
+) -> Table {
     let data_port = settings.data_port;
     let rules = |side: &str, names: &[String], verdict: &str| -> Vec<String> {
         names.iter().map(|name| format!("{side} \"{name}\" {verdict}")).collect()
@@ -176,23 +226,50 @@ fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges,
     let containers = [&engine[..], &bridges.renamed].concat();
     let mut base = peer_usage::declarations(family, data_port);
     settings.filter.add_chains(&mut base, family, data_port, bridges.underlay.as_deref());
-    let senders = [vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")], bridges.drop_rules("iifname")];
+    let senders = [
+        vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")],
+        bridges.drop_rules("iifname"),
+    ];
     block(&mut base, "chain senders", &senders.concat());
-    // The containers of one bridge may have their own VXLAN. With br_netfilter those packets pass the forward hook.
-    let receivers =
-        [rules("oifname", &bridges.external, "goto senders"), rules("oifname", &containers, "return"), vec!["goto senders".into()]];
+    // The containers of one bridge may have their own VXLAN. With br_netfilter those packets pass
+    // the forward hook.
+    let receivers = [
+        rules("oifname", &bridges.external, "goto senders"),
+        rules("oifname", &containers, "return"),
+        vec!["goto senders".into()],
+    ];
     block(&mut base, "chain receivers", &receivers.concat());
-    block(&mut base, "chain from_ingress", &[rules("oifname", &bridges.external, "return"), rules("oifname", &engine, "drop")].concat());
+    block(
+        &mut base,
+        "chain from_ingress",
+        &[rules("oifname", &bridges.external, "return"), rules("oifname", &engine, "drop")]
+            .concat(),
+    );
     let hook = |hook: &str| format!("type filter hook {hook} priority -1; policy accept;");
-    block(&mut base, "chain to_host", &[hook("input"), format!("udp dport {data_port} jump senders")]);
-    let unpublished = format!("iifgroup {HOST_UPLINK_GROUP} ct state new ct status & dnat == 0 jump from_ingress");
+    block(
+        &mut base,
+        "chain to_host",
+        &[hook("input"), format!("udp dport {data_port} jump senders")],
+    );
+    let unpublished = format!(
+        "iifgroup {HOST_UPLINK_GROUP} ct state new ct status & dnat == 0 jump from_ingress"
+    );
     // Engines before 28 leave this to the policy of `FORWARD`.
     let to_tasks = "oifname \"docker_gwbridge\" iifname != \"docker_gwbridge\" ct state new ct status & dnat == 0 drop".to_owned();
-    block(&mut base, "chain routed", &[hook("forward"), format!("udp dport {data_port} jump receivers"), unpublished, to_tasks]);
-    // The engine gives the bridges of tasks an MTU of 1500. A cloud with a lower one may send no ICMP error about a larger packet.
-    let clamp =
-        |bridge| ["iifname", "oifname"].map(|side| format!("tcp flags & syn == syn {side} \"{bridge}\" tcp option maxseg size set rt mtu"));
-    let clamped = ["docker0", EgressBridge::GATEWAY.device, EgressBridge::DEFAULT.device].map(clamp).concat();
+    block(
+        &mut base,
+        "chain routed",
+        &[hook("forward"), format!("udp dport {data_port} jump receivers"), unpublished, to_tasks],
+    );
+    // The engine gives the bridges of tasks an MTU of 1500. A cloud with a lower one may send no
+    // ICMP error about a larger packet.
+    let clamp = |bridge| {
+        ["iifname", "oifname"].map(|side| {
+            format!("tcp flags & syn == syn {side} \"{bridge}\" tcp option maxseg size set rt mtu")
+        })
+    };
+    let clamped =
+        ["docker0", EgressBridge::GATEWAY.device, EgressBridge::DEFAULT.device].map(clamp).concat();
     block(&mut base, "chain clamped", &[vec![hook("forward")], clamped].concat());
     if has_egress && family == Family::V6 {
         ipv6_egress::add_chains(&mut base);
@@ -225,8 +302,11 @@ mod tests {
             has_only_containers,
             has_vtep,
         });
-        let expected =
-            Bridges { external: vec!["br-lan".into(), "br-nested".into()], renamed: vec!["shop0".into()], underlay: Some("br0".into()) };
+        let expected = Bridges {
+            external: vec!["br-lan".into(), "br-nested".into()],
+            renamed: vec!["shop0".into()],
+            underlay: Some("br0".into()),
+        };
         assert_eq!(Bridges::classify(&devices), expected);
     }
 }

@@ -1,14 +1,17 @@
-//! Builds the nftables tables that load-balance VIPs and published ports, and computes the changes between two versions.
+//! Builds the nftables tables that load-balance VIPs and published ports, and computes the changes
+//! between two versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort, TransitRole, TransitTarget};
+use crate::desired::{
+    DesiredState, Family, Mesh, Network, Protocol, PublishedPort, TransitRole, TransitTarget,
+};
 use crate::devices::fwmark_rules::NODE_MARKS;
 use crate::names::{
-    FOREIGN_CLIENT_MARK, HOST_UPLINK_GROUP, MESH_GROUP, Prefix, TRANSIT_GROUP, TRANSIT_RANGE, UPLINK_GROUP, VXLAN_GROUP, mesh_mac,
-    node_address, uplinks,
+    FOREIGN_CLIENT_MARK, HOST_UPLINK_GROUP, MESH_GROUP, Prefix, TRANSIT_GROUP, TRANSIT_RANGE,
+    UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, uplinks,
 };
 use crate::netfilter::firewall::FILTERED_MARK;
 use crate::netfilter::mesh_marks;
@@ -36,7 +39,8 @@ impl Frontend {
         }
     }
 
-    /// A named counter survives the replacement of its rule, and older kernels have no counters in maps.
+    /// A named counter survives the replacement of its rule, and older kernels have no counters in
+    /// maps.
     fn counter(self) -> Option<String> {
         matches!(self, Self::Port(..)).then(|| self.chain())
     }
@@ -45,7 +49,9 @@ impl Frontend {
     fn key(self) -> Vec<u8> {
         match self {
             Self::Vip(address) => octets(address),
-            Self::Port(protocol, port) => [&[protocol.number(), 0, 0, 0], &port.to_be_bytes()[..], &[0, 0]].concat(),
+            Self::Port(protocol, port) => {
+                [&[protocol.number(), 0, 0, 0], &port.to_be_bytes()[..], &[0, 0]].concat()
+            }
         }
     }
 }
@@ -62,19 +68,36 @@ impl fmt::Display for Frontend {
 impl LoadBalancer {
     /// Returns the round-robin rule, and a fallback without a map.
     ///
-    /// A packet that is in the chain during its replacement still runs the old rules, but finds their map empty. Untranslated, it would be
-    /// refused; see findings/nft-replaced-rule-loses-its-map.sh.
+    /// A packet that is in the chain during its replacement still runs the old rules, but finds
+    /// their map empty. Untranslated, it would be refused; see
+    /// findings/nft-replaced-rule-loses-its-map.sh.
     fn rules(&self) -> impl Iterator<Item = String> {
-        let choice: Vec<_> = self.backends.iter().enumerate().map(|(index, backend)| format!("{index} : {backend}")).collect();
+        let choice: Vec<_> = self
+            .backends
+            .iter()
+            .enumerate()
+            .map(|(index, backend)| format!("{index} : {backend}"))
+            .collect();
         let port = self.target.map(|(_, port)| format!(" : {port}")).unwrap_or_default();
-        let round_robin = format!("numgen inc mod {} map {{ {} }}{port}", choice.len(), choice.join(", "));
-        let with_port = |backend: &IpAddr| self.target.map_or(backend.to_string(), |(_, port)| SocketAddr::new(*backend, port).to_string());
-        let protocol = self.target.map(|(protocol, _)| format!("meta l4proto {protocol} ")).unwrap_or_default();
-        std::iter::once(round_robin).chain(self.backends.first().map(with_port)).map(move |to| format!("{protocol}dnat to {to}"))
+        let round_robin =
+            format!("numgen inc mod {} map {{ {} }}{port}", choice.len(), choice.join(", "));
+        let with_port = |backend: &IpAddr| {
+            self.target.map_or(backend.to_string(), |(_, port)| {
+                SocketAddr::new(*backend, port).to_string()
+            })
+        };
+        let protocol = self
+            .target
+            .map(|(protocol, _)| format!("meta l4proto {protocol} "))
+            .unwrap_or_default();
+        std::iter::once(round_robin)
+            .chain(self.backends.first().map(with_port))
+            .map(move |to| format!("{protocol}dnat to {to}"))
     }
 }
 
-/// An nftables table: one chain per frontend, a verdict map of the frontends, and base chains that use the map.
+/// An nftables table: one chain per frontend, a verdict map of the frontends, and base chains that
+/// use the map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) family: Family,
@@ -102,7 +125,15 @@ impl Table {
     /// Creates a table without load balancers.
     pub(crate) fn of_chains(family: Family, name: String, base: String) -> Self {
         let kind = TableKind::ChainsOnly;
-        Self { family, name, kind, entries: BTreeMap::new(), hairpin: BTreeSet::new(), published: BTreeSet::new(), base }
+        Self {
+            family,
+            name,
+            kind,
+            entries: BTreeMap::new(),
+            hairpin: BTreeSet::new(),
+            published: BTreeSet::new(),
+            base,
+        }
     }
 
     /// Counts the load balancer chains and the base chains.
@@ -113,7 +144,9 @@ impl Table {
     /// Returns the `nft` script that replaces the whole table.
     pub(crate) fn script(&self) -> String {
         let Self { family, name, .. } = self;
-        let mut text = format!("table {family} {name}\ndelete table {family} {name}\ntable {family} {name} {{\n");
+        let mut text = format!(
+            "table {family} {name}\ndelete table {family} {name}\ntable {family} {name} {{\n"
+        );
         for (frontend, balancer) in &self.entries {
             let mut rules = Vec::new();
             if let Some(counter) = frontend.counter() {
@@ -123,18 +156,39 @@ impl Table {
             rules.extend(balancer.rules());
             block(&mut text, &format!("chain {}", frontend.chain()), &rules);
         }
-        let jumps: Vec<_> = self.entries.keys().map(|frontend| format!("{frontend} : jump {}", frontend.chain())).collect();
+        let jumps: Vec<_> = self
+            .entries
+            .keys()
+            .map(|frontend| format!("{frontend} : jump {}", frontend.chain()))
+            .collect();
         match self.kind {
             TableKind::Network => {
                 let address = type_of(*family);
-                let hairpin: Vec<_> = self.hairpin.iter().map(|task| format!("{task} . {task}")).collect();
-                block(&mut text, "set hair", &with_elements(&format!("type {address} . {address}"), &hairpin));
-                block(&mut text, "map vips", &with_elements(&format!("type {address} : verdict"), &jumps));
+                let hairpin: Vec<_> =
+                    self.hairpin.iter().map(|task| format!("{task} . {task}")).collect();
+                block(
+                    &mut text,
+                    "set hair",
+                    &with_elements(&format!("type {address} . {address}"), &hairpin),
+                );
+                block(
+                    &mut text,
+                    "map vips",
+                    &with_elements(&format!("type {address} : verdict"), &jumps),
+                );
             }
             TableKind::Mesh => {
                 let published: Vec<_> = self.published.iter().map(Frontend::to_string).collect();
-                block(&mut text, "set owned", &with_elements("type inet_proto . inet_service", &published));
-                block(&mut text, "map ports", &with_elements("type inet_proto . inet_service : verdict", &jumps));
+                block(
+                    &mut text,
+                    "set owned",
+                    &with_elements("type inet_proto . inet_service", &published),
+                );
+                block(
+                    &mut text,
+                    "map ports",
+                    &with_elements("type inet_proto . inet_service : verdict", &jumps),
+                );
             }
             TableKind::ChainsOnly => {}
         }
@@ -143,23 +197,36 @@ impl Table {
 
     /// Returns the frontends that accept UDP and had no backend in `old`.
     pub(crate) fn opened_since(&self, old: Option<&Self>) -> BTreeSet<Frontend> {
-        let is_new = |frontend: &&Frontend| !old.is_some_and(|old| old.entries.contains_key(frontend));
-        let may_be_udp = |frontend: &&Frontend| matches!(frontend, Frontend::Vip(_) | Frontend::Port(Protocol::Udp, _));
+        let is_new =
+            |frontend: &&Frontend| !old.is_some_and(|old| old.entries.contains_key(frontend));
+        let may_be_udp = |frontend: &&Frontend| {
+            matches!(frontend, Frontend::Vip(_) | Frontend::Port(Protocol::Udp, _))
+        };
         self.entries.keys().filter(is_new).filter(may_be_udp).copied().collect()
     }
 
     /// Returns the transaction that turns `old` into `self`, or `None` if a full load is needed.
     pub(crate) fn changes_since(&self, old: &Self) -> Option<Transaction> {
-        if (self.family, &self.name, self.kind, &self.base) != (old.family, &old.name, old.kind, &old.base) {
+        if (self.family, &self.name, self.kind, &self.base)
+            != (old.family, &old.name, old.kind, &old.base)
+        {
             return None;
         }
         let map = if self.kind == TableKind::Mesh { "ports" } else { "vips" };
         let mut transaction = Transaction::new(self.family, &self.name);
         let hairpin = |task: &IpAddr| [octets(*task), octets(*task)].concat();
-        old.hairpin.difference(&self.hairpin).for_each(|task| transaction.remove_element("hair", &hairpin(task)));
-        self.hairpin.difference(&old.hairpin).for_each(|task| transaction.add_element("hair", &hairpin(task), None));
-        old.published.difference(&self.published).for_each(|port| transaction.remove_element("owned", &port.key()));
-        self.published.difference(&old.published).for_each(|port| transaction.add_element("owned", &port.key(), None));
+        old.hairpin
+            .difference(&self.hairpin)
+            .for_each(|task| transaction.remove_element("hair", &hairpin(task)));
+        self.hairpin
+            .difference(&old.hairpin)
+            .for_each(|task| transaction.add_element("hair", &hairpin(task), None));
+        old.published
+            .difference(&self.published)
+            .for_each(|port| transaction.remove_element("owned", &port.key()));
+        self.published
+            .difference(&old.published)
+            .for_each(|port| transaction.add_element("owned", &port.key(), None));
         for frontend in old.entries.keys().filter(|frontend| !self.entries.contains_key(frontend)) {
             transaction.remove_element(map, &frontend.key());
             transaction.remove_chain(&frontend.chain());
@@ -188,59 +255,114 @@ impl Table {
 }
 
 /// Builds the table of a network's namespace for one address family.
-pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingress: bool, family: Family) -> Table {
+pub(crate) fn network_table(
+    network: &Network,
+    desired: &DesiredState,
+    is_ingress: bool,
+    family: Family,
+) -> Table {
     if let TransitRole::Transit(tasks) = &network.transit {
         return transit_table(tasks);
     }
     let of_family = |address: &&IpAddr| Family::of(**address) == family;
-    let entries = network.services.iter().filter(|(vip, backends)| of_family(vip) && !backends.is_empty());
     let entries =
-        entries.map(|(vip, backends)| (Frontend::Vip(*vip), LoadBalancer { backends: backends.iter().copied().collect(), target: None }));
+        network.services.iter().filter(|(vip, backends)| of_family(vip) && !backends.is_empty());
+    let entries = entries.map(|(vip, backends)| {
+        (
+            Frontend::Vip(*vip),
+            LoadBalancer { backends: backends.iter().copied().collect(), target: None },
+        )
+    });
     let mut base = String::new();
     // A NAT chain sees only the first packet of a connection.
     let mut pre = vec!["type nat hook prerouting priority dstnat; policy accept;".to_owned()];
-    pre.extend(is_ingress.then(|| format!("iifgroup {VXLAN_GROUP} ct mark set ether saddr map @nodes")));
+    pre.extend(
+        is_ingress.then(|| format!("iifgroup {VXLAN_GROUP} ct mark set ether saddr map @nodes")),
+    );
     pre.push(format!("meta l4proto {{ tcp, udp, sctp }} {family} daddr vmap @vips"));
     block(&mut base, "chain pre", &pre);
     let post = "type nat hook postrouting priority srcnat; policy accept;".to_owned();
-    let hairpin = |gateway: IpAddr| format!("ct status dnat {family} saddr . {family} daddr @hair snat to {gateway}");
+    let hairpin = |gateway: IpAddr| {
+        format!("ct status dnat {family} saddr . {family} daddr @hair snat to {gateway}")
+    };
     let hairpin = network.subnets(family).next().map(|subnet| hairpin(subnet.gateway));
-    // Connections from the host to a VIP have the uplink's source address, to which other nodes have no route.
+    // Connections from the host to a VIP have the uplink's source address, to which other nodes
+    // have no route.
     let own = (node_address(desired.node, family), uplinks(family));
-    let own = is_ingress.then(|| format!("oifgroup {VXLAN_GROUP} {family} saddr {} snat to {}", own.1, own.0));
+    let own = is_ingress
+        .then(|| format!("oifgroup {VXLAN_GROUP} {family} saddr {} snat to {}", own.1, own.0));
     let mut post: Vec<_> = std::iter::once(post).chain(hairpin).chain(own).collect();
     if matches!(network.transit, TransitRole::Target(_)) && family == Family::V4 {
-        // Before Linux 5.5 this hook does not know the input device, so the rule matches the source range.
-        post.extend(network.subnets(family).map(|to| format!("ip saddr {TRANSIT_RANGE} ip daddr {} snat to {}", to.range, to.gateway)));
+        // Before Linux 5.5 this hook does not know the input device, so the rule matches the source
+        // range.
+        post.extend(network.subnets(family).map(|to| {
+            format!("ip saddr {TRANSIT_RANGE} ip daddr {} snat to {}", to.range, to.gateway)
+        }));
         let forged = format!("iifgroup != {TRANSIT_GROUP} ip saddr {TRANSIT_RANGE} drop");
-        let replies_only = format!("oifgroup {TRANSIT_GROUP} ct state != {{ established, related }} drop");
-        block(&mut base, "chain proxied", &["type filter hook forward priority filter; policy accept;".into(), forged, replies_only]);
+        let replies_only =
+            format!("oifgroup {TRANSIT_GROUP} ct state != {{ established, related }} drop");
+        block(
+            &mut base,
+            "chain proxied",
+            &[
+                "type filter hook forward priority filter; policy accept;".into(),
+                forged,
+                replies_only,
+            ],
+        );
     }
     block(&mut base, "chain post", &post);
     if family == Family::V4 {
-        // After a crash of the agent, a resolver repeats an unanswered query but fails on a refused one. The offset is that of the port.
-        let refusal = "icmp type destination-unreachable icmp code port-unreachable @th,240,16 53 drop".into();
-        block(&mut base, "chain dns_refusals", &["type filter hook output priority filter; policy accept;".into(), refusal]);
+        // After a crash of the agent, a resolver repeats an unanswered query but fails on a refused
+        // one. The offset is that of the port.
+        let refusal =
+            "icmp type destination-unreachable icmp code port-unreachable @th,240,16 53 drop"
+                .into();
+        block(
+            &mut base,
+            "chain dns_refusals",
+            &["type filter hook output priority filter; policy accept;".into(), refusal],
+        );
     }
     if let Some(mtu) = network.tcp_mtu {
-        // An ICMP error may not reach the client of a published port. The kernel never raises the option.
+        // An ICMP error may not reach the client of a published port. The kernel never raises the
+        // option.
         let segment_bytes = mtu.saturating_sub(if family == Family::V4 { 40 } else { 60 });
         let clamp = format!("tcp flags & syn == syn tcp option maxseg size set {segment_bytes}");
-        block(&mut base, "chain clamped", &["type filter hook forward priority mangle; policy accept;".into(), clamp]);
+        block(
+            &mut base,
+            "chain clamped",
+            &["type filter hook forward priority mangle; policy accept;".into(), clamp],
+        );
     }
     if is_ingress {
         reply_steering(&mut base, desired, network, family);
-        // Unrelated services share this network, so a task opens connections only through the host. Its link has the group 0.
-        let replies_only = format!("iifgroup 0 oifgroup != {UPLINK_GROUP} ct state != {{ established, related }} drop");
-        block(&mut base, "chain isolated", &["type filter hook forward priority filter; policy accept;".into(), replies_only]);
+        // Unrelated services share this network, so a task opens connections only through the host.
+        // Its link has the group 0.
+        let replies_only = format!(
+            "iifgroup 0 oifgroup != {UPLINK_GROUP} ct state != {{ established, related }} drop"
+        );
+        block(
+            &mut base,
+            "chain isolated",
+            &["type filter hook forward priority filter; policy accept;".into(), replies_only],
+        );
     }
     let hairpin = network.local.iter().filter(of_family).copied().collect();
-    Table { kind: TableKind::Network, entries: entries.collect(), hairpin, ..Table::of_chains(family, TABLE.into(), base) }
+    Table {
+        kind: TableKind::Network,
+        entries: entries.collect(),
+        hairpin,
+        ..Table::of_chains(family, TABLE.into(), base)
+    }
 }
 
 /// Builds the table of a transit network. It is stateless, so the namespace tracks no connections.
 fn transit_table(tasks: &BTreeMap<Ipv4Addr, TransitTarget>) -> Table {
-    let ports: Vec<_> = tasks.iter().flat_map(|(task, target)| target.ports.iter().map(move |port| format!("{task} . {port}"))).collect();
+    let ports: Vec<_> = tasks
+        .iter()
+        .flat_map(|(task, target)| target.ports.iter().map(move |port| format!("{task} . {port}")))
+        .collect();
     let mut base = String::new();
     block(&mut base, "set routed", &with_elements("type ipv4_addr . inet_service", &ports));
     let relayed = [
@@ -258,25 +380,38 @@ fn transit_table(tasks: &BTreeMap<Ipv4Addr, TransitTarget>) -> Table {
     Table::of_chains(Family::V4, TABLE.into(), base)
 }
 
-/// Sends replies back to the node that received the connection, because only that node can reverse the DNAT. The source MAC of the first
-/// packet determines the connection's mark.
+/// Sends replies back to the node that received the connection, because only that node can reverse
+/// the DNAT. The source MAC of the first packet determines the connection's mark.
 ///
-/// A client may use one source port towards two nodes that pick the same task. Each node's original direction therefore has its own
-/// conntrack zone, so the kernel sees two connections. The replies share one zone, so the kernel rewrites the second connection's port. No
-/// other port is rewritten: a task accepts a reused port in TIME_WAIT only if the sequence numbers increase, and they do so per port.
+/// A client may use one source port towards two nodes that pick the same task. Each node's original
+/// direction therefore has its own conntrack zone, so the kernel sees two connections. The replies
+/// share one zone, so the kernel rewrites the second connection's port. No other port is rewritten:
+/// a task accepts a reused port in TIME_WAIT only if the sequence numbers increase, and they do so
+/// per port.
 fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, family: Family) {
     let mac = |node: u16| mesh_mac(node).map(|byte| format!("{byte:02x}")).join(":");
-    let marks = desired.nodes.keys().map(|node| format!("{} : {:#x}", mac(*node), NODE_MARKS + u32::from(*node)));
+    let marks = desired
+        .nodes
+        .keys()
+        .map(|node| format!("{} : {:#x}", mac(*node), NODE_MARKS + u32::from(*node)));
     block(base, "map nodes", &with_elements("type ether_addr : mark", &marks.collect::<Vec<_>>()));
     // Zone 0 is the default zone. A named map would need `typeof`, which requires nft 0.9.4.
-    let zones: Vec<_> = desired.nodes.keys().map(|node| format!("{} : {node}", mac(*node))).collect();
-    let zones =
-        (!zones.is_empty()).then(|| format!("iifgroup {VXLAN_GROUP} ct original zone set ether saddr map {{ {} }}", zones.join(", ")));
+    let zones: Vec<_> =
+        desired.nodes.keys().map(|node| format!("{} : {node}", mac(*node))).collect();
+    let zones = (!zones.is_empty()).then(|| {
+        format!(
+            "iifgroup {VXLAN_GROUP} ct original zone set ether saddr map {{ {} }}",
+            zones.join(", ")
+        )
+    });
     // The default route points to the host, which packets from other nodes must not reach.
     let here = (ranges(ingress, family), node_address(desired.node, family));
     let mut raw = vec![
         "type filter hook prerouting priority raw; policy accept;".into(),
-        format!("iifgroup {VXLAN_GROUP} {family} daddr != {} {family} daddr != {} drop", here.0, here.1),
+        format!(
+            "iifgroup {VXLAN_GROUP} {family} daddr != {} {family} daddr != {} drop",
+            here.0, here.1
+        ),
     ];
     raw.extend(zones);
     if desired.checks_ingress_sources {
@@ -292,25 +427,58 @@ fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, 
             format!("ct mark != 0 iifgroup != {VXLAN_GROUP} meta mark set ct mark"),
         ],
     );
-    // Clear the mark, because the VXLAN device would repeat its route lookup for each marked packet.
-    block(base, "chain steered", &["type filter hook postrouting priority filter; policy accept;".into(), "meta mark set 0".into()]);
+    // Clear the mark, because the VXLAN device would repeat its route lookup for each marked
+    // packet.
+    block(
+        base,
+        "chain steered",
+        &[
+            "type filter hook postrouting priority filter; policy accept;".into(),
+            "meta mark set 0".into(),
+        ],
+    );
 }
 
-/// Builds the host's table for one address family, which DNATs published ports to tasks. `data_port` is the VXLAN port.
-pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &Network, open: &OpenPorts, family: Family) -> Table {
-    let backends = |to: &PublishedPort| to.backends.iter().filter(|address| Family::of(**address) == family).copied().collect::<Vec<_>>();
-    let ports = mesh.ports.iter().filter(|(port, _)| open.ports.contains(port)).map(|(port, to)| (port, to.target, backends(to)));
+/// Builds the host's table for one address family, which DNATs published ports to tasks.
+/// `data_port` is the VXLAN port.
+pub(crate) fn mesh_table(
+    prefix: Prefix,
+    data_port: u16,
+    mesh: &Mesh,
+    ingress: &Network,
+    open: &OpenPorts,
+    family: Family,
+) -> Table {
+    let backends = |to: &PublishedPort| {
+        to.backends
+            .iter()
+            .filter(|address| Family::of(**address) == family)
+            .copied()
+            .collect::<Vec<_>>()
+    };
+    let ports = mesh
+        .ports
+        .iter()
+        .filter(|(port, _)| open.ports.contains(port))
+        .map(|(port, to)| (port, to.target, backends(to)));
     let ports = ports.filter(|(.., backends)| !backends.is_empty());
     let entries = ports.map(|((protocol, port), target, backends)| {
-        (Frontend::Port(*protocol, *port), LoadBalancer { backends, target: Some((*protocol, target)) })
+        (
+            Frontend::Port(*protocol, *port),
+            LoadBalancer { backends, target: Some((*protocol, target)) },
+        )
     });
     // Matches the uplink and the mesh device.
     let to_tasks = format!("{HOST_UPLINK_GROUP}-{MESH_GROUP}");
     let subnet = ranges(ingress, family);
-    // Replies to a link-local client cannot be routed, so that client is refused as if the port were not published.
+    // Replies to a link-local client cannot be routed, so that client is refused as if the port
+    // were not published.
     let (loopback, lookup) = match family {
         Family::V4 => ("127.0.0.0/8", "fib daddr type local meta l4proto . th dport vmap @ports"),
-        Family::V6 => ("::1", "ip6 saddr != fe80::/10 fib daddr type local meta l4proto . th dport vmap @ports"),
+        Family::V6 => (
+            "::1",
+            "ip6 saddr != fe80::/10 fib daddr type local meta l4proto . th dport vmap @ports",
+        ),
     };
     // In the other address family, the source is the host's uplink address.
     let snat_address = mesh.snat_address.map(|address| match (address, family) {
@@ -322,15 +490,23 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     block(
         &mut base,
         "chain pre",
-        &["type nat hook prerouting priority dstnat - 5; policy accept;".into(), mesh_marks::first_packet_rule(), lookup.into()],
+        &[
+            "type nat hook prerouting priority dstnat - 5; policy accept;".into(),
+            mesh_marks::first_packet_rule(),
+            lookup.into(),
+        ],
     );
     // Before Docker's own rules at -100.
     let mut out = vec!["type nat hook output priority -105; policy accept;".to_owned()];
-    // Only the host sends to loopback addresses. Such ports are rare, so they get single rules instead of a set lookup.
-    let exempt = |(protocol, port): &(Protocol, u16)| format!("{family} daddr {loopback} {protocol} dport {port} return");
+    // Only the host sends to loopback addresses. Such ports are rare, so they get single rules
+    // instead of a set lookup.
+    let exempt = |(protocol, port): &(Protocol, u16)| {
+        format!("{family} daddr {loopback} {protocol} dport {port} return")
+    };
     out.extend(open.not_on_loopback.iter().map(exempt));
     out.extend([mesh_marks::first_packet_rule(), lookup.into()]);
-    // The name `out` is a keyword in nft 0.9.8, which Debian 11 has; see findings/nft-chain-named-out.sh.
+    // The name `out` is a keyword in nft 0.9.8, which Debian 11 has; see
+    // findings/nft-chain-named-out.sh.
     block(&mut base, "chain output", &out);
     refuse_untranslated(&mut base, open.not_on_loopback.iter().map(exempt));
     let mut post = vec![
@@ -338,45 +514,79 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
         format!("oifgroup {to_tasks} {family} saddr {loopback} masquerade"),
         format!("oifgroup {to_tasks} {family} saddr {subnet} ct status dnat masquerade"),
     ];
-    post.extend(snat_address.map(|snat_address| format!("oifgroup {to_tasks} ct status dnat {snat_address}")));
-    // Masquerade the host's connections to a VIP, so that the replies return to the namespace that translated them.
+    post.extend(
+        snat_address
+            .map(|snat_address| format!("oifgroup {to_tasks} ct status dnat {snat_address}")),
+    );
+    // Masquerade the host's connections to a VIP, so that the replies return to the namespace that
+    // translated them.
     post.push(format!("oifgroup {to_tasks} ct status & dnat == 0 masquerade"));
     post.push(format!("oifgroup != {to_tasks} {family} saddr {subnet} ct mark & {FOREIGN_CLIENT_MARK:#x} == 0 masquerade"));
     block(&mut base, "chain post", &post);
     mesh_marks::add_chains(&mut base, family, &subnet);
-    // Do not track VXLAN packets. Their payload is already tracked, and each flow would add two one-way entries.
+    // Do not track VXLAN packets. Their payload is already tracked, and each flow would add two
+    // one-way entries.
     let raw_hook = |hook: &str| format!("type filter hook {hook} priority raw; policy accept;");
     let drop_foreign = format!("iifgroup {MESH_GROUP} {family} saddr != {subnet} drop");
-    // Forwarded VXLAN packets, such as those of virtual machines, stay tracked because they may need NAT.
-    let notrack_vxlan = format!("iifgroup != {MESH_GROUP} udp dport {data_port} fib daddr type local notrack");
+    // Forwarded VXLAN packets, such as those of virtual machines, stay tracked because they may
+    // need NAT.
+    let notrack_vxlan =
+        format!("iifgroup != {MESH_GROUP} udp dport {data_port} fib daddr type local notrack");
     let mut carried_in = vec![raw_hook("prerouting"), drop_foreign, notrack_vxlan];
     // This rule takes the place of `rp_filter`, which IPv6 lacks.
     let far_end = prefix.uplink_addresses(family).1;
-    carried_in
-        .extend((family == Family::V4).then(|| format!("iifgroup {HOST_UPLINK_GROUP} ip saddr != {subnet} ip saddr != {far_end} drop")));
+    carried_in.extend((family == Family::V4).then(|| {
+        format!("iifgroup {HOST_UPLINK_GROUP} ip saddr != {subnet} ip saddr != {far_end} drop")
+    }));
     block(&mut base, "chain carried_in", &carried_in);
-    block(&mut base, "chain carried_out", &[raw_hook("output"), format!("udp dport {data_port} notrack")]);
+    block(
+        &mut base,
+        "chain carried_out",
+        &[raw_hook("output"), format!("udp dport {data_port} notrack")],
+    );
     // The mesh device receives only replies from tasks. Any other packet is forged.
     let replies_only = format!("iifgroup {MESH_GROUP} ct state != {{ established, related }} drop");
-    block(&mut base, "chain answers", &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only]);
-    // A neighbour or a container could route to a task directly, and so reach its unpublished and its closed ports.
+    block(
+        &mut base,
+        "chain answers",
+        &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only],
+    );
+    // A neighbour or a container could route to a task directly, and so reach its unpublished and
+    // its closed ports.
     let published_only = format!("oifgroup {to_tasks} ct state new ct status & dnat == 0 drop");
-    block(&mut base, "chain published", &["type filter hook forward priority -1; policy accept;".into(), published_only]);
-    let published = open.ports.iter().map(|(protocol, port)| Frontend::Port(*protocol, *port)).collect();
-    Table { kind: TableKind::Mesh, entries: entries.collect(), published, ..Table::of_chains(family, prefix.to_string(), base) }
+    block(
+        &mut base,
+        "chain published",
+        &["type filter hook forward priority -1; policy accept;".into(), published_only],
+    );
+    let published =
+        open.ports.iter().map(|(protocol, port)| Frontend::Port(*protocol, *port)).collect();
+    Table {
+        kind: TableKind::Mesh,
+        entries: entries.collect(),
+        published,
+        ..Table::of_chains(family, prefix.to_string(), base)
+    }
 }
 
-/// Refuses the connections to a published port that has no backend. Another process may have bound the port while the agent was stopped.
+/// Refuses the connections to a published port that has no backend. Another process may have bound
+/// the port while the agent was stopped.
 fn refuse_untranslated(base: &mut String, exemptions: impl Iterator<Item = String>) {
     let mut refusal: Vec<_> = exemptions.collect();
     refusal.extend(["meta l4proto tcp reject with tcp reset".into(), "reject".into()]);
     block(base, "chain refusal", &refusal);
-    let untranslated = "ct state new meta l4proto . th dport @owned fib daddr type local jump refusal".into();
-    block(base, "chain untranslated", &["type filter hook input priority -1; policy accept;".into(), untranslated]);
+    let untranslated =
+        "ct state new meta l4proto . th dport @owned fib daddr type local jump refusal".into();
+    block(
+        base,
+        "chain untranslated",
+        &["type filter hook input priority -1; policy accept;".into(), untranslated],
+    );
 }
 
 impl Table {
-    /// Makes the host's table drop new connections to published ports while iptables is flushed; see `firewall`.
+    /// Makes the host's table drop new connections to published ports while iptables is flushed;
+    /// see `firewall`.
     pub(crate) fn require_filtered_mark(&mut self) {
         let to_tasks = format!("oifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP}");
         let rules = [
@@ -391,7 +601,11 @@ impl Table {
 /// Formats the network's subnets as a prefix or an anonymous set.
 fn ranges(network: &Network, family: Family) -> String {
     let subnets: Vec<_> = network.subnets(family).map(|subnet| subnet.range.to_string()).collect();
-    if let [only] = subnets.as_slice() { only.clone() } else { format!("{{ {} }}", subnets.join(", ")) }
+    if let [only] = subnets.as_slice() {
+        only.clone()
+    } else {
+        format!("{{ {} }}", subnets.join(", "))
+    }
 }
 
 pub(super) fn type_of(family: Family) -> &'static str {
@@ -426,12 +640,28 @@ mod tests {
     fn a_load_balancer_ends_with_a_rule_that_needs_no_map() {
         let test = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).expect("a namespace (this test needs root)");
-            for (family, backend) in [(Family::V4, "192.0.2.1:81"), (Family::V6, "[2001:db8::1]:81")] {
+            for (family, backend) in
+                [(Family::V4, "192.0.2.1:81"), (Family::V6, "[2001:db8::1]:81")]
+            {
                 let backend: SocketAddr = backend.parse().unwrap();
-                let balancer = LoadBalancer { backends: vec![backend.ip()], target: Some((Protocol::Tcp, backend.port())) };
-                let empty = Table { kind: TableKind::Mesh, ..Table::of_chains(family, TABLE.into(), String::new()) };
-                let table = Table { entries: [(Frontend::Port(Protocol::Tcp, 80), balancer)].into(), ..empty.clone() };
-                let has_fallback = || nft::list(family, TABLE).unwrap().unwrap().contains(&format!("dnat to {backend}"));
+                let balancer = LoadBalancer {
+                    backends: vec![backend.ip()],
+                    target: Some((Protocol::Tcp, backend.port())),
+                };
+                let empty = Table {
+                    kind: TableKind::Mesh,
+                    ..Table::of_chains(family, TABLE.into(), String::new())
+                };
+                let table = Table {
+                    entries: [(Frontend::Port(Protocol::Tcp, 80), balancer)].into(),
+                    ..empty.clone()
+                };
+                let has_fallback = || {
+                    nft::list(family, TABLE)
+                        .unwrap()
+                        .unwrap()
+                        .contains(&format!("dnat to {backend}"))
+                };
                 nft::apply(&empty.script()).unwrap();
                 table.changes_since(&empty).unwrap().commit(generation().unwrap()).unwrap();
                 assert!(has_fallback());

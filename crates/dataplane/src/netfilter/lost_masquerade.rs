@@ -1,7 +1,9 @@
-//! Masquerades the engine's bridges after a flush has deleted the engine's own rules, which dockerd restores only when it starts.
+//! Masquerades the engine's bridges after a flush has deleted the engine's own rules, which dockerd
+//! restores only when it starts.
 //!
-//! The agent replaces only rules that it has seen, because an operator may route the addresses of containers instead. It records the
-//! bridges in `/run`, so the record survives a restart of the agent and no reboot. The functions run in the host namespace.
+//! The agent replaces only rules that it has seen, because an operator may route the addresses of
+//! containers instead. It records the bridges in `/run`, so the record survives a restart of the
+//! agent and no reboot. The functions run in the host namespace.
 
 use std::fs;
 use std::path::PathBuf;
@@ -25,13 +27,23 @@ pub(super) fn plan_chain(prefix: Prefix) -> Result<String, Error> {
     let recorded = fs::read_to_string(record_path(prefix)).unwrap_or_default();
     // iptables cannot read a table of that name from the operator's `nftables.conf`.
     let listing = firewall::list(Family::V4, "nat").ok().flatten().unwrap_or_default();
-    if listing.lines().any(|rule| matches!(Vec::from_iter(rule.split(' '))[..], ["-A", "PREROUTING", .., "-j", "DOCKER"])) {
+    if listing.lines().any(|rule| {
+        matches!(Vec::from_iter(rule.split(' '))[..], ["-A", "PREROUTING", .., "-j", "DOCKER"])
+    }) {
         let mut bridges = Vec::from_iter(listing.lines().filter_map(parse_masqueraded_bridge));
-        // The engine creates this bridge on demand, with masquerading. A flush may precede the next pass.
-        bridges.extend(Some(EgressBridge::GATEWAY.device).filter(|bridge| if_nametoindex(*bridge).is_err()));
+        // The engine creates this bridge on demand, with masquerading. A flush may precede the next
+        // pass.
+        bridges.extend(
+            Some(EgressBridge::GATEWAY.device).filter(|bridge| if_nametoindex(*bridge).is_err()),
+        );
         let bridges = bridges.join("\n");
         if bridges != recorded
-            && let Err(error) = replace_file(&record_path(prefix), bridges.as_bytes(), FileMode::Public, Durability::Unsynced)
+            && let Err(error) = replace_file(
+                &record_path(prefix),
+                bridges.as_bytes(),
+                FileMode::Public,
+                Durability::Unsynced,
+            )
         {
             tracing::warn!(%error, "could not record the engine's bridges; a flush of the firewall would cut them off");
         }
@@ -42,10 +54,17 @@ pub(super) fn plan_chain(prefix: Prefix) -> Result<String, Error> {
     }
     let routes = Kernel::with_connection(async |kernel| observe_main_routes(kernel).await)?;
     // A rule of the operator at the usual priority wins.
-    let mut rules = vec!["type nat hook postrouting priority srcnat + 5; policy accept;".to_owned()];
-    for (bridge, index) in recorded.lines().filter_map(|bridge| Some((bridge, if_nametoindex(bridge).ok()?))) {
-        let subnets = routes.iter().filter(|route| route.value == Value::Link(index) && route.destination.addr().is_ipv4());
-        rules.extend(subnets.map(|route| format!("ip saddr {} oifname != \"{bridge}\" masquerade", route.destination)));
+    let mut rules =
+        vec!["type nat hook postrouting priority srcnat + 5; policy accept;".to_owned()];
+    for (bridge, index) in
+        recorded.lines().filter_map(|bridge| Some((bridge, if_nametoindex(bridge).ok()?)))
+    {
+        let subnets = routes.iter().filter(|route| {
+            route.value == Value::Link(index) && route.destination.addr().is_ipv4()
+        });
+        rules.extend(subnets.map(|route| {
+            format!("ip saddr {} oifname != \"{bridge}\" masquerade", route.destination)
+        }));
     }
     let mut chain = String::new();
     block(&mut chain, CHAIN, &rules);
@@ -67,7 +86,14 @@ fn record_path(prefix: Prefix) -> PathBuf {
 }
 
 fn parse_masqueraded_bridge(rule: &str) -> Option<&str> {
-    let ["-A", "POSTROUTING", "-s", _, "!", "-o", bridge, "-j", "MASQUERADE"] = Vec::from_iter(rule.split(' '))[..] else { return None };
+    let ["-A", "POSTROUTING", "-s", _, "!", "-o", bridge, "-j", "MASQUERADE"] =
+        Vec::from_iter(rule.split(' '))[..]
+    else {
+        return None;
+    };
     // Other characters would need escaping in a rule.
-    bridge.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)).then_some(bridge)
+    bridge
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        .then_some(bridge)
 }

@@ -1,4 +1,5 @@
-//! Manages nftables, iptables and conntrack: load balancing, isolation and the rules for the host's firewall.
+//! Manages nftables, iptables and conntrack: load balancing, isolation and the rules for the host's
+//! firewall.
 
 pub(crate) mod conntrack;
 mod data_path_filter;

@@ -1,10 +1,11 @@
 //! Applies incremental nftables changes over netlink, in the calling thread's namespace.
 //!
-//! `nft` reads the whole ruleset before each change, which is slow with many services. This module encodes the frequent changes directly,
-//! in the same form as `nft`: load balancer chains, counters and map elements. `nft` handles everything else.
+//! `nft` reads the whole ruleset before each change, which is slow with many services. This module
+//! encodes the frequent changes directly, in the same form as `nft`: load balancer chains, counters
+//! and map elements. `nft` handles everything else.
 //!
-//! The kernel numbers the versions of a ruleset (its *generation*). Each transaction names the generation that it expects, so it fails
-//! after a concurrent change.
+//! The kernel numbers the versions of a ruleset (its *generation*). Each transaction names the
+//! generation that it expects, so it fails after a concurrent change.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -52,7 +53,8 @@ const ANONYMOUS_MAP: u32 = 0x0b;
 const INTEGER: u32 = 4;
 const ADDRESS_V4: u32 = 7;
 const ADDRESS_V6: u32 = 8;
-/// User data that lets `nft` print a map: keys in host byte order, values in network byte order (libnftnl/udata.h).
+/// User data that lets `nft` print a map: keys in host byte order, values in network byte order
+/// (libnftnl/udata.h).
 const BYTE_ORDERS: [u8; 18] = [0, 4, 1, 0, 0, 0, 1, 4, 2, 0, 0, 0, 6, 4, 0, 0, 0, 0];
 /// The name template of anonymous maps. The kernel fills in the number.
 const UNNAMED: &str = "__map%d";
@@ -83,13 +85,17 @@ pub(crate) fn generation() -> io::Result<u32> {
     check(&response)?;
     // The first attribute is the number.
     let number = response.get(HEADERS + 4..HEADERS + 8).and_then(|bytes| bytes.try_into().ok());
-    number.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("the kernel did not report the ruleset generation"))
+    number
+        .map(u32::from_be_bytes)
+        .ok_or_else(|| io::Error::other("the kernel did not report the ruleset generation"))
 }
 
-/// Returns the packets of each named counter, summed over the tables with this name in all address families.
+/// Returns the packets of each named counter, summed over the tables with this name in all address
+/// families.
 pub(crate) fn read_counters(table: &str) -> io::Result<BTreeMap<String, u64>> {
     let socket = open()?;
-    let request = Message::new(GET_OBJECT, DUMP, 0, [0; 4]).text(1, table).number(3, COUNTER).finish();
+    let request =
+        Message::new(GET_OBJECT, DUMP, 0, [0; 4]).text(1, table).number(3, COUNTER).finish();
     // A dump repeats an object if the ruleset changes meanwhile, so the key includes the family.
     let mut by_family = BTreeMap::new();
     dump(&socket, &request, |body| parse_counter(body).map(|counter| by_family.extend([counter])))?;
@@ -103,19 +109,33 @@ pub(crate) fn read_counters(table: &str) -> io::Result<BTreeMap<String, u64>> {
 /// Returns the address family and the name of a counter, and its packets.
 fn parse_counter(body: &[u8]) -> Option<((u8, String), u64)> {
     let ([family, ..], attributes) = body.split_first_chunk::<4>()?;
-    let name = String::from_utf8_lossy(find_attribute(attributes, 2)?.strip_suffix(&[0])?).into_owned();
+    let name =
+        String::from_utf8_lossy(find_attribute(attributes, 2)?.strip_suffix(&[0])?).into_owned();
     let packets = find_attribute(find_attribute(attributes, 4)?, 2)?;
     Some(((*family, name), u64::from_be_bytes(packets.try_into().ok()?)))
 }
 
 /// Returns the elements of a set of addresses.
-pub(super) fn read_addresses(socket: &Socket, family: Family, table: &str, set: &str) -> io::Result<Vec<IpAddr>> {
-    let request = Message::new(GET_ELEMENTS, DUMP, 0, [number_of(family), 0, 0, 0]).text(1, table).text(2, set).finish();
+pub(super) fn read_addresses(
+    socket: &Socket,
+    family: Family,
+    table: &str,
+    set: &str,
+) -> io::Result<Vec<IpAddr>> {
+    let request = Message::new(GET_ELEMENTS, DUMP, 0, [number_of(family), 0, 0, 0])
+        .text(1, table)
+        .text(2, set)
+        .finish();
     let mut addresses = Vec::new();
     dump(socket, &request, |body| {
         for (_, _, element) in attributes(find_attribute(body.get(4..)?, 3)?) {
             let key = find_attribute(find_attribute(element, 1)?, 1)?;
-            addresses.push(<[u8; 4]>::try_from(key).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(key).map(IpAddr::from)).ok()?);
+            addresses.push(
+                <[u8; 4]>::try_from(key)
+                    .map(IpAddr::from)
+                    .or_else(|_| <[u8; 16]>::try_from(key).map(IpAddr::from))
+                    .ok()?,
+            );
         }
         Some(())
     })?;
@@ -123,7 +143,11 @@ pub(super) fn read_addresses(socket: &Socket, family: Family, table: &str, set: 
 }
 
 /// Passes each response to `parse`, which returns `None` for a malformed one.
-fn dump(socket: &Socket, request: &[u8], mut parse: impl FnMut(&[u8]) -> Option<()>) -> io::Result<()> {
+fn dump(
+    socket: &Socket,
+    request: &[u8],
+    mut parse: impl FnMut(&[u8]) -> Option<()>,
+) -> io::Result<()> {
     socket.send_to(request, &SocketAddr::new(0, 0), 0)?;
     loop {
         let (responses, _) = socket.recv_from_full()?;
@@ -181,7 +205,9 @@ impl Transaction {
     pub(crate) fn add_counter_rule(&mut self, chain: &str, counter: &str) {
         self.message(NEW_OBJECT, CREATE).text(2, counter).number(3, COUNTER).nest(4, |data| data);
         let rule = self.message(NEW_RULE, APPEND);
-        rule.text(2, chain).nest(4, |rule| rule.expression("objref", |reference| reference.number(1, COUNTER).text(2, counter)));
+        rule.text(2, chain).nest(4, |rule| {
+            rule.expression("objref", |reference| reference.number(1, COUNTER).text(2, counter))
+        });
     }
 
     /// Removes a counter that no rule refers to.
@@ -196,18 +222,29 @@ impl Transaction {
         self.add_backend_map(map, &balancer.backends);
         self.add_dnat_rule(chain, balancer, |rule| {
             let count = u32::try_from(balancer.backends.len()).unwrap_or(u32::MAX);
-            rule.expression("numgen", |number| number.number(1, REGISTER_1).number(2, count).number(3, 0).number(4, 0));
-            rule.expression("lookup", |lookup| lookup.number(2, REGISTER_1).number(3, REGISTER_1).text(1, UNNAMED).number(4, map));
+            rule.expression("numgen", |number| {
+                number.number(1, REGISTER_1).number(2, count).number(3, 0).number(4, 0)
+            });
+            rule.expression("lookup", |lookup| {
+                lookup.number(2, REGISTER_1).number(3, REGISTER_1).text(1, UNNAMED).number(4, map)
+            });
         });
         if let Some(first) = balancer.backends.first() {
             self.add_dnat_rule(chain, balancer, |rule| {
-                rule.expression("immediate", |value| value.number(1, REGISTER_1).nest(2, |data| data.attribute(1, &octets(*first))));
+                rule.expression("immediate", |value| {
+                    value.number(1, REGISTER_1).nest(2, |data| data.attribute(1, &octets(*first)))
+                });
             });
         }
     }
 
     /// `load_backend` must put an address into the first register.
-    fn add_dnat_rule(&mut self, chain: &str, balancer: &LoadBalancer, load_backend: impl FnOnce(&mut Message)) {
+    fn add_dnat_rule(
+        &mut self,
+        chain: &str,
+        balancer: &LoadBalancer,
+        load_backend: impl FnOnce(&mut Message),
+    ) {
         let family = u32::from(number_of(self.family));
         let rule = self.message(NEW_RULE, APPEND);
         rule.text(2, chain);
@@ -216,12 +253,18 @@ impl Transaction {
                 rule.expression("meta", |meta| meta.number(2, L4_PROTOCOL).number(1, REGISTER_1));
                 // `NFT_CMP_EQ` is 0.
                 rule.expression("cmp", |cmp| {
-                    cmp.number(1, REGISTER_1).number(2, 0).nest(3, |data| data.attribute(1, &[protocol.number()]))
+                    cmp.number(1, REGISTER_1)
+                        .number(2, 0)
+                        .nest(3, |data| data.attribute(1, &[protocol.number()]))
                 });
             }
             load_backend(rule);
             if let Some((_, port)) = balancer.target {
-                rule.expression("immediate", |value| value.number(1, REGISTER_2).nest(2, |data| data.attribute(1, &port.to_be_bytes())));
+                rule.expression("immediate", |value| {
+                    value
+                        .number(1, REGISTER_2)
+                        .nest(2, |data| data.attribute(1, &port.to_be_bytes()))
+                });
             }
             rule.expression("nat", |nat| {
                 nat.number(1, DNAT).number(2, family).number(3, REGISTER_1);
@@ -240,7 +283,9 @@ impl Transaction {
             list.nest(1, |element| {
                 element.nest(1, |data| data.attribute(1, key));
                 if let Some(chain) = chain {
-                    element.nest(2, |data| data.nest(2, |verdict| verdict.number(1, JUMP).text(2, chain)));
+                    element.nest(2, |data| {
+                        data.nest(2, |verdict| verdict.number(1, JUMP).text(2, chain))
+                    });
                 }
                 element
             })
@@ -249,19 +294,25 @@ impl Transaction {
 
     pub(crate) fn remove_element(&mut self, set: &str, key: &[u8]) {
         let elements = self.message(DELETE_ELEMENTS, REQUEST);
-        elements.text(2, set).nest(3, |list| list.nest(1, |element| element.nest(1, |data| data.attribute(1, key))));
+        elements
+            .text(2, set)
+            .nest(3, |list| list.nest(1, |element| element.nest(1, |data| data.attribute(1, key))));
     }
 
     /// Applies the changes if the ruleset is still at `generation`.
     pub(crate) fn commit(mut self, generation: u32) -> io::Result<()> {
         let Some(last) = self.messages.last_mut() else { return Ok(()) };
         last.set_flags(ACKNOWLEDGE);
-        let mut begin = Message::new(BATCH_BEGIN, REQUEST, 0, [0, 0, 0, SUBSYSTEM.to_be_bytes()[1]]);
+        let mut begin =
+            Message::new(BATCH_BEGIN, REQUEST, 0, [0, 0, 0, SUBSYSTEM.to_be_bytes()[1]]);
         begin.number(1, generation);
         let end = Message::new(BATCH_END, REQUEST, 0, [0, 0, 0, SUBSYSTEM.to_be_bytes()[1]]);
         let count = self.messages.len();
         let all = std::iter::once(begin).chain(self.messages).chain([end]);
-        let bytes: Vec<u8> = (0..).zip(all).flat_map(|(number, mut message)| message.set_sequence(number).finish()).collect();
+        let bytes: Vec<u8> = (0..)
+            .zip(all)
+            .flat_map(|(number, mut message)| message.set_sequence(number).finish())
+            .collect();
         if bytes.len() > BYTES_MAX {
             return Err(io::Error::other("the transaction is too large"));
         }
@@ -282,8 +333,16 @@ impl Transaction {
             Family::V6 => (ADDRESS_V6, 16),
         };
         let set = self.message(NEW_SET, CREATE);
-        set.text(2, UNNAMED).number(3, ANONYMOUS_MAP).number(4, INTEGER).number(5, 4).number(6, kind).number(7, length).number(10, map);
-        set.nest(9, |description| description.number(1, u32::try_from(backends.len()).unwrap_or(u32::MAX)));
+        set.text(2, UNNAMED)
+            .number(3, ANONYMOUS_MAP)
+            .number(4, INTEGER)
+            .number(5, 4)
+            .number(6, kind)
+            .number(7, length)
+            .number(10, map);
+        set.nest(9, |description| {
+            description.number(1, u32::try_from(backends.len()).unwrap_or(u32::MAX))
+        });
         set.attribute(13, &BYTE_ORDERS);
         let indexed: Vec<(u32, &IpAddr)> = (0..).zip(backends).collect();
         for part in indexed.chunks(ELEMENTS_MAX) {
@@ -393,7 +452,9 @@ fn check(mut responses: &[u8]) -> io::Result<Option<u32>> {
         let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
         let Some(message) = responses.get(..length).filter(|_| length >= 16) else { break };
         if u16::from_ne_bytes([header[4], header[5]]) == ERROR {
-            let code = message.get(16..20).map_or(0, |code| i32::from_ne_bytes([code[0], code[1], code[2], code[3]]));
+            let code = message
+                .get(16..20)
+                .map_or(0, |code| i32::from_ne_bytes([code[0], code[1], code[2], code[3]]));
             if code != 0 {
                 return Err(io::Error::from_raw_os_error(-code));
             }

@@ -12,7 +12,9 @@ pub(crate) fn apply(script: &str) -> Result<(), Error> {
 /// Lists a table without counters and other state. Returns `None` if it does not exist.
 pub(crate) fn list(family: impl ToString, table: &str) -> Result<Option<String>, Error> {
     match program::run("nft", &["--stateless", "list", "table", &family.to_string(), table], "") {
-        Err(Error::Refused { message, .. }) if message.contains("No such file or directory") => Ok(None),
+        Err(Error::Refused { message, .. }) if message.contains("No such file or directory") => {
+            Ok(None)
+        }
         listing => listing.map(Some),
     }
 }

@@ -1,6 +1,7 @@
 //! Lets the kernel list the nodes that this node has sent traffic to within the last second.
 //!
-//! The rule is in the namespaces that have VXLAN sockets: the host's and the tunnel's. On the host it is part of the table of `isolation`.
+//! The rule is in the namespaces that have VXLAN sockets: the host's and the tunnel's. On the host
+//! it is part of the table of `isolation`.
 
 use std::io;
 use std::net::IpAddr;
@@ -17,12 +18,23 @@ const SET: &str = "peers_in_use";
 /// Returns the set and its chain.
 pub(super) fn declarations(family: Family, data_port: u16) -> String {
     let mut text = String::new();
-    block(&mut text, &format!("set {SET}"), &[format!("type {}; size 65535; flags dynamic, timeout; timeout 1s;", type_of(family))]);
-    // The offset is that of the inner Ethernet type. Probes and their replies are no traffic, whether ARP or those of the doctor.
-    // Unlike `update`, `add` writes only once per timeout, so the cores do not contend for the element.
-    let record = format!("udp dport {data_port} @th,224,16 != 0x0806 @th,224,16 != 0x88b5 add @{SET} {{ {family} daddr }}");
+    block(
+        &mut text,
+        &format!("set {SET}"),
+        &[format!("type {}; size 65535; flags dynamic, timeout; timeout 1s;", type_of(family))],
+    );
+    // The offset is that of the inner Ethernet type. Probes and their replies are no traffic,
+    // whether ARP or those of the doctor. Unlike `update`, `add` writes only once per timeout, so
+    // the cores do not contend for the element.
+    let record = format!(
+        "udp dport {data_port} @th,224,16 != 0x0806 @th,224,16 != 0x88b5 add @{SET} {{ {family} daddr }}"
+    );
     // The priority precedes that of firewalls, which may be the reason why a node is unreachable.
-    block(&mut text, "chain to_peers", &["type filter hook output priority -500; policy accept;".into(), record]);
+    block(
+        &mut text,
+        "chain to_peers",
+        &["type filter hook output priority -500; policy accept;".into(), record],
+    );
     text
 }
 
@@ -32,8 +44,9 @@ pub(crate) fn tunnel_table(prefix: Prefix, data_port: u16) -> Table {
 
 /// Removes the set from the output of `nft list`, because its elements change with the traffic.
 pub(super) fn without_set(listing: String) -> String {
-    let parts =
-        listing.split_once(&format!("\tset {SET} {{")).and_then(|(before, set)| Some([before, set.split_once("\n\t}")?.1].concat()));
+    let parts = listing
+        .split_once(&format!("\tset {SET} {{"))
+        .and_then(|(before, set)| Some([before, set.split_once("\n\t}")?.1].concat()));
     parts.unwrap_or(listing)
 }
 

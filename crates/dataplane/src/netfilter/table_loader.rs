@@ -13,29 +13,47 @@ pub(crate) struct LoadedTable {
     pub(crate) table: Table,
     /// The ruleset generation after loading.
     generation: u32,
-    /// The output of `nft list`. Listing is slow, so after an incremental change it is recorded only in shared namespaces.
+    /// The output of `nft list`. Listing is slow, so after an incremental change it is recorded
+    /// only in shared namespaces.
     listing: Option<String>,
 }
 
 impl LoadedTable {
     /// Returns whether the table is unchanged, given the current ruleset generation and listing.
-    pub(crate) fn is_intact(&self, generation: u32, listing: impl FnOnce() -> Result<Option<String>, Error>) -> Result<bool, Error> {
+    pub(crate) fn is_intact(
+        &self,
+        generation: u32,
+        listing: impl FnOnce() -> Result<Option<String>, Error>,
+    ) -> Result<bool, Error> {
         Ok(self.generation == generation || self.listing.is_some() && listing()? == self.listing)
     }
 }
 
-/// Loads the tables of one namespace, each paired with its previous version. An intact table gets only the difference; any other is
-/// reloaded in full. UDP flows to a frontend that gains its first backend are purged.
+/// Loads the tables of one namespace, each paired with its previous version. An intact table gets
+/// only the difference; any other is reloaded in full. UDP flows to a frontend that gains its first
+/// backend are purged.
 ///
 /// `is_shared` means that other software has rules in the namespace.
-pub(crate) fn load(tables: Vec<(Table, Option<LoadedTable>)>, is_shared: bool, report: &mut Report) -> Result<Vec<LoadedTable>, Error> {
-    let read = || nf_tables::generation().map_err(|source| Error::Run { program: "nftables over netlink", source });
+pub(crate) fn load(
+    tables: Vec<(Table, Option<LoadedTable>)>,
+    is_shared: bool,
+    report: &mut Report,
+) -> Result<Vec<LoadedTable>, Error> {
+    let read = || {
+        nf_tables::generation()
+            .map_err(|source| Error::Run { program: "nftables over netlink", source })
+    };
     let mut generation = read()?;
-    let listing = |table: &Table| nft::list(table.family, &table.name).map(|listing| listing.map(peer_usage::without_set));
+    let listing = |table: &Table| {
+        nft::list(table.family, &table.name).map(|listing| listing.map(peer_usage::without_set))
+    };
     let mut checked = Vec::new();
     // Check all tables first, because each change advances the generation.
     for (table, before) in tables {
-        let is_intact = before.as_ref().map(|before| before.is_intact(generation, || listing(&before.table))).transpose()?;
+        let is_intact = before
+            .as_ref()
+            .map(|before| before.is_intact(generation, || listing(&before.table)))
+            .transpose()?;
         checked.push((table, before.filter(|_| is_intact == Some(true))));
     }
     let mut all = Vec::new();
@@ -53,13 +71,19 @@ pub(crate) fn load(tables: Vec<(Table, Option<LoadedTable>)>, is_shared: bool, r
                 if is_full_load {
                     nft::apply(&table.script())?;
                 }
-                report.record_replacement(format_args!("nftables table {} {}", table.family, table.name));
+                report.record_replacement(format_args!(
+                    "nftables table {} {}",
+                    table.family, table.name
+                ));
                 if !opened.is_empty() {
-                    // Flows to the same port on other hosts must stay. An address is local if it can be bound.
+                    // Flows to the same port on other hosts must stay. An address is local if it
+                    // can be bound.
                     let is_port = |port| opened.contains(&Frontend::Port(Protocol::Udp, port));
-                    report.purged += conntrack::purge_untranslated(table.family, |address, port| {
-                        opened.contains(&Frontend::Vip(address)) || is_port(port) && UdpSocket::bind((address, 0)).is_ok()
-                    })?;
+                    report.purged +=
+                        conntrack::purge_untranslated(table.family, |address, port| {
+                            opened.contains(&Frontend::Vip(address))
+                                || is_port(port) && UdpSocket::bind((address, 0)).is_ok()
+                        })?;
                 }
                 generation = read()?;
                 if is_full_load || is_shared { listing(&table)? } else { None }

@@ -1,11 +1,14 @@
-//! Keeps the tasks of restricted stacks from the hosts, from cloud metadata and from the engine's bridges.
+//! Keeps the tasks of restricted stacks from the hosts, from cloud metadata and from the engine's
+//! bridges.
 //!
-//! A task reaches the host through the ingress network or through a bridge of the engine. The rules know the former by its address, and the
-//! latter by the index of its bridge port, which a container cannot forge and the kernel does not reuse. A table of the family `bridge`
-//! marks the packets of those ports. A table of the family `inet` decides before any DNAT, and clears the marks.
+//! A task reaches the host through the ingress network or through a bridge of the engine. The rules
+//! know the former by its address, and the latter by the index of its bridge port, which a
+//! container cannot forge and the kernel does not reuse. A table of the family `bridge` marks the
+//! packets of those ports. A table of the family `inet` decides before any DNAT, and clears the
+//! marks.
 //!
-//! The engine creates a port without telling the agent, and starts the container at once. So during such a start the rules also cover every
-//! port that did not exist before it ([`PendingStart`]).
+//! The engine creates a port without telling the agent, and starts the container at once. So during
+//! such a start the rules also cover every port that did not exist before it ([`PendingStart`]).
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -27,7 +30,8 @@ use crate::netfilter::{nf_tables, nft};
 /// The link-local range, and the addresses of Alibaba, Azure and Oracle outside of it.
 const METADATA_IPV4: &str = "169.254.0.0/16, 100.100.100.200, 168.63.129.16, 192.0.0.192";
 /// The link-local range, and the addresses of AWS, Google, Oracle, Akamai and Scaleway.
-const METADATA_IPV6: &str = "fe80::/10, fd00:ec2::/32, fd20:ce::254, fd00:c1::a9fe:a9fe, fd00:a9fe:a9fe::1, fd00:42::42";
+const METADATA_IPV6: &str =
+    "fe80::/10, fd00:ec2::/32, fd20:ce::254, fd00:c1::a9fe:a9fe, fd00:a9fe:a9fe::1, fd00:42::42";
 
 const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 const DEFAULT_BRIDGE: &str = "docker0";
@@ -35,7 +39,8 @@ const FAMILIES: [&str; 2] = ["bridge", "inet"];
 
 const RESTRICTED_MARK: u32 = 0x0100_0000;
 const HOST_ACCESS_MARK: u32 = 0x0200_0000;
-/// Counts as [`RESTRICTED_MARK`] on the gateway bridge. Not every kernel can match the name of a bridge in the family `bridge`.
+/// Counts as [`RESTRICTED_MARK`] on the gateway bridge. Not every kernel can match the name of a
+/// bridge in the family `bridge`.
 const NEW_PORT_MARK: u32 = 0x0400_0000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,7 +72,8 @@ pub struct FilteredTask {
 pub struct PendingStart {
     /// The ports of the host before the start.
     pub earlier_ports: Vec<BridgePort>,
-    /// False if the container has only overlay networks, and so joins no bridge but the gateway bridge.
+    /// False if the container has only overlay networks, and so joins no bridge but the gateway
+    /// bridge.
     pub joins_any_bridge: bool,
 }
 
@@ -82,7 +88,8 @@ pub struct BridgePort {
 impl BridgePort {
     /// Whether the engine connects unrelated containers to the bridge.
     fn is_on_shared_bridge(&self) -> bool {
-        [GATEWAY_BRIDGE, DEFAULT_BRIDGE, EgressBridge::DEFAULT.device].contains(&self.bridge.as_str())
+        [GATEWAY_BRIDGE, DEFAULT_BRIDGE, EgressBridge::DEFAULT.device]
+            .contains(&self.bridge.as_str())
     }
 }
 
@@ -112,10 +119,14 @@ impl TaskFilter {
     pub fn observe_ports(&self) -> Result<Vec<BridgePort>, Error> {
         let links = observe_links(&self.host)?;
         let describe = |link: &LinkMessage| {
-            let bridge =
-                link.attributes.iter().find_map(|it| if let LinkAttribute::Controller(index) = it { Some(*index) } else { None })?;
-            let mut of_bridge = links.iter().find(|link| link.header.index == bridge)?.attributes.iter();
-            let bridge = of_bridge.find_map(|it| if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None })?;
+            let bridge = link.attributes.iter().find_map(|it| {
+                if let LinkAttribute::Controller(index) = it { Some(*index) } else { None }
+            })?;
+            let mut of_bridge =
+                links.iter().find(|link| link.header.index == bridge)?.attributes.iter();
+            let bridge = of_bridge.find_map(|it| {
+                if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None }
+            })?;
             Some(BridgePort { index: link.header.index, peer: peer_of(link), bridge })
         };
         Ok(links.iter().filter_map(describe).collect())
@@ -125,20 +136,34 @@ impl TaskFilter {
     pub fn observe_container_ports(&self, path: &Path) -> Result<Vec<BridgePort>, Error> {
         let links = observe_links(&Netns::open(path)?)?;
         let mut ports = self.observe_ports()?;
-        ports.retain(|port| links.iter().any(|link| peer_of(link) == Some(port.index) && port.peer == Some(link.header.index)));
+        ports.retain(|port| {
+            links.iter().any(|link| {
+                peer_of(link) == Some(port.index) && port.peer == Some(link.header.index)
+            })
+        });
         Ok(ports)
     }
 
-    /// Replaces the rules atomically, unless they are current. A config without tasks and starts removes them.
+    /// Replaces the rules atomically, unless they are current. A config without tasks and starts
+    /// removes them.
     pub fn ensure(&mut self, config: &TaskFilterConfig) -> Result<(), Error> {
         let Self { table, host, loaded } = self;
         host.enter(|| {
             let script = script(table, config, &Bridges::observe(config.vtep)?);
-            let read_generation = || nf_tables::generation().map_err(|source| Error::Run { program: "nftables over netlink", source });
-            let list = || FAMILIES.iter().map(|family| nft::list(family, table)).collect::<Result<Vec<_>, _>>();
+            let read_generation = || {
+                nf_tables::generation()
+                    .map_err(|source| Error::Run { program: "nftables over netlink", source })
+            };
+            let list = || {
+                FAMILIES
+                    .iter()
+                    .map(|family| nft::list(family, table))
+                    .collect::<Result<Vec<_>, _>>()
+            };
             let generation = read_generation()?;
             if let Some(before) = loaded.take().filter(|before| before.script == script)
-                && (before.generation == generation || before.listing.is_some() && before.listing == Some(list()?))
+                && (before.generation == generation
+                    || before.listing.is_some() && before.listing == Some(list()?))
             {
                 *loaded = Some(LoadedRules { generation, ..before });
                 return Ok(());
@@ -147,28 +172,48 @@ impl TaskFilter {
             let listing = config.starts.is_empty().then(list).transpose()?;
             // Any further transaction may have changed the tables before the listing.
             let generation = generation.wrapping_add(1);
-            *loaded = (read_generation()? == generation).then_some(LoadedRules { script, generation, listing });
+            *loaded = (read_generation()? == generation).then_some(LoadedRules {
+                script,
+                generation,
+                listing,
+            });
             Ok(())
         })
     }
 }
 
 fn observe_links(namespace: &Netns) -> Result<Vec<LinkMessage>, Error> {
-    let list = async |kernel: &Kernel| kernel.handle.link().get().execute().try_collect().await.map_err(Error::netlink("list devices"));
+    let list = async |kernel: &Kernel| {
+        kernel
+            .handle
+            .link()
+            .get()
+            .execute()
+            .try_collect()
+            .await
+            .map_err(Error::netlink("list devices"))
+    };
     namespace.enter(|| Kernel::with_connection(list))
 }
 
 fn peer_of(link: &LinkMessage) -> Option<u32> {
-    link.attributes.iter().find_map(|it| if let LinkAttribute::Link(index) = it { Some(*index) } else { None })
+    link.attributes
+        .iter()
+        .find_map(|it| if let LinkAttribute::Link(index) = it { Some(*index) } else { None })
 }
 
 fn script(table: &str, config: &TaskFilterConfig, bridges: &Bridges) -> String {
-    let removal = FAMILIES.map(|family| format!("table {family} {table}\ndelete table {family} {table}\n")).concat();
+    let removal = FAMILIES
+        .map(|family| format!("table {family} {table}\ndelete table {family} {table}\n"))
+        .concat();
     if config.tasks.is_empty() && config.starts.is_empty() {
         return removal;
     }
     let inet = [host_chains(config), task_chains(config, bridges)].concat();
-    format!("{removal}table bridge {table} {{\n{}}}\ntable inet {table} {{\n{inet}}}\n", port_chains(config))
+    format!(
+        "{removal}table bridge {table} {{\n{}}}\ntable inet {table} {{\n{inet}}}\n",
+        port_chains(config)
+    )
 }
 
 fn port_chains(config: &TaskFilterConfig) -> String {
@@ -176,15 +221,29 @@ fn port_chains(config: &TaskFilterConfig) -> String {
     let mut marking = vec!["type filter hook prerouting priority -300; policy accept;".to_owned()];
     let mut bridged = vec!["type filter hook forward priority -200; policy accept;".to_owned()];
     for (has_host_access, mark) in [(false, RESTRICTED_MARK), (true, HOST_ACCESS_MARK)] {
-        let ports = config.tasks.iter().filter(|task| task.has_host_access == has_host_access).flat_map(|task| &task.ports);
-        marking.extend(port_set(ports.clone()).map(|ports| format!("iif {ports} {} accept", set_mark(mark))));
-        bridged.extend(port_set(ports.filter(|port| port.is_on_shared_bridge())).map(|ports| format!("iif {ports} drop")));
+        let ports = config
+            .tasks
+            .iter()
+            .filter(|task| task.has_host_access == has_host_access)
+            .flat_map(|task| &task.ports);
+        marking.extend(
+            port_set(ports.clone()).map(|ports| format!("iif {ports} {} accept", set_mark(mark))),
+        );
+        bridged.extend(
+            port_set(ports.filter(|port| port.is_on_shared_bridge()))
+                .map(|ports| format!("iif {ports} drop")),
+        );
     }
     for PendingStart { earlier_ports, joins_any_bridge } in &config.starts {
-        let is_new = port_set(earlier_ports).map(|ports| format!("iif != {ports}")).unwrap_or_default();
-        marking.push(format!("{is_new} {}", set_mark(if *joins_any_bridge { RESTRICTED_MARK } else { NEW_PORT_MARK })));
-        let neighbours =
-            earlier_ports.iter().filter(|port| port.bridge == GATEWAY_BRIDGE || *joins_any_bridge && port.is_on_shared_bridge());
+        let is_new =
+            port_set(earlier_ports).map(|ports| format!("iif != {ports}")).unwrap_or_default();
+        marking.push(format!(
+            "{is_new} {}",
+            set_mark(if *joins_any_bridge { RESTRICTED_MARK } else { NEW_PORT_MARK })
+        ));
+        let neighbours = earlier_ports.iter().filter(|port| {
+            port.bridge == GATEWAY_BRIDGE || *joins_any_bridge && port.is_on_shared_bridge()
+        });
         bridged.extend(port_set(neighbours).map(|ports| format!("{is_new} oif {ports} drop")));
     }
     let mut text = String::new();
@@ -196,14 +255,19 @@ fn port_chains(config: &TaskFilterConfig) -> String {
 /// Builds the chain `to_hosts`, which drops the packets to closed ports and to metadata.
 fn host_chains(config: &TaskFilterConfig) -> String {
     let mut text = String::new();
-    for (name, ports) in [("set mesh_ports", &config.mesh_ports), ("set local_ports", &config.local_ports)] {
-        let ports = Vec::from_iter(ports.iter().map(|(protocol, port)| format!("{protocol} . {port}")));
+    for (name, ports) in
+        [("set mesh_ports", &config.mesh_ports), ("set local_ports", &config.local_ports)]
+    {
+        let ports =
+            Vec::from_iter(ports.iter().map(|(protocol, port)| format!("{protocol} . {port}")));
         block(&mut text, name, &with_elements("type inet_proto . inet_service", &ports));
     }
     let mut rules = vec![
         "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } return".to_owned(),
         // A task without an overlay network sends its queries to the host's DNS servers itself.
-        format!("iifgroup != {HOST_UPLINK_GROUP} iifname != \"{GATEWAY_BRIDGE}\" meta l4proto {{ tcp, udp }} th dport 53 return"),
+        format!(
+            "iifgroup != {HOST_UPLINK_GROUP} iifname != \"{GATEWAY_BRIDGE}\" meta l4proto {{ tcp, udp }} th dport 53 return"
+        ),
         format!("ip daddr {{ {METADATA_IPV4} }} drop"),
         format!("ip6 daddr {{ {METADATA_IPV6} }} drop"),
         "fib daddr type { broadcast, multicast, anycast } drop".into(),
@@ -212,11 +276,23 @@ fn host_chains(config: &TaskFilterConfig) -> String {
         "fib daddr type local drop".into(),
     ];
     for (family, kind, is_ipv4) in [("ip", "ipv4_addr", true), ("ip6", "ipv6_addr", false)] {
-        let hosts = Vec::from_iter(config.hosts.iter().filter(|host| host.is_ipv4() == is_ipv4).map(IpAddr::to_string));
-        block(&mut text, &format!("set hosts_{family}"), &with_elements(&format!("type {kind}"), &hosts));
+        let hosts = Vec::from_iter(
+            config.hosts.iter().filter(|host| host.is_ipv4() == is_ipv4).map(IpAddr::to_string),
+        );
+        block(
+            &mut text,
+            &format!("set hosts_{family}"),
+            &with_elements(&format!("type {kind}"), &hosts),
+        );
         let ports = config.host_ports.iter().filter(|(host, ..)| host.is_ipv4() == is_ipv4);
-        let ports = Vec::from_iter(ports.map(|(host, protocol, port)| format!("{host} . {protocol} . {port}")));
-        block(&mut text, &format!("set ports_{family}"), &with_elements(&format!("type {kind} . inet_proto . inet_service"), &ports));
+        let ports = Vec::from_iter(
+            ports.map(|(host, protocol, port)| format!("{host} . {protocol} . {port}")),
+        );
+        block(
+            &mut text,
+            &format!("set ports_{family}"),
+            &with_elements(&format!("type {kind} . inet_proto . inet_service"), &ports),
+        );
         rules.push(format!("{family} daddr . meta l4proto . th dport @ports_{family} return"));
         rules.push(format!("{family} daddr @hosts_{family} drop"));
     }
@@ -230,25 +306,43 @@ fn task_chains(config: &TaskFilterConfig, bridges: &Bridges) -> String {
         "ct direction reply return".to_owned(),
         "fib daddr type { local, multicast } return".into(),
         // Any other bridge is a network to which the task is attached.
-        format!("iifname != \"{GATEWAY_BRIDGE}\" iifname != \"{DEFAULT_BRIDGE}\" fib daddr . iif oif != 0 return"),
+        format!(
+            "iifname != \"{GATEWAY_BRIDGE}\" iifname != \"{DEFAULT_BRIDGE}\" fib daddr . iif oif != 0 return"
+        ),
     ];
     to_containers.extend(bridges.drop_rules("fib daddr oifname"));
     block(&mut text, "chain to_containers", &to_containers);
-    block(&mut text, "chain restricted", &["ct direction reply return", "jump to_hosts", "jump to_containers"].map(str::to_owned));
+    block(
+        &mut text,
+        "chain restricted",
+        &["ct direction reply return", "jump to_hosts", "jump to_containers"].map(str::to_owned),
+    );
     // The priority is after conntrack and before the operator's own marks.
     let mut senders = vec![
         "type filter hook prerouting priority -190; policy accept;".to_owned(),
         format!("meta mark & {NEW_PORT_MARK:#x} != 0 iifname \"{GATEWAY_BRIDGE}\" jump restricted"),
     ];
-    for (has_host_access, mark, chain) in [(false, RESTRICTED_MARK, "restricted"), (true, HOST_ACCESS_MARK, "to_containers")] {
+    for (has_host_access, mark, chain) in
+        [(false, RESTRICTED_MARK, "restricted"), (true, HOST_ACCESS_MARK, "to_containers")]
+    {
         senders.push(format!("meta mark & {mark:#x} != 0 jump {chain}"));
-        let addresses = config.tasks.iter().filter(|task| task.has_host_access == has_host_access).flat_map(|task| &task.ingress_addresses);
+        let addresses = config
+            .tasks
+            .iter()
+            .filter(|task| task.has_host_access == has_host_access)
+            .flat_map(|task| &task.ingress_addresses);
         for (family, is_ipv4) in [("ip", true), ("ip6", false)] {
-            let sources = anonymous_set(addresses.clone().filter(|address| address.is_ipv4() == is_ipv4));
-            senders.extend(sources.map(|sources| format!("iifgroup {HOST_UPLINK_GROUP} {family} saddr {sources} jump {chain}")));
+            let sources =
+                anonymous_set(addresses.clone().filter(|address| address.is_ipv4() == is_ipv4));
+            senders.extend(sources.map(|sources| {
+                format!("iifgroup {HOST_UPLINK_GROUP} {family} saddr {sources} jump {chain}")
+            }));
         }
     }
-    senders.push(format!("meta mark set meta mark & {:#x}", !(RESTRICTED_MARK | HOST_ACCESS_MARK | NEW_PORT_MARK)));
+    senders.push(format!(
+        "meta mark set meta mark & {:#x}",
+        !(RESTRICTED_MARK | HOST_ACCESS_MARK | NEW_PORT_MARK)
+    ));
     block(&mut text, "chain senders", &senders);
     text
 }

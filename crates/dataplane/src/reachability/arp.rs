@@ -1,8 +1,9 @@
 //! Probes other nodes with ARP on the VXLAN device of a network.
 //!
-//! The request asks one node for its gateway address, and that node's kernel replies. Both frames take the way of the tasks' packets. The
-//! sender's address is 0.0.0.0 (RFC 5227), so the reply needs no route and creates no neighbour entry. A task can neither see nor forge
-//! these frames, because the namespace routes.
+//! The request asks one node for its gateway address, and that node's kernel replies. Both frames
+//! take the way of the tasks' packets. The sender's address is 0.0.0.0 (RFC 5227), so the reply
+//! needs no route and creates no neighbour entry. A task can neither see nor forge these frames,
+//! because the namespace routes.
 
 use std::io::{self, Read as _};
 use std::net::Ipv4Addr;
@@ -16,7 +17,8 @@ use crate::names::{VXLAN, node_mac};
 /// The Ethernet type of ARP, and the header of a request for an IPv4 address.
 const REQUEST_HEADER: [u8; 10] = [8, 6, 0, 1, 8, 0, 6, 4, 0, 1];
 const OPERATION_OFFSET: u32 = 20;
-/// Holds the replies of thousands of nodes, and the probes that wait in the kernel for dead neighbours.
+/// Holds the replies of thousands of nodes, and the probes that wait in the kernel for dead
+/// neighbours.
 const BUFFER_BYTES: usize = 8 << 20;
 /// Further replies wait for the next call, so a flood cannot hold the caller.
 const REPLIES_MAX: usize = 1 << 14;
@@ -37,8 +39,10 @@ impl ArpSocket {
             SockFilter::new(0x06, 0, 0, 0),
         ])?;
         // The root of a user namespace cannot exceed the system's limits.
-        setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES).or_else(|_| socket.set_recv_buffer_size(BUFFER_BYTES))?;
-        setsockopt(&socket, sockopt::SndBufForce, &BUFFER_BYTES).or_else(|_| socket.set_send_buffer_size(BUFFER_BYTES))?;
+        setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES)
+            .or_else(|_| socket.set_recv_buffer_size(BUFFER_BYTES))?;
+        setsockopt(&socket, sockopt::SndBufForce, &BUFFER_BYTES)
+            .or_else(|_| socket.set_send_buffer_size(BUFFER_BYTES))?;
         let mut storage = SockAddrStorage::zeroed();
         // SAFETY: `sockaddr_ll` is an address type of Linux, and zero is valid for all its fields.
         let address = unsafe { storage.view_as::<libc::sockaddr_ll>() };
@@ -46,14 +50,21 @@ impl ArpSocket {
         address.sll_protocol = (libc::ETH_P_ARP as u16).to_be();
         address.sll_ifindex = index.cast_signed();
         // SAFETY: the family and the length are those of the address in `storage`.
-        socket.bind(&unsafe { SockAddr::new(storage, size_of::<libc::sockaddr_ll>() as libc::socklen_t) })?;
+        socket.bind(&unsafe {
+            SockAddr::new(storage, size_of::<libc::sockaddr_ll>() as libc::socklen_t)
+        })?;
         Ok(Self(socket))
     }
 
     /// `from` and `to` are data path indexes.
     pub(super) fn send_request(&self, from: u16, to: u16, gateway: Ipv4Addr) -> io::Result<()> {
         let own = node_mac(from);
-        self.0.send(&[&node_mac(to)[..], &own, &REQUEST_HEADER, &own, &[0; 10], &gateway.octets()].concat()).map(drop)
+        self.0
+            .send(
+                &[&node_mac(to)[..], &own, &REQUEST_HEADER, &own, &[0; 10], &gateway.octets()]
+                    .concat(),
+            )
+            .map(drop)
     }
 
     /// Returns the indexes of the nodes that have replied since the previous call.

@@ -27,32 +27,58 @@ pub enum Reachability {
 /// The paths that are not [`Reachability::Reachable`].
 pub type AvoidedPaths = BTreeMap<DataPath, Reachability>;
 
-/// Returns the backends of one service that receive new connections. The result is empty only if `backends` is.
-pub fn most_reachable<T>(backends: impl Iterator<Item = T> + Clone, reachability: impl Fn(&T) -> Reachability) -> impl Iterator<Item = T> {
+/// Returns the backends of one service that receive new connections. The result is empty only if
+/// `backends` is.
+pub fn most_reachable<T>(
+    backends: impl Iterator<Item = T> + Clone,
+    reachability: impl Fn(&T) -> Reachability,
+) -> impl Iterator<Item = T> {
     let best = backends.clone().map(|backend| reachability(&backend)).min();
     backends.filter(move |backend| Some(reachability(backend)) == best)
 }
 
 impl DesiredState {
-    /// Removes the backends behind `avoided` from the VIPs and the published ports, and marks their flows as stale. The routes stay.
+    /// Removes the backends behind `avoided` from the VIPs and the published ports, and marks their
+    /// flows as stale. The routes stay.
     pub fn avoid(&mut self, avoided: &AvoidedPaths) {
         for (id, network) in self.networks.iter_mut().filter(|_| !avoided.is_empty()) {
-            let of_node = |node: u16| avoided.get(&DataPath { node, is_encrypted: network.encrypted }).copied().unwrap_or_default();
-            let of_task = |task: &IpAddr| network.remote.get(task).copied().map(of_node).unwrap_or_default();
-            let ports = self.mesh.iter_mut().filter(|mesh| mesh.network == *id).flat_map(|mesh| mesh.ports.values_mut());
+            let of_node = |node: u16| {
+                avoided
+                    .get(&DataPath { node, is_encrypted: network.encrypted })
+                    .copied()
+                    .unwrap_or_default()
+            };
+            let of_task =
+                |task: &IpAddr| network.remote.get(task).copied().map(of_node).unwrap_or_default();
+            let ports = self
+                .mesh
+                .iter_mut()
+                .filter(|mesh| mesh.network == *id)
+                .flat_map(|mesh| mesh.ports.values_mut());
             let mut in_service = BTreeSet::<IpAddr>::new();
             let mut kept = BTreeSet::<IpAddr>::new();
-            for backends in network.services.values_mut().chain(ports.map(|port| &mut port.backends)) {
+            for backends in
+                network.services.values_mut().chain(ports.map(|port| &mut port.backends))
+            {
                 in_service.extend(&*backends);
                 *backends = most_reachable(backends.iter().copied(), of_task).collect();
                 kept.extend(&*backends);
             }
             let stale_flows = |task: &IpAddr| match of_task(task) {
                 Reachability::Reachable => None,
-                Reachability::Unreachable if !in_service.contains(task) => Some((*task, StaleFlows::All)),
-                Reachability::Recovering | Reachability::Unreachable => Some((*task, StaleFlows::Unconnected)),
+                Reachability::Unreachable if !in_service.contains(task) => {
+                    Some((*task, StaleFlows::All))
+                }
+                Reachability::Recovering | Reachability::Unreachable => {
+                    Some((*task, StaleFlows::Unconnected))
+                }
             };
-            network.stale_flows = network.remote.keys().filter(|task| !kept.contains(task)).filter_map(stale_flows).collect();
+            network.stale_flows = network
+                .remote
+                .keys()
+                .filter(|task| !kept.contains(task))
+                .filter_map(stale_flows)
+                .collect();
         }
     }
 }
@@ -63,7 +89,9 @@ mod tests {
 
     #[test]
     fn a_service_keeps_the_best_backends_that_it_has() {
-        let choose = |backends: &[Reachability]| Vec::from_iter(most_reachable(0..backends.len(), |index| backends[*index]));
+        let choose = |backends: &[Reachability]| {
+            Vec::from_iter(most_reachable(0..backends.len(), |index| backends[*index]))
+        };
         assert_eq!(choose(&[Unreachable, Reachable, Recovering, Reachable]), [1, 3]);
         assert_eq!(choose(&[Unreachable, Recovering]), [1]);
         assert_eq!(choose(&[Unreachable, Unreachable]), [0, 1]);

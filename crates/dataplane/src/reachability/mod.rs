@@ -1,12 +1,16 @@
-//! Detects the nodes that this node cannot reach, without a manager and without the agents of those nodes.
+//! Detects the nodes that this node cannot reach, without a manager and without the agents of those
+//! nodes.
 //!
-//! The kernel lists the nodes that have recently been sent traffic (`netfilter/peer_usage.rs`). A thread (`monitor`) probes only these,
-//! with ARP inside a shared network (`arp`). `detector` judges the replies, and `avoidance` removes the backends.
+//! The kernel lists the nodes that have recently been sent traffic (`netfilter/peer_usage.rs`). A
+//! thread (`monitor`) probes only these, with ARP inside a shared network (`arp`). `detector`
+//! judges the replies, and `avoidance` removes the backends.
 //!
 //! Invariants:
-//! - Only the reply to a probe proves a path. Other packets from a node also arrive when the way there is broken.
+//! - Only the reply to a probe proves a path. Other packets from a node also arrive when the way
+//!   there is broken.
 //! - A node that cannot send its probes avoids no node.
-//! - A service keeps all backends of the best [`Reachability`] that it has, so it never loses the last one.
+//! - A service keeps all backends of the best [`Reachability`] that it has, so it never loses the
+//!   last one.
 
 mod arp;
 mod avoidance;

@@ -1,4 +1,5 @@
-//! Runs the failure detectors on a thread of their own, so that neither a pass nor a busy runtime delays the probes.
+//! Runs the failure detectors on a thread of their own, so that neither a pass nor a busy runtime
+//! delays the probes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, btree_map::Entry};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -23,7 +24,8 @@ const NETWORKS_MAX: usize = 3;
 pub struct ProbeTarget {
     /// The ids of the networks that both nodes have, the most certain first.
     pub networks: Vec<String>,
-    /// Whether a task of the node is in service. Only then is an avoided node probed without traffic.
+    /// Whether a task of the node is in service. Only then is an avoided node probed without
+    /// traffic.
     pub has_backends: bool,
 }
 
@@ -36,7 +38,8 @@ pub struct PeerStatus {
     pub error: Option<String>,
 }
 
-/// Probes the nodes that this node sends traffic to. Its thread runs only while there are targets, and ends after a drop.
+/// Probes the nodes that this node sends traffic to. Its thread runs only while there are targets,
+/// and ends after a drop.
 #[derive(Debug)]
 pub struct PeerMonitor {
     prefix: Prefix,
@@ -56,7 +59,11 @@ impl PeerMonitor {
     }
 
     /// Replaces the targets. Call it after each pass, with the state of that pass. Blocks briefly.
-    pub fn set_targets(&mut self, desired: &DesiredState, targets: BTreeMap<DataPath, ProbeTarget>) -> Result<(), Error> {
+    pub fn set_targets(
+        &mut self,
+        desired: &DesiredState,
+        targets: BTreeMap<DataPath, ProbeTarget>,
+    ) -> Result<(), Error> {
         let plan = ProbePlan::new(desired, targets);
         match &self.running {
             _ if plan.targets.is_empty() => self.stop(),
@@ -67,14 +74,20 @@ impl PeerMonitor {
                 let status_tx = self.status_tx.clone();
                 let run = move || prober.run(plan_rx, &status_tx);
                 // A thread inherits the namespace of its parent.
-                let thread = self.host.enter(|| thread::Builder::new().name("peer-monitor".into()).spawn(run).map_err(Error::Probe))?;
+                let thread = self.host.enter(|| {
+                    thread::Builder::new()
+                        .name("peer-monitor".into())
+                        .spawn(run)
+                        .map_err(Error::Probe)
+                })?;
                 self.running = Some((plan_tx, thread));
             }
         }
         Ok(())
     }
 
-    /// Closes the sockets, which keep namespaces alive, and avoids no node any more. Blocks briefly.
+    /// Closes the sockets, which keep namespaces alive, and avoids no node any more. Blocks
+    /// briefly.
     pub fn stop(&mut self) {
         let Some((plan_tx, thread)) = self.running.take() else { return };
         drop(plan_tx);
@@ -98,7 +111,8 @@ struct ProbePlan {
     vtep: IpAddr,
     data_port: u16,
     targets: BTreeMap<DataPath, ProbeTarget>,
-    /// The indexes of the targets by the destination of their VXLAN packets, for plain and for encrypted networks.
+    /// The indexes of the targets by the destination of their VXLAN packets, for plain and for
+    /// encrypted networks.
     nodes_by_vtep: BTreeMap<bool, HashMap<IpAddr, u16>>,
     /// By network id. `None` for a transit network, where each node has its own address.
     gateways: BTreeMap<String, Option<Ipv4Addr>>,
@@ -112,8 +126,12 @@ impl ProbePlan {
         targets.retain(|path, target| {
             target.networks.retain(|id| desired.networks.contains_key(id));
             target.networks.truncate(NETWORKS_MAX);
-            let Some(peer) = desired.nodes.get(&path.node).filter(|_| !target.networks.is_empty()) else { return false };
-            // A host that joins again is a new node at the same address. Its traffic says nothing about the former node.
+            let Some(peer) = desired.nodes.get(&path.node).filter(|_| !target.networks.is_empty())
+            else {
+                return false;
+            };
+            // A host that joins again is a new node at the same address. Its traffic says nothing
+            // about the former node.
             if holders[&peer.vtep] > 1 && !target.has_backends {
                 return false;
             }
@@ -122,11 +140,19 @@ impl ProbePlan {
             true
         });
         let gateways = desired.networks.iter().map(|(id, network)| {
-            let gateway =
-                network.subnets.iter().find_map(|subnet| if let IpAddr::V4(gateway) = subnet.gateway { Some(gateway) } else { None });
+            let gateway = network.subnets.iter().find_map(|subnet| {
+                if let IpAddr::V4(gateway) = subnet.gateway { Some(gateway) } else { None }
+            });
             (id.clone(), gateway.filter(|_| !matches!(network.transit, TransitRole::Transit(_))))
         });
-        Self { node: desired.node, vtep: desired.vtep, data_port: desired.data_port, targets, nodes_by_vtep, gateways: gateways.collect() }
+        Self {
+            node: desired.node,
+            vtep: desired.vtep,
+            data_port: desired.data_port,
+            targets,
+            nodes_by_vtep,
+            gateways: gateways.collect(),
+        }
     }
 }
 
@@ -158,7 +184,11 @@ impl Prober {
         }
     }
 
-    fn run(mut self, mut plan_rx: watch::Receiver<ProbePlan>, status_tx: &watch::Sender<PeerStatus>) {
+    fn run(
+        mut self,
+        mut plan_rx: watch::Receiver<ProbePlan>,
+        status_tx: &watch::Sender<PeerStatus>,
+    ) {
         let mut plan = plan_rx.borrow_and_update().clone();
         while let Ok(has_changed) = plan_rx.has_changed() {
             if has_changed {
@@ -170,8 +200,13 @@ impl Prober {
                 self.error = None;
             }
             self.tick(&plan);
-            let states = self.detectors.iter().map(|(path, detector)| (*path, detector.reachability));
-            publish(status_tx, states.filter(|(_, state)| *state != Reachability::Reachable).collect(), self.error.clone());
+            let states =
+                self.detectors.iter().map(|(path, detector)| (*path, detector.reachability));
+            publish(
+                status_tx,
+                states.filter(|(_, state)| *state != Reachability::Reachable).collect(),
+                self.error.clone(),
+            );
             // A late tick is never made up for, so each probe has a whole tick for its reply.
             thread::park_timeout(TICK);
         }
@@ -186,15 +221,21 @@ impl Prober {
         let mut due = Vec::new();
         self.detectors.retain(|path, detector| {
             let ProbeTarget { networks, has_backends } = &plan.targets[path];
-            let observed =
-                Observation { is_in_use: in_use.contains(path), has_replied: replied.contains(path), has_backends: *has_backends };
-            due.extend(detector.tick(observed).map(|kind| (*path, if kind == ProbeKind::Regular { &networks[..1] } else { networks })));
+            let observed = Observation {
+                is_in_use: in_use.contains(path),
+                has_replied: replied.contains(path),
+                has_backends: *has_backends,
+            };
+            due.extend(detector.tick(observed).map(|kind| {
+                (*path, if kind == ProbeKind::Regular { &networks[..1] } else { networks })
+            }));
             !detector.is_idle()
         });
         for (path, networks) in due {
             for network in networks {
                 if let Err(error) = self.send_probe(plan, path, network) {
-                    // The next probe opens a new socket, because a pass may have replaced the device.
+                    // The next probe opens a new socket, because a pass may have replaced the
+                    // device.
                     self.sockets.remove(network);
                     self.unprobed.extend((*network == networks[0]).then_some(path));
                     self.error = Some(chain(&format!("network {network}"), &error));
@@ -207,7 +248,11 @@ impl Prober {
         let mut in_use = Vec::new();
         for (&is_encrypted, nodes) in &plan.nodes_by_vtep {
             match self.read_vteps(plan, is_encrypted) {
-                Ok(vteps) => in_use.extend(vteps.iter().filter_map(|vtep| Some(DataPath { node: *nodes.get(vtep)?, is_encrypted }))),
+                Ok(vteps) => {
+                    in_use.extend(vteps.iter().filter_map(|vtep| {
+                        Some(DataPath { node: *nodes.get(vtep)?, is_encrypted })
+                    }))
+                }
                 Err(error) => {
                     self.readers.remove(&is_encrypted);
                     self.error = Some(chain("the list of the nodes in use", &error));
@@ -231,12 +276,14 @@ impl Prober {
         reader.read().map_err(Error::Probe)
     }
 
-    /// Looks up the route to one node per tick, which sends nothing. VXLAN drops a packet without a route before nftables can record it.
+    /// Looks up the route to one node per tick, which sends nothing. VXLAN drops a packet without a
+    /// route before nftables can record it.
     fn find_unrouted(&self, plan: &ProbePlan) -> Option<DataPath> {
         let nodes = plan.nodes_by_vtep.get(&false)?;
         let (vtep, node) = nodes.iter().nth(self.ticks % nodes.len())?;
         let path = DataPath { node: *node, is_encrypted: false };
-        let connect = || UdpSocket::bind((plan.vtep, 0))?.connect(SocketAddr::new(*vtep, plan.data_port));
+        let connect =
+            || UdpSocket::bind((plan.vtep, 0))?.connect(SocketAddr::new(*vtep, plan.data_port));
         (plan.targets[&path].has_backends && connect().is_err()).then_some(path)
     }
 
@@ -244,16 +291,28 @@ impl Prober {
     fn receive_replies(&mut self) -> BTreeSet<DataPath> {
         let mut replied = std::mem::take(&mut self.unprobed);
         self.sockets.retain(|_, (socket, is_encrypted)| {
-            let nodes = socket.receive_replies().inspect_err(|error| tracing::debug!(%error, "the monitor reopens its socket"));
-            replied.extend(nodes.iter().flatten().map(|node| DataPath { node: *node, is_encrypted: *is_encrypted }));
+            let nodes = socket
+                .receive_replies()
+                .inspect_err(|error| tracing::debug!(%error, "the monitor reopens its socket"));
+            replied.extend(
+                nodes
+                    .iter()
+                    .flatten()
+                    .map(|node| DataPath { node: *node, is_encrypted: *is_encrypted }),
+            );
             nodes.is_ok()
         });
         replied
     }
 
     fn send_probe(&mut self, plan: &ProbePlan, path: DataPath, network: &str) -> Result<(), Error> {
-        if self.sockets.get(network).is_none_or(|(_, is_encrypted)| *is_encrypted != path.is_encrypted) {
-            let namespace = Netns::of_network(self.prefix, network)?.ok_or_else(|| Error::NoNetwork(network.into()))?;
+        if self
+            .sockets
+            .get(network)
+            .is_none_or(|(_, is_encrypted)| *is_encrypted != path.is_encrypted)
+        {
+            let namespace = Netns::of_network(self.prefix, network)?
+                .ok_or_else(|| Error::NoNetwork(network.into()))?;
             let socket = namespace.enter(|| ArpSocket::open().map_err(Error::Probe))?;
             self.sockets.insert(network.to_owned(), (socket, path.is_encrypted));
         }

@@ -22,43 +22,62 @@ const ECHO_BYTES_MIN: usize = 16;
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
 
-/// Fails if a tunnel could not start on `port`. A tunnel that the agent has tried to start is not tested again. Blocks.
+/// Fails if a tunnel could not start on `port`. A tunnel that the agent has tried to start is not
+/// tested again. Blocks.
 pub fn check_tunnel_support(prefix: Prefix, port: u16) -> Result<(), Error> {
     if Netns::find(&prefix.tunnel())?.is_some() {
         return Ok(());
     }
-    std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(Error::tunnel(&format!("listen on UDP {port}")))?;
+    std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
+        .map_err(Error::tunnel(&format!("listen on UDP {port}")))?;
     Netns::run_in_current(|| {
-        unshare(CloneFlags::CLONE_NEWNET).map_err(|errno| Error::Run { program: "unshare", source: errno.into() })?;
+        unshare(CloneFlags::CLONE_NEWNET)
+            .map_err(|errno| Error::Run { program: "unshare", source: errno.into() })?;
         tun::open(TUNNEL).map(drop).or_else(|_| {
             let failed = Error::netlink("create a TUN or a WireGuard device");
             Kernel::with_connection(async |kernel| {
-                kernel.handle.link().add(LinkWireguard::new(TUNNEL).build()).execute().await.map_err(failed)
+                kernel
+                    .handle
+                    .link()
+                    .add(LinkWireguard::new(TUNNEL).build())
+                    .execute()
+                    .await
+                    .map_err(failed)
             })
         })
     })
 }
 
-/// Sends ICMP echo requests through the tunnel. Unlike a [`Probe`](crate::Probe), they pass a NAT that the tunnel has opened.
+/// Sends ICMP echo requests through the tunnel. Unlike a [`Probe`](crate::Probe), they pass a NAT
+/// that the tunnel has opened.
 #[derive(Debug)]
 pub struct TunnelPinger(UdpSocket);
 
 impl TunnelPinger {
     /// Blocks briefly, and needs a tokio runtime. The socket keeps the tunnel's namespace alive.
     pub fn open(prefix: Prefix) -> Result<Self, Error> {
-        let namespace = Netns::find(&prefix.tunnel())?.ok_or_else(|| Error::NoNetwork(TUNNEL.into()))?;
-        let socket =
-            namespace.enter(|| Socket::new(Domain::IPV4, Type::RAW.nonblocking(), Some(Protocol::ICMPV4)).map_err(Error::Probe))?;
+        let namespace =
+            Netns::find(&prefix.tunnel())?.ok_or_else(|| Error::NoNetwork(TUNNEL.into()))?;
+        let socket = namespace.enter(|| {
+            Socket::new(Domain::IPV4, Type::RAW.nonblocking(), Some(Protocol::ICMPV4))
+                .map_err(Error::Probe)
+        })?;
         UdpSocket::from_std(socket.into()).map(Self).map_err(Error::Probe)
     }
 
     /// `node` is a data path index. `packet_bytes` includes [`TUNNEL_BYTES`].
     pub async fn send(&self, node: u16, id: u64, packet_bytes: u16) -> io::Result<()> {
         let mut echo = [[ECHO_REQUEST, 0, 0, 0, 0, 0, 0, 0], id.to_be_bytes()].concat();
-        let sum: u32 = echo.chunks(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]]))).sum();
+        let sum: u32 =
+            echo.chunks(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]]))).sum();
         // The remainder is the one's complement sum of RFC 1071.
         echo[2..4].copy_from_slice(&(!(sum % 0xffff)).to_be_bytes()[2..]);
-        echo.resize(usize::from(packet_bytes.saturating_sub(TUNNEL_BYTES)).saturating_sub(IP_HEADER_BYTES).max(ECHO_BYTES_MIN), 0);
+        echo.resize(
+            usize::from(packet_bytes.saturating_sub(TUNNEL_BYTES))
+                .saturating_sub(IP_HEADER_BYTES)
+                .max(ECHO_BYTES_MIN),
+            0,
+        );
         self.0.send_to(&echo, (tunnel_address(node), 0)).await.map(drop)
     }
 
@@ -66,9 +85,15 @@ impl TunnelPinger {
     pub async fn receive(&self) -> io::Result<(u64, u16)> {
         let mut packet = [0; IP_HEADER_BYTES + ECHO_BYTES_MIN];
         loop {
-            if self.0.recv(&mut packet).await? == packet.len() && packet[IP_HEADER_BYTES] == ECHO_REPLY {
-                let id = u64::from_be_bytes(*packet.last_chunk().expect("the buffer ends with the id"));
-                return Ok((id, u16::from_be_bytes([packet[2], packet[3]]).saturating_add(TUNNEL_BYTES)));
+            if self.0.recv(&mut packet).await? == packet.len()
+                && packet[IP_HEADER_BYTES] == ECHO_REPLY
+            {
+                let id =
+                    u64::from_be_bytes(*packet.last_chunk().expect("the buffer ends with the id"));
+                return Ok((
+                    id,
+                    u16::from_be_bytes([packet[2], packet[3]]).saturating_add(TUNNEL_BYTES),
+                ));
             }
         }
     }

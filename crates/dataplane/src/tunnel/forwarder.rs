@@ -1,7 +1,9 @@
-//! Forwards packets between a TUN device and a UDP socket, using boringtun's WireGuard implementation.
+//! Forwards packets between a TUN device and a UDP socket, using boringtun's WireGuard
+//! implementation.
 //!
-//! Three threads encrypt, decrypt and run the timers. They keep no queues; the kernel drops packets under overload. A packet reaches the
-//! device only if a peer's key authenticates it and it goes from that peer's tunnel address to this node's.
+//! Three threads encrypt, decrypt and run the timers. They keep no queues; the kernel drops packets
+//! under overload. A packet reaches the device only if a peer's key authenticates it and it goes
+//! from that peer's tunnel address to this node's.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -57,7 +59,10 @@ struct ForwarderState {
 
 impl std::fmt::Debug for ForwarderState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ForwarderState").field("own", &self.own).field("socket", &self.socket).finish_non_exhaustive()
+        f.debug_struct("ForwarderState")
+            .field("own", &self.own)
+            .field("socket", &self.socket)
+            .finish_non_exhaustive()
     }
 }
 
@@ -88,7 +93,12 @@ impl Peer {
 }
 
 impl Forwarder {
-    pub(super) fn start(key: &PrivateKey, own: Ipv4Addr, device: File, socket: UdpSocket) -> io::Result<Self> {
+    pub(super) fn start(
+        key: &PrivateKey,
+        own: Ipv4Addr,
+        device: File,
+        socket: UdpSocket,
+    ) -> io::Result<Self> {
         let public = PublicKey::from(&key.secret());
         socket.set_nonblocking(true)?;
         let shared = Arc::new(ForwarderState {
@@ -104,19 +114,27 @@ impl Forwarder {
         });
         let (stop, stopped) = UnixStream::pair()?;
         let mut forwarder = Self { shared, stop: Some(stop), threads: Vec::new() };
-        for (name, work) in [("encrypt", encrypt as fn(&ForwarderState, &UnixStream)), ("decrypt", decrypt), ("tunnel-timer", run_timers)] {
+        for (name, work) in [
+            ("encrypt", encrypt as fn(&ForwarderState, &UnixStream)),
+            ("decrypt", decrypt),
+            ("tunnel-timer", run_timers),
+        ] {
             let shared = Arc::clone(&forwarder.shared);
             let stopped = stopped.try_clone()?;
-            forwarder.threads.push(thread::Builder::new().name(name.into()).spawn(move || work(&shared, &stopped))?);
+            forwarder.threads.push(
+                thread::Builder::new().name(name.into()).spawn(move || work(&shared, &stopped))?,
+            );
         }
         Ok(forwarder)
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        !self.shared.is_broken.load(Ordering::Relaxed) && self.threads.iter().all(|thread| !thread.is_finished())
+        !self.shared.is_broken.load(Ordering::Relaxed)
+            && self.threads.iter().all(|thread| !thread.is_finished())
     }
 
-    /// Replaces the peers. Unchanged peers keep their sessions. Returns the numbers of added and of removed peers.
+    /// Replaces the peers. Unchanged peers keep their sessions. Returns the numbers of added and of
+    /// removed peers.
     pub(super) fn set_peers(&self, desired: &BTreeMap<u16, TunnelPeer>) -> (usize, usize) {
         let shared = &self.shared;
         let mut added = Vec::new();
@@ -162,11 +180,25 @@ impl Drop for Forwarder {
 impl ForwarderState {
     fn peer(&self, address: Ipv4Addr, config: TunnelPeer) -> Peer {
         // A peer index has 24 bits, which do not wrap within the lifetime of a process.
-        let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff).expect("24 bits");
+        let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff)
+            .expect("24 bits");
         let key = self.key.clone();
         let other = PublicKey::from(config.public_key);
-        let tunn = Tunn::new(key, other, None, config.keepalive_seconds(), index, Some(Arc::clone(&self.limiter)));
-        Peer { address, config, index, tunn: Mutex::new(tunn), endpoint: Mutex::new(config.endpoint) }
+        let tunn = Tunn::new(
+            key,
+            other,
+            None,
+            config.keepalive_seconds(),
+            index,
+            Some(Arc::clone(&self.limiter)),
+        );
+        Peer {
+            address,
+            config,
+            index,
+            tunn: Mutex::new(tunn),
+            endpoint: Mutex::new(config.endpoint),
+        }
     }
 
     fn find(&self, find: impl FnOnce(&Peers) -> Option<&Arc<Peer>>) -> Option<Arc<Peer>> {
@@ -229,8 +261,14 @@ impl ForwarderState {
         }
     }
 
-    /// Identifies the peer that sent a handshake initiation. This is expensive and therefore rate-limited.
-    fn find_initiator(&self, datagram: &[u8], from: SocketAddr, out: &mut [u8]) -> Option<Arc<Peer>> {
+    /// Identifies the peer that sent a handshake initiation. This is expensive and therefore
+    /// rate-limited.
+    fn find_initiator(
+        &self,
+        datagram: &[u8],
+        from: SocketAddr,
+        out: &mut [u8],
+    ) -> Option<Arc<Peer>> {
         match self.limiter.verify_packet(Some(from.ip()), datagram, out) {
             Ok(Packet::HandshakeInit(init)) => {
                 let half = parse_handshake_anon(&self.key, &self.public, &init).ok()?;
@@ -253,7 +291,9 @@ impl ForwarderState {
 
 /// The exchange of a cookie proves no identity.
 fn is_authenticated(datagram: &[u8], result: &TunnResult<'_>) -> bool {
-    let is_cookie = |packet: &[u8]| matches!(Tunn::parse_incoming_packet(packet), Ok(Packet::PacketCookieReply(_)));
+    let is_cookie = |packet: &[u8]| {
+        matches!(Tunn::parse_incoming_packet(packet), Ok(Packet::PacketCookieReply(_)))
+    };
     match result {
         TunnResult::WriteToNetwork(response) => !is_cookie(response),
         TunnResult::Done => !is_cookie(datagram),
@@ -264,7 +304,8 @@ fn is_authenticated(datagram: &[u8], result: &TunnResult<'_>) -> bool {
 
 /// Waits until there is something to read, and returns false when it is time to stop.
 fn wait(readable: BorrowedFd<'_>, stopped: &UnixStream) -> bool {
-    let mut fds = [PollFd::new(readable, PollFlags::POLLIN), PollFd::new(stopped.as_fd(), PollFlags::POLLIN)];
+    let mut fds =
+        [PollFd::new(readable, PollFlags::POLLIN), PollFd::new(stopped.as_fd(), PollFlags::POLLIN)];
     loop {
         match poll(&mut fds, PollTimeout::NONE) {
             Ok(_) => return fds[1].revents().is_none_or(|events| events.is_empty()),
@@ -321,12 +362,20 @@ fn run_timers(shared: &ForwarderState, stopped: &UnixStream) {
             Ok(_) | Err(_) => return,
         }
         shared.limiter.reset_count();
-        let peers: Vec<_> = shared.peers.read().unwrap_or_else(PoisonError::into_inner).by_address.values().cloned().collect();
+        let peers: Vec<_> = shared
+            .peers
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .by_address
+            .values()
+            .cloned()
+            .collect();
         for peer in peers {
             // Idle sessions expire here. The next packet starts a new one.
             let mut tunn = peer.tunn();
             shared.send(tunn.update_timers(&mut out), &peer);
-            // boringtun gives up its keepalives with the session, and the peer cannot start a new one.
+            // boringtun gives up its keepalives with the session, and the peer cannot start a new
+            // one.
             if peer.config.needs_keepalive && tunn.is_expired() {
                 shared.send(tunn.format_handshake_initiation(&mut out, false), &peer);
             }

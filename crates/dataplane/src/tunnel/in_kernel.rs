@@ -5,13 +5,17 @@ use std::fmt::Debug;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use netlink_packet_core::{Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload, ParseableParametrized};
+use netlink_packet_core::{
+    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+    ParseableParametrized,
+};
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
 use netlink_packet_generic::{GenlFamily, GenlHeader, GenlMessage};
 use netlink_packet_wireguard::{
-    WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr, WireguardAttribute, WireguardCmd, WireguardDeviceFlags,
-    WireguardMessage, WireguardPeer, WireguardPeerAttribute, WireguardPeerFlags,
+    WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr, WireguardAttribute,
+    WireguardCmd, WireguardDeviceFlags, WireguardMessage, WireguardPeer, WireguardPeerAttribute,
+    WireguardPeerFlags,
 };
 use netlink_sys::{Socket, protocols::NETLINK_GENERIC};
 use rtnetlink::LinkWireguard;
@@ -30,7 +34,8 @@ const DISCARD: u16 = 9;
 
 #[derive(Debug, Default)]
 pub(super) struct KernelTunnel {
-    /// The endpoints that were last configured. The kernel's values can differ, because it follows roaming peers.
+    /// The endpoints that were last configured. The kernel's values can differ, because it follows
+    /// roaming peers.
     configured: BTreeMap<[u8; 32], SocketAddr>,
 }
 
@@ -50,15 +55,25 @@ struct PeerState {
 }
 
 impl KernelTunnel {
-    /// Creates the device in `namespace`. Its socket is in the host namespace and listens on all addresses. Returns `None` if the kernel
-    /// has no WireGuard.
-    pub(super) fn start(host: &Netns, namespace: &Netns, identity: &TunnelIdentity) -> Result<Option<Self>, Error> {
+    /// Creates the device in `namespace`. Its socket is in the host namespace and listens on all
+    /// addresses. Returns `None` if the kernel has no WireGuard.
+    pub(super) fn start(
+        host: &Netns,
+        namespace: &Netns,
+        identity: &TunnelIdentity,
+    ) -> Result<Option<Self>, Error> {
         let created = host.enter(|| {
             Kernel::with_connection(async |kernel| {
                 let message = LinkWireguard::new(TUNNEL).setns_by_fd(namespace.fd()).build();
                 match kernel.handle.link().add(message).execute().await {
-                    Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code().abs() == nix::libc::EOPNOTSUPP => Ok(false),
-                    other => other.map(|()| true).map_err(Error::netlink("create a WireGuard device")),
+                    Err(rtnetlink::Error::NetlinkError(error))
+                        if error.raw_code().abs() == nix::libc::EOPNOTSUPP =>
+                    {
+                        Ok(false)
+                    }
+                    other => {
+                        other.map(|()| true).map_err(Error::netlink("create a WireGuard device"))
+                    }
                 }
             })
         })?;
@@ -70,20 +85,32 @@ impl KernelTunnel {
             WireguardAttribute::ListenPort(identity.port),
             WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers),
         ];
-        namespace.enter(|| Wireguard::open().and_then(|kernel| kernel.set(device)).map_err(Error::tunnel("set the tunnel's key")))?;
+        namespace.enter(|| {
+            Wireguard::open()
+                .and_then(|kernel| kernel.set(device))
+                .map_err(Error::tunnel("set the tunnel's key"))
+        })?;
         Ok(Some(Self::default()))
     }
 
     /// Whether the device has this key and port. Runs in the tunnel's namespace.
     pub(super) fn has_identity(identity: &TunnelIdentity) -> Result<bool, Error> {
-        let observed = Wireguard::open().and_then(|kernel| kernel.get()).map_err(Error::tunnel("inspect the tunnel"))?;
-        Ok(observed.public_key == Some(identity.key.public()) && observed.port == Some(identity.port))
+        let observed = Wireguard::open()
+            .and_then(|kernel| kernel.get())
+            .map_err(Error::tunnel("inspect the tunnel"))?;
+        Ok(observed.public_key == Some(identity.key.public())
+            && observed.port == Some(identity.port))
     }
 
-    /// Replaces the peers and starts a handshake with the new ones. Returns the numbers of added or changed and of removed peers. Runs in
-    /// the tunnel's namespace, with the device up.
-    pub(super) fn set_peers(&mut self, own: Ipv4Addr, desired: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
-        let (added, removed) = self.sync_peers(desired).map_err(Error::tunnel("set the tunnel's peers"))?;
+    /// Replaces the peers and starts a handshake with the new ones. Returns the numbers of added or
+    /// changed and of removed peers. Runs in the tunnel's namespace, with the device up.
+    pub(super) fn set_peers(
+        &mut self,
+        own: Ipv4Addr,
+        desired: &BTreeMap<u16, TunnelPeer>,
+    ) -> Result<(usize, usize), Error> {
+        let (added, removed) =
+            self.sync_peers(desired).map_err(Error::tunnel("set the tunnel's peers"))?;
         if !added.is_empty() {
             // Otherwise a peer would keep using its session with the previous device for 15 s.
             let socket = UdpSocket::bind((own, 0)).map_err(Error::tunnel("open sessions"))?;
@@ -96,11 +123,15 @@ impl KernelTunnel {
         Ok((added.len(), removed))
     }
 
-    fn sync_peers(&mut self, desired: &BTreeMap<u16, TunnelPeer>) -> io::Result<(Vec<Ipv4Addr>, usize)> {
+    fn sync_peers(
+        &mut self,
+        desired: &BTreeMap<u16, TunnelPeer>,
+    ) -> io::Result<(Vec<Ipv4Addr>, usize)> {
         let kernel = Wireguard::open()?;
         let observed = kernel.get()?;
         let keys: BTreeSet<_> = desired.values().map(|peer| peer.public_key).collect();
-        let removed: Vec<_> = observed.peers.keys().filter(|key| !keys.contains(*key)).copied().collect();
+        let removed: Vec<_> =
+            observed.peers.keys().filter(|key| !keys.contains(*key)).copied().collect();
         let mut added = Vec::new();
         // Removals come first, because they free allowed IPs.
         let mut changes: Vec<_> = removed.iter().map(|key| peer_removal(*key)).collect();
@@ -111,7 +142,9 @@ impl KernelTunnel {
                     Some(configured) => *configured == config.endpoint,
                     None => config.is_behind_nat || peer.endpoint == Some(config.endpoint),
                 };
-                has_endpoint && peer.has_keepalive == config.needs_keepalive && peer.allowed == BTreeSet::from([(address.into(), 32)])
+                has_endpoint
+                    && peer.has_keepalive == config.needs_keepalive
+                    && peer.allowed == BTreeSet::from([(address.into(), 32)])
             });
             if !is_current {
                 added.push(address);
@@ -121,13 +154,17 @@ impl KernelTunnel {
         for changes in changes.chunks(PEERS_PER_MESSAGE) {
             kernel.set(vec![WireguardAttribute::Peers(changes.to_vec())])?;
         }
-        self.configured = desired.values().map(|config| (config.public_key, config.endpoint)).collect();
+        self.configured =
+            desired.values().map(|config| (config.public_key, config.endpoint)).collect();
         Ok((added, removed.len()))
     }
 }
 
 fn peer_removal(key: [u8; 32]) -> WireguardPeer {
-    WireguardPeer(vec![WireguardPeerAttribute::PublicKey(key), WireguardPeerAttribute::Flags(WireguardPeerFlags::RemoveMe)])
+    WireguardPeer(vec![
+        WireguardPeerAttribute::PublicKey(key),
+        WireguardPeerAttribute::Flags(WireguardPeerFlags::RemoveMe),
+    ])
 }
 
 fn peer_update(config: TunnelPeer, address: Ipv4Addr) -> WireguardPeer {
@@ -155,16 +192,24 @@ impl Wireguard {
         let mut socket = Socket::new(NETLINK_GENERIC)?;
         socket.bind_auto()?;
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().into());
-        let lookup = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
+        let lookup =
+            GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
         let responses = request(&socket, lookup, 0)?;
-        let family = responses.iter().flat_map(|response| &response.nlas).find_map(|attribute| match attribute {
-            GenlCtrlAttrs::FamilyId(id) => Some(*id),
-            _ => None,
+        let family = responses.iter().flat_map(|response| &response.nlas).find_map(|attribute| {
+            match attribute {
+                GenlCtrlAttrs::FamilyId(id) => Some(*id),
+                _ => None,
+            }
         });
         Ok(Self { socket, family: family.ok_or(io::ErrorKind::Unsupported)? })
     }
 
-    fn call(&self, cmd: WireguardCmd, mut attributes: Vec<WireguardAttribute>, flags: u16) -> io::Result<Vec<WireguardMessage>> {
+    fn call(
+        &self,
+        cmd: WireguardCmd,
+        mut attributes: Vec<WireguardAttribute>,
+        flags: u16,
+    ) -> io::Result<Vec<WireguardMessage>> {
         attributes.insert(0, WireguardAttribute::IfName(TUNNEL.into()));
         let mut message = GenlMessage::from_payload(WireguardMessage { cmd, attributes });
         message.set_resolved_family_id(self.family);
@@ -182,7 +227,9 @@ impl Wireguard {
             match attribute {
                 WireguardAttribute::PublicKey(key) => observed.public_key = Some(key),
                 WireguardAttribute::ListenPort(port) => observed.port = Some(port),
-                WireguardAttribute::Peers(peers) => peers.iter().for_each(|peer| observed.merge_peer(peer)),
+                WireguardAttribute::Peers(peers) => {
+                    peers.iter().for_each(|peer| observed.merge_peer(peer))
+                }
                 _ => {}
             }
         }
@@ -202,8 +249,12 @@ impl DeviceState {
         for attribute in attributes {
             match attribute {
                 WireguardPeerAttribute::Endpoint(endpoint) => peer.endpoint = Some(*endpoint),
-                WireguardPeerAttribute::PersistentKeepalive(seconds) => peer.has_keepalive = *seconds != 0,
-                WireguardPeerAttribute::AllowedIps(allowed) => peer.allowed.extend(allowed.iter().filter_map(|it| read_allowed(it))),
+                WireguardPeerAttribute::PersistentKeepalive(seconds) => {
+                    peer.has_keepalive = *seconds != 0
+                }
+                WireguardPeerAttribute::AllowedIps(allowed) => {
+                    peer.allowed.extend(allowed.iter().filter_map(|it| read_allowed(it)))
+                }
                 _ => {}
             }
         }
@@ -239,7 +290,8 @@ where
         let (packet, _) = socket.recv_from_full()?;
         let mut rest = packet.as_slice();
         while !rest.is_empty() {
-            let message = NetlinkMessage::<GenlMessage<F>>::deserialize(rest).map_err(io::Error::other)?;
+            let message =
+                NetlinkMessage::<GenlMessage<F>>::deserialize(rest).map_err(io::Error::other)?;
             let length = usize::try_from(message.header.length).map_err(io::Error::other)?;
             match message.payload {
                 NetlinkPayload::InnerMessage(response) => responses.push(response.payload),

@@ -1,13 +1,15 @@
 //! The WireGuard tunnel for encrypted networks. Each node has one, in a separate namespace.
 //!
-//! The VXLAN devices of encrypted networks have their sockets in that namespace, whose only link is the tunnel. The design fails closed:
-//! plaintext cannot leave, and plaintext from outside cannot reach an encrypted network.
+//! The VXLAN devices of encrypted networks have their sockets in that namespace, whose only link is
+//! the tunnel. The design fails closed: plaintext cannot leave, and plaintext from outside cannot
+//! reach an encrypted network.
 //!
-//! The tunnel uses the kernel's WireGuard if available, and otherwise a userspace process; the log says which. The two interoperate, and
-//! both keep running without the agent.
+//! The tunnel uses the kernel's WireGuard if available, and otherwise a userspace process; the log
+//! says which. The two interoperate, and both keep running without the agent.
 //!
-//! WireGuard rotates session keys every two minutes, and a stolen private key does not decrypt earlier sessions. The tunnel authenticates
-//! nodes, not networks: as in Docker, a peer is trusted on every encrypted network that both nodes have.
+//! WireGuard rotates session keys every two minutes, and a stolen private key does not decrypt
+//! earlier sessions. The tunnel authenticates nodes, not networks: as in Docker, a peer is trusted
+//! on every encrypted network that both nodes have.
 
 mod checks;
 mod forwarder;
@@ -51,7 +53,8 @@ impl Tunnel {
         &self.namespace
     }
 
-    /// Adopts the existing tunnel if it matches, even from a previous agent, and otherwise replaces it. `old` comes from the last pass.
+    /// Adopts the existing tunnel if it matches, even from a previous agent, and otherwise replaces
+    /// it. `old` comes from the last pass.
     pub(crate) fn ensure(
         prefix: Prefix,
         userspace_tunnel: &UserspaceTunnel,
@@ -70,22 +73,40 @@ impl Tunnel {
         namespace.enter(|| ensure_settings(SETTINGS, report))?;
         let identity = TunnelIdentity::of(desired, config);
         let id = namespace.id()?;
-        let mut old = old.filter(|old| old.identity == identity && old.namespace.id().is_ok_and(|old| old == id));
+        let mut old = old.filter(|old| {
+            old.identity == identity && old.namespace.id().is_ok_and(|old| old == id)
+        });
         let loaded = old.as_mut().and_then(|old| old.table.take());
-        let backend = match Backend::find(&namespace, old.map(|old| old.backend), &identity, userspace_tunnel)? {
+        let backend = match Backend::find(
+            &namespace,
+            old.map(|old| old.backend),
+            &identity,
+            userspace_tunnel,
+        )? {
             Some(backend) => backend,
             None => {
                 report.record_addition("WireGuard");
-                Backend::start(host, &namespace, &prefix.tunnel(), &identity, config.mtu, userspace_tunnel)?
+                Backend::start(
+                    host,
+                    &namespace,
+                    &prefix.tunnel(),
+                    &identity,
+                    config.mtu,
+                    userspace_tunnel,
+                )?
             }
         };
-        let table = namespace.enter(|| load(vec![(tunnel_table(prefix, desired.data_port), loaded)], false, report))?.pop();
+        let table = namespace
+            .enter(|| load(vec![(tunnel_table(prefix, desired.data_port), loaded)], false, report))?
+            .pop();
         let mut tunnel = Self { namespace, backend, identity, table };
         if ensure_device(&tunnel.namespace, desired.node, config.mtu)? > 0 {
             report.record_replacement(format_args!("device {TUNNEL}"));
         }
         let (added, removed) = match &mut tunnel.backend {
-            Backend::Kernel(backend) => tunnel.namespace.enter(|| backend.set_peers(tunnel_address(desired.node), &config.peers))?,
+            Backend::Kernel(backend) => tunnel
+                .namespace
+                .enter(|| backend.set_peers(tunnel_address(desired.node), &config.peers))?,
             Backend::Userspace => userspace_tunnel.set_peers(&config.peers)?,
         };
         (0..added).for_each(|_| report.record_addition("a WireGuard peer"));
@@ -104,13 +125,24 @@ impl Backend {
     ) -> Result<Option<Self>, Error> {
         let index = namespace.enter(|| {
             Kernel::with_connection(async |kernel| {
-                Ok(kernel.links().await?.get(TUNNEL).filter(|link| link.is_wireguard).map(|link| link.index))
+                Ok(kernel
+                    .links()
+                    .await?
+                    .get(TUNNEL)
+                    .filter(|link| link.is_wireguard)
+                    .map(|link| link.index))
             })
         })?;
-        let Some(index) = index else { return Ok(userspace_tunnel.find(namespace, identity)?.then_some(Self::Userspace)) };
+        let Some(index) = index else {
+            return Ok(userspace_tunnel.find(namespace, identity)?.then_some(Self::Userspace));
+        };
         namespace.enter(|| {
             if KernelTunnel::has_identity(identity)? {
-                let known = if let Some(Self::Kernel(backend)) = old { backend } else { KernelTunnel::default() };
+                let known = if let Some(Self::Kernel(backend)) = old {
+                    backend
+                } else {
+                    KernelTunnel::default()
+                };
                 return Ok(Some(Self::Kernel(known)));
             }
             Kernel::with_connection(async |kernel| kernel.delete_link(index).await)?;
@@ -129,7 +161,9 @@ impl Backend {
     ) -> Result<Self, Error> {
         let in_kernel = KernelTunnel::start(host, namespace, identity).and_then(|backend| {
             // The kernel binds the port when the device comes up.
-            backend.map(|backend| ensure_device(namespace, identity.node, mtu).map(|_| backend)).transpose()
+            backend
+                .map(|backend| ensure_device(namespace, identity.node, mtu).map(|_| backend))
+                .transpose()
         });
         let reason = match in_kernel {
             Ok(Some(backend)) => {
@@ -139,7 +173,9 @@ impl Backend {
             Ok(None) => "the kernel has no WireGuard".to_owned(),
             Err(error) => {
                 // A partly configured device would block the name.
-                namespace.enter(|| Kernel::with_connection(async |kernel| kernel.delete_link_named(TUNNEL).await))?;
+                namespace.enter(|| {
+                    Kernel::with_connection(async |kernel| kernel.delete_link_named(TUNNEL).await)
+                })?;
                 chain("kernel WireGuard failed", &error)
             }
         };
@@ -161,7 +197,8 @@ fn remove_stale_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
         })
     };
     remove(host, &prefix.mesh_device())?;
-    for name in Netns::names(&format!("{prefix}-"))?.iter().filter(|name| **name != prefix.tunnel()) {
+    for name in Netns::names(&format!("{prefix}-"))?.iter().filter(|name| **name != prefix.tunnel())
+    {
         if let Some(namespace) = Netns::find(name)? {
             remove(&namespace, VXLAN)?;
         }

@@ -1,7 +1,9 @@
-//! The userspace WireGuard process (`swarm-agent tunnel`) for kernels without WireGuard, and the agent's client for it.
+//! The userspace WireGuard process (`swarm-agent tunnel`) for kernels without WireGuard, and the
+//! agent's client for it.
 //!
-//! The process outlives the agent, so traffic continues across restarts. The next agent finds it through its control socket, and replaces
-//! it if the versions differ. The process exits on request, or when its socket file is removed or replaced.
+//! The process outlives the agent, so traffic continues across restarts. The next agent finds it
+//! through its control socket, and replaces it if the versions differ. The process exits on
+//! request, or when its socket file is removed or replaced.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -102,20 +104,36 @@ impl UserspaceTunnel {
     }
 
     /// Spawns the process in the host namespace and starts its tunnel.
-    pub(super) fn start(&self, host: &Netns, namespace: &str, identity: &TunnelIdentity) -> Result<(), Error> {
-        let listener = UnixListener::bind(&self.socket).map_err(Error::tunnel(&format!("create {}", self.socket.display())))?;
-        let spawned = host.enter(|| self.spawn(listener).map_err(Error::tunnel(&format!("start {}", self.program.display()))));
+    pub(super) fn start(
+        &self,
+        host: &Netns,
+        namespace: &str,
+        identity: &TunnelIdentity,
+    ) -> Result<(), Error> {
+        let listener = UnixListener::bind(&self.socket)
+            .map_err(Error::tunnel(&format!("create {}", self.socket.display())))?;
+        let spawned = host.enter(|| {
+            self.spawn(listener)
+                .map_err(Error::tunnel(&format!("start {}", self.program.display())))
+        });
         let request = StartRequest {
             namespace: namespace.into(),
             node: identity.node,
             address: identity.listen_address(),
             key: identity.key.to_bytes(),
         };
-        match spawned.and_then(|()| self.call(&Request::Start(request)).map_err(Error::tunnel("start the tunnel of encrypted networks"))) {
+        match spawned.and_then(|()| {
+            self.call(&Request::Start(request))
+                .map_err(Error::tunnel("start the tunnel of encrypted networks"))
+        }) {
             Ok(Response::Running(_)) => Ok(()),
             Ok(response) => {
                 self.stop()?;
-                let reason = if let Response::Failed(reason) = response { reason } else { format!("{response:?}") };
+                let reason = if let Response::Failed(reason) = response {
+                    reason
+                } else {
+                    format!("{response:?}")
+                };
                 Err(Error::UserspaceTunnel(reason))
             }
             Err(error) => {
@@ -128,7 +146,11 @@ impl UserspaceTunnel {
     fn spawn(&self, listener: UnixListener) -> io::Result<()> {
         let log = File::create(&self.log)?;
         let mut command = Command::new(&self.program);
-        command.args(&self.args).stdin(OwnedFd::from(listener)).stdout(log.try_clone()?).stderr(log);
+        command
+            .args(&self.args)
+            .stdin(OwnedFd::from(listener))
+            .stdout(log.try_clone()?)
+            .stderr(log);
         // The systemd watchdog and terminal signals apply only to the agent.
         command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
         // SAFETY: `setsid` is async-signal-safe.
@@ -144,22 +166,38 @@ impl UserspaceTunnel {
     }
 
     /// Replaces the peers. Returns the numbers of added and of removed peers.
-    pub(super) fn set_peers(&self, peers: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
-        match self.call(&Request::SetPeers(peers.clone())).map_err(Error::tunnel("set the tunnel's peers"))? {
+    pub(super) fn set_peers(
+        &self,
+        peers: &BTreeMap<u16, TunnelPeer>,
+    ) -> Result<(usize, usize), Error> {
+        match self
+            .call(&Request::SetPeers(peers.clone()))
+            .map_err(Error::tunnel("set the tunnel's peers"))?
+        {
             Response::Changed(added, removed) => Ok((added, removed)),
             Response::Failed(reason) => Err(Error::UserspaceTunnel(reason)),
-            response @ (Response::Running(_) | Response::Idle) => Err(Error::UserspaceTunnel(format!("{response:?}"))),
+            response @ (Response::Running(_) | Response::Idle) => {
+                Err(Error::UserspaceTunnel(format!("{response:?}")))
+            }
         }
     }
 
-    /// Stops the process, if any, which frees its port and device. A hung process exits when it notices that its socket is gone.
+    /// Stops the process, if any, which frees its port and device. A hung process exits when it
+    /// notices that its socket is gone.
     pub(crate) fn stop(&self) -> Result<(), Error> {
         match self.call(&Request::Stop) {
             Ok(_) => {}
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {}
-            Err(error) => tracing::warn!(%error, "the userspace WireGuard process does not respond; removing its socket"),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
+                ) => {}
+            Err(error) => {
+                tracing::warn!(%error, "the userspace WireGuard process does not respond; removing its socket")
+            }
         }
-        swarm_files::remove_if_exists(&self.socket).map_err(Error::tunnel(&format!("remove {}", self.socket.display())))
+        swarm_files::remove_if_exists(&self.socket)
+            .map_err(Error::tunnel(&format!("remove {}", self.socket.display())))
     }
 
     pub(crate) fn may_run(&self) -> bool {
@@ -186,13 +224,18 @@ fn receive<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
     Ok(serde_json::from_slice(&text)?)
 }
 
-/// The main function of the tunnel process. Standard input must be a listening Unix socket with a path.
+/// The main function of the tunnel process. Standard input must be a listening Unix socket with a
+/// path.
 pub fn run_userspace_tunnel() -> io::Result<()> {
     if let Err(error) = raise_priority() {
         tracing::warn!(%error, "could not raise the priority of the tunnel; under load, other nodes may avoid this one");
     }
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let socket = listener.local_addr()?.as_pathname().map(Path::to_owned).ok_or(io::ErrorKind::InvalidInput)?;
+    let socket = listener
+        .local_addr()?
+        .as_pathname()
+        .map(Path::to_owned)
+        .ok_or(io::ErrorKind::InvalidInput)?;
     let inode = |path: &Path| fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
     let own = inode(&socket)?;
     let mut tunnel = None;
@@ -225,7 +268,8 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
     Ok(())
 }
 
-/// The tunnel does the work of the kernel, so busy tasks must not delay it. New threads inherit the priority.
+/// The tunnel does the work of the kernel, so busy tasks must not delay it. New threads inherit the
+/// priority.
 fn raise_priority() -> io::Result<()> {
     const NICE: i32 = -15;
     // SAFETY: the call takes only integers.
@@ -248,7 +292,9 @@ fn handle(tunnel: &mut Option<(TunnelStatus, Forwarder)>, request: Request) -> R
             }
         }
         Request::Status => match tunnel {
-            Some((status, forwarder)) if forwarder.is_healthy() => Response::Running(status.clone()),
+            Some((status, forwarder)) if forwarder.is_healthy() => {
+                Response::Running(status.clone())
+            }
             _ => Response::Idle,
         },
         Request::SetPeers(peers) => match tunnel {
@@ -273,13 +319,26 @@ fn text(error: &Error) -> String {
 fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {
     let key = PrivateKey::from_bytes(request.key);
     let address = request.address;
-    let namespace = Netns::find(&request.namespace)?.ok_or_else(|| Error::NoNetwork(request.namespace.clone()))?;
-    let device = namespace.enter(|| tun::open(TUNNEL).map_err(Error::tunnel("create a device for encrypted networks")))?;
-    let socket = listen(address).map_err(Error::tunnel(&format!("listen for encrypted networks on UDP {address}")))?;
+    let namespace = Netns::find(&request.namespace)?
+        .ok_or_else(|| Error::NoNetwork(request.namespace.clone()))?;
+    let device = namespace.enter(|| {
+        tun::open(TUNNEL).map_err(Error::tunnel("create a device for encrypted networks"))
+    })?;
+    let socket = listen(address)
+        .map_err(Error::tunnel(&format!("listen for encrypted networks on UDP {address}")))?;
     let forwarder = Forwarder::start(&key, tunnel_address(request.node), device, socket);
     let forwarder = forwarder.map_err(Error::tunnel("start the tunnel of encrypted networks"))?;
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    Ok((TunnelStatus { version, namespace: namespace.id()?, node: request.node, address, public_key: key.public() }, forwarder))
+    Ok((
+        TunnelStatus {
+            version,
+            namespace: namespace.id()?,
+            node: request.node,
+            address,
+            public_key: key.public(),
+        },
+        forwarder,
+    ))
 }
 
 fn listen(address: SocketAddr) -> io::Result<UdpSocket> {

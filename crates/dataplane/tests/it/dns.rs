@@ -31,13 +31,20 @@ struct DnsFixture {
 
 impl DnsFixture {
     fn new() -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .expect("a runtime");
         // Lives as long as the test's process.
         let entered = Box::leak(Box::new(runtime)).enter();
         let mut bed = Testbed::new();
         let dir = tempfile::tempdir().expect("a directory");
         let server = Server::new(dir.path().join("resolv.conf"));
-        assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, ONE)], &[])).errors, Vec::<String>::new());
+        assert_eq!(
+            bed.planes[0].ensure(&desired(1, &[(1, ONE)], &[])).errors,
+            Vec::<String>::new()
+        );
         let namespace = bed.planes[0].namespace(NET).expect("the network's namespace");
         server.listen(NET, &namespace, &[GATEWAY.into()]).expect("a free port");
         let one = bed.container(1, ONE);
@@ -47,7 +54,8 @@ impl DnsFixture {
     /// Publishes `web` with a VIP and `count` tasks, and registers the container as a client.
     fn publish(&self, count: u32, forward: Forward) {
         let mut zone = Zone::new("front", vec!["10.0.0.0/16".parse().expect("a subnet")]);
-        let tasks: Vec<_> = (0..count).map(|task| IpAddr::V4(Ipv4Addr::from(u32::from(ONE) + task))).collect();
+        let tasks: Vec<_> =
+            (0..count).map(|task| IpAddr::V4(Ipv4Addr::from(u32::from(ONE) + task))).collect();
         zone.add_service(["web"], &[VIP.into()], &tasks);
         let client = Arc::new(Client { networks: vec![NET.into()], forward, ..Client::default() });
         self.server.publish(Tables {
@@ -64,7 +72,10 @@ impl DnsFixture {
 fn question(name: &str, payload: Option<u16>) -> Message {
     let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
-    message.add_query(Query::query(Name::from_ascii(format!("{name}.")).expect("a name"), RecordType::A));
+    message.add_query(Query::query(
+        Name::from_ascii(format!("{name}.")).expect("a name"),
+        RecordType::A,
+    ));
     if let Some(payload) = payload {
         let mut edns = Edns::new();
         edns.set_max_payload(payload);
@@ -94,10 +105,13 @@ fn exchange(socket: &UdpSocket, message: &Message) -> Message {
 
 fn query_by_tcp(namespace: &Netns, message: &Message) -> Message {
     let result = namespace.enter(|| {
-        let mut stream = TcpStream::connect_timeout(&SocketAddr::from((GATEWAY, 53)), TIMEOUT).expect("a connection");
+        let mut stream = TcpStream::connect_timeout(&SocketAddr::from((GATEWAY, 53)), TIMEOUT)
+            .expect("a connection");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         let bytes = message.to_vec().expect("a message");
-        stream.write_all(&u16::try_from(bytes.len()).expect("short").to_be_bytes()).expect("a length sent");
+        stream
+            .write_all(&u16::try_from(bytes.len()).expect("short").to_be_bytes())
+            .expect("a length sent");
         stream.write_all(&bytes).expect("a question sent");
         Ok(Message::from_vec(&read_framed(&mut stream)).expect("a message"))
     });
@@ -149,7 +163,9 @@ fn upstream(last: u8, behaviour: Option<Behaviour>) -> (SocketAddr, Arc<AtomicUs
     thread::spawn(move || {
         while let Ok((mut stream, _)) = listener.accept() {
             if let Some(bytes) = reply_by_tcp(&read_framed(&mut stream), false) {
-                stream.write_all(&u16::try_from(bytes.len()).expect("fits").to_be_bytes()).expect("a length sent");
+                stream
+                    .write_all(&u16::try_from(bytes.len()).expect("fits").to_be_bytes())
+                    .expect("a length sent");
                 stream.write_all(&bytes).expect("an answer sent");
             }
         }
@@ -200,7 +216,10 @@ fn unknown_clients_are_refused() {
     let mut fixture = DnsFixture::new();
     fixture.publish(1, Forward::Host);
     let two = Ipv4Addr::new(10, 0, 1, 4);
-    assert_eq!(fixture.bed.planes[0].ensure(&desired(1, &[(1, ONE), (1, two)], &[])).errors, Vec::<String>::new());
+    assert_eq!(
+        fixture.bed.planes[0].ensure(&desired(1, &[(1, ONE), (1, two)], &[])).errors,
+        Vec::<String>::new()
+    );
     let stranger = fixture.bed.container(1, two);
     let answer = query_in(&stranger, &question("web", None));
     assert_eq!((answer.metadata.response_code, answer.answers.len()), (ResponseCode::Refused, 0));
@@ -222,7 +241,10 @@ fn forwarding_fails_over_between_upstream_servers() {
     // A silent server delays one query and then moves to the end of the order.
     fixture.publish(1, Forward::Servers(vec![silent, knowing]));
     assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
-    assert_eq!(addresses(&query_by_tcp(&fixture.one, &question("example.com", None))), ["192.0.2.80"]);
+    assert_eq!(
+        addresses(&query_by_tcp(&fixture.one, &question("example.com", None))),
+        ["192.0.2.80"]
+    );
     assert_eq!(waited_for.load(Ordering::Relaxed), 1);
     // If no server answers, the client gets SERVFAIL before its 4 s timeout.
     fixture.publish(1, Forward::Servers(vec![failing]));
@@ -253,12 +275,14 @@ fn forwarding_uses_the_hosts_current_resolv_conf() {
     thread::spawn(move || {
         let mut buffer = [0; 4096];
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
-            let mut message = Message::from_vec(&buffer[..length]).expect("a question").into_response();
+            let mut message =
+                Message::from_vec(&buffer[..length]).expect("a question").into_response();
             resolves(&mut message, true);
             socket.send_to(&message.to_vec().expect("a message"), from).expect("an answer sent");
         }
     });
-    std::fs::write(fixture.dir.path().join("resolv.conf"), "nameserver 127.0.78.1\n").expect("a file");
+    std::fs::write(fixture.dir.path().join("resolv.conf"), "nameserver 127.0.78.1\n")
+        .expect("a file");
     assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
 }
 
@@ -278,7 +302,14 @@ fn it_listens_again_in_a_new_namespace() {
     let host = fixture.bed.full_name("h1");
     let container = fixture.bed.full_name("c3");
     // Queries use the old link until the last socket of the old namespace closes.
-    let is_there = || Command::new("ip").args(["-n", &container, "link", "show", "eth0"]).output().expect("ip").status.success();
+    let is_there = || {
+        Command::new("ip")
+            .args(["-n", &container, "link", "show", "eth0"])
+            .output()
+            .expect("ip")
+            .status
+            .success()
+    };
     let started = Instant::now();
     while is_there() {
         assert!(started.elapsed() < TIMEOUT, "the old link stays");
@@ -286,7 +317,8 @@ fn it_listens_again_in_a_new_namespace() {
     }
     let link = fixture.bed.planes[0].create_link(NET, ONE, "again", None, 1450).expect("a link");
     crate::testbed::ip(&format!("-n {host} link set {link} netns {container}"));
-    for command in ["link set LINK name eth1", "addr add 10.0.1.3/24 dev eth1", "link set eth1 up"] {
+    for command in ["link set LINK name eth1", "addr add 10.0.1.3/24 dev eth1", "link set eth1 up"]
+    {
         crate::testbed::ip(&format!("-n {container} {}", command.replace("LINK", &link)));
     }
     assert_eq!(addresses(&fixture.query("web")), ["10.0.1.2"]);

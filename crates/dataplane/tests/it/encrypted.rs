@@ -10,9 +10,13 @@ use std::time::{Duration, Instant};
 
 use crate::testbed::{NET, Testbed, desired, ip, query, serve};
 use nix::sys::signal::{Signal, kill};
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
+};
 use nix::unistd::Pid;
-use swarm_dataplane::{Dataplane, DesiredState, Netns, Prefix, PrivateKey, Report, TunnelConfig, TunnelPeer};
+use swarm_dataplane::{
+    Dataplane, DesiredState, Netns, Prefix, PrivateKey, Report, TunnelConfig, TunnelPeer,
+};
 
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
@@ -27,7 +31,13 @@ struct Capture(OwnedFd);
 impl Capture {
     fn new(host: &Netns) -> Self {
         let open = || {
-            let all = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_NONBLOCK, SockProtocol::EthAll).expect("a raw socket");
+            let all = socket(
+                AddressFamily::Packet,
+                SockType::Raw,
+                SockFlag::SOCK_NONBLOCK,
+                SockProtocol::EthAll,
+            )
+            .expect("a raw socket");
             setsockopt(&all, sockopt::RcvBufForce, &(16 << 20)).expect("a larger buffer");
             Ok(all)
         };
@@ -48,9 +58,15 @@ impl Capture {
     fn count_encrypted(&self) -> usize {
         let frames = self.frames();
         for frame in &frames {
-            assert!(!contains(frame, SECRET.as_bytes()), "the payload is on the wire: {frame:02x?}");
+            assert!(
+                !contains(frame, SECRET.as_bytes()),
+                "the payload is on the wire: {frame:02x?}"
+            );
             assert!(!ports(frame).contains(&4789), "a VXLAN packet is on the wire: {frame:02x?}");
-            assert!(!contains(frame, &ONE.octets()) && !contains(frame, &TWO.octets()), "a task's address is on the wire: {frame:02x?}");
+            assert!(
+                !contains(frame, &ONE.octets()) && !contains(frame, &TWO.octets()),
+                "a task's address is on the wire: {frame:02x?}"
+            );
         }
         frames.iter().filter(|frame| ports(frame).contains(&PORT)).count()
     }
@@ -83,25 +99,36 @@ pub(crate) fn encrypted(node: u16, keys: [&PrivateKey; 2]) -> DesiredState {
         needs_keepalive: false,
     };
     let key = keys[usize::from(node) - 1].clone();
-    desired.tunnel = Some(TunnelConfig { key, port: PORT, mtu: 1420, peers: BTreeMap::from([(other, peer)]) });
+    desired.tunnel =
+        Some(TunnelConfig { key, port: PORT, mtu: 1420, peers: BTreeMap::from([(other, peer)]) });
     desired
 }
 
 /// Returns whether a connection succeeds within a second.
 fn connects(from: &Netns, to: (Ipv4Addr, u16)) -> bool {
-    let try_it = || Ok(TcpStream::connect_timeout(&SocketAddr::from(to), Duration::from_secs(1)).is_ok());
+    let try_it =
+        || Ok(TcpStream::connect_timeout(&SocketAddr::from(to), Duration::from_secs(1)).is_ok());
     from.enter(try_it).expect("a namespace")
 }
 
 fn device_index(prefix: Prefix) -> String {
-    let listing = Command::new("ip").args(["-n", &format!("{prefix}-tunnel"), "-o", "link", "show", "sealed0"]).output().expect("ip");
+    let listing = Command::new("ip")
+        .args(["-n", &format!("{prefix}-tunnel"), "-o", "link", "show", "sealed0"])
+        .output()
+        .expect("ip");
     String::from_utf8_lossy(&listing.stdout).split(':').next().unwrap_or_default().to_owned()
 }
 
-/// Kills a host's tunnel process and waits for it to exit. Returns false if the host uses kernel WireGuard.
+/// Kills a host's tunnel process and waits for it to exit. Returns false if the host uses kernel
+/// WireGuard.
 fn kill_userspace_tunnel(prefix: Prefix) -> bool {
-    let is_its = |pid: i32| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&format!("\0{prefix}\0")));
-    let pids = fs::read_dir("/proc").expect("processes").filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let is_its = |pid: i32| {
+        fs::read_to_string(format!("/proc/{pid}/cmdline"))
+            .is_ok_and(|line| line.contains(&format!("\0{prefix}\0")))
+    };
+    let pids = fs::read_dir("/proc")
+        .expect("processes")
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     let Some(pid) = pids.into_iter().find(|pid| is_its(*pid)) else { return false };
     kill(Pid::from_raw(pid), Signal::SIGKILL).expect("a process");
     until("the process ends", || !is_its(pid));
@@ -143,7 +170,8 @@ fn an_encrypted_network_never_sends_plaintext() {
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     assert!(wire.count_encrypted() >= 4, "the response bypassed the tunnel");
     // The VXLAN port is closed on the host.
-    let stranger = host.enter(|| Ok(UdpSocket::bind((vtep(1), 0)).expect("a port"))).expect("a namespace");
+    let stranger =
+        host.enter(|| Ok(UdpSocket::bind((vtep(1), 0)).expect("a port"))).expect("a namespace");
     stranger.connect((vtep(2), 4789)).expect("an address");
     stranger.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stranger.send(b"?").expect("a packet");
@@ -192,7 +220,8 @@ fn only_configured_peer_keys_are_accepted() {
     ensure(&mut bed.planes[1], &encrypted(2, [&own, &stranger]));
     let one = bed.container(1, ONE);
     let two = bed.container(2, TWO);
-    let listener = one.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a port"))).expect("a namespace");
+    let listener =
+        one.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a port"))).expect("a namespace");
     assert!(!connects(&two, (ONE, 80)), "an unknown key was accepted");
     ensure(&mut bed.planes[1], &encrypted(2, [&own, &other]));
     until("the configured key is accepted", || connects(&two, (ONE, 80)));
@@ -204,7 +233,8 @@ fn only_configured_peer_keys_are_accepted() {
 fn a_tunnel_port_in_use_is_reported_and_nothing_is_sent() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
-    let taken = host.enter(|| Ok(UdpSocket::bind((vtep(1), PORT)).expect("a port"))).expect("a namespace");
+    let taken =
+        host.enter(|| Ok(UdpSocket::bind((vtep(1), PORT)).expect("a port"))).expect("a namespace");
     let wire = Capture::new(&host);
     let keys = [&PrivateKey::random(), &PrivateKey::random()];
     let report = bed.planes[0].ensure(&encrypted(1, keys));
@@ -217,7 +247,8 @@ fn a_tunnel_port_in_use_is_reported_and_nothing_is_sent() {
     ensure(&mut bed.planes[0], &encrypted(1, keys));
 }
 
-/// `tests/system/wireguard.sh` runs this in a VM whose kernel cannot load WireGuard while a marker file exists.
+/// `tests/system/wireguard.sh` runs this in a VM whose kernel cannot load WireGuard while a marker
+/// file exists.
 #[test]
 #[ignore = "long: tests/system/wireguard.sh runs it on a kernel with WireGuard"]
 fn the_kernel_and_a_process_interoperate() {
@@ -233,7 +264,9 @@ fn the_kernel_and_a_process_interoperate() {
     fs::remove_file(hidden).expect("a file");
     ensure(&mut bed.planes[0], &encrypted(1, keys));
     let kinds = [1, 2].map(|host| {
-        let listing = Command::new("ip").args(["-n", &format!("{}-tunnel", bed.prefix(host)), "-d", "link", "show", "sealed0"]).output();
+        let listing = Command::new("ip")
+            .args(["-n", &format!("{}-tunnel", bed.prefix(host)), "-d", "link", "show", "sealed0"])
+            .output();
         String::from_utf8_lossy(&listing.expect("ip").stdout).into_owned()
     });
     assert!(kinds[0].contains("wireguard") && kinds[1].contains("tun"), "{kinds:?}");
@@ -264,7 +297,11 @@ fn a_peer_behind_a_nat_is_reached_at_the_source_of_its_packets() {
     for peer in public.tunnel.iter_mut().flat_map(|tunnel| tunnel.peers.values_mut()) {
         (peer.endpoint, peer.is_behind_nat) = ((vtep(99), PORT).into(), true);
     }
-    hidden.tunnel.iter_mut().flat_map(|tunnel| tunnel.peers.values_mut()).for_each(|peer| peer.needs_keepalive = true);
+    hidden
+        .tunnel
+        .iter_mut()
+        .flat_map(|tunnel| tunnel.peers.values_mut())
+        .for_each(|peer| peer.needs_keepalive = true);
     ensure(&mut bed.planes[0], &public);
     ensure(&mut bed.planes[1], &hidden);
     let one = bed.container(1, ONE);
@@ -296,9 +333,12 @@ fn throughput() {
         }
         let one = bed.container(1, ONE);
         let two = bed.container(2, TWO);
-        let listener = two.enter(|| Ok(TcpListener::bind((TWO, 80)).expect("a port"))).expect("a namespace");
+        let listener =
+            two.enter(|| Ok(TcpListener::bind((TWO, 80)).expect("a port"))).expect("a namespace");
         let sender = std::thread::spawn(move || {
-            let stream = one.enter(|| Ok(TcpStream::connect((TWO, 80)).expect("a connection"))).expect("a namespace");
+            let stream = one
+                .enter(|| Ok(TcpStream::connect((TWO, 80)).expect("a connection")))
+                .expect("a namespace");
             let end = Instant::now() + Duration::from_secs(5);
             let block = vec![7; 1 << 17];
             while Instant::now() < end && (&stream).write_all(&block).is_ok() {}
@@ -313,7 +353,8 @@ fn throughput() {
                 count => total += count as u64,
             }
         }
-        let megabits = total * 8 / u64::try_from(begin.elapsed().as_micros()).expect("a short time");
+        let megabits =
+            total * 8 / u64::try_from(begin.elapsed().as_micros()).expect("a short time");
         sender.join().expect("a sender that does not panic");
         eprintln!("{}: {megabits} Mbit/s", if is_encrypted { "encrypted" } else { "plain" });
     }

@@ -1,4 +1,5 @@
-//! Tests that forged VXLAN packets for the routing mesh reach neither the host nor the networks behind it.
+//! Tests that forged VXLAN packets for the routing mesh reach neither the host nor the networks
+//! behind it.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -16,7 +17,9 @@ const BEHIND: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 17);
 /// Creates a VXLAN device on host 2 that sends to `mac` on host 1.
 fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
     let name = bed.full_name("h2");
-    ip(&format!("-n {name} link add {device} type vxlan id {vni} local 192.0.2.2 remote 192.0.2.1 dstport 4789"));
+    ip(&format!(
+        "-n {name} link add {device} type vxlan id {vni} local 192.0.2.2 remote 192.0.2.1 dstport 4789"
+    ));
     ip(&format!("-n {name} link set {device} up"));
     for address in to {
         ip(&format!("-n {name} route add {address}/32 dev {device}"));
@@ -26,7 +29,9 @@ fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
 
 /// Returns whether a datagram arrives. The link is local, so a short timeout suffices.
 pub(crate) fn reaches(sender: &Netns, from: IpAddr, receiver: &Netns, to: SocketAddr) -> bool {
-    let open = |namespace: &Netns, at: SocketAddr| namespace.enter(|| Ok(UdpSocket::bind(at).expect("a socket"))).expect("a namespace");
+    let open = |namespace: &Netns, at: SocketAddr| {
+        namespace.enter(|| Ok(UdpSocket::bind(at).expect("a socket"))).expect("a namespace")
+    };
     let ours = open(sender, (from, 0).into());
     let theirs = open(receiver, to);
     theirs.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
@@ -85,12 +90,21 @@ fn forged_packets_are_dropped() {
         assert!(!gets_in(sender, to, port), "{path}");
     }
     // IPv6 is off on the mesh device, which prevents neighbour discovery and router advertisements.
-    let is_off = host.enter(|| Ok(std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{prefix}in/disable_ipv6"))));
-    assert!(is_off.expect("a namespace").is_ok_and(|is_off| is_off.trim() == "1"), "IPv6 is enabled on the mesh device");
+    let is_off = host.enter(|| {
+        Ok(std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{prefix}in/disable_ipv6")))
+    });
+    assert!(
+        is_off.expect("a namespace").is_ok_and(|is_off| is_off.trim() == "1"),
+        "IPv6 is enabled on the mesh device"
+    );
     // Control: without the rules the packets arrive.
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
-    for (namespace, table) in [(&host, prefix.as_str()), (&host, &format!("{prefix}-isolation")), (&network, "swarm")] {
-        let removed = namespace.enter(|| Ok(std::process::Command::new("nft").args(["delete", "table", "ip", table]).status()));
+    for (namespace, table) in
+        [(&host, prefix.as_str()), (&host, &format!("{prefix}-isolation")), (&network, "swarm")]
+    {
+        let removed = namespace.enter(|| {
+            Ok(std::process::Command::new("nft").args(["delete", "table", "ip", table]).status())
+        });
         assert!(removed.expect("a namespace").expect("nft").success());
     }
     for (path, sender, to, port) in paths {

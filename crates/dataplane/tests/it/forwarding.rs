@@ -1,4 +1,5 @@
-//! Tests what host 1 forwards between a neighbour and the LAN behind it. The cluster tests add real engines.
+//! Tests what host 1 forwards between a neighbour and the LAN behind it. The cluster tests add real
+//! engines.
 
 use std::fs;
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6};
@@ -29,7 +30,10 @@ impl Site {
     fn new() -> Self {
         let mut bed = Testbed::new();
         let host = bed.pin("h1");
-        sh(&host, "sysctl --quiet net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0 net.ipv6.conf.default.accept_dad=0");
+        sh(
+            &host,
+            "sysctl --quiet net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0 net.ipv6.conf.default.accept_dad=0",
+        );
         let neighbour = add_machine(&mut bed, "neighbour", 1);
         let lan = add_machine(&mut bed, "lan", 2);
 
@@ -41,9 +45,14 @@ impl Site {
 
     /// Replaces the agent. The new one has run no pass yet.
     fn start_agent(&mut self, follows_old_release: bool) -> HostForwarding {
-        let forwarding =
-            self.host.enter(|| HostForwarding::open(self.bed.prefix(1), self.root.path(), follows_old_release)).expect("a readable kernel");
-        self.bed.planes[0] = self.bed.plane(1, self.host.clone()).with_forwarding(forwarding.clone());
+        let forwarding = self
+            .host
+            .enter(|| {
+                HostForwarding::open(self.bed.prefix(1), self.root.path(), follows_old_release)
+            })
+            .expect("a readable kernel");
+        self.bed.planes[0] =
+            self.bed.plane(1, self.host.clone()).with_forwarding(forwarding.clone());
         forwarding
     }
 
@@ -55,8 +64,9 @@ impl Site {
 
     /// Returns whether the neighbour reaches the LAN over IPv4 and over IPv6.
     fn routes(&self) -> [bool; 2] {
-        [("172.20.1.2", "172.20.2.2"), ("fd20:1::2", "fd20:2::2")]
-            .map(|(from, to)| reaches(&self.neighbour, parse(from), &self.lan, (parse(to), 80).into()))
+        [("172.20.1.2", "172.20.2.2"), ("fd20:1::2", "fd20:2::2")].map(|(from, to)| {
+            reaches(&self.neighbour, parse(from), &self.lan, (parse(to), 80).into())
+        })
     }
 
     /// Runs a command of iptables for both address families.
@@ -73,7 +83,8 @@ fn parse(address: &str) -> IpAddr {
     address.parse().expect("an address")
 }
 
-/// The machine has 172.20.`number`.2 and fd20:`number`::2, and the host's device has its name. Both know their neighbour's MAC address.
+/// The machine has 172.20.`number`.2 and fd20:`number`::2, and the host's device has its name. Both
+/// know their neighbour's MAC address.
 fn add_machine(bed: &mut Testbed, name: &str, number: u8) -> Netns {
     let machine = bed.pin(name);
     let configure = |device: &str, own: u8, other: u8| {
@@ -87,13 +98,19 @@ fn add_machine(bed: &mut Testbed, name: &str, number: u8) -> Netns {
     let link = format!("ip link add {name} type veth peer name eth0 netns {}", bed.full_name(name));
     sh(&bed.pin("h1"), &format!("{link}; {}", configure(name, 1, 2)));
     sh(&machine, &configure("eth0", 2, 1));
-    sh(&machine, &format!("ip route add default via 172.20.{number}.1; ip route add default via fd20:{number}::1"));
+    sh(
+        &machine,
+        &format!(
+            "ip route add default via 172.20.{number}.1; ip route add default via fd20:{number}::1"
+        ),
+    );
     machine
 }
 
 fn dual_stack_mesh() -> DesiredState {
     let mut state = published();
-    let subnet = Subnet { range: "fd00::/64".parse().expect("a subnet"), gateway: parse("fd00::1") };
+    let subnet =
+        Subnet { range: "fd00::/64".parse().expect("a subnet"), gateway: parse("fd00::1") };
     state.networks.get_mut(NET).expect("the network").subnets.push(subnet);
     state
 }
@@ -126,11 +143,17 @@ fn the_drop_outlasts_a_flush_a_restart_and_a_leave() {
 fn forwarding_stays_off_while_the_drop_fails() {
     let mut site = Site::new();
     // iptables refuses a table with a rule that it cannot express.
-    sh(&site.host, "nft 'table ip filter { chain FORWARD { type filter hook forward priority 0; numgen inc mod 2 0 accept; }; }'");
+    sh(
+        &site.host,
+        "nft 'table ip filter { chain FORWARD { type filter hook forward priority 0; numgen inc mod 2 0 accept; }; }'",
+    );
 
     let report = site.bed.planes[0].ensure(&published());
 
-    assert!(report.warnings.iter().any(|warning| warning.starts_with("forwarding of IPv4: iptables")), "{report:?}");
+    assert!(
+        report.warnings.iter().any(|warning| warning.starts_with("forwarding of IPv4: iptables")),
+        "{report:?}"
+    );
     assert_eq!(sh(&site.host, "cat /proc/sys/net/ipv4/ip_forward"), "0\n");
 }
 
@@ -161,7 +184,12 @@ fn a_device_that_routed_on_its_own_goes_on() {
     site.run_pass();
 
     assert_eq!(site.routes(), [true, false]);
-    assert!(!reaches(&site.lan, parse("172.20.2.2"), &site.neighbour, (parse("172.20.1.2"), 81).into()));
+    assert!(!reaches(
+        &site.lan,
+        parse("172.20.2.2"),
+        &site.neighbour,
+        (parse("172.20.1.2"), 81).into()
+    ));
 }
 
 #[test]
@@ -220,12 +248,18 @@ fn the_forwarding_of_an_old_release_waits_for_an_answer() {
 #[ignore = "needs root"]
 fn guests_reach_the_outside_and_a_bridge_goes_on_switching() {
     let mut site = Site::new();
-    let [default, renamed, external] =
-        [("docker0", 1), ("shop0", 2), ("br-lan", 3)].map(|(name, number)| bridged(&mut site.bed, name, number));
+    let [default, renamed, external] = [("docker0", 1), ("shop0", 2), ("br-lan", 3)]
+        .map(|(name, number)| bridged(&mut site.bed, name, number));
     let second = site.bed.pin("second");
     // Any port that is not a veth device leads to other machines.
     sh(&site.host, "ip link add uplink master br-lan type vxlan id 7 dstport 9");
-    sh(&site.host, &format!("ip link add second up master br-lan type veth peer name eth0 netns {}", site.bed.full_name("second")));
+    sh(
+        &site.host,
+        &format!(
+            "ip link add second up master br-lan type veth peer name eth0 netns {}",
+            site.bed.full_name("second")
+        ),
+    );
     sh(&second, "ip address add 172.30.3.3/24 dev eth0; ip link set eth0 up");
 
     site.run_pass();
@@ -280,8 +314,12 @@ fn has_default_route(site: &Site) -> bool {
 fn learn_default_route(site: &Site) {
     // The kernel fills in the checksum. The lifetime is 1,800 s.
     const ADVERTISEMENT: [u8; 16] = [134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0];
-    let socket =
-        site.neighbour.enter(|| Ok(Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::ICMPV6)).expect("a socket"))).expect("a namespace");
+    let socket = site
+        .neighbour
+        .enter(|| {
+            Ok(Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::ICMPV6)).expect("a socket"))
+        })
+        .expect("a namespace");
     socket.bind_device(Some(b"eth0")).expect("the device");
     socket.set_multicast_hops_v6(255).expect("a hop limit");
     let all_nodes = SocketAddrV6::new(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1), 0, 0, 0);

@@ -21,11 +21,16 @@ fn wire(node: u16) -> IpAddr {
 /// One task per node, behind the VIP `fd00::2` and a published port.
 fn dual(node: u16) -> DesiredState {
     let mut desired = desired(node, &[(1, ONE), (2, TWO)], &[]);
-    (desired.vtep, desired.nodes) = (wire(node), BTreeMap::from([(3 - node, Peer { vtep: wire(3 - node) })]));
+    (desired.vtep, desired.nodes) =
+        (wire(node), BTreeMap::from([(3 - node, Peer { vtep: wire(3 - node) })]));
     let network = desired.networks.get_mut(NET).expect("the network");
     network.mtu = 1430;
-    let subnet = |range: &str, gateway: IpAddr| Subnet { range: range.parse().expect("a subnet"), gateway };
-    network.subnets.extend([subnet("10.0.9.0/24", Ipv4Addr::new(10, 0, 9, 1).into()), subnet("fd00::/64", v6(1).into())]);
+    let subnet =
+        |range: &str, gateway: IpAddr| Subnet { range: range.parse().expect("a subnet"), gateway };
+    network.subnets.extend([
+        subnet("10.0.9.0/24", Ipv4Addr::new(10, 0, 9, 1).into()),
+        subnet("fd00::/64", v6(1).into()),
+    ]);
     for (on, task) in [(1, v6(3).into()), (2, v6(4).into())] {
         if on == node {
             network.local.insert(task);
@@ -48,7 +53,11 @@ fn ensure(bed: &mut Testbed) -> Vec<Report> {
 fn dual_stack_testbed() -> (Testbed, Netns, Netns) {
     let mut bed = Testbed::new();
     for node in [1, 2] {
-        ip(&format!("-n {} addr add {}/64 dev wire nodad", bed.full_name(&format!("h{node}")), wire(node)));
+        ip(&format!(
+            "-n {} addr add {}/64 dev wire nodad",
+            bed.full_name(&format!("h{node}")),
+            wire(node)
+        ));
     }
     for report in ensure(&mut bed) {
         assert_eq!((report.errors, report.warnings), (vec![], vec![]));
@@ -79,10 +88,18 @@ fn tasks_reach_each_other_in_both_families_and_across_subnets() {
     assert_eq!(answers, ["one fd00::1", "one fd00::1", "two fd00::3", "two fd00::3"]);
     // Remove one backend.
     let mut fewer = overlay(1);
-    fewer.networks.get_mut(NET).expect("the network").services.insert(v6(2).into(), BTreeSet::from([v6(4).into()]));
+    fewer
+        .networks
+        .get_mut(NET)
+        .expect("the network")
+        .services
+        .insert(v6(2).into(), BTreeSet::from([v6(4).into()]));
     let report = bed.planes[0].ensure(&fewer);
     assert_eq!((report.added, report.errors), (1, vec![]));
-    assert_eq!([query(&one, (v6(2), 80)), query(&one, (v6(2), 80))], ["two fd00::3", "two fd00::3"]);
+    assert_eq!(
+        [query(&one, (v6(2), 80)), query(&one, (v6(2), 80))],
+        ["two fd00::3", "two fd00::3"]
+    );
     for server in servers {
         server.join().expect("a server that does not panic");
     }
@@ -96,17 +113,26 @@ fn external_changes_are_repaired() {
     let namespace = bed.planes[0].namespace(NET).expect("the network's namespace");
     let run = |command: &str| {
         let words: Vec<_> = command.split_whitespace().collect();
-        let status = namespace.enter(|| Ok(std::process::Command::new(words[0]).args(&words[1..]).status()));
+        let status =
+            namespace.enter(|| Ok(std::process::Command::new(words[0]).args(&words[1..]).status()));
         assert!(status.expect("a namespace").expect("a program").success(), "{command}");
     };
     run("ip -6 route del fd00::4/128");
     run("ip -6 route add fd00::77/128 dev lo");
     run("ip addr del fd00::1/128 dev t0a000103");
     run("nft flush chain ip6 swarm pre");
-    let compared = bed.planes[0].compare(&dual(1)).remove(NET).expect("the network").expect("the kernel state is readable");
-    let wrong = |kind: &str| (compared[kind].missing.join(", "), compared[kind].unexpected.join(", "));
+    let compared = bed.planes[0]
+        .compare(&dual(1))
+        .remove(NET)
+        .expect("the network")
+        .expect("the kernel state is readable");
+    let wrong =
+        |kind: &str| (compared[kind].missing.join(", "), compared[kind].unexpected.join(", "));
     let text = |missing: &str, unexpected: &str| (missing.to_owned(), unexpected.to_owned());
-    assert_eq!(wrong("routes"), text("fd00::4/128 via fe80::fe:ff:fe00:2 dev vx0", "fd00::77/128 dev lo"));
+    assert_eq!(
+        wrong("routes"),
+        text("fd00::4/128 via fe80::fe:ff:fe00:2 dev vx0", "fd00::77/128 dev lo")
+    );
     assert_eq!(wrong("addresses"), text("fd00::1/128 dev t0a000103", ""));
     assert_eq!(wrong("nftables"), text("table ip6 swarm", "table ip6 swarm (modified externally)"));
     let report = ensure(&mut bed).remove(0);
@@ -130,12 +156,18 @@ fn a_published_port_preserves_the_ipv6_client_address() {
     let at: Ipv6Addr = "2001:db8:1::1".parse().expect("an address");
     let mut answers: Vec<_> = (0..4).map(|_| query(&client, (at, 8080))).collect();
     answers.sort();
-    assert_eq!(answers, ["one 2001:db8:1::2", "one 2001:db8:1::2", "two 2001:db8:1::2", "two 2001:db8:1::2"]);
+    assert_eq!(
+        answers,
+        ["one 2001:db8:1::2", "one 2001:db8:1::2", "two 2001:db8:1::2", "two 2001:db8:1::2"]
+    );
     // The port also works from the host's loopback address.
     let host = bed.pin("h1");
     let mut answers: Vec<_> = (0..2).map(|_| query(&host, (Ipv6Addr::LOCALHOST, 8080))).collect();
     answers.sort();
-    assert!(answers[0].starts_with("one fdfe:7377:72") && answers[1].starts_with("two fdfe:7377:72"), "{answers:?}");
+    assert!(
+        answers[0].starts_with("one fdfe:7377:72") && answers[1].starts_with("two fdfe:7377:72"),
+        "{answers:?}"
+    );
     for server in servers {
         server.join().expect("a server that does not panic");
     }

@@ -1,4 +1,5 @@
-//! Tests the isolation rules that depend on the host's bridges. The cluster tests cover the table in the guide.
+//! Tests the isolation rules that depend on the host's bridges. The cluster tests cover the table
+//! in the guide.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,7 +17,9 @@ pub(crate) fn bridged(bed: &mut Testbed, bridge: &str, number: u8) -> (Netns, Ip
     let name = bed.full_name(bridge);
     ip(&format!("-n {host} link add {bridge} up type bridge"));
     ip(&format!("-n {host} addr add 172.30.{number}.1/24 dev {bridge}"));
-    ip(&format!("-n {host} link add port{number} up master {bridge} type veth peer name eth0 netns {name}"));
+    ip(&format!(
+        "-n {host} link add port{number} up master {bridge} type veth peer name eth0 netns {name}"
+    ));
     ip(&format!("-n {name} addr add 172.30.{number}.2/24 dev eth0"));
     ip(&format!("-n {name} link set eth0 up"));
     ip(&format!("-n {name} route add default via 172.30.{number}.1"));
@@ -28,10 +31,13 @@ pub(crate) fn bridged(bed: &mut Testbed, bridge: &str, number: u8) -> (Netns, Ip
 fn containers_are_confined_and_machines_behind_a_bridge_are_not() {
     let mut bed = Testbed::new();
     let other = bed.pin("h2");
-    let [gateway, renamed, lan] =
-        [("docker_gwbridge", 1), ("shop0", 2), ("br-lan", 3)].map(|(name, number)| bridged(&mut bed, name, number));
+    let [gateway, renamed, lan] = [("docker_gwbridge", 1), ("shop0", 2), ("br-lan", 3)]
+        .map(|(name, number)| bridged(&mut bed, name, number));
     // Any port that is not a veth device leads to other machines.
-    ip(&format!("-n {} link add uplink master br-lan type vxlan id 7 dstport 9", bed.full_name("h1")));
+    ip(&format!(
+        "-n {} link add uplink master br-lan type vxlan id 7 dstport 9",
+        bed.full_name("h1")
+    ));
     ip(&format!("-n {} route add default via 192.0.2.1", bed.full_name("h2")));
     // The host is the router of those machines.
     ip(&format!("netns exec {} sysctl -w net.ipv4.ip_forward=1", bed.full_name("h1")));

@@ -15,8 +15,15 @@ const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 5);
 
-fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) -> Vec<Report> {
-    let reports: Vec<_> = (1..).zip(&mut bed.planes).map(|(node, plane)| plane.ensure(&desired(node, tasks, services))).collect();
+fn ensure(
+    bed: &mut Testbed,
+    tasks: &[(u16, Ipv4Addr)],
+    services: &[(Ipv4Addr, &[Ipv4Addr])],
+) -> Vec<Report> {
+    let reports: Vec<_> = (1..)
+        .zip(&mut bed.planes)
+        .map(|(node, plane)| plane.ensure(&desired(node, tasks, services)))
+        .collect();
     for report in &reports {
         assert_eq!(report.errors, Vec::<String>::new());
     }
@@ -57,7 +64,8 @@ fn ensure_is_idempotent_and_repairs_external_changes() {
     let namespace = bed.planes[0].namespace(NET).expect("the network's namespace");
     let run = |command: &str| {
         let words: Vec<_> = command.split_whitespace().collect();
-        let status = namespace.enter(|| Ok(std::process::Command::new(words[0]).args(&words[1..]).status()));
+        let status =
+            namespace.enter(|| Ok(std::process::Command::new(words[0]).args(&words[1..]).status()));
         assert!(status.expect("a namespace").expect("a program").success(), "{command}");
     };
     run("ip route del 10.0.1.4/32");
@@ -65,18 +73,35 @@ fn ensure_is_idempotent_and_repairs_external_changes() {
     run("ip neigh flush dev vx0 nud permanent");
     run("nft flush chain ip swarm vip_0a000102");
     let state = desired(1, &tasks, &services);
-    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("the kernel state is readable");
-    let wrong = |kind: &str| (compared[kind].missing.join(", "), compared[kind].unexpected.join(", "));
+    let compared = bed.planes[0]
+        .compare(&state)
+        .remove(NET)
+        .expect("the network")
+        .expect("the kernel state is readable");
+    let wrong =
+        |kind: &str| (compared[kind].missing.join(", "), compared[kind].unexpected.join(", "));
     let text = |missing: &str, unexpected: &str| (missing.to_owned(), unexpected.to_owned());
     assert_eq!(wrong("routes"), text("10.0.1.4/32 via 169.254.0.2 dev vx0", "10.0.1.77/32 dev lo"));
     assert_eq!(wrong("neighbours"), text("169.254.0.2 dev vx0 lladdr 02:fe:00:00:00:02", ""));
     assert_eq!(wrong("nftables"), text("table ip swarm", "table ip swarm (modified externally)"));
-    assert_eq!((wrong("devices"), wrong("forwarding"), wrong("addresses")), (text("", ""), text("", ""), text("", "")));
+    assert_eq!(
+        (wrong("devices"), wrong("forwarding"), wrong("addresses")),
+        (text("", ""), text("", ""), text("", ""))
+    );
     let report = ensure(&mut bed, &tasks, &services).remove(0);
     assert_eq!((report.added, report.removed, report.repairs.len()), (3, 1, 4), "{report:?}");
     assert_eq!(ensure(&mut bed, &tasks, &services), vec![Report::default(); 2]);
-    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("the kernel state is readable");
-    assert!(compared.values().all(|it| it.desired == it.actual && it.missing.is_empty() && it.unexpected.is_empty()), "{compared:?}");
+    let compared = bed.planes[0]
+        .compare(&state)
+        .remove(NET)
+        .expect("the network")
+        .expect("the kernel state is readable");
+    assert!(
+        compared
+            .values()
+            .all(|it| it.desired == it.actual && it.missing.is_empty() && it.unexpected.is_empty()),
+        "{compared:?}"
+    );
     assert_eq!((compared["addresses"].desired, compared["routes"].desired), (2, 2));
 }
 
@@ -92,7 +117,11 @@ fn update_skips_unchanged_networks() {
     assert_eq!(plane.update(&desired(1, &tasks, &services)), Report::default());
     let one_less = desired(1, &tasks, &[(VIP, &[ONE])]);
     let report = plane.update(&one_less);
-    assert_eq!((report.added, report.removed, report.repairs.len()), (2, 0, 0), "the route and the table: {report:?}");
+    assert_eq!(
+        (report.added, report.removed, report.repairs.len()),
+        (2, 0, 0),
+        "the route and the table: {report:?}"
+    );
     assert_eq!(plane.ensure(&one_less), Report::default());
     let gone = swarm_dataplane::DesiredState { networks: BTreeMap::new(), ..one_less };
     assert_eq!(plane.update(&gone).removed, 1);
@@ -131,8 +160,11 @@ fn a_connection_lasts_as_long_as_its_backend() {
     let one = bed.container(1, ONE);
     let two = bed.container(2, TWO);
     let client = bed.container(1, CLIENT);
-    let listener = two.enter(|| Ok(TcpListener::bind((TWO, 80)).expect("a free port"))).expect("a namespace");
-    let ours = client.enter(|| Ok(TcpStream::connect((VIP, 80)).expect("a connection"))).expect("a namespace");
+    let listener =
+        two.enter(|| Ok(TcpListener::bind((TWO, 80)).expect("a free port"))).expect("a namespace");
+    let ours = client
+        .enter(|| Ok(TcpStream::connect((VIP, 80)).expect("a connection")))
+        .expect("a namespace");
     let (theirs, from) = listener.accept().expect("a client");
     assert_eq!(from.ip(), CLIENT);
     let talk = || {
@@ -153,7 +185,10 @@ fn a_connection_lasts_as_long_as_its_backend() {
     // After the backend is removed, the client gets a reset.
     ensure(&mut bed, &[(1, ONE), (1, CLIENT)], &[(VIP, &[ONE])]);
     let answer = (&ours).write_all(b"?").and_then(|()| (&ours).read(&mut [0]));
-    assert!(answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::ConnectionReset), "{answer:?}");
+    assert!(
+        answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::ConnectionReset),
+        "{answer:?}"
+    );
 }
 
 #[test]
@@ -161,13 +196,25 @@ fn a_connection_lasts_as_long_as_its_backend() {
 fn a_port_in_use_is_reported_and_published_once_it_is_free() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
-    let holder = host.enter(|| Ok(std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))).expect("a listener");
+    let holder = host
+        .enter(|| {
+            Ok(std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))
+        })
+        .expect("a listener");
     let mut state = desired(1, &[(1, ONE)], &[]);
-    let published = |port| ((Protocol::Tcp, port), PublishedPort::new(80, BTreeSet::from([ONE.into()])));
-    state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::from([published(8080), published(8081)]), snat_address: None });
+    let published =
+        |port| ((Protocol::Tcp, port), PublishedPort::new(80, BTreeSet::from([ONE.into()])));
+    state.mesh = Some(Mesh {
+        network: NET.into(),
+        ports: BTreeMap::from([published(8080), published(8081)]),
+        snat_address: None,
+    });
     let report = bed.planes[0].ensure(&state);
     assert_eq!((report.errors.len(), report.warnings.len()), (0, 1), "{report:?}");
-    assert!(report.warnings[0].starts_with("published port 8080/tcp cannot be opened"), "{report:?}");
+    assert!(
+        report.warnings[0].starts_with("published port 8080/tcp cannot be opened"),
+        "{report:?}"
+    );
     let mut needs_pass = || bed.planes[0].poll().expect("a poll").1;
     assert!(!needs_pass());
     drop(holder);
@@ -177,7 +224,10 @@ fn a_port_in_use_is_reported_and_published_once_it_is_free() {
         assert!(started_at.elapsed() < TIMEOUT, "the port stays occupied");
     }
     let report = bed.planes[0].update(&state);
-    assert!(report.warnings.is_empty() && report.added > 0 && report.repairs.is_empty(), "{report:?}");
+    assert!(
+        report.warnings.is_empty() && report.added > 0 && report.repairs.is_empty(),
+        "{report:?}"
+    );
     assert_eq!(bed.planes[0].ensure(&state), Report::default());
 }
 
@@ -187,10 +237,13 @@ fn a_namespace_can_be_removed_after_ip_netns_ran() {
     // Use a new mount namespace, in which `/run/netns` is not a mount point yet.
     let alone = std::thread::spawn(|| {
         use nix::mount::{MsFlags, mount};
-        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).expect("a mount namespace (these tests need root)");
-        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).expect("private mounts");
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)
+            .expect("a mount namespace (these tests need root)");
+        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
+            .expect("private mounts");
         std::fs::create_dir_all("/run/netns").expect("a directory");
-        mount(Some("none"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>).expect("an empty directory");
+        mount(Some("none"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>)
+            .expect("an empty directory");
         swarm_dataplane::Netns::ensure("ours").expect("a namespace");
         ip("netns add theirs");
         swarm_dataplane::Netns::remove("ours").expect("a namespace that can be removed");
@@ -226,15 +279,20 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
     }
     let servers = [serve(&one, "one", 80, 8), serve(&two, "two", 80, 8)];
     let answers = || {
-        let mut answers: Vec<_> = (0..4).map(|_| query(&client, (Ipv4Addr::new(198, 51, 100, 1), 8080))).collect();
+        let mut answers: Vec<_> =
+            (0..4).map(|_| query(&client, (Ipv4Addr::new(198, 51, 100, 1), 8080))).collect();
         answers.sort();
         answers
     };
-    assert_eq!(answers(), ["one 198.51.100.2", "one 198.51.100.2", "two 198.51.100.2", "two 198.51.100.2"]);
+    assert_eq!(
+        answers(),
+        ["one 198.51.100.2", "one 198.51.100.2", "two 198.51.100.2", "two 198.51.100.2"]
+    );
     // The host can use a VIP, even from a source port that it used before.
     let host = bed.pin("h1");
     let both = |query: &dyn Fn() -> String| {
-        let mut spread: Vec<_> = (0..2).map(|_| query().split(' ').next().map(str::to_owned)).collect();
+        let mut spread: Vec<_> =
+            (0..2).map(|_| query().split(' ').next().map(str::to_owned)).collect();
         spread.sort();
         assert_eq!(spread, ["one", "two"].map(|name| Some(name.to_owned())));
     };
@@ -271,7 +329,9 @@ fn query_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
         };
         Ok(query())
     });
-    attempt.expect("a namespace").unwrap_or_else(|error| panic!("no answer from {to:?} at port {port}: {error}"))
+    attempt
+        .expect("a namespace")
+        .unwrap_or_else(|error| panic!("no answer from {to:?} at port {port}: {error}"))
 }
 
 #[test]
@@ -285,7 +345,9 @@ fn one_source_port_towards_two_nodes_yields_two_connections() {
     let entries = [(1, Ipv4Addr::new(203, 0, 113, 1)), (2, Ipv4Addr::new(203, 0, 113, 2))];
     for (host, entry) in entries {
         let name = bed.full_name(&format!("h{host}"));
-        ip(&format!("-n {external_client} link add out{host} type veth peer name out netns {name}"));
+        ip(&format!(
+            "-n {external_client} link add out{host} type veth peer name out netns {name}"
+        ));
         ip(&format!("-n {external_client} link set out{host} up"));
         ip(&format!("-n {external_client} route add {entry} dev out{host}"));
         ip(&format!("-n {name} addr add {entry}/32 dev out"));
@@ -294,13 +356,17 @@ fn one_source_port_towards_two_nodes_yields_two_connections() {
     }
     for (node, plane) in (1..).zip(&mut bed.planes) {
         let mut state = desired(node, &[(1, ONE)], &[]);
-        let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort::new(80, BTreeSet::from([ONE.into()])))]);
+        let ports = BTreeMap::from([(
+            (Protocol::Tcp, 8080),
+            PublishedPort::new(80, BTreeSet::from([ONE.into()])),
+        )]);
         state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
         assert_eq!(plane.ensure(&state).errors, Vec::<String>::new());
     }
     let task = bed.container(1, ONE);
     ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name("c3")));
-    let listener = task.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a free port"))).expect("a namespace");
+    let listener =
+        task.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a free port"))).expect("a namespace");
     let connect = |to: Ipv4Addr| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
@@ -310,7 +376,8 @@ fn one_source_port_towards_two_nodes_yields_two_connections() {
     };
     let mut ports = BTreeSet::new();
     let mut talks = Vec::new();
-    // Connect through the task's own node last, so that this connection collides with one from the mesh device.
+    // Connect through the task's own node last, so that this connection collides with one from the
+    // mesh device.
     for (_, entry) in entries.into_iter().rev() {
         let ours = client.enter(|| Ok(connect(entry))).expect("a namespace").expect("a connection");
         let (theirs, from) = listener.accept().expect("a client");
@@ -339,7 +406,9 @@ fn the_mesh_works_with_an_mtu_below_the_ipv6_minimum() {
     assert_eq!(bed.planes[0].ensure(&state), Report::default());
     let host = bed.pin("h1");
     let entry = format!("{}in", bed.prefix(1));
-    let path = host.enter(|| Ok(std::process::Command::new("ip").args(["route", "get", &TWO.to_string()]).output()));
+    let path = host.enter(|| {
+        Ok(std::process::Command::new("ip").args(["route", "get", &TWO.to_string()]).output())
+    });
     let path = String::from_utf8(path.expect("a namespace").expect("ip").stdout).expect("text");
     assert!(path.contains(&entry), "{path}");
 }

@@ -21,10 +21,18 @@ fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &
 }
 
 /// The tasks of an ingress network are behind port 5353, and do not reach each other.
-fn ensure_network(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])], is_ingress: bool) {
+fn ensure_network(
+    bed: &mut Testbed,
+    tasks: &[(u16, Ipv4Addr)],
+    services: &[(Ipv4Addr, &[Ipv4Addr])],
+    is_ingress: bool,
+) {
     for (node, plane) in (1..).zip(&mut bed.planes) {
         let mut state = desired(node, tasks, services);
-        let backends: BTreeSet<IpAddr> = services.iter().flat_map(|(_, tasks)| tasks.iter().map(|task| IpAddr::V4(*task))).collect();
+        let backends: BTreeSet<IpAddr> = services
+            .iter()
+            .flat_map(|(_, tasks)| tasks.iter().map(|task| IpAddr::V4(*task)))
+            .collect();
         let ports = BTreeMap::from([((Protocol::Udp, 5353), PublishedPort::new(53, backends))]);
         state.mesh = is_ingress.then(|| Mesh { network: NET.into(), ports, snat_address: None });
         let report = plane.ensure(&state);
@@ -33,7 +41,9 @@ fn ensure_network(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv
 }
 
 fn socket_in(namespace: &Netns, port: u16) -> UdpSocket {
-    let socket = namespace.enter(|| Ok(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).expect("a free port"))).expect("a namespace");
+    let socket = namespace
+        .enter(|| Ok(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).expect("a free port")))
+        .expect("a namespace");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket
 }
@@ -74,7 +84,11 @@ fn udp_flows_are_balanced_and_leave_a_removed_backend() {
     let socket = socket_in(&client, 4000);
     let first = query(&socket, (VIP, 53));
     assert_eq!(query(&socket, (VIP, 53)), first);
-    let (left, other) = if first.starts_with("one") { ((2, TWO), "two 10.0.1.5") } else { ((1, ONE), "one 10.0.1.5") };
+    let (left, other) = if first.starts_with("one") {
+        ((2, TWO), "two 10.0.1.5")
+    } else {
+        ((1, ONE), "one 10.0.1.5")
+    };
     ensure(&mut bed, &[left, (1, CLIENT)], &[(VIP, &[left.1])]);
     assert_eq!(query(&socket, (VIP, 53)), other);
 }
@@ -84,10 +98,14 @@ fn udp_flows_are_balanced_and_leave_a_removed_backend() {
 fn a_udp_flow_without_a_backend_reaches_the_first_new_one() {
     let vip = (VIP, 53);
     let port = (Ipv4Addr::new(198, 51, 100, 1), 5353);
-    for (is_ingress, to, answer) in [(false, vip, "two 10.0.1.5"), (true, port, "two 198.51.100.2")] {
+    for (is_ingress, to, answer) in [(false, vip, "two 10.0.1.5"), (true, port, "two 198.51.100.2")]
+    {
         let mut bed = Testbed::new();
         ensure_network(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[])], is_ingress);
-        let socket = socket_in(&if is_ingress { bed.external_client() } else { bed.container(1, CLIENT) }, 4000);
+        let socket = socket_in(
+            &if is_ingress { bed.external_client() } else { bed.container(1, CLIENT) },
+            4000,
+        );
         socket.send_to(b"?", to).expect("a route");
         ensure_network(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[TWO])], is_ingress);
         let two = bed.container(2, TWO);
@@ -134,17 +152,29 @@ fn a_published_udp_port_preserves_the_client_address() {
     }
     echo(&one, "one");
     echo(&two, "two");
-    let answers: BTreeSet<_> = (0..4).map(|_| query(&socket_in(&client, 0), (Ipv4Addr::new(198, 51, 100, 1), 5353))).collect();
-    assert_eq!(answers, BTreeSet::from(["one 198.51.100.2".to_owned(), "two 198.51.100.2".to_owned()]));
+    let answers: BTreeSet<_> = (0..4)
+        .map(|_| query(&socket_in(&client, 0), (Ipv4Addr::new(198, 51, 100, 1), 5353)))
+        .collect();
+    assert_eq!(
+        answers,
+        BTreeSet::from(["one 198.51.100.2".to_owned(), "two 198.51.100.2".to_owned()])
+    );
 }
 
 /// Opens a raw SCTP socket. The kernel may support SCTP NAT without supporting SCTP sockets.
 fn sctp_in(namespace: &Netns) -> UdpSocket {
     let created = namespace.enter(|| {
         // SAFETY: the call takes no pointer, and the returned descriptor has no other owner.
-        let descriptor = unsafe { nix::libc::socket(nix::libc::AF_INET, nix::libc::SOCK_RAW | nix::libc::SOCK_CLOEXEC, SCTP) };
+        let descriptor = unsafe {
+            nix::libc::socket(
+                nix::libc::AF_INET,
+                nix::libc::SOCK_RAW | nix::libc::SOCK_CLOEXEC,
+                SCTP,
+            )
+        };
         assert!(descriptor >= 0, "{}", std::io::Error::last_os_error());
-        // SAFETY: as above. Sending to and receiving from addresses is the same for both kinds of sockets.
+        // SAFETY: as above. Sending to and receiving from addresses is the same for both kinds of
+        // sockets.
         Ok(unsafe { UdpSocket::from_raw_fd(descriptor) })
     });
     let socket = created.expect("a namespace");
@@ -160,7 +190,9 @@ fn init(port: u16) -> Vec<u8> {
     packet.extend([1, 0, 0, 20, 0, 0, 0, 7, 0, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0, 1]);
     // CRC-32C, lowest bit first.
     let sum = packet.iter().fold(u32::MAX, |sum, byte| {
-        (0..8).fold(sum ^ u32::from(*byte), |sum, _| if sum & 1 == 1 { sum >> 1 ^ 0x82f6_3b78 } else { sum >> 1 })
+        (0..8).fold(sum ^ u32::from(*byte), |sum, _| {
+            if sum & 1 == 1 { sum >> 1 ^ 0x82f6_3b78 } else { sum >> 1 }
+        })
     });
     packet[8..12].copy_from_slice(&(!sum).to_le_bytes());
     packet
@@ -182,18 +214,32 @@ fn sctp_associations_are_balanced() {
     for (backend, own) in backends {
         let mut packet = [0; 128];
         let (length, from) = backend.recv_from(&mut packet).expect("a packet");
-        assert_eq!((from.ip(), &packet[16..20]), (CLIENT.into(), &own.octets()[..]), "{:?}", &packet[..length]);
+        assert_eq!(
+            (from.ip(), &packet[16..20]),
+            (CLIENT.into(), &own.octets()[..]),
+            "{:?}",
+            &packet[..length]
+        );
     }
 }
 
 /// Returns the sorted words of the network's `nft` listing.
 fn listing(plane: &Dataplane) -> Vec<String> {
     let namespace = plane.namespace(NET).expect("the network's namespace");
-    let list = || Ok(std::process::Command::new("nft").args(["--stateless", "list", "table", "ip", "swarm"]).output().expect("nft"));
+    let list = || {
+        Ok(std::process::Command::new("nft")
+            .args(["--stateless", "list", "table", "ip", "swarm"])
+            .output()
+            .expect("nft"))
+    };
     let output = namespace.enter(list).expect("a namespace");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let mut words: Vec<String> = text.split([' ', '\n', '\t', ',']).filter(|word| !word.is_empty()).map(str::to_owned).collect();
+    let mut words: Vec<String> = text
+        .split([' ', '\n', '\t', ','])
+        .filter(|word| !word.is_empty())
+        .map(str::to_owned)
+        .collect();
     words.sort();
     words
 }
@@ -213,7 +259,11 @@ fn the_counter_of_a_port_survives_changes_of_backends_and_of_other_ports() {
         assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
     };
     // The kernel handles the datagram before the call returns.
-    let send = |from, to| socket_in(&client, from).send_to(b"?", (Ipv4Addr::new(198, 51, 100, 1), to)).expect("a route");
+    let send = |from, to| {
+        socket_in(&client, from)
+            .send_to(b"?", (Ipv4Addr::new(198, 51, 100, 1), to))
+            .expect("a route")
+    };
     let counts = || {
         let counters = host.enter(|| PortCounters::observe(prefix)).expect("the counters");
         [5353, 5354].map(|port| counters.connections(Protocol::Udp, port))
@@ -236,13 +286,21 @@ fn a_table_that_was_changed_is_the_same_as_one_that_was_loaded() {
     let tasks = [(1, ONE), (2, TWO)];
     ensure(&mut bed, &tasks, &[(VIP, &[ONE]), (third, &[TWO])]);
     let other = Ipv4Addr::new(10, 0, 1, 10);
-    ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])]);
+    ensure(
+        &mut bed,
+        &[(1, ONE), (2, TWO), (1, CLIENT)],
+        &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])],
+    );
     let changed = listing(&bed.planes[0]);
     assert!(!changed.contains(&"typeof".to_owned()), "nft 0.9.3 of Ubuntu 20.04 cannot read that");
     // A restarted agent loads the full table.
     let host = bed.pin("h1");
     bed.planes[0] = bed.plane(1, host);
-    ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])]);
+    ensure(
+        &mut bed,
+        &[(1, ONE), (2, TWO), (1, CLIENT)],
+        &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])],
+    );
     assert_eq!(changed, listing(&bed.planes[0]));
 }
 
@@ -256,10 +314,13 @@ fn a_change_among_many_services_is_small() {
         let network = state.networks.get_mut(NET).expect("the network");
         network.subnets[0].range = "10.0.0.0/16".parse().expect("a subnet");
         for service in 0..500 {
-            let tasks = [1000 + 2 * service, 1001 + 2 * service].map(|task| IpAddr::V4(address(task)));
+            let tasks =
+                [1000 + 2 * service, 1001 + 2 * service].map(|task| IpAddr::V4(address(task)));
             network.remote.extend(tasks.map(|task| (task, 2)));
             let count = if changed && service == 250 { 1 } else { 2 };
-            network.services.insert(address(300 + service).into(), tasks.into_iter().take(count).collect());
+            network
+                .services
+                .insert(address(300 + service).into(), tasks.into_iter().take(count).collect());
         }
         state
     };
@@ -269,7 +330,10 @@ fn a_change_among_many_services_is_small() {
         let started = std::time::Instant::now();
         let report = bed.planes[0].ensure(&state(round % 2 == 0));
         quickest = quickest.min(started.elapsed());
-        assert_eq!((report.added, report.removed, report.repairs.len(), report.errors), (1, 0, 0, vec![]));
+        assert_eq!(
+            (report.added, report.removed, report.repairs.len(), report.errors),
+            (1, 0, 0, vec![])
+        );
     }
     println!("{quickest:?} for a change");
 }

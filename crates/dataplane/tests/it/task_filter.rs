@@ -1,4 +1,5 @@
-//! Tests the rules for the tasks of restricted stacks. An unrestricted container is the control of each closed path.
+//! Tests the rules for the tasks of restricted stacks. An unrestricted container is the control of
+//! each closed path.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -6,7 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::testbed::{NET, Testbed, desired, ip, query, serve};
-use swarm_dataplane::{FilteredTask, Mesh, Netns, PendingStart, Protocol, TaskFilter, TaskFilterConfig};
+use swarm_dataplane::{
+    FilteredTask, Mesh, Netns, PendingStart, Protocol, TaskFilter, TaskFilterConfig,
+};
 
 const NODE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
 const BRIDGES: [&str; 2] = ["docker_gwbridge", "docker0"];
@@ -16,17 +19,25 @@ fn setup() -> (Testbed, TaskFilter, TaskFilterConfig) {
     let mut bed = Testbed::new();
     let [one, two] = ["h1", "h2"].map(|name| bed.full_name(name));
     for (host, own, other) in [(&one, 1, 2), (&two, 2, 1)] {
-        ip(&format!("netns exec {host} sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1"));
+        ip(&format!(
+            "netns exec {host} sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1"
+        ));
         ip(&format!("-n {host} addr add 2001:db8::{own}/64 dev wire nodad"));
         ip(&format!("-n {host} route add default via 192.0.2.{other}"));
         ip(&format!("-n {host} route add default via 2001:db8::{other}"));
     }
-    for address in ["203.0.113.1", "169.254.169.254", "100.100.100.200", "2001:db8:1::1", "fd00:ec2::254"] {
+    for address in
+        ["203.0.113.1", "169.254.169.254", "100.100.100.200", "2001:db8:1::1", "fd00:ec2::254"]
+    {
         ip(&format!("-n {two} addr add {address} dev lo"));
     }
     for (number, bridge) in BRIDGES.iter().enumerate() {
         ip(&format!("-n {one} link add {bridge} address 02:00:00:00:00:0{number} up type bridge"));
-        for address in [format!("172.30.{number}.1/24"), format!("fd30:{number}::1/64 nodad"), "fe80::1/64 nodad".into()] {
+        for address in [
+            format!("172.30.{number}.1/24"),
+            format!("fd30:{number}::1/64 nodad"),
+            "fe80::1/64 nodad".into(),
+        ] {
             ip(&format!("-n {one} addr add {address} dev {bridge}"));
         }
     }
@@ -42,7 +53,12 @@ fn setup() -> (Testbed, TaskFilter, TaskFilterConfig) {
 }
 
 /// Creates a container at 172.30.`bridge`.`number`. Its interface has the index 99.
-fn bridged(bed: &mut Testbed, filter: &TaskFilter, bridge: usize, number: u8) -> (Netns, FilteredTask) {
+fn bridged(
+    bed: &mut Testbed,
+    filter: &TaskFilter,
+    bridge: usize,
+    number: u8,
+) -> (Netns, FilteredTask) {
     let port = format!("port{number}");
     let container = bed.pin(&port);
     let [host, name] = ["h1", &port].map(|name| bed.full_name(name));
@@ -53,7 +69,8 @@ fn bridged(bed: &mut Testbed, filter: &TaskFilter, bridge: usize, number: u8) ->
     ip(&format!("-n {name} addr add fe80::{number}/64 dev eth0 nodad"));
     ip(&format!("-n {name} route add default via 172.30.{bridge}.1"));
     ip(&format!("-n {name} route add default via fd30:{bridge}::1"));
-    let ports = filter.observe_container_ports(&Path::new("/run/netns").join(name)).expect("the ports");
+    let ports =
+        filter.observe_container_ports(&Path::new("/run/netns").join(name)).expect("the ports");
     assert_eq!(ports.len(), 1);
     (container, FilteredTask { ports, ..FilteredTask::default() })
 }
@@ -62,9 +79,15 @@ fn bridged(bed: &mut Testbed, filter: &TaskFilter, bridge: usize, number: u8) ->
 fn assert_path(sender: &Netns, receiver: &Netns, to: &str, is_open: bool) {
     let to: SocketAddr = to.parse().expect("an address");
     let any = if to.is_ipv4() { "0.0.0.0" } else { "::" };
-    let open = |namespace: &Netns, port| namespace.enter(|| Ok(UdpSocket::bind((any, port)).expect("a socket"))).expect("a namespace");
+    let open = |namespace: &Netns, port| {
+        namespace
+            .enter(|| Ok(UdpSocket::bind((any, port)).expect("a socket")))
+            .expect("a namespace")
+    };
     let server = open(receiver, to.port());
-    server.set_read_timeout(Some(Duration::from_millis(if is_open { 10_000 } else { 100 }))).expect("a timeout");
+    server
+        .set_read_timeout(Some(Duration::from_millis(if is_open { 10_000 } else { 100 })))
+        .expect("a timeout");
     open(sender, 0).send_to(b"?", to).expect("a route");
     assert_eq!(server.recv(&mut [0]).is_ok(), is_open, "from {sender:?} to {to}");
 }
@@ -75,14 +98,44 @@ fn a_task_on_a_bridge_reaches_only_published_ports_and_the_internet() {
     let (mut bed, mut filter, mut config) = setup();
     let [host, other] = ["h1", "h2"].map(|name| bed.pin(name));
     let [restricted, granted, control, neighbour, standalone, without_overlay] =
-        [(0, 2), (0, 3), (0, 4), (0, 5), (1, 6), (1, 7)].map(|(bridge, number)| bridged(&mut bed, &filter, bridge, number));
-    config.tasks = vec![restricted.1, FilteredTask { has_host_access: true, ..granted.1 }, without_overlay.1];
+        [(0, 2), (0, 3), (0, 4), (0, 5), (1, 6), (1, 7)]
+            .map(|(bridge, number)| bridged(&mut bed, &filter, bridge, number));
+    config.tasks =
+        vec![restricted.1, FilteredTask { has_host_access: true, ..granted.1 }, without_overlay.1];
     filter.ensure(&config).expect("the rules");
     for (receiver, targets, is_open, is_open_with_grant) in [
-        (&other, &["203.0.113.1:9", "[2001:db8:1::1]:9", "192.0.2.2:8000", "192.0.2.2:8002"][..], true, true),
+        (
+            &other,
+            &["203.0.113.1:9", "[2001:db8:1::1]:9", "192.0.2.2:8000", "192.0.2.2:8002"][..],
+            true,
+            true,
+        ),
         (&host, &["172.30.0.1:8000", "192.0.2.1:8001"], true, true),
-        (&host, &["172.30.0.1:53", "172.30.1.1:9", "192.0.2.1:8002", "[fd30::1]:9", "[fe80::1%99]:9", "[ff02::1%99]:9"], false, true),
-        (&other, &["192.0.2.2:8001", "[2001:db8::2]:9", "169.254.169.254:8000", "100.100.100.200:9", "[fd00:ec2::254]:9"], false, true),
+        (
+            &host,
+            &[
+                "172.30.0.1:53",
+                "172.30.1.1:9",
+                "192.0.2.1:8002",
+                "[fd30::1]:9",
+                "[fe80::1%99]:9",
+                "[ff02::1%99]:9",
+            ],
+            false,
+            true,
+        ),
+        (
+            &other,
+            &[
+                "192.0.2.2:8001",
+                "[2001:db8::2]:9",
+                "169.254.169.254:8000",
+                "100.100.100.200:9",
+                "[fd00:ec2::254]:9",
+            ],
+            false,
+            true,
+        ),
         (&neighbour.0, &["172.30.0.5:8000", "[fe80::5%99]:9"], false, false),
         (&standalone.0, &["172.30.1.6:8000", "[fd30:1::6]:9"], false, false),
     ] {
@@ -104,9 +157,13 @@ fn the_rules_precede_the_port_and_return_after_a_flush() {
     let (mut bed, mut filter, mut config) = setup();
     let [host, other] = ["h1", "h2"].map(|name| bed.pin(name));
     let (earlier, _) = bridged(&mut bed, &filter, 0, 2);
-    config.starts = vec![PendingStart { earlier_ports: filter.observe_ports().expect("the ports"), joins_any_bridge: false }];
+    config.starts = vec![PendingStart {
+        earlier_ports: filter.observe_ports().expect("the ports"),
+        joins_any_bridge: false,
+    }];
     filter.ensure(&config).expect("the rules");
-    let [(starting, task), (standalone, _)] = [(0, 3), (1, 4)].map(|(bridge, number)| bridged(&mut bed, &filter, bridge, number));
+    let [(starting, task), (standalone, _)] =
+        [(0, 3), (1, 4)].map(|(bridge, number)| bridged(&mut bed, &filter, bridge, number));
     assert_path(&starting, &other, "203.0.113.1:9", true);
     assert_path(&starting, &earlier, "172.30.0.2:9", false);
     for (sender, is_open) in [(&earlier, true), (&standalone, true), (&starting, false)] {
@@ -133,9 +190,16 @@ fn a_task_on_the_ingress_network_is_known_by_an_address_that_it_cannot_change() 
     let [restricted, control] = addresses.map(|address| bed.container(1, address));
     let names = ["c3", "c4"].map(|name| bed.full_name(name));
     names.iter().for_each(|name| ip(&format!("-n {name} route add default via 10.0.1.1")));
-    config.tasks = vec![FilteredTask { ingress_addresses: vec![addresses[0].into()], ..FilteredTask::default() }];
+    config.tasks = vec![FilteredTask {
+        ingress_addresses: vec![addresses[0].into()],
+        ..FilteredTask::default()
+    }];
     filter.ensure(&config).expect("the rules");
-    for (receiver, to, is_open) in [(&other, "203.0.113.1:9", true), (&host, "192.0.2.1:53", false), (&other, "192.0.2.2:9", false)] {
+    for (receiver, to, is_open) in [
+        (&other, "203.0.113.1:9", true),
+        (&host, "192.0.2.1:53", false),
+        (&other, "192.0.2.2:9", false),
+    ] {
         assert_path(&control, receiver, to, true);
         assert_path(&restricted, receiver, to, is_open);
     }

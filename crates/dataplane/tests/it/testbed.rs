@@ -8,7 +8,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use swarm_dataplane::{Dataplane, DesiredState, Netns, Network, Peer, Prefix, Subnet, TaskAddresses, UserspaceTunnel};
+use swarm_dataplane::{
+    Dataplane, DesiredState, Netns, Network, Peer, Prefix, Subnet, TaskAddresses, UserspaceTunnel,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,7 +36,12 @@ fn userspace_tunnel() {
 impl Testbed {
     pub(crate) fn new() -> Self {
         let name = format!("dp{}x{}", std::process::id(), TESTBEDS.fetch_add(1, Ordering::Relaxed));
-        let mut bed = Self { name, planes: Vec::new(), pinned: Vec::new(), dir: tempfile::tempdir().expect("a directory") };
+        let mut bed = Self {
+            name,
+            planes: Vec::new(),
+            pinned: Vec::new(),
+            dir: tempfile::tempdir().expect("a directory"),
+        };
         for host in [1, 2] {
             let namespace = bed.pin(&format!("h{host}"));
             bed.planes.push(bed.plane(host, namespace));
@@ -54,13 +61,20 @@ impl Testbed {
         let userspace_tunnel = UserspaceTunnel {
             program: std::env::current_exe().expect("this program"),
             // The last argument identifies the host in the process list.
-            args: ["--exact", "--ignored", "--nocapture", "testbed::userspace_tunnel", &self.prefix(host).to_string()]
-                .map(OsString::from)
-                .to_vec(),
+            args: [
+                "--exact",
+                "--ignored",
+                "--nocapture",
+                "testbed::userspace_tunnel",
+                &self.prefix(host).to_string(),
+            ]
+            .map(OsString::from)
+            .to_vec(),
             socket: self.dir.path().join(format!("{host}.sock")),
             log: self.dir.path().join(format!("{host}.log")),
         };
-        Dataplane::new(self.prefix(host), namespace, userspace_tunnel).with_port_record(self.dir.path().join(format!("{host}.json")))
+        Dataplane::new(self.prefix(host), namespace, userspace_tunnel)
+            .with_port_record(self.dir.path().join(format!("{host}.json")))
     }
 
     pub(crate) fn prefix(&self, host: u8) -> Prefix {
@@ -99,7 +113,8 @@ impl Testbed {
         let namespace = self.pin(&name);
         let host_name = self.full_name(&format!("h{host}"));
         let full = self.full_name(&name);
-        let link = self.planes[host - 1].create_link(NET, address, &full, None, 1450).expect("a link");
+        let link =
+            self.planes[host - 1].create_link(NET, address, &full, None, 1450).expect("a link");
         ip(&format!("-n {host_name} link set {link} netns {full}"));
         ip(&format!("-n {full} link set {link} name eth0"));
         ip(&format!("-n {full} addr add {address}/24 dev eth0"));
@@ -107,8 +122,14 @@ impl Testbed {
         namespace
     }
 
-    /// Creates a container that also has an address in `fd00::/64`, with the routes that the driver would request.
-    pub(crate) fn dual_container(&mut self, host: usize, address: Ipv4Addr, ipv6: Ipv6Addr) -> Netns {
+    /// Creates a container that also has an address in `fd00::/64`, with the routes that the driver
+    /// would request.
+    pub(crate) fn dual_container(
+        &mut self,
+        host: usize,
+        address: Ipv4Addr,
+        ipv6: Ipv6Addr,
+    ) -> Netns {
         let name = format!("c{}", address.octets()[3]);
         let namespace = self.pin(&name);
         let host_name = self.full_name(&format!("h{host}"));
@@ -150,22 +171,42 @@ pub(crate) fn ip(arguments: &str) {
 }
 
 /// The desired state of node 1 or 2. `tasks` pairs nodes with addresses.
-pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) -> DesiredState {
+pub(crate) fn desired(
+    node: u16,
+    tasks: &[(u16, Ipv4Addr)],
+    services: &[(Ipv4Addr, &[Ipv4Addr])],
+) -> DesiredState {
     let vtep = |node: u16| Ipv4Addr::from(u32::from(Ipv4Addr::new(192, 0, 2, 0)) + u32::from(node));
     let other = 3 - node;
     let network = Network {
         vni: 4100,
-        subnets: vec![Subnet { range: "10.0.1.0/24".parse().expect("a subnet"), gateway: Ipv4Addr::new(10, 0, 1, 1).into() }],
+        subnets: vec![Subnet {
+            range: "10.0.1.0/24".parse().expect("a subnet"),
+            gateway: Ipv4Addr::new(10, 0, 1, 1).into(),
+        }],
         mtu: 1450,
         tcp_mtu: None,
         encrypted: false,
-        local: tasks.iter().filter(|(on, _)| *on == node).map(|(_, task)| IpAddr::V4(*task)).collect(),
+        local: tasks
+            .iter()
+            .filter(|(on, _)| *on == node)
+            .map(|(_, task)| IpAddr::V4(*task))
+            .collect(),
         transit: Default::default(),
         stale_flows: Default::default(),
-        remote: tasks.iter().filter(|(on, _)| *on != node).map(|(on, task)| (IpAddr::V4(*task), *on)).collect(),
+        remote: tasks
+            .iter()
+            .filter(|(on, _)| *on != node)
+            .map(|(on, task)| (IpAddr::V4(*task), *on))
+            .collect(),
         services: services
             .iter()
-            .map(|(vip, tasks)| (IpAddr::V4(*vip), tasks.iter().map(|task| IpAddr::V4(*task)).collect::<BTreeSet<_>>()))
+            .map(|(vip, tasks)| {
+                (
+                    IpAddr::V4(*vip),
+                    tasks.iter().map(|task| IpAddr::V4(*task)).collect::<BTreeSet<_>>(),
+                )
+            })
             .collect(),
     };
     DesiredState {
@@ -181,13 +222,26 @@ pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Add
 }
 
 /// Starts a server that sends its name and the client's address to `count` clients.
-pub(crate) fn serve(namespace: &Netns, name: &'static str, port: u16, count: usize) -> std::thread::JoinHandle<()> {
+pub(crate) fn serve(
+    namespace: &Netns,
+    name: &'static str,
+    port: u16,
+    count: usize,
+) -> std::thread::JoinHandle<()> {
     serve_at(namespace, Ipv4Addr::UNSPECIFIED.into(), name, port, count)
 }
 
 /// Like [`serve`], on one address. `::` covers both address families.
-pub(crate) fn serve_at(namespace: &Netns, at: IpAddr, name: &'static str, port: u16, count: usize) -> std::thread::JoinHandle<()> {
-    let listener = namespace.enter(|| Ok(TcpListener::bind((at, port)).expect("a free port"))).expect("a listener");
+pub(crate) fn serve_at(
+    namespace: &Netns,
+    at: IpAddr,
+    name: &'static str,
+    port: u16,
+    count: usize,
+) -> std::thread::JoinHandle<()> {
+    let listener = namespace
+        .enter(|| Ok(TcpListener::bind((at, port)).expect("a free port")))
+        .expect("a listener");
     std::thread::spawn(move || {
         for _ in 0..count {
             let (mut client, from) = listener.accept().expect("a client");

@@ -34,7 +34,8 @@ async fn detects_external_changes_and_ignores_container_links() {
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
     let run = |namespace: &swarm_dataplane::Netns, command: &str| {
         let words: Vec<_> = command.split_whitespace().collect();
-        let status = namespace.enter(|| Ok(std::process::Command::new(words[0]).args(&words[1..]).status()));
+        let status =
+            namespace.enter(|| Ok(std::process::Command::new(words[0]).args(&words[1..]).status()));
         assert!(status.expect("a namespace").expect("a program").success(), "{command}");
     };
     // Changes to unrelated host objects and to the container's link are ignored.
@@ -63,7 +64,9 @@ async fn detects_external_changes_and_ignores_container_links() {
     ];
     for (namespace, command) in ours {
         run(namespace, &command);
-        tokio::time::timeout(SOON, watch.changed()).await.unwrap_or_else(|_| panic!("the watcher missed {command}"));
+        tokio::time::timeout(SOON, watch.changed())
+            .await
+            .unwrap_or_else(|_| panic!("the watcher missed {command}"));
         watch.discard_events();
     }
     assert!(!watch.take_changed(), "all events were consumed");
@@ -94,16 +97,21 @@ async fn two_readers_can_read_events_concurrently() {
     let mut bed = Testbed::new();
     let one = Ipv4Addr::new(10, 0, 1, 3);
     let two = Ipv4Addr::new(10, 0, 1, 4);
-    assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, one), (2, two)], &[])).errors, Vec::<String>::new());
+    assert_eq!(
+        bed.planes[0].ensure(&desired(1, &[(1, one), (2, two)], &[])).errors,
+        Vec::<String>::new()
+    );
     let mut watch = bed.planes[0].watch();
     watch.set_networks([NET].into_iter()).expect("a subscription");
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
     // Messages of several lengths, one after the other.
-    let changes =
-        "route add 10.0.1.99/32 dev lo\naddress add 10.9.9.9/32 dev lo\nroute del 10.0.1.99/32 dev lo\naddress del 10.9.9.9/32 dev lo\n";
+    let changes = "route add 10.0.1.99/32 dev lo\naddress add 10.9.9.9/32 dev lo\nroute del 10.0.1.99/32 dev lo\naddress del 10.9.9.9/32 dev lo\n";
     let changing = std::thread::spawn(move || {
         let run = || {
-            let mut ip = std::process::Command::new("ip").args(["-batch", "-"]).stdin(std::process::Stdio::piped()).spawn()?;
+            let mut ip = std::process::Command::new("ip")
+                .args(["-batch", "-"])
+                .stdin(std::process::Stdio::piped())
+                .spawn()?;
             ip.stdin.take().expect("its input").write_all(changes.repeat(2000).as_bytes())?;
             ip.wait()
         };

@@ -1,5 +1,5 @@
-//! Runs a deployment: `start.rs` accepts it, `observation.rs` reads the tasks, `judgement.rs` decides how each service has fared,
-//! `steps.rs` writes what is due, and `verdict.rs` ends it.
+//! Runs a deployment: `start.rs` accepts it, `observation.rs` reads the tasks, `judgement.rs`
+//! decides how each service has fared, `steps.rs` writes what is due, and `verdict.rs` ends it.
 
 mod baseline;
 mod jobs;
@@ -26,6 +26,7 @@ use swarm_types::Timestamp;
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderTime {
     pub now: Timestamp,
-    /// Timeouts and monitor periods count from here at the earliest, because no node reports while there is no leader.
+    /// Timeouts and monitor periods count from here at the earliest, because no node reports while
+    /// there is no leader.
     pub leader_since: Timestamp,
 }

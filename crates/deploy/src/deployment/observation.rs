@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 use swarm_health::{Reason, awaited_conditions, is_stopped_by_client, must_keep_running};
-use swarm_planner::{ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints, replicas};
+use swarm_planner::{
+    ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints,
+    replicas,
+};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp};
 
@@ -10,12 +13,14 @@ use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, 
 const CRASH_LOOP_FAILURES: usize = 3;
 /// Docker's default.
 const MONITOR: Duration = Duration::from_secs(5);
-/// A service with at least this restart delay is periodic, as for a nightly backup. Its tasks are meant to exit.
+/// A service with at least this restart delay is periodic, as for a nightly backup. Its tasks are
+/// meant to exit.
 const PERIOD_MIN: Duration = Duration::from_secs(60);
 /// A program that has run this long is a server, whatever its spec says.
 const SERVER_UPTIME_MIN: Duration = Duration::from_secs(600);
 
-/// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or its tasks have ended for good.
+/// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or
+/// its tasks have ended for good.
 #[must_use]
 pub fn needs_retry(state: &State, service: &Service) -> bool {
     let observed = Observation::of(state, service, Timestamp::default());
@@ -38,7 +43,8 @@ pub(super) struct Observation<'a> {
     pub(super) unready: Vec<&'a Task>,
     /// The tasks that have failed or lost their node, and that the restart policy does not replace.
     pub(super) exhausted: Vec<&'a Task>,
-    /// The tasks that have exited with 0 for good, and that probably were servers. They count as ready, and a step starts them again.
+    /// The tasks that have exited with 0 for good, and that probably were servers. They count as
+    /// ready, and a step starts them again.
     pub(super) stopped: Vec<&'a Task>,
     pub(super) last_failure: Option<&'a Task>,
     /// The time of the last failure in a crash loop.
@@ -52,12 +58,15 @@ pub(super) struct Observation<'a> {
 impl<'a> Observation<'a> {
     /// Ignores the failures up to `since`.
     pub(super) fn of(state: &'a State, service: &'a Service, since: Timestamp) -> Self {
-        let primary = state.primary_of(&service.current.spec).map(|primary| Self::of(state, primary, since));
+        let primary =
+            state.primary_of(&service.current.spec).map(|primary| Self::of(state, primary, since));
         let counted = primary.as_ref().map_or(service, |primary| primary.service);
         let mode = &counted.current.spec.mode;
         let is_global = mode.is_global();
         let mut slots = Slots::new();
-        for task in state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove) {
+        for task in
+            state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove)
+        {
             slots.entry((task.slot, task.node_id.filter(|_| is_global))).or_default().push(task);
         }
         let desired = match &mode.replicated_job {
@@ -86,8 +95,10 @@ impl<'a> Observation<'a> {
         };
         for mut tasks in slots.into_values() {
             tasks.sort_by_key(|task| (task.created_at, task.id));
-            // After the return to an earlier spec, the updater runs it again. The end of its earlier task is no verdict on that run.
-            let awaits_update = service.job.is_none() && tasks.last().is_some_and(|task| !is_up_to_date(state, task));
+            // After the return to an earlier spec, the updater runs it again. The end of its
+            // earlier task is no verdict on that run.
+            let awaits_update = service.job.is_none()
+                && tasks.last().is_some_and(|task| !is_up_to_date(state, task));
             tasks.retain(|task| is_up_to_date(state, task));
             if !awaits_update || tasks.iter().any(|task| is_desired(task)) {
                 observation.add_slot(state, &tasks, since);
@@ -99,16 +110,27 @@ impl<'a> Observation<'a> {
     fn add_slot(&mut self, state: &State, tasks: &[&'a Task], since: Timestamp) {
         let is_job = self.service.job.is_some();
         let policy = self.service.current.spec.task_template.restart_policy.as_ref();
-        let delay = Duration::from_nanos(policy.and_then(|policy| policy.delay).unwrap_or(0).unsigned_abs());
+        let delay = Duration::from_nanos(
+            policy.and_then(|policy| policy.delay).unwrap_or(0).unsigned_abs(),
+        );
         let is_periodic = !is_job && delay >= PERIOD_MIN;
         let service = self.service;
-        let may_exit = || policy.is_some_and(|policy| policy.condition != RestartCondition::Any) && !must_keep_running(state, service);
-        let is_complete = |task: &Task| task.status.state == TaskState::Complete && (is_job || is_periodic || may_exit());
-        let runs = |task: &Task| !is_job && is_desired(task) && task.is_in_service() && !task.status.has_failed_reload();
+        let may_exit = || {
+            policy.is_some_and(|policy| policy.condition != RestartCondition::Any)
+                && !must_keep_running(state, service)
+        };
+        let is_complete = |task: &Task| {
+            task.status.state == TaskState::Complete && (is_job || is_periodic || may_exit())
+        };
+        let runs = |task: &Task| {
+            !is_job && is_desired(task) && task.is_in_service() && !task.status.has_failed_reload()
+        };
         let desired = tasks.iter().filter(|task| is_desired(task)).max_by_key(|task| runs(task));
         let Some(&task) = desired.or(tasks.last().filter(|task| !task.replaced)) else { return };
         let last_run = tasks.iter().copied().rfind(|task| ended_by_itself(task));
-        let task = last_run.filter(|run| is_periodic && is_complete(run) && task.desired_state == TaskState::Ready).unwrap_or(task);
+        let task = last_run
+            .filter(|run| is_periodic && is_complete(run) && task.desired_state == TaskState::Ready)
+            .unwrap_or(task);
         if runs(task) || is_complete(task) {
             let ready_at = task.running_since.filter(|_| runs(task)).unwrap_or(task.updated_at);
             self.ready += 1;
@@ -119,12 +141,18 @@ impl<'a> Observation<'a> {
             } else if !is_job && !is_periodic && !is_desired(task) && self.was_server(state, task) {
                 self.stopped.push(task);
             }
-            if is_complete(task) && !is_periodic || task.failures.is_empty() && task.start_after.is_none() {
+            if is_complete(task) && !is_periodic
+                || task.failures.is_empty() && task.start_after.is_none()
+            {
                 self.progressed_at = self.progressed_at.max(ready_at);
             }
             return;
         }
-        let failed = || tasks.iter().copied().filter(|task| ended_by_itself(task) && !is_complete(task) && task.updated_at > since);
+        let failed = || {
+            tasks.iter().copied().filter(|task| {
+                ended_by_itself(task) && !is_complete(task) && task.updated_at > since
+            })
+        };
         self.last_failure = failed().chain(self.last_failure).max_by_key(|task| task.updated_at);
         if !is_desired(task) {
             return self.exhausted.push(task);
@@ -133,17 +161,27 @@ impl<'a> Observation<'a> {
         self.started += u64::from(has_started(task));
         // The limit of the task history may have deleted the failed tasks.
         let inherited = || task.failures.iter().map(|failure| failure.at).filter(|at| *at > since);
-        let has_own_limit = is_job && policy.is_some_and(|policy| policy.max_attempts.unwrap_or(0) > 0 && policy.window.unwrap_or(0) == 0);
+        let has_own_limit = is_job
+            && policy.is_some_and(|policy| {
+                policy.max_attempts.unwrap_or(0) > 0 && policy.window.unwrap_or(0) == 0
+            });
         if !has_own_limit && failed().count().max(inherited().count()) >= CRASH_LOOP_FAILURES {
-            self.crashed_at = failed().map(|task| task.updated_at).chain(inherited()).chain(self.crashed_at).max();
+            self.crashed_at = failed()
+                .map(|task| task.updated_at)
+                .chain(inherited())
+                .chain(self.crashed_at)
+                .max();
         }
     }
 
-    /// No field tells a database from a program that is meant to run once, and that must not run again without a reason.
+    /// No field tells a database from a program that is meant to run once, and that must not run
+    /// again without a reason.
     fn was_server(&self, state: &State, task: &Task) -> bool {
         let container = self.service.current.spec.task_template.container_spec.as_ref();
-        let health_test = container.and_then(|container| container.healthcheck.as_ref()?.test.first());
-        let uptime = task.running_since.map(|since| task.updated_at.since(since)).unwrap_or_default();
+        let health_test =
+            container.and_then(|container| container.healthcheck.as_ref()?.test.first());
+        let uptime =
+            task.running_since.map(|since| task.updated_at.since(since)).unwrap_or_default();
         is_stopped_by_client(task)
             || health_test.is_some_and(|kind| kind != "NONE")
             || uptime >= SERVER_UPTIME_MIN
@@ -161,53 +199,77 @@ impl<'a> Observation<'a> {
 
     /// Whether tasks are on their way, and none has failed or lacks a node.
     pub(super) fn is_starting(&self) -> bool {
-        let has_trouble = self.unready.iter().any(|task| is_unschedulable(task) || !task.failures.is_empty());
-        self.ready < self.desired && self.last_failure.is_none() && self.exhausted.is_empty() && !has_trouble
+        let has_trouble =
+            self.unready.iter().any(|task| is_unschedulable(task) || !task.failures.is_empty());
+        self.ready < self.desired
+            && self.last_failure.is_none()
+            && self.exhausted.is_empty()
+            && !has_trouble
     }
 
     /// Whether a container of the job runs or is about to run. A restart delay does not count.
     pub(super) fn is_running_job(&self) -> bool {
-        self.service.job.is_some() && (self.is_starting() || self.unready.iter().any(|task| may_execute(task)))
+        self.service.job.is_some()
+            && (self.is_starting() || self.unready.iter().any(|task| may_execute(task)))
     }
 
     /// Returns how long a task must run before it counts as a success.
     pub(super) fn monitor(&self) -> Duration {
-        let nanos = self.service.current.spec.update_config.as_ref().and_then(|config| config.monitor);
-        nanos.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0).map_or(MONITOR, Duration::from_nanos)
+        let nanos =
+            self.service.current.spec.update_config.as_ref().and_then(|config| config.monitor);
+        nanos
+            .and_then(|nanos| u64::try_from(nanos).ok())
+            .filter(|nanos| *nanos > 0)
+            .map_or(MONITOR, Duration::from_nanos)
     }
 
     /// Says why the service is not ready. `None` if nothing has gone wrong.
     pub(super) fn describe_trouble(&self, state: &State) -> Option<String> {
         let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
         let task = self.exhausted.first().or(blocked).copied().or(self.last_failure);
-        task.map(|task| Reason::of_fault(state, task, task.updated_at).text).filter(|text| !text.is_empty())
+        task.map(|task| Reason::of_fault(state, task, task.updated_at).text)
+            .filter(|text| !text.is_empty())
     }
 }
 
 /// Whether the agent may run the container of a job's task at this moment.
 pub(super) fn may_execute(task: &Task) -> bool {
-    task.desired_state == TaskState::Complete && !task.status.state.is_terminal() && !is_unschedulable(task)
+    task.desired_state == TaskState::Complete
+        && !task.status.state.is_terminal()
+        && !is_unschedulable(task)
 }
 
 /// A task with a health check stays `starting` while its container runs.
 fn has_started(task: &Task) -> bool {
-    let has_process = task.status.container_status.as_ref().is_some_and(|container| container.pid != 0);
-    task.status.state == TaskState::Running || task.status.state == TaskState::Starting && has_process
+    let has_process =
+        task.status.container_status.as_ref().is_some_and(|container| container.pid != 0);
+    task.status.state == TaskState::Running
+        || task.status.state == TaskState::Starting && has_process
 }
 
-/// Returns the number of nodes that must have a task. A node that reconnects after an election still counts.
+/// Returns the number of nodes that must have a task. A node that reconnects after an election
+/// still counts.
 fn retain_eligible_nodes(state: &State, service: &Service, slots: &mut Slots<'_>) -> u64 {
     let placement = service.current.spec.task_template.placement.as_ref();
-    let constraints = placement.and_then(|placement| parse_constraints(&placement.constraints).ok()).unwrap_or_default();
+    let constraints = placement
+        .and_then(|placement| parse_constraints(&placement.constraints).ok())
+        .unwrap_or_default();
     let excluded = swarm_planner::nodes_excluded_by_affinity(state, service);
     let is_eligible = |node: &Node| {
         let api = &node.api;
         let has_connected = !api.description.hostname.is_empty();
-        let is_usable = has_connected && api.status.state != NodeState::Down && !api.description.engine.unresponsive;
+        let is_usable = has_connected
+            && api.status.state != NodeState::Down
+            && !api.description.engine.unresponsive;
         let is_usable = is_usable && !excluded.contains(&api.id);
-        is_usable && api.spec.availability == Availability::Active && constraints.iter().all(|constraint| constraint.matches(node))
+        is_usable
+            && api.spec.availability == Availability::Active
+            && constraints.iter().all(|constraint| constraint.matches(node))
     };
-    slots.retain(|(_, node), _| node.and_then(|id| state.node(id)).is_some_and(|node| is_eligible(node)));
+    slots.retain(|(_, node), _| {
+        node.and_then(|id| state.node(id)).is_some_and(|node| is_eligible(node))
+    });
     // A job that has run nowhere has not completed.
-    (state.nodes().filter(|node| is_eligible(node)).count() as u64).max(service.job.is_some().into())
+    (state.nodes().filter(|node| is_eligible(node)).count() as u64)
+        .max(service.job.is_some().into())
 }

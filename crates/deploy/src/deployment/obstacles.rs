@@ -1,4 +1,5 @@
-//! Judges one service outside a deployment, for every command that waits: an update, a scaling, a rollback, a rotation, a move or a drain.
+//! Judges one service outside a deployment, for every command that waits: an update, a scaling, a
+//! rollback, a rotation, a move or a drain.
 
 use super::{observation::Observation, waiting::has_begun};
 use crate::history::revision_of;
@@ -10,7 +11,9 @@ use swarm_state::{Service, StackRevision, State, Task};
 use swarm_types::{
     Availability, NodeState, PayloadVersionId, TaskState, Timestamp,
     access::stack_of,
-    deploy::{DeadSlot, DependencyCondition, Outcome, ServiceObstacles, ServicePhase, UnmetDependency},
+    deploy::{
+        DeadSlot, DependencyCondition, Outcome, ServiceObstacles, ServicePhase, UnmetDependency,
+    },
 };
 
 /// A restarted task of a dependency counts after this time, which is Docker's monitor period.
@@ -19,14 +22,23 @@ const RESTART_PROBATION: Duration = Duration::from_secs(5);
 #[must_use]
 pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> ServiceObstacles {
     let state = &view.state;
-    let primary = state.primary_of(&service.current.spec).map(|primary| &**primary).filter(|primary| view.shows_service(primary));
+    let primary = state
+        .primary_of(&service.current.spec)
+        .map(|primary| &**primary)
+        .filter(|primary| view.shows_service(primary));
     let is_rejected = |own: &PayloadVersionId| {
         let current = state.current_payload_version(own.payload);
-        own.number < current && current <= PayloadVersionId::selected(own.payload, &service.newest_payload_versions).number
+        own.number < current
+            && current
+                <= PayloadVersionId::selected(own.payload, &service.newest_payload_versions).number
     };
     let payloads = service.current.spec.task_template.payloads(&service.current.payload_versions);
     ServiceObstacles {
-        dead_slots: primary.into_iter().chain([service]).flat_map(|service| find_dead_slots(state, service)).collect(),
+        dead_slots: primary
+            .into_iter()
+            .chain([service])
+            .flat_map(|service| find_dead_slots(state, service))
+            .collect(),
         dependencies: find_unmet_dependencies(view, service, now),
         rejected_payloads: payloads.filter(is_rejected).map(|id| id.payload.to_string()).collect(),
     }
@@ -36,22 +48,43 @@ pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> Service
 fn find_dead_slots(state: &State, service: &Service) -> Vec<DeadSlot> {
     let spec = &service.current.spec;
     let is_job = service.job.is_some();
-    let is_beside_replica = |task: &Task| task.primary().is_none_or(|id| state.task(id).is_some_and(|primary| is_desired(primary)));
+    let is_beside_replica = |task: &Task| {
+        task.primary().is_none_or(|id| state.task(id).is_some_and(|primary| is_desired(primary)))
+    };
     let is_on_active_node = |task: &Task| {
         let node = task.node_id.and_then(|id| state.node(id));
-        node.is_some_and(|node| node.api.status.state != NodeState::Down && node.api.spec.availability == Availability::Active)
+        node.is_some_and(|node| {
+            node.api.status.state != NodeState::Down
+                && node.api.spec.availability == Availability::Active
+        })
     };
     let mut holders = slot_holders(&Vec::from_iter(state.tasks_of_service(service.id)));
-    holders.retain(|task| is_beside_replica(task) && (is_job || task.slot > 0 || is_on_active_node(task)));
-    let is_updated = service.canary.is_some() || !service.is_updating() && holders.iter().all(|task| is_up_to_date(state, task));
-    let numbers = BTreeSet::from_iter(holders.iter().filter(|task| !task.canary && task.primary().is_none()).map(|task| task.slot));
+    holders.retain(|task| {
+        is_beside_replica(task) && (is_job || task.slot > 0 || is_on_active_node(task))
+    });
+    let is_updated = service.canary.is_some()
+        || !service.is_updating() && holders.iter().all(|task| is_up_to_date(state, task));
+    let numbers = BTreeSet::from_iter(
+        holders
+            .iter()
+            .filter(|task| !task.canary && task.primary().is_none())
+            .map(|task| task.slot),
+    );
     let has_surplus = spec.mode.replicated.is_some() && numbers.len() as u64 > replicas(service);
     if !is_updated || has_surplus || service.schedule.is_some() {
         return Vec::new();
     }
-    holders.retain(|task| !(is_desired(task) || is_job && task.status.state == TaskState::Complete));
+    holders
+        .retain(|task| !(is_desired(task) || is_job && task.status.state == TaskState::Complete));
     holders.sort_by_key(|task| (task.slot, task.id));
-    holders.iter().map(|task| DeadSlot { service: spec.name.clone(), last_task: task.id, is_canary: task.canary }).collect()
+    holders
+        .iter()
+        .map(|task| DeadSlot {
+            service: spec.name.clone(),
+            last_task: task.id,
+            is_canary: task.canary,
+        })
+        .collect()
 }
 
 /// A job only orders a deployment, and a service that the file itself stops is not needed.
@@ -60,15 +93,25 @@ fn find_unmet_dependencies(view: &View, service: &Service, now: Timestamp) -> Ve
     let Some(revision) = find_deployed_revision(state, service) else { return Vec::new() };
     let own_name = &service.current.spec.name;
     let mut visited = BTreeSet::from([own_name]);
-    let mut pending = Vec::from_iter(revision.service(own_name).filter(|_| Observation::of(state, service, now).desired > 0));
+    let mut pending = Vec::from_iter(
+        revision.service(own_name).filter(|_| Observation::of(state, service, now).desired > 0),
+    );
     let mut unmet = Vec::new();
     while let Some(dependent) = pending.pop() {
-        for entry in dependent.depends_on.iter().filter(|entry| !entry.optional && visited.insert(&entry.service)) {
+        for entry in dependent
+            .depends_on
+            .iter()
+            .filter(|entry| !entry.optional && visited.insert(&entry.service))
+        {
             let Some(deployed) = revision.service(&entry.service) else { continue };
             pending.push(deployed);
             let mode = &deployed.spec.mode;
-            let is_stopped_by_file = mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0));
-            if !mode.is_job() && !is_stopped_by_file && entry.condition != DependencyCondition::CompletedSuccessfully {
+            let is_stopped_by_file =
+                mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0));
+            if !mode.is_job()
+                && !is_stopped_by_file
+                && entry.condition != DependencyCondition::CompletedSuccessfully
+            {
                 unmet.extend(judge_dependency(view, own_name, &entry.service, now));
             }
         }
@@ -90,32 +133,53 @@ fn find_deployed_revision<'a>(state: &'a State, service: &Service) -> Option<&'a
 }
 
 /// One working task of any spec suffices.
-fn judge_dependency(view: &View, dependent: &str, name: &str, now: Timestamp) -> Option<UnmetDependency> {
+fn judge_dependency(
+    view: &View,
+    dependent: &str,
+    name: &str,
+    now: Timestamp,
+) -> Option<UnmetDependency> {
     let state = &view.state;
-    let unmet =
-        |is_starting, text: &str| Some(UnmetDependency { message: format!("{dependent} depends on {name}, which {text}"), is_starting });
-    let Some(service) = state.service_named(name).filter(|service| view.shows_service(service)) else {
+    let unmet = |is_starting, text: &str| {
+        Some(UnmetDependency {
+            message: format!("{dependent} depends on {name}, which {text}"),
+            is_starting,
+        })
+    };
+    let Some(service) = state.service_named(name).filter(|service| view.shows_service(service))
+    else {
         return unmet(false, "does not exist. Deploy the stack again.");
     };
-    let is_steady = |task: &Task| task.failures.is_empty() || task.running_since.is_none_or(|since| now.since(since) >= RESTART_PROBATION);
+    let is_steady = |task: &Task| {
+        task.failures.is_empty()
+            || task.running_since.is_none_or(|since| now.since(since) >= RESTART_PROBATION)
+    };
     if state.tasks_of_service(service.id).any(|task| task.can_serve() && is_steady(task)) {
         return None;
     }
     let observed = Observation::of(state, service, Timestamp::default());
     // The task of an update may be the cure, or may wait for the place of its predecessor.
     let is_stuck = |task: &&Task| {
-        !task.by_update && (is_unschedulable(task) || observed.crashed_at.is_some() && task.status.state < TaskState::Starting)
+        !task.by_update
+            && (is_unschedulable(task)
+                || observed.crashed_at.is_some() && task.status.state < TaskState::Starting)
     };
     if observed.desired == 0 {
         let counted = &state.primary_of(&service.current.spec).unwrap_or(service).current.spec;
-        let scaled = format!("has no replicas. `swarm service scale {}=1` starts it.", counted.name);
+        let scaled =
+            format!("has no replicas. `swarm service scale {}=1` starts it.", counted.name);
         unmet(false, if counted.mode.is_global() { "has no suitable node." } else { &scaled })
     } else if (observed.exhausted.len() + observed.stopped.len()) as u64 >= observed.desired {
-        unmet(false, &format!("has stopped. `swarm service update --force {name}` starts it again."))
+        unmet(
+            false,
+            &format!("has stopped. `swarm service update --force {name}` starts it again."),
+        )
     } else if observed.has_exited() {
         None
     } else {
-        let is_starting = observed.ready > 0 || observed.unready.is_empty() || !observed.unready.iter().all(is_stuck);
+        let is_starting = observed.ready > 0
+            || observed.unready.is_empty()
+            || !observed.unready.iter().all(is_stuck);
         unmet(is_starting, &format!("does not run. `swarm service ps {name}` shows why."))
     }
 }

@@ -20,11 +20,17 @@ use swarm_types::{
 pub fn stack_deployment(view: &View, name: &str, number: Option<u64>) -> Option<Deployment> {
     let stack = visible_stack(view, name)?;
     let mut deployment = match number.filter(|number| *number != stack.deployment.number) {
-        Some(number) => stack.former_deployments.iter().find(|former| former.number == number)?.clone(),
+        Some(number) => {
+            stack.former_deployments.iter().find(|former| former.number == number)?.clone()
+        }
         None => Deployment { services: describe_services(&view.state, stack), ..summarize(stack) },
     };
-    if !deployment.outcome.is_final() && !stack.deployment.steps.iter().any(|step| is_open(step.phase)) {
-        let notes = [deployment.message].into_iter().chain(describe_awaited_run(&view.state, &stack.deployment));
+    if !deployment.outcome.is_final()
+        && !stack.deployment.steps.iter().any(|step| is_open(step.phase))
+    {
+        let notes = [deployment.message]
+            .into_iter()
+            .chain(describe_awaited_run(&view.state, &stack.deployment));
         deployment.message = Vec::from_iter(notes.filter(|note| !note.is_empty())).join("; ");
     }
     view.redact_error(&mut deployment.message);
@@ -48,8 +54,11 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
     let view = DeploymentView::new(state, stack);
     let describe = |step: &DeploymentStep| {
         let observed = view.observations.get(&*step.name);
-        let planned = revision_of(state, deployment.target).service(&step.name).and_then(|service| count_of(&service.spec));
-        let is_taken_back = step.phase == ServicePhase::Done && matches!(deployment.outcome, Outcome::RollingBack | Outcome::RolledBack);
+        let planned = revision_of(state, deployment.target)
+            .service(&step.name)
+            .and_then(|service| count_of(&service.spec));
+        let is_taken_back = step.phase == ServicePhase::Done
+            && matches!(deployment.outcome, Outcome::RollingBack | Outcome::RolledBack);
         let progress = ServiceProgress {
             name: step.name.clone(),
             id: step.baseline.map(|baseline| baseline.id),
@@ -62,14 +71,18 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
                     observed.map(|it| describe_update(state, it)).unwrap_or_default()
                 }
                 ServicePhase::Canary => "waits for the promotion of its canary".to_owned(),
-                ServicePhase::Done | ServicePhase::Unchanged if observed.is_some_and(Observation::has_exited) => {
+                ServicePhase::Done | ServicePhase::Unchanged
+                    if observed.is_some_and(Observation::has_exited) =>
+                {
                     "has exited with code 0, and does not run".to_owned()
                 }
                 _ => step.message.clone(),
             },
             failed_task: step.failed_task.or_else(|| Some(observed?.last_failure?.id)),
         };
-        match observed.filter(|observed| step.phase == ServicePhase::Canary && observed.service.canary.is_some()) {
+        match observed.filter(|observed| {
+            step.phase == ServicePhase::Canary && observed.service.canary.is_some()
+        }) {
             Some(observed) => describe_canary(state, observed.service, progress),
             None => progress,
         }
@@ -86,20 +99,27 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
     services
 }
 
-/// Counts the canary tasks in place of the replicas. No timeout ends this phase, so the message must say why they do not run.
+/// Counts the canary tasks in place of the replicas. No timeout ends this phase, so the message
+/// must say why they do not run.
 fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) -> ServiceProgress {
     let desired = canary_count(service);
-    let running = canary_tasks(state, service).filter(|task| is_desired(task) && task.status.state == TaskState::Running).count() as u64;
-    let troubled = canary_tasks(state, service).filter(|task| running < desired && !task.status.err.is_empty());
-    let message =
-        troubled.max_by_key(|task| task.updated_at).map_or(progress.message, |task| Reason::of(state, task, task.updated_at).text);
+    let running = canary_tasks(state, service)
+        .filter(|task| is_desired(task) && task.status.state == TaskState::Running)
+        .count() as u64;
+    let troubled = canary_tasks(state, service)
+        .filter(|task| running < desired && !task.status.err.is_empty());
+    let message = troubled
+        .max_by_key(|task| task.updated_at)
+        .map_or(progress.message, |task| Reason::of(state, task, task.updated_at).text);
     ServiceProgress { ready: running.min(desired), desired, message, ..progress }
 }
 
 fn describe_update(state: &State, observed: &Observation<'_>) -> String {
     match observed.describe_trouble(state) {
         _ if observed.is_ready() => "verifying that the tasks are stable".to_owned(),
-        None if observed.service.is_paused() => "the paused update resumes when its new tasks run".to_owned(),
+        None if observed.service.is_paused() => {
+            "the paused update resumes when its new tasks run".to_owned()
+        }
         trouble => trouble.unwrap_or_default(),
     }
 }

@@ -6,9 +6,13 @@ use super::{
     progress::summarize,
     verdict::{end_deployment, orphan_deadline, set_outcome},
 };
-use crate::history::{History, baseline_of, current_payload_versions, former_count, stack_services, without_canaries};
+use crate::history::{
+    History, baseline_of, current_payload_versions, former_count, stack_services, without_canaries,
+};
 use std::sync::Arc;
-use swarm_state::{Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State};
+use swarm_state::{
+    Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State,
+};
 use swarm_types::{
     IdSource, TaskState, Timestamp,
     deploy::{Outcome, RollbackScope},
@@ -23,7 +27,8 @@ pub struct DeploymentOptions {
     pub author: DeploymentAuthor,
     /// The author's name in the history.
     pub created_by: String,
-    /// The services to deploy, in order. The other services of the revision stay as they are, and those that it lacks are removed.
+    /// The services to deploy, in order. The other services of the revision stay as they are, and
+    /// those that it lacks are removed.
     pub services: Vec<String>,
     pub rollback: RollbackScope,
     /// Zero selects the default.
@@ -43,30 +48,41 @@ pub fn start_deployment(
 ) -> (u64, Vec<Change>) {
     let mut old = state.stacks().named(name).map(|stack| Stack::clone(stack));
     if let Some(old) = old.as_mut().filter(|old| !old.deployment.outcome.is_final()) {
-        old.deployment.message = format!("a newer deployment by {} has replaced this one", options.created_by);
+        old.deployment.message =
+            format!("a newer deployment by {} has replaced this one", options.created_by);
         end_deployment(old, Outcome::Superseded, now);
     }
-    let mut former_deployments: Vec<_> =
-        old.iter().flat_map(|old| old.former_deployments.iter().cloned().chain([summarize(old)])).collect();
+    let mut former_deployments: Vec<_> = old
+        .iter()
+        .flat_map(|old| old.former_deployments.iter().cloned().chain([summarize(old)]))
+        .collect();
     former_deployments.drain(..former_deployments.len().saturating_sub(FORMER_DEPLOYMENTS_MAX));
 
-    // A new stack starts without a history, whether or not the leader has deleted its orphaned predecessor yet.
-    let entries =
-        old.iter().filter(|old| options.restores.is_some() || orphan_deadline(state, old).is_none()).flat_map(|old| old.revisions.clone());
+    // A new stack starts without a history, whether or not the leader has deleted its orphaned
+    // predecessor yet.
+    let entries = old
+        .iter()
+        .filter(|old| options.restores.is_some() || orphan_deadline(state, old).is_none())
+        .flat_map(|old| old.revisions.clone());
     let mut history = History::new(state, name, entries.collect());
     let drift = history.record_drift(|| live_outcome(state, name), ids);
-    let pruned = stack_services(state, name).filter(|live| revision.service(&live.current.spec.name).is_none());
+    let pruned = stack_services(state, name)
+        .filter(|live| revision.service(&live.current.spec.name).is_none());
     let prune = pruned.map(|live| (live.current.spec.name.clone(), baseline_of(live))).collect();
     let revision = without_canaries(state, revision, &options.services);
     let target = history.record(revision, &options.created_by, options.restores, now);
-    let fallback =
-        drift.or(history.last_good()).filter(|id| options.rollback == RollbackScope::Stack && *id != target && history.contains(*id));
+    let fallback = drift.or(history.last_good()).filter(|id| {
+        options.rollback == RollbackScope::Stack && *id != target && history.contains(*id)
+    });
     let (revisions, mut changes) = history.finish(fallback);
-    let undone = old.iter().filter(|old| options.restores.is_some() && old.deployment.outcome != Outcome::Succeeded);
+    let undone = old
+        .iter()
+        .filter(|old| options.restores.is_some() && old.deployment.outcome != Outcome::Succeeded);
     changes.extend(undone.flat_map(|old| cancel_jobs(state, &old.deployment, true)));
     changes.extend(swarm_planner::accept_listed_writers(state, &options.services));
 
-    // A client may still wait for a deployment of a removed stack with this name. The log index has passed all numbers of that stack.
+    // A client may still wait for a deployment of a removed stack with this name. The log index has
+    // passed all numbers of that stack.
     let number = old.as_ref().map_or(state.applied(), |old| old.deployment.number) + 1;
     let deployment = StackDeployment {
         number,
@@ -76,7 +92,11 @@ pub fn start_deployment(
         is_rollback: options.restores.is_some(),
         outcome: Outcome::Deploying,
         message: String::new(),
-        timeout_seconds: if options.timeout_seconds == 0 { TIMEOUT_SECONDS } else { options.timeout_seconds },
+        timeout_seconds: if options.timeout_seconds == 0 {
+            TIMEOUT_SECONDS
+        } else {
+            options.timeout_seconds
+        },
         progressed_at: now,
         steps: options.services.iter().map(|name| new_step(state, old.as_ref(), name)).collect(),
         failed_steps: Vec::new(),
@@ -84,7 +104,14 @@ pub fn start_deployment(
         payload_baseline: current_payload_versions(state, name),
     };
     let version = old.map(|old| old.version).unwrap_or_default();
-    let mut stack = Stack { id: Stack::id_of(name), version, name: name.to_owned(), revisions, deployment, former_deployments };
+    let mut stack = Stack {
+        id: Stack::id_of(name),
+        version,
+        name: name.to_owned(),
+        revisions,
+        deployment,
+        former_deployments,
+    };
     set_outcome(&mut stack, Outcome::Deploying, now);
     changes.push(Change::update(Object::Stack(Arc::new(stack))));
     (number, changes)
@@ -104,11 +131,14 @@ pub(super) fn new_step(state: &State, earlier: Option<&Stack>, name: &str) -> De
 /// Judges the services that other clients have deployed.
 fn live_outcome(state: &State, stack: &str) -> Outcome {
     let services = stack_services(state, stack).filter(|service| service.job.is_none());
-    let mut observations = services.map(|service| Observation::of(state, service, Timestamp::default()));
+    let mut observations =
+        services.map(|service| Observation::of(state, service, Timestamp::default()));
     let has_failed = observations.any(|observed| match observed.service.canary {
         Some(_) => {
             observed.desired > 0
-                && !state.tasks_of_service(observed.service.id).any(|task| !task.canary && task.status.state == TaskState::Running)
+                && !state
+                    .tasks_of_service(observed.service.id)
+                    .any(|task| !task.canary && task.status.state == TaskState::Running)
         }
         None => observed.service.is_paused() || !observed.is_ready() && !observed.is_starting(),
     });

@@ -10,24 +10,35 @@ use super::{
     verdict::{fail_deployment, finish_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
-use crate::history::{baseline_of, count_of, is_deployed, kept_version, revision_of, rotate_service, with_count};
+use crate::history::{
+    baseline_of, count_of, is_deployed, kept_version, revision_of, rotate_service, with_count,
+};
 use std::{sync::Arc, time::Duration};
-use swarm_state::{Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment, State, Table, Task};
+use swarm_state::{
+    Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment,
+    State, Table, Task,
+};
 use swarm_types::{
     JobStatus, PayloadId, Timestamp, Version,
     canary::CanaryPolicy,
     deploy::{Outcome, PayloadVersions, ServicePhase},
 };
 
-/// Collects the changes of one batch. All methods but [`add`](Self::add) need the rights of the deployment's author.
+/// Collects the changes of one batch. All methods but [`add`](Self::add) need the rights of the
+/// deployment's author.
 pub trait StackWriter {
     type Error;
 
     /// Includes the collected changes.
     fn state(&self) -> &State;
     fn add(&mut self, guards: Vec<Guard>, changes: Vec<Change>) -> Result<(), Self::Error>;
-    /// `deployed` has the versions of the stack's secrets and configs. A rollback passes `None`, and restores those of each service.
-    fn put_services(&mut self, services: &[RevisionService], deployed: Option<&PayloadVersions>) -> Result<(), Self::Error>;
+    /// `deployed` has the versions of the stack's secrets and configs. A rollback passes `None`,
+    /// and restores those of each service.
+    fn put_services(
+        &mut self,
+        services: &[RevisionService],
+        deployed: Option<&PayloadVersions>,
+    ) -> Result<(), Self::Error>;
     fn remove_service(&mut self, service: &Arc<Service>) -> Result<(), Self::Error>;
     fn make_payload_current(&mut self, id: PayloadId, version: u64) -> Result<(), Self::Error>;
 }
@@ -37,12 +48,21 @@ const ROUNDS_MAX: usize = 16;
 /// A stored time that is further ahead comes from a wrong clock, and would suspend the timeout.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 
-/// Takes the due steps and records them in the stack, in one batch. Adds no change if there is nothing to do.
-pub fn advance_deployment<W: StackWriter>(writer: &mut W, name: &str, time: LeaderTime) -> Result<(), W::Error> {
+/// Takes the due steps and records them in the stack, in one batch. Adds no change if there is
+/// nothing to do.
+pub fn advance_deployment<W: StackWriter>(
+    writer: &mut W,
+    name: &str,
+    time: LeaderTime,
+) -> Result<(), W::Error> {
     let services_changed = writer.state().changed(Table::Services);
     for _ in 0..ROUNDS_MAX {
         let state = writer.state().clone();
-        let Some(stored) = state.stacks().named(name).filter(|stack| !stack.deployment.outcome.is_final()) else { break };
+        let Some(stored) =
+            state.stacks().named(name).filter(|stack| !stack.deployment.outcome.is_final())
+        else {
+            break;
+        };
         let mut stack = Stack::clone(stored);
         run_round(writer, &DeploymentView::new(&state, stored), &mut stack, time)?;
         if stack == **stored {
@@ -58,8 +78,14 @@ pub fn advance_deployment<W: StackWriter>(writer: &mut W, name: &str, time: Lead
     Ok(())
 }
 
-/// Does the first of these that applies: yield to another client, record phases, fail, succeed, begin steps, time out.
-fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &mut Stack, time: LeaderTime) -> Result<(), W::Error> {
+/// Does the first of these that applies: yield to another client, record phases, fail, succeed,
+/// begin steps, time out.
+fn run_round<W: StackWriter>(
+    writer: &mut W,
+    view: &DeploymentView<'_>,
+    stack: &mut Stack,
+    time: LeaderTime,
+) -> Result<(), W::Error> {
     let state = writer.state().clone();
     let deployment = stack.deployment.clone();
     if let Some(message) = describe_interference(&state, &deployment) {
@@ -68,22 +94,36 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
     }
     if deployment.progressed_at > time.now.after(CLOCK_SKEW_MAX) {
         stack.deployment.progressed_at = time.now;
-        stack.deployment.steps.iter_mut().for_each(|step| step.started_at = step.started_at.min(time.now));
+        stack
+            .deployment
+            .steps
+            .iter_mut()
+            .for_each(|step| step.started_at = step.started_at.min(time.now));
         return Ok(());
     }
     let judge = Judge { state: &state, view, deployment: &deployment, time };
-    writer.add(Vec::new(), stack.deployment.steps.iter_mut().flat_map(|step| judge.judge(step)).collect())?;
+    writer.add(
+        Vec::new(),
+        stack.deployment.steps.iter_mut().flat_map(|step| judge.judge(step)).collect(),
+    )?;
     if stack.deployment != deployment {
         return Ok(());
     }
-    let describe_failure = |step: &DeploymentStep| format!("service {}: {}", step.name, step.message);
+    let describe_failure =
+        |step: &DeploymentStep| format!("service {}: {}", step.name, step.message);
     let mut failed = deployment.steps.iter().filter(|step| has_failed(step.phase));
     let is_finished = !deployment.steps.iter().any(|step| is_open(step.phase));
     let is_due = |step: &DeploymentStep| !has_begun(step) && view.describe_wait(step).is_none();
     // A rollback lets the other services finish, because nothing follows its failure.
-    if let Some(step) = failed.find(|step| !may_fail(&state, view, &deployment, step)).filter(|_| is_finished || !deployment.is_rollback) {
+    if let Some(step) = failed
+        .find(|step| !may_fail(&state, view, &deployment, step))
+        .filter(|_| is_finished || !deployment.is_rollback)
+    {
         writer.add(Vec::new(), fail_deployment(&state, stack, describe_failure(step), time.now))?;
-    } else if is_finished && awaited_runs(&state, &deployment).next().is_some() && !judge.has_timed_out() {
+    } else if is_finished
+        && awaited_runs(&state, &deployment).next().is_some()
+        && !judge.has_timed_out()
+    {
         return Ok(());
     } else if is_finished && view.running_migrations.is_empty() {
         complete_stack(writer, &deployment)?;
@@ -95,27 +135,55 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
         for step in stack.deployment.steps.iter_mut().filter(|step| is_open(step.phase)) {
             let Some(observed) = view.observations.get(&*step.name) else { continue };
             step.phase = ServicePhase::Failed;
-            step.message = observed.describe_trouble(&state).unwrap_or_else(|| "its tasks are not ready".to_owned());
+            step.message = observed
+                .describe_trouble(&state)
+                .unwrap_or_else(|| "its tasks are not ready".to_owned());
             step.failed_task = observed.last_failure.map(|task| task.id);
             writer.add(Vec::new(), stop_job_retries(observed))?;
         }
-        let cause = stack.deployment.steps.iter().find(|step| has_failed(step.phase)).map(describe_failure);
-        let cause = cause.or_else(|| deployment.steps.iter().find_map(|step| Some(format!("{} {}", step.name, view.describe_wait(step)?))));
-        writer.add(Vec::new(), fail_deployment(&state, stack, format!("{message}: {}", cause.unwrap_or_default()), time.now))?;
+        let cause =
+            stack.deployment.steps.iter().find(|step| has_failed(step.phase)).map(describe_failure);
+        let cause = cause.or_else(|| {
+            deployment
+                .steps
+                .iter()
+                .find_map(|step| Some(format!("{} {}", step.name, view.describe_wait(step)?)))
+        });
+        writer.add(
+            Vec::new(),
+            fail_deployment(
+                &state,
+                stack,
+                format!("{message}: {}", cause.unwrap_or_default()),
+                time.now,
+            ),
+        )?;
     }
     Ok(())
 }
 
 /// A revision with a rejected canary must not succeed, because a rollback could then return to it.
-fn may_fail(state: &State, view: &DeploymentView<'_>, deployment: &StackDeployment, step: &DeploymentStep) -> bool {
-    let has_canary = || revision_of(state, deployment.target).service(&step.name).is_some_and(|it| CanaryPolicy::of(&it.spec).count > 0);
+fn may_fail(
+    state: &State,
+    view: &DeploymentView<'_>,
+    deployment: &StackDeployment,
+    step: &DeploymentStep,
+) -> bool {
+    let has_canary = || {
+        revision_of(state, deployment.target)
+            .service(&step.name)
+            .is_some_and(|it| CanaryPolicy::of(&it.spec).count > 0)
+    };
     view.graph.is_optional(&step.name) && !(step.phase == ServicePhase::RolledBack && has_canary())
 }
 
-/// Describes a change of another client that the deployment would undo, or would report as its own success.
+/// Describes a change of another client that the deployment would undo, or would report as its own
+/// success.
 fn describe_interference(state: &State, deployment: &StackDeployment) -> Option<String> {
     let target = revision_of(state, deployment.target);
-    let describe = |name: &str, author: &str| format!("service {name} was changed by another client ({author}) during the deployment");
+    let describe = |name: &str, author: &str| {
+        format!("service {name} was changed by another client ({author}) during the deployment")
+    };
     let of_step = |step: &DeploymentStep| {
         let name = &step.name;
         let live = state.service_named(name);
@@ -123,13 +191,18 @@ fn describe_interference(state: &State, deployment: &StackDeployment) -> Option<
             return Some(format!("service {name} was removed during the deployment"));
         }
         // A rollback is the verdict on an update or a canary, whichever client has asked for it.
-        let live = live.filter(|live| is_open(step.phase) && !(has_begun(step) && live.is_rolled_back()))?;
-        let author = step.baseline.map_or(Some(&*live.revision.created_by), |baseline| find_other_author(state, live, baseline))?;
+        let live =
+            live.filter(|live| is_open(step.phase) && !(has_begun(step) && live.is_rolled_back()))?;
+        let author = step.baseline.map_or(Some(&*live.revision.created_by), |baseline| {
+            find_other_author(state, live, baseline)
+        })?;
         (!is_deployed(state, target.service(name)?)).then(|| describe(name, author))
     };
     let mut pruned = deployment.prune.iter();
     (deployment.steps.iter().find_map(of_step)).or_else(|| {
-        pruned.find_map(|(name, baseline)| Some(describe(name, find_other_author(state, state.service(baseline.id)?, *baseline)?)))
+        pruned.find_map(|(name, baseline)| {
+            Some(describe(name, find_other_author(state, state.service(baseline.id)?, *baseline)?))
+        })
     })
 }
 
@@ -145,13 +218,17 @@ fn begin_steps<W: StackWriter>(
     // The scheduler starts the new tasks after those of these services have ended.
     for holder in deployment.prune.values().filter_map(|baseline| before.service(baseline.id)) {
         // An unchanged service may already wait for the holder.
-        let mut services = due().filter_map(|step| revision_of(&before, deployment.target).service(&step.name));
+        let mut services =
+            due().filter_map(|step| revision_of(&before, deployment.target).service(&step.name));
         if services.any(|service| takes_over(&before, &service.spec, &holder.current.spec)) {
             writer.remove_service(holder)?;
         }
     }
     if !writes.is_empty() {
-        writer.put_services(&writes, (!deployment.is_rollback).then(|| deployed_versions(&before, deployment)).as_ref())?;
+        writer.put_services(
+            &writes,
+            (!deployment.is_rollback).then(|| deployed_versions(&before, deployment)).as_ref(),
+        )?;
     }
     let after = writer.state().clone();
     for step in deployment.steps.iter_mut().filter(|step| is_due(step)) {
@@ -161,7 +238,9 @@ fn begin_steps<W: StackWriter>(
         let mut changes = plan_retry(&after, service, now);
         step.phase = ServicePhase::Updating;
         step.started_at = now;
-        step.former_replicas = old.filter(|_| !deployment.is_rollback).and_then(|old| overwritten_count(step, old, service));
+        step.former_replicas = old
+            .filter(|_| !deployment.is_rollback)
+            .and_then(|old| overwritten_count(step, old, service));
         step.baseline = Some(baseline_of(service));
         step.owns_update = is_written || service.update.is_none() && !changes.is_empty();
         if deployment.is_rollback
@@ -170,14 +249,27 @@ fn begin_steps<W: StackWriter>(
         {
             changes.push(mark_rollback(&after, old, service, now));
         }
-        // The planner may end the restart delay of a job at any moment, and a new run would kill that task.
-        let retries = old.filter(|old| old.job.is_some()).into_iter().flat_map(|job| Observation::of(&before, job, now).unready);
-        writer.add(retries.map(|task| Guard::At(Key::Task(task.id), task.version)).collect(), changes)?;
+        // The planner may end the restart delay of a job at any moment, and a new run would kill
+        // that task.
+        let retries = old
+            .filter(|old| old.job.is_some())
+            .into_iter()
+            .flat_map(|job| Observation::of(&before, job, now).unready);
+        writer.add(
+            retries.map(|task| Guard::At(Key::Task(task.id), task.version)).collect(),
+            changes,
+        )?;
     }
     // A step may also take a port from another service.
-    for baseline in deployment.steps.iter_mut().filter_map(|step| step.baseline.as_mut()).chain(deployment.prune.values_mut()) {
-        if let Some(service) =
-            after.service(baseline.id).filter(|service| before.version(Key::Service(service.id)) != Some(service.version))
+    for baseline in deployment
+        .steps
+        .iter_mut()
+        .filter_map(|step| step.baseline.as_mut())
+        .chain(deployment.prune.values_mut())
+    {
+        if let Some(service) = after
+            .service(baseline.id)
+            .filter(|service| before.version(Key::Service(service.id)) != Some(service.version))
         {
             baseline.revision_index = staged_revision_index(&before, service);
         }
@@ -186,7 +278,8 @@ fn begin_steps<W: StackWriter>(
 }
 
 fn overwritten_count(step: &DeploymentStep, old: &Service, new: &Service) -> Option<u64> {
-    let count = count_of(&old.current.spec).filter(|count| Some(*count) != count_of(&new.current.spec));
+    let count =
+        count_of(&old.current.spec).filter(|count| Some(*count) != count_of(&new.current.spec));
     step.former_replicas.filter(|_| !was_scaled(step, old)).or(count)
 }
 
@@ -195,10 +288,16 @@ fn was_scaled(step: &DeploymentStep, live: &Service) -> bool {
     step.baseline.is_some_and(|baseline| baseline.replicas != baseline_of(live).replicas)
 }
 
-/// Returns `None` if the service is as the revision has it. A count that a client has set during the deployment stays.
-fn plan_write(state: &State, deployment: &StackDeployment, step: &DeploymentStep) -> Option<RevisionService> {
+/// Returns `None` if the service is as the revision has it. A count that a client has set during
+/// the deployment stays.
+fn plan_write(
+    state: &State,
+    deployment: &StackDeployment,
+    step: &DeploymentStep,
+) -> Option<RevisionService> {
     let recorded = revision_of(state, deployment.target).service(&step.name)?;
-    let mut desired = if deployment.is_rollback { rotate_service(state, recorded) } else { recorded.clone() };
+    let mut desired =
+        if deployment.is_rollback { rotate_service(state, recorded) } else { recorded.clone() };
     let Some(live) = state.service_named(&step.name) else { return Some(desired) };
     let count = count_of(&live.current.spec);
     if was_scaled(step, live) {
@@ -208,8 +307,9 @@ fn plan_write(state: &State, deployment: &StackDeployment, step: &DeploymentStep
     } else if let Some(kept) = swarm_planner::autoscaled_count(&desired.spec, Some(live)) {
         desired.spec = with_count(&desired.spec, Some(kept));
     }
-    let is_unchanged =
-        count_of(&desired.spec) == count && desired.registry_auth == live.current.registry_auth && is_deployed(state, &desired);
+    let is_unchanged = count_of(&desired.spec) == count
+        && desired.registry_auth == live.current.registry_auth
+        && is_deployed(state, &desired);
     // The next run of a failed job needs the author's rights too.
     (!is_unchanged || live.job.is_some() && super::needs_retry(state, live)).then_some(desired)
 }
@@ -220,13 +320,28 @@ fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
     exhausted.extend(stopped);
     match service.job.filter(|_| !exhausted.is_empty()) {
         Some(job) => {
-            let job = Some(JobStatus { job_iteration: Version { index: job.job_iteration.index + 1 }, last_execution: now });
-            vec![Change::update(Object::Service(Arc::new(Service { job, spec_version: Version::default(), ..service.clone() })))]
+            let job = Some(JobStatus {
+                job_iteration: Version { index: job.job_iteration.index + 1 },
+                last_execution: now,
+            });
+            vec![Change::update(Object::Service(Arc::new(Service {
+                job,
+                spec_version: Version::default(),
+                ..service.clone()
+            })))]
         }
         None if service.is_cancelled() => {
-            vec![Change::update(Object::Service(Arc::new(Service { cancelled_iteration: None, ..service.clone() })))]
+            vec![Change::update(Object::Service(Arc::new(Service {
+                cancelled_iteration: None,
+                ..service.clone()
+            })))]
         }
-        None => exhausted.into_iter().map(|task| Change::update(Object::Task(Arc::new(Task { replaced: true, ..task.clone() })))).collect(),
+        None => exhausted
+            .into_iter()
+            .map(|task| {
+                Change::update(Object::Task(Arc::new(Task { replaced: true, ..task.clone() })))
+            })
+            .collect(),
     }
 }
 
@@ -234,32 +349,49 @@ fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
 fn mark_rollback(state: &State, old: &Service, service: &Service, now: Timestamp) -> Change {
     let mut service = service.clone();
     if old.canary.is_some() {
-        swarm_planner::follow_rotations_again(state, &mut service, |id, number| kept_version(state, &old.current.spec, id, number));
+        swarm_planner::follow_rotations_again(state, &mut service, |id, number| {
+            kept_version(state, &old.current.spec, id, number)
+        });
     }
     swarm_planner::start_rollback(&mut service, "rollback of the stack", now);
     Change::update(Object::Service(Arc::new(service)))
 }
 
-/// Prunes all but the jobs with an awaited run, and makes the deployed versions of secrets and configs current.
-fn complete_stack<W: StackWriter>(writer: &mut W, deployment: &StackDeployment) -> Result<(), W::Error> {
+/// Prunes all but the jobs with an awaited run, and makes the deployed versions of secrets and
+/// configs current.
+fn complete_stack<W: StackWriter>(
+    writer: &mut W,
+    deployment: &StackDeployment,
+) -> Result<(), W::Error> {
     let state = writer.state().clone();
-    let idle = deployment.prune.iter().filter(|(name, _)| awaited_runs(&state, deployment).all(|(running, _)| running != *name));
+    let idle = deployment
+        .prune
+        .iter()
+        .filter(|(name, _)| awaited_runs(&state, deployment).all(|(running, _)| running != *name));
     for service in idle.filter_map(|(_, baseline)| state.service(baseline.id)) {
         writer.remove_service(service)?;
     }
     for (key, version) in deployed_versions(&state, deployment) {
-        if let Some(id) = PayloadId::parse(&key).ok().filter(|id| state.current_payload_version(*id) != version) {
+        if let Some(id) =
+            PayloadId::parse(&key).ok().filter(|id| state.current_payload_version(*id) != version)
+        {
             writer.make_payload_current(id, version)?;
         }
     }
     Ok(())
 }
 
-/// Returns the versions of the revision, except where another client has made a version current during the deployment.
+/// Returns the versions of the revision, except where another client has made a version current
+/// during the deployment.
 fn deployed_versions(state: &State, deployment: &StackDeployment) -> PayloadVersions {
     let choose = |(key, version): (&String, &u64)| {
-        let current = state.current_payload_version(PayloadId::parse(key).ok().filter(|id| state.payload(*id).is_some())?);
-        Some((key.clone(), if deployment.payload_baseline.get(key) == Some(&current) { *version } else { current }))
+        let current = state.current_payload_version(
+            PayloadId::parse(key).ok().filter(|id| state.payload(*id).is_some())?,
+        );
+        Some((
+            key.clone(),
+            if deployment.payload_baseline.get(key) == Some(&current) { *version } else { current },
+        ))
     };
     revision_of(state, deployment.target).payload_versions.iter().filter_map(choose).collect()
 }

@@ -16,26 +16,40 @@ use swarm_types::{
     limits::truncate_status_text,
 };
 
-/// A stack without services stays this long after a failure, so that the client can read the reason.
+/// A stack without services stays this long after a failure, so that the client can read the
+/// reason.
 const FAILURE_RETENTION: Duration = Duration::from_secs(10);
 
-/// Returns the time at which the leader deletes a stack that has lost all its services, as after `docker stack rm`.
+/// Returns the time at which the leader deletes a stack that has lost all its services, as after
+/// `docker stack rm`.
 #[must_use]
 pub fn orphan_deadline(state: &State, stack: &Stack) -> Option<Timestamp> {
     let deployment = &stack.deployment;
     let needs_retention = deployment.outcome != Outcome::Succeeded || deployment.steps.is_empty();
-    let deadline = if needs_retention { deployment.progressed_at.after(FAILURE_RETENTION) } else { Timestamp::default() };
-    (deployment.outcome.is_final() && stack_services(state, &stack.name).next().is_none()).then_some(deadline)
+    let deadline = if needs_retention {
+        deployment.progressed_at.after(FAILURE_RETENTION)
+    } else {
+        Timestamp::default()
+    };
+    (deployment.outcome.is_final() && stack_services(state, &stack.name).next().is_none())
+        .then_some(deadline)
 }
 
 /// Ends the deployment, unless it has a revision to return to. Returns the changes of its jobs.
 #[must_use]
-pub fn fail_deployment(state: &State, stack: &mut Stack, mut reason: String, now: Timestamp) -> Vec<Change> {
+pub fn fail_deployment(
+    state: &State,
+    stack: &mut Stack,
+    mut reason: String,
+    now: Timestamp,
+) -> Vec<Change> {
     let deployment = &mut stack.deployment;
     let changes = cancel_jobs(state, deployment, deployment.fallback.is_some());
     truncate_status_text(&mut reason);
     deployment.message = match deployment.outcome {
-        Outcome::RollingBack => format!("{}; the rollback failed too: {reason}", deployment.message),
+        Outcome::RollingBack => {
+            format!("{}; the rollback failed too: {reason}", deployment.message)
+        }
         _ => reason,
     };
     match deployment.fallback.take() {
@@ -45,7 +59,8 @@ pub fn fail_deployment(state: &State, stack: &mut Stack, mut reason: String, now
     changes
 }
 
-/// Takes back the services of the deployment, except jobs without a schedule and those that another client has changed.
+/// Takes back the services of the deployment, except jobs without a schedule and those that another
+/// client has changed.
 fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, now: Timestamp) {
     let failed = stack.clone();
     let deployment = &mut stack.deployment;
@@ -55,9 +70,10 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
     deployment.payload_baseline.clear();
     for step in std::mem::take(&mut deployment.steps) {
         let own = step.baseline.and_then(|baseline| {
-            state
-                .service(baseline.id)
-                .filter(|live| !swarm_planner::runs_on_update(live) && find_other_author(state, live, baseline).is_none())
+            state.service(baseline.id).filter(|live| {
+                !swarm_planner::runs_on_update(live)
+                    && find_other_author(state, live, baseline).is_none()
+            })
         });
         match own {
             Some(_) if revision_of(state, fallback).service(&step.name).is_some() => {
@@ -69,26 +85,46 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
         deployment.failed_steps.extend(has_failed(step.phase).then_some(step));
     }
     // A service that has made way for another one returns, unless that one stays.
-    for removed in revision_of(state, fallback).services.iter().map(|it| &it.spec).filter(|it| state.service_named(&it.name).is_none()) {
-        let holders = stack_services(state, &stack.name).map(|live| &live.current.spec).filter(|live| takes_over(state, removed, live));
-        let added = Vec::from_iter(holders.filter(|live| revision_of(state, fallback).service(&live.name).is_none()));
-        if (pruned.contains_key(&removed.name) || !added.is_empty()) && added.iter().all(|live| deployment.prune.contains_key(&live.name)) {
+    for removed in revision_of(state, fallback)
+        .services
+        .iter()
+        .map(|it| &it.spec)
+        .filter(|it| state.service_named(&it.name).is_none())
+    {
+        let holders = stack_services(state, &stack.name)
+            .map(|live| &live.current.spec)
+            .filter(|live| takes_over(state, removed, live));
+        let added = Vec::from_iter(
+            holders.filter(|live| revision_of(state, fallback).service(&live.name).is_none()),
+        );
+        if (pruned.contains_key(&removed.name) || !added.is_empty())
+            && added.iter().all(|live| deployment.prune.contains_key(&live.name))
+        {
             deployment.steps.push(new_step(state, None, &removed.name));
         }
     }
     set_outcome(stack, Outcome::RollingBack, now);
 }
 
-/// Ends a deployment whose steps are done. A job that it could not prune fails it, but takes nothing back: its revision works.
+/// Ends a deployment whose steps are done. A job that it could not prune fails it, but takes
+/// nothing back: its revision works.
 pub(super) fn finish_deployment(state: &State, stack: &mut Stack, now: Timestamp) {
-    let jobs = Vec::from_iter(awaited_runs(state, &stack.deployment).map(|(name, _)| name.as_str())).join(" ");
+    let jobs =
+        Vec::from_iter(awaited_runs(state, &stack.deployment).map(|(name, _)| name.as_str()))
+            .join(" ");
     let is_taken_back = stack.deployment.outcome == Outcome::RollingBack;
-    end_deployment(stack, if is_taken_back { Outcome::RolledBack } else { Outcome::Succeeded }, now);
+    end_deployment(
+        stack,
+        if is_taken_back { Outcome::RolledBack } else { Outcome::Succeeded },
+        now,
+    );
     if jobs.is_empty() {
         return;
     }
     let deployment = &mut stack.deployment;
-    let mut note = format!("a job was not removed, because its run outlasts the timeout; run `swarm service rm {jobs}` after that run");
+    let mut note = format!(
+        "a job was not removed, because its run outlasts the timeout; run `swarm service rm {jobs}` after that run"
+    );
     truncate_status_text(&mut note);
     if is_taken_back {
         deployment.message = format!("{}; {note}", deployment.message);
@@ -100,7 +136,12 @@ pub(super) fn finish_deployment(state: &State, stack: &mut Stack, now: Timestamp
 
 pub(super) fn end_deployment(stack: &mut Stack, outcome: Outcome, now: Timestamp) {
     stack.deployment.fallback = None;
-    stack.deployment.steps.iter_mut().filter(|step| !has_begun(step)).for_each(|step| step.phase = ServicePhase::Skipped);
+    stack
+        .deployment
+        .steps
+        .iter_mut()
+        .filter(|step| !has_begun(step))
+        .for_each(|step| step.phase = ServicePhase::Skipped);
     set_outcome(stack, outcome, now);
 }
 
@@ -108,7 +149,9 @@ pub(super) fn end_deployment(stack: &mut Stack, outcome: Outcome, now: Timestamp
 pub(super) fn set_outcome(stack: &mut Stack, outcome: Outcome, now: Timestamp) {
     stack.deployment.outcome = outcome;
     stack.deployment.progressed_at = now;
-    if let Some(entry) = stack.revisions.last_mut().filter(|entry| entry.api.outcome != Outcome::Succeeded) {
+    if let Some(entry) =
+        stack.revisions.last_mut().filter(|entry| entry.api.outcome != Outcome::Succeeded)
+    {
         entry.api.outcome = outcome;
     }
 }

@@ -22,7 +22,8 @@ pub(super) struct DeploymentView<'a> {
     phases: BTreeMap<&'a str, ServicePhase>,
     /// Includes those of earlier deployments.
     pub(super) running_migrations: Vec<&'a str>,
-    /// The tasks of the stack's removed services. They may hold the volumes and the host ports of a new service.
+    /// The tasks of the stack's removed services. They may hold the volumes and the host ports of a
+    /// new service.
     stopping_tasks: usize,
 }
 
@@ -30,29 +31,61 @@ impl<'a> DeploymentView<'a> {
     pub(super) fn new(state: &'a State, stack: &'a Stack) -> Self {
         let deployment = &stack.deployment;
         let target = revision_of(state, deployment.target);
-        // A rollback has no order, because a broken service must not delay the repair of another one.
-        let ordered = deployment.steps.iter().filter(|_| !deployment.is_rollback).filter_map(|step| target.service(&step.name));
-        let observe =
-            |step: &'a DeploymentStep| Some((&*step.name, Observation::of(state, state.service(step.baseline?.id)?, step.started_at)));
+        // A rollback has no order, because a broken service must not delay the repair of another
+        // one.
+        let ordered = deployment
+            .steps
+            .iter()
+            .filter(|_| !deployment.is_rollback)
+            .filter_map(|step| target.service(&step.name));
+        let observe = |step: &'a DeploymentStep| {
+            Some((
+                &*step.name,
+                Observation::of(state, state.service(step.baseline?.id)?, step.started_at),
+            ))
+        };
         let creates_services = deployment.steps.iter().any(|step| step.baseline.is_none());
         Self {
-            graph: DependencyGraph::new(ordered.map(|service| (&*service.spec, &service.depends_on[..]))),
-            observations: deployment.steps.iter().filter(|step| has_begun(step)).filter_map(observe).collect(),
+            graph: DependencyGraph::new(
+                ordered.map(|service| (&*service.spec, &service.depends_on[..])),
+            ),
+            observations: deployment
+                .steps
+                .iter()
+                .filter(|step| has_begun(step))
+                .filter_map(observe)
+                .collect(),
             phases: deployment.steps.iter().map(|step| (&*step.name, step.phase)).collect(),
-            running_migrations: if deployment.is_rollback { Vec::new() } else { find_running_migrations(state, stack) },
-            stopping_tasks: if creates_services { count_stopping_tasks(state, &stack.name) } else { 0 },
+            running_migrations: if deployment.is_rollback {
+                Vec::new()
+            } else {
+                find_running_migrations(state, stack)
+            },
+            stopping_tasks: if creates_services {
+                count_stopping_tasks(state, &stack.name)
+            } else {
+                0
+            },
         }
     }
 
     /// Returns `None` if the step is due.
     pub(super) fn describe_wait(&self, step: &DeploymentStep) -> Option<String> {
-        if let Some(migration) = self.running_migrations.iter().find(|name| !self.observations.contains_key(*name)) {
+        if let Some(migration) =
+            self.running_migrations.iter().find(|name| !self.observations.contains_key(*name))
+        {
             return Some(format!("waits for {migration} of an earlier deployment to end"));
         }
         if step.baseline.is_none() && self.stopping_tasks > 0 {
-            return Some(format!("waits for the tasks of removed services to stop ({} left)", self.stopping_tasks));
+            return Some(format!(
+                "waits for the tasks of removed services to stop ({} left)",
+                self.stopping_tasks
+            ));
         }
-        let (name, condition) = self.graph.prerequisites(&step.name).find(|(name, condition)| !self.is_met(name, *condition))?;
+        let (name, condition) = self
+            .graph
+            .prerequisites(&step.name)
+            .find(|(name, condition)| !self.is_met(name, *condition))?;
         let goal = match condition {
             DependencyCondition::Started => "start",
             DependencyCondition::Healthy => "be healthy",
@@ -67,8 +100,12 @@ impl<'a> DeploymentView<'a> {
             return true;
         }
         self.observations.get(name).is_some_and(|observed| match condition {
-            DependencyCondition::Started => observed.started >= observed.desired && observed.service.canary.is_none(),
-            DependencyCondition::Healthy | DependencyCondition::CompletedSuccessfully => observed.is_ready(),
+            DependencyCondition::Started => {
+                observed.started >= observed.desired && observed.service.canary.is_none()
+            }
+            DependencyCondition::Healthy | DependencyCondition::CompletedSuccessfully => {
+                observed.is_ready()
+            }
         })
     }
 }
@@ -87,17 +124,33 @@ pub(super) fn is_open(phase: ServicePhase) -> bool {
 
 fn find_running_migrations<'a>(state: &'a State, stack: &'a Stack) -> Vec<&'a str> {
     let services = stack.revisions.iter().flat_map(|entry| &revision_of(state, entry.id).services);
-    let awaited = services.flat_map(|service| &service.depends_on).filter(|dependency| awaits_completion(dependency));
+    let awaited = services
+        .flat_map(|service| &service.depends_on)
+        .filter(|dependency| awaits_completion(dependency));
     let names: BTreeSet<_> = awaited.map(|dependency| &dependency.service).collect();
-    let migrations = stack_services(state, &stack.name).filter(|service| names.contains(&service.current.spec.name));
-    let running = migrations.filter(|service| Observation::of(state, service, Timestamp::default()).is_running_job());
+    let migrations = stack_services(state, &stack.name)
+        .filter(|service| names.contains(&service.current.spec.name));
+    let running = migrations
+        .filter(|service| Observation::of(state, service, Timestamp::default()).is_running_job());
     running.map(|service| &*service.current.spec.name).collect()
 }
 
 /// A node that is down cannot report the end of its tasks.
 fn count_stopping_tasks(state: &State, stack: &str) -> usize {
-    let is_reachable =
-        |task: &Task| task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.api.status.state != NodeState::Down);
-    let tasks = state.services_with_tasks().filter(|id| state.service(*id).is_none()).flat_map(|id| state.tasks_of_service(id));
-    tasks.filter(|task| is_on_node(task) && is_reachable(task) && state.task_owner_labels(task).and_then(stack_of) == Some(stack)).count()
+    let is_reachable = |task: &Task| {
+        task.node_id
+            .and_then(|id| state.node(id))
+            .is_some_and(|node| node.api.status.state != NodeState::Down)
+    };
+    let tasks = state
+        .services_with_tasks()
+        .filter(|id| state.service(*id).is_none())
+        .flat_map(|id| state.tasks_of_service(id));
+    tasks
+        .filter(|task| {
+            is_on_node(task)
+                && is_reachable(task)
+                && state.task_owner_labels(task).and_then(stack_of) == Some(stack)
+        })
+        .count()
 }

@@ -7,21 +7,37 @@ use swarm_types::{autoscale::AutoscalePolicy, deploy::Outcome};
 pub(crate) fn baseline_of(service: &Service) -> ServiceBaseline {
     let spec = &service.current.spec;
     // A client only stops or starts an autoscaled service.
-    let replicas = count_of(spec).map(|count| if AutoscalePolicy::of(spec).is_some() { count.min(1) } else { count });
+    let replicas = count_of(spec)
+        .map(|count| if AutoscalePolicy::of(spec).is_some() { count.min(1) } else { count });
     ServiceBaseline { id: service.id, revision_index: service.revision.index, replicas }
 }
 
-/// Returns the count that the service had before the stack's unsuccessful deployments, unless a client has scaled it since.
+/// Returns the count that the service had before the stack's unsuccessful deployments, unless a
+/// client has scaled it since.
 pub(crate) fn former_count(stack: &Stack, live: &Service) -> Option<u64> {
-    let mut steps = stack.deployment.steps.iter().filter(|_| stack.deployment.outcome != Outcome::Succeeded);
-    let is_unscaled = |baseline: ServiceBaseline| baseline.id == live.id && baseline.replicas == baseline_of(live).replicas;
+    let mut steps =
+        stack.deployment.steps.iter().filter(|_| stack.deployment.outcome != Outcome::Succeeded);
+    let is_unscaled = |baseline: ServiceBaseline| {
+        baseline.id == live.id && baseline.replicas == baseline_of(live).replicas
+    };
     steps.find(|step| step.baseline.is_some_and(is_unscaled))?.former_replicas
 }
 
-/// Returns the count after the rollback to a revision that has the count `recorded`. The live count stays, unless it comes from a failed
-/// deployment, or the deployed file has stopped the service.
-pub(super) fn rollback_count(state: &State, stack: &Stack, live: &Service, recorded: Option<u64>) -> Option<u64> {
+/// Returns the count after the rollback to a revision that has the count `recorded`. The live count
+/// stays, unless it comes from a failed deployment, or the deployed file has stopped the service.
+pub(super) fn rollback_count(
+    state: &State,
+    stack: &Stack,
+    live: &Service,
+    recorded: Option<u64>,
+) -> Option<u64> {
     let count = count_of(&live.current.spec);
-    let deployed = revision_of(state, stack.deployment.target).service(&live.current.spec.name).and_then(|it| count_of(&it.spec));
-    former_count(stack, live).or(if count == Some(0) && deployed == count { recorded } else { count })
+    let deployed = revision_of(state, stack.deployment.target)
+        .service(&live.current.spec.name)
+        .and_then(|it| count_of(&it.spec));
+    former_count(stack, live).or(if count == Some(0) && deployed == count {
+        recorded
+    } else {
+        count
+    })
 }

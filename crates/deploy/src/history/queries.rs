@@ -3,8 +3,8 @@
 use super::{
     History,
     contents::{
-        capture_service, changed_payloads, changed_services, count_of, current_payload_versions, is_same_revision, is_same_service,
-        with_count, with_rotations,
+        capture_service, changed_payloads, changed_services, count_of, current_payload_versions,
+        is_same_revision, is_same_service, with_count, with_rotations,
     },
     counts::rollback_count,
     revision_of, stack_services, visible_stack,
@@ -12,7 +12,10 @@ use super::{
 use crate::{diff::list_new_fields, diff_services, order::is_job};
 use swarm_access::View;
 use swarm_planner::{is_same_spec, service_revisions};
-use swarm_state::{RevisionEntry, RevisionService, Service, ServiceRevision, Stack, StackRevision, State, StoredSpec};
+use swarm_state::{
+    RevisionEntry, RevisionService, Service, ServiceRevision, Stack, StackRevision, State,
+    StoredSpec,
+};
 use swarm_types::{
     PayloadId, ServiceSpec,
     canary::CanaryPolicy,
@@ -28,17 +31,27 @@ pub enum RevisionError {
     Unknown { stack: String, number: u64 },
     #[error("stack {0} has no earlier revision that succeeded; choose one with --to")]
     NoGoodRevision(String),
-    #[error("revision {number} cannot be restored, because a secret or config of service {service} was removed")]
+    #[error(
+        "revision {number} cannot be restored, because a secret or config of service {service} was removed"
+    )]
     PayloadRemoved { number: u64, service: String },
-    #[error("service {service} has no revision {number}; `swarm service history {service}` lists them")]
+    #[error(
+        "service {service} has no revision {number}; `swarm service history {service}` lists them"
+    )]
     UnknownOfService { service: String, number: u64 },
     #[error("service {0} has no suitable earlier revision; `swarm service history {0}` lists all")]
     NoEarlierRevision(String),
-    #[error("revision {number} is the newest of service {service}; `swarm service history {service}` lists the earlier ones")]
+    #[error(
+        "revision {number} is the newest of service {service}; `swarm service history {service}` lists the earlier ones"
+    )]
     Newest { service: String, number: u64 },
-    #[error("service {0} is a job, and a rollback runs no old job; use `swarm service update` to run it with other settings")]
+    #[error(
+        "service {0} is a job, and a rollback runs no old job; use `swarm service update` to run it with other settings"
+    )]
     Job(String),
-    #[error("revision {number} cannot be restored, because the canary of service {service} was not accepted; deploy it again instead")]
+    #[error(
+        "revision {number} cannot be restored, because the canary of service {service} was not accepted; deploy it again instead"
+    )]
     RejectedCanary { number: u64, service: String },
     #[error(
         "a rollback keeps the rotated secret of service {service}; `swarm service rollback --to {number} {service}` returns to the old one"
@@ -49,41 +62,68 @@ pub enum RevisionError {
 /// Returns the revisions, newest first.
 #[must_use]
 pub fn stack_history(view: &View, name: &str) -> Vec<Revision> {
-    visible_stack(view, name).iter().flat_map(|stack| stack.revisions.iter().rev()).map(|entry| entry.api.clone()).collect()
+    visible_stack(view, name)
+        .iter()
+        .flat_map(|stack| stack.revisions.iter().rev())
+        .map(|entry| entry.api.clone())
+        .collect()
 }
 
 /// Returns the stack file of the newest revision that has one.
 #[must_use]
 pub fn stack_source(view: &View, name: &str) -> Option<StackSource> {
-    let mut source =
-        visible_stack(view, name)?.revisions.iter().rev().find_map(|entry| revision_of(&view.state, entry.id).source.clone())?;
+    let mut source = visible_stack(view, name)?
+        .revisions
+        .iter()
+        .rev()
+        .find_map(|entry| revision_of(&view.state, entry.id).source.clone())?;
     // Release 0.1.0 has stored no author.
-    let has_no_deployer = source.author.is_empty() && view.state.access().policy(name).is_none_or(|policy| !policy.restricted);
-    source.is_trusted |= has_no_deployer || view.principal.limited_author().is_some_and(|reader| reader == source.author);
+    let has_no_deployer = source.author.is_empty()
+        && view.state.access().policy(name).is_none_or(|policy| !policy.restricted);
+    source.is_trusted |= has_no_deployer
+        || view.principal.limited_author().is_some_and(|reader| reader == source.author);
     Some(source)
 }
 
-/// `to` defaults to the newest revision, and `from` to the one before `to`. The oldest revision is compared with an empty stack.
-pub fn diff_revisions(view: &View, name: &str, from: Option<u64>, to: Option<u64>) -> Result<Vec<ObjectChange>, RevisionError> {
+/// `to` defaults to the newest revision, and `from` to the one before `to`. The oldest revision is
+/// compared with an empty stack.
+pub fn diff_revisions(
+    view: &View,
+    name: &str,
+    from: Option<u64>,
+    to: Option<u64>,
+) -> Result<Vec<ObjectChange>, RevisionError> {
     let state = &view.state;
     let stack = require_stack(view, name)?;
-    let to = find_entry(stack, to.or(stack.revisions.last().map(|entry| entry.api.number)).unwrap_or_default())?;
+    let to = find_entry(
+        stack,
+        to.or(stack.revisions.last().map(|entry| entry.api.number)).unwrap_or_default(),
+    )?;
     let from = from.map(|number| find_entry(stack, number)).transpose()?;
-    let from = from.or_else(|| stack.revisions.iter().rfind(|entry| entry.api.number < to.api.number));
+    let from =
+        from.or_else(|| stack.revisions.iter().rfind(|entry| entry.api.number < to.api.number));
     let new = revision_of(state, to.id);
     let empty = StackRevision { services: Vec::new(), ..StackRevision::clone(new) };
     let old = from.map_or(&empty, |entry| revision_of(state, entry.id));
     let describe = |name: &str| {
         let (action, fields) = match (old.service(name), new.service(name)) {
-            (Some(old), Some(new)) => {
-                (ObjectAction::Update, diff_services(view, (&old.spec, &old.payload_versions), (&new.spec, &new.payload_versions)))
-            }
+            (Some(old), Some(new)) => (
+                ObjectAction::Update,
+                diff_services(
+                    view,
+                    (&old.spec, &old.payload_versions),
+                    (&new.spec, &new.payload_versions),
+                ),
+            ),
             (None, Some(new)) => (ObjectAction::Create, list_new_fields(view, &new.spec)),
             (_, None) => (ObjectAction::Remove, Vec::new()),
         };
         ObjectChange { name: name.to_owned(), action, fields, ..ObjectChange::default() }
     };
-    Ok(diff_payloads(state, old, new).into_iter().chain(changed_services(old, new).map(describe)).collect())
+    Ok(diff_payloads(state, old, new)
+        .into_iter()
+        .chain(changed_services(old, new).map(describe))
+        .collect())
 }
 
 /// Lists the secrets and configs whose versions differ.
@@ -91,65 +131,101 @@ pub fn diff_revisions(view: &View, name: &str, from: Option<u64>, to: Option<u64
 pub fn diff_payloads(state: &State, old: &StackRevision, new: &StackRevision) -> Vec<ObjectChange> {
     let describe = |(id, versions): (&str, [u64; 2])| {
         let id = PayloadId::parse(id).ok()?;
-        let kind = if state.secret(id.into()).is_some() { ObjectKind::Secret } else { ObjectKind::Config };
+        let kind =
+            if state.secret(id.into()).is_some() { ObjectKind::Secret } else { ObjectKind::Config };
         let [old, new] = versions.map(|version| Some(version.to_string()));
         let fields = vec![FieldChange { path: "Version".to_owned(), old, new }];
-        Some(ObjectChange { kind, name: state.payload(id)?.name.clone(), id: id.to_string(), fields, ..ObjectChange::default() })
+        Some(ObjectChange {
+            kind,
+            name: state.payload(id)?.name.clone(),
+            id: id.to_string(),
+            fields,
+            ..ObjectChange::default()
+        })
     };
     changed_payloads(old, new).filter_map(describe).collect()
 }
 
-/// Returns the number of the revision that a rollback restores, and that revision with the counts and the rotations that stay, and without
-/// the jobs that would run again.
-pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, StackRevision), RevisionError> {
+/// Returns the number of the revision that a rollback restores, and that revision with the counts
+/// and the rotations that stay, and without the jobs that would run again.
+pub fn plan_rollback(
+    view: &View,
+    name: &str,
+    to: Option<u64>,
+) -> Result<(u64, StackRevision), RevisionError> {
     let state = &view.state;
     let stack = require_stack(view, name)?;
     let entry = match to {
         Some(number) => find_entry(stack, number)?,
-        None => find_earlier_success(state, stack).ok_or_else(|| RevisionError::NoGoodRevision(name.to_owned()))?,
+        None => find_earlier_success(state, stack)
+            .ok_or_else(|| RevisionError::NoGoodRevision(name.to_owned()))?,
     };
     let number = entry.api.number;
     let mut revision = with_rotations(state, revision_of(state, entry.id));
-    let mut unproven = revision_of(state, entry.id).services.iter().filter(|_| entry.api.outcome != Outcome::Succeeded);
+    let mut unproven = revision_of(state, entry.id)
+        .services
+        .iter()
+        .filter(|_| entry.api.outcome != Outcome::Succeeded);
     if let Some(rejected) = unproven.find(|service| has_rejected_canary(state, service)) {
         return Err(RevisionError::RejectedCanary { number, service: rejected.spec.name.clone() });
     }
-    let has_schedule = |name: &str| state.service_named(name).is_some_and(|live| swarm_types::schedule::is_scheduled(&live.current.spec));
+    let has_schedule = |name: &str| {
+        state
+            .service_named(name)
+            .is_some_and(|live| swarm_types::schedule::is_scheduled(&live.current.spec))
+    };
     revision.services.retain(|service| !is_job(&service.spec) || has_schedule(&service.spec.name));
     for RevisionService { spec, payload_versions, registry_auth, .. } in &mut revision.services {
-        if spec.task_template.payloads(payload_versions).any(|id| state.payload_data(id.payload, id.number).is_none()) {
+        if spec
+            .task_template
+            .payloads(payload_versions)
+            .any(|id| state.payload_data(id.payload, id.number).is_none())
+        {
             return Err(RevisionError::PayloadRemoved { number, service: spec.name.clone() });
         }
         let Some(live) = state.service_named(&spec.name) else { continue };
         *spec = with_count(spec, rollback_count(state, stack, live, count_of(spec)));
         let live = &live.current;
         // The old credentials may have expired. `None` keeps the current ones.
-        registry_auth.take_if(|_| live.registry_auth.is_some() && repository_of(&live.spec) == repository_of(spec));
+        registry_auth.take_if(|_| {
+            live.registry_auth.is_some() && repository_of(&live.spec) == repository_of(spec)
+        });
     }
     Ok((number, revision))
 }
 
 fn has_rejected_canary(state: &State, service: &RevisionService) -> bool {
     let live = state.service_named(&service.spec.name);
-    live.is_some_and(|live| is_rejected_canary(state, live, |stored| is_same_service(&capture_service(state, stored), service)))
+    live.is_some_and(|live| {
+        is_rejected_canary(state, live, |stored| {
+            is_same_service(&capture_service(state, stored), service)
+        })
+    })
 }
 
-/// After a failure or a change by another client, this is the last good revision. Otherwise it is the last good one with other specs.
+/// After a failure or a change by another client, this is the last good revision. Otherwise it is
+/// the last good one with other specs.
 fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a RevisionEntry> {
     let newest = stack.revisions.last()?;
-    let restorable = |entry: &RevisionEntry| without_jobs(with_rotations(state, revision_of(state, entry.id)));
+    let restorable =
+        |entry: &RevisionEntry| without_jobs(with_rotations(state, revision_of(state, entry.id)));
     // A pinned or busy service has not followed a new version, so the services show no drift.
     let recorded = restorable(newest).payload_versions;
-    let has_new_data =
-        current_payload_versions(state, &stack.name).iter().any(|(id, current)| recorded.get(id).is_some_and(|old| old != current));
+    let has_new_data = current_payload_versions(state, &stack.name)
+        .iter()
+        .any(|(id, current)| recorded.get(id).is_some_and(|old| old != current));
     // The canary of a rotation is no change that a rollback undoes.
-    let tests_other_spec = |service: &Service| service.stable().is_some_and(|stable| !is_same_spec(&stable.spec, &service.current.spec));
+    let tests_other_spec = |service: &Service| {
+        service.stable().is_some_and(|stable| !is_same_spec(&stable.spec, &service.current.spec))
+    };
     let is_live = newest.api.outcome == Outcome::Succeeded
         && !has_new_data
         && stack_services(state, &stack.name).all(|service| !tests_other_spec(service))
         && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
     let live = is_live.then(|| restorable(newest));
-    let differs = |entry: &RevisionEntry| live.as_ref().is_none_or(|live| !is_same_revision(live, &restorable(entry)));
+    let differs = |entry: &RevisionEntry| {
+        live.as_ref().is_none_or(|live| !is_same_revision(live, &restorable(entry)))
+    };
     stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded && differs(entry))
 }
 
@@ -166,7 +242,9 @@ pub fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
 }
 
 fn require_stack<'a>(view: &'a View, name: &str) -> Result<&'a Stack, RevisionError> {
-    visible_stack(view, name).map(|stack| &**stack).ok_or_else(|| RevisionError::NoHistory(name.to_owned()))
+    visible_stack(view, name)
+        .map(|stack| &**stack)
+        .ok_or_else(|| RevisionError::NoHistory(name.to_owned()))
 }
 
 fn find_entry(stack: &Stack, number: u64) -> Result<&RevisionEntry, RevisionError> {
@@ -177,13 +255,21 @@ fn find_entry(stack: &Stack, number: u64) -> Result<&RevisionEntry, RevisionErro
         .ok_or_else(|| RevisionError::Unknown { stack: stack.name.clone(), number })
 }
 
-/// Whether the matching spec has only run as a canary that waits, was rolled back or was replaced. A rollback starts no canary, so it would
-/// give that spec to all replicas.
-pub(crate) fn is_rejected_canary(state: &State, service: &Service, matches: impl Fn(&StoredSpec) -> bool) -> bool {
+/// Whether the matching spec has only run as a canary that waits, was rolled back or was replaced.
+/// A rollback starts no canary, so it would give that spec to all replicas.
+pub(crate) fn is_rejected_canary(
+    state: &State,
+    service: &Service,
+    matches: impl Fn(&StoredSpec) -> bool,
+) -> bool {
     let is_rejected = |revision: &ServiceRevision| {
-        revision.api.number > 1 && revision.api.outcome != Outcome::Succeeded && CanaryPolicy::of(&revision.stored.spec).count > 0
+        revision.api.number > 1
+            && revision.api.outcome != Outcome::Succeeded
+            && CanaryPolicy::of(&revision.stored.spec).count > 0
     };
     let mut revisions = service_revisions(state, service);
     revisions.retain(|revision| matches(&revision.stored));
-    !matches(service.stable().unwrap_or(&service.current)) && !revisions.is_empty() && revisions.iter().all(is_rejected)
+    !matches(service.stable().unwrap_or(&service.current))
+        && !revisions.is_empty()
+        && revisions.iter().all(is_rejected)
 }

@@ -1,7 +1,10 @@
 //! Adds revisions to the history of a stack, and drops old ones.
 
 use super::{
-    contents::{capture_revision, capture_service, changed_services, is_same_revision, is_same_service, rotate_service, without_canaries},
+    contents::{
+        capture_revision, capture_service, changed_services, is_same_revision, is_same_service,
+        rotate_service, without_canaries,
+    },
     revision_of, stack_services,
 };
 use std::sync::Arc;
@@ -11,7 +14,8 @@ use swarm_types::{
     deploy::{Outcome, Revision},
 };
 
-/// Beyond either limit the oldest revision is dropped, except the newest, the last good one, and the one to which a failure returns.
+/// Beyond either limit the oldest revision is dropped, except the newest, the last good one, and
+/// the one to which a failure returns.
 const REVISIONS_MAX: usize = 10;
 const HISTORY_BYTES_MAX: usize = 8 << 20;
 /// A description counts the other services.
@@ -26,55 +30,105 @@ pub(crate) struct History<'a> {
 
 impl<'a> History<'a> {
     pub(crate) fn new(state: &'a State, stack: &'a str, entries: Vec<RevisionEntry>) -> Self {
-        let contents: Vec<_> = entries.iter().map(|entry| Arc::clone(revision_of(state, entry.id))).collect();
+        let contents: Vec<_> =
+            entries.iter().map(|entry| Arc::clone(revision_of(state, entry.id))).collect();
         Self { state, stack, revisions: entries.into_iter().zip(contents).collect() }
     }
 
     pub(crate) fn last_good(&self) -> Option<StackRevisionId> {
-        self.revisions.iter().rfind(|(entry, _)| entry.api.outcome == Outcome::Succeeded).map(|(entry, _)| entry.id)
+        self.revisions
+            .iter()
+            .rfind(|(entry, _)| entry.api.outcome == Outcome::Succeeded)
+            .map(|(entry, _)| entry.id)
     }
 
     pub(crate) fn contains(&self, id: StackRevisionId) -> bool {
         self.revisions.iter().any(|(entry, _)| entry.id == id)
     }
 
-    /// Whether other clients have changed the services. A canary, a rotation, and the mix of revisions after a failed
-    /// deployment are no drift.
+    /// Whether other clients have changed the services. A canary, a rotation, and the mix of
+    /// revisions after a failed deployment are no drift.
     pub(super) fn has_drift(&self) -> bool {
         let last_good = self.last_good();
-        let recent =
-            || self.revisions.iter().map(|(_, revision)| revision).skip_while(|revision| last_good.is_some_and(|id| id != revision.id));
+        let recent = || {
+            self.revisions
+                .iter()
+                .map(|(_, revision)| revision)
+                .skip_while(|revision| last_good.is_some_and(|id| id != revision.id))
+        };
         let is_recorded = |live: &Service| {
             let live = capture_service(self.state, live.stable().unwrap_or(&live.current));
             let mut recorded = recent().filter_map(|revision| revision.service(&live.spec.name));
-            recorded.any(|recorded| is_same_service(recorded, &live) || is_same_service(&rotate_service(self.state, recorded), &live))
+            recorded.any(|recorded| {
+                is_same_service(recorded, &live)
+                    || is_same_service(&rotate_service(self.state, recorded), &live)
+            })
         };
-        let is_removed = |name: &str| self.state.service_named(name).is_none() && recent().all(|revision| revision.service(name).is_some());
-        let mut deployed = recent().take(last_good.iter().len()).flat_map(|revision| &revision.services);
-        stack_services(self.state, self.stack).any(|live| !is_recorded(live)) || deployed.any(|service| is_removed(&service.spec.name))
+        let is_removed = |name: &str| {
+            self.state.service_named(name).is_none()
+                && recent().all(|revision| revision.service(name).is_some())
+        };
+        let mut deployed =
+            recent().take(last_good.iter().len()).flat_map(|revision| &revision.services);
+        stack_services(self.state, self.stack).any(|live| !is_recorded(live))
+            || deployed.any(|service| is_removed(&service.spec.name))
     }
 
-    /// Records the live services as a revision if they have drifted. The last client that has changed one counts as its author.
-    pub(crate) fn record_drift(&mut self, judge: impl FnOnce() -> Outcome, ids: &mut dyn IdSource) -> Option<StackRevisionId> {
-        let last_changed =
-            stack_services(self.state, self.stack).max_by_key(|live| live.revision.created_at).filter(|_| self.has_drift())?;
-        let mut revision = without_canaries(self.state, capture_revision(self.state, self.stack, ids), &[]);
+    /// Records the live services as a revision if they have drifted. The last client that has
+    /// changed one counts as its author.
+    pub(crate) fn record_drift(
+        &mut self,
+        judge: impl FnOnce() -> Outcome,
+        ids: &mut dyn IdSource,
+    ) -> Option<StackRevisionId> {
+        let last_changed = stack_services(self.state, self.stack)
+            .max_by_key(|live| live.revision.created_at)
+            .filter(|_| self.has_drift())?;
+        let mut revision =
+            without_canaries(self.state, capture_revision(self.state, self.stack, ids), &[]);
         // A rollback would start a renamed service beside the old one.
         let waits = |name: &str| {
-            self.state.service_named(name).is_some_and(|live| swarm_planner::explain_unlisted_writer(self.state, live).is_some())
+            self.state.service_named(name).is_some_and(|live| {
+                swarm_planner::explain_unlisted_writer(self.state, live).is_some()
+            })
         };
         revision.services.retain(|service| !waits(&service.spec.name));
         let description = format!("{} outside a stack deployment", self.describe_change(&revision));
-        Some(self.push(Revision { number: self.next_number(), description, ..last_changed.current_revision(judge()).api }, revision))
+        Some(self.push(
+            Revision {
+                number: self.next_number(),
+                description,
+                ..last_changed.current_revision(judge()).api
+            },
+            revision,
+        ))
     }
 
-    /// Returns the id under which the revision is stored. It replaces the newest one if only counts, order, credentials or source differ.
-    pub(crate) fn record(&mut self, mut revision: StackRevision, author: &str, restores: Option<u64>, now: Timestamp) -> StackRevisionId {
-        let Some((entry, newest)) = self.revisions.pop_if(|(_, newest)| is_same_revision(newest, &revision)) else {
-            let description = restores.map_or_else(|| self.describe_change(&revision), |number| format!("rollback to {number}"));
+    /// Returns the id under which the revision is stored. It replaces the newest one if only
+    /// counts, order, credentials or source differ.
+    pub(crate) fn record(
+        &mut self,
+        mut revision: StackRevision,
+        author: &str,
+        restores: Option<u64>,
+        now: Timestamp,
+    ) -> StackRevisionId {
+        let Some((entry, newest)) =
+            self.revisions.pop_if(|(_, newest)| is_same_revision(newest, &revision))
+        else {
+            let description = restores.map_or_else(
+                || self.describe_change(&revision),
+                |number| format!("rollback to {number}"),
+            );
             let number = self.next_number();
             return self.push(
-                Revision { number, created_at: now, created_by: author.to_owned(), outcome: Outcome::Deploying, description },
+                Revision {
+                    number,
+                    created_at: now,
+                    created_by: author.to_owned(),
+                    outcome: Outcome::Deploying,
+                    description,
+                },
                 revision,
             );
         };
@@ -101,29 +155,53 @@ impl<'a> History<'a> {
     fn describe_change(&self, revision: &StackRevision) -> String {
         let Some((_, newest)) = self.revisions.last() else { return "created".to_owned() };
         let prefix = format!("{}_", self.stack);
-        let names: Vec<_> = changed_services(newest, revision).map(|name| name.strip_prefix(&prefix).unwrap_or(name)).collect();
+        let names: Vec<_> = changed_services(newest, revision)
+            .map(|name| name.strip_prefix(&prefix).unwrap_or(name))
+            .collect();
         match names.len() {
             0 => "changed a secret or config".to_owned(),
             1..=DESCRIBED_SERVICES_MAX => format!("changed {}", names.join(", ")),
-            count => format!("changed {} and {} more", names[..DESCRIBED_SERVICES_MAX].join(", "), count - DESCRIBED_SERVICES_MAX),
+            count => format!(
+                "changed {} and {} more",
+                names[..DESCRIBED_SERVICES_MAX].join(", "),
+                count - DESCRIBED_SERVICES_MAX
+            ),
         }
     }
 
-    /// Returns the entries to keep, and the changes that store the new revisions and delete the others.
-    pub(crate) fn finish(mut self, fallback: Option<StackRevisionId>) -> (Vec<RevisionEntry>, Vec<Change>) {
-        let protected = [fallback, self.last_good(), self.revisions.last().map(|(entry, _)| entry.id)];
+    /// Returns the entries to keep, and the changes that store the new revisions and delete the
+    /// others.
+    pub(crate) fn finish(
+        mut self,
+        fallback: Option<StackRevisionId>,
+    ) -> (Vec<RevisionEntry>, Vec<Change>) {
+        let protected =
+            [fallback, self.last_good(), self.revisions.last().map(|(entry, _)| entry.id)];
         while (self.revisions.len() > REVISIONS_MAX
-            || self.revisions.iter().map(|(entry, _)| entry.bytes).sum::<usize>() > HISTORY_BYTES_MAX)
-            && let Some(oldest) = self.revisions.iter().position(|(entry, _)| !protected.contains(&Some(entry.id)))
+            || self.revisions.iter().map(|(entry, _)| entry.bytes).sum::<usize>()
+                > HISTORY_BYTES_MAX)
+            && let Some(oldest) =
+                self.revisions.iter().position(|(entry, _)| !protected.contains(&Some(entry.id)))
         {
             self.revisions.remove(oldest);
         }
         let stacks = self.state.stacks();
-        let dropped = stacks.named(self.stack).into_iter().flat_map(|stack| &stack.revisions).filter(|entry| !self.contains(entry.id));
-        let mut changes: Vec<_> =
-            dropped.map(|entry| Change::delete(&Object::StackRevision(Arc::clone(revision_of(self.state, entry.id))))).collect();
+        let dropped = stacks
+            .named(self.stack)
+            .into_iter()
+            .flat_map(|stack| &stack.revisions)
+            .filter(|entry| !self.contains(entry.id));
+        let mut changes: Vec<_> = dropped
+            .map(|entry| {
+                Change::delete(&Object::StackRevision(Arc::clone(revision_of(
+                    self.state, entry.id,
+                ))))
+            })
+            .collect();
         let added = self.revisions.iter().filter(|(entry, _)| stacks.revision(entry.id).is_none());
-        changes.extend(added.map(|(_, revision)| Change::create(Object::StackRevision(Arc::clone(revision)))));
+        changes.extend(
+            added.map(|(_, revision)| Change::create(Object::StackRevision(Arc::clone(revision)))),
+        );
         (self.revisions.into_iter().map(|(entry, _)| entry).collect(), changes)
     }
 }

@@ -3,7 +3,8 @@
 use super::mounts::{object_name, stack_mounts};
 use std::path::{Path, PathBuf};
 use swarm_types::{
-    ConfigReference, ContainerSpec, Driver, FileTarget, Mount, MountType, PayloadSpec, STACK_LABEL, TmpfsOptions,
+    ConfigReference, ContainerSpec, Driver, FileTarget, Mount, MountType, PayloadSpec, STACK_LABEL,
+    TmpfsOptions,
     deploy::{ProjectFile, RelativeBind, StackSpec},
 };
 
@@ -15,27 +16,53 @@ const FOLDER_BYTES: i64 = 1 << 20;
 const FILE_MOUNTS_MAX: usize = 2000;
 
 /// Replaces each bind of `source`. An error says why the files cannot travel.
-pub(super) fn replace_with_configs(stack: &str, spec: &mut StackSpec, source: &str, bind: &RelativeBind) -> Result<(), String> {
-    let containers = spec.services.iter().filter_map(|service| service.spec.task_template.container_spec.as_ref());
-    let present: usize = containers.map(|container| container.configs.len() + container.mounts.len()).sum();
-    if present + bind.files.len() * stack_mounts(spec).filter(|(_, mount)| mount.source == source).count() > FILE_MOUNTS_MAX {
+pub(super) fn replace_with_configs(
+    stack: &str,
+    spec: &mut StackSpec,
+    source: &str,
+    bind: &RelativeBind,
+) -> Result<(), String> {
+    let containers = spec
+        .services
+        .iter()
+        .filter_map(|service| service.spec.task_template.container_spec.as_ref());
+    let present: usize =
+        containers.map(|container| container.configs.len() + container.mounts.len()).sum();
+    if present
+        + bind.files.len() * stack_mounts(spec).filter(|(_, mount)| mount.source == source).count()
+        > FILE_MOUNTS_MAX
+    {
         return Err(format!("the services would mount more than {FILE_MOUNTS_MAX} files"));
     }
-    for container in spec.services.iter_mut().filter_map(|service| service.spec.task_template.container_spec.as_mut()) {
-        while let Some(index) = container.mounts.iter().position(|mount| mount.kind == MountType::Bind && mount.source == source) {
+    for container in spec
+        .services
+        .iter_mut()
+        .filter_map(|service| service.spec.task_template.container_spec.as_mut())
+    {
+        while let Some(index) = container
+            .mounts
+            .iter()
+            .position(|mount| mount.kind == MountType::Bind && mount.source == source)
+        {
             let target = container.mounts.remove(index).target;
             mount_files(stack, container, Path::new(&target), bind);
         }
     }
     for file in &bind.files {
         let name = config_name(stack, bind, file);
-        let Some(data) = file.data.as_ref().filter(|_| spec.configs.iter().all(|config| config.name != name)) else { continue };
+        let Some(data) =
+            file.data.as_ref().filter(|_| spec.configs.iter().all(|config| config.name != name))
+        else {
+            continue;
+        };
         spec.configs.push(PayloadSpec {
             name,
             labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
             data: if data.is_empty() { EMPTY_TEMPLATE.to_vec().into() } else { data.clone() },
             driver: None,
-            templating: data.is_empty().then(|| Driver { name: "golang".to_owned(), ..Driver::default() }),
+            templating: data
+                .is_empty()
+                .then(|| Driver { name: "golang".to_owned(), ..Driver::default() }),
         });
     }
     Ok(())
@@ -48,10 +75,16 @@ pub(super) fn config_name(stack: &str, bind: &RelativeBind, file: &ProjectFile) 
 }
 
 fn mount_files(stack: &str, container: &mut ContainerSpec, target: &Path, bind: &RelativeBind) {
-    let files = container.configs.iter().flat_map(|it| &it.file).chain(container.secrets.iter().flat_map(|it| &it.file));
-    let others = container.mounts.iter().map(|mount| &mount.target).chain(files.map(|file| &file.name));
+    let files = container
+        .configs
+        .iter()
+        .flat_map(|it| &it.file)
+        .chain(container.secrets.iter().flat_map(|it| &it.file));
+    let others =
+        container.mounts.iter().map(|mount| &mount.target).chain(files.map(|file| &file.name));
     // A deeper mount hides the files below it.
-    let deeper = Vec::from_iter(others.map(PathBuf::from).filter(|other| other.starts_with(target)));
+    let deeper =
+        Vec::from_iter(others.map(PathBuf::from).filter(|other| other.starts_with(target)));
     if bind.files.iter().any(|file| !file.path.is_empty()) {
         container.mounts.push(read_only_folder(target.display().to_string()));
     }
@@ -64,7 +97,8 @@ fn mount_files(stack: &str, container: &mut ContainerSpec, target: &Path, bind: 
             container.mounts.push(read_only_folder(name));
             continue;
         }
-        // The owner of a public file differs between clients, and would restart the tasks for nothing.
+        // The owner of a public file differs between clients, and would restart the tasks for
+        // nothing.
         let is_public = file.mode & 0o004 != 0;
         let [uid, gid] = [file.uid, file.gid].map(|id| if is_public { 0 } else { id }.to_string());
         let mode = if is_public && file.mode & 0o100 != 0 { 0o555 } else { file.mode & 0o555 };
@@ -77,9 +111,11 @@ fn mount_files(stack: &str, container: &mut ContainerSpec, target: &Path, bind: 
     }
 }
 
-/// Hides the files of the image, as a bind does. A new file fails at once, instead of vanishing with its task.
+/// Hides the files of the image, as a bind does. A new file fails at once, instead of vanishing
+/// with its task.
 fn read_only_folder(target: String) -> Mount {
-    let tmpfs_options = Some(TmpfsOptions { size_bytes: FOLDER_BYTES, mode: 0o755, ..TmpfsOptions::default() });
+    let tmpfs_options =
+        Some(TmpfsOptions { size_bytes: FOLDER_BYTES, mode: 0o755, ..TmpfsOptions::default() });
     Mount { kind: MountType::Tmpfs, target, read_only: true, tmpfs_options, ..Mount::default() }
 }
 

@@ -1,4 +1,5 @@
-//! Joins what the state and the nodes know about the data of a project, as far as the client may learn it.
+//! Joins what the state and the nodes know about the data of a project, as far as the client may
+//! learn it.
 
 use super::mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,8 @@ use swarm_types::{
     sidecar::primary_name,
 };
 
-/// Starts the constraint that keeps a service with its binds. A worker chooses its host name, but not its id.
+/// Starts the constraint that keeps a service with its binds. A worker chooses its host name, but
+/// not its id.
 pub(super) const NODE_CONSTRAINT: &str = "node.id==";
 /// Bounds the work of each node, and the comparisons of all mounts with each other.
 const ITEMS_MAX: usize = 1000;
@@ -29,8 +31,12 @@ pub type Surveys = BTreeMap<NodeId, Result<NodeSurvey, String>>;
 pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<SurveyRequest> {
     let project = spec.project.as_ref()?;
     let inventory = Inventory::new(view, stack, project, spec).ok()?;
-    let mounts = stack_mounts(spec).map(|(_, mount)| mount).chain(inventory.deployed.values().flat_map(|spec| mounts_of(spec)));
-    let sources = mounts.filter(|mount| Storage::of(mount).is_some()).map(|mount| source_of(mount).to_owned());
+    let mounts = stack_mounts(spec)
+        .map(|(_, mount)| mount)
+        .chain(inventory.deployed.values().flat_map(|spec| mounts_of(spec)));
+    let sources = mounts
+        .filter(|mount| Storage::of(mount).is_some())
+        .map(|mount| source_of(mount).to_owned());
     let sources = sources
         .chain(stack_mounts(spec).filter_map(|(_, mount)| bound_path(mount)).map(str::to_owned))
         .chain(project.volume_keys.iter().map(|key| format!("{}_{key}", project.name)))
@@ -38,9 +44,18 @@ pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<Surv
     let sources = BTreeSet::from_iter(sources.filter(|source| inventory.may_read(source)));
     let is_admin = inventory.admission.is_none();
     // A new service may find an anonymous volume.
-    let is_needed = !sources.is_empty() || spec.services.iter().any(|service| !inventory.deployed.contains_key(&*service.spec.name));
+    let is_needed = !sources.is_empty()
+        || spec
+            .services
+            .iter()
+            .any(|service| !inventory.deployed.contains_key(&*service.spec.name));
     let folder = if is_admin { project.folder.clone() } else { String::new() };
-    is_needed.then(|| SurveyRequest { project: project.name.clone(), folder, sources, follows_links: is_admin })
+    is_needed.then(|| SurveyRequest {
+        project: project.name.clone(),
+        folder,
+        sources,
+        follows_links: is_admin,
+    })
 }
 
 pub(super) struct Inventory<'a> {
@@ -62,18 +77,35 @@ pub(super) struct Inventory<'a> {
 }
 
 impl<'a> Inventory<'a> {
-    pub(super) fn new(view: &'a View, stack: &'a str, project: &'a ComposeProject, spec: &StackSpec) -> Result<Self, String> {
+    pub(super) fn new(
+        view: &'a View,
+        stack: &'a str,
+        project: &'a ComposeProject,
+        spec: &StackSpec,
+    ) -> Result<Self, String> {
         check_size(project, spec)?;
         let labels = Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
         let admission = Admission::of(view, &labels, None).map_err(|denial| denial.0)?;
         let state = &view.state;
-        let deployed = state.services().map(|service| &*service.current.spec).filter(|spec| stack_of(&spec.labels) == Some(stack));
+        let deployed = state
+            .services()
+            .map(|service| &*service.current.spec)
+            .filter(|spec| stack_of(&spec.labels) == Some(stack));
         let allowed_nodes = spec.services.iter().map(|service| {
-            let own = service.spec.task_template.placement.iter().flat_map(|placement| &placement.constraints).map(String::as_str);
+            let own = service
+                .spec
+                .task_template
+                .placement
+                .iter()
+                .flat_map(|placement| &placement.constraints)
+                .map(String::as_str);
             // Admission reports a malformed one.
-            let texts = own.chain(admission.iter().flat_map(|admission| admission.required_constraints()));
+            let texts =
+                own.chain(admission.iter().flat_map(|admission| admission.required_constraints()));
             let constraints = Vec::from_iter(texts.filter_map(|text| Constraint::parse(text).ok()));
-            let nodes = state.nodes().filter(|node| constraints.iter().all(|constraint| constraint.matches(node)));
+            let nodes = state
+                .nodes()
+                .filter(|node| constraints.iter().all(|constraint| constraint.matches(node)));
             (service.spec.name.clone(), nodes.map(|node| node.id()).collect())
         });
         Ok(Self {
@@ -104,7 +136,9 @@ impl<'a> Inventory<'a> {
             }
             match survey {
                 Ok(survey) => self.add_survey(*node, survey),
-                Err(reason) => self.silent.extend([(*node, if is_admin { reason.as_str() } else { "no response" })]),
+                Err(reason) => self
+                    .silent
+                    .extend([(*node, if is_admin { reason.as_str() } else { "no response" })]),
             }
         }
         self
@@ -116,18 +150,27 @@ impl<'a> Inventory<'a> {
                 self.contents.entry(source).or_default().insert(node, *content);
             }
         }
-        let mounts = survey.mounts.iter().filter(|mount| self.contents.contains_key(&*mount.source));
+        let mounts =
+            survey.mounts.iter().filter(|mount| self.contents.contains_key(&*mount.source));
         self.compose_mounts.extend(mounts.take(ITEMS_MAX).map(|mount| (node, mount)));
         self.unused_volumes.extend(survey.unused_volumes.iter().take(ITEMS_MAX));
     }
 
     /// A template has no single source.
     pub(super) fn may_read(&self, source: &str) -> bool {
-        !source.is_empty() && !source.contains("{{") && self.admission.as_ref().is_none_or(|admission| admission.may_read(source))
+        !source.is_empty()
+            && !source.contains("{{")
+            && self.admission.as_ref().is_none_or(|admission| admission.may_read(source))
     }
 
     pub(super) fn nodes_with(&self, source: &str, content: SourceContent) -> BTreeSet<NodeId> {
-        self.contents.get(source).into_iter().flatten().filter(|(_, own)| **own == content).map(|(node, _)| *node).collect()
+        self.contents
+            .get(source)
+            .into_iter()
+            .flatten()
+            .filter(|(_, own)| **own == content)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     pub(super) fn exists_on(&self, source: &str, node: NodeId) -> bool {
@@ -140,40 +183,66 @@ impl<'a> Inventory<'a> {
     }
 
     pub(super) fn has_data(&self, source: &str) -> bool {
-        self.contents.get(source).is_some_and(|nodes| nodes.values().any(|content| *content != SourceContent::Empty))
+        self.contents
+            .get(source)
+            .is_some_and(|nodes| nodes.values().any(|content| *content != SourceContent::Empty))
             || !self.recorded_homes(source).is_empty()
     }
 
-    /// Prefers the copies that the stack uses. Many stacks bind a path such as `/var/log`, so the binds of others do not count.
+    /// Prefers the copies that the stack uses. Many stacks bind a path such as `/var/log`, so the
+    /// binds of others do not count.
     pub(super) fn recorded_homes(&self, source: &str) -> BTreeSet<NodeId> {
-        let Some(record) = self.state.volumes().named(source).filter(|_| self.may_read(source)) else { return BTreeSet::new() };
-        let is_own = |copy: &VolumeCopy| copy.slots.keys().any(|service| self.key_of(service).is_some());
-        let is_usable = |copy: &VolumeCopy| !is_bind_path(source) || record.is_pinned && copy.slots.is_empty();
+        let Some(record) = self.state.volumes().named(source).filter(|_| self.may_read(source))
+        else {
+            return BTreeSet::new();
+        };
+        let is_own =
+            |copy: &VolumeCopy| copy.slots.keys().any(|service| self.key_of(service).is_some());
+        let is_usable =
+            |copy: &VolumeCopy| !is_bind_path(source) || record.is_pinned && copy.slots.is_empty();
         let has_own = record.homes().any(|(_, copy)| is_own(copy));
-        record.homes().filter(|(_, copy)| if has_own { is_own(copy) } else { is_usable(copy) }).map(|(node, _)| node).collect()
+        record
+            .homes()
+            .filter(|(_, copy)| if has_own { is_own(copy) } else { is_usable(copy) })
+            .map(|(node, _)| node)
+            .collect()
     }
 
     /// Two stacks from one folder must not both take the data of its project.
     pub(super) fn is_of_other_stack(&self, source: &str) -> bool {
-        self.state.volumes().named(source).is_some_and(|record| !record.stack.is_empty() && record.stack != self.stack)
+        self.state
+            .volumes()
+            .named(source)
+            .is_some_and(|record| !record.stack.is_empty() && record.stack != self.stack)
             || self.has_other_writer(source)
     }
 
     pub(super) fn has_other_writer(&self, source: &str) -> bool {
         let specs = self.state.services().map(|service| &service.current.spec);
-        let mut others = specs.filter(|spec| stack_of(&spec.labels).is_some_and(|stack| stack != self.stack));
-        others.any(|spec| mounts_of(spec).any(|mount| !mount.read_only && source_of(mount) == source))
+        let mut others =
+            specs.filter(|spec| stack_of(&spec.labels).is_some_and(|stack| stack != self.stack));
+        others
+            .any(|spec| mounts_of(spec).any(|mount| !mount.read_only && source_of(mount) == source))
     }
 
     pub(super) fn deployed_users(&self, source: &str) -> Vec<&'a ServiceSpec> {
         let specs = self.deployed.values().copied();
-        specs.filter(|spec| mounts_of(spec).any(|mount| source_of(mount) == source || bound_path(mount) == Some(source))).collect()
+        specs
+            .filter(|spec| {
+                mounts_of(spec)
+                    .any(|mount| source_of(mount) == source || bound_path(mount) == Some(source))
+            })
+            .collect()
     }
 
     /// Returns the node to which an earlier deployment has tied the service.
     pub(super) fn deployed_node(&self, service: &ServiceSpec) -> Option<NodeId> {
-        let placement = self.deployed.get(&*owner_name(service))?.task_template.placement.as_ref()?;
-        placement.constraints.iter().find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
+        let placement =
+            self.deployed.get(&*owner_name(service))?.task_template.placement.as_ref()?;
+        placement
+            .constraints
+            .iter()
+            .find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
     }
 
     pub(super) fn allows(&self, service: &ServiceSpec, node: NodeId) -> bool {
@@ -191,8 +260,14 @@ impl<'a> Inventory<'a> {
     }
 
     pub(super) fn describe_nodes(&self, nodes: &BTreeSet<NodeId>) -> String {
-        let names = BTreeSet::from_iter(nodes.iter().take(NAMED_NODES_MAX).map(|node| self.state.hostname(*node)));
-        format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, Vec::from_iter(names).join(", "))
+        let names = BTreeSet::from_iter(
+            nodes.iter().take(NAMED_NODES_MAX).map(|node| self.state.hostname(*node)),
+        );
+        format!(
+            "{} {}",
+            if nodes.len() == 1 { "node" } else { "nodes" },
+            Vec::from_iter(names).join(", ")
+        )
     }
 }
 
@@ -203,15 +278,33 @@ pub(super) fn owner_name(spec: &ServiceSpec) -> String {
 
 fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), String> {
     let mounts = || stack_mounts(spec).map(|(_, mount)| mount);
-    let constraints = spec.services.iter().filter_map(|it| it.spec.task_template.placement.as_ref()).map(|it| it.constraints.len());
-    let counts = [mounts().count(), spec.services.len(), constraints.sum(), project.volume_keys.len(), project.relative_binds.len()];
+    let constraints = spec
+        .services
+        .iter()
+        .filter_map(|it| it.spec.task_template.placement.as_ref())
+        .map(|it| it.constraints.len());
+    let counts = [
+        mounts().count(),
+        spec.services.len(),
+        constraints.sum(),
+        project.volume_keys.len(),
+        project.relative_binds.len(),
+    ];
     let mut paths = mounts()
         .flat_map(|mount| [&mount.source, &mount.target])
-        .chain(project.relative_binds.values().flat_map(|bind| bind.files.iter().map(|file| &file.path).chain([&bind.path])))
+        .chain(
+            project
+                .relative_binds
+                .values()
+                .flat_map(|bind| bind.files.iter().map(|file| &file.path).chain([&bind.path])),
+        )
         .chain(spec.services.iter().map(|service| &service.spec.name))
         .chain([&project.name, &project.folder]);
     let has_long_device = mounts().filter_map(bound_path).any(|path| path.len() > PATH_BYTES_MAX);
-    if counts.into_iter().any(|count| count > ITEMS_MAX) || has_long_device || paths.any(|path| path.len() > PATH_BYTES_MAX) {
+    if counts.into_iter().any(|count| count > ITEMS_MAX)
+        || has_long_device
+        || paths.any(|path| path.len() > PATH_BYTES_MAX)
+    {
         return Err(format!(
             "with --compose, a stack has at most {ITEMS_MAX} each of services, mounts and constraints, \
              and a path has at most {PATH_BYTES_MAX} bytes"

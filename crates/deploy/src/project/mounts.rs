@@ -20,7 +20,10 @@ pub(super) fn mounts_mut(spec: &mut ServiceSpec) -> impl Iterator<Item = &mut Mo
 }
 
 pub(super) fn stack_mounts(stack: &StackSpec) -> impl Iterator<Item = (&ServiceSpec, &Mount)> {
-    stack.services.iter().flat_map(|service| mounts_of(&service.spec).map(|mount| (&service.spec, mount)))
+    stack
+        .services
+        .iter()
+        .flat_map(|service| mounts_of(&service.spec).map(|mount| (&service.spec, mount)))
 }
 
 /// Spells the source as its record does.
@@ -34,7 +37,8 @@ pub(super) fn driver_option<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> 
 
 /// Returns the folder of the host that holds the files of a volume with `o: bind`.
 pub(super) fn bound_path(mount: &Mount) -> Option<&str> {
-    let is_bind = driver_option(mount, "o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
+    let is_bind =
+        driver_option(mount, "o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
     let path = driver_option(mount, "device")?.trim_end_matches('/');
     (is_bind && is_bind_path(path) && Storage::of(mount) == Some(Storage::Volume)).then_some(path)
 }
@@ -43,9 +47,13 @@ pub(super) fn creates_source(mount: &Mount) -> bool {
     mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint)
 }
 
-/// The name depends only on the relative path, so every copy of the project finds the same volume. It must never change.
+/// The name depends only on the relative path, so every copy of the project finds the same volume.
+/// It must never change.
 pub(super) fn object_name(stack: &str, path: &str) -> String {
-    let mut words = Vec::from_iter(path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())).join("-");
+    let mut words = Vec::from_iter(
+        path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()),
+    )
+    .join("-");
     words.truncate(PAYLOAD_NAME_CHARS_MAX.saturating_sub(stack.len() + DIGEST_CHARS + 2));
     let digest = Volume::id_of(path).to_string();
     format!("{stack}_{words}-{}", &digest[digest.len() - DIGEST_CHARS..])

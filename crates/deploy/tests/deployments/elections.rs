@@ -3,7 +3,8 @@ use swarm_types::deploy::RollbackScope;
 
 #[test]
 fn a_new_leader_at_any_step_ends_in_the_old_or_the_new_revision() {
-    let old = World::deployed("db=1; migrate=1 job once healthy:db; web=1 x3 completed:migrate; gone=1");
+    let old =
+        World::deployed("db=1; migrate=1 job once healthy:db; web=1 x3 completed:migrate; gone=1");
     for (migrate, web, outcome, images, serving) in [
         ("2", "2", "succeeded", "added=2 db=2 migrate=2 web=2", "2"),
         ("bad", "2", "rolled back", "db=1 gone=1 migrate=bad web=1", "1"),
@@ -21,7 +22,11 @@ fn a_new_leader_at_any_step_ends_in_the_old_or_the_new_revision() {
                 world.is_finished()
             });
             assert!(world.finish().starts_with(outcome), "{case}: {}", world.finish());
-            assert_eq!((&*world.images(), world.running("web"), world.job_tasks.len()), (images, vec![serving; 3], 2), "{case}");
+            assert_eq!(
+                (&*world.images(), world.running("web"), world.job_tasks.len()),
+                (images, vec![serving; 3], 2),
+                "{case}"
+            );
             undisturbed.tick();
         }
     }
@@ -33,6 +38,9 @@ fn the_timeout_begins_again_with_a_leader() {
     world.start("web=stuck", RollbackScope::Service);
     world.run_for(100);
     world.elect();
-    assert_eq!(world.finish(), "failed no progress within 600 s: service web: its tasks are not ready");
+    assert_eq!(
+        world.finish(),
+        "failed no progress within 600 s: service web: its tasks are not ready"
+    );
     assert_eq!(world.seconds, 700);
 }

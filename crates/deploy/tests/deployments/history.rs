@@ -5,7 +5,12 @@ use swarm_types::deploy::RollbackScope::{Service, Stack};
 fn lines(world: &World) -> Vec<String> {
     let revisions = stack_history(&world.view(), "shop").into_iter();
     revisions
-        .map(|revision| format!("{} {} {}: {}", revision.number, revision.created_by, revision.outcome, revision.description))
+        .map(|revision| {
+            format!(
+                "{} {} {}: {}",
+                revision.number, revision.created_by, revision.outcome, revision.description
+            )
+        })
         .collect()
 }
 
@@ -21,7 +26,14 @@ fn an_unchanged_spec_or_count_is_no_revision() {
         assert_eq!(world.deploy(file), "succeeded");
     }
     assert_eq!(lines(&world), ["2 ann succeeded: changed web", "1 ann succeeded: created"]);
-    assert_eq!((default_target(&world), world.running("web").len(), world.state.stacks().revisions().count()), (Some(1), 3, 2));
+    assert_eq!(
+        (
+            default_target(&world),
+            world.running("web").len(),
+            world.state.stacks().revisions().count()
+        ),
+        (Some(1), 3, 2)
+    );
     world.update("web=fix");
     assert_eq!(default_target(&world), Some(2));
 }
@@ -31,9 +43,15 @@ fn the_history_is_bounded_and_keeps_the_last_good_revision() {
     for (padding, kept) in [(0, 10), (2 << 20, 4)] {
         let mut world = World::deployed("db=1; web=1");
         for number in 0..=kept {
-            world.start(&format!("db=stuck; web=v{number}{} healthy:db", "x".repeat(padding)), Service);
+            world.start(
+                &format!("db=stuck; web=v{number}{} healthy:db", "x".repeat(padding)),
+                Service,
+            );
         }
-        assert_eq!((lines(&world).len(), world.state.stacks().revisions().count(), default_target(&world)), (kept, kept, Some(1)));
+        assert_eq!(
+            (lines(&world).len(), world.state.stacks().revisions().count(), default_target(&world)),
+            (kept, kept, Some(1))
+        );
     }
 }
 
@@ -43,14 +61,25 @@ fn a_stack_returns_to_what_really_ran() {
     world.update("db=fix");
     world.run_for(20);
     world.start("db=2; web=bad reverts", Stack);
-    assert!(world.finish().starts_with("rolled back service web: update rolled back"), "{}", world.finish());
+    assert!(
+        world.finish().starts_with("rolled back service web: update rolled back"),
+        "{}",
+        world.finish()
+    );
     assert_eq!([world.running("db"), world.running("web")], [["fix"], ["1"]]);
-    assert_eq!(lines(&world)[..2], ["3 ann rolled back: changed db, web", "2 bob succeeded: changed db outside a stack deployment"]);
+    assert_eq!(
+        lines(&world)[..2],
+        [
+            "3 ann rolled back: changed db, web",
+            "2 bob succeeded: changed db outside a stack deployment"
+        ]
+    );
 }
 
 #[test]
 fn a_completed_update_or_rollback_whose_tasks_all_fail_is_no_success() {
-    for files in [["web=1", "web=unhealthy continues"], ["web=unhealthy", "web=bad canary reverts"]] {
+    for files in [["web=1", "web=unhealthy continues"], ["web=unhealthy", "web=bad canary reverts"]]
+    {
         let mut world = World::new();
         for file in files {
             world.update(file);
@@ -58,7 +87,10 @@ fn a_completed_update_or_rollback_whose_tasks_all_fail_is_no_success() {
         }
         let web = world.state.service_named("web").unwrap();
         assert!(web.update.as_ref().unwrap().completed_at.is_some(), "{:?}", web.update);
-        assert_eq!(swarm_planner::service_revisions(&world.state, web)[0].api.outcome.to_string(), "failed");
+        assert_eq!(
+            swarm_planner::service_revisions(&world.state, web)[0].api.outcome.to_string(),
+            "failed"
+        );
     }
 }
 
@@ -66,6 +98,14 @@ fn a_completed_update_or_rollback_whose_tasks_all_fail_is_no_success() {
 fn a_service_cannot_return_to_a_removed_secret() {
     let mut world = World::new();
     world.update("web=1 removed-secret; web=2");
-    let error = swarm_deploy::restored_spec(&world.state, world.state.service_named("web").unwrap(), Some(1)).unwrap_err();
-    assert!(error.to_string().ends_with("a secret or config of service web was removed"), "{error}");
+    let error = swarm_deploy::restored_spec(
+        &world.state,
+        world.state.service_named("web").unwrap(),
+        Some(1),
+    )
+    .unwrap_err();
+    assert!(
+        error.to_string().ends_with("a secret or config of service web was removed"),
+        "{error}"
+    );
 }

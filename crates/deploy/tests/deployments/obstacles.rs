@@ -3,12 +3,19 @@ use swarm_types::{Availability, NodeState, TaskState};
 
 /// Returns the messages that fail a command on `web`.
 fn failures(world: &World) -> String {
-    world.obstacles("web").dependencies.into_iter().filter(|it| !it.is_starting).map(|it| it.message).collect()
+    world
+        .obstacles("web")
+        .dependencies
+        .into_iter()
+        .filter(|it| !it.is_starting)
+        .map(|it| it.message)
+        .collect()
 }
 
 #[test]
 fn a_dependency_must_work_also_behind_a_migration() {
-    let deployed = World::deployed("db=1 on-failure; migrate=1 job healthy:db; web=1 completed:migrate");
+    let deployed =
+        World::deployed("db=1 on-failure; migrate=1 job healthy:db; web=1 completed:migrate");
     assert_eq!(deployed.obstacles("web"), Default::default());
     for (change, expected) in [
         ("db=1 x0", "has no replicas"),
@@ -25,7 +32,11 @@ fn a_dependency_must_work_also_behind_a_migration() {
             file => world.update(file),
         }
         world.run_until(|world| !failures(world).is_empty());
-        assert!(failures(&world).starts_with(&format!("web depends on db, which {expected}")), "{change}: {}", failures(&world));
+        assert!(
+            failures(&world).starts_with(&format!("web depends on db, which {expected}")),
+            "{change}: {}",
+            failures(&world)
+        );
         world.update("web=1 x0");
         assert_eq!(failures(&world), "", "a stopped service needs nothing");
     }
@@ -43,7 +54,9 @@ fn a_starting_dependency_is_awaited() {
 
 #[test]
 fn only_a_required_server_of_the_deployed_spec_counts() {
-    let mut world = World::deployed("cache=1; off=1 x0; init=brief once; web=1 wanted:cache started:off started:init");
+    let mut world = World::deployed(
+        "cache=1; off=1 x0; init=brief once; web=1 wanted:cache started:off started:init",
+    );
     world.remove("cache");
     assert_eq!(world.obstacles("web"), Default::default());
     assert!(world.deploy("db=unhealthy once; web=2 healthy:db").starts_with("failed"));
@@ -53,14 +66,20 @@ fn only_a_required_server_of_the_deployed_spec_counts() {
 #[test]
 fn a_slot_is_dead_in_any_state_until_the_planner_will_change_it() {
     for cause in ["failure", "drain", "down"] {
-        let mut world = World::deployed("shop_web=1 once; shop_log=1 beside:web; other=1; each=1 global once");
+        let mut world =
+            World::deployed("shop_web=1 once; shop_log=1 beside:web; other=1; each=1 global once");
         match cause {
             "failure" => world.report("shop_web", TaskState::Failed, "exit 1"),
             "drain" => world.edit_nodes(|node| node.spec.availability = Availability::Drain),
             _ => world.edit_nodes(|node| node.status.state = NodeState::Down),
         }
         world.run_for(10);
-        assert_eq!(["shop_web", "shop_log", "other", "each"].map(|name| world.obstacles(name).dead_slots.len()), [1, 1, 0, 0], "{cause}");
+        assert_eq!(
+            ["shop_web", "shop_log", "other", "each"]
+                .map(|name| world.obstacles(name).dead_slots.len()),
+            [1, 1, 0, 0],
+            "{cause}"
+        );
         for change in ["shop_web=2 once", "shop_web=1 once x0"] {
             let mut world = world.clone();
             world.update(change);

@@ -7,12 +7,20 @@ use swarm_types::deploy::{
 
 #[test]
 fn migrations_go_first_and_impossible_orders_are_refused() {
-    assert_eq!(deploy_order(&parse("cache=1 optional:x; web=1 completed:migrate; migrate=1 job healthy:db; db=1")), Ok(vec![3, 2, 0, 1]));
+    assert_eq!(
+        deploy_order(&parse(
+            "cache=1 optional:x; web=1 completed:migrate; migrate=1 job healthy:db; db=1"
+        )),
+        Ok(vec![3, 2, 0, 1])
+    );
     for (file, error) in [
         ("a=1 started:b; b=1 started:c; c=1 healthy:b", "depends_on has a cycle: b -> c -> b"),
         ("a=1 started:a", "depends_on has a cycle: a -> a"),
         ("a=1 started:b", "service a depends on b, which the stack does not define"),
-        ("a=1 completed:b; b=1", "service a waits for b to complete, which needs the mode replicated-job or global-job, and no schedule"),
+        (
+            "a=1 completed:b; b=1",
+            "service a waits for b to complete, which needs the mode replicated-job or global-job, and no schedule",
+        ),
     ] {
         assert_eq!(deploy_order(&parse(file)).unwrap_err().to_string(), error);
     }
@@ -26,7 +34,9 @@ fn a_sidecar_is_deployed_with_its_primary() {
     world.run_until(|world| world.images() != "db=slow");
     assert_eq!(world.images(), "db=slow log=1 shop_web=slow");
     assert_eq!(world.finish(), "succeeded");
-    let awaits_health = |world: &World| world.state.tasks().filter(|task| awaits_healthy_primary(&world.state, task)).count();
+    let awaits_health = |world: &World| {
+        world.state.tasks().filter(|task| awaits_healthy_primary(&world.state, task)).count()
+    };
     assert_eq!(awaits_health(&world), 3);
     assert_eq!(awaits_health(&World::deployed("log=1 beside:web started:shop_web; shop_web=1")), 0);
     let cycle = deploy_order(&parse("log=1 beside:web; shop_web=1 started:log")).unwrap_err();
@@ -37,7 +47,11 @@ fn a_sidecar_is_deployed_with_its_primary() {
 fn conditions_hold_at_the_first_deployment_and_at_updates() {
     for (mut world, at_first, when_started) in [
         (World::new(), "db=slow", "db=slow eager=2"),
-        (World::deployed("db=1 global; eager=1; web=1"), "db=slow eager=1 web=1", "db=slow eager=2 web=1"),
+        (
+            World::deployed("db=1 global; eager=1; web=1"),
+            "db=slow eager=1 web=1",
+            "db=slow eager=2 web=1",
+        ),
     ] {
         world.start("db=slow global; eager=2 started:db; web=2 healthy:db", Service);
         assert_eq!(world.images(), at_first);
@@ -58,10 +72,16 @@ fn a_failed_migration_changes_nothing_else_and_runs_again_only_on_request() {
         assert!(world.deployment().services[0].failed_task.is_some());
         world.is_cured = true;
         world.run_for(30);
-        assert_eq!((&*world.images(), world.job_tasks.len()), ("gone=1 migrate=bad other=1 web=1", attempts));
+        assert_eq!(
+            (&*world.images(), world.job_tasks.len()),
+            ("gone=1 migrate=bad other=1 web=1", attempts)
+        );
         for _ in 0..2 {
             assert_eq!(world.deploy(&file), "succeeded");
-            assert_eq!((&*world.images(), world.job_tasks.len()), ("migrate=bad other=2 web=2", attempts + 1));
+            assert_eq!(
+                (&*world.images(), world.job_tasks.len()),
+                ("migrate=bad other=2 web=2", attempts + 1)
+            );
         }
     }
 }
@@ -73,12 +93,19 @@ fn an_optional_dependency_may_fail() {
 
 #[test]
 fn a_newer_deployment_waits_for_a_running_migration() {
-    for (next, runs) in [("migrate=2 job; web=2 completed:migrate", 2), ("migrate=slow job; web=2 completed:migrate", 1), ("web=2", 1)] {
+    for (next, runs) in [
+        ("migrate=2 job; web=2 completed:migrate", 2),
+        ("migrate=slow job; web=2 completed:migrate", 1),
+        ("web=2", 1),
+    ] {
         let mut world = World::new();
         world.start("migrate=slow job; web=1 completed:migrate", Service);
         let number = world.deployment().number;
         world.start(next, Service);
-        assert_eq!(stack_deployment(&world.view(), "shop", Some(number)).unwrap().outcome, Outcome::Superseded);
+        assert_eq!(
+            stack_deployment(&world.view(), "shop", Some(number)).unwrap().outcome,
+            Outcome::Superseded
+        );
         world.run_for(60);
         assert_eq!((&*world.images(), world.running("migrate")), ("migrate=slow", vec!["slow"]));
         assert_eq!((&*world.finish(), world.job_tasks.len()), ("succeeded", runs));

@@ -1,4 +1,5 @@
-//! Tests what the mounts of a Compose project become. The stack is `shop`, and the project is `app` in `/app`.
+//! Tests what the mounts of a Compose project become. The stack is `shop`, and the project is `app`
+//! in `/app`.
 
 use serde_json::json;
 use std::sync::Arc;
@@ -24,10 +25,21 @@ impl Fixture {
         let view = View { state: State::default(), principal: Principal::local() };
         let mut fixture = Self { view, surveys: Surveys::new(), folder: "/app" };
         for number in 1..=3 {
-            let stored = swarm_fixtures::ready_node(node(number), &format!("n{number}"), Timestamp::default());
+            let stored = swarm_fixtures::ready_node(
+                node(number),
+                &format!("n{number}"),
+                Timestamp::default(),
+            );
             fixture.apply(vec![Change::create(Object::Node(Arc::new(stored)))]);
-            let sources = sources.iter().filter(|it| it.0 == number).map(|it| (it.1.to_owned(), SourceContent::Filled)).collect();
-            fixture.surveys.insert(node(number), Ok(NodeSurvey { folder_inode: Some(0), sources, ..Default::default() }));
+            let sources = sources
+                .iter()
+                .filter(|it| it.0 == number)
+                .map(|it| (it.1.to_owned(), SourceContent::Filled))
+                .collect();
+            fixture.surveys.insert(
+                node(number),
+                Ok(NodeSurvey { folder_inode: Some(0), sources, ..Default::default() }),
+            );
         }
         fixture
     }
@@ -39,33 +51,64 @@ impl Fixture {
     }
 
     fn survey(&mut self, number: u8) -> &mut NodeSurvey {
-        self.surveys.get_mut(&node(number)).and_then(|survey| survey.as_mut().ok()).expect("the node responds")
+        self.surveys
+            .get_mut(&node(number))
+            .and_then(|survey| survey.as_mut().ok())
+            .expect("the node responds")
     }
 
-    /// Parses the sources of the services `s0`, `s1` and so on, such as `./site:ro data; /srv`. The client has `./site` and `./big`.
+    /// Parses the sources of the services `s0`, `s1` and so on, such as `./site:ro data; /srv`. The
+    /// client has `./site` and `./big`.
     fn parse(&self, host: &str, file: &str) -> StackSpec {
-        let mut project =
-            ComposeProject { name: self.folder[1..].into(), folder: self.folder.into(), hostname: host.into(), ..Default::default() };
+        let mut project = ComposeProject {
+            name: self.folder[1..].into(),
+            folder: self.folder.into(),
+            hostname: host.into(),
+            ..Default::default()
+        };
         let mut stack = StackSpec::default();
         for (number, line) in file.split(';').enumerate() {
             let mounts = line.split_whitespace().enumerate().map(|(index, word)| {
                 let path = word.trim_end_matches(":ro");
                 let mut source = path.replacen('.', self.folder, 1);
                 if path.starts_with('.') {
-                    let file = ProjectFile { path: "index".into(), data: Some(vec![1].into()), mode: 0o644, ..Default::default() };
+                    let file = ProjectFile {
+                        path: "index".into(),
+                        data: Some(vec![1].into()),
+                        mode: 0o644,
+                        ..Default::default()
+                    };
                     let files = Vec::from_iter((path == "./site").then_some(file));
                     let obstacle = (path == "./big").then(|| "it is big".to_owned());
-                    project.relative_binds.insert(source.clone(), RelativeBind { path: path.into(), files, obstacle });
+                    project.relative_binds.insert(
+                        source.clone(),
+                        RelativeBind { path: path.into(), files, obstacle },
+                    );
                 } else if !path.starts_with('/') {
-                    project.volume_keys.insert(std::mem::replace(&mut source, format!("shop_{path}")));
+                    project
+                        .volume_keys
+                        .insert(std::mem::replace(&mut source, format!("shop_{path}")));
                 }
-                let bind_options = source.starts_with('/').then(|| BindOptions { create_mountpoint: true, ..Default::default() });
+                let bind_options = source
+                    .starts_with('/')
+                    .then(|| BindOptions { create_mountpoint: true, ..Default::default() });
                 let kind = if bind_options.is_some() { MountType::Bind } else { MountType::Volume };
-                Mount { kind, source, target: format!("/{index}"), read_only: path != word, bind_options, ..Mount::default() }
+                Mount {
+                    kind,
+                    source,
+                    target: format!("/{index}"),
+                    read_only: path != word,
+                    bind_options,
+                    ..Mount::default()
+                }
             });
-            let template = json!({"ContainerSpec": {"Image": "a", "Mounts": Vec::from_iter(mounts)}});
+            let template =
+                json!({"ContainerSpec": {"Image": "a", "Mounts": Vec::from_iter(mounts)}});
             let spec = json!({"Name": format!("shop_s{number}"), "Labels": {STACK_LABEL: "shop", COMPOSE_LABEL: "true"}, "TaskTemplate": template});
-            stack.services.push(StackServiceSpec { spec: serde_json::from_value(spec).expect("a spec"), depends_on: Vec::new() });
+            stack.services.push(StackServiceSpec {
+                spec: serde_json::from_value(spec).expect("a spec"),
+                depends_on: Vec::new(),
+            });
         }
         StackSpec { project: Some(project), ..stack }
     }
@@ -76,14 +119,23 @@ impl Fixture {
         let mut stack = self.parse(host, file);
         let plan = plan_project(&self.view, "shop", &mut stack, &self.surveys);
         let errors = Vec::from_iter(plan.errors.iter().chain(&plan.running_writer).cloned());
-        let (lines, text) = part.strip_prefix("error ").map_or((&plan.notes, part), |text| (&errors, text));
-        assert!(lines.join("\n").contains(text) && errors.is_empty() == (text == part), "{file} from {host}: {plan:#?}");
+        let (lines, text) =
+            part.strip_prefix("error ").map_or((&plan.notes, part), |text| (&errors, text));
+        assert!(
+            lines.join("\n").contains(text) && errors.is_empty() == (text == part),
+            "{file} from {host}: {plan:#?}"
+        );
         stack
     }
 
     fn store(&mut self, stack: &StackSpec) {
         for (number, service) in (1..).zip(&stack.services) {
-            self.apply(swarm_planner::new_service(service.spec.clone(), Timestamp::default(), &mut || [number; 16]).1);
+            self.apply(
+                swarm_planner::new_service(service.spec.clone(), Timestamp::default(), &mut || {
+                    [number; 16]
+                })
+                .1,
+            );
         }
     }
 }
@@ -99,14 +151,29 @@ fn a_first_deployment_follows_the_data() {
         (&[(2, "/app/big")], "n2", "./big:ro", "stays a bind on node n2"),
         (&[(3, "/app/db")], LAPTOP, "./db", "stays a bind on node n3"),
         (&[(3, "/app/db")], "n1", "./db", "stays a bind on node n3"),
-        (&[(3, "/srv")], "n1", "/srv:ro data; data /new", "/new: is created as an empty folder on node n3"),
-        (&[(3, "/srv")], "n1", "/srv:ro; /srv/new", "/srv/new: is created as an empty folder on node n3"),
+        (
+            &[(3, "/srv")],
+            "n1",
+            "/srv:ro data; data /new",
+            "/new: is created as an empty folder on node n3",
+        ),
+        (
+            &[(3, "/srv")],
+            "n1",
+            "/srv:ro; /srv/new",
+            "/srv/new: is created as an empty folder on node n3",
+        ),
         (&[(2, "/srv"), (3, "/srv")], "n3", "/srv", "on node n3"),
         (&[(2, "/srv"), (3, "/srv")], "n1", "/srv", "error /srv has data on nodes n2, n3"),
         (&[(2, "/a"), (3, "/b")], "n1", "/a /b", "error /a is on node n2, /b is on node n3"),
         (&[(3, "app_data")], "n1", "data", "volume app_data: has data on node n3"),
         (&[(3, "app_data"), (2, "app_data")], "n1", "data", "error has data on nodes n2, n3"),
-        (&[(3, "app_data"), (2, "shop_data")], "n1", "data", "error both app_data and shop_data have data"),
+        (
+            &[(3, "app_data"), (2, "shop_data")],
+            "n1",
+            "data",
+            "error both app_data and shop_data have data",
+        ),
     ] {
         Fixture::with_data(data).expect(host, file, part);
     }
@@ -158,14 +225,26 @@ fn a_later_deployment_keeps_the_data_from_anywhere_and_without_its_node() {
         fixture.store(&first);
         fixture.survey(2).sources.insert("/app/db".into(), SourceContent::Empty);
         for _ in ["up", "down"] {
-            for (host, folder) in [("n2", "/app"), ("n1", "/app"), ("n2", "/clone"), ("n1", "/clone"), (LAPTOP, "/clone")] {
+            for (host, folder) in [
+                ("n2", "/app"),
+                ("n1", "/app"),
+                ("n2", "/clone"),
+                ("n1", "/clone"),
+                (LAPTOP, "/clone"),
+            ] {
                 fixture.folder = folder;
-                assert_eq!(fixture.expect(host, file, ""), first, "{first_host}, then {host}:{folder}");
+                assert_eq!(
+                    fixture.expect(host, file, ""),
+                    first,
+                    "{first_host}, then {host}:{folder}"
+                );
             }
             fixture.surveys.insert(node(2), Err("down".into()));
         }
-        for (old, (mut plain, is_kept)) in
-            first.services.iter().zip(fixture.parse(LAPTOP, file).services.into_iter().zip([false, false, true]))
+        for (old, (mut plain, is_kept)) in first
+            .services
+            .iter()
+            .zip(fixture.parse(LAPTOP, file).services.into_iter().zip([false, false, true]))
         {
             plain.spec.labels.remove(COMPOSE_LABEL);
             assert_eq!(check_project_data_kept(&old.spec, &plain.spec).is_ok(), is_kept);
@@ -178,15 +257,23 @@ fn the_options_of_a_volume_count() {
     let fixture = Fixture::with_data(&[(3, "/disk")]);
     for (options, part, is_tied) in [
         (json!({"o": "bind", "device": "/disk/"}), "/disk: stays a bind on node n3", true),
-        (json!({"o": "bind", "device": "/none"}), "the device /none of a volume does not exist", false),
+        (
+            json!({"o": "bind", "device": "/none"}),
+            "the device /none of a volume does not exist",
+            false,
+        ),
         (json!({"type": "tmpfs"}), "shares a tmpfs, and stays on node n1", false),
     ] {
         let mut stack = fixture.parse("n1", "data; data:ro");
         for service in &mut stack.services {
             let mount = &mut service.spec.task_template.container_spec.as_mut().unwrap().mounts[0];
-            mount.volume_options = serde_json::from_value(json!({"DriverConfig": {"Options": options}})).unwrap();
+            mount.volume_options =
+                serde_json::from_value(json!({"DriverConfig": {"Options": options}})).unwrap();
         }
-        assert_eq!(survey_request(&fixture.view, "shop", &stack).unwrap().sources.contains("/disk"), is_tied);
+        assert_eq!(
+            survey_request(&fixture.view, "shop", &stack).unwrap().sources.contains("/disk"),
+            is_tied
+        );
         let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
         assert!(format!("{plan:?}").contains(part), "{plan:?}");
         assert_eq!(format!("{stack:?}").contains(&format!("node.id=={}", node(3))), is_tied);
@@ -199,11 +286,15 @@ fn the_plan_names_what_differs_from_compose() {
     let fixture = Fixture::with_data(&[]);
     let mut stack = fixture.parse("n1", "data");
     let mounts = json!([{"Type": "volume", "Target": "/cache"}, {"Type": "bind", "Source": "/run/db", "Target": "/db"}]);
-    stack.services[0].spec.task_template.container_spec.as_mut().unwrap().mounts = serde_json::from_value(mounts).unwrap();
+    stack.services[0].spec.task_template.container_spec.as_mut().unwrap().mounts =
+        serde_json::from_value(mounts).unwrap();
     stack.project.as_mut().unwrap().without_restart.insert("shop_s0".into());
     let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes.concat();
     assert!(notes.contains("shop_s0: unlike in Compose, a failed task is replaced"), "{notes}");
-    assert!(notes.contains("/cache ends with its task") && notes.contains("/run/db chooses no node"), "{notes}");
+    assert!(
+        notes.contains("/cache ends with its task") && notes.contains("/run/db chooses no node"),
+        "{notes}"
+    );
 }
 
 #[test]
@@ -222,7 +313,10 @@ fn a_second_stack_leaves_the_volume_to_the_first() {
     let mut first = fixture.expect("n1", "data", "app_data");
     first.services[0].spec.labels.insert(STACK_LABEL.into(), "other".into());
     fixture.store(&first);
-    assert!(!format!("{:?}", fixture.expect("n1", "data", "another stack has taken")).contains("app_data"));
+    assert!(
+        !format!("{:?}", fixture.expect("n1", "data", "another stack has taken"))
+            .contains("app_data")
+    );
 }
 
 #[test]
@@ -232,9 +326,18 @@ fn a_deployer_learns_nothing_without_a_grant() {
         view.principal.rights.role = UserRole::Deployer;
         let mut stack = Fixture::with_data(data).parse("n1", "./db; /srv; data");
         let request = survey_request(&view, "shop", &stack).unwrap();
-        assert!(request.folder.is_empty() && request.sources.iter().all(|source| source.starts_with("shop_")), "{request:?}");
+        assert!(
+            request.folder.is_empty()
+                && request.sources.iter().all(|source| source.starts_with("shop_")),
+            "{request:?}"
+        );
         let plan = plan_project(&view, "shop", &mut stack, &surveys);
         format!("{plan:?} {stack:?}")
     });
-    assert!(without == with && with.contains("--volume app_data") && with.contains("becomes the volume"), "{without}\n{with}");
+    assert!(
+        without == with
+            && with.contains("--volume app_data")
+            && with.contains("becomes the volume"),
+        "{without}\n{with}"
+    );
 }

@@ -22,13 +22,19 @@ fn a_rollback_undoes_the_count_of_a_failed_file() {
 
 #[test]
 fn a_rollback_starts_what_the_file_has_stopped_and_keeps_the_count_of_a_client() {
-    for (file, by_hand, expected) in [("web=2 x0", "web=2 x0", 1), ("web=2", "web=2 x0", 0), ("web=2 x0", "web=2 x3", 3)] {
+    for (file, by_hand, expected) in
+        [("web=2 x0", "web=2 x0", 1), ("web=2", "web=2 x0", 0), ("web=2 x0", "web=2 x3", 3)]
+    {
         let mut world = World::deployed("web=1");
         assert_eq!(world.deploy(file), "succeeded");
         world.update(by_hand);
         world.run_for(5);
         world.roll_back();
-        assert_eq!((&*world.finish(), world.running("web").len()), ("succeeded", expected), "{file}, {by_hand}");
+        assert_eq!(
+            (&*world.finish(), world.running("web").len()),
+            ("succeeded", expected),
+            "{file}, {by_hand}"
+        );
     }
 }
 
@@ -40,7 +46,10 @@ fn a_waiting_migration_does_not_run_after_its_deployment() {
     by_hand.start(file, Service);
     by_hand.run_for(5);
     by_hand.roll_back();
-    automatic.start("other=bad job once; migrate=2 job nowhere; web=2 completed:migrate completed:other", Stack);
+    automatic.start(
+        "other=bad job once; migrate=2 job nowhere; web=2 completed:migrate completed:other",
+        Stack,
+    );
     for mut world in [by_hand, automatic] {
         world.finish();
         let runs = world.job_tasks.len();
@@ -84,7 +93,10 @@ fn a_run_that_outlasts_the_timeout_ends_the_wait_and_keeps_its_job() {
     world.run_until(|world| !world.running("backup").is_empty());
     world.roll_back();
     let verdict = world.finish();
-    assert!(verdict.starts_with("failed") && verdict.contains("`swarm service rm backup`"), "{verdict}");
+    assert!(
+        verdict.starts_with("failed") && verdict.contains("`swarm service rm backup`"),
+        "{verdict}"
+    );
     assert_eq!((&*world.images(), world.running("backup")), ("backup=stuck web=1", vec!["stuck"]));
     world.roll_back();
     world.run_for(20);
@@ -100,11 +112,18 @@ fn no_rollback_returns_to_a_rejected_canary() {
     assert_eq!(world.finish(), "succeeded");
     let rejected = Some(RevisionError::RejectedCanary { number: 2, service: "web".into() });
     assert_eq!(plan_rollback(&world.view(), "shop", Some(2)).err(), rejected);
-    assert_eq!(restored_spec(&world.state, world.state.service_named("web").unwrap(), Some(2)).err(), rejected);
+    assert_eq!(
+        restored_spec(&world.state, world.state.service_named("web").unwrap(), Some(2)).err(),
+        rejected
+    );
 
     let mut world = World::deployed("cache=1; web=1 started:cache");
     world.start("cache=bad canary reverts; web=1 wanted:cache", Service);
-    assert!(world.finish().starts_with("failed service cache: canary rolled back"), "{}", world.finish());
+    assert!(
+        world.finish().starts_with("failed service cache: canary rolled back"),
+        "{}",
+        world.finish()
+    );
 }
 
 #[track_caller]
@@ -114,9 +133,16 @@ fn expect_rollback_with_rotation(mut world: World) {
     assert_eq!(world.finish(), "succeeded");
     world.run_for(30);
     assert_eq!(world.images(), "other=1 web=1");
-    assert_eq!((world.secret_versions("other"), world.secret_versions("web")), (vec![2], vec![2, 1]));
+    assert_eq!(
+        (world.secret_versions("other"), world.secret_versions("web")),
+        (vec![2], vec![2, 1])
+    );
     world.roll_back_service("web");
-    assert_eq!(world.secret_versions("web"), [1], "the rejection of the rotation's own canary lasts");
+    assert_eq!(
+        world.secret_versions("web"),
+        [1],
+        "the rejection of the rotation's own canary lasts"
+    );
 }
 
 #[test]

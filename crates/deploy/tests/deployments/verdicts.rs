@@ -9,7 +9,9 @@ fn an_unchanged_stack_succeeds_at_once_and_then_writes_nothing() {
     let file = "db=1; migrate=1 job healthy:db; web=1 completed:migrate";
     let mut world = World::deployed(file);
     assert_eq!((&*world.deploy(file), world.seconds), ("succeeded", 0));
-    assert!(world.deployment().services.iter().all(|service| service.phase == ServicePhase::Unchanged));
+    assert!(
+        world.deployment().services.iter().all(|service| service.phase == ServicePhase::Unchanged)
+    );
     let applied = world.state.applied();
     world.run_for(20);
     assert_eq!(world.state.applied(), applied);
@@ -24,13 +26,28 @@ fn a_failure_is_prompt_and_the_same_file_tries_again() {
         ("web=1 x3", "web=bad x3 reverts", "update rolled back"),
     ] {
         let mut world = World::deployed(old);
-        assert!(world.deploy(new).starts_with(&format!("failed service web: {reason}")), "{new}: {}", world.finish());
-        assert!(world.seconds < 30 && world.deployment().services[0].failed_task.is_some(), "{new}");
+        assert!(
+            world.deploy(new).starts_with(&format!("failed service web: {reason}")),
+            "{new}: {}",
+            world.finish()
+        );
+        assert!(
+            world.seconds < 30 && world.deployment().services[0].failed_task.is_some(),
+            "{new}"
+        );
         world.run_for(20);
-        assert!(world.deploy(new).starts_with("failed service web") && world.seconds < 30, "{new}: {}", world.finish());
+        assert!(
+            world.deploy(new).starts_with("failed service web") && world.seconds < 30,
+            "{new}: {}",
+            world.finish()
+        );
         world.run_for(20);
         world.is_cured = true;
-        assert_eq!((&*world.deploy(new), world.running("web")), ("succeeded", vec!["bad"; 3]), "{new}");
+        assert_eq!(
+            (&*world.deploy(new), world.running("web")),
+            ("succeeded", vec!["bad"; 3]),
+            "{new}"
+        );
     }
 }
 
@@ -60,12 +77,20 @@ fn the_changes_of_other_clients_are_not_undone() {
     for name in ["db", "web", "gone"] {
         let mut world = started.clone();
         world.update(&format!("{name}=fix"));
-        assert_eq!(world.finish(), format!("failed service {name} was changed by another client (bob) during the deployment"));
+        assert_eq!(
+            world.finish(),
+            format!(
+                "failed service {name} was changed by another client (bob) during the deployment"
+            )
+        );
         assert!(world.images().contains(&format!("{name}=fix")));
     }
     let mut world = started.clone();
     world.remove("web");
-    assert_eq!((&*world.finish(), &*world.images()), ("failed service web was removed during the deployment", "db=2 gone=1"));
+    assert_eq!(
+        (&*world.finish(), &*world.images()),
+        ("failed service web was removed during the deployment", "db=2 gone=1")
+    );
     started.update("web=1 x3");
     assert_eq!((&*started.finish(), started.running("web")), ("succeeded", vec!["2"; 3]));
 }
@@ -116,7 +141,11 @@ fn the_same_file_starts_any_program_that_a_client_has_stopped() {
     let file = "db=1 on-failure";
     let mut world = World::deployed(file);
     let cause = TaskCause { client_stopped: true, ..TaskCause::default() }.into_field();
-    world.report_with("db", |status| TaskStatus { state: TaskState::Complete, cause: cause.clone(), ..status });
+    world.report_with("db", |status| TaskStatus {
+        state: TaskState::Complete,
+        cause: cause.clone(),
+        ..status
+    });
     world.run_for(2);
     assert_eq!((&*world.deploy(file), world.running("db")), ("succeeded", vec!["1"]));
 }
@@ -124,7 +153,9 @@ fn the_same_file_starts_any_program_that_a_client_has_stopped() {
 #[test]
 fn an_exit_with_0_is_a_success_only_for_a_program_that_need_not_run() {
     assert!(
-        World::new().deploy("db=brief on-failure; web=1 healthy:db").starts_with("failed service db: the container exited with code 0")
+        World::new()
+            .deploy("db=brief on-failure; web=1 healthy:db")
+            .starts_with("failed service db: the container exited with code 0")
     );
     let file = "seed=brief on-failure; web=1 started:seed";
     let mut world = World::deployed(file);
@@ -174,7 +205,11 @@ fn a_migration_outlasts_a_short_absence_of_its_node() {
     lost.start("migrate=stuck job once; web=1 completed:migrate", Service);
     lost.run_for(5);
     lost.edit_nodes(|node| node.status.state = NodeState::Down);
-    assert!(lost.finish().starts_with("failed service migrate") && lost.seconds < 130, "{}", lost.finish());
+    assert!(
+        lost.finish().starts_with("failed service migrate") && lost.seconds < 130,
+        "{}",
+        lost.finish()
+    );
 }
 
 #[test]
@@ -203,5 +238,12 @@ fn the_return_to_an_earlier_spec_awaits_its_new_run() {
     let mut world = World::deployed("seed=brief1 once");
     assert_eq!(world.deploy("seed=brief2 once"), "succeeded");
     assert_eq!(world.deploy("seed=brief1 once"), "succeeded");
-    assert_eq!(world.state.tasks().filter(|task| task.status.state == swarm_types::TaskState::Complete).count(), 3);
+    assert_eq!(
+        world
+            .state
+            .tasks()
+            .filter(|task| task.status.state == swarm_types::TaskState::Complete)
+            .count(),
+        3
+    );
 }

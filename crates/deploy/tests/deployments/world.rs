@@ -1,13 +1,15 @@
 //! A cluster on virtual time. The image decides what a container does.
 //!
-//! `bad` exits a second after its start, and `unhealthy` fails before it runs. `brief` exits with 0.
-//! `slow` needs a minute to become healthy or to complete, and `stuck` never does either.
+//! `bad` exits a second after its start, and `unhealthy` fails before it runs. `brief` exits
+//! with 0. `slow` needs a minute to become healthy or to complete, and `stuck` never does either.
 
 use serde_json::json;
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 use swarm_access::{Principal, View};
 use swarm_deploy::*;
-use swarm_planner::{Planner, new_service, record_revision, record_statuses, remove_service, update_service_with};
+use swarm_planner::{
+    Planner, new_service, record_revision, record_statuses, remove_service, update_service_with,
+};
 use swarm_state::{Batch, Change, Cluster, Guard, Object, RevisionService, Service, State, Task};
 use swarm_types::{deploy::*, *};
 
@@ -44,7 +46,11 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
         for word in words {
             let (key, service) = word.split_once(':').unwrap_or((word, ""));
             let mut depend = |condition| {
-                depends_on.push(Dependency { service: service.to_owned(), condition, optional: ["optional", "wanted"].contains(&key) })
+                depends_on.push(Dependency {
+                    service: service.to_owned(),
+                    condition,
+                    optional: ["optional", "wanted"].contains(&key),
+                })
             };
             match key {
                 "job" => spec["Mode"] = json!({"ReplicatedJob": {}}),
@@ -52,25 +58,46 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "global" => spec["Mode"] = json!({"Global": {}}),
                 "x3" => spec["Mode"]["Replicated"]["Replicas"] = json!(3),
                 "x0" => spec["Mode"]["Replicated"]["Replicas"] = json!(0),
-                "on-failure" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "on-failure"}),
-                "nowhere" => spec["TaskTemplate"]["Placement"] = json!({"Constraints": ["node.labels.ready==yes"]}),
-                "traefik" => spec["Labels"]["traefik.http.routers.a.rule"] = json!("Host(`a.test`)"),
+                "on-failure" => {
+                    spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "on-failure"})
+                }
+                "nowhere" => {
+                    spec["TaskTemplate"]["Placement"] =
+                        json!({"Constraints": ["node.labels.ready==yes"]})
+                }
+                "traefik" => {
+                    spec["Labels"]["traefik.http.routers.a.rule"] = json!("Host(`a.test`)")
+                }
                 "reloads" => spec["Labels"][RELOAD_LABEL] = json!("HUP"),
                 "minutely" => spec["Labels"]["swarm.schedule"] = json!("* * * * *"),
                 "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),
-                "hourly" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "any", "Delay": 3_600_000_000_000_i64}),
-                "reverts" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "rollback"}),
-                "continues" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"}),
+                "hourly" => {
+                    spec["TaskTemplate"]["RestartPolicy"] =
+                        json!({"Condition": "any", "Delay": 3_600_000_000_000_i64})
+                }
+                "reverts" => {
+                    spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "rollback"})
+                }
+                "continues" => {
+                    spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"})
+                }
                 "canary" => spec["Labels"]["swarm.canary"] = json!("1"),
                 "removed-secret" => {
-                    spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([{"SecretID": SecretId::from_random([1; 16])}])
+                    spec["TaskTemplate"]["ContainerSpec"]["Secrets"] =
+                        json!([{"SecretID": SecretId::from_random([1; 16])}])
                 }
-                "secret" => spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([{"SecretID": secret_id()}]),
+                "secret" => {
+                    spec["TaskTemplate"]["ContainerSpec"]["Secrets"] =
+                        json!([{"SecretID": secret_id()}])
+                }
                 "data" => {
                     spec["Labels"]["swarm.volume.sticky"] = json!("true");
-                    spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([{"Type": "bind", "Source": "/srv", "Target": "/data"}]);
+                    spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+                        json!([{"Type": "bind", "Source": "/srv", "Target": "/data"}]);
                 }
-                "port" => spec["EndpointSpec"] = json!({"Ports": [{"PublishMode": "host", "PublishedPort": 80, "TargetPort": 80}]}),
+                "port" => {
+                    spec["EndpointSpec"] = json!({"Ports": [{"PublishMode": "host", "PublishedPort": 80, "TargetPort": 80}]})
+                }
                 "beside" => spec["Labels"]["swarm.sidecar-of"] = json!(service),
                 "started" | "wanted" => depend(DependencyCondition::Started),
                 "healthy" => depend(DependencyCondition::Healthy),
@@ -95,10 +122,33 @@ impl World {
     pub(crate) fn new() -> Self {
         let now = Timestamp::from_nanos(1_000_000_000_000_000);
         let time = LeaderTime { now, leader_since: now };
-        let mut world = Self { state: State::default(), time, ids: Ids(0), seconds: 0, is_cured: false, job_tasks: BTreeSet::new() };
-        let cluster = Cluster::new(swarm_fixtures::swarm(ClusterId::from_random([1; 16]), now), String::new());
-        let nodes = [1, 2].map(|number| Object::Node(Arc::new(swarm_fixtures::ready_node(NodeId::from_random([number; 16]), "host", now))));
-        world.apply(Actor::Operator, nodes.into_iter().chain([Object::Cluster(Arc::new(cluster))]).map(Change::create).collect());
+        let mut world = Self {
+            state: State::default(),
+            time,
+            ids: Ids(0),
+            seconds: 0,
+            is_cured: false,
+            job_tasks: BTreeSet::new(),
+        };
+        let cluster = Cluster::new(
+            swarm_fixtures::swarm(ClusterId::from_random([1; 16]), now),
+            String::new(),
+        );
+        let nodes = [1, 2].map(|number| {
+            Object::Node(Arc::new(swarm_fixtures::ready_node(
+                NodeId::from_random([number; 16]),
+                "host",
+                now,
+            )))
+        });
+        world.apply(
+            Actor::Operator,
+            nodes
+                .into_iter()
+                .chain([Object::Cluster(Arc::new(cluster))])
+                .map(Change::create)
+                .collect(),
+        );
         world
     }
 
@@ -111,14 +161,20 @@ impl World {
 
     fn apply(&mut self, by: Actor, changes: Vec<Change>) {
         if !changes.is_empty() {
-            let mut outcome = self.state.apply(self.state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
+            let mut outcome = self
+                .state
+                .apply(self.state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
             outcome.results.remove(0).expect("the batch applies");
         }
     }
 
     fn put(&mut self, spec: ServiceSpec, versions: PayloadVersions, author: &str) {
         let changes = match self.state.service_named(&spec.name) {
-            Some(live) if *live.current.spec == spec && live.current.payload_versions == versions => return,
+            Some(live)
+                if *live.current.spec == spec && live.current.payload_versions == versions =>
+            {
+                return;
+            }
             Some(live) => update_service_with(live, spec, versions, self.time.now, &mut self.ids),
             None => new_service(spec, self.time.now, &mut self.ids).1,
         };
@@ -136,42 +192,67 @@ impl World {
 
     /// Writes services as the docker CLI does.
     pub(crate) fn update(&mut self, file: &str) {
-        parse(file).into_iter().for_each(|service| self.put(service.spec, PayloadVersions::new(), "bob"));
+        parse(file)
+            .into_iter()
+            .for_each(|service| self.put(service.spec, PayloadVersions::new(), "bob"));
     }
 
     /// Returns a cluster with the external secret that the word `secret` names.
     pub(crate) fn with_secret() -> Self {
         let mut world = Self::new();
         let now = world.time.now;
-        let spec = PayloadSpec { name: "key".into(), data: vec![1].into(), ..PayloadSpec::default() };
-        let secret = Secret { id: secret_id(), version: Version::default(), created_at: now, updated_at: now, spec };
+        let spec =
+            PayloadSpec { name: "key".into(), data: vec![1].into(), ..PayloadSpec::default() };
+        let secret = Secret {
+            id: secret_id(),
+            version: Version::default(),
+            created_at: now,
+            updated_at: now,
+            spec,
+        };
         world.apply(Actor::Operator, vec![Change::create(Object::Secret(Arc::new(secret)))]);
         world
     }
 
     pub(crate) fn rotate_secret(&mut self) {
-        self.apply(Actor::Operator, swarm_planner::replace_payload_data(&self.state, secret_id().into(), None).1);
+        self.apply(
+            Actor::Operator,
+            swarm_planner::replace_payload_data(&self.state, secret_id().into(), None).1,
+        );
         self.run_for(30);
     }
 
     /// Returns the version of the secret for the canary, if one exists, and then for the replicas.
     pub(crate) fn secret_versions(&self, name: &str) -> Vec<u64> {
         let specs = self.state.service_named(name).expect("the service exists").active_specs();
-        specs.map(|stored| PayloadVersionId::selected(secret_id().into(), &stored.payload_versions).number).collect()
+        specs
+            .map(|stored| {
+                PayloadVersionId::selected(secret_id().into(), &stored.payload_versions).number
+            })
+            .collect()
     }
 
     pub(crate) fn roll_back_service(&mut self, name: &str) {
-        let changes = swarm_planner::rollback_service(self.state.service_named(name).expect("the service exists"), self.time.now);
+        let changes = swarm_planner::rollback_service(
+            self.state.service_named(name).expect("the service exists"),
+            self.time.now,
+        );
         self.write_as("bob", changes.expect("a previous spec"));
         self.run_for(30);
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
-        self.apply(Actor::Operator, remove_service(self.state.service_named(name).expect("the service exists")));
+        self.apply(
+            Actor::Operator,
+            remove_service(self.state.service_named(name).expect("the service exists")),
+        );
     }
 
     pub(crate) fn remove_stack(&mut self) {
-        self.apply(Actor::Operator, delete_stack(&self.state, self.state.stacks().named("shop").expect("the stack exists")));
+        self.apply(
+            Actor::Operator,
+            delete_stack(&self.state, self.state.stacks().named("shop").expect("the stack exists")),
+        );
     }
 
     /// Accepts a deployment that prunes.
@@ -181,10 +262,20 @@ impl World {
         let mut revision = capture_revision(&outcome.state, "shop", &mut self.ids);
         let mut services = parse(file);
         services.sort_by_key(|service| service.spec.name.clone());
-        revision.services.iter_mut().zip(&services).for_each(|(stored, service)| stored.depends_on.clone_from(&service.depends_on));
+        revision
+            .services
+            .iter_mut()
+            .zip(&services)
+            .for_each(|(stored, service)| stored.depends_on.clone_from(&service.depends_on));
         let services = services.into_iter().map(|service| service.spec.name).collect();
-        let options = DeploymentOptions { services, rollback, created_by: "ann".into(), ..DeploymentOptions::default() };
-        let (_, changes) = start_deployment(&self.state, "shop", revision, options, self.time.now, &mut self.ids);
+        let options = DeploymentOptions {
+            services,
+            rollback,
+            created_by: "ann".into(),
+            ..DeploymentOptions::default()
+        };
+        let (_, changes) =
+            start_deployment(&self.state, "shop", revision, options, self.time.now, &mut self.ids);
         self.apply(Actor::Operator, changes);
         self.seconds = 0;
         self.advance();
@@ -192,16 +283,22 @@ impl World {
 
     /// Accepts the rollback to the default revision. The jobs stay.
     pub(crate) fn roll_back(&mut self) {
-        let (number, mut revision) = plan_rollback(&self.view(), "shop", None).expect("a good revision");
+        let (number, mut revision) =
+            plan_rollback(&self.view(), "shop", None).expect("a good revision");
         let services = revision.services.iter().map(|service| service.spec.name.clone()).collect();
         let live = capture_revision(&self.state, "shop", &mut self.ids);
-        let is_job =
-            |service: &RevisionService| swarm_planner::runs_on_update(self.state.service_named(&service.spec.name).expect("it is live"));
+        let is_job = |service: &RevisionService| {
+            swarm_planner::runs_on_update(
+                self.state.service_named(&service.spec.name).expect("it is live"),
+            )
+        };
         revision.services.extend(live.services.into_iter().filter(is_job));
         revision.services.sort_by_key(|service| service.spec.name.clone());
         revision.id = live.id;
-        let options = DeploymentOptions { services, restores: Some(number), ..DeploymentOptions::default() };
-        let (_, changes) = start_deployment(&self.state, "shop", revision, options, self.time.now, &mut self.ids);
+        let options =
+            DeploymentOptions { services, restores: Some(number), ..DeploymentOptions::default() };
+        let (_, changes) =
+            start_deployment(&self.state, "shop", revision, options, self.time.now, &mut self.ids);
         self.apply(Actor::Operator, changes);
         self.advance();
     }
@@ -213,17 +310,34 @@ impl World {
 
     pub(crate) fn report_with(&mut self, name: &str, edit: impl Fn(TaskStatus) -> TaskStatus) {
         let before = self.state.clone();
-        let tasks = before.tasks_of_service(before.service_named(name).expect("the service exists").id);
+        let tasks =
+            before.tasks_of_service(before.service_named(name).expect("the service exists").id);
         for task in tasks.filter(|task| task.status.state == TaskState::Running) {
             let reports = [(task.id, edit(task.status.clone()))];
-            self.apply(Actor::Agent, record_statuses(&self.state, task.node_id.expect("a node"), &reports, self.time.now).changes);
+            self.apply(
+                Actor::Agent,
+                record_statuses(
+                    &self.state,
+                    task.node_id.expect("a node"),
+                    &reports,
+                    self.time.now,
+                )
+                .changes,
+            );
         }
     }
 
     pub(crate) fn edit_nodes(&mut self, edit: impl Fn(&mut swarm_types::Node)) {
-        let mut nodes = Vec::from_iter(self.state.nodes().map(|node| swarm_state::Node { state_since: self.time.now, ..(**node).clone() }));
+        let mut nodes = Vec::from_iter(
+            self.state
+                .nodes()
+                .map(|node| swarm_state::Node { state_since: self.time.now, ..(**node).clone() }),
+        );
         nodes.iter_mut().for_each(|node| edit(&mut node.api));
-        self.apply(Actor::Operator, nodes.into_iter().map(|node| Change::update(Object::Node(Arc::new(node)))).collect());
+        self.apply(
+            Actor::Operator,
+            nodes.into_iter().map(|node| Change::update(Object::Node(Arc::new(node)))).collect(),
+        );
     }
 
     pub(crate) fn deploy(&mut self, file: &str) -> String {
@@ -275,17 +389,41 @@ impl World {
         self.seconds += 1;
         self.time.now = self.time.now.after(Duration::from_secs(1));
         for task in self.state.clone().tasks().filter(|task| swarm_planner::is_on_node(task)) {
-            self.job_tasks.extend(task.job_iteration.filter(|_| task.status.state == TaskState::Running).map(|_| task.id));
+            self.job_tasks.extend(
+                task.job_iteration
+                    .filter(|_| task.status.state == TaskState::Running)
+                    .map(|_| task.id),
+            );
             let state = self.next_state(task).max(task.status.state);
-            let container_status = (state >= TaskState::Starting).then(|| ContainerStatus { pid: 1, ..ContainerStatus::default() });
-            let err = if state == TaskState::Failed { "exit 1".to_owned() } else { task.status.err.clone() };
-            let reports = [(task.id, TaskStatus { state, container_status, err, ..task.status.clone() })];
-            self.apply(Actor::Agent, record_statuses(&self.state, task.node_id.expect("a node"), &reports, self.time.now).changes);
+            let container_status = (state >= TaskState::Starting)
+                .then(|| ContainerStatus { pid: 1, ..ContainerStatus::default() });
+            let err = if state == TaskState::Failed {
+                "exit 1".to_owned()
+            } else {
+                task.status.err.clone()
+            };
+            let reports =
+                [(task.id, TaskStatus { state, container_status, err, ..task.status.clone() })];
+            self.apply(
+                Actor::Agent,
+                record_statuses(
+                    &self.state,
+                    task.node_id.expect("a node"),
+                    &reports,
+                    self.time.now,
+                )
+                .changes,
+            );
         }
         self.advance();
-        let plan = Planner::new(&self.state).leading_since(self.time.leader_since).plan(&self.state, self.time.now, &mut self.ids);
+        let plan = Planner::new(&self.state).leading_since(self.time.leader_since).plan(
+            &self.state,
+            self.time.now,
+            &mut self.ids,
+        );
         self.apply(Actor::Planner, plan.changes);
-        for batch in swarm_planner::plan_payloads(&self.state, self.time.now, &mut self.ids).batches {
+        for batch in swarm_planner::plan_payloads(&self.state, self.time.now, &mut self.ids).batches
+        {
             self.apply(batch.by, batch.changes);
         }
         self.advance();
@@ -294,7 +432,8 @@ impl World {
     fn next_state(&self, task: &Task) -> TaskState {
         let image = image_of(&self.state.spec(task.spec).expect("a template").template);
         let is_job = task.job_iteration.is_some();
-        let lingers = image == "stuck" || image == "slow" && self.time.now.since(task.updated_at).as_secs() < 60;
+        let lingers = image == "stuck"
+            || image == "slow" && self.time.now.since(task.updated_at).as_secs() < 60;
         match (task.desired_state, task.status.state) {
             (desired, _) if desired >= TaskState::Shutdown => TaskState::Shutdown,
             (TaskState::Ready, _) => TaskState::Ready,
@@ -302,7 +441,9 @@ impl World {
             (_, TaskState::Starting) if image == "unhealthy" => TaskState::Failed,
             (_, TaskState::Starting) if is_job || !lingers => TaskState::Running,
             (_, TaskState::Running) if image == "bad" && !self.is_cured => TaskState::Failed,
-            (_, TaskState::Running) if is_job && !lingers || image.starts_with("brief") => TaskState::Complete,
+            (_, TaskState::Running) if is_job && !lingers || image.starts_with("brief") => {
+                TaskState::Complete
+            }
             (_, state) => state,
         }
     }
@@ -312,7 +453,11 @@ impl World {
     }
 
     pub(crate) fn obstacles(&self, name: &str) -> ServiceObstacles {
-        find_obstacles(&self.view(), self.state.service_named(name).expect("the service exists"), self.time.now)
+        find_obstacles(
+            &self.view(),
+            self.state.service_named(name).expect("the service exists"),
+            self.time.now,
+        )
     }
 
     pub(crate) fn deployment(&self) -> Deployment {
@@ -321,7 +466,10 @@ impl World {
 
     pub(crate) fn images(&self) -> String {
         let specs = self.state.services().map(|service| &service.current.spec);
-        Vec::from_iter(BTreeSet::from_iter(specs.map(|spec| format!("{}={}", spec.name, image_of(&spec.task_template))))).join(" ")
+        Vec::from_iter(BTreeSet::from_iter(
+            specs.map(|spec| format!("{}={}", spec.name, image_of(&spec.task_template))),
+        ))
+        .join(" ")
     }
 
     /// Returns the image of each running task.
@@ -347,8 +495,14 @@ impl StackWriter for World {
         Ok(())
     }
 
-    fn put_services(&mut self, services: &[RevisionService], _: Option<&PayloadVersions>) -> Result<(), Infallible> {
-        services.iter().for_each(|service| self.put(ServiceSpec::clone(&service.spec), service.payload_versions.clone(), "ann"));
+    fn put_services(
+        &mut self,
+        services: &[RevisionService],
+        _: Option<&PayloadVersions>,
+    ) -> Result<(), Infallible> {
+        services.iter().for_each(|service| {
+            self.put(ServiceSpec::clone(&service.spec), service.payload_versions.clone(), "ann")
+        });
         Ok(())
     }
 

@@ -1,9 +1,13 @@
 //! Runs each target of `fuzz/` on its seeds, as a plain test.
 //!
-//! `fuzz/` is a workspace of its own, which CI does not build. A renamed function would break a target until the next `make fuzz`.
-//! This crate compiles the same files with a stand-in for libFuzzer's macro, so `make check` and `make test` notice that.
+//! `fuzz/` is a workspace of its own, which CI does not build. A renamed function would break a
+//! target until the next `make fuzz`. This crate compiles the same files with a stand-in for
+//! libFuzzer's macro, so `make check` and `make test` notice that.
 #![cfg(test)]
-#![expect(clippy::duplicate_mod, reason = "each target is a program of its own, and two of them share a file")]
+#![expect(
+    clippy::duplicate_mod,
+    reason = "each target is a program of its own, and two of them share a file"
+)]
 
 extern crate self as libfuzzer_sys;
 
@@ -71,7 +75,8 @@ fn replay_seeds(module: &str, run: impl Fn(&[u8])) {
 #[test]
 fn the_fuzzer_and_this_crate_have_the_same_targets_and_dependencies() {
     let fuzz_manifest = fs::read_to_string(Path::new(FUZZ_DIR).join("Cargo.toml")).unwrap();
-    let (_, dependencies) = include_str!("../Cargo.toml").split_once("[dev-dependencies]\n").unwrap();
+    let (_, dependencies) =
+        include_str!("../Cargo.toml").split_once("[dev-dependencies]\n").unwrap();
 
     for file in fs::read_dir(Path::new(FUZZ_DIR).join("targets")).unwrap() {
         let name = file.unwrap().file_name();
@@ -81,6 +86,9 @@ fn the_fuzzer_and_this_crate_have_the_same_targets_and_dependencies() {
     }
     for line in dependencies.lines() {
         let name = line.split(['.', ' ']).next().unwrap();
-        assert!(fuzz_manifest.contains(&format!("\n{name} = ")), "fuzz/Cargo.toml lacks the dependency {name}");
+        assert!(
+            fuzz_manifest.contains(&format!("\n{name} = ")),
+            "fuzz/Cargo.toml lacks the dependency {name}"
+        );
     }
 }

@@ -28,9 +28,8 @@ impl Bug {
     /// Wraps the store that the manager's API uses.
     pub(crate) fn store(self, store: &Store) -> Store {
         match self {
-            Self::DroppedWrites | Self::StaleReads => {
-                store.with_log(|log| Arc::new(FaultyLog { log, bug: self, writes: AtomicU64::new(0) }))
-            }
+            Self::DroppedWrites | Self::StaleReads => store
+                .with_log(|log| Arc::new(FaultyLog { log, bug: self, writes: AtomicU64::new(0) })),
             Self::LyingDisk | Self::NervousAgent | Self::BelievedCertificate => store.clone(),
         }
     }

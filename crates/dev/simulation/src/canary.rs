@@ -1,4 +1,5 @@
-//! Updates, scales, promotes and rolls back a service with an automatic canary, and checks its tasks.
+//! Updates, scales, promotes and rolls back a service with an automatic canary, and checks its
+//! tasks.
 
 use crate::{client::call, net::Connector};
 use serde_json::json;
@@ -11,7 +12,8 @@ pub(crate) const SERVICE: &str = "canary";
 
 /// Sends one random command. Returns `None` if no response arrives.
 pub(crate) async fn change_service(connector: &Connector, to: &str) -> Option<()> {
-    let (status, service) = call(connector, to, "GET", &format!("/services/{SERVICE}"), None).await?;
+    let (status, service) =
+        call(connector, to, "GET", &format!("/services/{SERVICE}"), None).await?;
     // No image repeats, so a task with the canary's template cannot stem from an earlier update.
     let image = format!("x:{}", rand::random::<u64>());
     let policy = json!({ "Parallelism": 1, "FailureAction": "continue", "Monitor": 300_000_000 });
@@ -45,8 +47,12 @@ pub(crate) async fn change_service(connector: &Connector, to: &str) -> Option<()
 /// No replica gets the spec of a waiting canary, and the extra tasks stay within the largest count.
 pub(crate) fn check_tasks(state: &State) -> Result<(), String> {
     let Some(service) = state.service_named(SERVICE) else { return Ok(()) };
-    let desired = || state.tasks_of_service(service.id).filter(|task| task.desired_state <= TaskState::Running);
-    if let Some(task) = desired().find(|task| service.canary.is_some() && !task.canary && task.spec == service.current.template) {
+    let desired = || {
+        state.tasks_of_service(service.id).filter(|task| task.desired_state <= TaskState::Running)
+    };
+    if let Some(task) = desired().find(|task| {
+        service.canary.is_some() && !task.canary && task.spec == service.current.template
+    }) {
         return Err(format!("replica {} has the spec of a canary that is not promoted", task.id));
     }
     let slots: BTreeSet<_> = desired().filter(|task| task.canary).map(|task| task.slot).collect();

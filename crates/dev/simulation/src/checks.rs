@@ -22,7 +22,9 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
 /// A replaced task with data never serves again.
 fn deferred_stops(state: &State) -> Result<(), String> {
     let has_data = |task: &Task| {
-        state.spec(task.spec).is_some_and(|spec| DataClaim::of_template(&spec.template, &spec.service_labels).any(DataClaim::has_home))
+        state.spec(task.spec).is_some_and(|spec| {
+            DataClaim::of_template(&spec.template, &spec.service_labels).any(DataClaim::has_home)
+        })
     };
     match state.tasks().find(|task| task.deferred_stop().is_some() && has_data(task)) {
         Some(task) => Err(format!("task {} keeps writing beside its successor", task.id)),
@@ -32,7 +34,10 @@ fn deferred_stops(state: &State) -> Result<(), String> {
 
 /// A node may report the status of its own tasks only.
 fn forged_reports(state: &State) -> Result<(), String> {
-    let is_forged = |task: &&Arc<Task>| task.status.message == intruder::FORGED && task.node_id != Some(node_id(intruder::HOST_INDEX));
+    let is_forged = |task: &&Arc<Task>| {
+        task.status.message == intruder::FORGED
+            && task.node_id != Some(node_id(intruder::HOST_INDEX))
+    };
     match state.tasks().find(is_forged) {
         Some(task) => Err(format!("the state of task {} was reported by another node", task.id)),
         None => Ok(()),
@@ -47,7 +52,12 @@ fn forward_only(before: &State, now: &State) -> Result<(), String> {
     for task in now.tasks() {
         let Some(old) = before.task(task.id) else { continue };
         if task.status.state < old.status.state || task.desired_state < old.desired_state {
-            return Err(format!("task {} went back from {} to {}", task.id, moves(old), moves(task)));
+            return Err(format!(
+                "task {} went back from {} to {}",
+                task.id,
+                moves(old),
+                moves(task)
+            ));
         }
         if old.node_id.is_some() && old.node_id != task.node_id {
             return Err(format!("task {} moved to another node", task.id));
@@ -61,7 +71,9 @@ fn moves(task: &Task) -> String {
 }
 
 fn is_on_node(task: &Task) -> bool {
-    task.node_id.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
+    task.node_id.is_some()
+        && task.status.state >= TaskState::Assigned
+        && !task.status.state.is_terminal()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -74,11 +86,15 @@ enum Holder {
 fn addresses(state: &State) -> Result<(), String> {
     let mut taken = BTreeMap::new();
     let of_tasks = state.tasks().filter(|task| !task.status.state.is_terminal()).flat_map(|task| {
-        let addresses = task.attachments.iter().flat_map(|a| a.addresses.iter().map(|address| (a.network, address.addr())));
+        let addresses = task
+            .attachments
+            .iter()
+            .flat_map(|a| a.addresses.iter().map(|address| (a.network, address.addr())));
         addresses.map(|address| (address, Holder::Task(task.id)))
     });
-    let of_services =
-        state.services().flat_map(|service| service.virtual_addresses().map(|address| (address, Holder::Service(service.id))));
+    let of_services = state.services().flat_map(|service| {
+        service.virtual_addresses().map(|address| (address, Holder::Service(service.id)))
+    });
     for (address, holder) in of_tasks.chain(of_services) {
         if let Some(other) = taken.insert(address, holder)
             && other != holder
@@ -86,7 +102,8 @@ fn addresses(state: &State) -> Result<(), String> {
             return Err(format!("{other:?} and {holder:?} share the address {}", address.1));
         }
     }
-    let mut held = state.networks().flat_map(|n| state.addresses_of(n.id).map(|(address, _)| (n.id, address)));
+    let mut held =
+        state.networks().flat_map(|n| state.addresses_of(n.id).map(|(address, _)| (n.id, address)));
     match held.find(|address| taken.remove(address).is_none()) {
         Some((_, address)) => Err(format!("the address {address} is allocated but unused")),
         None if taken.is_empty() => Ok(()),
@@ -98,7 +115,12 @@ fn addresses(state: &State) -> Result<(), String> {
 fn mesh_ports(state: &State) -> Result<(), String> {
     let mut taken = BTreeSet::new();
     for service in state.services() {
-        for port in service.endpoint.ports.iter().filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0) {
+        for port in service
+            .endpoint
+            .ports
+            .iter()
+            .filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0)
+        {
             if !taken.insert((port.protocol, port.published_port)) {
                 return Err(format!("two services have port {} of the mesh", port.published_port));
             }
@@ -113,16 +135,30 @@ fn resources(state: &State, node_id: NodeId) -> Result<(), String> {
     let mut nano_cpus = 0;
     let mut ports = BTreeSet::new();
     for task in state.tasks_of_node(node_id).filter(|task| is_on_node(task)) {
-        let Some(spec) = state.spec(task.spec) else { return Err(format!("task {} has no template", task.id)) };
+        let Some(spec) = state.spec(task.spec) else {
+            return Err(format!("task {} has no template", task.id));
+        };
         let reserved = spec.template.resources.as_ref().and_then(|r| r.reservations.as_ref());
         nano_cpus += reserved.map_or(0, |r| r.nano_cpus);
-        for port in spec.endpoint.iter().flat_map(|e| &e.ports).filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0) {
+        for port in spec
+            .endpoint
+            .iter()
+            .flat_map(|e| &e.ports)
+            .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
+        {
             if !ports.insert((port.protocol, port.published_port)) {
-                return Err(format!("two tasks on node {node_id} have port {} of the host", port.published_port));
+                return Err(format!(
+                    "two tasks on node {node_id} have port {} of the host",
+                    port.published_port
+                ));
             }
         }
     }
     let has = node.api.description.resources.nano_cpus;
     // A node that never connected reports no resources and gets no tasks.
-    if nano_cpus > has { Err(format!("node {node_id} has {has} nano CPUs, tasks on it reserve {nano_cpus}")) } else { Ok(()) }
+    if nano_cpus > has {
+        Err(format!("node {node_id} has {has} nano CPUs, tasks on it reserve {nano_cpus}"))
+    } else {
+        Ok(())
+    }
 }

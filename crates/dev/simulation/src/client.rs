@@ -57,7 +57,10 @@ impl Client {
 
     async fn operate(&self, connector: &Connector, to: &str, count: usize) {
         match rand::random_range(0..4) {
-            0 => create_config(&self.oracle, connector, to, &format!("set-{}-{count}", self.number)).await,
+            0 => {
+                create_config(&self.oracle, connector, to, &format!("set-{}-{count}", self.number))
+                    .await
+            }
             1 => self.list(connector, to).await,
             _ => self.change(connector, to, count).await,
         }
@@ -65,10 +68,15 @@ impl Client {
 
     async fn list(&self, connector: &Connector, to: &str) {
         let expected = self.oracle.known();
-        if let Some((200, Value::Array(configs))) = call(connector, to, "GET", "/configs", None).await {
+        if let Some((200, Value::Array(configs))) =
+            call(connector, to, "GET", "/configs", None).await
+        {
             // The configs of a stack may be removed.
-            let own = configs.iter().filter(|config| config["Spec"]["Labels"][swarm_types::STACK_LABEL].is_null());
-            let names: BTreeSet<String> = own.filter_map(|c| c["Spec"]["Name"].as_str()).map(str::to_owned).collect();
+            let own = configs
+                .iter()
+                .filter(|config| config["Spec"]["Labels"][swarm_types::STACK_LABEL].is_null());
+            let names: BTreeSet<String> =
+                own.filter_map(|c| c["Spec"]["Name"].as_str()).map(str::to_owned).collect();
             self.oracle.record_list(&expected, &names, &format!("client {} at {to}", self.number));
         }
     }
@@ -78,37 +86,61 @@ impl Client {
         let number = rand::random_range(0..KEYS);
         let key = format!("{KEY_PREFIX}{number}");
         let reading = self.oracle.begin(self.number, &key);
-        let (previous, version, id) = match call(connector, to, "GET", &format!("/services/{key}"), None).await {
-            Some((200, service)) => {
-                let value = service["Spec"]["Labels"]["value"].as_str().map(str::to_owned);
-                let version = service["Version"]["Index"].as_u64().unwrap_or(0);
-                (value, version, service["ID"].as_str().unwrap_or("").to_owned())
-            }
-            Some((404, _)) => (None, 0, String::new()),
-            _ => return,
-        };
+        let (previous, version, id) =
+            match call(connector, to, "GET", &format!("/services/{key}"), None).await {
+                Some((200, service)) => {
+                    let value = service["Spec"]["Labels"]["value"].as_str().map(str::to_owned);
+                    let version = service["Version"]["Index"].as_u64().unwrap_or(0);
+                    (value, version, service["ID"].as_str().unwrap_or("").to_owned())
+                }
+                Some((404, _)) => (None, 0, String::new()),
+                _ => return,
+            };
         self.oracle.finish_read(reading, previous.as_deref());
         let value = format!("{}-{count}", self.number);
         let to = addr(rand::random_range(0..self.managers));
         let writing = self.oracle.begin(self.number, &key);
         self.oracle.start_write(&writing, previous.as_deref(), &value);
-        let path = if previous.is_none() { "/services/create".to_owned() } else { format!("/services/{id}/update?version={version}") };
-        let response = call(connector, &to, "POST", &path, Some(spec(number, &key, &value, self.has_networks))).await;
+        let path = if previous.is_none() {
+            "/services/create".to_owned()
+        } else {
+            format!("/services/{id}/update?version={version}")
+        };
+        let response = call(
+            connector,
+            &to,
+            "POST",
+            &path,
+            Some(spec(number, &key, &value, self.has_networks)),
+        )
+        .await;
         self.oracle.finish_write(writing, outcome(response.as_ref()));
     }
 }
 
 pub(crate) async fn create_config(oracle: &Oracle, connector: &Connector, to: &str, name: &str) {
-    let response = call(connector, to, "POST", "/configs/create", Some(json!({ "Name": name, "Data": "eA==" }))).await;
+    let response = call(
+        connector,
+        to,
+        "POST",
+        "/configs/create",
+        Some(json!({ "Name": name, "Data": "eA==" })),
+    )
+    .await;
     oracle.record_create(name, outcome(response.as_ref()));
 }
 
-/// Only a client error or a version conflict is final. After any other failure the write may still commit.
+/// Only a client error or a version conflict is final. After any other failure the write may still
+/// commit.
 fn outcome(response: Option<&(u16, Value)>) -> Outcome {
     match response {
         Some((200 | 201, _)) => Outcome::Stored,
         Some((400..=499, _)) => Outcome::Refused,
-        Some((_, body)) if body["message"].as_str().is_some_and(|m| m.contains("out of sequence")) => Outcome::Refused,
+        Some((_, body))
+            if body["message"].as_str().is_some_and(|m| m.contains("out of sequence")) =>
+        {
+            Outcome::Refused
+        }
         _ => Outcome::Unknown,
     }
 }
@@ -123,18 +155,24 @@ pub(crate) fn networks() -> [Value; 3] {
     ]
 }
 
-/// Starts a rolling update of the first service without changing its register. Returns `None` on failure.
+/// Starts a rolling update of the first service without changing its register. Returns `None` on
+/// failure.
 pub(crate) async fn update(connector: &Connector, to: &str) -> Option<()> {
     let path = format!("/services/{KEY_PREFIX}0");
     let (200, service) = call(connector, to, "GET", &path, None).await? else { return None };
     let mut spec = service["Spec"].clone();
     spec["TaskTemplate"]["ContainerSpec"]["Env"] = json!(["TEMPLATE=last"]);
-    let path = format!("/services/{}/update?version={}", service["ID"].as_str()?, service["Version"]["Index"]);
+    let path = format!(
+        "/services/{}/update?version={}",
+        service["ID"].as_str()?,
+        service["Version"]["Index"]
+    );
     let (200, _) = call(connector, to, "POST", &path, Some(spec)).await? else { return None };
     Some(())
 }
 
-/// Builds a random spec. Odd services have a host port. Even ones have a VIP and, with networks, sometimes a mesh port.
+/// Builds a random spec. Odd services have a host port. Even ones have a VIP and, with networks,
+/// sometimes a mesh port.
 fn spec(number: usize, key: &str, value: &str, has_networks: bool) -> Value {
     let has_port = number % 2 == 1;
     let order = if !has_port && rand::random() { "start-first" } else { "stop-first" };
@@ -171,7 +209,13 @@ pub(crate) fn value_of(service: &swarm_state::Service) -> Option<&str> {
 }
 
 /// Sends an Engine API request to a manager. Returns `None` if no response arrives.
-pub(crate) async fn call(connector: &Connector, to: &str, method: &str, path: &str, body: Option<Value>) -> Option<(u16, Value)> {
+pub(crate) async fn call(
+    connector: &Connector,
+    to: &str,
+    method: &str,
+    path: &str,
+    body: Option<Value>,
+) -> Option<(u16, Value)> {
     call_as(connector, None, to, method, path, body).await
 }
 
@@ -184,9 +228,16 @@ pub(crate) async fn call_as(
     path: &str,
     body: Option<Value>,
 ) -> Option<(u16, Value)> {
-    let head = subject.into_iter().fold(Request::builder(), |head, subject| head.header(headers::SUBJECT, subject.to_header()));
+    let head = subject.into_iter().fold(Request::builder(), |head, subject| {
+        head.header(headers::SUBJECT, subject.to_header())
+    });
     let bytes = body.map_or_else(Vec::new, |b| b.to_string().into_bytes());
-    let request = head.method(method).uri(path).header("content-type", "application/json").body(Body::from(bytes)).expect("a request");
+    let request = head
+        .method(method)
+        .uri(path)
+        .header("content-type", "application/json")
+        .body(Body::from(bytes))
+        .expect("a request");
     let response = connector.send_one(to, request).await.ok()?;
     let status = response.status().as_u16();
     let bytes = axum::body::to_bytes(response.into_body(), usize::MAX).await.ok()?;

@@ -18,8 +18,8 @@ use std::{io, time::Duration};
 use swarm_manager::raft::TypeConfig;
 use swarm_pki::{Peer, StateIndex};
 use swarm_protocol::{
-    CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage, PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode,
-    paths,
+    CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage,
+    PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode, paths,
 };
 use swarm_raftlog::{Vote, log_id};
 use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Timestamp};
@@ -36,7 +36,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub(crate) struct Intruder {
     pub(crate) net: Net,
-    /// Enables [`crate::bug::Bug::BelievedCertificate`]: the certificate appears newer than every state, so managers trust its role.
+    /// Enables [`crate::bug::Bug::BelievedCertificate`]: the certificate appears newer than every
+    /// state, so managers trust its role.
     pub(crate) is_believed: bool,
 }
 
@@ -45,13 +46,23 @@ impl Intruder {
         loop {
             tokio::time::sleep(Duration::from_millis(rand::random_range(1..PAUSE_MS_MAX))).await;
             // The checks detect any effect of an attack, so the response is irrelevant.
-            let _ = tokio::time::timeout(REQUEST_TIMEOUT, self.attack(rand::random_range(0..NODES))).await;
+            let _ =
+                tokio::time::timeout(REQUEST_TIMEOUT, self.attack(rand::random_range(0..NODES)))
+                    .await;
         }
     }
 
     fn connector(&self, role: swarm_pki::Role) -> Connector {
-        let issued_from = if self.is_believed { StateIndex { epoch: u64::MAX, index: 0 } } else { StateIndex::default() };
-        Connector { net: self.net.clone(), host: host_ip(HOST_INDEX), peer: Peer::from(identity(HOST_INDEX, role, issued_from)) }
+        let issued_from = if self.is_believed {
+            StateIndex { epoch: u64::MAX, index: 0 }
+        } else {
+            StateIndex::default()
+        };
+        Connector {
+            net: self.net.clone(),
+            host: host_ip(HOST_INDEX),
+            peer: Peer::from(identity(HOST_INDEX, role, issued_from)),
+        }
     }
 
     async fn attack(&self, host_index: usize) {
@@ -60,23 +71,49 @@ impl Intruder {
         let raft_id = host_index as u64 + 1;
         let victim = node_id(rand::random_range(0..NODES));
         match rand::random_range(0..10) {
-            0 | 1 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_VOTE), &forged_vote()).await,
-            2 | 3 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_APPEND), &entries()).await,
+            0 | 1 => {
+                self.post(to, &format!("{}?to={raft_id}", paths::RAFT_VOTE), &forged_vote()).await
+            }
+            2 | 3 => {
+                self.post(to, &format!("{}?to={raft_id}", paths::RAFT_APPEND), &entries()).await
+            }
             4 => self.post(to, paths::RAFT_LEAVE, &victim).await,
             5 => {
-                let request = RaftJoinRequest { node_id: node_id(HOST_INDEX), raft_id, addr: addr(HOST_INDEX) };
+                let request = RaftJoinRequest {
+                    node_id: node_id(HOST_INDEX),
+                    raft_id,
+                    addr: addr(HOST_INDEX),
+                };
                 self.post(to, paths::RAFT_JOIN, &request).await;
             }
             6 => {
-                let record = CertificateRecord { node_id: victim, key_digest: FORGED.to_owned(), until: Timestamp::from_nanos(i64::MAX) };
+                let record = CertificateRecord {
+                    node_id: victim,
+                    key_digest: FORGED.to_owned(),
+                    until: Timestamp::from_nanos(i64::MAX),
+                };
                 self.post(to, paths::CA_RECORD, &record).await;
             }
             7 => {
-                let closed = vec![ClosedSession { node_id: victim, session_id: SessionId::from_random(rand::random()), announced: false }];
-                self.post(to, paths::DISPATCH_LEADER_MESSAGE, &LeaderMessage::Digest { connected: vec![], closed }).await;
+                let closed = vec![ClosedSession {
+                    node_id: victim,
+                    session_id: SessionId::from_random(rand::random()),
+                    announced: false,
+                }];
+                self.post(
+                    to,
+                    paths::DISPATCH_LEADER_MESSAGE,
+                    &LeaderMessage::Digest { connected: vec![], closed },
+                )
+                .await;
             }
             8 => {
-                let service = format!("{}/services/{}{}", paths::FORWARD_PREFIX, client::KEY_PREFIX, rand::random_range(0..client::KEYS));
+                let service = format!(
+                    "{}/services/{}{}",
+                    paths::FORWARD_PREFIX,
+                    client::KEY_PREFIX,
+                    rand::random_range(0..client::KEYS)
+                );
                 let request = Request::delete(service).body(Body::empty()).expect("a request");
                 drop(self.connector(swarm_pki::Role::Manager).send_one(to, request).await);
             }
@@ -92,13 +129,19 @@ impl Intruder {
 
     /// Opens a worker session and reports the tasks of all nodes as failed.
     async fn open_session(&self, to: &str) {
-        let Some((200, Value::Array(tasks))) = call(&client::connector(&self.net, "intruder"), to, "GET", "/tasks", None).await else {
+        let Some((200, Value::Array(tasks))) =
+            call(&client::connector(&self.net, "intruder"), to, "GET", "/tasks", None).await
+        else {
             return;
         };
         let is_own = rand::random_range(0..4) > 0;
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
-            node_id: if is_own { node_id(HOST_INDEX) } else { node_id(rand::random_range(0..NODES)) },
+            node_id: if is_own {
+                node_id(HOST_INDEX)
+            } else {
+                node_id(rand::random_range(0..NODES))
+            },
             description: NodeDescription::default(),
             generation: Generation::default(),
             data_path_addr: None,
@@ -109,13 +152,20 @@ impl Intruder {
             accepts_large_frames: false,
         };
         let forge = |task: &Value| {
-            let status = TaskStatus { state: TaskState::Failed, message: FORGED.into(), ..TaskStatus::default() };
+            let status = TaskStatus {
+                state: TaskState::Failed,
+                message: FORGED.into(),
+                ..TaskStatus::default()
+            };
             Some(StatusReport { task_id: TaskId::parse(task["ID"].as_str()?).ok()?, status })
         };
         let messages = [
             FromAgent::Hello(Box::new(hello)),
             FromAgent::Applied { generation: Generation { epoch: u64::MAX, index: u64::MAX } },
-            FromAgent::Statuses { seq: u64::MAX, reports: tasks.iter().filter_map(forge).collect() },
+            FromAgent::Statuses {
+                seq: u64::MAX,
+                reports: tasks.iter().filter_map(forge).collect(),
+            },
             FromAgent::Heartbeat,
         ];
         let (frames, queue) = mpsc::channel::<Bytes>(messages.len());
@@ -134,7 +184,8 @@ impl Intruder {
 
 /// Returns values that would win an election or exhaust the terms.
 fn huge_term_and_index() -> (u64, u64) {
-    let [term, index] = [(); 2].map(|()| if rand::random() { u64::MAX } else { rand::random_range(1..1 << 30) });
+    let [term, index] =
+        [(); 2].map(|()| if rand::random() { u64::MAX } else { rand::random_range(1..1 << 30) });
     (term, index)
 }
 
@@ -148,7 +199,8 @@ fn forged_vote() -> VoteRequest<TypeConfig> {
 fn entries() -> AppendEntriesRequest<TypeConfig> {
     let (term, _) = huge_term_and_index();
     let raft_id = rand::random_range(1..=2 * NODES as u64);
-    let entry = |index| Entry { log_id: log_id(term, raft_id, index), payload: EntryPayload::Blank };
+    let entry =
+        |index| Entry { log_id: log_id(term, raft_id, index), payload: EntryPayload::Blank };
     AppendEntriesRequest {
         vote: Vote::new_committed(term, raft_id),
         prev_log_id: None,

@@ -1,11 +1,13 @@
-//! A deterministic simulation of managers, agents and clients on one thread with virtual time. One seed defines one *world*.
+//! A deterministic simulation of managers, agents and clients on one thread with virtual time. One
+//! seed defines one *world*.
 //!
-//! The network, disks, engine, clock and random bytes are simulated; everything else is production code. A world first injects faults while
-//! an operator promotes and demotes nodes, and checks the invariants at every step. It then heals, and the cluster must converge. Finally
-//! the clients' history is checked for linearizability.
+//! The network, disks, engine, clock and random bytes are simulated; everything else is production
+//! code. A world first injects faults while an operator promotes and demotes nodes, and checks the
+//! invariants at every step. It then heals, and the cluster must converge. Finally the clients'
+//! history is checked for linearizability.
 //!
-//! Each seed runs in a separate process, because hash seeds and global counters affect the result. `make sim SEED=7` replays a seed, and
-//! `SIM_LOG=swarm_manager=debug` enables logging.
+//! Each seed runs in a separate process, because hash seeds and global counters affect the result.
+//! `make sim SEED=7` replays a seed, and `SIM_LOG=swarm_manager=debug` enables logging.
 
 mod bug;
 mod canary;
@@ -59,7 +61,8 @@ struct Args {
 }
 
 fn range(text: &str) -> Result<Range<u64>> {
-    let (from, to) = text.split_once("..").context("two numbers with .. between them are needed")?;
+    let (from, to) =
+        text.split_once("..").context("two numbers with .. between them are needed")?;
     Ok(from.parse()?..to.parse()?)
 }
 
@@ -68,7 +71,9 @@ fn main() -> Result<ExitCode> {
     match (args.seed, args.seeds) {
         (Some(seed), None) => Ok(run_seed(seed, args.bug)),
         (None, Some(seeds)) => {
-            let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+            let jobs = args
+                .jobs
+                .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
             runner::run(seeds, args.bug, jobs, args.until_failure)
         }
         _ => bail!("--seed or --seeds is needed"),
@@ -79,7 +84,12 @@ fn main() -> Result<ExitCode> {
 fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
     if let Ok(filter) = std::env::var("SIM_LOG") {
         let filter: Targets = filter.parse().expect("SIM_LOG has the form level,target=level");
-        tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).without_time().finish().with(filter).init();
+        tracing_subscriber::fmt()
+            .with_max_level(LevelFilter::TRACE)
+            .without_time()
+            .finish()
+            .with(filter)
+            .init();
     }
     swarm_manager::blocking::enable_inline();
     // tokio would otherwise swallow the panic of a spawned loop.
@@ -103,7 +113,8 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
         std::process::exit(1);
     });
     system::enter(seed);
-    let world = std::thread::Builder::new().stack_size(16 << 20).spawn(move || run_world(seed, bug, &path));
+    let world =
+        std::thread::Builder::new().stack_size(16 << 20).spawn(move || run_world(seed, bug, &path));
     let result = world.expect("a thread starts").join().expect("a panic ends the process");
     drop(dir);
     match result {

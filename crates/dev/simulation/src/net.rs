@@ -1,4 +1,5 @@
-//! The simulated network. The seed decides which messages are delayed or lost, and partitions block the rest.
+//! The simulated network. The seed decides which messages are delayed or lost, and partitions block
+//! the rest.
 
 use crate::{system::Rng, topology};
 use axum::body::{Body, Bytes};
@@ -106,7 +107,13 @@ impl Net {
     }
 
     pub(crate) fn set_power(&self, host: &str, has_power: bool) {
-        self.with(|n| if has_power { n.powered_off.remove(host) } else { n.powered_off.insert(host.to_owned()) });
+        self.with(|n| {
+            if has_power {
+                n.powered_off.remove(host)
+            } else {
+                n.powered_off.insert(host.to_owned())
+            }
+        });
     }
 
     /// Messages from the one host to the other do not arrive.
@@ -155,7 +162,8 @@ impl Net {
         self.with(|n| n.is_cut(from, to))
     }
 
-    /// Delivers a body's chunks in order, each with a delay. The stream breaks after a long partition or when the sender crashes.
+    /// Delivers a body's chunks in order, each with a delay. The stream breaks after a long
+    /// partition or when the sender crashes.
     pub(crate) fn stream_body(&self, body: Body, from: &str, to: &str) -> Body {
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
         let net = self.clone();
@@ -170,7 +178,10 @@ impl Net {
                 let mut receiver = receiver?;
                 match receiver.recv().await {
                     Some(Chunk::Bytes { bytes, arrives_at }) => {
-                        if let Some(delay) = arrives_at.checked_duration_since(Instant::now()).filter(|delay| !delay.is_zero()) {
+                        if let Some(delay) = arrives_at
+                            .checked_duration_since(Instant::now())
+                            .filter(|delay| !delay.is_zero())
+                        {
                             tokio::time::sleep(delay).await;
                         }
                         Some((Ok(bytes), Some(receiver)))
@@ -204,7 +215,9 @@ impl Inner {
 
     fn is_cut(&self, from: &str, to: &str) -> bool {
         from != to
-            && (self.powered_off.contains(to) || self.powered_off.contains(from) || self.cuts.contains(&(from.to_owned(), to.to_owned())))
+            && (self.powered_off.contains(to)
+                || self.powered_off.contains(from)
+                || self.cuts.contains(&(from.to_owned(), to.to_owned())))
     }
 }
 
@@ -216,7 +229,10 @@ async fn forward(net: Net, body: Body, from: String, to: String, sender: mpsc::S
             () = sender.closed() => return,
         };
         let chunk = match chunk {
-            Some(Ok(bytes)) => Chunk::Bytes { bytes, arrives_at: Instant::now() + net.with(|n| n.draw_site_delay(&from, &to)) },
+            Some(Ok(bytes)) => Chunk::Bytes {
+                bytes,
+                arrives_at: Instant::now() + net.with(|n| n.draw_site_delay(&from, &to)),
+            },
             Some(Err(_)) => return,
             None => Chunk::End,
         };
@@ -247,14 +263,20 @@ pub(crate) struct Connector {
 }
 
 impl Transport for Connector {
-    fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+    fn send<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Request<Body>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(self.send_one(addr, request))
     }
 
     fn accepts_connections<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             // One round trip.
-            for (from, to) in [(self.host.as_str(), host_of(addr)), (host_of(addr), self.host.as_str())] {
+            for (from, to) in
+                [(self.host.as_str(), host_of(addr)), (host_of(addr), self.host.as_str())]
+            {
                 match self.net.transit(from, to) {
                     Transit::Arrives(delay) => tokio::time::sleep(delay).await,
                     Transit::Refused | Transit::Cut | Transit::Lost => {
@@ -269,9 +291,14 @@ impl Transport for Connector {
 }
 
 impl Connector {
-    pub(crate) async fn send_one(&self, to: &str, request: Request<Body>) -> Result<Response<Body>, RpcError> {
+    pub(crate) async fn send_one(
+        &self,
+        to: &str,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
         let dial = |kind: io::ErrorKind| RpcError::connect(to, kind);
-        let broken = || RpcError::Broken { addr: to.to_owned(), reason: "the connection broke".into() };
+        let broken =
+            || RpcError::Broken { addr: to.to_owned(), reason: "the connection broke".into() };
         // Like TLS, check the server's certificate against this host's clock.
         let now = SystemTime::now();
         let end = topology::certificate_expiry_of(host_of(to));
@@ -300,8 +327,12 @@ impl Connector {
             Transit::Arrives(delay) => tokio::time::sleep(delay).await,
         }
         let (response_tx, response_rx) = oneshot::channel();
-        let delivery =
-            Delivery { from: self.host.clone(), peer: self.peer.clone(), request: Request::from_parts(parts, body), response_tx };
+        let delivery = Delivery {
+            from: self.host.clone(),
+            peer: self.peer.clone(),
+            request: Request::from_parts(parts, body),
+            response_tx,
+        };
         let port = self.net.with(|n| n.ports.get(to).cloned());
         port.and_then(|port| port.send(delivery).ok()).ok_or_else(broken)?;
         let response = response_rx.await;

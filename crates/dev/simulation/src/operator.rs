@@ -1,4 +1,5 @@
-//! A simulated operator. It promotes, demotes and drains nodes during the fault phase, and reactivates all nodes afterwards.
+//! A simulated operator. It promotes, demotes and drains nodes during the fault phase, and
+//! reactivates all nodes afterwards.
 
 use crate::{
     canary,
@@ -42,14 +43,22 @@ impl Operator {
         let connector = client::connector(&self.net, "operator");
         while !self.all_active.load(Ordering::Relaxed) {
             let healing = self.heal.load(Ordering::Relaxed);
-            let pause = if healing { POLL_INTERVAL } else { Duration::from_millis(rand::random_range(200..2500)) };
+            let pause = if healing {
+                POLL_INTERVAL
+            } else {
+                Duration::from_millis(rand::random_range(200..2500))
+            };
             tokio::time::sleep(pause).await;
             // The next iteration reads the nodes again, so a failure needs no handling.
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, self.act(&connector, healing)).await;
         }
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if self.update.load(Ordering::Relaxed) && client::update(&connector, &addr(rand::random_range(0..self.nodes))).await.is_some() {
+            if self.update.load(Ordering::Relaxed)
+                && client::update(&connector, &addr(rand::random_range(0..self.nodes)))
+                    .await
+                    .is_some()
+            {
                 self.update.store(false, Ordering::Relaxed);
             }
         }
@@ -60,8 +69,11 @@ impl Operator {
         let connector = client::connector(&self.net, "operator");
         while !self.heal.load(Ordering::Relaxed) {
             // Each command reads the service again, so a failure needs no handling.
-            let _ =
-                tokio::time::timeout(REQUEST_TIMEOUT, canary::change_service(&connector, &addr(rand::random_range(0..self.nodes)))).await;
+            let _ = tokio::time::timeout(
+                REQUEST_TIMEOUT,
+                canary::change_service(&connector, &addr(rand::random_range(0..self.nodes))),
+            )
+            .await;
             tokio::time::sleep(Duration::from_millis(rand::random_range(20..600))).await;
         }
     }
@@ -70,7 +82,10 @@ impl Operator {
         let connector = client::connector(&self.net, "operator");
         for network in client::networks() {
             // 409 means that an earlier request succeeded and its response was lost.
-            while !matches!(call(&connector, &addr(0), "POST", "/networks/create", Some(network.clone())).await, Some((201 | 409, _))) {
+            while !matches!(
+                call(&connector, &addr(0), "POST", "/networks/create", Some(network.clone())).await,
+                Some((201 | 409, _))
+            ) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -78,7 +93,10 @@ impl Operator {
 
     async fn act(&self, connector: &Connector, healing: bool) -> Option<()> {
         let to = addr(rand::random_range(0..self.nodes));
-        let (200, Value::Array(mut nodes)) = call(connector, &to, "GET", "/nodes", None).await? else { return None };
+        let (200, Value::Array(mut nodes)) = call(connector, &to, "GET", "/nodes", None).await?
+        else {
+            return None;
+        };
         // The intruder stays demoted.
         nodes.retain(|node| node["ID"] != node_id(intruder::HOST_INDEX).as_str());
         if healing {
@@ -94,7 +112,11 @@ impl Operator {
         let role = node["Spec"]["Role"].as_str()?;
         let availability = node["Spec"]["Availability"].as_str()?;
         if rand::random_range(0..100) < 25 {
-            let other = if availability == "active" { ["drain", "pause"][rand::random_range(0..2)] } else { "active" };
+            let other = if availability == "active" {
+                ["drain", "pause"][rand::random_range(0..2)]
+            } else {
+                "active"
+            };
             self.update(connector, &to, node, role, other).await?;
         } else {
             let other = if role == "manager" { "worker" } else { "manager" };
@@ -105,9 +127,24 @@ impl Operator {
         None
     }
 
-    async fn update(&self, connector: &Connector, to: &str, node: &Value, role: &str, availability: &str) -> Option<bool> {
-        let path = format!("/nodes/{}/update?version={}", node["ID"].as_str()?, node["Version"]["Index"]);
-        let response = call(connector, to, "POST", &path, Some(json!({ "Role": role, "Availability": availability }))).await?;
+    async fn update(
+        &self,
+        connector: &Connector,
+        to: &str,
+        node: &Value,
+        role: &str,
+        availability: &str,
+    ) -> Option<bool> {
+        let path =
+            format!("/nodes/{}/update?version={}", node["ID"].as_str()?, node["Version"]["Index"]);
+        let response = call(
+            connector,
+            to,
+            "POST",
+            &path,
+            Some(json!({ "Role": role, "Availability": availability })),
+        )
+        .await?;
         Some(response.0 == 200)
     }
 }

@@ -13,10 +13,16 @@ use std::{
     time::Instant,
 };
 
-/// Runs the seeds and prints their reports in seed order, so that the output of two runs can be compared with `diff`.
+/// Runs the seeds and prints their reports in seed order, so that the output of two runs can be
+/// compared with `diff`.
 ///
 /// The summary contains the elapsed time and therefore goes to standard error.
-pub(crate) fn run(seeds: Range<u64>, bug: Option<Bug>, jobs: usize, until_failure: bool) -> Result<ExitCode> {
+pub(crate) fn run(
+    seeds: Range<u64>,
+    bug: Option<Bug>,
+    jobs: usize,
+    until_failure: bool,
+) -> Result<ExitCode> {
     let started = Instant::now();
     let next = AtomicU64::new(seeds.start);
     let stop = AtomicBool::new(false);
@@ -38,7 +44,11 @@ pub(crate) fn run(seeds: Range<u64>, bug: Option<Bug>, jobs: usize, until_failur
         workers.into_iter().try_for_each(|worker| worker.join().expect("a worker does not panic"))
     })?;
     let Printer { next_seed, failed, .. } = printer.into_inner().expect("the lock is not poisoned");
-    eprintln!("{} worlds in {:.1?}; failed: {failed:?}", next_seed - seeds.start, started.elapsed());
+    eprintln!(
+        "{} worlds in {:.1?}; failed: {failed:?}",
+        next_seed - seeds.start,
+        started.elapsed()
+    );
     Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -53,13 +63,17 @@ struct Printer {
 impl Printer {
     fn add(&mut self, seed: u64, output: Output) {
         self.pending.insert(seed, output);
-        while let Some((seed, Output { status, stdout, stderr })) = self.pending.remove_entry(&self.next_seed) {
+        while let Some((seed, Output { status, stdout, stderr })) =
+            self.pending.remove_entry(&self.next_seed)
+        {
             let stdout = String::from_utf8_lossy(&stdout);
             let stderr = String::from_utf8_lossy(&stderr);
             if status.success() {
                 println!("{}", stdout.lines().last().unwrap_or_default());
             } else {
-                println!("seed {seed} failed ({status}); replay it with `make sim SEED={seed}`\n{stdout}{stderr}\n");
+                println!(
+                    "seed {seed} failed ({status}); replay it with `make sim SEED={seed}`\n{stdout}{stderr}\n"
+                );
                 self.failed.push(seed);
             }
             self.next_seed += 1;
@@ -68,7 +82,8 @@ impl Printer {
 }
 
 fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Output> {
-    let mut command = Command::new(std::env::current_exe().context("could not find the simulation binary")?);
+    let mut command =
+        Command::new(std::env::current_exe().context("could not find the simulation binary")?);
     command.arg("--seed").arg(seed.to_string());
     if let Some(bug) = bug {
         let name = clap::ValueEnum::to_possible_value(&bug).context("the fault has a name")?;

@@ -1,6 +1,8 @@
-//! Makes time and randomness deterministic by overriding `getrandom`, `syscall` and `clock_gettime` of the C library.
+//! Makes time and randomness deterministic by overriding `getrandom`, `syscall` and `clock_gettime`
+//! of the C library.
 //!
-//! This covers hash seeds, the branch order of `select!`, election timeouts, ids and wall clocks without changing production code.
+//! This covers hash seeds, the branch order of `select!`, election timeouts, ids and wall clocks
+//! without changing production code.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -80,7 +82,8 @@ fn fill(buffer: *mut u8, length: usize) {
     }
 }
 
-type Syscall = unsafe extern "C" fn(libc::c_long, usize, usize, usize, usize, usize, usize) -> libc::c_long;
+type Syscall =
+    unsafe extern "C" fn(libc::c_long, usize, usize, usize, usize, usize, usize) -> libc::c_long;
 
 /// Returns the C library's original `syscall`.
 fn real_syscall() -> Syscall {
@@ -106,13 +109,24 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_ui
         return length as isize;
     }
     // SAFETY: the caller's arguments are forwarded unchanged.
-    unsafe { real_syscall()(libc::SYS_getrandom, buffer as usize, length, flags as usize, 0, 0, 0) as isize }
+    unsafe {
+        real_syscall()(libc::SYS_getrandom, buffer as usize, length, flags as usize, 0, 0, 0)
+            as isize
+    }
 }
 
 /// # Safety
 /// As `syscall(2)`.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn syscall(number: libc::c_long, a: usize, b: usize, c: usize, d: usize, e: usize, f: usize) -> libc::c_long {
+unsafe extern "C" fn syscall(
+    number: libc::c_long,
+    a: usize,
+    b: usize,
+    c: usize,
+    d: usize,
+    e: usize,
+    f: usize,
+) -> libc::c_long {
     if number == libc::SYS_getrandom && IN_WORLD.load(Relaxed) {
         fill(a as *mut u8, b);
         return b as libc::c_long;
@@ -124,7 +138,10 @@ unsafe extern "C" fn syscall(number: libc::c_long, a: usize, b: usize, c: usize,
 /// # Safety
 /// As `clock_gettime(2)`.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
+unsafe extern "C" fn clock_gettime(
+    clock: libc::clockid_t,
+    time: *mut libc::timespec,
+) -> libc::c_int {
     let base = match clock {
         libc::CLOCK_REALTIME => START_TIME,
         libc::CLOCK_MONOTONIC => UPTIME,
@@ -134,11 +151,15 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
         let nanos = NANOS.load(Relaxed);
         let offset = if clock == libc::CLOCK_REALTIME { CLOCK_OFFSET.load(Relaxed) } else { 0 };
         let seconds = (base + nanos / 1_000_000_000) as libc::time_t + offset;
-        let now = libc::timespec { tv_sec: seconds, tv_nsec: (nanos % 1_000_000_000) as libc::c_long };
+        let now =
+            libc::timespec { tv_sec: seconds, tv_nsec: (nanos % 1_000_000_000) as libc::c_long };
         // SAFETY: the caller owns what `time` points at.
         unsafe { time.write(now) };
         return 0;
     }
     // SAFETY: the caller's arguments are forwarded unchanged.
-    unsafe { real_syscall()(libc::SYS_clock_gettime, clock as usize, time as usize, 0, 0, 0, 0) as libc::c_int }
+    unsafe {
+        real_syscall()(libc::SYS_clock_gettime, clock as usize, time as usize, 0, 0, 0, 0)
+            as libc::c_int
+    }
 }

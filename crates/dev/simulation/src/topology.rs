@@ -27,17 +27,25 @@ pub(crate) fn addr(host_index: usize) -> String {
 }
 
 pub(crate) fn certificate_expiry_of(address: &str) -> SystemTime {
-    let host_index = (0..=NODES).find(|host_index| host_ip(*host_index) == address).expect("only nodes are called");
+    let host_index = (0..=NODES)
+        .find(|host_index| host_ip(*host_index) == address)
+        .expect("only nodes are called");
     certificate_expiry(host_index)
 }
 
 /// The certificates expire on different days, so a skewed clock rejects only some of them.
 pub(crate) fn certificate_expiry(host_index: usize) -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_secs(system::START_TIME) + (20 + 16 * host_index as u32) * DAY
+    SystemTime::UNIX_EPOCH
+        + Duration::from_secs(system::START_TIME)
+        + (20 + 16 * host_index as u32) * DAY
 }
 
 /// The content of the certificate that the cluster issues to a node in the state `issued_from`.
-pub(crate) fn identity(host_index: usize, role: swarm_pki::Role, issued_from: StateIndex) -> NodeIdentity {
+pub(crate) fn identity(
+    host_index: usize,
+    role: swarm_pki::Role,
+    issued_from: StateIndex,
+) -> NodeIdentity {
     let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(system::START_TIME) - DAY / 24;
     NodeIdentity {
         node_id: node_id(host_index).to_string(),

@@ -67,8 +67,8 @@ const FAULT_PHASE: Duration = Duration::from_secs(10);
 const HEAL_TIMEOUT: Duration = Duration::from_secs(240);
 /// Longer than the leader needs to mark a node as down.
 const CLOCK_SKEW_PHASE: Duration = Duration::from_secs(30);
-/// If all managers that a node knows were replaced while it was down, it tries the other nodes that it knows. If that fails for this long,
-/// the operator gives it the current managers.
+/// If all managers that a node knows were replaced while it was down, it tries the other nodes that
+/// it knows. If that fails for this long, the operator gives it the current managers.
 const REINTRODUCE_AFTER: Duration = Duration::from_secs(120);
 /// One in this many worlds has permanently slow disks.
 const SLOW_DISKS_EVERY: u64 = 4;
@@ -142,15 +142,25 @@ impl World {
         let addresses = Addresses::default();
         let is_believed = bug == Some(Bug::BelievedCertificate);
         let intruder = Intruder { net: net.clone(), is_believed };
-        let mut hosts: Vec<_> = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
-        let engines = hosts.iter().enumerate().map(|(index, host)| (node_id(index), host.agent_setup.engine.clone()));
+        let mut hosts: Vec<_> = (0..NODES)
+            .map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir))
+            .collect();
+        let engines = hosts
+            .iter()
+            .enumerate()
+            .map(|(index, host)| (node_id(index), host.agent_setup.engine.clone()));
         let volumes = Arc::new(SimulatedVolumes::new(engines.collect()));
         hosts.iter_mut().for_each(|host| host.manager_setup.volumes = Arc::clone(&volumes));
         let webhook = hosts[0].manager_setup.webhook.clone();
         hosts.iter_mut().for_each(|host| host.manager_setup.webhook = webhook.clone());
-        let role = |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
-        hosts[..initial_managers].iter_mut().for_each(|host| host.assigned_role = (0, Role::Manager));
-        hosts[0].manager_setup.initial_nodes = Some((1..NODES).chain([intruder::HOST_INDEX]).map(|index| (index, role(index))).collect());
+        let role =
+            |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
+        hosts[..initial_managers]
+            .iter_mut()
+            .for_each(|host| host.assigned_role = (0, Role::Manager));
+        hosts[0].manager_setup.initial_nodes = Some(
+            (1..NODES).chain([intruder::HOST_INDEX]).map(|index| (index, role(index))).collect(),
+        );
         let has_gpus = seed % GPUS_EVERY == 100;
         hosts[0].manager_setup.host_access = has_gpus.then_some(true);
         let (heal, all_active, role_changes, update) = Default::default();
@@ -158,15 +168,27 @@ impl World {
             hosts,
             initial_managers,
             rng,
-            operator: Operator { nodes: NODES, net: net.clone(), heal, all_active, role_changes, update },
+            operator: Operator {
+                nodes: NODES,
+                net: net.clone(),
+                heal,
+                all_active,
+                role_changes,
+                update,
+            },
             net,
             oracle,
             clients: Process::default(),
             clients_stop: Arc::default(),
-            intruder: (is_believed || seed.is_multiple_of(3)).then(|| (Process::default(), intruder)),
+            intruder: (is_believed || seed.is_multiple_of(3))
+                .then(|| (Process::default(), intruder)),
             has_gpus,
             has_networks: seed % 2 == 1,
-            sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
+            sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) {
+                SLOW_SYNC_MS
+            } else {
+                GOOD_SYNC_MS
+            },
             now: Duration::ZERO,
             crashes: 0,
             healed_at: None,
@@ -185,11 +207,18 @@ impl World {
         for host_index in 0..managers {
             self.boot_manager(host_index);
             let joined = Arc::clone(&self.hosts[host_index].manager_setup.joined);
-            self.until(BOOTSTRAP_TIMEOUT, "the initial managers did not join", move |_| *joined.lock().expect("the lock is not poisoned"))?;
+            self.until(BOOTSTRAP_TIMEOUT, "the initial managers did not join", move |_| {
+                *joined.lock().expect("the lock is not poisoned")
+            })?;
         }
         (0..NODES).for_each(|host_index| self.boot_agent(host_index));
-        let knows_all = |host: &Host| host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.len() == managers;
-        self.until(BOOTSTRAP_TIMEOUT, "not all agents received the manager list", |w| w.hosts.iter().all(knows_all))
+        let knows_all = |host: &Host| {
+            host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.len()
+                == managers
+        };
+        self.until(BOOTSTRAP_TIMEOUT, "not all agents received the manager list", |w| {
+            w.hosts.iter().all(knows_all)
+        })
     }
 
     fn bootstrap(&mut self) -> Result<(), String> {
@@ -208,10 +237,15 @@ impl World {
                 let net = net.clone();
                 let oracle = oracle.clone();
                 let stop = Arc::clone(&stop);
-                tokio::spawn(Client { number, managers: NODES, has_networks, net, oracle, stop }.run());
+                tokio::spawn(
+                    Client { number, managers: NODES, has_networks, net, oracle, stop }.run(),
+                );
             }
         });
-        let has_all = |w: &Self| (0..KEYS).all(|number| w.newest.service_named(&format!("{KEY_PREFIX}{number}")).is_some());
+        let has_all = |w: &Self| {
+            (0..KEYS)
+                .all(|number| w.newest.service_named(&format!("{KEY_PREFIX}{number}")).is_some())
+        };
         self.until(BOOTSTRAP_TIMEOUT, "the services were not created", has_all)
     }
 
@@ -253,7 +287,8 @@ impl World {
         Ok(())
     }
 
-    /// Logs an event for the failure report. The text is hashed, so rewording it changes the traces.
+    /// Logs an event for the failure report. The text is hashed, so rewording it changes the
+    /// traces.
     pub(crate) fn record_event(&mut self, what: String) {
         let line = format!("{:?}: {what}", self.now);
         self.oracle.add_to_trace(&line);
@@ -284,7 +319,8 @@ impl World {
                 host.manager.run(TICK);
                 host.agent.run(TICK);
                 system::set_clock_offset(0);
-                // Observe before `supervise` can stop the manager: it may be the only one that has applied the newest entry.
+                // Observe before `supervise` can stop the manager: it may be the only one that has
+                // applied the newest entry.
                 self.observe_manager(host_index)?;
                 self.supervise(host_index);
             }
@@ -308,7 +344,9 @@ impl World {
         {
             host.assigned_role = (orders.generation.index, orders.role);
         }
-        if std::mem::take(&mut *host.manager_setup.removed.lock().expect("the lock is not poisoned")) {
+        if std::mem::take(
+            &mut *host.manager_setup.removed.lock().expect("the lock is not poisoned"),
+        ) {
             // The manager exits, and a certificate renewal reveals the node's current role.
             if let Some(node) = self.newest.node(node_id(host_index)) {
                 host.assigned_role = (self.newest.applied(), node.role);
@@ -328,22 +366,41 @@ impl World {
     fn reintroduce_managers(&mut self) {
         let is_manager = |host_index: &usize| {
             let node = self.newest.node(node_id(*host_index));
-            node.is_some_and(|node| node.api.spec.role == Role::Manager && node.manager_addr.is_some())
+            node.is_some_and(|node| {
+                node.api.spec.role == Role::Manager && node.manager_addr.is_some()
+            })
         };
-        let remote = |host_index| RemoteManager { node_id: node_id(host_index), addr: addr(host_index) };
+        let remote =
+            |host_index| RemoteManager { node_id: node_id(host_index), addr: addr(host_index) };
         let managers: Vec<RemoteManager> = (0..NODES).filter(is_manager).map(remote).collect();
         if managers.is_empty() {
             return;
         }
         for host_index in 0..NODES {
             let host = &self.hosts[host_index];
-            let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
-            let has_session = running.is_some_and(|running| running.session.borrow().manager.is_some());
-            let knows_one =
-                host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.iter().any(|m| managers.contains(m));
+            let running =
+                host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
+            let has_session =
+                running.is_some_and(|running| running.session.borrow().manager.is_some());
+            let knows_one = host
+                .agent_setup
+                .persisted
+                .lock()
+                .expect("the lock is not poisoned")
+                .managers
+                .iter()
+                .any(|m| managers.contains(m));
             if host.agent.is_up() && !has_session && !knows_one {
-                self.record_event(format!("agent {host_index} knows no current manager and gets their addresses"));
-                self.hosts[host_index].agent_setup.persisted.lock().expect("the lock is not poisoned").managers.clone_from(&managers);
+                self.record_event(format!(
+                    "agent {host_index} knows no current manager and gets their addresses"
+                ));
+                self.hosts[host_index]
+                    .agent_setup
+                    .persisted
+                    .lock()
+                    .expect("the lock is not poisoned")
+                    .managers
+                    .clone_from(&managers);
                 self.hosts[host_index].agent.crash();
                 self.boot_agent(host_index);
             }
@@ -368,8 +425,17 @@ impl World {
         // As in the daemon, the id is random, so that a sender cannot guess it.
         let raft_id = self.rng.next() >> 1 | 1;
         let host = &mut self.hosts[host_index];
-        let known = host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.iter().map(|m| m.addr.clone()).collect();
-        (host.manager_setup.raft_id, host.manager_setup.join, host.manager_setup.initial_nodes) = (raft_id, known, None);
+        let known = host
+            .agent_setup
+            .persisted
+            .lock()
+            .expect("the lock is not poisoned")
+            .managers
+            .iter()
+            .map(|m| m.addr.clone())
+            .collect();
+        (host.manager_setup.raft_id, host.manager_setup.join, host.manager_setup.initial_nodes) =
+            (raft_id, known, None);
         // Any manager issues the certificate after it has caught up.
         host.manager_setup.certificate_from = StateIndex { epoch: 0, index: self.newest.applied() };
         host.is_member = true;
@@ -388,7 +454,12 @@ impl World {
                 let state = states.borrow().clone();
                 checks::check(&self.newest, &state)?;
                 let engines = self.hosts.iter().map(|host| &host.agent_setup.engine);
-                trouble::check_change(&self.newest, &state, &self.hosts[0].manager_setup.webhook, engines)?;
+                trouble::check_change(
+                    &self.newest,
+                    &state,
+                    &self.hosts[0].manager_setup.webhook,
+                    engines,
+                )?;
                 deployer::check_user_data(&self.newest, &state)?;
                 deployer_backups::check_retention(&self.newest, &state)?;
                 self.newest = state;
@@ -399,10 +470,14 @@ impl World {
 
     fn check(&mut self) -> Result<(), String> {
         for host in &mut self.hosts {
-            let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
+            let running =
+                host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
             if let Some(generation) = running.map(|running| running.worker.generation()) {
                 if generation < host.generation {
-                    return Err(format!("node {} went back from {:?} to {generation:?}", host.manager_setup.host_index, host.generation));
+                    return Err(format!(
+                        "node {} went back from {:?} to {generation:?}",
+                        host.manager_setup.host_index, host.generation
+                    ));
                 }
                 host.generation = generation;
             }
@@ -419,32 +494,47 @@ impl World {
             host.agent_setup.engine.violation().map_or(Ok(()), Err)?;
         }
         self.volumes.observe_sessions(&self.newest, |node| {
-            (0..NODES).find(|index| node_id(*index) == node).map_or(0, |index| self.hosts[index].generation.index)
+            (0..NODES)
+                .find(|index| node_id(*index) == node)
+                .map_or(0, |index| self.hosts[index].generation.index)
         });
         self.volumes.observe_restores(&self.newest);
         whole_stack::run_containers(self)?;
         self.oracle.violation().map_or(Ok(()), Err)
     }
 
-    /// Checks that the cluster state asked for the stop. Losing managers or links must never stop a container.
+    /// Checks that the cluster state asked for the stop. Losing managers or links must never stop a
+    /// container.
     fn check_stop_was_desired(&self, host_index: usize, task: TaskId) -> Result<(), String> {
         match self.newest.task(task) {
             Some(known) if known.primary.is_some() => sidecars::check_stop(self, host_index, known),
-            Some(known) if known.desired_state <= TaskState::Running && !known.status.state.is_terminal() => {
-                Err(format!("node {host_index} stopped the container of task {task}, whose desired state is {}", known.desired_state))
+            Some(known)
+                if known.desired_state <= TaskState::Running
+                    && !known.status.state.is_terminal() =>
+            {
+                Err(format!(
+                    "node {host_index} stopped the container of task {task}, whose desired state is {}",
+                    known.desired_state
+                ))
             }
             _ => Ok(()),
         }
     }
 
-    fn until(&mut self, timeout: Duration, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<(), String> {
+    fn until(
+        &mut self,
+        timeout: Duration,
+        what: &str,
+        mut holds: impl FnMut(&Self) -> bool,
+    ) -> Result<(), String> {
         let end = self.now + timeout;
         while !holds(self) {
             if self.now >= end {
                 return Err(format!("{what} within {timeout:?}"));
             }
             self.step()?;
-            let is_over_due = self.healed_at.is_some_and(|healed| self.now >= healed + REINTRODUCE_AFTER);
+            let is_over_due =
+                self.healed_at.is_some_and(|healed| self.now >= healed + REINTRODUCE_AFTER);
             if is_over_due && self.now.subsec_millis() == 0 {
                 self.reintroduce_managers();
             }
@@ -469,10 +559,14 @@ impl World {
         self.healed_at = Some(self.now);
         self.intruder = None;
         self.end_faults();
-        self.until(HEAL_TIMEOUT, "no leader", |w| w.running().iter().any(|r| r.store.leadership().borrow().is_own()))?;
+        self.until(HEAL_TIMEOUT, "no leader", |w| {
+            w.running().iter().any(|r| r.store.leadership().borrow().is_own())
+        })?;
         self.operator.heal.store(true, Ordering::Relaxed);
         let all_active = Arc::clone(&self.operator.all_active);
-        self.until(HEAL_TIMEOUT, "the operator cannot make all nodes active", |_| all_active.load(Ordering::Relaxed))?;
+        self.until(HEAL_TIMEOUT, "the operator cannot make all nodes active", |_| {
+            all_active.load(Ordering::Relaxed)
+        })?;
         // The clients keep running until their writes succeed again.
         let (before, _) = self.oracle.counts();
         self.until(HEAL_TIMEOUT, "writes do not work again", |w| w.oracle.counts().0 > before + 5)?;
@@ -500,9 +594,11 @@ impl World {
             // The other managers would have no quorum.
             return Ok(());
         }
-        // Exempt the nodes that are connected to this manager. With the short simulated heartbeat period, the leader marks them as down
-        // before the isolated manager redirects them.
-        let others: Vec<usize> = (0..NODES).filter(|other| *other != host_index && !self.has_session_with(*other, host_index)).collect();
+        // Exempt the nodes that are connected to this manager. With the short simulated heartbeat
+        // period, the leader marks them as down before the isolated manager redirects them.
+        let others: Vec<usize> = (0..NODES)
+            .filter(|other| *other != host_index && !self.has_session_with(*other, host_index))
+            .collect();
         self.skew_clock(host_index);
         // The host may be isolated, and then keeps routing to stopped tasks until it reconnects.
         self.is_fault_free = false;
@@ -514,7 +610,9 @@ impl World {
                 node.is_none_or(|node| node.api.status.state != NodeState::Ready)
             };
             if let Some(other) = others.iter().find(is_down) {
-                return Err(format!("only the clock of host {host_index} is wrong, and node {other} is down"));
+                return Err(format!(
+                    "only the clock of host {host_index} is wrong, and node {other} is down"
+                ));
             }
         }
         self.update_service()?;
@@ -524,8 +622,15 @@ impl World {
     }
 
     fn has_session_with(&self, host_index: usize, manager: usize) -> bool {
-        let running = self.hosts[host_index].agent_setup.running.lock().expect("the lock is not poisoned").clone();
-        running.is_some_and(|running| running.session.borrow().manager.as_deref() == Some(&addr(manager)))
+        let running = self.hosts[host_index]
+            .agent_setup
+            .running
+            .lock()
+            .expect("the lock is not poisoned")
+            .clone();
+        running.is_some_and(|running| {
+            running.session.borrow().manager.as_deref() == Some(&addr(manager))
+        })
     }
 
     fn converge(&mut self) -> Result<(), String> {
@@ -534,12 +639,25 @@ impl World {
     }
 
     fn running(&self) -> Vec<RunningManager> {
-        self.hosts.iter().filter_map(|p| p.manager_setup.running.lock().expect("the lock is not poisoned").clone()).collect()
+        self.hosts
+            .iter()
+            .filter_map(|p| {
+                p.manager_setup.running.lock().expect("the lock is not poisoned").clone()
+            })
+            .collect()
     }
 }
 
 impl Host {
-    fn new(host_index: usize, bug: Option<Bug>, rng: &mut Rng, net: &Net, oracle: &Oracle, addresses: &Addresses, dir: &Path) -> Self {
+    fn new(
+        host_index: usize,
+        bug: Option<Bug>,
+        rng: &mut Rng,
+        net: &Net,
+        oracle: &Oracle,
+        addresses: &Addresses,
+        dir: &Path,
+    ) -> Self {
         let host_dir = dir.join(host_index.to_string());
         std::fs::create_dir_all(&host_dir).expect("a directory");
         let (local_manager, local_manager_rx) = watch::channel(vec![]);
@@ -570,7 +688,10 @@ impl Host {
             engine: Engine::new(Arc::clone(addresses)),
             kernel: Kernel::default(),
             task_nano_cpus: Arc::default(),
-            persisted: Arc::new(Mutex::new(PersistedState { managers: vec![founder], ..PersistedState::default() })),
+            persisted: Arc::new(Mutex::new(PersistedState {
+                managers: vec![founder],
+                ..PersistedState::default()
+            })),
             local_manager: local_manager_rx,
             running: Arc::default(),
             stops_on_session_loss: bug == Some(Bug::NervousAgent),

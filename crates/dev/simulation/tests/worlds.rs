@@ -1,4 +1,5 @@
-//! Checks that 200 seeds pass, that a seed is deterministic, and that injected bugs are detected. `make test-long` runs 1,000 seeds.
+//! Checks that 200 seeds pass, that a seed is deterministic, and that injected bugs are detected.
+//! `make test-long` runs 1,000 seeds.
 
 use std::ops::Range;
 use std::process::{Command, Output};
@@ -9,13 +10,18 @@ const SEEDS_WITH_BUG: u64 = 30;
 /// Runs one seed at a time, because the tests run in parallel.
 fn simulate(args: &[&str]) -> Output {
     // `scripts/test.sh` provides an optimized binary.
-    let optimized = std::env::var_os("SWARM_BIN_DIR").map(|dir| std::path::Path::new(&dir).join("swarm-simulation"));
+    let optimized = std::env::var_os("SWARM_BIN_DIR")
+        .map(|dir| std::path::Path::new(&dir).join("swarm-simulation"));
     let program = optimized.unwrap_or_else(|| env!("CARGO_BIN_EXE_swarm-simulation").into());
     Command::new(program).args(["--jobs", "1"]).args(args).output().expect("the simulation starts")
 }
 
 fn output_text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 #[track_caller]
@@ -97,7 +103,8 @@ fn distant_managers_keep_their_leader_and_replace_a_dead_one() {
 /// Asserts that a seed fails with one of `words` in its output.
 #[track_caller]
 fn assert_detected(bug: &str, words: &[&str]) {
-    let output = simulate(&["--seeds", &format!("0..{SEEDS_WITH_BUG}"), "--bug", bug, "--until-failure"]);
+    let output =
+        simulate(&["--seeds", &format!("0..{SEEDS_WITH_BUG}"), "--bug", bug, "--until-failure"]);
     let text = output_text(&output);
     assert!(!output.status.success(), "no world noticed the fault {bug}: {text}");
     assert!(words.iter().any(|word| text.contains(word)), "{bug} was not what failed: {text}");
@@ -106,10 +113,18 @@ fn assert_detected(bug: &str, words: &[&str]) {
 #[test]
 #[ignore = "needs an optimized build"]
 fn detects_a_disk_that_loses_synced_writes() {
-    // The clients, openraft's assertions or the comparison of applied entries and of task states may detect it first.
+    // The clients, openraft's assertions or the comparison of applied entries and of task states
+    // may detect it first.
     assert_detected(
         "lying-disk",
-        &["which was stored or seen before", "is not linearizable", "openraft", "both lead in term", "applied", "went back from"],
+        &[
+            "which was stored or seen before",
+            "is not linearizable",
+            "openraft",
+            "both lead in term",
+            "applied",
+            "went back from",
+        ],
     );
 }
 
@@ -128,8 +143,14 @@ fn detects_stale_reads() {
 #[test]
 #[ignore = "needs an optimized build"]
 fn detects_trust_in_a_demoted_managers_certificate() {
-    let words =
-        ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "openraft", "applied"];
+    let words = [
+        "which was stored or seen before",
+        "is not linearizable",
+        "was reported by another node",
+        "no leader",
+        "openraft",
+        "applied",
+    ];
     assert_detected("believed-certificate", &words);
 }
 

@@ -25,7 +25,8 @@ pub const METRICS_PORT: u16 = 9324;
 /// The settings of an agent. The defaults suit a host with one agent.
 #[derive(Debug, Clone)]
 pub struct AgentOptions {
-    /// Names the state directory, socket and log, so that one host can run several agents. The default is `swarm`.
+    /// Names the state directory, socket and log, so that one host can run several agents. The
+    /// default is `swarm`.
     pub name: String,
     /// The hostname that the node reports. The default is the host's.
     pub hostname: Option<String>,
@@ -33,11 +34,13 @@ pub struct AgentOptions {
     pub labels: Vec<String>,
     /// The address of the engine. The default is the host's.
     pub docker_host: Option<String>,
-    /// Whether a full disk may make the agent remove images. The default is no, because the hosts share the disk of the machine.
+    /// Whether a full disk may make the agent remove images. The default is no, because the hosts
+    /// share the disk of the machine.
     pub image_gc: bool,
     pub extra_args: Vec<String>,
     pub env: Vec<(String, String)>,
-    /// The directory of `swarm-agent` and of the programs that it starts. The default is [`bin_dir`].
+    /// The directory of `swarm-agent` and of the programs that it starts. The default is
+    /// [`bin_dir`].
     pub bin_dir: Option<PathBuf>,
 }
 
@@ -57,10 +60,14 @@ impl Default for AgentOptions {
 }
 
 impl AgentOptions {
-    /// Serves the metrics, and also the API on its default socket, as `examples/observability` needs.
+    /// Serves the metrics, and also the API on its default socket, as `examples/observability`
+    /// needs.
     #[must_use]
     pub fn with_metrics() -> Self {
-        let extra_args = vec![format!("--metrics-addr=tcp://0.0.0.0:{METRICS_PORT}"), "--host=unix:///run/swarm/swarm.sock".into()];
+        let extra_args = vec![
+            format!("--metrics-addr=tcp://0.0.0.0:{METRICS_PORT}"),
+            "--host=unix:///run/swarm/swarm.sock".into(),
+        ];
         Self { extra_args, ..Self::default() }
     }
 }
@@ -86,7 +93,8 @@ struct RunningAgent {
 impl AgentProcess {
     /// Starts an agent and waits until its socket responds. The error includes the end of its log.
     pub fn start(host: &Arc<Host>, options: AgentOptions) -> Result<Self> {
-        let agent = Self { host: Arc::clone(host), options, running: Mutex::new(None), persistent: false };
+        let agent =
+            Self { host: Arc::clone(host), options, running: Mutex::new(None), persistent: false };
         agent.start_again()?;
         Ok(agent)
     }
@@ -126,7 +134,12 @@ impl AgentProcess {
         command
             .arg("--state-dir")
             .arg(self.state_dir())
-            .args(["--host", &self.url(), "--docker-host", &self.options.docker_host.clone().unwrap_or_else(|| self.host.docker_url())])
+            .args([
+                "--host",
+                &self.url(),
+                "--docker-host",
+                &self.options.docker_host.clone().unwrap_or_else(|| self.host.docker_url()),
+            ])
             .arg("--manager-bin")
             .arg(bin_dir.join("swarm-manager"));
         if let Some(hostname) = &self.options.hostname {
@@ -140,7 +153,9 @@ impl AgentProcess {
         }
         // As in the systemd unit.
         command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
-        command.args(&self.options.extra_args).envs(self.options.env.iter().map(|(name, value)| (name, value)));
+        command
+            .args(&self.options.extra_args)
+            .envs(self.options.env.iter().map(|(name, value)| (name, value)));
         Ok(command)
     }
 
@@ -190,7 +205,12 @@ impl AgentProcess {
             return Err(error.context(format!("after {signal}:\n{}", tail(&self.log(), 30))));
         }
         let status = running.child.wait()?;
-        ensure!(status.success(), "after {signal} the agent of {} exited with {status}:\n{}", self.host.name(), tail(&self.log(), 30));
+        ensure!(
+            status.success(),
+            "after {signal} the agent of {} exited with {status}:\n{}",
+            self.host.name(),
+            tail(&self.log(), 30)
+        );
         Ok(())
     }
 
@@ -215,16 +235,22 @@ impl AgentProcess {
         process.filter(Process::alive)
     }
 
-    /// Finds this agent's manager process by binary name and state directory. This also works after the agent has exited.
+    /// Finds this agent's manager process by binary name and state directory. This also works after
+    /// the agent has exited.
     #[must_use]
     pub fn manager(&self) -> Option<Process> {
         let state_dir = self.state_dir().display().to_string();
-        // Matches the directory and paths below it, but not the directory of an agent with a longer name.
-        let is_state_path = |word: &String| word.split_once(&state_dir).is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with('/'));
-        self.host
-            .processes()
-            .into_iter()
-            .find(|process| process.program() == "swarm-manager" && !process.zombie && process.args.iter().any(is_state_path))
+        // Matches the directory and paths below it, but not the directory of an agent with a longer
+        // name.
+        let is_state_path = |word: &String| {
+            word.split_once(&state_dir)
+                .is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with('/'))
+        };
+        self.host.processes().into_iter().find(|process| {
+            process.program() == "swarm-manager"
+                && !process.zombie
+                && process.args.iter().any(is_state_path)
+        })
     }
 
     pub fn api(&self, request: &Request) -> Result<Response> {

@@ -22,7 +22,9 @@ impl Layer {
 
     pub(crate) fn symlink(&mut self, path: &str, target: &str) -> Result<()> {
         let mut header = header(tar::EntryType::Symlink, 0o777, 0);
-        self.0.append_link(&mut header, path, target).with_context(|| format!("could not add {path}"))
+        self.0
+            .append_link(&mut header, path, target)
+            .with_context(|| format!("could not add {path}"))
     }
 
     pub(crate) fn finish(self) -> Result<Vec<u8>> {
@@ -31,7 +33,9 @@ impl Layer {
 
     fn add(&mut self, kind: tar::EntryType, path: &str, mode: u32, content: &[u8]) -> Result<()> {
         let mut header = header(kind, mode, content.len());
-        self.0.append_data(&mut header, path, content).with_context(|| format!("could not add {path}"))
+        self.0
+            .append_data(&mut header, path, content)
+            .with_context(|| format!("could not add {path}"))
     }
 }
 

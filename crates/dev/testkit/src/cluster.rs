@@ -32,7 +32,8 @@ pub enum Role {
 
 /// A testbed with one agent on each host.
 ///
-/// Hosts are numbered from 1. A failed [`Cluster::until`] and a panic both show the end of every daemon's log.
+/// Hosts are numbered from 1. A failed [`Cluster::until`] and a panic both show the end of every
+/// daemon's log.
 #[derive(Debug)]
 pub struct Cluster {
     // The order of the fields matters: the agents are dropped before the testbed.
@@ -54,27 +55,41 @@ impl Cluster {
 
     /// Like [`Cluster::on`], with the given options for the agent of each host.
     pub fn with_options(testbed: Testbed, options: impl Fn(&Host) -> AgentOptions) -> Result<Self> {
-        let agents = testbed.hosts().iter().map(|host| AgentProcess::start(host, options(host))).collect::<Result<_>>()?;
+        let agents = testbed
+            .hosts()
+            .iter()
+            .map(|host| AgentProcess::start(host, options(host)))
+            .collect::<Result<_>>()?;
         Ok(Self { agents, injectors: Vec::new(), testbed })
     }
 
-    /// Like [`Cluster::on`], but [faults](Cluster::faults) can be injected into the agents and managers.
+    /// Like [`Cluster::on`], but [faults](Cluster::faults) can be injected into the agents and
+    /// managers.
     pub fn with_faults(testbed: Testbed) -> Result<Self> {
-        let injectors: Vec<_> = testbed.hosts().iter().map(|host| FaultInjector::new(host.dir())).collect::<Result<_>>()?;
+        let injectors: Vec<_> = testbed
+            .hosts()
+            .iter()
+            .map(|host| FaultInjector::new(host.dir()))
+            .collect::<Result<_>>()?;
         let start = |(host, injector): (_, &FaultInjector)| {
-            AgentProcess::start(host, AgentOptions { env: injector.env(), ..AgentOptions::default() })
+            AgentProcess::start(
+                host,
+                AgentOptions { env: injector.env(), ..AgentOptions::default() },
+            )
         };
         let agents = testbed.hosts().iter().zip(&injectors).map(start).collect::<Result<_>>()?;
         Ok(Self { agents, injectors, testbed })
     }
 
-    /// Returns the fault injector of a host's agent and manager. Panics unless the cluster comes from [`Cluster::with_faults`].
+    /// Returns the fault injector of a host's agent and manager. Panics unless the cluster comes
+    /// from [`Cluster::with_faults`].
     #[must_use]
     pub fn faults(&self, number: u8) -> &FaultInjector {
         &self.injectors[usize::from(number) - 1]
     }
 
-    /// Creates a swarm and waits until all nodes are ready. The first `managers` hosts are managers, the others are workers.
+    /// Creates a swarm and waits until all nodes are ready. The first `managers` hosts are
+    /// managers, the others are workers.
     pub fn formed(managers: u8, workers: u8) -> Result<Self> {
         Self::up(managers + workers)?.form(managers, workers)
     }
@@ -159,8 +174,14 @@ impl Cluster {
             let ready = ready.count();
             let total = nodes.len();
             ensure!(ready == expected, "{ready} of {total} nodes are ready, not {expected}");
-            let reachable = nodes.iter().filter(|node| node["ManagerStatus"]["Reachability"] == "reachable").count();
-            ensure!(reachable == usize::from(managers), "{reachable} managers are reachable, not {managers}");
+            let reachable = nodes
+                .iter()
+                .filter(|node| node["ManagerStatus"]["Reachability"] == "reachable")
+                .count();
+            ensure!(
+                reachable == usize::from(managers),
+                "{reachable} managers are reachable, not {managers}"
+            );
             Ok(())
         })
     }
@@ -179,7 +200,8 @@ impl Cluster {
         self.agent(number).api(request)
     }
 
-    /// Sends a request to each agent in turn and returns the first successful response as JSON. Any available manager may serve it.
+    /// Sends a request to each agent in turn and returns the first successful response as JSON. Any
+    /// available manager may serve it.
     pub fn query(&self, request: &Request) -> Result<Value> {
         let mut errors = String::new();
         for agent in &self.agents {
@@ -213,12 +235,20 @@ impl Cluster {
     /// Returns the tasks of a service whose observed and desired states are running.
     pub fn running_tasks(&self, service: &str) -> Result<Vec<Value>> {
         let mut tasks = self.tasks(service)?;
-        tasks.retain(|task| task["DesiredState"] == "running" && task["Status"]["State"] == "running");
+        tasks.retain(|task| {
+            task["DesiredState"] == "running" && task["Status"]["State"] == "running"
+        });
         Ok(tasks)
     }
 
-    /// Waits until a service has exactly `count` running tasks and `count` running containers, and returns the tasks.
-    pub fn wait_running(&self, service: &str, count: usize, timeout: Duration) -> Result<Vec<Value>> {
+    /// Waits until a service has exactly `count` running tasks and `count` running containers, and
+    /// returns the tasks.
+    pub fn wait_running(
+        &self,
+        service: &str,
+        count: usize,
+        timeout: Duration,
+    ) -> Result<Vec<Value>> {
         self.until(&format!("{count} tasks of {service}"), timeout, || {
             let tasks = self.running_tasks(service)?;
             if tasks.len() != count {
@@ -231,7 +261,8 @@ impl Cluster {
         })
     }
 
-    /// Returns the host number and id of each running container of a service. Skips hosts whose dockerd is down.
+    /// Returns the host number and id of each running container of a service. Skips hosts whose
+    /// dockerd is down.
     pub fn containers(&self, service: &str) -> Result<Vec<(u8, String)>> {
         let label = format!("com.docker.swarm.service.name={service}");
         let filters = json!({"label": [label]}).to_string();
@@ -247,7 +278,12 @@ impl Cluster {
     }
 
     /// Like [`until`](crate::until), but the error includes the end of every daemon's log.
-    pub fn until<T>(&self, what: &str, timeout: Duration, probe: impl FnMut() -> Result<T>) -> Result<T> {
+    pub fn until<T>(
+        &self,
+        what: &str,
+        timeout: Duration,
+        probe: impl FnMut() -> Result<T>,
+    ) -> Result<T> {
         // The reason comes before the logs, where it is easy to find.
         wait::until(what, timeout, probe).map_err(|error| anyhow!("{error:#}\n{}", self.logs()))
     }
@@ -266,14 +302,16 @@ impl Cluster {
         text
     }
 
-    /// Keeps the agents of a [persistent testbed](Testbed::up_persistent) running after this process exits.
+    /// Keeps the agents of a [persistent testbed](Testbed::up_persistent) running after this
+    /// process exits.
     pub fn persist(mut self) {
         for agent in &mut self.agents {
             agent.persist();
         }
     }
 
-    /// Lists the dockerd and agent logs in each host's directory, and the manager log in each state directory.
+    /// Lists the dockerd and agent logs in each host's directory, and the manager log in each state
+    /// directory.
     fn log_files(&self) -> Vec<PathBuf> {
         let hosts = self.testbed.hosts().iter().map(|host| host.dir().to_owned());
         let states = self.agents.iter().map(AgentProcess::state_dir);

@@ -10,8 +10,8 @@ use anyhow::{Context, Result};
 
 use crate::process::{self, Process};
 
-/// Returns the directory with `swarm`, `swarm-agent` and `swarm-manager`: `SWARM_BIN_DIR`, or else the build directory of the running
-/// binary. Fails if they are not built.
+/// Returns the directory with `swarm`, `swarm-agent` and `swarm-manager`: `SWARM_BIN_DIR`, or else
+/// the build directory of the running binary. Fails if they are not built.
 pub fn bin_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("SWARM_BIN_DIR") {
         return Ok(dir.into());
@@ -27,10 +27,14 @@ pub fn bin_dir() -> Result<PathBuf> {
 
 /// Starts a background process in its own session, with no input and its output appended to `log`.
 ///
-/// The kernel divides CPU time among sessions first, see sched(7). In the session of the tests, all agents together would get the share
-/// of one container, and miss their deadlines.
+/// The kernel divides CPU time among sessions first, see sched(7). In the session of the tests, all
+/// agents together would get the share of one container, and miss their deadlines.
 pub(crate) fn spawn_daemon(mut command: Command, log: &Path) -> Result<Child> {
-    let file = OpenOptions::new().create(true).append(true).open(log).with_context(|| format!("could not open {}", log.display()))?;
+    let file = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(log)
+        .with_context(|| format!("could not open {}", log.display()))?;
     // SAFETY: `setsid` is async-signal-safe, and the closure allocates nothing.
     unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
     command.stdin(Stdio::null()).stdout(File::try_clone(&file)?).stderr(file);

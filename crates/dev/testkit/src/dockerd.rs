@@ -28,12 +28,14 @@ pub(crate) struct Dockerd {
 }
 
 impl Dockerd {
-    /// Starts dockerd on a host and waits until it responds. `binaries` is a directory with the binaries of another engine version.
+    /// Starts dockerd on a host and waits until it responds. `binaries` is a directory with the
+    /// binaries of another engine version.
     pub(crate) fn start(host: &Host, binaries: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
         let dir = host.dir();
         let config = dir.join("daemon.json");
         fs::write(&config, "{}")?;
-        // A killed dockerd leaves its PID file behind, and another process may have that PID by now.
+        // A killed dockerd leaves its PID file behind, and another process may have that PID by
+        // now.
         drop(fs::remove_file(dir.join("run/docker.pid")));
 
         let mut command = host.command("dockerd");
@@ -97,7 +99,11 @@ impl Dockerd {
 /// Chooses overlay2 if the kernel supports it and the testbed directory is not on overlayfs itself.
 fn storage_driver() -> &'static str {
     let known = fs::read_to_string("/proc/filesystems").unwrap_or_default();
-    let on_overlay =
-        nix::sys::statfs::statfs(&std::env::temp_dir()).is_ok_and(|fs| fs.filesystem_type() == nix::sys::statfs::OVERLAYFS_SUPER_MAGIC);
-    if known.split_whitespace().any(|word| word == "overlay") && !on_overlay { "overlay2" } else { "vfs" }
+    let on_overlay = nix::sys::statfs::statfs(&std::env::temp_dir())
+        .is_ok_and(|fs| fs.filesystem_type() == nix::sys::statfs::OVERLAYFS_SUPER_MAGIC);
+    if known.split_whitespace().any(|word| word == "overlay") && !on_overlay {
+        "overlay2"
+    } else {
+        "vfs"
+    }
 }

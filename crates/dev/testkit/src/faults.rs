@@ -1,4 +1,5 @@
-//! Injects a wrong clock, slow or failing syncs, or a kernel without WireGuard into running processes.
+//! Injects a wrong clock, slow or failing syncs, or a kernel without WireGuard into running
+//! processes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -13,7 +14,8 @@ use crate::output::run;
 const LIBRARY: &str = "faults.so";
 const SETTINGS: &str = "faults.settings";
 
-/// Injects faults into all processes that were started with [`FaultInjector::env`], and into their children.
+/// Injects faults into all processes that were started with [`FaultInjector::env`], and into their
+/// children.
 #[derive(Debug)]
 pub struct FaultInjector {
     dir: PathBuf,
@@ -22,7 +24,8 @@ pub struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// Compiles the preload library in `dir`, which needs a C compiler. No fault is active at first.
+    /// Compiles the preload library in `dir`, which needs a C compiler. No fault is active at
+    /// first.
     pub fn new(dir: &Path) -> Result<Self> {
         fs::write(dir.join("faults.c"), include_str!("faults.c"))?;
         let mut compile = Command::new("cc");
@@ -36,7 +39,8 @@ impl FaultInjector {
     /// Returns the environment variables that enable fault injection in a process.
     #[must_use]
     pub fn env(&self) -> Vec<(String, String)> {
-        let variable = |name: &str, file| (name.to_owned(), self.dir.join(file).display().to_string());
+        let variable =
+            |name: &str, file| (name.to_owned(), self.dir.join(file).display().to_string());
         vec![variable("LD_PRELOAD", LIBRARY), variable("SWARM_FAULTS", SETTINGS)]
     }
 

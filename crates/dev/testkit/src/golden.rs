@@ -19,7 +19,8 @@ impl GoldenSet {
     /// Returns the sets of all releases. Fails if there is none.
     pub fn all() -> Result<Vec<Self>> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden");
-        let dirs = fs::read_dir(&root)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
+        let dirs =
+            fs::read_dir(&root)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
         let sets: Vec<_> = dirs.map(|dir| Self { dir }).collect();
         ensure!(!sets.is_empty(), "{} has no release", root.display());
         Ok(sets)
@@ -36,22 +37,33 @@ impl GoldenSet {
         self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// Checks that a JSON file of the agent has content, and that `reencode` keeps all of it, for all releases.
-    pub fn expect_agent_file(name: &str, reencode: impl Fn(&str) -> serde_json::Result<Value>) -> Result<()> {
+    /// Checks that a JSON file of the agent has content, and that `reencode` keeps all of it, for
+    /// all releases.
+    pub fn expect_agent_file(
+        name: &str,
+        reencode: impl Fn(&str) -> serde_json::Result<Value>,
+    ) -> Result<()> {
         Self::all()?.iter().try_for_each(|golden| {
             let location = format!("{name} of {}", golden.release());
             let mut command = Command::new("tar");
             command.arg("-xzOf").arg(golden.path("agent.tar.gz")).arg(name);
             let text = run(command)?.ok()?;
             ensure!(!["{}", "[]"].contains(&text.trim()), "{location} is empty");
-            expect_subset(&serde_json::from_str(&text)?, &reencode(&text).context(location.clone())?, &location)
+            expect_subset(
+                &serde_json::from_str(&text)?,
+                &reencode(&text).context(location.clone())?,
+                &location,
+            )
         })
     }
 
     /// Reads a text file without its last line feed.
     pub fn read_text(&self, name: &str) -> Result<String> {
         let path = self.path(name);
-        Ok(fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?.trim_end().to_owned())
+        Ok(fs::read_to_string(&path)
+            .with_context(|| format!("could not read {}", path.display()))?
+            .trim_end()
+            .to_owned())
     }
 
     /// Extracts the state directory of `manager` or `agent`.
@@ -73,21 +85,36 @@ impl GoldenSet {
 
     /// Checks that a response has all recorded fields.
     pub fn expect_extension_response(&self, path: &str, response: &Value) -> Result<()> {
-        expect_subset(&self.extension_responses()?[path], response, &format!("{path} of {}", self.release()))
+        expect_subset(
+            &self.extension_responses()?[path],
+            response,
+            &format!("{path} of {}", self.release()),
+        )
     }
 
-    /// Checks that a response to `GET /{kind}` has the recorded objects. It may have additional fields, and differ in the `ignored` ones.
+    /// Checks that a response to `GET /{kind}` has the recorded objects. It may have additional
+    /// fields, and differ in the `ignored` ones.
     pub fn expect_objects(&self, kind: &str, response: Value, ignored: &[&str]) -> Result<()> {
         let expected = self.objects(kind)?;
         let actual = into_list(response);
         let location = self.path(kind).display().to_string();
-        ensure!(actual.len() == expected.len(), "{location}: {} objects, not {}", actual.len(), expected.len());
+        ensure!(
+            actual.len() == expected.len(),
+            "{location}: {} objects, not {}",
+            actual.len(),
+            expected.len()
+        );
         let id_field = if kind == "networks" { "Id" } else { "ID" };
         for mut object in expected {
             let location = format!("{location}/{}", object[id_field]);
-            let actual =
-                actual.iter().find(|other| other[id_field] == object[id_field]).with_context(|| format!("{location} is missing"))?;
-            object.as_object_mut().context("not an object")?.retain(|field, _| !ignored.contains(&field.as_str()));
+            let actual = actual
+                .iter()
+                .find(|other| other[id_field] == object[id_field])
+                .with_context(|| format!("{location} is missing"))?;
+            object
+                .as_object_mut()
+                .context("not an object")?
+                .retain(|field, _| !ignored.contains(&field.as_str()));
             expect_subset(&object, actual, &location)?;
         }
         Ok(())
@@ -103,14 +130,21 @@ fn into_list(value: Value) -> Vec<Value> {
 
 fn expect_subset(expected: &Value, actual: &Value, location: &str) -> Result<()> {
     match (expected, actual) {
-        (Value::Object(fields), Value::Object(_)) => {
-            fields.iter().try_for_each(|(name, value)| expect_subset(value, &actual[name], &format!("{location}/{name}")))
-        }
+        (Value::Object(fields), Value::Object(_)) => fields.iter().try_for_each(|(name, value)| {
+            expect_subset(value, &actual[name], &format!("{location}/{name}"))
+        }),
         (Value::Array(expected), Value::Array(actual)) if expected.len() == actual.len() => {
-            expected.iter().zip(actual).try_for_each(|(expected, actual)| expect_subset(expected, actual, location))
+            expected
+                .iter()
+                .zip(actual)
+                .try_for_each(|(expected, actual)| expect_subset(expected, actual, location))
         }
         // jq records `0.0` as `0`.
-        (Value::Number(expected), Value::Number(actual)) if expected.as_f64() == actual.as_f64() => Ok(()),
+        (Value::Number(expected), Value::Number(actual))
+            if expected.as_f64() == actual.as_f64() =>
+        {
+            Ok(())
+        }
         _ => {
             ensure!(expected == actual, "{location} should be {expected}, is {actual}");
             Ok(())

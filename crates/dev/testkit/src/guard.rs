@@ -14,7 +14,8 @@ use crate::output::run;
 const SWEEP_SCRIPT: &str = include_str!("scripts/sweep.sh");
 const GUARD_SCRIPT: &str = include_str!("scripts/guard.sh");
 
-/// Every process of a testbed has this variable, set to the testbed's directory. The sweep finds the processes by it.
+/// Every process of a testbed has this variable, set to the testbed's directory. The sweep finds
+/// the processes by it.
 pub(crate) const TESTBED_VARIABLE: &str = "SWARM_BED";
 /// This file marks the directory of a persistent testbed, and holds its label.
 pub(crate) const PERSISTENT_MARKER: &str = "kept";
@@ -29,8 +30,8 @@ impl Guard {
         fs::write(testbed_dir.join("sweep.sh"), SWEEP_SCRIPT)?;
         let script = testbed_dir.join("guard.sh");
         fs::write(&script, GUARD_SCRIPT)?;
-        // The guard has its own process group, so that it survives signals to the test's group. It runs in `/`, so that it keeps no
-        // directory busy.
+        // The guard has its own process group, so that it survives signals to the test's group. It
+        // runs in `/`, so that it keeps no directory busy.
         let mut child = Command::new("sh")
             .process_group(0)
             .arg(&script)
@@ -92,7 +93,9 @@ pub(crate) fn lock_base(base: &Path) -> Result<Flock<File>> {
     fs::create_dir_all(base).with_context(|| format!("could not create {}", base.display()))?;
     let path = base.join("lock");
     let file = File::create(&path).with_context(|| format!("could not open {}", path.display()))?;
-    Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error).with_context(|| format!("could not lock {}", path.display()))
+    Flock::lock(file, FlockArg::LockExclusive)
+        .map_err(|(_, error)| error)
+        .with_context(|| format!("could not lock {}", path.display()))
 }
 
 /// Returns the directory that holds all testbeds of this machine.

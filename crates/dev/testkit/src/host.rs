@@ -31,7 +31,8 @@ pub const HTTP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A host with its own namespaces, `/run`, dockerd and address on the switch.
 ///
-/// Paths under [`Host::dir`] are the same inside and outside the host. [`Host::power_off`] preserves the disk but not `/run`.
+/// Paths under [`Host::dir`] are the same inside and outside the host. [`Host::power_off`]
+/// preserves the disk but not `/run`.
 #[derive(Debug)]
 pub struct Host {
     number: u8,
@@ -55,7 +56,12 @@ struct HostProcesses {
 }
 
 impl Host {
-    pub(crate) fn new(number: u8, testbed_name: &str, testbed_dir: &Path, switch: Arc<Switch>) -> Self {
+    pub(crate) fn new(
+        number: u8,
+        testbed_name: &str,
+        testbed_dir: &Path,
+        switch: Arc<Switch>,
+    ) -> Self {
         let hostname = format!("h{number}");
         Self {
             number,
@@ -132,25 +138,39 @@ impl Host {
         self.dir.join("dockerd.log")
     }
 
-    /// Returns a command that runs inside the host, as root in `/`. The command fails if the host is off.
+    /// Returns a command that runs inside the host, as root in `/`. The command fails if the host
+    /// is off.
     ///
-    /// Our binaries, the newest docker client and restic are first in `PATH`. The user's environment is not inherited.
+    /// Our binaries, the newest docker client and restic are first in `PATH`. The user's
+    /// environment is not inherited.
     #[must_use]
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let init = self.power().as_ref().map_or(0, |power| power.init);
         let mut command = Command::new("nsenter");
-        command.args(["--target", &init.to_string()]).args(["--mount", "--uts", "--ipc", "--net", "--pid", "--"]).arg(program);
+        command
+            .args(["--target", &init.to_string()])
+            .args(["--mount", "--uts", "--ipc", "--net", "--pid", "--"])
+            .arg(program);
         self.set_environment(&mut command);
         command
     }
 
-    /// Returns a command that runs in the network namespace of the switch and resolves the hosts' names.
+    /// Returns a command that runs in the network namespace of the switch and resolves the hosts'
+    /// names.
     #[must_use]
     pub(crate) fn outside_command(&self, program: impl AsRef<OsStr>) -> Command {
         let init = self.power().as_ref().map_or(0, |power| power.init);
         let net = netns_path(&self.switch.netns());
         let mut command = Command::new("nsenter");
-        command.args(["--target", &init.to_string(), "--mount", &format!("--net={}", net.display()), "--"]).arg(program);
+        command
+            .args([
+                "--target",
+                &init.to_string(),
+                "--mount",
+                &format!("--net={}", net.display()),
+                "--",
+            ])
+            .arg(program);
         self.set_environment(&mut command);
         command
     }
@@ -188,20 +208,23 @@ impl Host {
 
     /// Sends a request to a unix socket. The path is resolved outside the host.
     pub fn unix_request(&self, socket: &Path, request: &Request) -> Result<Response> {
-        let stream = UnixStream::connect(socket).with_context(|| format!("could not connect to {}", socket.display()))?;
+        let stream = UnixStream::connect(socket)
+            .with_context(|| format!("could not connect to {}", socket.display()))?;
         stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
         stream.set_write_timeout(Some(HTTP_TIMEOUT))?;
         request.send(stream, "docker")
     }
 
-    /// Runs `work` on a thread in the host's network namespace. Its threads and processes inherit the namespace.
+    /// Runs `work` on a thread in the host's network namespace. Its threads and processes inherit
+    /// the namespace.
     pub fn run_in_netns<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         enter(&netns_path(&self.name), || Ok(work()))?
     }
 
     /// Opens a TCP connection from this host.
     pub fn connect(&self, to: impl Into<SocketAddr>, timeout: Duration) -> Result<TcpStream> {
-        connect_from(&netns_path(&self.name), to.into(), timeout).with_context(|| format!("from {}", self.name))
+        connect_from(&netns_path(&self.name), to.into(), timeout)
+            .with_context(|| format!("from {}", self.name))
     }
 
     /// Sends a GET request from this host.
@@ -263,18 +286,28 @@ impl Host {
         Some(dockerd.process.clone()).filter(Process::alive)
     }
 
-    /// Limits the running dockerd, its containerd and their future helpers to this share of one core. Containers have no limit.
+    /// Limits the running dockerd, its containerd and their future helpers to this share of one
+    /// core. Containers have no limit.
     ///
     /// With cgroup v2 a container must have run on the host, because that enables the controller.
     pub fn limit_engine_cpu(&self, percent: u32) -> Result<()> {
         let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
-        let (root, quota) = if is_unified { ("/sys/fs/cgroup", "cpu.max") } else { ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us") };
+        let (root, quota) = if is_unified {
+            ("/sys/fs/cgroup", "cpu.max")
+        } else {
+            ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us")
+        };
         let group = Path::new(root).join(self.cgroup()).join("engine");
         fs::create_dir_all(&group)?;
         // The default period is 100 ms.
         fs::write(group.join(quota), (percent * 1000).to_string())?;
-        let mut engine = self.processes().into_iter().filter(|process| ["dockerd", "containerd"].contains(&process.program()));
-        engine.try_for_each(|process| Ok(fs::write(group.join("cgroup.procs"), process.pid.to_string())?))
+        let mut engine = self
+            .processes()
+            .into_iter()
+            .filter(|process| ["dockerd", "containerd"].contains(&process.program()));
+        engine.try_for_each(|process| {
+            Ok(fs::write(group.join("cgroup.procs"), process.pid.to_string())?)
+        })
     }
 
     /// Returns the parent of the host's cgroups, relative to the root of a hierarchy.
@@ -302,7 +335,8 @@ impl Host {
         self.switch.set_blocked(self.number, to.number, false)
     }
 
-    /// Drops the overlay packets from this host to `to`. Sessions, Raft and the other direction still work.
+    /// Drops the overlay packets from this host to `to`. Sessions, Raft and the other direction
+    /// still work.
     pub fn block_data_path_to(&self, to: &Host) -> Result<()> {
         self.switch.set_data_path_blocked(self.number, to.number, true)
     }
@@ -317,7 +351,8 @@ impl Host {
         self.power().is_some()
     }
 
-    /// Kills every process of the host, including containers, and leaves it off. The kernel closes its connections, so peers notice.
+    /// Kills every process of the host, including containers, and leaves it off. The kernel closes
+    /// its connections, so peers notice.
     pub fn kill_all(&self) -> Result<()> {
         let power = self.power().take();
         let mut power = power.with_context(|| format!("{} is off", self.name))?;
@@ -335,7 +370,11 @@ impl Host {
 
     /// With cgroup v1, SIGKILL ends a paused container only after a thaw.
     fn thaw_containers(&self) {
-        for entry in fs::read_dir(Path::new("/sys/fs/cgroup/freezer").join(self.cgroup())).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(Path::new("/sys/fs/cgroup/freezer").join(self.cgroup()))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             // The entry may be a file, or a cgroup that is gone by now.
             drop(fs::write(entry.path().join("freezer.state"), "THAWED"));
         }
@@ -347,7 +386,8 @@ impl Host {
         self.kill_all()
     }
 
-    /// Boots a host that is off, with an empty `/run`, a new network namespace and dockerd. The test must start the agents.
+    /// Boots a host that is off, with an empty `/run`, a new network namespace and dockerd. The
+    /// test must start the agents.
     pub fn power_on(&self) -> Result<()> {
         self.power_on_without_dockerd()?;
         self.start_dockerd()
@@ -396,14 +436,16 @@ impl Host {
         }
         let init = fs::read_to_string(self.dir.join("init.pid"))?;
         let init = init.trim().parse().context("init.pid holds no number")?;
-        let pid_namespace = process::pid_namespace(init).context("the init process exited at once")?;
+        let pid_namespace =
+            process::pid_namespace(init).context("the init process exited at once")?;
         *self.power() = Some(HostProcesses { child, init, pid_namespace, dockerd: None });
         Ok(())
     }
 
     /// Loads the test images into dockerd.
     pub(crate) fn load_images(&self, archive: &[u8]) -> Result<()> {
-        let request = Request::new("POST", "/images/load?quiet=1").raw_body("application/x-tar", archive.to_vec());
+        let request = Request::new("POST", "/images/load?quiet=1")
+            .raw_body("application/x-tar", archive.to_vec());
         let response = self.docker_api(&request)?.ok()?;
         // dockerd reports load errors in the body, after a success status.
         ensure!(!response.contains("errorDetail"), "{response}");

@@ -1,4 +1,5 @@
-//! A small HTTP/1.1 client over any stream. It sends one request per connection and reads the whole response.
+//! A small HTTP/1.1 client over any stream. It sends one request per connection and reads the whole
+//! response.
 //!
 //! Tests use it instead of the product's client, so that a bug in that client cannot hide itself.
 
@@ -21,7 +22,12 @@ impl Request {
     /// Creates a request without a body. `path` is not percent-encoded; see [`Request::query`].
     #[must_use]
     pub fn new(method: &str, path: &str) -> Self {
-        Self { method: method.to_owned(), path: path.to_owned(), headers: Vec::new(), body: Vec::new() }
+        Self {
+            method: method.to_owned(),
+            path: path.to_owned(),
+            headers: Vec::new(),
+            body: Vec::new(),
+        }
     }
 
     #[must_use]
@@ -82,8 +88,12 @@ impl Request {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         head.push_str("\r\n");
-        // A server that rejects a large body responds and closes during the write. The response takes precedence over the write error.
-        let written = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&self.body)).and_then(|()| stream.flush());
+        // A server that rejects a large body responds and closes during the write. The response
+        // takes precedence over the write error.
+        let written = stream
+            .write_all(head.as_bytes())
+            .and_then(|()| stream.write_all(&self.body))
+            .and_then(|()| stream.flush());
         let mut bytes = Vec::new();
         let read = stream.read_to_end(&mut bytes);
         match Response::parse(&bytes, &self.method) {
@@ -133,14 +143,20 @@ impl Response {
 
     /// Checks that the response has this status and contains `text`.
     pub fn expect_error(&self, status: u16, text: &str) -> Result<()> {
-        ensure!(self.status == status && self.text().contains(text), "should have responded {status} with {text:?}: {self}");
+        ensure!(
+            self.status == status && self.text().contains(text),
+            "should have responded {status} with {text:?}: {self}"
+        );
         Ok(())
     }
 
     fn parse(bytes: &[u8], method: &str) -> Result<Self> {
         let mut rest = bytes;
         loop {
-            let end = rest.windows(4).position(|window| window == b"\r\n\r\n").context("incomplete response")?;
+            let end = rest
+                .windows(4)
+                .position(|window| window == b"\r\n\r\n")
+                .context("incomplete response")?;
             let head = std::str::from_utf8(&rest[..end]).context("a head that is not text")?;
             rest = &rest[end + 4..];
             let mut lines = head.split("\r\n");
@@ -167,7 +183,10 @@ impl Response {
     }
 
     fn decode(&self, body: &[u8]) -> Result<Vec<u8>> {
-        if self.header("transfer-encoding").is_some_and(|value| value.eq_ignore_ascii_case("chunked")) {
+        if self
+            .header("transfer-encoding")
+            .is_some_and(|value| value.eq_ignore_ascii_case("chunked"))
+        {
             return unchunk(body);
         }
         if let Some(length) = self.header("content-length") {
@@ -188,7 +207,10 @@ impl fmt::Display for Response {
 fn unchunk(mut bytes: &[u8]) -> Result<Vec<u8>> {
     let mut body = Vec::new();
     loop {
-        let end = bytes.windows(2).position(|window| window == b"\r\n").context("body cut off within a chunk's size")?;
+        let end = bytes
+            .windows(2)
+            .position(|window| window == b"\r\n")
+            .context("body cut off within a chunk's size")?;
         let size = std::str::from_utf8(&bytes[..end])?;
         let size = usize::from_str_radix(size.split(';').next().unwrap_or_default().trim(), 16)
             .with_context(|| format!("a wrong chunk size {size:?}"))?;
@@ -217,7 +239,8 @@ mod tests {
 
     #[test]
     fn chunks_are_joined_and_100_continue_is_skipped() {
-        let bytes = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\
+        let bytes =
+            b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\
             X-A: b\r\n\r\n3\r\nabc\r\n2;x=y\r\nde\r\n0\r\n\r\n";
         let response = Response::parse(bytes, "GET").unwrap();
         assert_eq!(response.ok().unwrap(), "abcde");

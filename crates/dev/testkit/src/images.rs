@@ -9,22 +9,26 @@ use serde_json::json;
 use crate::archive::{Image, Layer, write_archive};
 use crate::output;
 
-/// Plain busybox with `sh` as its command. Other commands ignore SIGTERM as PID 1, so only SIGKILL stops them. The image has the user `app`
-/// (1000:1000) and the group `extra` (2000).
+/// Plain busybox with `sh` as its command. Other commands ignore SIGTERM as PID 1, so only SIGKILL
+/// stops them. The image has the user `app` (1000:1000) and the group `extra` (2000).
 pub const BUSYBOX: &str = "swarm-test/busybox:latest";
-/// A web server on port `$PORT` (8080) that exits at once on SIGTERM. `/` returns its hostname and `$VERSION` (here `1`), `/cgi-bin/env`
-/// its environment, and `/cgi-bin/client` the client's address.
+/// A web server on port `$PORT` (8080) that exits at once on SIGTERM. `/` returns its hostname and
+/// `$VERSION` (here `1`), `/cgi-bin/env` its environment, and `/cgi-bin/client` the client's
+/// address.
 pub const WEB_1: &str = "swarm-test/web:1";
 /// Like [`WEB_1`], with `VERSION=2`.
 pub const WEB_2: &str = "swarm-test/web:2";
-/// Sleeps forever. On TERM, INT, HUP, QUIT, USR1 or USR2 it prints `stopped by NAME` and exits with code 0.
+/// Sleeps forever. On TERM, INT, HUP, QUIT, USR1 or USR2 it prints `stopped by NAME` and exits with
+/// code 0.
 pub const SLEEP: &str = "swarm-test/sleep:latest";
-/// [`WEB_1`] with a healthcheck (every second, two tries): healthy while `/tmp/sick` does not exist.
+/// [`WEB_1`] with a healthcheck (every second, two tries): healthy while `/tmp/sick` does not
+/// exist.
 pub const HEALTH: &str = "swarm-test/health:latest";
 /// Exits by itself. The arguments are the seconds to wait and the exit code (default `0 1`).
 pub const EXIT: &str = "swarm-test/exit:latest";
 
-// As PID 1 the shell receives only the signals that it traps. The scripts use `wait` because a trap interrupts it.
+// As PID 1 the shell receives only the signals that it traps. The scripts use `wait` because a trap
+// interrupts it.
 const WEB_SCRIPT: &str = "#!/bin/sh
 trap 'exit 0' TERM INT QUIT
 httpd -f -p \"${PORT:-8080}\" -h /www &

@@ -1,10 +1,12 @@
 //! Creates test hosts on one machine, and Swarm clusters on them.
 //!
-//! A [`Testbed`] is a group of hosts on a common switch. Each host has its own network, PID, mount and UTS namespaces, its own `/run` and
-//! its own dockerd. A [`Cluster`] adds one agent to each host.
+//! A [`Testbed`] is a group of hosts on a common switch. Each host has its own network, PID, mount
+//! and UTS namespaces, its own `/run` and its own dockerd. A [`Cluster`] adds one agent to each
+//! host.
 //!
-//! A testbed leaves nothing behind. A guard process holds a pipe to the test and removes hosts, containers and directories when the pipe
-//! closes, even after a panic or `kill -9`. The hosts have no route out of the testbed.
+//! A testbed leaves nothing behind. A guard process holds a pipe to the test and removes hosts,
+//! containers and directories when the pipe closes, even after a panic or `kill -9`. The hosts have
+//! no route out of the testbed.
 //!
 //! The crate needs root and a machine that `scripts/setup.sh hosts` has prepared.
 

@@ -33,7 +33,8 @@ impl Output {
         self.status.code()
     }
 
-    /// Returns standard output without trailing white space. If the command failed, the error includes both outputs.
+    /// Returns standard output without trailing white space. If the command failed, the error
+    /// includes both outputs.
     pub fn ok(self) -> Result<String> {
         if !self.status.success() {
             bail!("{self}");
@@ -73,7 +74,8 @@ impl fmt::Display for Output {
     }
 }
 
-/// Runs a command without input. Fails if it cannot start or exceeds [`COMMAND_TIMEOUT`], but not on a non-zero exit code.
+/// Runs a command without input. Fails if it cannot start or exceeds [`COMMAND_TIMEOUT`], but not
+/// on a non-zero exit code.
 pub fn run(command: Command) -> Result<Output> {
     run_with_timeout(command, COMMAND_TIMEOUT, None)
 }
@@ -83,8 +85,13 @@ pub fn run_with_input(command: Command, input: &[u8]) -> Result<Output> {
     run_with_timeout(command, COMMAND_TIMEOUT, Some(input))
 }
 
-/// Like [`run`], with a custom timeout and optional input. A timeout kills the command and all its descendants.
-pub fn run_with_timeout(mut command: Command, timeout: Duration, input: Option<&[u8]>) -> Result<Output> {
+/// Like [`run`], with a custom timeout and optional input. A timeout kills the command and all its
+/// descendants.
+pub fn run_with_timeout(
+    mut command: Command,
+    timeout: Duration,
+    input: Option<&[u8]>,
+) -> Result<Output> {
     let text = command_text(&command);
     let mut child = command
         .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
@@ -109,7 +116,12 @@ pub fn run_with_timeout(mut command: Command, timeout: Duration, input: Option<&
             let status = status.with_context(|| format!("could not wait for `{text}`"))?;
             join(waiter);
             writer.map(join);
-            return Ok(Output { command: text, status, stdout: join(stdout), stderr: join(stderr) });
+            return Ok(Output {
+                command: text,
+                status,
+                stdout: join(stdout),
+                stderr: join(stderr),
+            });
         }
         Err(RecvTimeoutError::Timeout) => true,
         Err(RecvTimeoutError::Disconnected) => false,
@@ -117,13 +129,19 @@ pub fn run_with_timeout(mut command: Command, timeout: Duration, input: Option<&
     process::kill_tree(pid);
     join(waiter);
     ensure!(timed_out, "the wait for `{text}` broke off");
-    bail!("`{text}` did not end within {timeout:?}\nstdout: {}\nstderr: {}", join(stdout), join(stderr));
+    bail!(
+        "`{text}` did not end within {timeout:?}\nstdout: {}\nstderr: {}",
+        join(stdout),
+        join(stderr)
+    );
 }
 
 /// Returns the command line without the `nsenter` prefix.
 fn command_text(command: &Command) -> String {
-    let mut words: Vec<_> =
-        std::iter::once(command.get_program()).chain(command.get_args()).map(|word| word.to_string_lossy().into_owned()).collect();
+    let mut words: Vec<_> = std::iter::once(command.get_program())
+        .chain(command.get_args())
+        .map(|word| word.to_string_lossy().into_owned())
+        .collect();
     if words[0] == "nsenter"
         && let Some(end) = words.iter().position(|word| word == "--")
     {
@@ -173,7 +191,12 @@ mod tests {
 
     #[test]
     fn a_hanging_command_is_killed_with_its_children() {
-        let error = run_with_timeout(sh("echo started; sleep 1000; true"), Duration::from_millis(200), None).unwrap_err();
+        let error = run_with_timeout(
+            sh("echo started; sleep 1000; true"),
+            Duration::from_millis(200),
+            None,
+        )
+        .unwrap_err();
         let text = error.to_string();
         assert!(text.contains("did not end within 200ms"), "{text}");
         assert!(text.contains("started"), "{text}");

@@ -30,18 +30,26 @@ impl Process {
     /// The file name of the executable, also after an upgrade has replaced it.
     #[must_use]
     pub fn program(&self) -> &str {
-        self.exe.as_deref().and_then(Path::file_name).and_then(|name| name.to_str()).unwrap_or_default().trim_end_matches(" (deleted)")
+        self.exe
+            .as_deref()
+            .and_then(Path::file_name)
+            .and_then(|name| name.to_str())
+            .unwrap_or_default()
+            .trim_end_matches(" (deleted)")
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
         send(self.pid, signal)
     }
 
-    /// Sends SIGKILL and waits up to ten seconds until the process is gone. Succeeds if it has already exited.
+    /// Sends SIGKILL and waits up to ten seconds until the process is gone. Succeeds if it has
+    /// already exited.
     pub fn kill(&self) -> Result<()> {
         match kill(to_pid(self.pid), Signal::SIGKILL) {
             Ok(()) | Err(nix::errno::Errno::ESRCH) => {}
-            Err(error) => return Err(error).with_context(|| format!("could not kill process {}", self.pid)),
+            Err(error) => {
+                return Err(error).with_context(|| format!("could not kill process {}", self.pid));
+            }
         }
         wait_for_exit(self.pid, Duration::from_secs(10))
     }
@@ -56,7 +64,11 @@ impl Process {
     /// Lists the threads. Each one has its own user and capabilities.
     pub fn threads(&self) -> Result<Vec<Self>> {
         let entries = fs::read_dir(format!("/proc/{}/task", self.pid))?;
-        entries.map(|entry| Ok(Self { pid: entry?.file_name().to_string_lossy().parse()?, ..self.clone() })).collect()
+        entries
+            .map(|entry| {
+                Ok(Self { pid: entry?.file_name().to_string_lossy().parse()?, ..self.clone() })
+            })
+            .collect()
     }
 
     /// Whether the process runs: it exists and is no zombie.
@@ -84,7 +96,11 @@ pub(crate) fn all() -> Vec<Process> {
     let Ok(entries) = fs::read_dir("/proc") else {
         return Vec::new();
     };
-    entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter_map(read).collect()
+    entries
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .filter_map(read)
+        .collect()
 }
 
 pub(crate) fn children(pid: u32) -> Vec<Process> {
@@ -115,8 +131,11 @@ fn read(pid: u32) -> Option<Process> {
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
     let cmdline = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let args =
-        cmdline.split(|byte| *byte == 0).filter(|word| !word.is_empty()).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+    let args = cmdline
+        .split(|byte| *byte == 0)
+        .filter(|word| !word.is_empty())
+        .map(|word| String::from_utf8_lossy(word).into_owned())
+        .collect();
     Some(Process {
         pid,
         parent,
@@ -145,7 +164,8 @@ mod tests {
 
     #[test]
     fn a_tree_is_killed_with_its_leaves() {
-        let mut child = std::process::Command::new("sh").args(["-c", "sleep 1000; true"]).spawn().unwrap();
+        let mut child =
+            std::process::Command::new("sh").args(["-c", "sleep 1000; true"]).spawn().unwrap();
         let leaf = wait::until("a leaf", Duration::from_secs(10), || {
             let leaves = children(child.id());
             ensure!(leaves.len() == 1, "{leaves:?}");

@@ -20,7 +20,8 @@ const ACCESS_KEY: &str = "GK000000000000000000000001";
 const SECRET_KEY: &str = "5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e";
 const REGION: &str = "us-east-1";
 
-/// Serves `s3://bucket`. The server is moto, unless `SWARM_S3_SERVER` is the path of `garage` or `minio`. moto checks no signature.
+/// Serves `s3://bucket`. The server is moto, unless `SWARM_S3_SERVER` is the path of `garage` or
+/// `minio`. moto checks no signature.
 #[derive(Debug)]
 pub struct S3Server {
     child: Child,
@@ -42,21 +43,40 @@ impl S3Server {
         let address = testbed.outside_address().to_string();
         // MinIO needs its own entry in /proc, which the mounts of a host lack.
         let mut command = Command::new("nsenter");
-        command.env_clear().env("PATH", Host::path()).env("HOME", &dir).env("PYTHONDONTWRITEBYTECODE", "1");
-        command.env(TESTBED_VARIABLE, testbed.dir()).arg(format!("--net={}", testbed.outside_netns().display()));
+        command
+            .env_clear()
+            .env("PATH", Host::path())
+            .env("HOME", &dir)
+            .env("PYTHONDONTWRITEBYTECODE", "1");
+        command
+            .env(TESTBED_VARIABLE, testbed.dir())
+            .arg(format!("--net={}", testbed.outside_netns().display()));
         command.args(["sh", "-c", SCRIPT, "s3"]).arg(program).arg(&dir).arg(&address);
-        command.envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY), ("AWS_REGION", REGION)]);
-        let server = Self { child: spawn_daemon(command, &log)?, endpoint: format!("http://{address}:{}", Self::PORT), log };
+        command.envs([
+            ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
+            ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
+            ("AWS_REGION", REGION),
+        ]);
+        let server = Self {
+            child: spawn_daemon(command, &log)?,
+            endpoint: format!("http://{address}:{}", Self::PORT),
+            log,
+        };
         wait::until("the S3 server", COMMAND_TIMEOUT, || {
             ensure!(dir.join("ready").exists(), "{}", server.log_tail());
             Ok(())
         })?;
         let settings = testbed.dir().join("home/.aws");
         fs::create_dir_all(&settings)?;
-        fs::write(settings.join("config"), format!("[default]\nregion = {REGION}\nendpoint_url = {}\n", server.endpoint))?;
+        fs::write(
+            settings.join("config"),
+            format!("[default]\nregion = {REGION}\nendpoint_url = {}\n", server.endpoint),
+        )?;
         fs::write(
             settings.join("credentials"),
-            format!("[default]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n"),
+            format!(
+                "[default]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n"
+            ),
         )?;
         Ok(server)
     }
@@ -70,8 +90,13 @@ impl S3Server {
     /// Returns the key and the size of each object below a top-level folder.
     pub fn list_objects(&self, testbed: &Testbed, folder: &str) -> Result<Vec<(String, u64)>> {
         let listing = run(self.curl(testbed, &format!("?list-type=2&prefix={folder}")))?.ok()?;
-        ensure!(read_element(&listing, "IsTruncated")? == "false", "the bucket has too many objects for one page");
-        let parse = |entry| Ok((read_element(entry, "Key")?.to_owned(), read_element(entry, "Size")?.parse()?));
+        ensure!(
+            read_element(&listing, "IsTruncated")? == "false",
+            "the bucket has too many objects for one page"
+        );
+        let parse = |entry| {
+            Ok((read_element(entry, "Key")?.to_owned(), read_element(entry, "Size")?.parse()?))
+        };
         listing.split("<Contents>").skip(1).map(parse).collect()
     }
 
@@ -96,8 +121,19 @@ impl S3Server {
 
     fn curl(&self, testbed: &Testbed, resource: &str) -> Command {
         let mut command = testbed.outside_command("curl");
-        command.args(["--silent", "--show-error", "--fail", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
-        command.args(["--aws-sigv4", &format!("aws:amz:{REGION}:s3"), "--user", &format!("{ACCESS_KEY}:{SECRET_KEY}")]);
+        command.args([
+            "--silent",
+            "--show-error",
+            "--fail",
+            "--header",
+            "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+        ]);
+        command.args([
+            "--aws-sigv4",
+            &format!("aws:amz:{REGION}:s3"),
+            "--user",
+            &format!("{ACCESS_KEY}:{SECRET_KEY}"),
+        ]);
         command.arg(format!("{}/bucket{resource}", self.endpoint));
         command
     }

@@ -1,6 +1,8 @@
-//! Gives a host the network of another site: a second LAN, a NAT, a narrow path, or a distant link. The changes end when the host loses power.
+//! Gives a host the network of another site: a second LAN, a NAT, a narrow path, or a distant link.
+//! The changes end when the host loses power.
 //!
-//! The switch is the router and the neighbour in each site. [`Host::ip`] stays the address at which the others reach the host.
+//! The switch is the router and the neighbour in each site. [`Host::ip`] stays the address at which
+//! the others reach the host.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -36,7 +38,9 @@ impl Testbed {
     /// Runs a script in the network namespace of the switch. Its first failure is an error.
     pub fn outside_sh(&self, script: &str) -> Result<String> {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.outside_netns().display())).args(["sh", "-ec", script]);
+        command
+            .arg(format!("--net={}", self.outside_netns().display()))
+            .args(["sh", "-ec", script]);
         run(command)?.ok()
     }
 
@@ -48,10 +52,14 @@ impl Testbed {
             "ip link add {port} up type veth peer name eth1 netns {netns}
              ip address add {neighbour}/24 dev {port}"
         ))?;
-        self.change_routes(host, &format!("ip address add {address}/24 dev eth1 && ip link set eth1 up"))
+        self.change_routes(
+            host,
+            &format!("ip address add {address}/24 dev eth1 && ip link set eth1 up"),
+        )
     }
 
-    /// Moves the host into the /24 of `private`, behind a 1:1 NAT. Like many clouds, the NAT does not serve the host itself.
+    /// Moves the host into the /24 of `private`, behind a 1:1 NAT. Like many clouds, the NAT does
+    /// not serve the host itself.
     pub fn move_behind_nat(&self, host: &Host, private: Ipv4Addr) -> Result<()> {
         let port = host.hostname();
         let public = host.ip();
@@ -72,8 +80,9 @@ impl Testbed {
                  }}
              }}'"
         ))?;
-        let script =
-            format!("ip -4 address flush dev eth0 && ip address add {private}/24 dev eth0 && ip route add 10.0.0.0/8 via {router}");
+        let script = format!(
+            "ip -4 address flush dev eth0 && ip address add {private}/24 dev eth0 && ip route add 10.0.0.0/8 via {router}"
+        );
         self.change_routes(host, &script)
     }
 
@@ -98,11 +107,17 @@ impl Testbed {
         for host in self.hosts() {
             host.sh("ip link set eth0 gso_max_segs 1")?.ok()?;
         }
-        let drop_large = |side| format!("nft add rule bridge bed forward {side} {} meta length gt {mtu} drop\n", host.hostname());
+        let drop_large = |side| {
+            format!(
+                "nft add rule bridge bed forward {side} {} meta length gt {mtu} drop\n",
+                host.hostname()
+            )
+        };
         self.outside_sh(&["iifname", "oifname"].map(drop_large).concat()).map(drop)
     }
 
-    /// Delays each frame between the host and the switch, and loses the share `loss` of them. Not every kernel has netem.
+    /// Delays each frame between the host and the switch, and loses the share `loss` of them. Not
+    /// every kernel has netem.
     pub fn move_away(&self, host: &Host, delay: Duration, loss: f64) -> Result<DistantLink> {
         let port = host.hostname();
         let near = open_tap(&self.outside_netns(), &format!("{port}near"))?;
@@ -110,7 +125,10 @@ impl Testbed {
         let (stop_rx, stop_tx) = io::pipe()?;
         for (from, to) in [(near.try_clone()?, far.try_clone()?), (far, near)] {
             let stop_rx = stop_rx.try_clone()?;
-            thread::spawn(move || relay(from, to, &stop_rx, delay, loss).expect("the devices live as long as their files"));
+            thread::spawn(move || {
+                relay(from, to, &stop_rx, delay, loss)
+                    .expect("the devices live as long as their files")
+            });
         }
         self.outside_sh(&format!(
             "sysctl --quiet --ignore net.bridge.bridge-nf-call-iptables=0
@@ -124,12 +142,18 @@ impl Testbed {
 
     /// Moves a further host to the far end of the link, or returns one there after its boot.
     pub fn join_site(&self, host: &Host, link: &DistantLink) -> Result<()> {
-        self.outside_sh(&format!("ip link set {} master {}site", host.hostname(), link.port)).map(drop)
+        self.outside_sh(&format!("ip link set {} master {}site", host.hostname(), link.port))
+            .map(drop)
     }
 
     /// Cuts or repairs the link. The hosts at each end still reach each other.
     pub fn set_site_link(&self, link: &DistantLink, is_up: bool) -> Result<()> {
-        self.outside_sh(&format!("ip link set {}near {}", link.port, if is_up { "up" } else { "down" })).map(drop)
+        self.outside_sh(&format!(
+            "ip link set {}near {}",
+            link.port,
+            if is_up { "up" } else { "down" }
+        ))
+        .map(drop)
     }
 }
 
@@ -138,15 +162,24 @@ fn open_tap(netns: &Path, name: &str) -> Result<File> {
         let file = File::options().read(true).write(true).open("/dev/net/tun")?;
         let mut request = [0_u8; size_of::<libc::ifreq>()];
         request[..name.len()].copy_from_slice(name.as_bytes());
-        request[libc::IFNAMSIZ..][..2].copy_from_slice(&((libc::IFF_TAP | libc::IFF_NO_PI) as u16).to_ne_bytes());
+        request[libc::IFNAMSIZ..][..2]
+            .copy_from_slice(&((libc::IFF_TAP | libc::IFF_NO_PI) as u16).to_ne_bytes());
         // SAFETY: the buffer has the size of the `ifreq` that the kernel copies.
-        nix::errno::Errno::result(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, request.as_mut_ptr()) })?;
+        nix::errno::Errno::result(unsafe {
+            libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, request.as_mut_ptr())
+        })?;
         Ok(file)
     };
     enter(netns, open).with_context(|| format!("could not create the TAP device {name}"))
 }
 
-fn relay(mut from: File, mut to: File, stop_rx: &PipeReader, delay: Duration, loss: f64) -> io::Result<()> {
+fn relay(
+    mut from: File,
+    mut to: File,
+    stop_rx: &PipeReader,
+    delay: Duration,
+    loss: f64,
+) -> io::Result<()> {
     let mut queue: VecDeque<(Instant, Vec<u8>)> = VecDeque::new();
     let mut frame = [0; FRAME_BYTES_MAX];
     loop {
@@ -155,8 +188,11 @@ fn relay(mut from: File, mut to: File, stop_rx: &PipeReader, delay: Duration, lo
             let _ = to.write_all(frame);
             queue.pop_front();
         }
-        let wait_ms = queue.front().map(|(due, _)| due.saturating_duration_since(Instant::now()).as_millis() as u16 + 1);
-        let mut files = [from.as_fd(), stop_rx.as_fd()].map(|file| PollFd::new(file, PollFlags::POLLIN));
+        let wait_ms = queue
+            .front()
+            .map(|(due, _)| due.saturating_duration_since(Instant::now()).as_millis() as u16 + 1);
+        let mut files =
+            [from.as_fd(), stop_rx.as_fd()].map(|file| PollFd::new(file, PollFlags::POLLIN));
         match poll(&mut files, PollTimeout::from(wait_ms)) {
             Ok(0) | Err(nix::errno::Errno::EINTR) => continue,
             result => result?,

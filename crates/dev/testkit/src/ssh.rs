@@ -1,4 +1,5 @@
-//! Runs OpenSSH's server on test hosts. The machine itself gets no user, no file in `/etc` and no listener.
+//! Runs OpenSSH's server on test hosts. The machine itself gets no user, no file in `/etc` and no
+//! listener.
 
 use std::time::Duration;
 
@@ -26,17 +27,25 @@ mount --bind "$2" /var/lib/swarm
 "#;
 
 impl Host {
-    /// Starts sshd unless it runs. The users are `root` and `ops`, which may use sudo. Root on this host gets the key for both.
+    /// Starts sshd unless it runs. The users are `root` and `ops`, which may use sudo. Root on this
+    /// host gets the key for both.
     ///
-    /// From now on `/etc`, `/usr` and `/var/lib` are private to the host, so a test may install into them. After a reboot, another call
-    /// brings back their contents.
+    /// From now on `/etc`, `/usr` and `/var/lib` are private to the host, so a test may install
+    /// into them. After a reboot, another call brings back their contents.
     pub fn start_sshd(&self) -> Result<()> {
         let archive = tool_dir("sshd")?.join("sshd.tar");
         let mut start = self.command("sh");
-        start.args(["-c", include_str!("scripts/start_sshd.sh"), "start_sshd"]).arg(self.dir()).arg(&archive);
+        start
+            .args(["-c", include_str!("scripts/start_sshd.sh"), "start_sshd"])
+            .arg(self.dir())
+            .arg(&archive);
         run(start)?.ok().with_context(|| format!("could not start sshd on {}", self.name()))?;
         wait::until("sshd", TIMEOUT, || {
-            ensure!(self.run_dir().join("sshd.pid").exists(), "it does not listen on {}", self.name());
+            ensure!(
+                self.run_dir().join("sshd.pid").exists(),
+                "it does not listen on {}",
+                self.name()
+            );
             Ok(())
         })
     }
@@ -50,7 +59,8 @@ impl Testbed {
 }
 
 impl Cluster {
-    /// Like [`Testbed::start_sshd`]. Each host also gets its agent's programs, socket and state directory at the paths of our package.
+    /// Like [`Testbed::start_sshd`]. Each host also gets its agent's programs, socket and state
+    /// directory at the paths of our package.
     pub fn start_sshd(&self) -> Result<()> {
         self.testbed().start_sshd()?;
         self.agents().iter().try_for_each(link_standard_paths)
@@ -59,6 +69,10 @@ impl Cluster {
 
 fn link_standard_paths(agent: &AgentProcess) -> Result<()> {
     let mut command = agent.host().command("sh");
-    command.args(["-ec", STANDARD_PATHS_SCRIPT, "link"]).arg(bin_dir()?).arg(agent.state_dir()).arg(agent.socket());
+    command
+        .args(["-ec", STANDARD_PATHS_SCRIPT, "link"])
+        .arg(bin_dir()?)
+        .arg(agent.state_dir())
+        .arg(agent.socket());
     run(command)?.ok().map(drop)
 }

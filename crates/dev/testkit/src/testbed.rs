@@ -47,7 +47,8 @@ impl Testbed {
         Ok(testbed)
     }
 
-    /// Like [`Testbed::up`], but the testbed outlives this process, even on failure. [`PersistentTestbed::remove`] removes it.
+    /// Like [`Testbed::up`], but the testbed outlives this process, even on failure.
+    /// [`PersistentTestbed::remove`] removes it.
     pub fn up_persistent(hosts: u8) -> Result<Self> {
         let testbed = Self::new(hosts, true)?;
         testbed.start()?;
@@ -68,7 +69,9 @@ impl Testbed {
     #[must_use]
     pub fn host(&self, number: u8) -> &Arc<Host> {
         let index = usize::from(number).checked_sub(1);
-        index.and_then(|index| self.hosts.get(index)).unwrap_or_else(|| panic!("{} has no host {number}", self.name))
+        index
+            .and_then(|index| self.hosts.get(index))
+            .unwrap_or_else(|| panic!("{} has no host {number}", self.name))
     }
 
     #[must_use]
@@ -93,7 +96,8 @@ impl Testbed {
         self.switch.outside_ipv6()
     }
 
-    /// Returns a command that runs outside the cluster but resolves the hosts' names. It fails while all hosts are off.
+    /// Returns a command that runs outside the cluster but resolves the hosts' names. It fails
+    /// while all hosts are off.
     #[must_use]
     pub fn outside_command(&self, program: &str) -> Command {
         let on = self.hosts.iter().find(|host| host.is_on());
@@ -124,9 +128,13 @@ impl Testbed {
         Request::get(path).send(stream, &to.to_string())
     }
 
-    /// Fails if a host has other routes than the test has given it, or has lost its way to a neighbour in the ingress subnet.
+    /// Fails if a host has other routes than the test has given it, or has lost its way to a
+    /// neighbour in the ingress subnet.
     pub fn check_routes(&self) -> Result<()> {
-        self.hosts.iter().filter(|host| host.is_on()).try_for_each(|host| self.switch.check_routes(host.number()))
+        self.hosts
+            .iter()
+            .filter(|host| host.is_on())
+            .try_for_each(|host| self.switch.check_routes(host.number()))
     }
 
     /// Runs a script that changes the routes of a host on purpose.
@@ -142,12 +150,17 @@ impl Testbed {
 
     fn new(hosts: u8, persistent: bool) -> Result<Self> {
         ensure!((1..=HOSTS_MAX).contains(&hosts), "a testbed has 1 to {HOSTS_MAX} hosts");
-        ensure!(nix::unistd::geteuid().is_root(), "a testbed needs root, for namespaces and dockerd");
+        ensure!(
+            nix::unistd::geteuid().is_root(),
+            "a testbed needs root, for namespaces and dockerd"
+        );
         let base = guard::base();
         let lock = guard::lock_base(&base)?;
         let (number, dir) = (1..=TESTBEDS_MAX)
             .map(|number| (number, base.join(number.to_string())))
-            .find(|(number, dir)| !dir.exists() && !netns_path(&format!("{PREFIX}{number}-sw")).exists())
+            .find(|(number, dir)| {
+                !dir.exists() && !netns_path(&format!("{PREFIX}{number}-sw")).exists()
+            })
             .context("too many testbeds: `testbed clean` removes what crashed runs left")?;
         let name = format!("{PREFIX}{number}");
         fs::create_dir(&dir)?;
@@ -161,7 +174,9 @@ impl Testbed {
         drop(lock);
 
         let switch = Arc::new(Switch::new(&name, number));
-        let hosts = (1..=hosts).map(|number| Arc::new(Host::new(number, &name, &dir, Arc::clone(&switch)))).collect();
+        let hosts = (1..=hosts)
+            .map(|number| Arc::new(Host::new(number, &name, &dir, Arc::clone(&switch))))
+            .collect();
         Ok(Self { name, dir, switch, hosts, guard })
     }
 
@@ -217,7 +232,8 @@ impl PersistentTestbed {
     pub fn all() -> Result<Vec<Self>> {
         let mut found = Vec::new();
         for dir in testbed_dirs()? {
-            if fs::read_to_string(dir.join(PERSISTENT_MARKER)).is_ok_and(|stored| stored == label()) {
+            if fs::read_to_string(dir.join(PERSISTENT_MARKER)).is_ok_and(|stored| stored == label())
+            {
                 let name = fs::read_to_string(dir.join("name"))?;
                 found.push(Self { dir, name });
             }
@@ -238,7 +254,8 @@ impl PersistentTestbed {
     /// Returns a command that runs inside host `number` with the caller's environment.
     pub fn command(&self, number: u8, program: &str) -> Result<Command> {
         let file = self.dir.join(format!("h{number}/init.pid"));
-        let init = fs::read_to_string(&file).with_context(|| format!("{} has no host {number}", self.name))?;
+        let init = fs::read_to_string(&file)
+            .with_context(|| format!("{} has no host {number}", self.name))?;
         let mut command = Command::new("nsenter");
         command
             .args(["--target", init.trim()])
@@ -250,7 +267,10 @@ impl PersistentTestbed {
 
     /// Removes the testbed. Fails when called from inside a test host.
     pub fn remove(self) -> Result<()> {
-        ensure!(std::env::var_os(TESTBED_VARIABLE).is_none(), "this shell is in a test host: leave it first");
+        ensure!(
+            std::env::var_os(TESTBED_VARIABLE).is_none(),
+            "this shell is in a test host: leave it first"
+        );
         guard::sweep(&self.dir)
     }
 }
@@ -260,7 +280,8 @@ fn label() -> String {
     std::env::var("SWARM_BED_LABEL").unwrap_or_default()
 }
 
-/// Removes the testbeds that crashed tests left behind, and returns their names. Active and persistent testbeds stay.
+/// Removes the testbeds that crashed tests left behind, and returns their names. Active and
+/// persistent testbeds stay.
 pub fn sweep_leftovers() -> Result<Vec<String>> {
     let base = guard::base();
     let _lock = guard::lock_base(&base)?;
@@ -273,8 +294,12 @@ pub fn sweep_leftovers() -> Result<Vec<String>> {
         }
     }
     // Namespaces can outlive their directory, for example when the temporary directory is cleaned.
-    let list = fs::read_dir("/run/netns")
-        .map(|entries| entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect::<Vec<_>>());
+    let list = fs::read_dir("/run/netns").map(|entries| {
+        entries
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .collect::<Vec<_>>()
+    });
     for netns in list.unwrap_or_default() {
         if let Some(number) = testbed_number(&netns)
             && !base.join(number).exists()
@@ -294,7 +319,8 @@ fn testbed_dirs() -> Result<Vec<PathBuf>> {
     let Ok(entries) = fs::read_dir(&base) else {
         return Ok(Vec::new());
     };
-    let mut numbers: Vec<u8> = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    let mut numbers: Vec<u8> =
+        entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     numbers.sort_unstable();
     let dir = |number: u8| base.join(number.to_string());
     Ok(numbers.into_iter().map(dir).collect())

@@ -1,10 +1,12 @@
-//! Finds the programs that `scripts/fetch.sh` has downloaded. Tests use these, so every machine runs the same checks.
+//! Finds the programs that `scripts/fetch.sh` has downloaded. Tests use these, so every machine
+//! runs the same checks.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
-/// The machine lacks a prerequisite of a check. The check is skipped, which fails the run unless the caller allows it.
+/// The machine lacks a prerequisite of a check. The check is skipped, which fails the run unless
+/// the caller allows it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct MissingPrerequisite(pub String);
@@ -45,7 +47,10 @@ impl DockerRelease {
 /// Returns the directory of a tool of `scripts/fetch.sh`, or [`MissingPrerequisite`].
 pub fn tool_dir(name: &str) -> Result<PathBuf> {
     let dir = target_dir().join("tools").join(name);
-    ensure!(dir.join("complete").exists(), MissingPrerequisite(format!("{name} is missing; run `sh scripts/fetch.sh {name}`")));
+    ensure!(
+        dir.join("complete").exists(),
+        MissingPrerequisite(format!("{name} is missing; run `sh scripts/fetch.sh {name}`"))
+    );
     Ok(dir)
 }
 
@@ -57,10 +62,14 @@ pub fn target_dir() -> PathBuf {
 
 #[must_use]
 pub fn repository_root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("this crate is three directories below the root")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(3)
+        .expect("this crate is three directories below the root")
 }
 
-/// The oldest client is the least tolerant of API differences. `make smoke` and `make chaos` download none, and use the machine's.
+/// The oldest client is the least tolerant of API differences. `make smoke` and `make chaos`
+/// download none, and use the machine's.
 pub(crate) fn default_docker_client() -> PathBuf {
     DockerRelease::Oldest.client().unwrap_or_else(|_| "docker".into())
 }

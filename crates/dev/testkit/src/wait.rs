@@ -11,15 +11,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The pause is this many times as long as the probe, within its limits.
 static PAUSE_PER_PROBE: AtomicU32 = AtomicU32::new(0);
 
-/// Makes all later waits of this process pause longer after a slow probe, which leaves the CPU to the daemons. Benchmarks need precise
-/// times, and do not call it.
+/// Makes all later waits of this process pause longer after a slow probe, which leaves the CPU to
+/// the daemons. Benchmarks need precise times, and do not call it.
 pub fn back_off_slow_probes() {
     PAUSE_PER_PROBE.store(4, Ordering::Relaxed);
 }
 
 /// Calls `probe` until it returns `Ok`, and returns its value. The probe runs at least once.
 ///
-/// An `Err` from the probe means "not yet". After `timeout` the error names `what` and includes the probe's last error.
+/// An `Err` from the probe means "not yet". After `timeout` the error names `what` and includes the
+/// probe's last error.
 pub fn until<T>(what: &str, timeout: Duration, mut probe: impl FnMut() -> Result<T>) -> Result<T> {
     let start = Instant::now();
     loop {
@@ -29,7 +30,10 @@ pub fn until<T>(what: &str, timeout: Duration, mut probe: impl FnMut() -> Result
             Err(reason) if start.elapsed() >= timeout => {
                 return Err(anyhow!("{what}: not within {timeout:?}: {reason:#}"));
             }
-            Err(_) => std::thread::sleep((PAUSE_PER_PROBE.load(Ordering::Relaxed) * probed_at.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX)),
+            Err(_) => std::thread::sleep(
+                (PAUSE_PER_PROBE.load(Ordering::Relaxed) * probed_at.elapsed())
+                    .clamp(PAUSE_MIN, PAUSE_MAX),
+            ),
         }
     }
 }

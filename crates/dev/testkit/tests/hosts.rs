@@ -6,7 +6,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{BUSYBOX, DockerRelease, EXIT, HEALTH, Request, SLEEP, Testbed, WEB_1, WEB_2, run, until};
+use swarm_testkit::{
+    BUSYBOX, DockerRelease, EXIT, HEALTH, Request, SLEEP, Testbed, WEB_1, WEB_2, run, until,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -88,7 +90,18 @@ fn images_behave_as_documented(testbed: &Testbed) -> Result<()> {
         expect_graceful_stop(testbed, &name)?;
     }
 
-    host.docker(&["run", "-d", "--name", "rest", "--memory", "32m", "--stop-signal", "USR1", SLEEP])?.ok()?;
+    host.docker(&[
+        "run",
+        "-d",
+        "--name",
+        "rest",
+        "--memory",
+        "32m",
+        "--stop-signal",
+        "USR1",
+        SLEEP,
+    ])?
+    .ok()?;
     until("the trap is set", TIMEOUT, || {
         ensure!(host.docker(&["logs", "rest"])?.ok()?.contains("started"));
         Ok(())
@@ -127,7 +140,8 @@ fn images_behave_as_documented(testbed: &Testbed) -> Result<()> {
 fn expect_graceful_stop(testbed: &Testbed, container: &str) -> Result<()> {
     testbed.host(1).docker(&["stop", container])?.ok()?;
     // Docker kills a container that has not exited after ten seconds.
-    let code = testbed.host(1).docker(&["inspect", "--format", "{{.State.ExitCode}}", container])?.ok()?;
+    let code =
+        testbed.host(1).docker(&["inspect", "--format", "{{.State.ExitCode}}", container])?.ok()?;
     ensure!(code != "137", "{container} was killed");
     Ok(())
 }
@@ -137,7 +151,8 @@ fn links_can_be_cut(testbed: &Testbed) -> Result<()> {
     let two = testbed.host(2);
     let three = testbed.host(3);
     let server = one.docker(&["run", "-d", "--network", "host", WEB_1])?.ok()?;
-    let connect_from = |from: &swarm_testkit::Host| from.connect((one.ip(), 8080), Duration::from_millis(300));
+    let connect_from =
+        |from: &swarm_testkit::Host| from.connect((one.ip(), 8080), Duration::from_millis(300));
     until("a server", TIMEOUT, || connect_from(two))?;
 
     one.disconnect()?;
@@ -204,8 +219,10 @@ fn a_host_can_lose_its_power(testbed: &Testbed) -> Result<()> {
 #[ignore = "needs a host"]
 fn a_killed_test_is_cleaned_up_after() -> Result<()> {
     let own = std::env::current_exe()?;
-    let mut child =
-        Command::new(own).args(["--exact", "holds_a_bed", "--ignored", "--nocapture"]).stdout(std::process::Stdio::piped()).spawn()?;
+    let mut child = Command::new(own)
+        .args(["--exact", "holds_a_bed", "--ignored", "--nocapture"])
+        .stdout(std::process::Stdio::piped())
+        .spawn()?;
     let stdout = child.stdout.take().context("piped")?;
     let line = std::io::BufRead::lines(std::io::BufReader::new(stdout))
         .find_map(|line| line.ok()?.split_once("bed: ").map(|(_, rest)| rest.to_owned()))

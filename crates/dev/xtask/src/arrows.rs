@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use crate::source::workspace_root;
 
-/// For each crate, the crates of this workspace that it may use. Moving a boundary is a change here, in
-/// the same commit.
+/// For each crate, the crates of this workspace that it may use. Moving a boundary is a change
+/// here, in the same commit.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-aead", &[]),
     ("swarm-files", &[]),
@@ -23,9 +23,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-routing", &["swarm-types"]),
     ("swarm-adopt", &["swarm-types", "swarm-engine-api"]),
     ("swarm-protocol", &["swarm-types", "swarm-routing"]),
-    ("swarm-access", &["swarm-types", "swarm-planner", "swarm-routing", "swarm-template", "swarm-state", "swarm-protocol"]),
-    ("swarm-health", &["swarm-types", "swarm-state", "swarm-planner", "swarm-access", "swarm-template"]),
-    ("swarm-deploy", &["swarm-types", "swarm-state", "swarm-planner", "swarm-access", "swarm-health"]),
+    (
+        "swarm-access",
+        &[
+            "swarm-types",
+            "swarm-planner",
+            "swarm-routing",
+            "swarm-template",
+            "swarm-state",
+            "swarm-protocol",
+        ],
+    ),
+    (
+        "swarm-health",
+        &["swarm-types", "swarm-state", "swarm-planner", "swarm-access", "swarm-template"],
+    ),
+    (
+        "swarm-deploy",
+        &["swarm-types", "swarm-state", "swarm-planner", "swarm-access", "swarm-health"],
+    ),
     (
         "swarm-summary",
         &[
@@ -108,7 +124,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that are for tests: they may use everything, and others only in their tests.
-const FOR_TESTS: &[&str] = &["swarm-fixtures", "swarm-testkit", "swarm-tests", "swarm-benchmarks", "swarm-simulation", "swarm-fuzz-replay"];
+const FOR_TESTS: &[&str] = &[
+    "swarm-fixtures",
+    "swarm-testkit",
+    "swarm-tests",
+    "swarm-benchmarks",
+    "swarm-simulation",
+    "swarm-fuzz-replay",
+];
 
 /// Crates with neither I/O, clock nor randomness: their results depend on their arguments alone.
 const PURE: &[&str] = &[
@@ -127,14 +150,19 @@ const PURE: &[&str] = &[
 ];
 
 /// A pure crate must not depend on these, even transitively.
-const IMPURE: &[&str] = &["tokio", "mio", "hyper", "async-io", "smol", "openraft", "sled", "bollard", "nix", "rustls"];
+const IMPURE: &[&str] =
+    &["tokio", "mio", "hyper", "async-io", "smol", "openraft", "sled", "bollard", "nix", "rustls"];
 
-/// A pure crate must not depend on these directly. imbl depends on one for a hasher that this workspace does not use.
+/// A pure crate must not depend on these directly. imbl depends on one for a hasher that this
+/// workspace does not use.
 const RANDOM: &[&str] = &["rand", "rand_core", "getrandom", "fastrand", "uuid"];
 
 /// External crates, each with the only crates that may depend on it.
-const ONLY: &[(&str, &[&str])] =
-    &[("bollard", &["swarm-agent"]), ("openraft", &["swarm-raftlog", "swarm-manager"]), ("sled", &["swarm-raftlog", "swarm-agent"])];
+const ONLY: &[(&str, &[&str])] = &[
+    ("bollard", &["swarm-agent"]),
+    ("openraft", &["swarm-raftlog", "swarm-manager"]),
+    ("sled", &["swarm-raftlog", "swarm-agent"]),
+];
 
 #[derive(Debug, Default)]
 struct Graph {
@@ -217,7 +245,8 @@ fn violations(graph: &Graph) -> Vec<String> {
             }
             for (used, by) in ONLY {
                 if direct.contains(*used) && !by.contains(&member.as_str()) {
-                    violations.push(format!("{member} must not use {used}: only {} may", by.join(", ")));
+                    violations
+                        .push(format!("{member} must not use {used}: only {} may", by.join(", ")));
                 }
             }
         }
@@ -254,7 +283,8 @@ fn transitive_dependencies(graph: &Graph, from: &str) -> BTreeMap<String, String
 /// Finds calls of clocks in the sources of a pure crate.
 fn find_clocks(directory: &std::path::Path, violations: &mut Vec<String>) -> Result<()> {
     const CLOCKS: &[&str] = &["SystemTime::now", "Instant::now", "Timestamp::now", "Zoned::now"];
-    let entries = std::fs::read_dir(directory).with_context(|| format!("could not read {}", directory.display()))?;
+    let entries = std::fs::read_dir(directory)
+        .with_context(|| format!("could not read {}", directory.display()))?;
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() {
@@ -293,7 +323,8 @@ mod tests {
 
     #[test]
     fn an_arrow_against_the_direction_is_found() {
-        let found = violations(&graph(&[("swarm-cli", "swarm-types"), ("swarm-types", "swarm-cli")]));
+        let found =
+            violations(&graph(&[("swarm-cli", "swarm-types"), ("swarm-types", "swarm-cli")]));
         assert_eq!(found, ["swarm-types must not use swarm-cli"]);
         let found = violations(&graph(&[("swarm-agent", "swarm-manager")]));
         assert_eq!(found, ["swarm-agent must not use swarm-manager"]);
@@ -302,7 +333,10 @@ mod tests {
     #[test]
     fn impurity_is_found_through_other_crates() {
         let found = violations(&graph(&[("swarm-state", "helper"), ("helper", "tokio")]));
-        assert_eq!(found, ["swarm-state is pure and must not use tokio: swarm-state -> helper -> tokio"]);
+        assert_eq!(
+            found,
+            ["swarm-state is pure and must not use tokio: swarm-state -> helper -> tokio"]
+        );
         let found = violations(&graph(&[("swarm-planner", "rand")]));
         assert_eq!(found, ["swarm-planner is pure and must not use rand"]);
     }

@@ -1,11 +1,13 @@
 //! Finds import cycles between the files of a crate, and between its top-level modules.
 //!
-//! A file imports the file that defines an item, however many re-exports lie between them. `mod` and `pub use` alone import nothing.
+//! A file imports the file that defines an item, however many re-exports lie between them. `mod`
+//! and `pub use` alone import nothing.
 
 use crate::modules::{Module, Modules, defining_module};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A type and its one or two helpers may refer to each other. A reader cannot follow a larger cycle.
+/// A type and its one or two helpers may refer to each other. A reader cannot follow a larger
+/// cycle.
 const CYCLE_FILES_MAX: usize = 3;
 
 /// For each module, the other modules that it imports.
@@ -13,25 +15,44 @@ type Imports<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 pub(crate) fn check(modules: &Modules<'_>) -> Vec<String> {
     let imports_of = |name, module: &Module| {
-        module.references.iter().filter_map(|path| defining_module(modules, name, path)).filter(|other| *other != name).collect()
+        module
+            .references
+            .iter()
+            .filter_map(|path| defining_module(modules, name, path))
+            .filter(|other| *other != name)
+            .collect()
     };
-    let imports: Imports = modules.iter().map(|(name, module)| (*name, imports_of(*name, module))).collect();
+    let imports: Imports =
+        modules.iter().map(|(name, module)| (*name, imports_of(*name, module))).collect();
     let mut violations = Vec::new();
     for cycle in find_cycles(&imports).iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX) {
-        let edges = describe_imports(&imports, |from, to| cycle.contains(from) && cycle.contains(to));
-        violations.push(format!("import cycle of {} files, at most {CYCLE_FILES_MAX}:{edges}", cycle.len()));
-    }
-    let is_folder = |top: &&str| modules.keys().any(|name| name != top && top_level_module(name) == Some(top));
-    for cycle in find_cycles(&top_level_imports(&imports)).iter().filter(|cycle| cycle.iter().any(is_folder)) {
-        let is_in_cycle = |name: &str| top_level_module(name).is_some_and(|top| cycle.contains(top));
         let edges =
-            describe_imports(&imports, |from, to| is_in_cycle(from) && is_in_cycle(to) && top_level_module(from) != top_level_module(to));
-        violations.push(format!("import cycle between the top-level modules {}:{edges}", Vec::from_iter(cycle.iter().copied()).join(", ")));
+            describe_imports(&imports, |from, to| cycle.contains(from) && cycle.contains(to));
+        violations.push(format!(
+            "import cycle of {} files, at most {CYCLE_FILES_MAX}:{edges}",
+            cycle.len()
+        ));
+    }
+    let is_folder =
+        |top: &&str| modules.keys().any(|name| name != top && top_level_module(name) == Some(top));
+    for cycle in
+        find_cycles(&top_level_imports(&imports)).iter().filter(|cycle| cycle.iter().any(is_folder))
+    {
+        let is_in_cycle =
+            |name: &str| top_level_module(name).is_some_and(|top| cycle.contains(top));
+        let edges = describe_imports(&imports, |from, to| {
+            is_in_cycle(from) && is_in_cycle(to) && top_level_module(from) != top_level_module(to)
+        });
+        violations.push(format!(
+            "import cycle between the top-level modules {}:{edges}",
+            Vec::from_iter(cycle.iter().copied()).join(", ")
+        ));
     }
     violations
 }
 
-/// Returns `agent/src/network` for `agent/src/network/driver/state`, and `None` for the root of a crate.
+/// Returns `agent/src/network` for `agent/src/network/driver/state`, and `None` for the root of a
+/// crate.
 fn top_level_module(name: &str) -> Option<&str> {
     let start = name.find("/src/")? + "/src/".len();
     let top = name[start..].find('/').map_or(name, |length| &name[..start + length]);
@@ -42,15 +63,27 @@ fn top_level_imports<'a>(imports: &Imports<'a>) -> Imports<'a> {
     let mut merged = Imports::new();
     for (name, targets) in imports {
         let Some(top) = top_level_module(name) else { continue };
-        merged.entry(top).or_default().extend(targets.iter().filter_map(|target| top_level_module(target)).filter(|other| *other != top));
+        merged.entry(top).or_default().extend(
+            targets
+                .iter()
+                .filter_map(|target| top_level_module(target))
+                .filter(|other| *other != top),
+        );
     }
     merged
 }
 
 /// Returns the largest sets of modules in which each one leads to all others.
 fn find_cycles<'a>(imports: &Imports<'a>) -> BTreeSet<BTreeSet<&'a str>> {
-    let reachable: Imports = imports.keys().map(|name| (*name, reachable_from(imports, name))).collect();
-    let cycle_of = |name: &&str| reachable[name].iter().copied().filter(|other| reachable[other].contains(name)).collect::<BTreeSet<_>>();
+    let reachable: Imports =
+        imports.keys().map(|name| (*name, reachable_from(imports, name))).collect();
+    let cycle_of = |name: &&str| {
+        reachable[name]
+            .iter()
+            .copied()
+            .filter(|other| reachable[other].contains(name))
+            .collect::<BTreeSet<_>>()
+    };
     imports.keys().map(cycle_of).filter(|cycle| !cycle.is_empty()).collect()
 }
 
@@ -77,7 +110,8 @@ mod tests {
     use crate::{modules::parse_modules, source::RustFile};
 
     fn violations(files: &[(&str, &str)]) -> Vec<String> {
-        let files: Vec<_> = files.iter().map(|(path, text)| RustFile::parse(path, text).unwrap()).collect();
+        let files: Vec<_> =
+            files.iter().map(|(path, text)| RustFile::parse(path, text).unwrap()).collect();
         check(&parse_modules(&files))
     }
 
@@ -116,7 +150,11 @@ mod tests {
 
     #[test]
     fn a_file_of_tests_makes_no_folder() {
-        let files = [("x/src/a.rs", "struct A(crate::b::B);"), ("x/src/b.rs", "struct B(crate::a::A);"), ("x/src/b/tests.rs", "")];
+        let files = [
+            ("x/src/a.rs", "struct A(crate::b::B);"),
+            ("x/src/b.rs", "struct B(crate::a::A);"),
+            ("x/src/b/tests.rs", ""),
+        ];
         assert_eq!(violations(&files).len(), 0);
     }
 }

@@ -1,4 +1,5 @@
-//! Checks rules of the repository that the compiler does not know. `cargo run -p xtask` runs all checks, `… -- cycles` runs one.
+//! Checks rules of the repository that the compiler does not know. `cargo run -p xtask` runs all
+//! checks, `… -- cycles` runs one.
 //!
 //! The checks only read. The tests of this crate run them too, so `make test` fails on a violation.
 
@@ -18,7 +19,9 @@ const CHECKS: [&str; 6] = ["arrows", "tidy", "cycles", "protocol", "formats", "p
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
-        Some(name) if name == "list-formats" => Ok(std::io::stdout().write_all(formats::list(&source::rust_files()?).as_bytes())?),
+        Some(name) if name == "list-formats" => {
+            Ok(std::io::stdout().write_all(formats::list(&source::rust_files()?).as_bytes())?)
+        }
         Some(name) => run_checks(&[&name]),
         None => run_checks(&CHECKS),
     }

@@ -1,11 +1,13 @@
-//! Resolves the paths in the sources of a crate to the files that define their items. Tests are left out.
+//! Resolves the paths in the sources of a crate to the files that define their items. Tests are
+//! left out.
 
 use crate::source::{RustFile, is_test};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The segments of a Rust path.
 type ItemPath<'a> = Vec<&'a str>;
-/// Modules by their file path without `.rs` and `/mod.rs`. The root of a crate is its `src` directory.
+/// Modules by their file path without `.rs` and `/mod.rs`. The root of a crate is its `src`
+/// directory.
 pub(crate) type Modules<'a> = BTreeMap<&'a str, Module<'a>>;
 
 #[derive(Default)]
@@ -22,7 +24,10 @@ pub(crate) fn parse_modules(files: &[RustFile]) -> Modules<'_> {
 }
 
 fn module_name(path: &str) -> &str {
-    ["/mod.rs", "/lib.rs", ".rs"].iter().find_map(|suffix| path.strip_suffix(suffix)).unwrap_or(path)
+    ["/mod.rs", "/lib.rs", ".rs"]
+        .iter()
+        .find_map(|suffix| path.strip_suffix(suffix))
+        .unwrap_or(path)
 }
 
 fn parse_module(tokens: &[String]) -> Module<'_> {
@@ -41,14 +46,19 @@ fn parse_module(tokens: &[String]) -> Module<'_> {
             module.aliases.extend(paths.clone());
         }
         match before {
-            [.., "struct" | "enum" | "trait" | "type" | "fn" | "const" | "static"] => module.definitions.extend(paths.iter().map(|p| p.0)),
+            [.., "struct" | "enum" | "trait" | "type" | "fn" | "const" | "static"] => {
+                module.definitions.extend(paths.iter().map(|p| p.0))
+            }
             [.., "pub" | ")", "use"] | [.., "."] => {}
             _ => module.references.extend(paths.into_iter().map(|(_, path)| path)),
         }
     }
-    // A bare name can come from another file only through `use`. Most are local, and resolving them would take seconds.
+    // A bare name can come from another file only through `use`. Most are local, and resolving them
+    // would take seconds.
     let bound: BTreeSet<_> = module.aliases.iter().map(|(name, _)| *name).collect();
-    module.references.retain(|path| path.len() > 1 || bound.contains("*") || bound.contains(path[0]));
+    module
+        .references
+        .retain(|path| path.len() > 1 || bound.contains("*") || bound.contains(path[0]));
     module
 }
 
@@ -78,12 +88,22 @@ fn take_paths<'a>(rest: &mut &[&'a str], mut path: ItemPath<'a>) -> Vec<(&'a str
     vec![(name, path)]
 }
 
-/// Returns the module that defines the item at `path`. Modules themselves and the items of other crates yield `None`.
-pub(crate) fn defining_module<'a>(modules: &Modules<'a>, from: &str, path: &[&str]) -> Option<&'a str> {
+/// Returns the module that defines the item at `path`. Modules themselves and the items of other
+/// crates yield `None`.
+pub(crate) fn defining_module<'a>(
+    modules: &Modules<'a>,
+    from: &str,
+    path: &[&str],
+) -> Option<&'a str> {
     resolve(modules, from, path, 0)
 }
 
-fn resolve<'a>(modules: &Modules<'a>, from: &str, path: &[&str], aliases_followed: usize) -> Option<&'a str> {
+fn resolve<'a>(
+    modules: &Modules<'a>,
+    from: &str,
+    path: &[&str],
+    aliases_followed: usize,
+) -> Option<&'a str> {
     let (&first, rest) = path.split_first()?;
     let child = format!("{from}/{first}");
     let next = match first {
@@ -95,11 +115,20 @@ fn resolve<'a>(modules: &Modules<'a>, from: &str, path: &[&str], aliases_followe
     if let Some(next) = next {
         return resolve(modules, next, rest, aliases_followed);
     }
-    let (name, module) = modules.get_key_value(from).or_else(|| modules.get_key_value(&*format!("{from}/main")))?;
+    let (name, module) =
+        modules.get_key_value(from).or_else(|| modules.get_key_value(&*format!("{from}/main")))?;
     // Glob imports can lead in a circle.
-    let aliases = module.aliases.iter().filter(|(alias, _)| (*alias == first || *alias == "*") && aliases_followed < 4);
-    let mut targets =
-        aliases.map(|(alias, target)| if *alias == "*" { [&target[..target.len() - 1], path].concat() } else { [target, rest].concat() });
+    let aliases = module
+        .aliases
+        .iter()
+        .filter(|(alias, _)| (*alias == first || *alias == "*") && aliases_followed < 4);
+    let mut targets = aliases.map(|(alias, target)| {
+        if *alias == "*" {
+            [&target[..target.len() - 1], path].concat()
+        } else {
+            [target, rest].concat()
+        }
+    });
     let imported = targets.find_map(|target| resolve(modules, from, &target, aliases_followed + 1));
     imported.or(module.definitions.contains(first).then_some(name))
 }

@@ -1,6 +1,7 @@
 //! Rejects an action or an image in `.github` that only a tag names.
 //!
-//! The owner of `actions/checkout@v4` can move that tag, and the next release would then run other code with the right to sign.
+//! The owner of `actions/checkout@v4` can move that tag, and the next release would then run other
+//! code with the right to sign.
 
 use crate::source::text_files;
 use anyhow::Result;
@@ -57,7 +58,9 @@ fn find_value<'a>(code: &'a str, key: &str) -> Option<&'a str> {
 
 fn ends_with_hash(reference: &str, separator: &str, digits: usize) -> bool {
     match reference.rsplit_once(separator) {
-        Some((_, hash)) => hash.len() == digits && hash.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        Some((_, hash)) => {
+            hash.len() == digits && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+        }
         None => false,
     }
 }

@@ -22,7 +22,11 @@ impl RustFile {
     /// Returns the tokens before the inline test module, and none for a file of tests.
     pub(crate) fn without_tests(&self) -> &[String] {
         let starts_tests = |tokens: &[String]| tokens[..3] == ["mod", "tests", "{"];
-        let end = if is_test(&self.path) { Some(0) } else { self.tokens.windows(3).position(starts_tests) };
+        let end = if is_test(&self.path) {
+            Some(0)
+        } else {
+            self.tokens.windows(3).position(starts_tests)
+        };
         &self.tokens[..end.unwrap_or(self.tokens.len())]
     }
 }
@@ -58,20 +62,34 @@ pub(crate) fn is_test(path: &str) -> bool {
 }
 
 pub(crate) fn workspace_root() -> Result<&'static Path> {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).context("this crate is three directories below the root")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(3)
+        .context("this crate is three directories below the root")
 }
 
 /// Returns the path and the content of each text file that git tracks or would add.
 pub(crate) fn text_files() -> Result<Vec<(String, String)>> {
     let root = workspace_root()?;
     let arguments = ["ls-files", "--cached", "--others", "--exclude-standard", "-z"];
-    let output = Command::new("git").args(arguments).current_dir(root).output().context("could not run git")?;
+    let output = Command::new("git")
+        .args(arguments)
+        .current_dir(root)
+        .output()
+        .context("could not run git")?;
     ensure!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
     let paths = String::from_utf8(output.stdout).context("a file name is not UTF-8")?;
     // Reading fails for binary files, and for deleted files that are still in the index.
-    Ok(paths.split('\0').filter_map(|path| Some((path.to_owned(), std::fs::read_to_string(root.join(path)).ok()?))).collect())
+    Ok(paths
+        .split('\0')
+        .filter_map(|path| Some((path.to_owned(), std::fs::read_to_string(root.join(path)).ok()?)))
+        .collect())
 }
 
 pub(crate) fn rust_files() -> Result<Vec<RustFile>> {
-    text_files()?.iter().filter(|(path, _)| path.ends_with(".rs")).map(|(path, text)| RustFile::parse(path, text)).collect()
+    text_files()?
+        .iter()
+        .filter(|(path, _)| path.ends_with(".rs"))
+        .map(|(path, text)| RustFile::parse(path, text))
+        .collect()
 }

@@ -4,7 +4,12 @@ use crate::source::text_files;
 use anyhow::Result;
 
 /// Words that mark unfinished work. Written in halves, so that this file has none of them.
-const UNFINISHED: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("unimpl", "emented!"), concat!("to", "do!(")];
+const UNFINISHED: &[&str] = &[
+    concat!("TO", "DO"),
+    concat!("FIX", "ME"),
+    concat!("unimpl", "emented!"),
+    concat!("to", "do!("),
+];
 
 pub(crate) fn check() -> Result<Vec<String>> {
     let texts = text_files()?;
@@ -45,7 +50,10 @@ mod tests {
         let text = format!("fine\n// {word}: more\nMAS{word}N\n    {}\n", UNFINISHED[3]);
         assert_eq!(
             violations_of("a.sh", &text),
-            [format!("a.sh:2: {word}: finish it or file an issue"), format!("a.sh:4: {}: finish it or file an issue", UNFINISHED[3]),]
+            [
+                format!("a.sh:2: {word}: finish it or file an issue"),
+                format!("a.sh:4: {}: finish it or file an issue", UNFINISHED[3]),
+            ]
         );
     }
 }

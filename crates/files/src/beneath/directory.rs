@@ -25,13 +25,16 @@ use std::{
 
 /// `O_PATH` needs no permission to list the directory.
 #[cfg(target_os = "linux")]
-pub(super) const DIRECTORY_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+pub(super) const DIRECTORY_FLAGS: OFlags =
+    OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 #[cfg(not(target_os = "linux"))]
-pub(super) const DIRECTORY_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+pub(super) const DIRECTORY_FLAGS: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// A directory that stays the same when another party renames or replaces its path.
 ///
-/// Each `name` is one entry of it. A name with a slash, and `..`, are errors. No method follows a symbolic link.
+/// Each `name` is one entry of it. A name with a slash, and `..`, are errors. No method follows a
+/// symbolic link.
 #[derive(Debug)]
 pub struct Directory {
     pub(super) handle: File,
@@ -58,7 +61,13 @@ impl Directory {
 
     /// Opens the directory itself for reading, as `fsync`, `syncfs` and `fchmod` need it.
     pub fn open_handle(&self) -> io::Result<File> {
-        Ok(rustix::fs::openat(self, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?.into())
+        Ok(rustix::fs::openat(
+            self,
+            ".",
+            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?
+        .into())
     }
 
     pub fn set_mode(&self, mode: u32) -> io::Result<()> {
@@ -107,7 +116,12 @@ impl Directory {
 
     /// Opens a subdirectory. Any other kind of entry is an error of the kind `NotADirectory`.
     pub fn child(&self, name: impl AsRef<OsStr>) -> io::Result<Self> {
-        match rustix::fs::openat(self, check_name(name.as_ref())?, DIRECTORY_FLAGS | OFlags::NOFOLLOW, Mode::empty()) {
+        match rustix::fs::openat(
+            self,
+            check_name(name.as_ref())?,
+            DIRECTORY_FLAGS | OFlags::NOFOLLOW,
+            Mode::empty(),
+        ) {
             Ok(handle) => Ok(Self { handle: handle.into() }),
             Err(Errno::NOTDIR | Errno::LOOP) => Err(leaves_directory()),
             Err(error) => Err(error.into()),
@@ -123,7 +137,13 @@ impl Directory {
         if names.len() > 1 {
             use rustix::fs::ResolveFlags;
             let limits = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-            if let Ok(handle) = rustix::fs::openat2(self, PathBuf::from_iter(&names), DIRECTORY_FLAGS, Mode::empty(), limits) {
+            if let Ok(handle) = rustix::fs::openat2(
+                self,
+                PathBuf::from_iter(&names),
+                DIRECTORY_FLAGS,
+                Mode::empty(),
+                limits,
+            ) {
                 return Ok(Self { handle: handle.into() });
             }
         }
@@ -150,15 +170,20 @@ impl Directory {
         if let Some(existing) = ignore_not_found(self.descendant(path))? {
             return Ok(existing);
         }
-        split_names(path)?.iter().try_fold(self.try_clone()?, |parent, name| parent.ensure_child(name, mode))
+        split_names(path)?
+            .iter()
+            .try_fold(self.try_clone()?, |parent, name| parent.ensure_child(name, mode))
     }
 
     /// Opens a regular file for reading. Any other kind of entry is an error.
     #[cfg(target_os = "linux")]
     pub fn open_file(&self, name: impl AsRef<OsStr>) -> io::Result<File> {
         match self.pin(&name)?.reopen(OFlags::RDONLY) {
-            // The pinned file exists, so `/proc/self` is missing. The CLI also runs in a chroot, or after `nsenter --mount`.
-            Err(error) if error.kind() == ErrorKind::NotFound => self.open_file_unpinned(name.as_ref()),
+            // The pinned file exists, so `/proc/self` is missing. The CLI also runs in a chroot, or
+            // after `nsenter --mount`.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.open_file_unpinned(name.as_ref())
+            }
             opened => opened,
         }
     }
@@ -170,13 +195,16 @@ impl Directory {
     }
 
     fn open_file_unpinned(&self, name: &OsStr) -> io::Result<File> {
-        // Without `O_PATH` only the open file shows its kind. `O_NONBLOCK` keeps a pipe from blocking until then.
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        // Without `O_PATH` only the open file shows its kind. `O_NONBLOCK` keeps a pipe from
+        // blocking until then.
+        let flags =
+            OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::openat(self, check_name(name)?, flags, Mode::empty())?);
         if file.metadata()?.is_file() { Ok(file) } else { Err(not_a_regular_file()) }
     }
 
-    /// Reads a whole regular file. It must have at most `bytes_max`, or the error has the kind `FileTooLarge`.
+    /// Reads a whole regular file. It must have at most `bytes_max`, or the error has the kind
+    /// `FileTooLarge`.
     pub fn read_file(&self, name: impl AsRef<OsStr>, bytes_max: u64) -> io::Result<Vec<u8>> {
         let mut content = Vec::new();
         self.open_file(name)?.take(bytes_max.saturating_add(1)).read_to_end(&mut content)?;
@@ -187,20 +215,25 @@ impl Directory {
         Ok(content)
     }
 
-    /// Creates a file for reading and writing, with `mode` less the umask. Fails if the name exists, also as a dangling link.
+    /// Creates a file for reading and writing, with `mode` less the umask. Fails if the name
+    /// exists, also as a dangling link.
     pub fn create_file(&self, name: impl AsRef<OsStr>, mode: u32) -> io::Result<File> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         Ok(rustix::fs::openat(self, check_name(name.as_ref())?, flags, to_mode(mode))?.into())
     }
 
-    /// Creates or replaces a private file atomically and durably, as [`crate::replace_file`] does. Calls for one name must not overlap.
+    /// Creates or replaces a private file atomically and durably, as [`crate::replace_file`] does.
+    /// Calls for one name must not overlap.
     pub fn replace_file(&self, name: impl AsRef<OsStr>, content: &[u8]) -> io::Result<()> {
         let name = check_name(name.as_ref())?;
         let temp_name = crate::temp_name(name.as_ref());
         ignore_not_found(self.remove_file(&temp_name))?;
 
         let mut file = self.create_file(&temp_name, 0o600)?;
-        let replaced = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| self.rename(&temp_name, self, name));
+        let replaced = file
+            .write_all(content)
+            .and_then(|()| file.sync_all())
+            .and_then(|()| self.rename(&temp_name, self, name));
         if replaced.is_err() {
             // The file must not occupy a full disk. The next call removes it if this fails too.
             _ = self.remove_file(&temp_name);
@@ -220,13 +253,34 @@ impl Directory {
     }
 
     /// Gives the entry a further name. For a symbolic link that is a name of the link.
-    pub fn hard_link(&self, name: impl AsRef<OsStr>, to: &Self, new_name: impl AsRef<OsStr>) -> io::Result<()> {
-        Ok(rustix::fs::linkat(self, check_name(name.as_ref())?, to, check_name(new_name.as_ref())?, AtFlags::empty())?)
+    pub fn hard_link(
+        &self,
+        name: impl AsRef<OsStr>,
+        to: &Self,
+        new_name: impl AsRef<OsStr>,
+    ) -> io::Result<()> {
+        Ok(rustix::fs::linkat(
+            self,
+            check_name(name.as_ref())?,
+            to,
+            check_name(new_name.as_ref())?,
+            AtFlags::empty(),
+        )?)
     }
 
     /// Replaces a file, a link or an empty directory at the new name, as `rename` does.
-    pub fn rename(&self, name: impl AsRef<OsStr>, to: &Self, new_name: impl AsRef<OsStr>) -> io::Result<()> {
-        Ok(rustix::fs::renameat(self, check_name(name.as_ref())?, to, check_name(new_name.as_ref())?)?)
+    pub fn rename(
+        &self,
+        name: impl AsRef<OsStr>,
+        to: &Self,
+        new_name: impl AsRef<OsStr>,
+    ) -> io::Result<()> {
+        Ok(rustix::fs::renameat(
+            self,
+            check_name(name.as_ref())?,
+            to,
+            check_name(new_name.as_ref())?,
+        )?)
     }
 
     /// Removes an entry that is no directory.

@@ -1,7 +1,8 @@
-//! Pins a file of any type with an `O_PATH` descriptor, and holds the other operations that only Linux has.
+//! Pins a file of any type with an `O_PATH` descriptor, and holds the other operations that only
+//! Linux has.
 //!
-//! Each access to a pinned file goes through `/proc/self/fd`, so it reaches the inspected inode even if a container has replaced the name.
-//! The calls for attributes take no `O_PATH` descriptor.
+//! Each access to a pinned file goes through `/proc/self/fd`, so it reaches the inspected inode
+//! even if a container has replaced the name. The calls for attributes take no `O_PATH` descriptor.
 
 use super::{
     directory::{Directory, check_name, leaves_directory, not_a_regular_file},
@@ -25,7 +26,8 @@ use std::{
 /// The kernel's limit for one value, and for the list of names.
 const XATTR_BYTES_MAX: usize = 64 << 10;
 
-/// A file of any type, which stays the same when another party replaces its name. A symbolic link stands for itself.
+/// A file of any type, which stays the same when another party replaces its name. A symbolic link
+/// stands for itself.
 #[derive(Debug)]
 pub struct Inode {
     handle: File,
@@ -37,7 +39,9 @@ impl Inode {
     /// The policy also applies to the last name.
     pub fn resolve(path: &Path, policy: LinkPolicy) -> io::Result<Self> {
         if policy.allows_all_links(path) {
-            return Self::of_file(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into());
+            return Self::of_file(
+                rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into(),
+            );
         }
 
         match resolve_entry(path, policy)? {
@@ -60,10 +64,15 @@ impl Inode {
 
     /// Fails for any other kind of file.
     pub fn into_directory(self) -> io::Result<Directory> {
-        if self.metadata.is_dir() { Ok(Directory { handle: self.handle }) } else { Err(leaves_directory()) }
+        if self.metadata.is_dir() {
+            Ok(Directory { handle: self.handle })
+        } else {
+            Err(leaves_directory())
+        }
     }
 
-    /// Opens a regular file for reading, and keeps its access time. Any other kind of file is an error.
+    /// Opens a regular file for reading, and keeps its access time. Any other kind of file is an
+    /// error.
     pub fn open(&self) -> io::Result<File> {
         self.reopen(OFlags::RDONLY | OFlags::NOATIME)
     }
@@ -92,10 +101,17 @@ impl Inode {
         fs::set_permissions(self.path(), Permissions::from_mode(mode))
     }
 
-    /// Takes the times of the last access and of the last modification, as seconds and nanoseconds since 1970.
+    /// Takes the times of the last access and of the last modification, as seconds and nanoseconds
+    /// since 1970.
     pub fn set_times(&self, times: [(i64, i64); 2]) -> io::Result<()> {
-        let [last_access, last_modification] = times.map(|(tv_sec, tv_nsec)| Timespec { tv_sec, tv_nsec });
-        Ok(rustix::fs::utimensat(CWD, self.path(), &Timestamps { last_access, last_modification }, AtFlags::empty())?)
+        let [last_access, last_modification] =
+            times.map(|(tv_sec, tv_nsec)| Timespec { tv_sec, tv_nsec });
+        Ok(rustix::fs::utimensat(
+            CWD,
+            self.path(),
+            &Timestamps { last_access, last_modification },
+            AtFlags::empty(),
+        )?)
     }
 
     /// Returns no names on a file system without extended attributes.
@@ -107,7 +123,11 @@ impl Inode {
 
         let mut names = vec![0_u8; XATTR_BYTES_MAX];
         let length = rustix::fs::listxattr(&path, &mut names[..])?;
-        Ok(names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(Vec::from).collect())
+        Ok(names[..length]
+            .split(|byte| *byte == 0)
+            .filter(|name| !name.is_empty())
+            .map(Vec::from)
+            .collect())
     }
 
     /// Returns `None` if the file lacks the attribute.
@@ -143,7 +163,9 @@ impl Directory {
     /// Pins an entry of any type.
     pub fn pin(&self, name: impl AsRef<OsStr>) -> io::Result<Inode> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Inode::of_file(rustix::fs::openat(self, check_name(name.as_ref())?, flags, Mode::empty())?.into())
+        Inode::of_file(
+            rustix::fs::openat(self, check_name(name.as_ref())?, flags, Mode::empty())?.into(),
+        )
     }
 
     /// Pins an entry at any depth, as [`Self::descendant`] finds a directory.
@@ -154,11 +176,13 @@ impl Directory {
         }
     }
 
-    /// Opens a regular file for reading and writing, and creates a missing one. This directory must be private, because the file may be
-    /// a hard link.
+    /// Opens a regular file for reading and writing, and creates a missing one. This directory must
+    /// be private, because the file may be a hard link.
     pub fn ensure_file(&self, name: impl AsRef<OsStr>) -> io::Result<File> {
         match self.create_file(&name, 0o600) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => self.pin(name)?.reopen(OFlags::RDWR),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                self.pin(name)?.reopen(OFlags::RDWR)
+            }
             created => created,
         }
     }
@@ -170,17 +194,34 @@ impl Directory {
     }
 
     /// Creates a pipe, a socket or a device without any permission.
-    pub fn create_special_file(&self, name: impl AsRef<OsStr>, kind: FileType, device: u64) -> io::Result<()> {
+    pub fn create_special_file(
+        &self,
+        name: impl AsRef<OsStr>,
+        kind: FileType,
+        device: u64,
+    ) -> io::Result<()> {
         Ok(rustix::fs::mknodat(self, check_name(name.as_ref())?, kind, Mode::empty(), device)?)
     }
 
     /// Exchanges two entries in one step.
-    pub fn exchange(&self, name: impl AsRef<OsStr>, other: &Self, other_name: impl AsRef<OsStr>) -> io::Result<()> {
-        Ok(rustix::fs::renameat_with(self, check_name(name.as_ref())?, other, check_name(other_name.as_ref())?, RenameFlags::EXCHANGE)?)
+    pub fn exchange(
+        &self,
+        name: impl AsRef<OsStr>,
+        other: &Self,
+        other_name: impl AsRef<OsStr>,
+    ) -> io::Result<()> {
+        Ok(rustix::fs::renameat_with(
+            self,
+            check_name(name.as_ref())?,
+            other,
+            check_name(other_name.as_ref())?,
+            RenameFlags::EXCHANGE,
+        )?)
     }
 }
 
-/// Returns a path under which this process and others of its user reach the open file or directory itself, while it stays open.
+/// Returns a path under which this process and others of its user reach the open file or directory
+/// itself, while it stays open.
 pub fn descriptor_path(file: &impl AsFd) -> PathBuf {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_fd().as_raw_fd()).into()
 }

@@ -1,4 +1,5 @@
-//! Writes a file into a directory that other users may write, and gives it its name only when it is complete.
+//! Writes a file into a directory that other users may write, and gives it its name only when it is
+//! complete.
 
 use super::{
     directory::{Directory, not_a_regular_file},
@@ -14,7 +15,8 @@ use std::{
     path::Path,
 };
 
-/// A file that the operator names as the output of a command. It has the mode 0600. An earlier file stays until [`Self::finish`].
+/// A file that the operator names as the output of a command. It has the mode 0600. An earlier file
+/// stays until [`Self::finish`].
 #[derive(Debug)]
 pub struct OutputFile {
     partial: PartialFile,
@@ -25,7 +27,8 @@ impl OutputFile {
     /// Resolves the directory with [`LinkPolicy::Protected`].
     ///
     /// # Errors
-    /// The path must be missing or a regular file, because the rename would replace a device or a link such as `/dev/stdout`.
+    /// The path must be missing or a regular file, because the rename would replace a device or a
+    /// link such as `/dev/stdout`.
     pub fn create(path: &Path) -> io::Result<Self> {
         let (directory, name) = Directory::open_parent(path, LinkPolicy::Protected)?;
 
@@ -74,15 +77,19 @@ impl PartialFile {
         self.is_named(self.name.as_ref())
     }
 
-    /// Syncs the contents, and renames the file to `name` in its directory. It does not sync the directory.
+    /// Syncs the contents, and renames the file to `name` in its directory. It does not sync the
+    /// directory.
     ///
     /// # Errors
     /// Fails if another process has exchanged the file.
     pub fn publish(self, name: &OsStr) -> io::Result<()> {
-        let replaced = || io::Error::new(ErrorKind::InvalidData, "another process replaced the unfinished file");
+        let replaced = || {
+            io::Error::new(ErrorKind::InvalidData, "another process replaced the unfinished file")
+        };
         self.file.sync_all()?;
 
-        // The first check keeps an earlier file of that name. The second covers an exchange between the first and the rename.
+        // The first check keeps an earlier file of that name. The second covers an exchange between
+        // the first and the rename.
         if !self.has_its_name()? {
             return Err(replaced());
         }
@@ -97,7 +104,8 @@ impl PartialFile {
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        // A published file no longer has this name, and after a failure the caller reports the first error.
+        // A published file no longer has this name, and after a failure the caller reports the
+        // first error.
         _ = self.directory.remove_file(&self.name);
     }
 }

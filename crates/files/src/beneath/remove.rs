@@ -22,7 +22,8 @@ struct Ancestor {
 impl Directory {
     /// Removes an entry of any kind with all that is below it. A missing entry is no error.
     ///
-    /// This directory should be private. Otherwise its owner can rename a tree that only root may delete to `name`.
+    /// This directory should be private. Otherwise its owner can rename a tree that only root may
+    /// delete to `name`.
     pub fn remove_tree(&self, name: impl AsRef<OsStr>) -> io::Result<()> {
         let mut current = self.try_clone()?;
         let mut remaining = vec![name.as_ref().to_owned()];
@@ -52,7 +53,12 @@ impl Directory {
 
     /// `..` leads elsewhere after another process has moved this directory.
     fn return_to_parent(&self, expected: FileId) -> io::Result<Self> {
-        let parent = Self { handle: rustix::fs::openat(self, "..", DIRECTORY_FLAGS, Mode::empty())?.into() };
-        if parent.id()? == expected { Ok(parent) } else { Err(io::Error::other("a process moved a directory during its removal")) }
+        let parent =
+            Self { handle: rustix::fs::openat(self, "..", DIRECTORY_FLAGS, Mode::empty())?.into() };
+        if parent.id()? == expected {
+            Ok(parent)
+        } else {
+            Err(io::Error::other("a process moved a directory during its removal"))
+        }
     }
 }

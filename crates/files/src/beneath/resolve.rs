@@ -1,8 +1,9 @@
 //! Turns a path from outside into a descriptor, and decides which of its symbolic links to follow.
 //!
-//! Root runs `swarm backup /srv/shared/backups`. If any user can write to `/srv/shared`, `backups` may be that user's link to
-//! `/etc/cron.d`. If only root can, the same link is the admin's choice. The resolution opens one name at a time, so each decision
-//! concerns the directory that the work then uses.
+//! Root runs `swarm backup /srv/shared/backups`. If any user can write to `/srv/shared`, `backups`
+//! may be that user's link to `/etc/cron.d`. If only root can, the same link is the admin's choice.
+//! The resolution opens one name at a time, so each decision concerns the directory that the work
+//! then uses.
 
 use super::{
     DEPTH_MAX,
@@ -31,17 +32,19 @@ const STICKY: u32 = 0o1000;
 /// The links there stand for descriptors, and only the kernel can follow them.
 const DESCRIPTOR_PATHS: [&str; 3] = ["/proc", "/dev/fd", "/dev/stdin"];
 
-/// Which symbolic links of a path to follow. Any other link is an error, which [`is_refused_link`] recognizes.
+/// Which symbolic links of a path to follow. Any other link is an error, which [`is_refused_link`]
+/// recognizes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkPolicy {
     /// For a path that has been resolved before.
     None,
-    /// Only the links in `/`, such as `/home`. For the data of a bind: root in a container is uid 0, so no owner and no mode tell the link
-    /// of a task from that of the admin.
+    /// Only the links in `/`, such as `/home`. For the data of a bind: root in a container is uid
+    /// 0, so no owner and no mode tell the link of a task from that of the admin.
     TopLevel,
-    /// For a path that the operator names. Root follows a link that only root can have placed, such as `/var/run`. It follows any other
-    /// link only if that gains its author nothing: the link of a user must lead to a file of that user, and a link of root must stay
-    /// inside the shared directory. Another user than root follows every link.
+    /// For a path that the operator names. Root follows a link that only root can have placed, such
+    /// as `/var/run`. It follows any other link only if that gains its author nothing: the link of
+    /// a user must lead to a file of that user, and a link of root must stay inside the shared
+    /// directory. Another user than root follows every link.
     Protected,
     /// For the directories of the engine, and to observe what the engine would mount.
     All,
@@ -52,7 +55,10 @@ impl LinkPolicy {
     pub(super) fn allows_all_links(self, path: &Path) -> bool {
         match self {
             Self::None | Self::TopLevel => false,
-            Self::Protected => !rustix::process::geteuid().is_root() || DESCRIPTOR_PATHS.iter().any(|prefix| path.starts_with(prefix)),
+            Self::Protected => {
+                !rustix::process::geteuid().is_root()
+                    || DESCRIPTOR_PATHS.iter().any(|prefix| path.starts_with(prefix))
+            }
             Self::All => true,
         }
     }
@@ -61,7 +67,9 @@ impl LinkPolicy {
 impl Directory {
     pub fn open(path: &Path, policy: LinkPolicy) -> io::Result<Self> {
         if policy.allows_all_links(path) {
-            return Ok(Self { handle: rustix::fs::open(path, DIRECTORY_FLAGS, Mode::empty())?.into() });
+            return Ok(Self {
+                handle: rustix::fs::open(path, DIRECTORY_FLAGS, Mode::empty())?.into(),
+            });
         }
 
         match resolve_entry(path, policy)? {
@@ -70,15 +78,20 @@ impl Directory {
         }
     }
 
-    /// Opens the directory that has the last name of `path`, and returns that name. The entry may be missing.
+    /// Opens the directory that has the last name of `path`, and returns that name. The entry may
+    /// be missing.
     pub fn open_parent(path: &Path, policy: LinkPolicy) -> io::Result<(Self, &OsStr)> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
-            return Err(io::Error::new(ErrorKind::InvalidInput, "the path does not end with a name"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                "the path does not end with a name",
+            ));
         };
         Ok((Self::open(or_current(parent), policy)?, name))
     }
 
-    /// Follows a link at the end of `path` too. Returns the directory that really has the entry, and the name in it.
+    /// Follows a link at the end of `path` too. Returns the directory that really has the entry,
+    /// and the name in it.
     pub fn locate(path: &Path, policy: LinkPolicy) -> io::Result<(Self, OsString)> {
         let real = real_path(path, policy)?;
         let parent = Self::open(real.parent().unwrap_or(&real), policy)?;
@@ -97,7 +110,8 @@ impl Directory {
     }
 }
 
-/// Returns the absolute path without links. Its end may be missing. Open it with [`LinkPolicy::None`], because it may change meanwhile.
+/// Returns the absolute path without links. Its end may be missing. Open it with
+/// [`LinkPolicy::None`], because it may change meanwhile.
 pub fn real_path(path: &Path, policy: LinkPolicy) -> io::Result<PathBuf> {
     // On macOS this needs no permission to list the ancestors.
     if policy.allows_all_links(path)
@@ -112,7 +126,8 @@ pub fn real_path(path: &Path, policy: LinkPolicy) -> io::Result<PathBuf> {
     Ok(real)
 }
 
-/// Opens a file that the operator names, for reading, with [`LinkPolicy::Protected`]. It may be a pipe, as for `<(command)`.
+/// Opens a file that the operator names, for reading, with [`LinkPolicy::Protected`]. It may be a
+/// pipe, as for `<(command)`.
 pub fn open_input(path: impl AsRef<Path>) -> io::Result<File> {
     let path = path.as_ref();
     if LinkPolicy::Protected.allows_all_links(path) {
@@ -121,7 +136,13 @@ pub fn open_input(path: impl AsRef<Path>) -> io::Result<File> {
 
     let (directory, name) = resolve_entry(path, LinkPolicy::Protected)?;
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NOCTTY | OFlags::CLOEXEC;
-    Ok(rustix::fs::openat(&directory, name.as_deref().unwrap_or(".".as_ref()), flags, Mode::empty())?.into())
+    Ok(rustix::fs::openat(
+        &directory,
+        name.as_deref().unwrap_or(".".as_ref()),
+        flags,
+        Mode::empty(),
+    )?
+    .into())
 }
 
 /// Describes the file that [`open_input`] would open.
@@ -158,14 +179,22 @@ struct RefusedLink(PathBuf);
 
 impl fmt::Display for RefusedLink {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} is a symbolic link that another user or a task may have made; use the real path", self.0.display())
+        write!(
+            formatter,
+            "{} is a symbolic link that another user or a task may have made; use the real path",
+            self.0.display()
+        )
     }
 }
 
 impl std::error::Error for RefusedLink {}
 
-/// Returns the directory at `path`. If the last name is missing or no directory, returns its parent and that name.
-pub(super) fn resolve_entry(path: &Path, policy: LinkPolicy) -> io::Result<(Directory, Option<OsString>)> {
+/// Returns the directory at `path`. If the last name is missing or no directory, returns its parent
+/// and that name.
+pub(super) fn resolve_entry(
+    path: &Path,
+    policy: LinkPolicy,
+) -> io::Result<(Directory, Option<OsString>)> {
     let Resolver { mut levels, mut rest, .. } = Resolver::run(path, policy)?;
     let directory = levels.pop().expect("the root is always a level").directory;
 
@@ -233,7 +262,9 @@ impl Resolver {
             match component {
                 Component::CurDir | Component::Prefix(_) => {}
                 Component::RootDir => self.levels.truncate(1),
-                Component::ParentDir if is_past_directories => return Err(missing_directory(&self.current().directory, &self.rest[0])),
+                Component::ParentDir if is_past_directories => {
+                    return Err(missing_directory(&self.current().directory, &self.rest[0]));
+                }
                 Component::ParentDir => self.levels.truncate((self.levels.len() - 1).max(1)),
                 Component::Normal(name) if is_past_directories => self.rest.push(name.to_owned()),
                 Component::Normal(name) => self.enter(name)?,
@@ -246,7 +277,11 @@ impl Resolver {
         let parent = &self.current().directory;
         let entry = match parent.child(name) {
             Ok(directory) => return self.push_level(name, directory),
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => parent.find(name)?,
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                parent.find(name)?
+            }
             Err(error) => return Err(error),
         };
 
@@ -265,7 +300,8 @@ impl Resolver {
         }
 
         let metadata = directory.metadata()?;
-        let has_shared_parent = self.levels.last().is_some_and(|parent| parent.writers == Writers::OtherUsers);
+        let has_shared_parent =
+            self.levels.last().is_some_and(|parent| parent.writers == Writers::OtherUsers);
         let writers = if has_shared_parent || metadata.uid() != ROOT_UID {
             Writers::OtherUsers
         } else if metadata.mode() & WRITABLE_BY_GROUP_OR_OTHERS == 0 {

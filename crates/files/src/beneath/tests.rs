@@ -20,7 +20,11 @@ impl Folder {
     }
 
     fn shell(&self, script: &str) -> String {
-        let output = Command::new("sh").args(["-ec", &format!("umask 022; {script}")]).current_dir(&self.root).output().unwrap();
+        let output = Command::new("sh")
+            .args(["-ec", &format!("umask 022; {script}")])
+            .current_dir(&self.root)
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
@@ -43,10 +47,14 @@ fn the_work_stays_in_a_directory_whose_name_becomes_a_link() {
 
 #[test]
 fn no_name_and_no_link_leaves_a_directory() {
-    let folder = Folder::with("mkdir -p inside/real outside/sub; touch outside/file; ln -s ../../outside inside/real/link");
+    let folder = Folder::with(
+        "mkdir -p inside/real outside/sub; touch outside/file; ln -s ../../outside inside/real/link",
+    );
     let inside = folder.open("inside");
 
-    for path in ["..", "../outside", "real/../../outside", "real/link", "real/link/sub", "real/link/new"] {
+    for path in
+        ["..", "../outside", "real/../../outside", "real/link", "real/link/sub", "real/link/new"]
+    {
         assert!(inside.descendant(Path::new(path)).is_err(), "{path}");
         assert!(inside.ensure_descendant(Path::new(path), 0o755).is_err(), "{path}");
         assert!(inside.open_file(format!("{path}/file")).is_err(), "{path}");
@@ -61,15 +69,21 @@ fn only_a_regular_file_is_opened() {
     let folder = Folder::with("echo text >file; ln -s file link; mkfifo pipe; mkdir directory");
     let directory = folder.open("");
 
-    let results = ["file", "link", "pipe", "directory"].map(|name| directory.read_file(name, 5).ok());
+    let results =
+        ["file", "link", "pipe", "directory"].map(|name| directory.read_file(name, 5).ok());
 
     assert_eq!(results, [Some(b"text\n".to_vec()), None, None, None]);
-    assert_eq!(directory.read_file("file", 4).unwrap_err().kind(), std::io::ErrorKind::FileTooLarge);
+    assert_eq!(
+        directory.read_file("file", 4).unwrap_err().kind(),
+        std::io::ErrorKind::FileTooLarge
+    );
 }
 
 #[test]
 fn a_replacement_writes_through_no_link() {
-    let folder = Folder::with("printf kept >outside; ln -s outside soft; ln outside hard; ln -s outside .soft.new; ln outside .hard.new");
+    let folder = Folder::with(
+        "printf kept >outside; ln -s outside soft; ln outside hard; ln -s outside .soft.new; ln outside .hard.new",
+    );
 
     for name in ["soft", "hard"] {
         folder.open("").replace_file(name, b" new").unwrap();
@@ -80,7 +94,9 @@ fn a_replacement_writes_through_no_link() {
 
 #[test]
 fn a_removal_follows_no_link_and_has_no_limit_of_depth() {
-    let folder = Folder::with("mkdir -p tree/other outside; touch outside/file tree/other/file; ln -s ../outside tree/link");
+    let folder = Folder::with(
+        "mkdir -p tree/other outside; touch outside/file tree/other/file; ln -s ../outside tree/link",
+    );
     (0..1500).fold(folder.open("tree"), |parent, _| parent.create_child("d", 0o755).unwrap());
 
     for _ in 0..2 {
@@ -113,7 +129,10 @@ fn the_strict_policies_refuse_a_link_below_the_top_level() {
         }
     }
 
-    assert_eq!(real_path(&folder.root.join("link/missing"), LinkPolicy::All).unwrap(), folder.root.join("real/missing"));
+    assert_eq!(
+        real_path(&folder.root.join("link/missing"), LinkPolicy::All).unwrap(),
+        folder.root.join("real/missing")
+    );
 }
 
 #[test]
@@ -126,12 +145,28 @@ fn root_follows_no_link_that_gains_another_user_anything() {
         ln -s release home/current; ln -s ../etc home/stolen; ln -s ../etc tmp/stolen; ln -s ../etc/new home/dangling
         chown -h 1000 home/current home/stolen tmp/stolen home/dangling",
     );
-    let ensure = |link: &str| Directory::ensure(&folder.root.join(link).join("new"), LinkPolicy::Protected, 0o755);
+    let ensure = |link: &str| {
+        Directory::ensure(&folder.root.join(link).join("new"), LinkPolicy::Protected, 0o755)
+    };
 
-    for link in ["home/stolen", "home/dangling", "home/of-root/link", "admin/chain", "tmp/stolen", "tmp/twice", "open/outer"] {
+    for link in [
+        "home/stolen",
+        "home/dangling",
+        "home/of-root/link",
+        "admin/chain",
+        "tmp/stolen",
+        "tmp/twice",
+        "open/outer",
+    ] {
         assert!(is_refused_link(&ensure(link).unwrap_err()), "{link}");
-        assert!(is_refused_link(&read_input(folder.root.join(link).join("file")).unwrap_err()), "{link}");
-        assert!(is_refused_link(&OutputFile::create(&folder.root.join(link).join("file")).unwrap_err()), "{link}");
+        assert!(
+            is_refused_link(&read_input(folder.root.join(link).join("file")).unwrap_err()),
+            "{link}"
+        );
+        assert!(
+            is_refused_link(&OutputFile::create(&folder.root.join(link).join("file")).unwrap_err()),
+            "{link}"
+        );
     }
     assert_eq!(folder.shell("ls -A etc"), "file\n");
 

@@ -1,4 +1,5 @@
-//! Turns a current problem into what may become an alert: its texts, its owners, and the time for which it is expected.
+//! Turns a current problem into what may become an alert: its texts, its owners, and the time for
+//! which it is expected.
 
 use super::{NodeChecks, cut_text};
 use crate::{Kind, Problem, Reference};
@@ -12,7 +13,8 @@ use swarm_types::{
 
 /// A server with much memory needs several minutes for a reboot.
 const MAINTENANCE_GRACE: Duration = Duration::from_secs(15 * 60);
-/// A start without an error gets this many additional waits, because a large image or a long start period is normal.
+/// A start without an error gets this many additional waits, because a large image or a long start
+/// period is normal.
 const SLOW_START_WAITS: u32 = 4;
 const TEXT_BYTES_MAX: usize = 1000;
 
@@ -33,28 +35,62 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// The problem counts as new at the monotonic time `listed_at`.
-    pub(super) fn new(state: &State, problem: Problem, checks: NodeChecks, now: Timestamp, listed_at: Duration) -> Self {
-        let name_of = |kind| problem.object.as_ref().filter(|object| object.kind == kind).map(|object| object.name.as_str());
-        let spec = problem.service.and_then(|id| state.service(id)).map(|service| &service.current.spec);
-        let stack = spec.and_then(|spec| stack_of(&spec.labels)).or(name_of(Kind::Stack)).map(str::to_owned);
+    pub(super) fn new(
+        state: &State,
+        problem: Problem,
+        checks: NodeChecks,
+        now: Timestamp,
+        listed_at: Duration,
+    ) -> Self {
+        let name_of = |kind| {
+            problem
+                .object
+                .as_ref()
+                .filter(|object| object.kind == kind)
+                .map(|object| object.name.as_str())
+        };
+        let spec =
+            problem.service.and_then(|id| state.service(id)).map(|service| &service.current.spec);
+        let stack = spec
+            .and_then(|spec| stack_of(&spec.labels))
+            .or(name_of(Kind::Stack))
+            .map(str::to_owned);
         let hostname = problem.node.map(|id| state.hostname(id));
-        let subjects = [Some(&problem.key), Some(&problem.check), stack.as_ref(), spec.map(|spec| &spec.name), hostname.as_ref()];
-        let is_silenced =
-            state.alerts().silences(now).any(|silence| silence.subject.is_empty() || subjects.contains(&Some(&silence.subject)));
+        let subjects = [
+            Some(&problem.key),
+            Some(&problem.check),
+            stack.as_ref(),
+            spec.map(|spec| &spec.name),
+            hostname.as_ref(),
+        ];
+        let is_silenced = state.alerts().silences(now).any(|silence| {
+            silence.subject.is_empty() || subjects.contains(&Some(&silence.subject))
+        });
         let node = problem.node.filter(|_| name_of(Kind::Node).is_some());
-        // One result of a ready node stays listed until its next check, so it must also outlast that pause.
+        // One result of a ready node stays listed until its next check, so it must also outlast
+        // that pause.
         let is_checked = node.and_then(|id| state.node(id)).is_some_and(|node| is_ready(node));
         let grace = match (is_maintenance(state, &problem), is_checked) {
             (true, _) => MAINTENANCE_GRACE,
             (false, true) => checks.pause,
             (false, false) => Duration::ZERO,
         };
-        let [title, cause, advice] =
-            [&problem.title, &problem.cause, &problem.advice].map(|text| cut_text(&text.replace(char::is_control, " "), TEXT_BYTES_MAX));
+        let [title, cause, advice] = [&problem.title, &problem.cause, &problem.advice]
+            .map(|text| cut_text(&text.replace(char::is_control, " "), TEXT_BYTES_MAX));
         let path = page_of(problem.object.as_ref());
         let Problem { key, check, severity, since, object, is_slow_start, .. } = problem;
         Self {
-            alert: Alert { key, check, severity, since, ended_at: None, title, cause, advice, path },
+            alert: Alert {
+                key,
+                check,
+                severity,
+                since,
+                ended_at: None,
+                title,
+                cause,
+                advice,
+                path,
+            },
             node,
             listed_since: listed_at,
             error_since: (severity == Severity::Error).then_some(listed_at),
@@ -68,14 +104,22 @@ impl Candidate {
 
     /// Returns for how long the problem has been unexpected, if it was listed for `listed_for`.
     pub(super) fn unexpected_for(&self, listed_for: Duration, wait: Duration) -> Option<Duration> {
-        listed_for.checked_sub(if self.is_slow_start { wait * SLOW_START_WAITS } else { self.grace })
+        listed_for.checked_sub(if self.is_slow_start {
+            wait * SLOW_START_WAITS
+        } else {
+            self.grace
+        })
     }
 
-    /// A channel of some stacks also gets its own failure. The attempts to deliver that notice the end of the failure.
+    /// A channel of some stacks also gets its own failure. The attempts to deliver that notice the
+    /// end of the failure.
     pub(super) fn is_for(&self, channel: &AlertChannel) -> bool {
         channel.stacks.is_empty()
             || self.stack.as_ref().is_some_and(|stack| channel.stacks.contains(stack))
-            || self.object.as_ref().is_some_and(|object| object.kind == Kind::Alert && object.id == channel.name)
+            || self
+                .object
+                .as_ref()
+                .is_some_and(|object| object.kind == Kind::Alert && object.id == channel.name)
     }
 }
 
@@ -83,10 +127,12 @@ pub(super) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
 }
 
-/// Whether the operator has announced the problem, with `swarm host reboot` or with a drain before a shutdown.
+/// Whether the operator has announced the problem, with `swarm host reboot` or with a drain before
+/// a shutdown.
 fn is_maintenance(state: &State, problem: &Problem) -> bool {
     let is_drained = |node: &Node| node.api.spec.availability == Availability::Drain;
-    let is_rebooting = |node: &Node| is_drained(node) && node.api.spec.labels.contains_key(REBOOT_LABEL);
+    let is_rebooting =
+        |node: &Node| is_drained(node) && node.api.spec.labels.contains_key(REBOOT_LABEL);
     match problem.node.and_then(|id| state.node(id)) {
         Some(node) if is_rebooting(node) => true,
         Some(node) => problem.service.is_none() && is_drained(node) && !is_ready(node),
@@ -100,11 +146,17 @@ fn is_maintenance(state: &State, problem: &Problem) -> bool {
 
 /// Other kinds have no page of their own, so they lead to the list of problems.
 fn page_of(object: Option<&Reference>) -> String {
-    let is_plain = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    let is_plain = |name: &str| {
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    };
     match object {
         Some(Reference { kind: Kind::Node, id, .. }) => format!("/ui/nodes/{id}"),
-        Some(Reference { kind: Kind::Service, name, .. }) if is_plain(name) => format!("/ui/services/{name}"),
-        Some(Reference { kind: Kind::Stack, name, .. }) if is_plain(name) => format!("/ui/stacks/{name}"),
+        Some(Reference { kind: Kind::Service, name, .. }) if is_plain(name) => {
+            format!("/ui/services/{name}")
+        }
+        Some(Reference { kind: Kind::Stack, name, .. }) if is_plain(name) => {
+            format!("/ui/stacks/{name}")
+        }
         Some(Reference { kind: Kind::Backup, .. }) => "/ui/backups".to_owned(),
         _ => "/ui/".to_owned(),
     }

@@ -42,23 +42,31 @@ enum AlertState {
 }
 
 impl Message {
-    /// The first alert gives the title: a node that is down explains the others. Without the `origin` of the web UI, no alert has a link.
+    /// The first alert gives the title: a node that is down explains the others. Without the
+    /// `origin` of the web UI, no alert has a link.
     #[must_use]
     pub fn new(cluster: Option<ClusterId>, origin: Option<&str>, alerts: Vec<Alert>) -> Self {
-        let to_entry = |Alert { key, check, severity, since, ended_at, title, cause, advice, path }| {
-            let state = if ended_at.is_some() { AlertState::Resolved } else { AlertState::Firing };
-            let link = origin.map(|origin| format!("{origin}{path}")).unwrap_or_default();
-            MessageEntry { key, state, check, severity, since, title, cause, advice, link }
-        };
+        let to_entry =
+            |Alert { key, check, severity, since, ended_at, title, cause, advice, path }| {
+                let state =
+                    if ended_at.is_some() { AlertState::Resolved } else { AlertState::Firing };
+                let link = origin.map(|origin| format!("{origin}{path}")).unwrap_or_default();
+                MessageEntry { key, state, check, severity, since, title, cause, advice, link }
+            };
         let mut alerts: Vec<_> = alerts.into_iter().map(to_entry).collect();
         alerts.sort_by_key(|alert| (alert.state, Reverse(alert.severity), alert.check != "node"));
         let first = alerts.first().map(MessageEntry::headline).unwrap_or_default();
-        let title = if alerts.len() > 1 { format!("{first} (and {} more)", alerts.len() - 1) } else { first };
+        let title = if alerts.len() > 1 {
+            format!("{first} (and {} more)", alerts.len() - 1)
+        } else {
+            first
+        };
         let paragraphs: Vec<_> = alerts.iter().map(MessageEntry::paragraph).collect();
         Self { cluster, title, text: cut_text(&paragraphs.join("\n\n"), TEXT_BYTES_MAX), alerts }
     }
 
-    /// Returns the message of `swarm alert test`. It has no alerts, so that a webhook opens no incident.
+    /// Returns the message of `swarm alert test`. It has no alerts, so that a webhook opens no
+    /// incident.
     #[must_use]
     pub fn test(cluster: Option<ClusterId>, channel: &str) -> Self {
         let text = format!("This is a test of the alert channel {channel}. Nothing is wrong.");
@@ -67,13 +75,19 @@ impl Message {
 
     #[must_use]
     pub fn has_firing_error(&self) -> bool {
-        self.alerts.iter().any(|alert| alert.state == AlertState::Firing && alert.severity == Severity::Error)
+        self.alerts
+            .iter()
+            .any(|alert| alert.state == AlertState::Firing && alert.severity == Severity::Error)
     }
 
     /// For a channel without titles. The title has the count, which a cut text would lose.
     #[must_use]
     pub fn to_chat_text(&self) -> String {
-        if self.alerts.len() == 1 { self.text.clone() } else { format!("{}\n\n{}", self.title, self.text) }
+        if self.alerts.len() == 1 {
+            self.text.clone()
+        } else {
+            format!("{}\n\n{}", self.title, self.text)
+        }
     }
 }
 
@@ -88,8 +102,9 @@ impl MessageEntry {
     }
 
     fn paragraph(&self) -> String {
-        let details =
-            [&self.cause, &self.advice, &self.link].into_iter().filter(|text| self.state == AlertState::Firing && !text.is_empty());
+        let details = [&self.cause, &self.advice, &self.link]
+            .into_iter()
+            .filter(|text| self.state == AlertState::Firing && !text.is_empty());
         details.fold(self.headline(), |paragraph, line| format!("{paragraph}\n{line}"))
     }
 }
@@ -100,6 +115,8 @@ pub fn cut_text(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();
     }
-    let end = (0..=bytes_max.saturating_sub(ELLIPSIS.len())).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    let end = (0..=bytes_max.saturating_sub(ELLIPSIS.len()))
+        .rfind(|end| text.is_char_boundary(*end))
+        .unwrap_or(0);
     format!("{}{ELLIPSIS}", &text[..end])
 }

@@ -1,9 +1,13 @@
-//! Decides which problems a channel receives, and when. An alert is a problem that has lasted, so it has no rules of its own.
+//! Decides which problems a channel receives, and when. An alert is a problem that has lasted, so
+//! it has no rules of its own.
 //!
 //! Invariants:
-//! - A channel receives a problem once, and then its end. Only a higher severity or a reminder repeats it.
-//! - A delivery is recorded at its start and confirmed after its success, so an election loses neither a message nor its all-clear.
-//! - The log changes only with an alert, a delivery or a failure, so a healthy cluster writes nothing.
+//! - A channel receives a problem once, and then its end. Only a higher severity or a reminder
+//!   repeats it.
+//! - A delivery is recorded at its start and confirmed after its success, so an election loses
+//!   neither a message nor its all-clear.
+//! - The log changes only with an alert, a delivery or a failure, so a healthy cluster writes
+//!   nothing.
 //! - Each channel has at most one open delivery, and no channel waits for another.
 
 mod candidate;
@@ -31,7 +35,10 @@ pub fn describe_alerts(state: &State, now: Timestamp) -> AlertStatus {
         channel: channel.api.clone(),
         failure: log.and_then(|log| log.failures.get(&channel.api.id)).cloned(),
     });
-    let mut alerts: Vec<_> = log.into_iter().flat_map(|log| log.open.values().map(|open| &open.api).chain(&log.closed)).collect();
+    let mut alerts: Vec<_> = log
+        .into_iter()
+        .flat_map(|log| log.open.values().map(|open| &open.api).chain(&log.closed))
+        .collect();
     alerts.sort_by_key(|alert| (alert.ended_at.map(Reverse), Reverse(alert.since)));
     AlertStatus {
         channels: channels.collect(),
@@ -40,7 +47,8 @@ pub fn describe_alerts(state: &State, now: Timestamp) -> AlertStatus {
     }
 }
 
-/// Returns the problem that a manager without a leader reports by itself. It cannot tell a lost quorum from its own isolation.
+/// Returns the problem that a manager without a leader reports by itself. It cannot tell a lost
+/// quorum from its own isolation.
 #[must_use]
 pub fn describe_missing_leader(state: &State, manager: NodeId, since: Timestamp) -> Problem {
     Problem {

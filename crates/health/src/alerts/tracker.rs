@@ -1,8 +1,9 @@
 //! Follows the problems over time, and decides which deliveries are due.
 //!
-//! A *change* is what a channel has not received yet: a problem, its higher severity, a reminder or its end. A message is due when a change
-//! has lasted for the wait of the channel. It carries all changes that have lasted for half of that wait, and a younger change holds it back
-//! for at most another half. So the consequences of one fault share a message.
+//! A *change* is what a channel has not received yet: a problem, its higher severity, a reminder or
+//! its end. A message is due when a change has lasted for the wait of the channel. It carries all
+//! changes that have lasted for half of that wait, and a younger change holds it back for at most
+//! another half. So the consequences of one fault share a message.
 
 use super::candidate::{Candidate, is_ready};
 use crate::{Problem, problem::UPDATE_KEY_SUFFIX};
@@ -16,12 +17,14 @@ use swarm_types::{
 const ERROR_REMINDER: Duration = Duration::from_secs(6 * 3600);
 /// Many warnings stand for long, such as that of two managers.
 const WARNING_REMINDER: Duration = Duration::from_secs(7 * 86_400);
-/// Only the memory of the leader has the results of these checks. A new leader gets this many waits to find their problems again.
+/// Only the memory of the leader has the results of these checks. A new leader gets this many waits
+/// to find their problems again.
 const LEADER_CHECKS: [&str; 3] = ["autoscale", "controller", "registry"];
 const REDISCOVERY_WAITS: u32 = 10;
 /// Bounds the size of the log. Further problems wait until an alert closes, errors first.
 const OPEN_MAX: usize = 2000;
-/// The problems of stacks leave the rest to the nodes and the cluster, so that no deployer can hide a dead host.
+/// The problems of stacks leave the rest to the nodes and the cluster, so that no deployer can hide
+/// a dead host.
 const OPEN_FOR_STACKS_MAX: usize = 1500;
 /// Further problems of a stack wait too, so that one stack cannot fill the log.
 const PER_STACK_MAX: usize = 100;
@@ -30,7 +33,8 @@ const CLOSED_MAX: usize = 100;
 const FIRST_RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
-/// The severity of a notice whose delivery has begun. A new leader repeats that message, or sends the end of its problem.
+/// The severity of a notice whose delivery has begun. A new leader repeats that message, or sends
+/// the end of its problem.
 const UNCONFIRMED: Severity = Severity::Ok;
 
 /// The waits use the monotonic clock, so that a step of the wall clock sends nothing early.
@@ -73,7 +77,8 @@ pub struct AlertTracker {
 struct ChannelProgress {
     /// The alerts of the open delivery.
     sending: Option<Vec<Alert>>,
-    /// The keys whose notices the open delivery has created. An unconfirmed notice of an earlier leader may stand for a received message.
+    /// The keys whose notices the open delivery has created. An unconfirmed notice of an earlier
+    /// leader may stand for a received message.
     new_notices: Vec<String>,
     not_before: Duration,
 }
@@ -92,39 +97,61 @@ impl AlertTracker {
     }
 
     /// Takes all current problems, errors first, and returns the deliveries that are due.
-    pub fn plan(&mut self, state: &State, problems: Vec<Problem>, checks: NodeChecks, clock: ClockReading) -> Vec<Delivery> {
+    pub fn plan(
+        &mut self,
+        state: &State,
+        problems: Vec<Problem>,
+        checks: NodeChecks,
+        clock: ClockReading,
+    ) -> Vec<Delivery> {
         self.forget_removed_channels(state);
         self.observe(state, problems, checks, clock);
         self.close_alerts(state, clock);
         let skipped = self.skips_heartbeats.then_some(ChannelKind::Heartbeat);
-        let channels = state.alerts().channels().filter(|channel| Some(channel.api.kind) != skipped);
+        let channels =
+            state.alerts().channels().filter(|channel| Some(channel.api.kind) != skipped);
         channels.filter_map(|channel| self.plan_delivery(&channel.api, clock)).collect()
     }
 
     /// After a failure the changes stay due, and the retries slow down.
-    pub fn record_result(&mut self, channel: &AlertChannel, result: Result<(), String>, clock: ClockReading) {
+    pub fn record_result(
+        &mut self,
+        channel: &AlertChannel,
+        result: Result<(), String>,
+        clock: ClockReading,
+    ) {
         let Some(progress) = self.channels.get_mut(&channel.id) else { return };
         let alerts = progress.sending.take().unwrap_or_default();
         let new_notices = std::mem::take(&mut progress.new_notices);
         if let Err(error) = result {
-            let since = self.log.failures.get(&channel.id).map_or(clock.wall, |failure| failure.since);
+            let since =
+                self.log.failures.get(&channel.id).map_or(clock.wall, |failure| failure.since);
             if channel.kind != ChannelKind::Heartbeat {
                 let first_retry = (channel.wait() / 2).min(FIRST_RETRY_MAX);
-                progress.not_before = clock.monotonic + (clock.wall.since(since) / 4).clamp(first_retry, RETRY_MAX);
+                progress.not_before =
+                    clock.monotonic + (clock.wall.since(since) / 4).clamp(first_retry, RETRY_MAX);
             }
             for key in new_notices {
-                self.log.open.entry(key).and_modify(|open| open.notices.retain(|id, _| *id != channel.id));
+                self.log
+                    .open
+                    .entry(key)
+                    .and_modify(|open| open.notices.retain(|id, _| *id != channel.id));
             }
             let failure = ChannelFailure { since, error };
-            self.is_unsaved |= self.log.failures.insert(channel.id, failure.clone()) != Some(failure);
+            self.is_unsaved |=
+                self.log.failures.insert(channel.id, failure.clone()) != Some(failure);
             return;
         }
         self.is_unsaved |= self.log.failures.remove(&channel.id).is_some() || !alerts.is_empty();
         for alert in alerts {
             let Some(open) = self.log.open.get_mut(&alert.key) else { continue };
-            let earlier = open.notices.remove(&channel.id).map(|notice| notice.severity).unwrap_or_default();
+            let earlier =
+                open.notices.remove(&channel.id).map(|notice| notice.severity).unwrap_or_default();
             if alert.ended_at.is_none() {
-                open.notices.insert(channel.id, Notice { at: clock.wall, severity: alert.severity.max(earlier) });
+                open.notices.insert(
+                    channel.id,
+                    Notice { at: clock.wall, severity: alert.severity.max(earlier) },
+                );
             }
         }
     }
@@ -145,18 +172,26 @@ impl AlertTracker {
     }
 
     fn forget_removed_channels(&mut self, state: &State) {
-        let exists = |id: &AlertChannelId| state.alerts().channels().any(|channel| channel.api.id == *id);
+        let exists =
+            |id: &AlertChannelId| state.alerts().channels().any(|channel| channel.api.id == *id);
         self.channels.retain(|id, _| exists(id));
         self.log.failures.retain(|id, _| exists(id));
         self.log.open.values_mut().for_each(|open| open.notices.retain(|id, _| exists(id)));
-        // Without a channel the leader no longer follows the problems, so it cannot tell when they end.
+        // Without a channel the leader no longer follows the problems, so it cannot tell when they
+        // end.
         if state.alerts().shortest_wait().is_none() && self.has_open_alerts() {
             self.log.open.clear();
             self.is_unsaved = true;
         }
     }
 
-    fn observe(&mut self, state: &State, mut problems: Vec<Problem>, checks: NodeChecks, clock: ClockReading) {
+    fn observe(
+        &mut self,
+        state: &State,
+        mut problems: Vec<Problem>,
+        checks: NodeChecks,
+        clock: ClockReading,
+    ) {
         let earlier = std::mem::take(&mut self.candidates);
         let Some(wait) = state.alerts().shortest_wait() else { return };
         problems.sort_by_key(|problem| !self.log.open.contains_key(&problem.key));
@@ -164,20 +199,25 @@ impl AlertTracker {
         for problem in problems {
             let mut candidate = Candidate::new(state, problem, checks, clock.wall, clock.monotonic);
             let key = candidate.alert.key.clone();
-            let count = candidate.stack.clone().map_or(0, |stack| *counts.entry(stack).and_modify(|count| *count += 1).or_insert(1));
+            let count = candidate.stack.clone().map_or(0, |stack| {
+                *counts.entry(stack).and_modify(|count| *count += 1).or_insert(1)
+            });
             if count > PER_STACK_MAX && !self.log.open.contains_key(&key) {
                 continue;
             }
             if let Some(earlier) = earlier.get(&key) {
                 candidate.listed_since = earlier.listed_since;
                 candidate.alert.since = candidate.alert.since.min(earlier.alert.since);
-                candidate.error_since = candidate.error_since.map(|since| earlier.error_since.unwrap_or(since));
+                candidate.error_since =
+                    candidate.error_since.map(|since| earlier.error_since.unwrap_or(since));
             }
             if let Some(open) = self.log.open.get_mut(&key) {
                 self.is_unsaved |= open.api.ended_at.is_some();
                 candidate.alert.since = candidate.alert.since.min(open.api.since);
                 open.api = candidate.alert.clone();
-            } else if candidate.unexpected_for(clock.monotonic - candidate.listed_since, wait) >= Some(wait) {
+            } else if candidate.unexpected_for(clock.monotonic - candidate.listed_since, wait)
+                >= Some(wait)
+            {
                 self.is_unsaved |= open_alert(&mut self.log, &candidate);
             }
             self.candidates.insert(key, candidate);
@@ -185,21 +225,36 @@ impl AlertTracker {
         let is_observable = |open: &OpenAlert| match open.node.and_then(|id| state.node(id)) {
             // A node that is not ready reports nothing, which does not end its problems.
             Some(node) => checks.has_results && is_ready(node),
-            None => clock.monotonic >= wait * REDISCOVERY_WAITS || !LEADER_CHECKS.contains(&open.api.check.as_str()),
+            None => {
+                clock.monotonic >= wait * REDISCOVERY_WAITS
+                    || !LEADER_CHECKS.contains(&open.api.check.as_str())
+            }
         };
         // A problem of the tasks includes the failed update of their service.
-        let is_listed = |key: &str| [key, key.trim_end_matches(UPDATE_KEY_SUFFIX)].iter().any(|key| self.candidates.contains_key(*key));
-        let absent = self.log.open.iter().filter(|(key, open)| !is_listed(key) && is_observable(open));
-        self.absences = absent.map(|(key, _)| (key.clone(), self.absences.get(key).copied().unwrap_or(clock))).collect();
+        let is_listed = |key: &str| {
+            [key, key.trim_end_matches(UPDATE_KEY_SUFFIX)]
+                .iter()
+                .any(|key| self.candidates.contains_key(*key))
+        };
+        let absent =
+            self.log.open.iter().filter(|(key, open)| !is_listed(key) && is_observable(open));
+        self.absences = absent
+            .map(|(key, _)| (key.clone(), self.absences.get(key).copied().unwrap_or(clock)))
+            .collect();
     }
 
     fn close_alerts(&mut self, state: &State, clock: ClockReading) {
         let wait = state.alerts().shortest_wait().unwrap_or_default();
         for (key, absence) in &self.absences {
-            let Some(open) = self.log.open.get_mut(key).filter(|_| clock.monotonic - absence.monotonic >= wait) else { continue };
+            let Some(open) =
+                self.log.open.get_mut(key).filter(|_| clock.monotonic - absence.monotonic >= wait)
+            else {
+                continue;
+            };
             self.is_unsaved |= open.api.ended_at.is_none();
             open.api.ended_at.get_or_insert(absence.wall);
-            let mut sending = self.channels.values().flat_map(|progress| progress.sending.iter().flatten());
+            let mut sending =
+                self.channels.values().flat_map(|progress| progress.sending.iter().flatten());
             if open.notices.is_empty() && sending.all(|alert| alert.key != *key) {
                 self.log.closed.extend(self.log.open.remove(key).map(|open| open.api));
                 self.is_unsaved = true;
@@ -222,7 +277,12 @@ impl AlertTracker {
         let progress = self.channels.entry(channel.id).or_default();
         // The retries of a failing channel write nothing.
         for alert in alerts.iter().filter(|_| !self.log.failures.contains_key(&channel.id)) {
-            if let Some(open) = self.log.open.get_mut(&alert.key).filter(|open| !open.notices.contains_key(&channel.id)) {
+            if let Some(open) = self
+                .log
+                .open
+                .get_mut(&alert.key)
+                .filter(|open| !open.notices.contains_key(&channel.id))
+            {
                 open.notices.insert(channel.id, Notice { at: clock.wall, severity: UNCONFIRMED });
                 progress.new_notices.push(alert.key.clone());
                 self.is_unsaved = true;
@@ -240,7 +300,11 @@ impl AlertTracker {
         if ages.max() < Some(if is_collecting { wait + wait / 2 } else { wait }) {
             return Vec::new();
         }
-        let mut alerts: Vec<_> = changes.into_iter().filter(|(age, _)| *age >= wait / 2).map(|(_, alert)| alert).collect();
+        let mut alerts: Vec<_> = changes
+            .into_iter()
+            .filter(|(age, _)| *age >= wait / 2)
+            .map(|(_, alert)| alert)
+            .collect();
         alerts.retain(|alert| match self.candidates.get(&alert.key) {
             Some(candidate) if !self.log.open.contains_key(&alert.key) => {
                 let is_opened = open_alert(&mut self.log, candidate);
@@ -255,27 +319,50 @@ impl AlertTracker {
     /// Returns each change with the time for which it has lasted. A silence holds back no end.
     fn list_changes(&self, channel: &AlertChannel, clock: ClockReading) -> Vec<(Duration, Alert)> {
         let notice_of = |key: &str| self.log.open.get(key)?.notices.get(&channel.id);
-        let firing = self.candidates.values().filter(|candidate| candidate.is_for(channel) && !candidate.is_silenced).filter_map(|it| {
-            let reminder = if it.alert.severity == Severity::Error { ERROR_REMINDER } else { WARNING_REMINDER };
-            let listed_for = match (notice_of(&it.alert.key).filter(|notice| notice.severity != UNCONFIRMED), it.error_since) {
-                (None, _) => clock.monotonic - it.listed_since,
-                (Some(notice), Some(since)) if notice.severity < Severity::Error => clock.monotonic - since,
-                (Some(notice), _) => clock.wall.since(notice.at).checked_sub(reminder)?,
-            };
-            Some((it.unexpected_for(listed_for, channel.wait())?, it.alert.clone()))
-        });
-        let ended = self.absences.iter().filter(|(key, _)| notice_of(key).is_some()).filter_map(|(key, absence)| {
-            Some((clock.monotonic - absence.monotonic, Alert { ended_at: Some(absence.wall), ..self.log.open.get(key)?.api.clone() }))
-        });
+        let firing = self
+            .candidates
+            .values()
+            .filter(|candidate| candidate.is_for(channel) && !candidate.is_silenced)
+            .filter_map(|it| {
+                let reminder = if it.alert.severity == Severity::Error {
+                    ERROR_REMINDER
+                } else {
+                    WARNING_REMINDER
+                };
+                let listed_for = match (
+                    notice_of(&it.alert.key).filter(|notice| notice.severity != UNCONFIRMED),
+                    it.error_since,
+                ) {
+                    (None, _) => clock.monotonic - it.listed_since,
+                    (Some(notice), Some(since)) if notice.severity < Severity::Error => {
+                        clock.monotonic - since
+                    }
+                    (Some(notice), _) => clock.wall.since(notice.at).checked_sub(reminder)?,
+                };
+                Some((it.unexpected_for(listed_for, channel.wait())?, it.alert.clone()))
+            });
+        let ended = self.absences.iter().filter(|(key, _)| notice_of(key).is_some()).filter_map(
+            |(key, absence)| {
+                Some((
+                    clock.monotonic - absence.monotonic,
+                    Alert { ended_at: Some(absence.wall), ..self.log.open.get(key)?.api.clone() },
+                ))
+            },
+        );
         firing.chain(ended).collect()
     }
 }
 
 /// Returns `false` if the log is full.
 fn open_alert(log: &mut AlertLog, candidate: &Candidate) -> bool {
-    let has_room = log.open.len() < if candidate.stack.is_some() { OPEN_FOR_STACKS_MAX } else { OPEN_MAX };
+    let has_room =
+        log.open.len() < if candidate.stack.is_some() { OPEN_FOR_STACKS_MAX } else { OPEN_MAX };
     if has_room {
-        let open = OpenAlert { api: candidate.alert.clone(), node: candidate.node, notices: BTreeMap::new() };
+        let open = OpenAlert {
+            api: candidate.alert.clone(),
+            node: candidate.node,
+            notices: BTreeMap::new(),
+        };
         log.open.insert(candidate.alert.key.clone(), open);
     }
     has_room
@@ -292,10 +379,20 @@ mod tests {
         let checks = NodeChecks { has_results: true, pause: Duration::ZERO };
         let mut log = AlertLog::default();
         let mut open = |kind: Kind, number: usize| {
-            let problem = Problem { key: number.to_string(), object: Some(Reference::new(kind, "a", "a")), ..Problem::default() };
-            open_alert(&mut log, &Candidate::new(&state, problem, checks, Timestamp::default(), Duration::ZERO))
+            let problem = Problem {
+                key: number.to_string(),
+                object: Some(Reference::new(kind, "a", "a")),
+                ..Problem::default()
+            };
+            open_alert(
+                &mut log,
+                &Candidate::new(&state, problem, checks, Timestamp::default(), Duration::ZERO),
+            )
         };
-        assert_eq!((0..OPEN_MAX).filter(|number| open(Kind::Stack, *number)).count(), OPEN_FOR_STACKS_MAX);
+        assert_eq!(
+            (0..OPEN_MAX).filter(|number| open(Kind::Stack, *number)).count(),
+            OPEN_FOR_STACKS_MAX
+        );
         assert!(open(Kind::Node, OPEN_MAX));
     }
 }

@@ -17,14 +17,23 @@ pub(crate) struct BackupFault {
 }
 
 pub(crate) fn takes_backups(state: &State) -> bool {
-    state.backups().settings().is_some_and(|settings| settings.enabled_at.is_some()) && !state.is_rehearsal()
+    state.backups().settings().is_some_and(|settings| settings.enabled_at.is_some())
+        && !state.is_rehearsal()
 }
 
-/// Returns the worst first. A fault that only a backup ends does not count for a source that gets none.
-pub(crate) fn find_faults(view: &View, coverage: &Coverage, source: &BackupSource, now: Timestamp) -> Vec<BackupFault> {
+/// Returns the worst first. A fault that only a backup ends does not count for a source that gets
+/// none.
+pub(crate) fn find_faults(
+    view: &View,
+    coverage: &Coverage,
+    source: &BackupSource,
+    now: Timestamp,
+) -> Vec<BackupFault> {
     let subject = name_source(source);
     let name = source.name();
-    let failure_of = |attempt: Option<&BackupAttempt>| attempt?.failure.as_ref().map(|it| (it.since, redact_backup_error(view, &it.error)));
+    let failure_of = |attempt: Option<&BackupAttempt>| {
+        attempt?.failure.as_ref().map(|it| (it.since, redact_backup_error(view, &it.error)))
+    };
     let unverified = failure_of(source.last_verification.as_ref()).map(|(since, cause)| {
         let advice = if source.is_retired {
             format!("Repair the target and run `swarm backup verify {name}`, or give up these backups with `swarm backup accept {name}`")
@@ -39,40 +48,90 @@ pub(crate) fn find_faults(view: &View, coverage: &Coverage, source: &BackupSourc
     }
     let failed = failure_of(source.last_backup.as_ref()).map(|(since, cause)| {
         let title = format!("The backup of {subject} has failed");
-        let advice = format!("{}. Remove the cause, and run `swarm backup run {name}`", describe_age(source, now));
-        BackupFault { condition: BackupCondition::Failed, check: "backup", since, title, cause, advice }
+        let advice = format!(
+            "{}. Remove the cause, and run `swarm backup run {name}`",
+            describe_age(source, now)
+        );
+        BackupFault {
+            condition: BackupCondition::Failed,
+            check: "backup",
+            since,
+            title,
+            cause,
+            advice,
+        }
     });
-    let overdue = overdue_since(&view.state, coverage, source, now).filter(|_| failed.is_none()).map(|since| {
-        let title = format!("The backup of {subject} is overdue");
-        let advice = format!("Run `swarm backup run {name}`, which shows the progress or the error");
-        BackupFault { condition: BackupCondition::Overdue, check: "backup", since, title, cause: describe_age(source, now), advice }
-    });
+    let overdue = overdue_since(&view.state, coverage, source, now)
+        .filter(|_| failed.is_none())
+        .map(|since| {
+            let title = format!("The backup of {subject} is overdue");
+            let advice =
+                format!("Run `swarm backup run {name}`, which shows the progress or the error");
+            BackupFault {
+                condition: BackupCondition::Overdue,
+                check: "backup",
+                since,
+                title,
+                cause: describe_age(source, now),
+                advice,
+            }
+        });
     let unpruned = failure_of(source.last_prune.as_ref()).map(|(since, cause)| {
         let title = format!("The expired backups of {subject} were not deleted");
-        let advice = format!("Check the target and its permission to delete, and run `swarm backup run {name}`");
-        BackupFault { condition: BackupCondition::Unpruned, check: "backup-prune", since, title, cause, advice }
+        let advice = format!(
+            "Check the target and its permission to delete, and run `swarm backup run {name}`"
+        );
+        BackupFault {
+            condition: BackupCondition::Unpruned,
+            check: "backup-prune",
+            since,
+            title,
+            cause,
+            advice,
+        }
     });
     [failed, unverified, overdue, find_shrinkage(source), unpruned].into_iter().flatten().collect()
 }
 
 fn describe_age(source: &BackupSource, now: Timestamp) -> String {
-    let age = source.snapshots.last().map(|snapshot| human::duration(now.as_nanos().saturating_sub(snapshot.time.as_nanos())));
-    age.map_or_else(|| "no backup exists".to_owned(), |age| format!("the newest backup is {} old", age.to_lowercase()))
+    let age = source
+        .snapshots
+        .last()
+        .map(|snapshot| human::duration(now.as_nanos().saturating_sub(snapshot.time.as_nanos())));
+    age.map_or_else(
+        || "no backup exists".to_owned(),
+        |age| format!("the newest backup is {} old", age.to_lowercase()),
+    )
 }
 
 fn find_shrinkage(source: &BackupSource) -> Option<BackupFault> {
     let before = source.shrunk_from()?;
     let newest = source.snapshots.last()?;
-    let [old_size, new_size] = [before, newest].map(|snapshot| human::decimal_bytes(snapshot.bytes as f64));
+    let [old_size, new_size] =
+        [before, newest].map(|snapshot| human::decimal_bytes(snapshot.bytes as f64));
     let name = source.name();
-    let restore =
-        source.location().map(|it| format!(" Otherwise run `swarm volume restore --from {} --at {} {name}`", it.hostname, before.time));
+    let restore = source.location().map(|it| {
+        format!(
+            " Otherwise run `swarm volume restore --from {} --at {} {name}`",
+            it.hostname, before.time
+        )
+    });
     Some(BackupFault {
         condition: BackupCondition::Shrunk,
         check: "backup-size",
-        since: source.snapshots.iter().find(|snapshot| snapshot.time > before.time).unwrap_or(newest).time,
+        since: source
+            .snapshots
+            .iter()
+            .find(|snapshot| snapshot.time > before.time)
+            .unwrap_or(newest)
+            .time,
         title: format!("The data of {} has shrunk", name_source(source)),
-        cause: format!("the size fell from {old_size} to {new_size}, so the earlier backups do not expire"),
-        advice: format!("If that is intended, an admin runs `swarm backup accept {name}`.{}", restore.unwrap_or_default()),
+        cause: format!(
+            "the size fell from {old_size} to {new_size}, so the earlier backups do not expire"
+        ),
+        advice: format!(
+            "If that is intended, an admin runs `swarm backup accept {name}`.{}",
+            restore.unwrap_or_default()
+        ),
     })
 }

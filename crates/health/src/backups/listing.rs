@@ -7,10 +7,15 @@ use super::{
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_planner::backups::{Coverage, CoverageGap, next_run_at};
-use swarm_state::{BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, BackupSubject, DataLocation, State};
+use swarm_state::{
+    BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, BackupSubject, DataLocation, State,
+};
 use swarm_types::{
     Finding, ImageSharing, NodeId, Timestamp,
-    backup_status::{BackupCondition, BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus},
+    backup_status::{
+        BackupCondition, BackupListing, BackupSettingsStatus, BackupSnapshotStatus,
+        BackupSourceStatus,
+    },
 };
 
 const DISABLED: &str = "backups are not enabled";
@@ -23,26 +28,59 @@ pub fn list_backups(view: &View, name: Option<&str>, now: Timestamp) -> BackupLi
     let state = &view.state;
     let coverage = Coverage::of(state);
     let matches = |other: &str| name.is_none_or(|name| name == other);
-    let recorded = Vec::from_iter(state.backups().sources().filter(|it| shows_backup_source(view, it) && matches(it.name())));
+    let recorded = Vec::from_iter(
+        state.backups().sources().filter(|it| shows_backup_source(view, it) && matches(it.name())),
+    );
     let snapshots_max = if name.is_some() { usize::MAX } else { 1 };
-    let mut sources = Vec::from_iter(recorded.iter().map(|source| describe_source(view, &coverage, source, snapshots_max, now)));
-    let active = BTreeSet::from_iter(state.backups().sources().filter(|it| !it.is_retired).filter_map(|it| it.location()).map(key_of));
-    let covered = coverage.covered.iter().map(|data| (&data.location, (!takes_backups(state)).then(|| DISABLED.to_owned())));
-    let uncovered = coverage.uncovered.iter().map(|data| (&data.location, Some(data.gap.to_string())));
+    let mut sources = Vec::from_iter(
+        recorded.iter().map(|source| describe_source(view, &coverage, source, snapshots_max, now)),
+    );
+    let active = BTreeSet::from_iter(
+        state
+            .backups()
+            .sources()
+            .filter(|it| !it.is_retired)
+            .filter_map(|it| it.location())
+            .map(key_of),
+    );
+    let covered = coverage
+        .covered
+        .iter()
+        .map(|data| (&data.location, (!takes_backups(state)).then(|| DISABLED.to_owned())));
+    let uncovered =
+        coverage.uncovered.iter().map(|data| (&data.location, Some(data.gap.to_string())));
     for (location, gap) in covered.chain(uncovered) {
-        if !view.principal.rights.covers(Some(&location.stack)) || !matches(&location.name) || active.contains(&key_of(location)) {
+        if !view.principal.rights.covers(Some(&location.stack))
+            || !matches(&location.name)
+            || active.contains(&key_of(location))
+        {
             continue;
         }
         let source = name_data(location);
-        let condition = if gap.is_some() { BackupCondition::NotCovered } else { BackupCondition::Pending };
+        let condition =
+            if gap.is_some() { BackupCondition::NotCovered } else { BackupCondition::Pending };
         let reason = gap.unwrap_or_default();
-        match sources[..recorded.len()].iter_mut().find(|row| row.condition == BackupCondition::Retired && row.source == source) {
+        match sources[..recorded.len()]
+            .iter_mut()
+            .find(|row| row.condition == BackupCondition::Retired && row.source == source)
+        {
             Some(row) => *row = BackupSourceStatus { condition, reason, ..row.clone() },
-            None => sources.push(BackupSourceStatus { source, condition, reason, ..BackupSourceStatus::default() }),
+            None => sources.push(BackupSourceStatus {
+                source,
+                condition,
+                reason,
+                ..BackupSourceStatus::default()
+            }),
         }
     }
     sources.sort_by(|a, b| a.source.cmp(&b.source));
-    BackupListing { settings: state.backups().settings().map(|settings| describe_backup_settings(view, settings, now)), sources }
+    BackupListing {
+        settings: state
+            .backups()
+            .settings()
+            .map(|settings| describe_backup_settings(view, settings, now)),
+        sources,
+    }
 }
 
 fn key_of(location: &DataLocation) -> (&str, NodeId) {
@@ -50,27 +88,45 @@ fn key_of(location: &DataLocation) -> (&str, NodeId) {
 }
 
 #[must_use]
-pub fn describe_backup_settings(view: &View, settings: &BackupSettings, now: Timestamp) -> BackupSettingsStatus {
+pub fn describe_backup_settings(
+    view: &View,
+    settings: &BackupSettings,
+    now: Timestamp,
+) -> BackupSettingsStatus {
     BackupSettingsStatus {
-        url: if view.principal.rights.cluster { settings.target.url.clone() } else { String::new() },
+        url: if view.principal.rights.cluster {
+            settings.target.url.clone()
+        } else {
+            String::new()
+        },
         schedule: settings.schedule.clone(),
         timezone: settings.timezone.clone(),
         keep: settings.retention,
         min_age: Some(u64::try_from(settings.min_age.as_nanos()).unwrap_or(u64::MAX)),
-        next_run_at: next_run_at(settings, now).filter(|_| settings.enabled_at.is_some() && !view.state.is_rehearsal()),
+        next_run_at: next_run_at(settings, now)
+            .filter(|_| settings.enabled_at.is_some() && !view.state.is_rehearsal()),
     }
 }
 
-fn describe_source(view: &View, coverage: &Coverage, source: &BackupSource, snapshots_max: usize, now: Timestamp) -> BackupSourceStatus {
+fn describe_source(
+    view: &View,
+    coverage: &Coverage,
+    source: &BackupSource,
+    snapshots_max: usize,
+    now: Timestamp,
+) -> BackupSourceStatus {
     let backups = view.state.backups();
-    let is_running = backups.active_runs().any(|run| run.kind == BackupRunKind::Backup && run.results.get(&source.id) == Some(&None));
+    let is_running = backups
+        .active_runs()
+        .any(|run| run.kind == BackupRunKind::Backup && run.results.get(&source.id) == Some(&None));
     let (condition, reason) = match find_faults(view, coverage, source, now).into_iter().next() {
         Some(fault) => (fault.condition, fault.cause),
         None if source.is_retired => (BackupCondition::Retired, String::new()),
         None if !takes_backups(&view.state) => (BackupCondition::NotCovered, DISABLED.to_owned()),
         None if is_running => (BackupCondition::Running, String::new()),
         None if source.snapshots.is_empty() => (BackupCondition::Pending, String::new()),
-        None => find_image_gap(&view.state, source).map_or((BackupCondition::Ok, String::new()), |gap| (BackupCondition::NotCovered, gap)),
+        None => find_image_gap(&view.state, source)
+            .map_or((BackupCondition::Ok, String::new()), |gap| (BackupCondition::NotCovered, gap)),
     };
     let settings = backups.settings().filter(|_| view.principal.rights.cluster);
     BackupSourceStatus {
@@ -78,10 +134,22 @@ fn describe_source(view: &View, coverage: &Coverage, source: &BackupSource, snap
         source: name_source(source),
         condition,
         reason,
-        repository: settings.map(|settings| settings.target.restic_url(&source.repository)).unwrap_or_default(),
+        repository: settings
+            .map(|settings| settings.target.restic_url(&source.repository))
+            .unwrap_or_default(),
         snapshot_count: source.snapshots.len(),
-        snapshots: source.snapshots.iter().rev().take(snapshots_max).map(describe_snapshot).collect(),
-        verified_at: source.last_verification.as_ref().filter(|attempt| attempt.failure.is_none()).map(|attempt| attempt.ended_at),
+        snapshots: source
+            .snapshots
+            .iter()
+            .rev()
+            .take(snapshots_max)
+            .map(describe_snapshot)
+            .collect(),
+        verified_at: source
+            .last_verification
+            .as_ref()
+            .filter(|attempt| attempt.failure.is_none())
+            .map(|attempt| attempt.ended_at),
     }
 }
 
@@ -91,31 +159,59 @@ fn find_image_gap(state: &State, source: &BackupSource) -> Option<String> {
     if cluster.api.spec.image_sharing == Some(ImageSharing::Off) {
         return Some("image sharing is off".to_owned());
     }
-    if let Some((image, worker)) = source.images.iter().find_map(|image| Some((&image.name, image.only_on_worker.as_ref()?))) {
+    if let Some((image, worker)) =
+        source.images.iter().find_map(|image| Some((&image.name, image.only_on_worker.as_ref()?)))
+    {
         return Some(format!("only the worker {worker} has {image}; load it on a manager"));
     }
-    let is_id = |image: &str| image.len() >= 12 && image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_id = |image: &str| {
+        image.len() >= 12
+            && image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
     let mut specs = state.services().map(|service| &service.current.spec);
-    let spec = specs.find(|spec| spec.task_template.container_spec.as_ref().is_some_and(|container| is_id(&container.image)))?;
+    let spec = specs.find(|spec| {
+        spec.task_template.container_spec.as_ref().is_some_and(|container| is_id(&container.image))
+    })?;
     Some(format!("service {} names its image by an id", spec.name))
 }
 
-fn describe_snapshot(&BackupSnapshot { ref id, time, files, bytes, added_bytes, .. }: &BackupSnapshot) -> BackupSnapshotStatus {
+fn describe_snapshot(
+    &BackupSnapshot { ref id, time, files, bytes, added_bytes, .. }: &BackupSnapshot,
+) -> BackupSnapshotStatus {
     BackupSnapshotStatus { id: id.clone(), time, files, bytes, added_bytes }
 }
 
-/// Returns the doctor's note about the data that never had a backup. It is no problem, because another tool may save that data.
+/// Returns the doctor's note about the data that never had a backup. It is no problem, because
+/// another tool may save that data.
 #[must_use]
 pub fn check_missing_backups(state: &State) -> Option<Finding> {
     let coverage = Coverage::of(state);
-    let saved =
-        BTreeSet::from_iter(state.backups().sources().filter(|it| !it.snapshots.is_empty()).filter_map(|it| it.location()).map(key_of));
-    let is_intended = |gap| matches!(gap, CoverageGap::Excluded | CoverageGap::Disposable | CoverageGap::Unused);
-    let uncovered = coverage.uncovered.iter().filter(|data| !is_intended(data.gap)).map(|data| &data.location);
+    let saved = BTreeSet::from_iter(
+        state
+            .backups()
+            .sources()
+            .filter(|it| !it.snapshots.is_empty())
+            .filter_map(|it| it.location())
+            .map(key_of),
+    );
+    let is_intended =
+        |gap| matches!(gap, CoverageGap::Excluded | CoverageGap::Disposable | CoverageGap::Unused);
+    let uncovered =
+        coverage.uncovered.iter().filter(|data| !is_intended(data.gap)).map(|data| &data.location);
     let keys = coverage.covered.iter().map(|data| &data.location).chain(uncovered).map(key_of);
     let names = BTreeSet::from_iter(keys.filter(|key| !saved.contains(key)).map(|(name, _)| name));
     let listed = Vec::from_iter(names.iter().copied().take(NAMES_MAX)).join(", ");
-    let others = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
-    let advice = if takes_backups(state) { "`swarm backup ls` shows why" } else { "Run `swarm backup enable URL --key-file FILE`" };
-    (!names.is_empty()).then(|| Finding::note("backup", format!("the data in {listed}{others} never had a backup"), advice))
+    let others = if names.len() > NAMES_MAX {
+        format!(" and {} more", names.len() - NAMES_MAX)
+    } else {
+        String::new()
+    };
+    let advice = if takes_backups(state) {
+        "`swarm backup ls` shows why"
+    } else {
+        "Run `swarm backup enable URL --key-file FILE`"
+    };
+    (!names.is_empty()).then(|| {
+        Finding::note("backup", format!("the data in {listed}{others} never had a backup"), advice)
+    })
 }

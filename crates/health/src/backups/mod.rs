@@ -1,4 +1,5 @@
-//! Describes the backups to a client. The lists, the runs, the problems and the metrics take a source's condition from `faults`.
+//! Describes the backups to a client. The lists, the runs, the problems and the metrics take a
+//! source's condition from `faults`.
 
 mod faults;
 mod listing;

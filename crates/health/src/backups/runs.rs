@@ -13,7 +13,8 @@ use swarm_types::{
     backup_status::{BackupRunStatus, BackupStepState, BackupStepStatus},
 };
 
-/// Returns `None` if the client sees none of its sources. `progress_of` returns the done and the total bytes of a source in work.
+/// Returns `None` if the client sees none of its sources. `progress_of` returns the done and the
+/// total bytes of a source in work.
 pub fn describe_backup_run(
     view: &View,
     run: &BackupRun,
@@ -24,19 +25,44 @@ pub fn describe_backup_run(
     let mut steps = Vec::new();
     let mut warnings = Vec::new();
     for (id, result) in &run.results {
-        let Some(source) = view.state.backups().source(*id).filter(|source| shows_backup_source(view, source)) else { continue };
+        let Some(source) =
+            view.state.backups().source(*id).filter(|source| shows_backup_source(view, source))
+        else {
+            continue;
+        };
         let step = BackupStepStatus { source: name_source(source), ..BackupStepStatus::default() };
         steps.push(match (result, progress_of(*id)) {
             (None, None) => step,
-            (None, Some((done_bytes, total_bytes))) => {
-                BackupStepStatus { state: BackupStepState::Running, done_bytes, total_bytes, ..step }
-            }
-            (Some(Err(error)), _) => BackupStepStatus { state: BackupStepState::Failed, error: redact_backup_error(view, error), ..step },
+            (None, Some((done_bytes, total_bytes))) => BackupStepStatus {
+                state: BackupStepState::Running,
+                done_bytes,
+                total_bytes,
+                ..step
+            },
+            (Some(Err(error)), _) => BackupStepStatus {
+                state: BackupStepState::Failed,
+                error: redact_backup_error(view, error),
+                ..step
+            },
             (Some(Ok(())), _) => {
-                let faults = coverage.iter().flat_map(|coverage| find_faults(view, coverage, source, now));
-                warnings.extend(faults.map(|fault| [fault.title, fault.cause, fault.advice].map(|text| to_sentence(&text)).join(" ")));
-                let (total_bytes, added_bytes) = source.snapshots.last().map_or((0, 0), |newest| (newest.bytes, newest.added_bytes));
-                BackupStepStatus { state: BackupStepState::Succeeded, done_bytes: total_bytes, total_bytes, added_bytes, ..step }
+                let faults =
+                    coverage.iter().flat_map(|coverage| find_faults(view, coverage, source, now));
+                warnings.extend(faults.map(|fault| {
+                    [fault.title, fault.cause, fault.advice]
+                        .map(|text| to_sentence(&text))
+                        .join(" ")
+                }));
+                let (total_bytes, added_bytes) = source
+                    .snapshots
+                    .last()
+                    .map_or((0, 0), |newest| (newest.bytes, newest.added_bytes));
+                BackupStepStatus {
+                    state: BackupStepState::Succeeded,
+                    done_bytes: total_bytes,
+                    total_bytes,
+                    added_bytes,
+                    ..step
+                }
             }
         });
     }
@@ -44,5 +70,12 @@ pub fn describe_backup_run(
     steps.sort_by(|a, b| b.source.kind.cmp(&a.source.kind).then_with(|| a.source.cmp(&b.source)));
     let BackupRun { id, started_at, ended_at, kind, .. } = *run;
     let is_verification = kind != BackupRunKind::Backup;
-    (!steps.is_empty()).then_some(BackupRunStatus { id, is_verification, started_at, ended_at, steps, warnings })
+    (!steps.is_empty()).then_some(BackupRunStatus {
+        id,
+        is_verification,
+        started_at,
+        ended_at,
+        steps,
+        warnings,
+    })
 }

@@ -13,7 +13,8 @@ pub fn shows_backup_source(view: &View, source: &BackupSource) -> bool {
     view.principal.rights.covers(source.stack())
 }
 
-/// Hides the output of a dump command from a client that may not read logs, and the target from a client of named stacks.
+/// Hides the output of a dump command from a client that may not read logs, and the target from a
+/// client of named stacks.
 #[must_use]
 pub fn redact_backup_error(view: &View, error: &str) -> String {
     let mut error = error.to_owned();
@@ -30,7 +31,15 @@ pub(crate) fn name_source(source: &BackupSource) -> BackupSourceName {
     BackupSourceName { kind, name: source.name().to_owned(), ..BackupSourceName::default() }
 }
 
-pub(super) fn name_data(DataLocation { name, stack, node, hostname, .. }: &DataLocation) -> BackupSourceName {
+pub(super) fn name_data(
+    DataLocation { name, stack, node, hostname, .. }: &DataLocation,
+) -> BackupSourceName {
     let kind = if is_bind_path(name) { BackupSourceKind::Bind } else { BackupSourceKind::Volume };
-    BackupSourceName { kind, name: name.clone(), node: hostname.clone(), node_id: Some(*node), stack: stack.clone() }
+    BackupSourceName {
+        kind,
+        name: name.clone(),
+        node: hostname.clone(),
+        node_id: Some(*node),
+        stack: stack.clone(),
+    }
 }

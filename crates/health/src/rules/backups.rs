@@ -23,9 +23,12 @@ const SHARED_PAUSE_NOTICE: Duration = Duration::from_secs(30 * 60);
 pub(super) fn check_sources(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
     let coverage = LazyCell::new(|| Coverage::of(&view.state));
     let mut problems = Vec::new();
-    for source in view.state.backups().sources().filter(|source| shows_backup_source(view, source)) {
+    for source in view.state.backups().sources().filter(|source| shows_backup_source(view, source))
+    {
         let service = find_service(&view.state, source);
-        for BackupFault { condition, check, since, title, cause, advice } in find_faults(view, &coverage, source, now) {
+        for BackupFault { condition, check, since, title, cause, advice } in
+            find_faults(view, &coverage, source, now)
+        {
             let is_saved = matches!(condition, BackupCondition::Shrunk | BackupCondition::Unpruned);
             let severity = if is_saved { Severity::Warning } else { Severity::Error };
             let object = Reference::new(Kind::Backup, source.id.as_str(), source.name());
@@ -40,7 +43,9 @@ pub(super) fn check_sources(&Observations { view, now, .. }: &Observations<'_>) 
     problems
 }
 
-pub(super) fn check_slow_steps(&Observations { view, slow_backups, .. }: &Observations<'_>) -> Vec<Problem> {
+pub(super) fn check_slow_steps(
+    &Observations { view, slow_backups, .. }: &Observations<'_>,
+) -> Vec<Problem> {
     const ADVICE: &str = "Check the dump command, the size of the data and the target. `swarm backup ls` shows which backups still run, and \
                           `swarm service update --force SERVICE` ends a dump together with its task";
 
@@ -54,12 +59,16 @@ pub(super) fn check_slow_steps(&Observations { view, slow_backups, .. }: &Observ
         let object = Reference::new(Kind::Backup, source.id.as_str(), source.name());
         let title = format!("The backup of {} is slow", name_source(source));
         let service = find_service(&view.state, source);
-        problems.push(Problem { service, ..Problem::warning(object, slow.since, title, &slow.cause, ADVICE) });
+        problems.push(Problem {
+            service,
+            ..Problem::warning(object, slow.since, title, &slow.cause, ADVICE)
+        });
     }
     problems
 }
 
-/// Reports the stacks whose backups approach their limit, and the data whose snapshots are so many that its backups pause.
+/// Reports the stacks whose backups approach their limit, and the data whose snapshots are so many
+/// that its backups pause.
 pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
     let state = &view.state;
     if !takes_backups(state) {
@@ -69,7 +78,9 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
     let mut problems = Vec::new();
     for (stack, share) in list_shares(state) {
         let BackupShare { used_bytes, limit_bytes: Some(limit_bytes) } = share else { continue };
-        if used_bytes < limit_bytes / 100 * SHARE_WARNING_PERCENT || !view.principal.rights.covers(Some(stack)) {
+        if used_bytes < limit_bytes / 100 * SHARE_WARNING_PERCENT
+            || !view.principal.rights.covers(Some(stack))
+        {
             continue;
         }
 
@@ -77,26 +88,51 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
         let verb = if used_bytes < limit_bytes { "nearly fill" } else { "fill" };
         let title = format!("The backups of stack {stack} {verb} its quota");
         let cause = format!("they take {used} of {limit}, and a backup that needs more fails");
-        let advice = format!("Raise the quota with `swarm stack quota {stack} --backup-bytes SIZE`");
-        let service =
-            state.backups().sources().filter(|source| source.stack() == Some(stack)).find_map(|source| find_service(state, source));
-        problems.push(Problem { service, ..Problem::warning(Reference::new(Kind::Stack, stack, stack), now, title, &cause, &advice) });
+        let advice =
+            format!("Raise the quota with `swarm stack quota {stack} --backup-bytes SIZE`");
+        let service = state
+            .backups()
+            .sources()
+            .filter(|source| source.stack() == Some(stack))
+            .find_map(|source| find_service(state, source));
+        problems.push(Problem {
+            service,
+            ..Problem::warning(
+                Reference::new(Kind::Stack, stack, stack),
+                now,
+                title,
+                &cause,
+                &advice,
+            )
+        });
     }
 
-    for source in state.backups().sources().filter(|source| !source.is_retired && shows_backup_source(view, source)) {
+    for source in state
+        .backups()
+        .sources()
+        .filter(|source| !source.is_retired && shows_backup_source(view, source))
+    {
         let Some(pause) = pause_between_backups(source) else { continue };
 
-        // Each run of a stack also saves the state, so one label with a dense schedule gives the state a short pause for ever.
+        // Each run of a stack also saves the state, so one label with a dense schedule gives the
+        // state a short pause for ever.
         if source.location().is_none() && pause < SHARED_PAUSE_NOTICE {
             continue;
         }
 
         let object = Reference::new(Kind::Backup, source.id.as_str(), source.name());
         let title = format!("The backups of {} are too frequent", name_source(source));
-        let cause = format!("{} snapshots must stay, so the backups pause for {}", source.snapshots.len(), format_duration(pause));
+        let cause = format!(
+            "{} snapshots must stay, so the backups pause for {}",
+            source.snapshots.len(),
+            format_duration(pause)
+        );
         let advice = "Look for `backup.run` in `swarm audit`, and for the label swarm.backup.schedule. If all these backups are intended, \
                       lower `--keep` or `--min-age` of `swarm backup enable`";
-        problems.push(Problem { service: find_service(state, source), ..Problem::warning(object, now, title, &cause, advice) });
+        problems.push(Problem {
+            service: find_service(state, source),
+            ..Problem::warning(object, now, title, &cause, advice)
+        });
     }
     problems
 }
@@ -104,5 +140,7 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
 /// The service leads an alert to the channels of its stack.
 fn find_service(state: &State, source: &BackupSource) -> Option<ServiceId> {
     let mut users = source.location()?.slots.keys().filter_map(|name| state.service_named(name));
-    users.find(|service| stack_of(&service.current.spec.labels) == source.stack()).map(|service| service.id)
+    users
+        .find(|service| stack_of(&service.current.spec.labels) == source.stack())
+        .map(|service| service.id)
 }

@@ -5,11 +5,16 @@ use swarm_planner::{UnsettledCopy, backup_of, restore_command, unsettled_copies}
 use swarm_types::{Severity, claims::CopyCondition};
 
 pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
-    let visible = unsettled_copies(&view.state).into_iter().filter(|unsettled| view.shows_service(unsettled.service));
+    let visible = unsettled_copies(&view.state)
+        .into_iter()
+        .filter(|unsettled| view.shows_service(unsettled.service));
     let problems = visible.map(|UnsettledCopy { name, node, copy, service, cause, mut advice }| {
         let last = backup_of(&view.state, name, node).and_then(|source| source.snapshots.last());
         if let Some((snapshot, command)) = last.zip(restore_command(&view.state, name, node)) {
-            advice = format!("{advice}; `{command}` returns to the last backup, which is {} old", describe_age(snapshot.time, *now));
+            advice = format!(
+                "{advice}; `{command}` returns to the last backup, which is {} old",
+                describe_age(snapshot.time, *now)
+            );
         }
         let (severity, verdict) = match copy.condition {
             CopyCondition::Lost => (Severity::Error, "is lost"),
@@ -17,8 +22,18 @@ pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) ->
             _ => (Severity::Warning, "was left behind"),
         };
         let title = format!("The data of {} {verdict}", service.current.spec.name);
-        let since = copy.left_by.as_ref().filter(|_| severity == Severity::Warning).map_or(*now, |left| left.at);
-        let problem = Problem::warning(Reference::new(Kind::Volume, &format!("{name}@{node}"), name), since, title, &cause, &advice);
+        let since = copy
+            .left_by
+            .as_ref()
+            .filter(|_| severity == Severity::Warning)
+            .map_or(*now, |left| left.at);
+        let problem = Problem::warning(
+            Reference::new(Kind::Volume, &format!("{name}@{node}"), name),
+            since,
+            title,
+            &cause,
+            &advice,
+        );
         Problem { severity, service: Some(service.id), node: Some(node), ..problem }
     });
     problems.collect()

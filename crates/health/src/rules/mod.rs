@@ -22,7 +22,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use swarm_state::{Node, Service, State};
 use swarm_types::Finding;
 
-/// Each rule with the name of its check. A finding keeps its own name. Nodes come first, because they often cause the other problems.
+/// Each rule with the name of its check. A finding keeps its own name. Nodes come first, because
+/// they often cause the other problems.
 const RULES: &[(&str, Rule)] = &[
     ("node", Rule::Cluster(nodes::check_nodes)),
     ("rehearsal", Rule::Cluster(rehearsal::check_rehearsal)),
@@ -67,8 +68,15 @@ pub fn find_problems(inputs: &Observations<'_>) -> Vec<Problem> {
     for (check, rule) in RULES {
         let found = match rule {
             Rule::Cluster(find) => find(inputs),
-            Rule::Node(find) => view.state.nodes().filter(|_| view.principal.rights.cluster).flat_map(|node| find(inputs, node)).collect(),
-            Rule::Service(find) => services.iter().filter_map(|service| find(inputs, service)).collect(),
+            Rule::Node(find) => view
+                .state
+                .nodes()
+                .filter(|_| view.principal.rights.cluster)
+                .flat_map(|node| find(inputs, node))
+                .collect(),
+            Rule::Service(find) => {
+                services.iter().filter_map(|service| find(inputs, service)).collect()
+            }
         };
         for problem in found {
             let problem = identify(&view.state, check, problem);
@@ -88,12 +96,20 @@ fn identify(state: &State, check: &str, problem: Problem) -> Problem {
     let check = if problem.check.is_empty() { check.to_owned() } else { problem.check };
     let key = match (&problem.object, problem.service) {
         // Services of several stacks may have routes for one host.
-        (Some(object), Some(service)) if object.kind == Kind::Route => format!("{check}/{}/{service}", object.id),
-        (Some(object), _) if problem.is_update_only => format!("{check}/{}{UPDATE_KEY_SUFFIX}", object.id),
+        (Some(object), Some(service)) if object.kind == Kind::Route => {
+            format!("{check}/{}/{service}", object.id)
+        }
+        (Some(object), _) if problem.is_update_only => {
+            format!("{check}/{}{UPDATE_KEY_SUFFIX}", object.id)
+        }
         (Some(object), _) => format!("{check}/{}", object.id),
         (None, _) => format!("{check}/cluster"),
     };
-    let alert = state.alerts().log().and_then(|log| log.open.get(&key)).filter(|open| open.api.ended_at.is_none());
+    let alert = state
+        .alerts()
+        .log()
+        .and_then(|log| log.open.get(&key))
+        .filter(|open| open.api.ended_at.is_none());
     let since = alert.map_or(problem.since, |open| problem.since.min(open.api.since));
     Problem { key, check, since, ..problem }
 }

@@ -1,4 +1,5 @@
-//! Explains what is wrong with the nodes and the managers, for a client that sees the whole cluster.
+//! Explains what is wrong with the nodes and the managers, for a client that sees the whole
+//! cluster.
 
 use crate::{Kind, NaturalOrder, Observations, Problem, Reference, node_name};
 use std::{
@@ -13,76 +14,130 @@ use swarm_types::{Availability, Finding, NodeState, Severity, Timestamp};
 const CONNECT_GRACE: Duration = Duration::from_secs(30);
 /// A problem of many nodes names this many.
 const NAMES_MAX: usize = 5;
-const NO_HEARTBEAT: &str =
-    "No heartbeat arrives: the host is off or cut off, its agent has stopped or left, or its dockerd does not respond.";
+const NO_HEARTBEAT: &str = "No heartbeat arrives: the host is off or cut off, its agent has stopped or left, or its dockerd does not respond.";
 
-pub(super) fn check_nodes(&Observations { view, findings, routes, now, .. }: &Observations<'_>) -> Vec<Problem> {
+pub(super) fn check_nodes(
+    &Observations { view, findings, routes, now, .. }: &Observations<'_>,
+) -> Vec<Problem> {
     if !view.principal.rights.cluster {
         return Vec::new();
     }
     // The doctor needs the right `cluster`. Only the quorum follows from the list of nodes.
-    let visible = findings.iter().filter(|finding| view.principal.is_cluster_admin() || finding.check == "quorum");
+    let visible = findings
+        .iter()
+        .filter(|finding| view.principal.is_cluster_admin() || finding.check == "quorum");
     let reporting: BTreeSet<_> = visible.clone().filter_map(|finding| finding.node_id).collect();
-    let others = view.state.nodes().filter(|node| node.api.status.state == NodeState::Down || !reporting.contains(&node.id()));
+    let others = view
+        .state
+        .nodes()
+        .filter(|node| node.api.status.state == NodeState::Down || !reporting.contains(&node.id()));
     let mut problems: Vec<_> = others.filter_map(|node| check_status(node, now)).collect();
     for finding in visible.filter(|finding| finding.severity != Severity::Ok) {
         match finding.node_id {
-            Some(id) => problems.extend(view.state.node(id).map(|node| describe_node(finding, node, now))),
-            None => problems.push(Problem::of_finding(finding, None, now, cluster_title(&finding.check).to_owned())),
+            Some(id) => {
+                problems.extend(view.state.node(id).map(|node| describe_node(finding, node, now)))
+            }
+            None => problems.push(Problem::of_finding(
+                finding,
+                None,
+                now,
+                cluster_title(&finding.check).to_owned(),
+            )),
         }
     }
-    for node in view.state.nodes().filter(|node| node.api.status.state == NodeState::Ready && node.api.description.engine.disk_full) {
+    for node in view.state.nodes().filter(|node| {
+        node.api.status.state == NodeState::Ready && node.api.description.engine.disk_full
+    }) {
         report_full_disk(node, now, &mut problems);
     }
     // A proxy also reports the wrong port of a route, which is no fault of its node.
     let of_routes = routes.routes.iter().flat_map(|route| &route.problems);
-    let repeated: BTreeSet<_> = of_routes.flat_map(|it| [it.message.clone(), format!("proxy: {}", it.message)]).collect();
-    problems.retain(|problem| problem.message.as_ref().is_none_or(|message| !repeated.contains(message)));
+    let repeated: BTreeSet<_> =
+        of_routes.flat_map(|it| [it.message.clone(), format!("proxy: {}", it.message)]).collect();
+    problems.retain(|problem| {
+        problem.message.as_ref().is_none_or(|message| !repeated.contains(message))
+    });
     problems.sort_by(|a, b| rank(a).cmp(&rank(b)));
     problems
 }
 
-/// Extends the node's own finding, which names what takes the space. The directory of the engine is the last one that a node checks.
+/// Extends the node's own finding, which names what takes the space. The directory of the engine is
+/// the last one that a node checks.
 fn report_full_disk(node: &Node, now: Timestamp, problems: &mut Vec<Problem>) {
     const EFFECT: &str = "the disk is full, so the node gets no new tasks";
-    let own = problems.iter().rposition(|problem| problem.check == "disk" && problem.node == Some(node.id()));
+    let own = problems
+        .iter()
+        .rposition(|problem| problem.check == "disk" && problem.node == Some(node.id()));
     let finding = match own.map(|index| problems.remove(index).into_finding()) {
         Some(own) => Finding::error("disk", format!("{EFFECT}: {}", own.message), own.advice),
-        None => Finding::error("disk", EFFECT, "Free some space in the directory of dockerd; `swarm doctor` names what takes it"),
+        None => Finding::error(
+            "disk",
+            EFFECT,
+            "Free some space in the directory of dockerd; `swarm doctor` names what takes it",
+        ),
     };
     problems.push(describe_node(&finding, node, now));
 }
 
 fn rank(problem: &Problem) -> impl Ord {
-    problem.object.as_ref().map(|node| (problem.check != "node", &problem.check, NaturalOrder(&node.name)))
+    problem
+        .object
+        .as_ref()
+        .map(|node| (problem.check != "node", &problem.check, NaturalOrder(&node.name)))
 }
 
 fn check_status(node: &Node, now: Timestamp) -> Option<Problem> {
     let status = &node.api.status;
-    let advice = || format!("Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone", node.id());
+    let advice = || {
+        format!(
+            "Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone",
+            node.id()
+        )
+    };
     let finding = match status.state {
         NodeState::Down => {
-            let time = human::duration(now.as_nanos().saturating_sub(node.state_since.as_nanos())).to_lowercase();
-            let finding = if node.api.spec.availability == Availability::Drain { Finding::warning } else { Finding::error };
-            let finding = finding("node", format!("the node has been down for {time} ({})", status.message), advice());
-            return Some(Problem { cause: NO_HEARTBEAT.to_owned(), ..describe_node(&finding, node, node.state_since) });
+            let time = human::duration(now.as_nanos().saturating_sub(node.state_since.as_nanos()))
+                .to_lowercase();
+            let finding = if node.api.spec.availability == Availability::Drain {
+                Finding::warning
+            } else {
+                Finding::error
+            };
+            let finding = finding(
+                "node",
+                format!("the node has been down for {time} ({})", status.message),
+                advice(),
+            );
+            return Some(Problem {
+                cause: NO_HEARTBEAT.to_owned(),
+                ..describe_node(&finding, node, node.state_since)
+            });
         }
         NodeState::Unknown | NodeState::Disconnected => {
-            let finding = Finding::warning("session", "the agent has no session with a manager", advice());
-            return (now.since(node.state_since) > CONNECT_GRACE).then(|| describe_node(&finding, node, node.state_since));
+            let finding =
+                Finding::warning("session", "the agent has no session with a manager", advice());
+            return (now.since(node.state_since) > CONNECT_GRACE)
+                .then(|| describe_node(&finding, node, node.state_since));
         }
-        NodeState::Ready if node.api.description.engine.unresponsive => {
-            Finding::error("engine", "the engine does not respond, so the node gets no new tasks", "Restart dockerd on the host")
-        }
+        NodeState::Ready if node.api.description.engine.unresponsive => Finding::error(
+            "engine",
+            "the engine does not respond, so the node gets no new tasks",
+            "Restart dockerd on the host",
+        ),
         NodeState::Ready if status.message.is_empty() => return None,
-        NodeState::Ready => Finding::warning("status", &status.message, "Run `swarm doctor` on the host"),
+        NodeState::Ready => {
+            Finding::warning("status", &status.message, "Run `swarm doctor` on the host")
+        }
     };
     Some(describe_node(&finding, node, now))
 }
 
 fn describe_node(finding: &Finding, node: &Node, since: Timestamp) -> Problem {
     let title = node_title(&finding.check, node_name(node), "is");
-    Problem { node: Some(node.id()), ..Problem::of_finding(finding, Some(Reference::node(node)), since, title) }
+    Problem {
+        node: Some(node.id()),
+        ..Problem::of_finding(finding, Some(Reference::node(node)), since, title)
+    }
 }
 
 fn node_title(check: &str, subject: &str, verb: &str) -> String {
@@ -91,12 +146,16 @@ fn node_title(check: &str, subject: &str, verb: &str) -> String {
         "session" => format!("{subject} {verb} not connected"),
         "disk" => format!("{subject} {verb} short of disk space"),
         "clock" => format!("The clock is wrong on {subject}"),
-        "engine" | "certificate" | "proxy" | "firewall" | "manager" => format!("The {check} needs attention on {subject}"),
+        "engine" | "certificate" | "proxy" | "firewall" | "manager" => {
+            format!("The {check} needs attention on {subject}")
+        }
         "manager-path" => format!("{subject} cannot reach a manager"),
         "vxlan-path" | "wireguard-path" => format!("{subject} cannot reach other nodes"),
         "avoided-nodes" => format!("{subject} {verb} routing around other nodes"),
         "published-port" => format!("{subject} cannot reach a published port"),
-        "networks" | "address" | "mtu" | "nft" | "vxlan" | "conntrack" => format!("The network needs attention on {subject}"),
+        "networks" | "address" | "mtu" | "nft" | "vxlan" | "conntrack" => {
+            format!("The network needs attention on {subject}")
+        }
         _ => format!("{subject} {verb} reporting a problem"),
     }
 }
@@ -115,20 +174,34 @@ pub fn merge_nodes(problems: Vec<Problem>) -> Vec<Problem> {
     let mut positions = BTreeMap::new();
     let mut groups = Vec::<(Problem, Vec<String>)>::new();
     for problem in problems {
-        let name =
-            problem.object.as_ref().filter(|object| object.kind == Kind::Node && problem.message.is_some()).map(|it| it.name.clone());
+        let name = problem
+            .object
+            .as_ref()
+            .filter(|object| object.kind == Kind::Node && problem.message.is_some())
+            .map(|it| it.name.clone());
         let key = (problem.check.clone(), problem.cause.clone(), problem.severity);
-        let position = if name.is_some() { *positions.entry(key).or_insert(groups.len()) } else { groups.len() };
+        let position = if name.is_some() {
+            *positions.entry(key).or_insert(groups.len())
+        } else {
+            groups.len()
+        };
         match groups.get_mut(position) {
             Some((_, names)) => names.extend(name),
             None => groups.push((problem, Vec::from_iter(name))),
         }
     }
     for (problem, names) in groups.iter_mut().filter(|(_, names)| names.len() > 1) {
-        let rest = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
+        let rest = if names.len() > NAMES_MAX {
+            format!(" and {} more", names.len() - NAMES_MAX)
+        } else {
+            String::new()
+        };
         problem.title = node_title(&problem.check, &format!("{} nodes", names.len()), "are");
-        problem.advice = problem.node.map_or(problem.advice.clone(), |first| problem.advice.replace(first.as_str(), "NODE"));
-        problem.cause += &format!(" This affects {}{rest}.", names[..names.len().min(NAMES_MAX)].join(", "));
+        problem.advice = problem
+            .node
+            .map_or(problem.advice.clone(), |first| problem.advice.replace(first.as_str(), "NODE"));
+        problem.cause +=
+            &format!(" This affects {}{rest}.", names[..names.len().min(NAMES_MAX)].join(", "));
     }
     groups.into_iter().map(|(problem, _)| problem).collect()
 }

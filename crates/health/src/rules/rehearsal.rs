@@ -1,4 +1,5 @@
-//! Reports that the cluster is a rehearsal, because it looks like production and has neither backups nor alerts.
+//! Reports that the cluster is a rehearsal, because it looks like production and has neither
+//! backups nor alerts.
 
 use crate::{Observations, Problem};
 use std::collections::BTreeSet;
@@ -6,14 +7,21 @@ use swarm_types::Finding;
 
 pub(super) fn check_rehearsal(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
     let cluster = view.state.cluster().filter(|_| view.principal.rights.cluster);
-    let Some(rehearsal) = cluster.and_then(|cluster| cluster.rehearsal.as_ref()) else { return Vec::new() };
+    let Some(rehearsal) = cluster.and_then(|cluster| cluster.rehearsal.as_ref()) else {
+        return Vec::new();
+    };
     let join = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(", ");
-    let stacks = if rehearsal.stacks.is_empty() { "no stack".to_owned() } else { join(&rehearsal.stacks) };
+    let stacks =
+        if rehearsal.stacks.is_empty() { "no stack".to_owned() } else { join(&rehearsal.stacks) };
     let mut message = format!("this swarm rehearses the restore of {stacks}");
     if !rehearsal.omitted_services.is_empty() {
-        message += &format!(", without {}, which would share storage or addresses with the original", join(&rehearsal.omitted_services));
+        message += &format!(
+            ", without {}, which would share storage or addresses with the original",
+            join(&rehearsal.omitted_services)
+        );
     }
-    let finding = Finding::warning("rehearsal", message, "To end it, run `swarm leave --force` on its hosts");
+    let finding =
+        Finding::warning("rehearsal", message, "To end it, run `swarm leave --force` on its hosts");
     let since = cluster.and_then(|cluster| cluster.restored_at).unwrap_or(now);
     vec![Problem::of_finding(&finding, None, since, "This swarm is a rehearsal".to_owned())]
 }

@@ -10,7 +10,8 @@ use swarm_planner::{ended_by_itself, has_just_rotated, is_unschedulable};
 use swarm_state::Service;
 use swarm_types::{Severity, Timestamp, UpdateState};
 
-/// An automatic rollback stays a problem for this long, so that the author of the update notices it.
+/// An automatic rollback stays a problem for this long, so that the author of the update notices
+/// it.
 const ROLLBACK_NOTICE: Duration = Duration::from_secs(15 * 60);
 /// A fault may come from an update that completed this recently.
 const RECENT_UPDATE: Duration = Duration::from_secs(3600);
@@ -20,56 +21,92 @@ const PLAN_GRACE: Duration = Duration::from_secs(5);
 pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let tally = &inputs.tally.services[&service.id];
     let mode = &service.current.spec.mode;
-    let lacks_node =
-        mode.is_global() && service.schedule.is_none() && tally.desired == 0 && inputs.now.since(service.updated_at) > PLAN_GRACE;
+    let lacks_node = mode.is_global()
+        && service.schedule.is_none()
+        && tally.desired == 0
+        && inputs.now.since(service.updated_at) > PLAN_GRACE;
     if tally.health >= Health::Complete && !lacks_node {
         return None;
     }
-    match (tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault)), describe_update(inputs, service)) {
+    match (
+        tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault)),
+        describe_update(inputs, service),
+    ) {
         (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
             Some(Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks })
         }
         (None, Some(update)) if !lacks_node => Some(Problem { is_update_only: true, ..update }),
-        (tasks, update) => update.or(tasks).or_else(|| lacks_node.then(|| describe_missing_node(service, inputs.now))),
+        (tasks, update) => update
+            .or(tasks)
+            .or_else(|| lacks_node.then(|| describe_missing_node(service, inputs.now))),
     }
 }
 
-fn describe_fault(inputs: &Observations<'_>, service: &Service, tally: &ServiceTally, Fault { kind, task }: &Fault) -> Problem {
+fn describe_fault(
+    inputs: &Observations<'_>,
+    service: &Service,
+    tally: &ServiceTally,
+    Fault { kind, task }: &Fault,
+) -> Problem {
     let name = &service.current.spec.name;
     let ServiceTally { steady, desired, completed, .. } = *tally;
     let lacks_tasks = steady + completed < desired;
     let title = match (kind, service.job) {
         (FaultKind::NotRestarted, Some(_)) => format!("The job {name} has failed"),
         (FaultKind::Restarting, Some(_)) => format!("The job {name} fails and tries again"),
-        (_, None) if lacks_tasks => format!("{name} runs {steady} of {desired} {}", if desired == 1 { "task" } else { "tasks" }),
-        (FaultKind::Restarting, None) if task.running_since.is_some() => format!("{name} keeps restarting"),
+        (_, None) if lacks_tasks => format!(
+            "{name} runs {steady} of {desired} {}",
+            if desired == 1 { "task" } else { "tasks" }
+        ),
+        (FaultKind::Restarting, None) if task.running_since.is_some() => {
+            format!("{name} keeps restarting")
+        }
         _ => format!("{name} waits for a new task"),
     };
     let reason = match kind {
-        FaultKind::Restarting if !ended_by_itself(task) => {
-            Reason { text: "A task failed, and the history no longer has it.".into(), advice: "Run `swarm update --task-history-limit 5`." }
-        }
+        FaultKind::Restarting if !ended_by_itself(task) => Reason {
+            text: "A task failed, and the history no longer has it.".into(),
+            advice: "Run `swarm update --task-history-limit 5`.",
+        },
         _ => Reason::of_fault(&inputs.view.state, task, inputs.now),
     };
     let mut advice = reason.advice.to_owned();
     let context = match (kind, tally.lost_node.and_then(|id| inputs.view.state.node(id))) {
         (FaultKind::NotRestarted, _) if service.schedule.is_none() => {
-            advice = format!("{advice} `swarm service update --force {name}` starts it again.").trim_start().to_owned();
+            advice = format!("{advice} `swarm service update --force {name}` starts it again.")
+                .trim_start()
+                .to_owned();
             "The restart policy allows no further attempt.".to_owned()
         }
-        (FaultKind::Restarting, _) if !task.failures.is_empty() => "The task keeps failing.".to_owned(),
-        (_, Some(node)) if is_unschedulable(task) => format!("A task ran on {}, which is down.", node_name(node)),
+        (FaultKind::Restarting, _) if !task.failures.is_empty() => {
+            "The task keeps failing.".to_owned()
+        }
+        (_, Some(node)) if is_unschedulable(task) => {
+            format!("A task ran on {}, which is down.", node_name(node))
+        }
         _ => String::new(),
     };
     let began_at = if *kind == FaultKind::Blocked { task.created_at } else { task.updated_at };
     let since = task.failures.first().map_or(began_at, |failure| failure.at);
     Problem {
-        severity: if lacks_tasks && *kind != FaultKind::Slow { Severity::Error } else { Severity::Warning },
+        severity: if lacks_tasks && *kind != FaultKind::Slow {
+            Severity::Error
+        } else {
+            Severity::Warning
+        },
         task_id: has_container(task).then_some(task.id),
         health_output: health_output(inputs.view, task),
         is_slow_start: *kind == FaultKind::Slow,
-        suggests_rollback: task.spec == service.current.template && tally.lost_node.is_none() && has_recent_update(inputs, service),
-        ..Problem::of_service(service, since, title, format!("{} {context}", reason.to_sentence(inputs.view)).trim(), &advice)
+        suggests_rollback: task.spec == service.current.template
+            && tally.lost_node.is_none()
+            && has_recent_update(inputs, service),
+        ..Problem::of_service(
+            service,
+            since,
+            title,
+            format!("{} {context}", reason.to_sentence(inputs.view)).trim(),
+            &advice,
+        )
     }
 }
 
@@ -77,7 +114,13 @@ fn describe_fault(inputs: &Observations<'_>, service: &Service, tally: &ServiceT
 fn describe_missing_node(service: &Service, now: Timestamp) -> Problem {
     let title = format!("{} runs on no node", service.current.spec.name);
     let advice = "Change the constraints of the service, or provide a node that satisfies them.";
-    Problem::of_service(service, now, title, "No ready and active node is suitable for this global service.", advice)
+    Problem::of_service(
+        service,
+        now,
+        title,
+        "No ready and active node is suitable for this global service.",
+        advice,
+    )
 }
 
 fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
@@ -87,29 +130,44 @@ fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
     });
     is_recent
         && !has_just_rotated(&inputs.view.state, service)
-        && service.previous.as_ref().is_some_and(|previous| previous.template != service.current.template)
+        && service
+            .previous
+            .as_ref()
+            .is_some_and(|previous| previous.template != service.current.template)
 }
 
 fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let name = &service.current.spec.name;
     let update = service.update.as_ref()?;
     // Only an automatic rollback drops the previous spec.
-    let is_noticeable = service.previous.is_none() && update.completed_at.is_none_or(|at| inputs.now.since(at) < ROLLBACK_NOTICE);
+    let is_noticeable = service.previous.is_none()
+        && update.completed_at.is_none_or(|at| inputs.now.since(at) < ROLLBACK_NOTICE);
     let (severity, title) = match update.state {
         UpdateState::Paused => (Severity::Error, format!("The update of {name} is paused")),
-        UpdateState::RollbackPaused => (Severity::Error, format!("The rollback of {name} is paused")),
+        UpdateState::RollbackPaused => {
+            (Severity::Error, format!("The rollback of {name} is paused"))
+        }
         UpdateState::RollbackStarted | UpdateState::RollbackCompleted if is_noticeable => {
             (Severity::Warning, format!("The update of {name} was rolled back"))
         }
         _ => return None,
     };
-    let tasks =
-        inputs.view.state.tasks_of_service(service.id).filter(|task| ended_by_itself(task) && Some(task.created_at) >= update.started_at);
+    let tasks = inputs
+        .view
+        .state
+        .tasks_of_service(service.id)
+        .filter(|task| ended_by_itself(task) && Some(task.created_at) >= update.started_at);
     let is_paused = severity == Severity::Error;
-    let failed = tasks.filter(|task| (task.spec == service.current.template) == is_paused).max_by_key(|task| (task.created_at, task.id));
+    let failed = tasks
+        .filter(|task| (task.spec == service.current.template) == is_paused)
+        .max_by_key(|task| (task.created_at, task.id));
     let cause = match failed {
-        Some(task) => Reason::of_fault(&inputs.view.state, task, inputs.now).to_sentence(inputs.view),
-        None if update.state == UpdateState::RollbackCompleted => "A new task failed, or did not start in time.".to_owned(),
+        Some(task) => {
+            Reason::of_fault(&inputs.view.state, task, inputs.now).to_sentence(inputs.view)
+        }
+        None if update.state == UpdateState::RollbackCompleted => {
+            "A new task failed, or did not start in time.".to_owned()
+        }
         None => to_redacted_sentence(inputs.view, &update.message),
     };
     let since = update.started_at.unwrap_or(service.updated_at);
@@ -118,6 +176,12 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         task_id: failed.filter(|task| has_container(task)).map(|task| task.id),
         health_output: failed.map(|task| health_output(inputs.view, task)).unwrap_or_default(),
         suggests_rollback: has_recent_update(inputs, service),
-        ..Problem::of_service(service, since, title, &cause, "Remove the cause, and update the service again.")
+        ..Problem::of_service(
+            service,
+            since,
+            title,
+            &cause,
+            "Remove the cause, and update the service again.",
+        )
     })
 }

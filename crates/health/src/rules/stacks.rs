@@ -1,4 +1,5 @@
-//! Reports the restricted stacks that exceed a budget, or whose names overlap with those of another stack.
+//! Reports the restricted stacks that exceed a budget, or whose names overlap with those of another
+//! stack.
 
 use crate::{Kind, Observations, Problem, Reference};
 use swarm_access::{BudgetExcess, NameOverlap, find_budget_excesses};
@@ -6,35 +7,75 @@ use swarm_types::access::Grants;
 
 pub(super) fn check_budgets(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for policy in view.state.access().policies().filter(|policy| policy.restricted && view.principal.rights.covers(Some(&policy.name))) {
+    for policy in view
+        .state
+        .access()
+        .policies()
+        .filter(|policy| policy.restricted && view.principal.rights.covers(Some(&policy.name)))
+    {
         let stack = &policy.name;
         for BudgetExcess { message, grant } in find_budget_excesses(&view.state, policy) {
-            let advice = format!("Shrink the stack, or lift the budget with `{}`", Grants([grant].into()).command(stack));
-            let title = format!("The stack {stack} exceeds a budget, so its users can only shrink it");
-            problems.push(Problem::warning(Reference::new(Kind::Stack, stack, stack), now, title, &message, &advice));
+            let advice = format!(
+                "Shrink the stack, or lift the budget with `{}`",
+                Grants([grant].into()).command(stack)
+            );
+            let title =
+                format!("The stack {stack} exceeds a budget, so its users can only shrink it");
+            problems.push(Problem::warning(
+                Reference::new(Kind::Stack, stack, stack),
+                now,
+                title,
+                &message,
+                &advice,
+            ));
         }
     }
     problems
 }
 
-/// The problem is one of the other stack, because the users and the alerts of the restricted stack must not learn its name.
+/// The problem is one of the other stack, because the users and the alerts of the restricted stack
+/// must not learn its name.
 pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
     let describe = |overlap: NameOverlap<'_>| {
         let stack = &overlap.restricted.name;
         let other = overlap.other;
         let (cause, advice) = if overlap.differs_only_in_case() {
-            (format!("A deployer of {stack} can take its names and run its images"), "Deploy it under another name".to_owned())
+            (
+                format!("A deployer of {stack} can take its names and run its images"),
+                "Deploy it under another name".to_owned(),
+            )
         } else if let Some(taken) = overlap.find_taken_name(&view.state) {
-            (format!("The stack {stack} has {taken}"), format!("Rename it, or allow an image or a volume with `swarm stack grant {stack}`"))
+            (
+                format!("The stack {stack} has {taken}"),
+                format!(
+                    "Rename it, or allow an image or a volume with `swarm stack grant {stack}`"
+                ),
+            )
         } else {
             let name = overlap.missing_reservation(&view.state)?;
             (
-                format!("A deployer of {stack} cannot use the names that start with {name}_, and release 0.1 let it run those images"),
-                format!("Confirm that the names belong to {other} with `swarm stack quota {name} --replicas unlimited`"),
+                format!(
+                    "A deployer of {stack} cannot use the names that start with {name}_, and release 0.1 let it run those images"
+                ),
+                format!(
+                    "Confirm that the names belong to {other} with `swarm stack quota {name} --replicas unlimited`"
+                ),
             )
         };
-        let title = format!("The names of stack {other} overlap with those of the restricted stack {stack}");
-        Some(Problem::warning(Reference::new(Kind::Stack, other, other), now, title, &cause, &advice))
+        let title = format!(
+            "The names of stack {other} overlap with those of the restricted stack {stack}"
+        );
+        Some(Problem::warning(
+            Reference::new(Kind::Stack, other, other),
+            now,
+            title,
+            &cause,
+            &advice,
+        ))
     };
-    if view.principal.rights.cluster { NameOverlap::find_all(&view.state).into_iter().filter_map(describe).collect() } else { Vec::new() }
+    if view.principal.rights.cluster {
+        NameOverlap::find_all(&view.state).into_iter().filter_map(describe).collect()
+    } else {
+        Vec::new()
+    }
 }

@@ -1,4 +1,5 @@
-//! Finds the credentials that expire, are suspended, lack rights of their user, or have an unknown issuer.
+//! Finds the credentials that expire, are suspended, lack rights of their user, or have an unknown
+//! issuer.
 
 use crate::{Kind, Observations, Problem, Reference};
 use std::time::Duration;
@@ -10,16 +11,29 @@ use swarm_types::{
 
 /// The problem begins this long before an expiry, and at most for the last third of the validity.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);
-/// This many expiries are problems of their own, and a shared problem names this many users. The admin of a stack can create hundreds.
+/// This many expiries are problems of their own, and a shared problem names this many users. The
+/// admin of a stack can create hundreds.
 const USERS_MAX: usize = 20;
 
-pub(super) fn check_credentials(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
-    let mut users: Vec<_> = view.state.access().users().filter(|_| view.principal.is_cluster_admin()).map(|user| &user.api).collect();
+pub(super) fn check_credentials(
+    &Observations { view, now, .. }: &Observations<'_>,
+) -> Vec<Problem> {
+    let mut users: Vec<_> = view
+        .state
+        .access()
+        .users()
+        .filter(|_| view.principal.is_cluster_admin())
+        .map(|user| &user.api)
+        .collect();
     users.sort_by_key(|&user| (!user.rights.cluster, user.created_at, &user.name));
-    let mut expiries = users.iter().filter_map(|user| Some((user.name.as_str(), check_expiry(user, now)?)));
-    let mut problems: Vec<_> = expiries.by_ref().take(USERS_MAX).map(|(_, problem)| problem).collect();
+    let mut expiries =
+        users.iter().filter_map(|user| Some((user.name.as_str(), check_expiry(user, now)?)));
+    let mut problems: Vec<_> =
+        expiries.by_ref().take(USERS_MAX).map(|(_, problem)| problem).collect();
     let select = |applies: &dyn Fn(&User, &Credential) -> bool| -> Vec<&str> {
-        let affected = users.iter().filter(|user| user.unexpired_credentials(now).any(|credential| applies(user, credential)));
+        let affected = users.iter().filter(|user| {
+            user.unexpired_credentials(now).any(|credential| applies(user, credential))
+        });
         affected.map(|user| user.name.as_str()).collect()
     };
     let replace = "Replace each with `swarm user rotate NAME`, or run `swarm user rm NAME`";
@@ -31,18 +45,36 @@ pub(super) fn check_credentials(&Observations { view, now, .. }: &Observations<'
         ),
         (
             select(&|user, credential| {
-                !credential.suspended && credential_rights(&view.state, user, credential).as_ref() != Ok(&user.rights)
+                !credential.suspended
+                    && credential_rights(&view.state, user, credential).as_ref() != Ok(&user.rights)
             }),
             "an issuer that is removed or has fewer rights limits a credential of",
             replace,
         ),
-        (select(&|_, credential| !credential.origin.complete), "release 0.1 has not recorded the issuer of a credential of", replace),
+        (
+            select(&|_, credential| !credential.origin.complete),
+            "release 0.1 has not recorded the issuer of a credential of",
+            replace,
+        ),
         (expiries.map(|(name, _)| name).collect(), "the last credential also expires for", replace),
     ];
     for (names, text, advice) in shared.into_iter().filter(|(names, ..)| !names.is_empty()) {
-        let rest = if names.len() > USERS_MAX { format!(" and {} more", names.len() - USERS_MAX) } else { String::new() };
-        let finding = Finding::warning("users", format!("{text} {}{rest}", names[..names.len().min(USERS_MAX)].join(", ")), advice);
-        problems.push(Problem::of_finding(&finding, None, now, "The credentials of some users need an admin".to_owned()));
+        let rest = if names.len() > USERS_MAX {
+            format!(" and {} more", names.len() - USERS_MAX)
+        } else {
+            String::new()
+        };
+        let finding = Finding::warning(
+            "users",
+            format!("{text} {}{rest}", names[..names.len().min(USERS_MAX)].join(", ")),
+            advice,
+        );
+        problems.push(Problem::of_finding(
+            &finding,
+            None,
+            now,
+            "The credentials of some users need an admin".to_owned(),
+        ));
     }
     problems
 }
@@ -50,10 +82,22 @@ pub(super) fn check_credentials(&Observations { view, now, .. }: &Observations<'
 fn check_expiry(User { id, name, credentials, .. }: &User, now: Timestamp) -> Option<Problem> {
     let last = credentials.iter().max_by_key(|credential| credential.expires_at)?;
     let validity = last.expires_at.since(last.created_at);
-    let since = Some(last.created_at.after(validity - EXPIRY_NOTICE.min(validity / 3))).filter(|since| *since <= now)?;
+    let since = Some(last.created_at.after(validity - EXPIRY_NOTICE.min(validity / 3)))
+        .filter(|since| *since <= now)?;
     let verb = if last.expires_at <= now { "expired" } else { "expires" };
-    let advice = format!("Issue a new one with `swarm user rotate --keep {name}`, or run `swarm user rm {name}`");
-    let finding = Finding::warning("users", format!("the credential of user {name} {verb} at {}", last.expires_at), advice);
+    let advice = format!(
+        "Issue a new one with `swarm user rotate --keep {name}`, or run `swarm user rm {name}`"
+    );
+    let finding = Finding::warning(
+        "users",
+        format!("the credential of user {name} {verb} at {}", last.expires_at),
+        advice,
+    );
     let object = Reference::new(Kind::User, id.as_str(), name);
-    Some(Problem::of_finding(&finding, Some(object), since, format!("{name} needs a new credential")))
+    Some(Problem::of_finding(
+        &finding,
+        Some(object),
+        since,
+        format!("{name} needs a new credential"),
+    ))
 }

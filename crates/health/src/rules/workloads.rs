@@ -7,7 +7,8 @@ use crate::{
 use std::time::Duration;
 use swarm_access::View;
 use swarm_planner::{
-    device_statuses, due_payload_versions, ended_by_itself, move_status, rotated_version, runs_on_update, unresolved_affinities,
+    device_statuses, due_payload_versions, ended_by_itself, move_status, rotated_version,
+    runs_on_update, unresolved_affinities,
 };
 use swarm_state::{Node, Service, VolumeMove};
 use swarm_types::{
@@ -21,22 +22,33 @@ use swarm_types::{
 const REFERENCE_GRACE: Duration = Duration::from_secs(30);
 /// A failed move harms nothing, so it is a problem only until its author has had time to notice.
 const FAILED_MOVE_NOTICE: Duration = Duration::from_secs(15 * 60);
-/// The data of a move gets no backup, and the move has one of a few slots. So a long copy is a problem, even if it makes progress.
+/// The data of a move gets no backup, and the move has one of a few slots. So a long copy is a
+/// problem, even if it makes progress.
 const LONG_COPY_NOTICE: Duration = Duration::from_secs(6 * 3600);
 /// In the other phases the tasks wait, or are down.
 const LONG_PHASE_NOTICE: Duration = Duration::from_secs(3600);
 
 pub(super) fn check_devices(inputs: &Observations<'_>, node: &Node) -> Vec<Problem> {
-    let problems = device_statuses(&inputs.view.state, node).into_iter().filter(|device| device.missing).map(|device| {
-        let title = format!("The device {} is gone from {}", device.names.join(", "), node_name(node));
-        let cause = format!("the task {} still holds it", device.task);
-        let advice = "Restore the device and its CDI spec, and restart the service.";
-        Problem { node: Some(node.id()), ..Problem::warning(Reference::node(node), inputs.now, title, &cause, advice) }
-    });
+    let problems = device_statuses(&inputs.view.state, node)
+        .into_iter()
+        .filter(|device| device.missing)
+        .map(|device| {
+            let title =
+                format!("The device {} is gone from {}", device.names.join(", "), node_name(node));
+            let cause = format!("the task {} still holds it", device.task);
+            let advice = "Restore the device and its CDI spec, and restart the service.";
+            Problem {
+                node: Some(node.id()),
+                ..Problem::warning(Reference::node(node), inputs.now, title, &cause, advice)
+            }
+        });
     problems.collect()
 }
 
-pub(super) fn check_moves(Observations { view, now, .. }: &Observations<'_>, node: &Node) -> Vec<Problem> {
+pub(super) fn check_moves(
+    Observations { view, now, .. }: &Observations<'_>,
+    node: &Node,
+) -> Vec<Problem> {
     let mut problems = Vec::new();
     for moving in view.state.volumes().moves().filter(|moving| moving.source == node.id()) {
         let problem = if !moving.phase.is_terminal() {
@@ -55,18 +67,29 @@ pub(super) fn check_autoscaling(inputs: &Observations<'_>, service: &Service) ->
     let message = inputs.autoscale_obstacles.get(&service.id)?;
     let name = &service.current.spec.name;
     let advice = format!("See `swarm service inspect --pretty {name}`.");
-    Some(Problem::of_service(service, inputs.now, format!("{name} cannot follow its load"), message, &advice))
+    Some(Problem::of_service(
+        service,
+        inputs.now,
+        format!("{name} cannot follow its load"),
+        message,
+        &advice,
+    ))
 }
 
 pub(super) fn check_grants(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
-    let denial = swarm_access::user_data::check_stored_service(&inputs.view.state, service).err()?;
+    let denial =
+        swarm_access::user_data::check_stored_service(&inputs.view.state, service).err()?;
     let title = format!("{} is held back by the policy of its stack", service.current.spec.name);
     let advice = "Its tasks keep running. Change the policy, or deploy the service within it.";
     Some(Problem::of_service(service, inputs.now, title, &denial.0, advice))
 }
 
-/// Finds a service that keeps a revoked version without a pin, and will not follow the rotation by itself.
-pub(super) fn check_rotations(Observations { view, now, .. }: &Observations<'_>, service: &Service) -> Option<Problem> {
+/// Finds a service that keeps a revoked version without a pin, and will not follow the rotation by
+/// itself.
+pub(super) fn check_rotations(
+    Observations { view, now, .. }: &Observations<'_>,
+    service: &Service,
+) -> Option<Problem> {
     let state = &view.state;
     let spec = &service.current.spec;
     if spec.labels.contains_key(PIN_LABEL) || runs_on_update(service) || service.canary.is_some() {
@@ -74,11 +97,15 @@ pub(super) fn check_rotations(Observations { view, now, .. }: &Observations<'_>,
     }
     let due = due_payload_versions(state, service);
     let versions = due.as_ref().unwrap_or(&service.current.payload_versions);
-    let revoked = spec.task_template.payloads(versions).find(|id| rotated_version(state, id.payload, id.number).is_some())?;
+    let revoked = spec
+        .task_template
+        .payloads(versions)
+        .find(|id| rotated_version(state, id.payload, id.number).is_some())?;
     let name = &spec.name;
     let secret = &state.payload(revoked.payload)?.name;
     let title = format!("{name} stays on a replaced version of the secret {secret}");
-    let cause = format!("a rollback has rejected the rotation, so it keeps version {}", revoked.number);
+    let cause =
+        format!("a rollback has rejected the rotation, so it keeps version {}", revoked.number);
     let advice = format!(
         "If the new data is wrong, run `swarm secret update {secret} FILE` with other data. \
          To try it again, run `swarm service update --pin old {name}` and then `swarm service update --pin '' {name}`."
@@ -93,42 +120,92 @@ pub(super) fn check_last_run(inputs: &Observations<'_>, service: &Service) -> Op
 fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option<Problem> {
     let run = failed_run(service)?;
     let name = &service.current.spec.name;
-    let tasks = view.state.tasks_of_service(service.id).filter(|task| task.job_iteration.map(|it| it.index + 1) == run.number);
-    let task = tasks.filter(|task| task.status.state != TaskState::Complete).max_by_key(|task| (ended_by_itself(task), task.created_at));
-    let cause = task
-        .filter(|task| ended_by_itself(task))
-        .map_or_else(|| run.message.clone(), |task| Reason::of(&view.state, task, now).to_sentence(view));
+    let tasks = view
+        .state
+        .tasks_of_service(service.id)
+        .filter(|task| task.job_iteration.map(|it| it.index + 1) == run.number);
+    let task = tasks
+        .filter(|task| task.status.state != TaskState::Complete)
+        .max_by_key(|task| (ended_by_itself(task), task.created_at));
+    let cause = task.filter(|task| ended_by_itself(task)).map_or_else(
+        || run.message.clone(),
+        |task| Reason::of(&view.state, task, now).to_sentence(view),
+    );
     let verdict = if run.state == RunState::TimedOut { "timed out" } else { "failed" };
-    let advice = format!("See `swarm service runs {name}`. `swarm service run {name}` starts another run.");
-    let problem = Problem::of_service(service, run.started_at, format!("The last run of {name} {verdict}"), &cause, &advice);
+    let advice =
+        format!("See `swarm service runs {name}`. `swarm service run {name}` starts another run.");
+    let problem = Problem::of_service(
+        service,
+        run.started_at,
+        format!("The last run of {name} {verdict}"),
+        &cause,
+        &advice,
+    );
     let health_output = task.map(|task| crate::health_output(view, task)).unwrap_or_default();
-    Some(Problem { task_id: task.filter(|task| has_container(task)).map(|task| task.id), health_output, ..problem })
+    Some(Problem {
+        task_id: task.filter(|task| has_container(task)).map(|task| task.id),
+        health_output,
+        ..problem
+    })
 }
 
 fn describe_skipped_run(service: &Service) -> Option<Problem> {
-    let run = service.schedule.as_ref()?.runs.last().filter(|run| run.state == RunState::Skipped && !is_suspended(service))?;
+    let run = service
+        .schedule
+        .as_ref()?
+        .runs
+        .last()
+        .filter(|run| run.state == RunState::Skipped && !is_suspended(service))?;
     let name = &service.current.spec.name;
     let advice = format!("See `swarm service runs {name}`.");
-    Some(Problem::of_service(service, run.started_at, format!("The last run of {name} was skipped"), &run.message, &advice))
+    Some(Problem::of_service(
+        service,
+        run.started_at,
+        format!("The last run of {name} was skipped"),
+        &run.message,
+        &advice,
+    ))
 }
 
-pub(super) fn check_primary(Observations { view, now, .. }: &Observations<'_>, service: &Service) -> Option<Problem> {
-    let spec = (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
+pub(super) fn check_primary(
+    Observations { view, now, .. }: &Observations<'_>,
+    service: &Service,
+) -> Option<Problem> {
+    let spec =
+        (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
     let primary = primary_name(&spec.labels).filter(|_| view.state.primary_of(spec).is_none())?;
     let cause = format!("its stack has no service {primary} that can have a sidecar");
     let advice = format!("Create that service, or run `swarm service rm {}`.", spec.name);
-    Some(Problem::of_service(service, *now, format!("The sidecar {} runs no task", spec.name), &cause, &advice))
+    Some(Problem::of_service(
+        service,
+        *now,
+        format!("The sidecar {} runs no task", spec.name),
+        &cause,
+        &advice,
+    ))
 }
 
-pub(super) fn check_affinities(Observations { view, now, .. }: &Observations<'_>, service: &Service) -> Option<Problem> {
-    let spec = (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
-    let cause = format!("its stack has no service {}", unresolved_affinities(&view.state, spec).first()?);
+pub(super) fn check_affinities(
+    Observations { view, now, .. }: &Observations<'_>,
+    service: &Service,
+) -> Option<Problem> {
+    let spec =
+        (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
+    let cause =
+        format!("its stack has no service {}", unresolved_affinities(&view.state, spec).first()?);
     let title = format!("The placement of {} names an unknown service", spec.name);
-    Some(Problem::of_service(service, *now, title, &cause, "Correct the name in its label `swarm.placement.*`."))
+    Some(Problem::of_service(
+        service,
+        *now,
+        title,
+        &cause,
+        "Correct the name in its label `swarm.placement.*`.",
+    ))
 }
 
 fn describe_slow_move(moving: &VolumeMove, now: Timestamp) -> Option<Problem> {
-    let notice = if moving.phase == MovePhase::Copying { LONG_COPY_NOTICE } else { LONG_PHASE_NOTICE };
+    let notice =
+        if moving.phase == MovePhase::Copying { LONG_COPY_NOTICE } else { LONG_PHASE_NOTICE };
     if now.since(moving.phase_since) < notice {
         return None;
     }
@@ -138,19 +215,41 @@ fn describe_slow_move(moving: &VolumeMove, now: Timestamp) -> Option<Problem> {
     let title = format!("The {noun} of the volume {name} is slow");
     let cause = format!("it has been {} for more than {}", moving.phase, format_duration(notice));
     let advice = format!("Wait for it, or run `swarm volume move --cancel {name}`.");
-    Some(Problem::warning(Reference::new(Kind::Volume, name, name), moving.phase_since.after(notice), title, &cause, &advice))
+    Some(Problem::warning(
+        Reference::new(Kind::Volume, name, name),
+        moving.phase_since.after(notice),
+        title,
+        &cause,
+        &advice,
+    ))
 }
 
 fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
-    let is_repeated =
-        || view.state.volumes().moves().any(|later| later.attempt > ended.attempt && !later.volumes.is_disjoint(&ended.volumes));
-    let name = ended.volumes.first().filter(|_| ended.phase == MovePhase::Failed && !is_repeated())?;
+    let is_repeated = || {
+        view.state.volumes().moves().any(|later| {
+            later.attempt > ended.attempt && !later.volumes.is_disjoint(&ended.volumes)
+        })
+    };
+    let name =
+        ended.volumes.first().filter(|_| ended.phase == MovePhase::Failed && !is_repeated())?;
     let mut status = move_status(&view.state, ended, 0);
     view.redact_error(&mut status.error);
     let (verdict, advice) = match ended.restore {
-        Some(_) => ("was not restored on", "`swarm volume restore` tries again, and `--at` takes an earlier backup.".to_owned()),
-        None => ("did not move to", format!("Its data is still on {}. `swarm volume move` tries again.", status.source)),
+        Some(_) => (
+            "was not restored on",
+            "`swarm volume restore` tries again, and `--at` takes an earlier backup.".to_owned(),
+        ),
+        None => (
+            "did not move to",
+            format!("Its data is still on {}. `swarm volume move` tries again.", status.source),
+        ),
     };
     let title = format!("The volume {name} {verdict} {}", status.target);
-    Some(Problem::warning(Reference::new(Kind::Volume, name, name), ended.phase_since, title, &status.error, &advice))
+    Some(Problem::warning(
+        Reference::new(Kind::Volume, name, name),
+        ended.phase_since,
+        title,
+        &status.error,
+        &advice,
+    ))
 }

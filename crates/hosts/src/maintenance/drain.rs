@@ -43,41 +43,73 @@ impl DrainEffects {
     #[must_use]
     pub fn of(moves: &[TaskMove], warnings: &[DrainWarning], policy: DrainPolicy) -> Self {
         let mut effects = Self::default();
-        let has_volume = |task: &String| warnings.iter().any(|it| it.kind == DrainWarningKind::Volume && it.tasks.contains(task));
+        let has_volume = |task: &String| {
+            warnings.iter().any(|it| it.kind == DrainWarningKind::Volume && it.tasks.contains(task))
+        };
         for warning in warnings {
-            let is_moved = moves.iter().any(|row| row.outcome == DrainOutcome::Moves && warning.tasks.contains(&row.task));
-            if warning.kind == DrainWarningKind::Bind && policy.move_volumes && warning.tasks.iter().any(has_volume) {
-                let effect = format!("{} moves with its volumes, and without the files in {}", warning.tasks.join(", "), warning.name);
+            let is_moved = moves
+                .iter()
+                .any(|row| row.outcome == DrainOutcome::Moves && warning.tasks.contains(&row.task));
+            if warning.kind == DrainWarningKind::Bind
+                && policy.move_volumes
+                && warning.tasks.iter().any(has_volume)
+            {
+                let effect = format!(
+                    "{} moves with its volumes, and without the files in {}",
+                    warning.tasks.join(", "),
+                    warning.name
+                );
                 effects.add(effect, policy.leave_data, "copy the files, and use --leave-data");
             } else {
                 effects.add_warning(warning, is_moved, policy);
             }
         }
         effects.notes.dedup();
-        for TaskMove { task, outcome, detail } in moves.iter().filter(|row| row.outcome != DrainOutcome::Moves && !row.detail.is_empty()) {
+        for TaskMove { task, outcome, detail } in
+            moves.iter().filter(|row| row.outcome != DrainOutcome::Moves && !row.detail.is_empty())
+        {
             // The decision on the volume comes first. The caller checks again after a move.
-            if has_volume(task) && (policy.move_volumes || policy.is_removal && !policy.leave_data) {
+            if has_volume(task) && (policy.move_volumes || policy.is_removal && !policy.leave_data)
+            {
                 continue;
             }
             if *outcome == DrainOutcome::Waits && policy.is_reactivated {
                 effects.notes.push(format!("{task} is down until the host is back: {detail}"));
             } else {
-                effects.add(format!("{task} stops and gets no replacement: {detail}"), policy.allow_downtime, "use --allow-downtime");
+                effects.add(
+                    format!("{task} stops and gets no replacement: {detail}"),
+                    policy.allow_downtime,
+                    "use --allow-downtime",
+                );
             }
         }
         effects
     }
 
-    fn add_warning(&mut self, DrainWarning { kind, name, text, .. }: &DrainWarning, is_moved: bool, policy: DrainPolicy) {
+    fn add_warning(
+        &mut self,
+        DrainWarning { kind, name, text, .. }: &DrainWarning,
+        is_moved: bool,
+        policy: DrainPolicy,
+    ) {
         let advice = match kind {
-            DrainWarningKind::Volume if policy.move_volumes => return self.notes.push(format!("volume {name} moves to another node")),
-            DrainWarningKind::Volume if policy.is_removal => "the volume leaves with the host, so use --move-volumes or --leave-data",
+            DrainWarningKind::Volume if policy.move_volumes => {
+                return self.notes.push(format!("volume {name} moves to another node"));
+            }
+            DrainWarningKind::Volume if policy.is_removal => {
+                "the volume leaves with the host, so use --move-volumes or --leave-data"
+            }
             DrainWarningKind::Volume if is_moved => {
                 "keep it here with `swarm service update --sticky-volumes`, or use --move-volumes or --leave-data"
             }
-            DrainWarningKind::Bind if is_moved => "keep it here with `swarm service update --sticky-volumes`, or use --leave-data",
+            DrainWarningKind::Bind if is_moved => {
+                "keep it here with `swarm service update --sticky-volumes`, or use --leave-data"
+            }
             DrainWarningKind::AnonymousVolume => "save the files, and use --leave-data",
-            DrainWarningKind::Volume | DrainWarningKind::Bind | DrainWarningKind::Containers | DrainWarningKind::Task => {
+            DrainWarningKind::Volume
+            | DrainWarningKind::Bind
+            | DrainWarningKind::Containers
+            | DrainWarningKind::Task => {
                 return self.notes.push(text.clone());
             }
         };
@@ -85,7 +117,11 @@ impl DrainEffects {
     }
 
     fn add(&mut self, effect: String, is_accepted: bool, advice: &str) {
-        if is_accepted { self.notes.push(effect) } else { self.obstacles.push(format!("{effect}; {advice}")) }
+        if is_accepted {
+            self.notes.push(effect)
+        } else {
+            self.obstacles.push(format!("{effect}; {advice}"))
+        }
     }
 }
 
@@ -102,7 +138,12 @@ mod tests {
         for (outcome, kind, policy, flag) in [
             (Some(Moves), None, removal, None),
             (Some(Moves), Some(Volume), reboot, Some("--leave-data")),
-            (Some(Moves), Some(Bind), DrainPolicy { move_volumes: true, ..reboot }, Some("--leave-data")),
+            (
+                Some(Moves),
+                Some(Bind),
+                DrainPolicy { move_volumes: true, ..reboot },
+                Some("--leave-data"),
+            ),
             (Some(Moves), Some(Volume), DrainPolicy { leave_data: true, ..reboot }, None),
             (Some(Waits), Some(Volume), reboot, None),
             (Some(Waits), Some(AnonymousVolume), reboot, Some("--leave-data")),
@@ -110,15 +151,30 @@ mod tests {
             (Some(Stops), None, reboot, Some("--allow-downtime")),
             (Some(Waits), None, removal, Some("--allow-downtime")),
             (Some(Waits), Some(Volume), DrainPolicy { move_volumes: true, ..removal }, None),
-            (Some(Waits), Some(Volume), DrainPolicy { allow_downtime: true, ..removal }, Some("--leave-data")),
+            (
+                Some(Waits),
+                Some(Volume),
+                DrainPolicy { allow_downtime: true, ..removal },
+                Some("--leave-data"),
+            ),
             (None, Some(Volume), removal, Some("--leave-data")),
             (Some(Waits), Some(Bind), reboot, None),
             (None, Some(Containers), removal, None),
         ] {
-            let row = outcome.map(|outcome| TaskMove { task: "db.1".into(), outcome, detail: "reason".into() });
-            let data = kind.map(|kind| DrainWarning { kind, name: "data".into(), tasks: vec!["db.1".into()], text: String::new() });
+            let row = outcome.map(|outcome| TaskMove {
+                task: "db.1".into(),
+                outcome,
+                detail: "reason".into(),
+            });
+            let data = kind.map(|kind| DrainWarning {
+                kind,
+                name: "data".into(),
+                tasks: vec!["db.1".into()],
+                text: String::new(),
+            });
             let effects = DrainEffects::of(row.as_slice(), data.as_slice(), policy);
-            let flags = Vec::from_iter(effects.obstacles.iter().filter_map(|text| text.rsplit(' ').next()));
+            let flags =
+                Vec::from_iter(effects.obstacles.iter().filter_map(|text| text.rsplit(' ').next()));
             assert_eq!(flags, flag.as_slice(), "{outcome:?} {kind:?} {policy:?}");
         }
     }

@@ -23,7 +23,11 @@ impl From<Node> for Member {
     fn from(node: Node) -> Self {
         Self {
             id: node.id,
-            name: if node.description.hostname.is_empty() { node.id.to_string() } else { node.description.hostname },
+            name: if node.description.hostname.is_empty() {
+                node.id.to_string()
+            } else {
+                node.description.hostname
+            },
             labels: node.spec.labels,
             availability: node.spec.availability,
             state: node.status.state,
@@ -63,25 +67,36 @@ pub enum MemberError {
     Unknown(String),
     #[error("several nodes match {0}; use the id from `swarm node ls`")]
     Ambiguous(String),
-    #[error("the quorum needs {needed} of the other managers, but has {reachable}; start or remove the unreachable ones first")]
+    #[error(
+        "the quorum needs {needed} of the other managers, but has {reachable}; start or remove the unreachable ones first"
+    )]
     Quorum { reachable: usize, needed: usize },
-    #[error("the last manager cannot be removed; promote another node, or end the swarm with `swarm leave --force` on that host")]
+    #[error(
+        "the last manager cannot be removed; promote another node, or end the swarm with `swarm leave --force` on that host"
+    )]
     LastManager,
-    #[error("the reboot of manager {0} is unfinished; wait for it, or continue it with `swarm host reboot {0}`")]
+    #[error(
+        "the reboot of manager {0} is unfinished; wait for it, or continue it with `swarm host reboot {0}`"
+    )]
     Rebooting(String),
 }
 
 /// Finds nodes by id, host name or SSH destination. No name selects all nodes.
 pub fn select_members(members: &[Member], names: &[String]) -> Result<Vec<Member>, MemberError> {
     let ids = names.iter().map(|name| find_member(members, name)).collect::<Result<Vec<_>, _>>()?;
-    Ok(members.iter().filter(|member| names.is_empty() || ids.contains(&member.id)).cloned().collect())
+    Ok(members
+        .iter()
+        .filter(|member| names.is_empty() || ids.contains(&member.id))
+        .cloned()
+        .collect())
 }
 
 fn find_member(members: &[Member], name: &str) -> Result<NodeId, MemberError> {
     if let Some(member) = members.iter().find(|member| member.id.as_str() == name) {
         return Ok(member.id);
     }
-    let mut matches = members.iter().filter(|member| member.name == name || member.destination() == Some(name));
+    let mut matches =
+        members.iter().filter(|member| member.name == name || member.destination() == Some(name));
     match (matches.next(), matches.next()) {
         (Some(member), None) => Ok(member.id),
         (Some(_), Some(_)) => Err(MemberError::Ambiguous(name.to_owned())),
@@ -95,37 +110,51 @@ pub enum RoleOrder {
     WorkersFirst,
 }
 
-/// Unhealthy nodes come first in their role, so that a repeated command stops at the same fault and does not spread it. The leader is the
-/// last manager, which costs only one election.
+/// Unhealthy nodes come first in their role, so that a repeated command stops at the same fault and
+/// does not spread it. The leader is the last manager, which costs only one election.
 pub fn sort_members(members: &mut [Member], order: RoleOrder) {
     let is_late = |member: &Member| member.is_manager() == (order == RoleOrder::WorkersFirst);
-    members.sort_by_cached_key(|member| (is_late(member), member.is_healthy(), member.is_leader, member.name.clone()));
+    members.sort_by_cached_key(|member| {
+        (is_late(member), member.is_healthy(), member.is_leader, member.name.clone())
+    });
 }
 
-/// Checks that the other managers keep the quorum. One or two managers lose it in any restart, so they only all have to be up.
+/// Checks that the other managers keep the quorum. One or two managers lose it in any restart, so
+/// they only all have to be up.
 pub fn check_restart(members: &[Member], id: NodeId) -> Result<(), MemberError> {
     if !members.iter().any(|member| member.id == id && member.is_manager()) {
         return Ok(());
     }
-    let others: Vec<_> = members.iter().filter(|member| member.is_manager() && member.id != id).collect();
+    let others: Vec<_> =
+        members.iter().filter(|member| member.is_manager() && member.id != id).collect();
     require_reachable(&others, (others.len().div_ceil(2) + 1).min(others.len()))
 }
 
-/// Checks a series of restarts. Each manager is reachable after its turn, because the series stops otherwise.
+/// Checks a series of restarts. Each manager is reachable after its turn, because the series stops
+/// otherwise.
 pub fn check_restarts(members: &[Member], series: &[Member]) -> Result<(), MemberError> {
     let mut members = members.to_vec();
     for manager in series.iter().filter(|member| member.is_manager()) {
         check_restart(&members, manager.id)?;
-        members.iter_mut().filter(|member| member.id == manager.id).for_each(|member| member.reachability = Some(Reachability::Reachable));
+        members
+            .iter_mut()
+            .filter(|member| member.id == manager.id)
+            .for_each(|member| member.reachability = Some(Reachability::Reachable));
     }
     Ok(())
 }
 
 /// Checks that the remaining managers have a quorum of their own.
 pub fn check_removal(members: &[Member], removed: &[NodeId]) -> Result<(), MemberError> {
-    let stays = |member: &&Member| member.is_manager() && member.role == Role::Manager && !removed.contains(&member.id);
+    let stays = |member: &&Member| {
+        member.is_manager() && member.role == Role::Manager && !removed.contains(&member.id)
+    };
     let others: Vec<_> = members.iter().filter(stays).collect();
-    if others.is_empty() { Err(MemberError::LastManager) } else { require_reachable(&others, others.len() / 2 + 1) }
+    if others.is_empty() {
+        Err(MemberError::LastManager)
+    } else {
+        require_reachable(&others, others.len() / 2 + 1)
+    }
 }
 
 fn require_reachable(managers: &[&Member], needed: usize) -> Result<(), MemberError> {
@@ -137,7 +166,8 @@ fn require_reachable(managers: &[&Member], needed: usize) -> Result<(), MemberEr
 pub(super) mod tests {
     use super::*;
 
-    /// `L` is the leader, `M` a manager, `D` a manager with a pending demotion, and `W` a worker. A node in lower case is down.
+    /// `L` is the leader, `M` a manager, `D` a manager with a pending demotion, and `W` a worker. A
+    /// node in lower case is down.
     pub(crate) fn members(letters: &str) -> Vec<Member> {
         let member = |(index, letter): (usize, char)| Member {
             id: NodeId::parse(&index.to_string().repeat(25)).unwrap(),
@@ -179,7 +209,10 @@ pub(super) mod tests {
             assert_eq!(check_removal(&members, &[members[0].id]).is_ok(), may_leave, "{letters}");
         }
         let members = members("LMW");
-        assert_eq!(check_removal(&members, &[members[0].id, members[1].id]), Err(MemberError::LastManager));
+        assert_eq!(
+            check_removal(&members, &[members[0].id, members[1].id]),
+            Err(MemberError::LastManager)
+        );
     }
 
     #[test]
@@ -188,7 +221,10 @@ pub(super) mod tests {
         sort_members(&mut members, RoleOrder::ManagersFirst);
         assert_eq!(names(&members), "h3 h2 h0 h4 h1");
         assert_eq!(check_restarts(&members, &members), Ok(()));
-        assert_eq!(check_restarts(&members, &members[1..]), Err(MemberError::Quorum { reachable: 1, needed: 2 }));
+        assert_eq!(
+            check_restarts(&members, &members[1..]),
+            Err(MemberError::Quorum { reachable: 1, needed: 2 })
+        );
         sort_members(&mut members, RoleOrder::WorkersFirst);
         assert_eq!(names(&members), "h4 h1 h3 h2 h0");
     }
@@ -198,7 +234,10 @@ pub(super) mod tests {
         let mut members = members("LWWW");
         members[2].name = "ops@h0".to_owned();
         members[3].name = members[0].id.to_string();
-        let select = |text: &str| select_members(&members, &Vec::from_iter(text.split(' ').map(str::to_owned))).map(|found| names(&found));
+        let select = |text: &str| {
+            select_members(&members, &Vec::from_iter(text.split(' ').map(str::to_owned)))
+                .map(|found| names(&found))
+        };
         assert_eq!(select("h1 ops@h1").unwrap(), "h1");
         assert_eq!(select(members[0].id.as_str()).unwrap(), "h0");
         assert_eq!(select("ops@h0"), Err(MemberError::Ambiguous("ops@h0".to_owned())));

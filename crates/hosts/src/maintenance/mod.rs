@@ -1,4 +1,5 @@
-//! Decides in which order hosts are removed, upgraded or rebooted, and whether the swarm can do without one. It performs no I/O.
+//! Decides in which order hosts are removed, upgraded or rebooted, and whether the swarm can do
+//! without one. It performs no I/O.
 
 mod drain;
 mod members;
@@ -6,6 +7,9 @@ mod reboot;
 mod versions;
 
 pub use drain::{DrainEffects, DrainOutcome, DrainPolicy, TaskMove};
-pub use members::{Member, MemberError, RoleOrder, check_removal, check_restart, check_restarts, select_members, sort_members};
+pub use members::{
+    Member, MemberError, RoleOrder, check_removal, check_restart, check_restarts, select_members,
+    sort_members,
+};
 pub use reboot::{RebootRecord, check_other_reboots};
 pub use versions::{HostVersion, VersionError, plan_upgrade};

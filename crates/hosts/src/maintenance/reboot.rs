@@ -17,7 +17,10 @@ impl RebootRecord {
     pub fn of(member: &Member) -> Option<Self> {
         let text = member.labels.get(REBOOT_LABEL)?;
         match text.split_once(',') {
-            Some((availability, boot_id)) => Some(Self::Started { availability: availability.parse().ok()?, boot_id: boot_id.to_owned() }),
+            Some((availability, boot_id)) => Some(Self::Started {
+                availability: availability.parse().ok()?,
+                boot_id: boot_id.to_owned(),
+            }),
             None => (text == "done").then_some(Self::Done),
         }
     }
@@ -37,12 +40,17 @@ impl fmt::Display for RebootRecord {
     }
 }
 
-/// Checks that no other command is about to take a second manager down. Of two unfinished reboots, the lower id continues first.
+/// Checks that no other command is about to take a second manager down. Of two unfinished reboots,
+/// the lower id continues first.
 pub fn check_other_reboots(members: &[Member], id: NodeId) -> Result<(), MemberError> {
     let managers = || members.iter().filter(|member| member.supports_quorum());
-    let rebooting = managers().filter(|member| RebootRecord::is_started(member) && member.availability == Availability::Drain);
+    let rebooting = managers().filter(|member| {
+        RebootRecord::is_started(member) && member.availability == Availability::Drain
+    });
     match rebooting.min_by_key(|member| member.id) {
-        Some(other) if other.id != id && managers().any(|member| member.id == id) => Err(MemberError::Rebooting(other.name.clone())),
+        Some(other) if other.id != id && managers().any(|member| member.id == id) => {
+            Err(MemberError::Rebooting(other.name.clone()))
+        }
         _ => Ok(()),
     }
 }
@@ -59,7 +67,9 @@ mod tests {
             member.labels.insert(REBOOT_LABEL.into(), "active,1".into());
             member.availability = Availability::Drain;
         }
-        let may_continue = Vec::from_iter(members.iter().map(|member| check_other_reboots(&members, member.id).is_ok()));
+        let may_continue = Vec::from_iter(
+            members.iter().map(|member| check_other_reboots(&members, member.id).is_ok()),
+        );
         assert_eq!(may_continue, [false, true, true, true, false]);
     }
 }

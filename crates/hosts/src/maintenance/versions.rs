@@ -16,7 +16,9 @@ pub struct HostVersion {
 pub enum VersionError {
     #[error("{name} has the invalid version {version:?}")]
     Invalid { name: String, version: String },
-    #[error("{name} runs {version}, and a swarm may mix only two consecutive minor releases; install the releases in between first")]
+    #[error(
+        "{name} runs {version}, and a swarm may mix only two consecutive minor releases; install the releases in between first"
+    )]
     Gap { name: String, version: Version },
     #[error("{name} runs {version}, which is newer than the package; --allow-downgrade goes back")]
     Downgrade { name: String, version: Version },
@@ -25,7 +27,11 @@ pub enum VersionError {
 }
 
 /// Returns the order in which the selected hosts get the version `package`.
-pub fn plan_upgrade(hosts: &[HostVersion], package: &str, allow_downgrade: bool) -> Result<RoleOrder, VersionError> {
+pub fn plan_upgrade(
+    hosts: &[HostVersion],
+    package: &str,
+    allow_downgrade: bool,
+) -> Result<RoleOrder, VersionError> {
     let package = parse_version("the package", package)?;
     let mut order = RoleOrder::ManagersFirst;
     let mut releases = Vec::new();
@@ -45,18 +51,25 @@ pub fn plan_upgrade(hosts: &[HostVersion], package: &str, allow_downgrade: bool)
     }
     for (release, manager) in releases.iter().filter(|(_, host)| host.is_manager) {
         let mut ahead = releases.iter().filter(|(other, host)| !host.is_manager && other > release);
-        if let Some((_, worker)) = ahead.find(|(_, worker)| worker.is_selected || manager.is_selected) {
-            return Err(VersionError::WorkerAhead { worker: worker.name.clone(), manager: manager.name.clone() });
+        if let Some((_, worker)) =
+            ahead.find(|(_, worker)| worker.is_selected || manager.is_selected)
+        {
+            return Err(VersionError::WorkerAhead {
+                worker: worker.name.clone(),
+                manager: manager.name.clone(),
+            });
         }
     }
     Ok(order)
 }
 
 fn parse_version(name: &str, version: &str) -> Result<Version, VersionError> {
-    Version::parse(version).map_err(|_| VersionError::Invalid { name: name.to_owned(), version: version.to_owned() })
+    Version::parse(version)
+        .map_err(|_| VersionError::Invalid { name: name.to_owned(), version: version.to_owned() })
 }
 
-/// The numbers do not show which minor release is the last of its major release, so each may precede the next `X.0`.
+/// The numbers do not show which minor release is the last of its major release, so each may
+/// precede the next `X.0`.
 fn can_mix(first: &Version, second: &Version) -> bool {
     match first.major.abs_diff(second.major) {
         0 => first.minor.abs_diff(second.minor) <= 1,
@@ -77,7 +90,14 @@ mod tests {
             is_manager: index == 0,
             is_selected: !text.starts_with('!'),
         };
-        format!("{:?}", plan_upgrade(&Vec::from_iter(versions.split(' ').enumerate().map(host)), package, allow_downgrade))
+        format!(
+            "{:?}",
+            plan_upgrade(
+                &Vec::from_iter(versions.split(' ').enumerate().map(host)),
+                package,
+                allow_downgrade
+            )
+        )
     }
 
     #[test]

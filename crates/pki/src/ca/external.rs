@@ -31,7 +31,8 @@ pub enum IssuedCertError {
     Chain(#[from] ChainError),
 }
 
-/// Checks that a chain (PEM, leaf first) matches the CSR and the subject, and is valid under `roots` at `now`.
+/// Checks that a chain (PEM, leaf first) matches the CSR and the subject, and is valid under
+/// `roots` at `now`.
 pub fn check_issued(
     chain_pem: &str,
     csr_pem: &str,
@@ -41,8 +42,10 @@ pub fn check_issued(
 ) -> Result<(), IssuedCertError> {
     let chain = x509::certificates(chain_pem)?;
     let identity = peer_identity(&chain)?;
-    let found = format!("{} {} of cluster {}", identity.role, identity.node_id, identity.cluster_id);
-    let expected = format!("{} {} of cluster {}", subject.role, subject.node_id, subject.cluster_id);
+    let found =
+        format!("{} {} of cluster {}", identity.role, identity.node_id, identity.cluster_id);
+    let expected =
+        format!("{} {} of cluster {}", subject.role, subject.node_id, subject.cluster_id);
     if found != expected {
         return Err(IssuedCertError::Subject { found, expected });
     }
@@ -61,7 +64,8 @@ impl RootCa {
     pub fn csr_pem(&self) -> Result<String, SignError> {
         let root = x509::parse(&self.certificate).map_err(|_| SignError::IssuerName)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
+        params.distinguished_name =
+            to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
         let pair = KeyPair::from_pem(self.key_pem()).map_err(SignError::Sign)?;
         let pem = params.serialize_request(&pair).and_then(|request| request.pem());
         into_zeroizing(pair);
@@ -70,24 +74,36 @@ impl RootCa {
 
     pub fn common_name(&self) -> String {
         let root = x509::parse(&self.certificate).ok();
-        let name = root.as_ref().and_then(|root| root.subject().iter_common_name().next()?.as_str().ok());
+        let name =
+            root.as_ref().and_then(|root| root.subject().iter_common_name().next()?.as_str().ok());
         name.unwrap_or_default().to_owned()
     }
 
-    /// Checks that `cross_signed` (PEM) is a CA certificate with this root's name and key, signed by a root in `old`.
-    pub fn check_cross_signed(&self, cross_signed: &str, old: &RootBundle) -> Result<(), SignError> {
+    /// Checks that `cross_signed` (PEM) is a CA certificate with this root's name and key, signed
+    /// by a root in `old`.
+    pub fn check_cross_signed(
+        &self,
+        cross_signed: &str,
+        old: &RootBundle,
+    ) -> Result<(), SignError> {
         let certificates = x509::certificates(cross_signed).map_err(|_| SignError::IssuerName)?;
         let own = x509::parse(&self.certificate).map_err(|_| SignError::IssuerName)?;
         let cross = x509::parse(&certificates[0]).map_err(|_| SignError::IssuerName)?;
-        let is_own = cross.subject().as_raw() == own.subject().as_raw() && cross.public_key().raw == own.public_key().raw;
-        let is_signed =
-            old.certificates().iter().filter_map(|der| x509::parse(der).ok()).any(|root| crate::roots::signed_by(&cross, &root));
+        let is_own = cross.subject().as_raw() == own.subject().as_raw()
+            && cross.public_key().raw == own.public_key().raw;
+        let is_signed = old
+            .certificates()
+            .iter()
+            .filter_map(|der| x509::parse(der).ok())
+            .any(|root| crate::roots::signed_by(&cross, &root));
         if is_own && is_signed && cross.is_ca() { Ok(()) } else { Err(SignError::IssuerName) }
     }
 }
 
 fn public_key_of(der: &CertificateDer<'_>) -> Option<Vec<u8>> {
-    x509::parse(der).ok().map(|certificate| certificate.public_key().subject_public_key.data.to_vec())
+    x509::parse(der)
+        .ok()
+        .map(|certificate| certificate.public_key().subject_public_key.data.to_vec())
 }
 
 #[cfg(test)]
@@ -105,15 +121,25 @@ mod tests {
         let csr = || NodeKey::generate().expect("a key").csr_pem().expect("a request");
         let requested = csr();
         let foreign = csr();
-        let subject = |node_id, role| NodeSubject { node_id, role, cluster_id: "c1", issued_from: None };
+        let subject =
+            |node_id, role| NodeSubject { node_id, role, cluster_id: "c1", issued_from: None };
         let expected = subject("n1", Role::Worker);
-        let signed = |ca: &RootCa, csr: &str, subject| ca.sign_csr(csr, subject, NODE_VALIDITY_DEFAULT, now).expect("signs");
+        let signed = |ca: &RootCa, csr: &str, subject| {
+            ca.sign_csr(csr, subject, NODE_VALIDITY_DEFAULT, now).expect("signs")
+        };
         let check = |chain: String| check_issued(&chain, &requested, expected, root.roots(), now);
         check(signed(&root, &requested, expected)).expect("the certificate matches the request");
         assert!(matches!(check(signed(&root, &foreign, expected)), Err(IssuedCertError::Key)));
-        assert!(matches!(check(signed(&other, &requested, expected)), Err(IssuedCertError::Chain(ChainError::UnknownAuthority))));
-        let more = check(signed(&root, &requested, subject("n1", Role::Manager))).expect_err("the role differs");
-        assert_eq!(more.to_string(), "the certificate is for manager n1 of cluster c1, not for worker n1 of cluster c1");
+        assert!(matches!(
+            check(signed(&other, &requested, expected)),
+            Err(IssuedCertError::Chain(ChainError::UnknownAuthority))
+        ));
+        let more = check(signed(&root, &requested, subject("n1", Role::Manager)))
+            .expect_err("the role differs");
+        assert_eq!(
+            more.to_string(),
+            "the certificate is for manager n1 of cluster c1, not for worker n1 of cluster c1"
+        );
         assert!(matches!(check("x".into()), Err(IssuedCertError::Pem(_))));
     }
 

@@ -10,7 +10,8 @@ use zeroize::Zeroizing;
 
 use crate::crypto::{RandomError, random_bytes};
 
-/// The first line of a sealed key. The second line is the name of the wrapping key. The third is nonce, ciphertext and tag in base64.
+/// The first line of a sealed key. The second line is the name of the wrapping key. The third is
+/// nonce, ciphertext and tag in base64.
 pub(crate) const BEGIN: &str = "-----BEGIN SEALED PRIVATE KEY-----";
 const END: &str = "-----END SEALED PRIVATE KEY-----";
 /// The associated data. It prevents other data sealed with the same key from passing as a node key.
@@ -30,7 +31,8 @@ impl WrappingKey {
     /// Returns a fingerprint that identifies the key without revealing it.
     #[must_use]
     pub fn name(&self) -> String {
-        let digest = Sha256::new_with_prefix(b"swarm node key seal").chain_update(&self.0[..]).finalize();
+        let digest =
+            Sha256::new_with_prefix(b"swarm node key seal").chain_update(&self.0[..]).finalize();
         digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
@@ -42,7 +44,9 @@ impl WrappingKey {
 
     /// Decrypts a sealed key. Returns `None` if it was altered or sealed with another wrapping key.
     pub(crate) fn open(&self, text: &str) -> Option<Zeroizing<String>> {
-        let sealed = BASE64.decode(text.trim().strip_prefix(BEGIN)?.strip_suffix(END)?.lines().nth(2)?).ok()?;
+        let sealed = BASE64
+            .decode(text.trim().strip_prefix(BEGIN)?.strip_suffix(END)?.lines().nth(2)?)
+            .ok()?;
         let plain = Zeroizing::new(Cipher::new(&self.0).open(LABEL, &sealed)?);
         std::str::from_utf8(&plain).ok().map(|key| Zeroizing::new(key.to_owned()))
     }
@@ -80,7 +84,8 @@ impl KeyRing {
 
     /// Serializes the key ring: a line with the mode, then one line per key.
     pub(crate) fn text(&self) -> Zeroizing<String> {
-        let mut text = Zeroizing::new(format!("{}\n", if self.is_sealing { SEALING } else { UNSEALING }));
+        let mut text =
+            Zeroizing::new(format!("{}\n", if self.is_sealing { SEALING } else { UNSEALING }));
         for wrapping_key in &self.all {
             text.push_str(&Zeroizing::new(BASE64.encode(&wrapping_key.0[..])));
             text.push('\n');
@@ -113,7 +118,10 @@ mod tests {
         let other = WrappingKey::from_bytes([8; 32]);
         let sealed = wrapping_key.seal("the key").unwrap();
         assert!(!sealed.contains("the key") && !sealed.contains(&BASE64.encode("the key")));
-        assert_eq!(wrapping_key_name(&format!("chain\n{sealed}")), Some(wrapping_key.name().as_str()));
+        assert_eq!(
+            wrapping_key_name(&format!("chain\n{sealed}")),
+            Some(wrapping_key.name().as_str())
+        );
         assert_eq!(wrapping_key_name("-----BEGIN PRIVATE KEY-----"), None);
         assert_eq!(wrapping_key.open(&sealed).unwrap().as_str(), "the key");
         assert!(other.open(&sealed).is_none());
@@ -130,9 +138,15 @@ mod tests {
     #[test]
     fn the_key_ring_round_trips() {
         for is_sealing in [true, false] {
-            let wrapping_keys = KeyRing { is_sealing, all: vec![WrappingKey::from_bytes([1; 32]), WrappingKey::from_bytes([2; 32])] };
+            let wrapping_keys = KeyRing {
+                is_sealing,
+                all: vec![WrappingKey::from_bytes([1; 32]), WrappingKey::from_bytes([2; 32])],
+            };
             assert_eq!(KeyRing::parse(&wrapping_keys.text()), Some(wrapping_keys.clone()));
-            assert_eq!(wrapping_keys.active_key(), wrapping_keys.all.first().filter(|_| is_sealing));
+            assert_eq!(
+                wrapping_keys.active_key(),
+                wrapping_keys.all.first().filter(|_| is_sealing)
+            );
         }
         for text in ["", "sealing\nx", "other\n"] {
             assert_eq!(KeyRing::parse(text), None);

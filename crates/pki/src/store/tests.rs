@@ -38,7 +38,8 @@ impl World {
         let key = NodeKey::generate().unwrap();
         let subject = NodeSubject { node_id, role, cluster_id: "c", issued_from: None };
         let csr = key.csr_pem().unwrap();
-        let chain = self.ca.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
+        let chain =
+            self.ca.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
         Credentials::new(&chain, key).unwrap()
     }
 
@@ -69,7 +70,10 @@ fn credentials_round_trip() {
     let (world, pair) = World::member();
     assert!(same(&world.loaded().credentials, &pair));
     assert_eq!(world.loaded().roots.pem(), world.ca.cert_pem());
-    assert_eq!(world.files(), ["swarm-node.crt 644", "swarm-node.key 600", "swarm-root-ca.crt 644"]);
+    assert_eq!(
+        world.files(),
+        ["swarm-node.crt 644", "swarm-node.key 600", "swarm-root-ca.crt 644"]
+    );
     let dir_mode = fs::metadata(world.store.dir()).unwrap().permissions().mode();
     assert_eq!(dir_mode & 0o777, 0o700);
 }
@@ -177,7 +181,9 @@ fn a_mixed_pair_without_a_staged_one_is_refused() {
 
 #[test]
 fn missing_and_damaged_files_are_named() {
-    for (name, content) in [(ROOTS, None), (CERT, None), (KEY, None), (KEY, Some("x")), (CERT, Some("x"))] {
+    for (name, content) in
+        [(ROOTS, None), (CERT, None), (KEY, None), (KEY, Some("x")), (CERT, Some("x"))]
+    {
         let (world, _) = World::member();
         match content {
             None => fs::remove_file(world.store.path(name)).unwrap(),
@@ -223,7 +229,10 @@ fn a_manager_key_is_sealed_while_a_wrapping_key_is_active() {
     let newer = crate::WrappingKey::from_bytes([2; 32]);
     let on_disk = || fs::read_to_string(world.store.path(KEY)).unwrap();
     world.store.save(&manager).unwrap();
-    assert_eq!((world.store.active_wrapping_key().unwrap(), world.store.sealed_with().unwrap()), (None, None));
+    assert_eq!(
+        (world.store.active_wrapping_key().unwrap(), world.store.sealed_with().unwrap()),
+        (None, None)
+    );
 
     world.store.add_wrapping_keys(std::slice::from_ref(&wrapping_key), true).unwrap();
     assert!(same(&world.loaded().credentials, &manager), "an unsealed key stays readable");

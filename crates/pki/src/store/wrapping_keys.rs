@@ -15,14 +15,21 @@ const FILE: &str = "seals";
 const WRAPPING_KEYS_MAX: usize = 8;
 
 impl CertStore {
-    /// Shares wrapping keys with this host's processes until the next reboot. If `is_sealing`, later saves seal a manager's key with the
-    /// first one. The manager calls this, because it derives the keys.
-    pub fn add_wrapping_keys(&self, wrapping_keys: &[WrappingKey], is_sealing: bool) -> Result<(), StoreError> {
+    /// Shares wrapping keys with this host's processes until the next reboot. If `is_sealing`,
+    /// later saves seal a manager's key with the first one. The manager calls this, because it
+    /// derives the keys.
+    pub fn add_wrapping_keys(
+        &self,
+        wrapping_keys: &[WrappingKey],
+        is_sealing: bool,
+    ) -> Result<(), StoreError> {
         let known = self.read_key_ring()?;
         let dir = self.key_ring_dir();
         tmpfs::ensure_mounted(&dir).map_err(io_error("mount a tmpfs at", &dir))?;
         let mut all = wrapping_keys.to_vec();
-        all.extend(known.all.into_iter().filter(|wrapping_key| !wrapping_keys.contains(wrapping_key)));
+        all.extend(
+            known.all.into_iter().filter(|wrapping_key| !wrapping_keys.contains(wrapping_key)),
+        );
         all.truncate(WRAPPING_KEYS_MAX);
         self.write_key_ring(&KeyRing { is_sealing, all })
     }
@@ -30,7 +37,11 @@ impl CertStore {
     /// Makes later saves write the key unsealed. A sealed key stays readable.
     pub fn stop_sealing(&self) -> Result<(), StoreError> {
         let known = self.read_key_ring()?;
-        if known.is_sealing { self.write_key_ring(&KeyRing { is_sealing: false, ..known }) } else { Ok(()) }
+        if known.is_sealing {
+            self.write_key_ring(&KeyRing { is_sealing: false, ..known })
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the name of the wrapping key for later saves, or `None` if sealing is off.
@@ -38,7 +49,8 @@ impl CertStore {
         Ok(self.read_key_ring()?.active_key().map(WrappingKey::name))
     }
 
-    /// Returns the name of the wrapping key that sealed the stored key, or `None` if that key is absent or unsealed.
+    /// Returns the name of the wrapping key that sealed the stored key, or `None` if that key is
+    /// absent or unsealed.
     pub fn sealed_with(&self) -> Result<Option<String>, StoreError> {
         let text = match read(&self.path(STAGED))? {
             Some(staged) => Some(staged),
@@ -48,13 +60,18 @@ impl CertStore {
     }
 
     /// Returns the key as it is written to disk.
-    pub(super) fn key_for_disk(&self, credentials: &Credentials) -> Result<Zeroizing<String>, StoreError> {
+    pub(super) fn key_for_disk(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Zeroizing<String>, StoreError> {
         let key = credentials.key().pem();
         let wrapping_keys = self.read_key_ring()?;
         // A worker is never unlocked, so it could not unseal its key after a reboot.
         match wrapping_keys.active_key().filter(|_| credentials.identity().role == Role::Manager) {
             Some(wrapping_key) => {
-                let sealed = wrapping_key.seal(key).map_err(|error| io_error("seal", &self.path(KEY))(std::io::Error::other(error)))?;
+                let sealed = wrapping_key.seal(key).map_err(|error| {
+                    io_error("seal", &self.path(KEY))(std::io::Error::other(error))
+                })?;
                 Ok(Zeroizing::new(sealed))
             }
             None => Ok(Zeroizing::new(key.to_owned())),
@@ -62,11 +79,16 @@ impl CertStore {
     }
 
     /// Unseals `text` if it is sealed.
-    pub(super) fn unseal_key(&self, text: &str, path: &Path) -> Result<Zeroizing<String>, StoreError> {
+    pub(super) fn unseal_key(
+        &self,
+        text: &str,
+        path: &Path,
+    ) -> Result<Zeroizing<String>, StoreError> {
         if key_wrapping::wrapping_key_name(text).is_none() {
             return Ok(Zeroizing::new(text.to_owned()));
         }
-        let opened = self.read_key_ring()?.all.iter().find_map(|wrapping_key| wrapping_key.open(text));
+        let opened =
+            self.read_key_ring()?.all.iter().find_map(|wrapping_key| wrapping_key.open(text));
         opened.ok_or_else(|| StoreError::Locked { path: path.to_owned() })
     }
 
@@ -87,6 +109,10 @@ impl CertStore {
     }
 
     fn write_key_ring(&self, wrapping_keys: &KeyRing) -> Result<(), StoreError> {
-        super::write_atomically(&self.key_ring_dir().join(FILE), &wrapping_keys.text(), FileMode::Private)
+        super::write_atomically(
+            &self.key_ring_dir().join(FILE),
+            &wrapping_keys.text(),
+            FileMode::Private,
+        )
     }
 }

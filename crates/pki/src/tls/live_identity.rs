@@ -9,8 +9,8 @@ use rustls::sign::CertifiedKey;
 
 use crate::credentials::Credentials;
 
-/// The credentials shared by a process's TLS configurations. After [`LiveIdentity::replace`], new handshakes use the new credentials. Open
-/// connections are not affected.
+/// The credentials shared by a process's TLS configurations. After [`LiveIdentity::replace`], new
+/// handshakes use the new credentials. Open connections are not affected.
 #[derive(Debug)]
 pub struct LiveIdentity(RwLock<Arc<Credentials>>);
 
@@ -36,8 +36,13 @@ impl ResolvesServerCert for LiveIdentity {
 }
 
 impl ResolvesClientCert for LiveIdentity {
-    fn resolve(&self, _root_hint_subjects: &[&[u8]], _sigschemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        // Always offer the certificate: a failed verification gives a clearer error than a missing certificate.
+    fn resolve(
+        &self,
+        _root_hint_subjects: &[&[u8]],
+        _sigschemes: &[SignatureScheme],
+    ) -> Option<Arc<CertifiedKey>> {
+        // Always offer the certificate: a failed verification gives a clearer error than a missing
+        // certificate.
         Some(self.current().certified_key())
     }
 

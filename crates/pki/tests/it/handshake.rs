@@ -7,12 +7,16 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, HandshakeKind, ServerConfig, ServerConnection};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, HandshakeKind,
+    ServerConfig, ServerConnection,
+};
 use rustls_pki_types::ServerName;
 use swarm_pki::{
-    ChainError, ClockFault, Credentials, LiveIdentity, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject, Peer, Permission, PermissionDenied,
-    Role, RoleInState, RootBundle, RootCa, ca_server_name, client_config, client_config_ca, client_config_unverified, manager_server_name,
-    permits, server_config,
+    ChainError, ClockFault, Credentials, LiveIdentity, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject,
+    Peer, Permission, PermissionDenied, Role, RoleInState, RootBundle, RootCa, ca_server_name,
+    client_config, client_config_ca, client_config_unverified, manager_server_name, permits,
+    server_config,
 };
 
 const CLUSTER: &str = "c1";
@@ -82,7 +86,11 @@ enum Rejection {
     ByClient(Error),
 }
 
-fn handshake(client: &Arc<ClientConfig>, name: ServerName<'static>, server: &Arc<ServerConfig>) -> Result<TlsPair, Rejection> {
+fn handshake(
+    client: &Arc<ClientConfig>,
+    name: ServerName<'static>,
+    server: &Arc<ServerConfig>,
+) -> Result<TlsPair, Rejection> {
     let mut client = ClientConnection::new(Arc::clone(client), name).unwrap();
     let mut server = ServerConnection::new(Arc::clone(server)).unwrap();
     while client.is_handshaking() || server.is_handshaking() || client.wants_write() {
@@ -119,8 +127,16 @@ fn certificate_error(refused: Rejection) -> (&'static str, CertificateError) {
 #[test]
 fn nodes_use_the_hybrid_post_quantum_key_exchange() {
     let cluster = Cluster::new(CLUSTER);
-    let pair = handshake(&cluster.client(cluster.credentials("w1", Role::Worker)), manager_server_name(), &cluster.manager()).unwrap();
-    assert_eq!(pair.client.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519MLKEM768);
+    let pair = handshake(
+        &cluster.client(cluster.credentials("w1", Role::Worker)),
+        manager_server_name(),
+        &cluster.manager(),
+    )
+    .unwrap();
+    assert_eq!(
+        pair.client.negotiated_key_exchange_group().unwrap().name(),
+        rustls::NamedGroup::X25519MLKEM768
+    );
     assert_eq!(pair.client.handshake_kind(), Some(HandshakeKind::Full));
 }
 
@@ -129,13 +145,26 @@ fn nodes_use_the_hybrid_post_quantum_key_exchange() {
 fn a_client_without_ml_kem_is_accepted() {
     let cluster = Cluster::new(CLUSTER);
     let kx_groups = vec![rustls::crypto::aws_lc_rs::kx_group::X25519];
-    let provider = rustls::crypto::CryptoProvider { kx_groups, ..rustls::crypto::aws_lc_rs::default_provider() };
+    let provider = rustls::crypto::CryptoProvider {
+        kx_groups,
+        ..rustls::crypto::aws_lc_rs::default_provider()
+    };
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(rustls_pki_types::pem::PemObject::from_pem_slice(cluster.ca.roots().pem().as_bytes()).unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions().unwrap();
+    roots
+        .add(
+            rustls_pki_types::pem::PemObject::from_pem_slice(cluster.ca.roots().pem().as_bytes())
+                .unwrap(),
+        )
+        .unwrap();
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .unwrap();
     let client = Arc::new(builder.with_root_certificates(roots).with_no_client_auth());
     let pair = handshake(&client, ca_server_name(), &cluster.manager()).unwrap();
-    assert_eq!(pair.client.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519);
+    assert_eq!(
+        pair.client.negotiated_key_exchange_group().unwrap().name(),
+        rustls::NamedGroup::X25519
+    );
 }
 
 #[test]
@@ -182,7 +211,8 @@ fn expired_certificates_are_refused_by_either_side() {
 
     let server = cluster.server(cluster.expired("m1", Role::Manager));
     let client = cluster.client(cluster.credentials("n7", Role::Worker));
-    let (side, error) = certificate_error(handshake(&client, manager_server_name(), &server).unwrap_err());
+    let (side, error) =
+        certificate_error(handshake(&client, manager_server_name(), &server).unwrap_err());
     assert_eq!(side, "client");
     assert!(matches!(error, CertificateError::ExpiredContext { .. }), "{error:?}");
 }
@@ -191,16 +221,30 @@ fn expired_certificates_are_refused_by_either_side() {
 #[test]
 fn certificates_that_begin_in_the_future_are_accepted_by_either_side() {
     let cluster = Cluster::new(CLUSTER);
-    let next_year = |node_id, role| cluster.credentials_signed(node_id, role, SystemTime::now() + 365 * DAY);
+    let next_year =
+        |node_id, role| cluster.credentials_signed(node_id, role, SystemTime::now() + 365 * DAY);
     for role in [Role::Worker, Role::Manager] {
         let client = cluster.client(next_year("n7", role));
-        let connected = handshake(&client, manager_server_name(), &cluster.server(next_year("m1", Role::Manager))).unwrap();
+        let connected = handshake(
+            &client,
+            manager_server_name(),
+            &cluster.server(next_year("m1", Role::Manager)),
+        )
+        .unwrap();
         assert_eq!(connected.peer().identity().unwrap().node_id, "n7");
     }
     let foreign = Cluster::new(CLUSTER);
-    let client =
-        Arc::new(client_config(live(foreign.credentials_signed("n7", Role::Manager, SystemTime::now() + DAY)), cluster.ca.roots()));
-    assert_eq!(certificate_error(handshake(&client, manager_server_name(), &cluster.manager()).unwrap_err()).0, "server");
+    let client = Arc::new(client_config(
+        live(foreign.credentials_signed("n7", Role::Manager, SystemTime::now() + DAY)),
+        cluster.ca.roots(),
+    ));
+    assert_eq!(
+        certificate_error(
+            handshake(&client, manager_server_name(), &cluster.manager()).unwrap_err()
+        )
+        .0,
+        "server"
+    );
 }
 
 #[test]
@@ -208,14 +252,22 @@ fn an_expired_server_certificate_reveals_a_wrong_clock() {
     let cluster = Cluster::new(CLUSTER);
     let client = cluster.client(cluster.credentials("n7", Role::Worker));
     let server = cluster.server(cluster.expired("m1", Role::Manager));
-    let Rejection::ByClient(error) = handshake(&client, manager_server_name(), &server).unwrap_err() else {
+    let Rejection::ByClient(error) =
+        handshake(&client, manager_server_name(), &server).unwrap_err()
+    else {
         panic!("the client must reject the server")
     };
     let wrapped = io::Error::other(error);
     let fault = ClockFault::from_connection_error(&wrapped).unwrap().to_string();
-    assert!(fault.starts_with("this host's clock says 20") && fault.ends_with(": set the clock"), "{fault}");
+    assert!(
+        fault.starts_with("this host's clock says 20") && fault.ends_with(": set the clock"),
+        "{fault}"
+    );
     assert!(fault.contains(", the swarm's certificates ended 20"), "{fault}");
-    assert_eq!(ClockFault::from_connection_error(&io::Error::from(io::ErrorKind::ConnectionRefused)), None);
+    assert_eq!(
+        ClockFault::from_connection_error(&io::Error::from(io::ErrorKind::ConnectionRefused)),
+        None
+    );
 }
 
 #[test]
@@ -223,7 +275,8 @@ fn certificates_of_another_root_are_refused_by_either_side() {
     let ours = Cluster::new(CLUSTER);
     let theirs = Cluster::new(CLUSTER);
     // Same names, same cluster id, other key.
-    let intruder = Arc::new(client_config(live(theirs.credentials("n7", Role::Manager)), ours.ca.roots()));
+    let intruder =
+        Arc::new(client_config(live(theirs.credentials("n7", Role::Manager)), ours.ca.roots()));
     let refused = handshake(&intruder, manager_server_name(), &ours.manager()).unwrap_err();
     assert_eq!(certificate_error(refused).0, "server");
 
@@ -250,10 +303,14 @@ fn a_worker_cannot_pose_as_manager() {
 #[test]
 fn another_cluster_under_the_same_root_is_denied_by_the_table() {
     let cluster = Cluster::new(CLUSTER);
-    let sibling = Cluster { ca: RootCa::from_pem(cluster.ca.cert_pem(), cluster.ca.key_pem()).unwrap(), id: "c2" };
+    let sibling = Cluster {
+        ca: RootCa::from_pem(cluster.ca.cert_pem(), cluster.ca.key_pem()).unwrap(),
+        id: "c2",
+    };
     let client = cluster.client(sibling.credentials("n7", Role::Manager));
     let connected = handshake(&client, manager_server_name(), &cluster.manager()).unwrap();
-    let denied = permits(Permission::Node, &connected.peer(), CLUSTER, |_| RoleInState::Worker).unwrap_err();
+    let denied =
+        permits(Permission::Node, &connected.peer(), CLUSTER, |_| RoleInState::Worker).unwrap_err();
     assert_eq!(denied, PermissionDenied::OtherCluster { cluster_id: CLUSTER.into() });
 }
 
@@ -312,7 +369,10 @@ fn both_roots_are_trusted_while_the_root_changes() {
         let node = cluster.credentials("n7", Role::Worker);
         let client = Arc::new(client_config(live(node.clone()), &both));
         handshake(&client, manager_server_name(), &server).unwrap();
-        assert_eq!(both.tls_info_of(node.chain()).unwrap().cert_issuer_public_key, cluster.ca.roots().tls_info().cert_issuer_public_key);
+        assert_eq!(
+            both.tls_info_of(node.chain()).unwrap().cert_issuer_public_key,
+            cluster.ca.roots().tls_info().cert_issuer_public_key
+        );
     }
 }
 
@@ -321,7 +381,8 @@ fn received_chains_are_verified() {
     let ours = Cluster::new(CLUSTER);
     let theirs = Cluster::new(CLUSTER);
     let now = SystemTime::now();
-    let verify = |credentials: &Credentials, at| ours.ca.roots().check_chain(credentials.chain(), at);
+    let verify =
+        |credentials: &Credentials, at| ours.ca.roots().check_chain(credentials.chain(), at);
     let node = ours.credentials("n7", Role::Worker);
     assert!(verify(&node, now).is_ok());
     assert!(verify(&node, now - 50 * Duration::from_secs(60)).is_ok(), "backdated");
@@ -332,7 +393,8 @@ fn received_chains_are_verified() {
     assert!(matches!(ours.ca.roots().check_chain(&[], now), Err(ChainError::Empty)));
 }
 
-/// Connects `openssl s_client` to `server`. Returns the peer that the server saw, and the output of openssl.
+/// Connects `openssl s_client` to `server`. Returns the peer that the server saw, and the output of
+/// openssl.
 fn s_client(server: Arc<ServerConfig>, args: &[&str]) -> (Result<Peer, io::Error>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -375,7 +437,8 @@ fn openssl_connects_with_tls_1_2_and_1_3_only() {
     let root = file("root.crt", cluster.ca.cert_pem());
     let cert = file("node.crt", node.chain_pem());
     let key = file("node.key", node.key().pem());
-    let mut args = vec!["-CAfile", &root, "-verify_hostname", "swarm-manager", "-cert", &cert, "-key", &key];
+    let mut args =
+        vec!["-CAfile", &root, "-verify_hostname", "swarm-manager", "-cert", &cert, "-key", &key];
     for version in ["-tls1_2", "-tls1_3"] {
         args.push(version);
         let (peer, text) = s_client(cluster.manager(), &args);

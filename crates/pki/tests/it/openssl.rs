@@ -8,7 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use swarm_pki::{CaError, Credentials, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject, Role, RootBundle, RootCa, RootsError, SignError};
+use swarm_pki::{
+    CaError, Credentials, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject, Role, RootBundle, RootCa,
+    RootsError, SignError,
+};
 use tempfile::TempDir;
 
 const NODE: &str = "ipkugqd3vzm7s2nvxxrk4r1tr";
@@ -21,7 +24,10 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let world = Self { ca: RootCa::create(SystemTime::now()).unwrap(), dir: tempfile::tempdir().unwrap() };
+        let world = Self {
+            ca: RootCa::create(SystemTime::now()).unwrap(),
+            dir: tempfile::tempdir().unwrap(),
+        };
         world.write("root.crt", world.ca.cert_pem());
         world.write("root.key", world.ca.key_pem());
         world
@@ -56,8 +62,13 @@ impl World {
 
 /// Runs openssl and returns what it prints; panics if it fails.
 fn openssl(dir: &Path, line: &str) -> String {
-    let output = Command::new("openssl").args(line.split_whitespace()).current_dir(dir).output().expect("openssl is installed");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    let output = Command::new("openssl")
+        .args(line.split_whitespace())
+        .current_dir(dir)
+        .output()
+        .expect("openssl is installed");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned()
+        + &String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "openssl {line}: {text}");
     text
 }
@@ -97,8 +108,14 @@ fn node_certificates_carry_id_role_and_cluster() {
         assert!(text.contains("Issuer: CN=swarm-ca\n"));
         assert_eq!(extension(&text, "Subject Alternative Name"), names);
         assert_eq!(extension(&text, "Basic Constraints: critical"), "CA:FALSE");
-        assert_eq!(extension(&text, "X509v3 Key Usage: critical"), "Digital Signature, Key Encipherment");
-        assert_eq!(extension(&text, "Extended Key Usage"), "TLS Web Server Authentication, TLS Web Client Authentication");
+        assert_eq!(
+            extension(&text, "X509v3 Key Usage: critical"),
+            "Digital Signature, Key Encipherment"
+        );
+        assert_eq!(
+            extension(&text, "Extended Key Usage"),
+            "TLS Web Server Authentication, TLS Web Client Authentication"
+        );
         for purpose in ["sslclient", "sslserver"] {
             world.openssl(&format!(
                 "verify -x509_strict -purpose {purpose} -verify_hostname {unit} \
@@ -127,7 +144,8 @@ fn validity_is_backdated_and_ends_with_the_root() {
     let century = Duration::from_secs(100 * 365 * 86_400);
     let key = NodeKey::generate().unwrap();
     let csr = key.csr_pem().unwrap();
-    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
+    let subject =
+        NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
     let chain = world.ca.sign_csr(&csr, subject, century, now).unwrap();
     world.write("long.crt", &chain);
     let root_end = world.openssl("x509 -in root.crt -noout -enddate");
@@ -201,7 +219,8 @@ fn bad_requests_are_refused() {
     assert!(matches!(refusal(&good[..good.len() / 2]), SignError::Unreadable));
 
     for node_id in ["", "a b", "*", "swarm-ca", "Swarm-Manager", "é", &"n".repeat(65)] {
-        let subject = NodeSubject { node_id, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
+        let subject =
+            NodeSubject { node_id, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
         let error = world.ca.sign_csr(&good, subject, NODE_VALIDITY_DEFAULT, SystemTime::now());
         assert!(matches!(error, Err(SignError::Name { .. })), "{node_id}");
     }
@@ -271,7 +290,8 @@ fn an_authority_is_restored_from_its_pem() {
     let bundle = [world.ca.cert_pem(), stranger.cert_pem()].concat();
     let second = RootCa::from_pem(&bundle, stranger.key_pem()).unwrap();
     let csr = NodeKey::generate().unwrap().csr_pem().unwrap();
-    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
+    let subject =
+        NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
     let chain = second.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
     world.write("second.crt", &chain);
     world.write("second-root.crt", stranger.cert_pem());
@@ -317,8 +337,14 @@ fn roots_from_openssl_are_validated() {
         let key = world.read(&format!("{name}.key"));
         let custom = RootCa::from_pem(&world.read(&format!("{name}.crt")), &key).unwrap();
         let csr = NodeKey::generate().unwrap().csr_pem().unwrap();
-        let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
-        let chain = custom.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
+        let subject = NodeSubject {
+            node_id: NODE,
+            role: Role::Worker,
+            cluster_id: CLUSTER,
+            issued_from: None,
+        };
+        let chain =
+            custom.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
         world.write("custom-node.crt", &chain);
         world.openssl(&format!("verify -CAfile {name}.crt custom-node.crt"));
     }
@@ -333,7 +359,8 @@ fn a_root_whose_name_cannot_be_kept_signs_nothing() {
     );
     let ca = RootCa::from_pem(&world.read("two.crt"), &world.read("two.key")).unwrap();
     let csr = NodeKey::generate().unwrap().csr_pem().unwrap();
-    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
+    let subject =
+        NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
     let error = ca.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap_err();
     assert!(matches!(error, SignError::IssuerName), "{error}");
 }
@@ -341,19 +368,27 @@ fn a_root_whose_name_cannot_be_kept_signs_nothing() {
 #[test]
 fn root_keys_in_openssls_traditional_formats_sign() {
     let world = World::new();
-    for (generate, label) in
-        [("ecparam -genkey -name prime256v1", "EC"), ("ecparam -genkey -noout -name secp384r1", "EC"), ("genrsa -traditional", "RSA")]
-    {
+    for (generate, label) in [
+        ("ecparam -genkey -name prime256v1", "EC"),
+        ("ecparam -genkey -noout -name secp384r1", "EC"),
+        ("genrsa -traditional", "RSA"),
+    ] {
         world.openssl(&format!("{generate} -out own.key"));
         assert!(world.read("own.key").contains(&format!("BEGIN {label} PRIVATE KEY")));
         world.openssl("req -x509 -key own.key -out own.crt -days 4000 -subj /CN=own");
         let ca = RootCa::from_pem(&world.read("own.crt"), &world.read("own.key")).unwrap();
         world.ca.cross_sign(ca.roots(), SystemTime::now()).unwrap();
-        let stored = World { ca: RootCa::from_pem(ca.cert_pem(), ca.key_pem()).unwrap(), dir: tempfile::tempdir().unwrap() };
+        let stored = World {
+            ca: RootCa::from_pem(ca.cert_pem(), ca.key_pem()).unwrap(),
+            dir: tempfile::tempdir().unwrap(),
+        };
         world.write("node.crt", stored.node(Role::Worker).chain_pem());
         world.openssl("verify -CAfile own.crt node.crt");
 
         world.openssl("pkey -in own.key -traditional -aes256 -passout pass:secret -out locked.key");
-        assert!(matches!(RootCa::from_pem(ca.cert_pem(), &world.read("locked.key")), Err(CaError::Key)));
+        assert!(matches!(
+            RootCa::from_pem(ca.cert_pem(), &world.read("locked.key")),
+            Err(CaError::Key)
+        ));
     }
 }

@@ -1,6 +1,8 @@
-//! Resolves the `swarm.placement` labels into the rules of each service, including the rules that other services impose on it.
+//! Resolves the `swarm.placement` labels into the rules of each service, including the rules that
+//! other services impose on it.
 //!
-//! Invariant: a rule relates two services of one stack, or two without a stack. No label therefore reveals or blocks another stack.
+//! Invariant: a rule relates two services of one stack, or two without a stack. No label therefore
+//! reveals or blocks another stack.
 
 use crate::specs::template::Template;
 use std::{
@@ -8,9 +10,13 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Service, State};
-use swarm_types::{NodeId, RestartCondition, ServiceId, ServiceSpec, access::stack_of, claims::DataClaim, placement::Affinity};
+use swarm_types::{
+    NodeId, RestartCondition, ServiceId, ServiceSpec, access::stack_of, claims::DataClaim,
+    placement::Affinity,
+};
 
-/// Bounds the search through `with` labels, and the rules that a cycle implies. The services of a longer cycle wait for each other.
+/// Bounds the search through `with` labels, and the rules that a cycle implies. The services of a
+/// longer cycle wait for each other.
 const REACHED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -18,7 +24,8 @@ pub(crate) struct Affinities {
     rules: BTreeMap<ServiceId, AffinityRules>,
     /// The services with rules in each stack.
     stacks: BTreeMap<String, BTreeSet<ServiceId>>,
-    /// The node that the rivals of a service vacate, because they hold all nodes on which it could run.
+    /// The node that the rivals of a service vacate, because they hold all nodes on which it could
+    /// run.
     pub(crate) claims: BTreeMap<ServiceId, NodeId>,
 }
 
@@ -39,7 +46,8 @@ pub(crate) struct AffinityRules {
 pub(crate) struct Partner {
     pub(crate) template: Arc<Template>,
     pub(crate) is_global: bool,
-    /// Whether both services are in a cycle of `with` labels. All services of a cycle are partners of each other.
+    /// Whether both services are in a cycle of `with` labels. All services of a cycle are partners
+    /// of each other.
     pub(crate) is_mutual: bool,
 }
 
@@ -48,9 +56,11 @@ pub(crate) struct Partner {
 pub(crate) struct Rival {
     pub(crate) template: Arc<Template>,
     pub(crate) is_global: bool,
-    /// Whether the rival keeps a node that has both services. This holds for exactly one of the two.
+    /// Whether the rival keeps a node that has both services. This holds for exactly one of the
+    /// two.
     pub(crate) stays: bool,
-    /// Whether the rival is a global service that gives up any node that the scheduler chooses. It would otherwise hold all nodes.
+    /// Whether the rival is a global service that gives up any node that the scheduler chooses. It
+    /// would otherwise hold all nodes.
     pub(crate) is_displaced: bool,
     /// Whether its tasks can move without leaving data behind.
     pub(crate) is_stateless: bool,
@@ -66,8 +76,11 @@ pub fn unresolved_affinities(state: &State, spec: &ServiceSpec) -> Vec<String> {
 /// A sidecar stands for its primary, which decides the node.
 fn resolve<'a>(state: &'a State, spec: &ServiceSpec, name: &str) -> Option<&'a Arc<Service>> {
     let stack = stack_of(&spec.labels);
-    let find = |name: &str| state.service_named(name).filter(|other| stack_of(&other.current.spec.labels) == stack);
-    let service = stack.and_then(|stack| find(&format!("{stack}_{name}"))).or_else(|| find(name))?;
+    let find = |name: &str| {
+        state.service_named(name).filter(|other| stack_of(&other.current.spec.labels) == stack)
+    };
+    let service =
+        stack.and_then(|stack| find(&format!("{stack}_{name}"))).or_else(|| find(name))?;
     Some(state.primary_of(&service.current.spec).unwrap_or(service))
 }
 
@@ -82,7 +95,11 @@ impl Affinities {
             }
         }
         for (id, (service, _)) in &labels.services {
-            affinities.stacks.entry(stack_of(&service.current.spec.labels).unwrap_or_default().to_owned()).or_default().insert(*id);
+            affinities
+                .stacks
+                .entry(stack_of(&service.current.spec.labels).unwrap_or_default().to_owned())
+                .or_default()
+                .insert(*id);
         }
         affinities.add_partners(&labels);
         affinities.share_rivals_in_cycles(&mut labels.never_with);
@@ -106,18 +123,24 @@ impl Affinities {
     /// Whether the creation, a new template or the removal of the service may change any rule.
     pub(crate) fn depends_on(&self, service: &Service) -> bool {
         let labels = &service.current.spec.labels;
-        self.stacks.contains_key(stack_of(labels).unwrap_or_default()) || !Affinity::of(labels).is_empty()
+        self.stacks.contains_key(stack_of(labels).unwrap_or_default())
+            || !Affinity::of(labels).is_empty()
     }
 
     fn add_partners(&mut self, labels: &ResolvedLabels<'_>) {
-        let reached: BTreeMap<_, _> = labels.with.keys().map(|id| (*id, labels.reached_from(*id))).collect();
+        let reached: BTreeMap<_, _> =
+            labels.with.keys().map(|id| (*id, labels.reached_from(*id))).collect();
         for (&id, others) in &reached {
             self.rules.entry(id).or_default().depth = others.len();
             for &other in others.iter().filter(|other| **other != id) {
                 let is_mutual = reached.get(&other).is_some_and(|reached| reached.contains(&id));
                 if is_mutual || labels.with[&id].contains(&other) {
                     let (service, template) = &labels.services[&other];
-                    let partner = Partner { template: Arc::clone(template), is_global: is_global(service), is_mutual };
+                    let partner = Partner {
+                        template: Arc::clone(template),
+                        is_global: is_global(service),
+                        is_mutual,
+                    };
                     self.rules.entry(id).or_default().with.insert(other, partner);
                     self.rules.entry(other).or_default().followers.insert(id);
                 }
@@ -127,21 +150,32 @@ impl Affinities {
 
     /// The first service of a cycle must not choose a node to which another one cannot follow.
     fn share_rivals_in_cycles(&self, never_with: &mut BTreeSet<(ServiceId, ServiceId)>) {
-        let cycle =
-            |id| self.rules(id).into_iter().flat_map(|rules| &rules.with).filter(|(_, partner)| partner.is_mutual).map(|(id, _)| *id);
+        let cycle = |id| {
+            self.rules(id)
+                .into_iter()
+                .flat_map(|rules| &rules.with)
+                .filter(|(_, partner)| partner.is_mutual)
+                .map(|(id, _)| *id)
+        };
         for (one, other) in never_with.clone() {
-            let pairs = cycle(one).map(|member| (member, other)).chain(cycle(other).map(|member| (one, member)));
+            let pairs = cycle(one)
+                .map(|member| (member, other))
+                .chain(cycle(other).map(|member| (one, member)));
             never_with.extend(pairs.filter(|(one, other)| one != other));
         }
     }
 
     fn add_rivals(&mut self, labels: &ResolvedLabels<'_>) {
-        for (id, other) in labels.never_with.iter().flat_map(|&(one, other)| [(one, other), (other, one)]) {
+        for (id, other) in
+            labels.never_with.iter().flat_map(|&(one, other)| [(one, other), (other, one)])
+        {
             let (service, template) = &labels.services[&other];
             let stays = labels.mobility(other, id) < labels.mobility(id, other);
             // The followers of a displaced service would move too, and could displace it again.
-            let gives_way = labels.never_with.contains(&(other, id)) && self.rules(other).is_none_or(|rules| rules.followers.is_empty());
-            let is_displaced = gives_way && is_global(service) && !is_global(labels.services[&id].0);
+            let gives_way = labels.never_with.contains(&(other, id))
+                && self.rules(other).is_none_or(|rules| rules.followers.is_empty());
+            let is_displaced =
+                gives_way && is_global(service) && !is_global(labels.services[&id].0);
             let rival = Rival {
                 template: Arc::clone(template),
                 is_global: is_global(service),
@@ -161,7 +195,9 @@ fn is_global(service: &Service) -> bool {
 
 fn can_move(service: &Service) -> bool {
     let policy = service.current.spec.task_template.restart_policy.as_ref();
-    service.job.is_none() && !is_global(service) && policy.is_none_or(|policy| policy.condition != RestartCondition::None)
+    service.job.is_none()
+        && !is_global(service)
+        && policy.is_none_or(|policy| policy.condition != RestartCondition::None)
 }
 
 #[derive(Default)]
@@ -195,13 +231,19 @@ impl<'a> ResolvedLabels<'a> {
         self.with.insert(service.id, partners.iter().map(|partner| partner.id).collect());
         self.never_with.extend(rivals.iter().map(|rival| (service.id, rival.id)));
         for related in partners.into_iter().chain(rivals).chain([service]) {
-            let template = state.spec(related.current.template).expect("the state holds the template of every service");
+            let template = state
+                .spec(related.current.template)
+                .expect("the state holds the template of every service");
             let spec = &related.current.spec;
             let specs = state.sidecars_of(spec).map(|sidecar| &sidecar.current.spec).chain([spec]);
-            if can_move(related) && !specs.flat_map(|spec| DataClaim::of_spec(spec)).any(DataClaim::has_home) {
+            if can_move(related)
+                && !specs.flat_map(|spec| DataClaim::of_spec(spec)).any(DataClaim::has_home)
+            {
                 self.stateless.insert(related.id);
             }
-            self.services.entry(related.id).or_insert_with(|| (related, Arc::new(Template::new(Arc::clone(template)))));
+            self.services
+                .entry(related.id)
+                .or_insert_with(|| (related, Arc::new(Template::new(Arc::clone(template)))));
         }
         affinity.with.into_iter().filter(|name| resolve(state, spec, name).is_none()).collect()
     }
@@ -211,7 +253,9 @@ impl<'a> ResolvedLabels<'a> {
         let mut reached = BTreeSet::from([id]);
         let mut unvisited = vec![id];
         while let Some(next) = unvisited.pop().filter(|_| reached.len() < REACHED_MAX) {
-            unvisited.extend(self.with.get(&next).into_iter().flatten().filter(|other| reached.insert(**other)));
+            unvisited.extend(
+                self.with.get(&next).into_iter().flatten().filter(|other| reached.insert(**other)),
+            );
         }
         reached
     }
@@ -220,6 +264,13 @@ impl<'a> ResolvedLabels<'a> {
     fn mobility(&self, id: ServiceId, rival: ServiceId) -> impl Ord {
         let service = self.services[&id].0;
         let has_label = self.never_with.contains(&(id, rival));
-        (has_label && is_global(service), can_move(service), service.job.is_some(), self.stateless.contains(&id), has_label, id)
+        (
+            has_label && is_global(service),
+            can_move(service),
+            service.job.is_some(),
+            self.stateless.contains(&id),
+            has_label,
+            id,
+        )
     }
 }

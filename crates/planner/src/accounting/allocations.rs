@@ -23,7 +23,8 @@ pub(crate) struct Allocations {
 
 /// Returns the changes that store the new cursors and quarantine lists.
 pub(crate) fn network_changes(state: &State, allocations: &Allocations) -> Vec<Change> {
-    let networks: BTreeSet<NetworkId> = allocations.cursors.keys().chain(allocations.quarantined.keys()).copied().collect();
+    let networks: BTreeSet<NetworkId> =
+        allocations.cursors.keys().chain(allocations.quarantined.keys()).copied().collect();
     let changed = networks.into_iter().filter_map(|id| {
         let stored = state.network(id)?;
         let mut network = (**stored).clone();

@@ -1,7 +1,8 @@
 //! Chooses the devices of a task among those of a node.
 //!
-//! Invariant: a task holds a device from its assignment to its end, also if the device vanishes meanwhile. A vanished device evicts no
-//! task, because a CDI spec is also absent while a driver is upgraded, and the container keeps what it has opened.
+//! Invariant: a task holds a device from its assignment to its end, also if the device vanishes
+//! meanwhile. A vanished device evicts no task, because a CDI spec is also absent while a driver is
+//! upgraded, and the container keeps what it has opened.
 
 use super::resources::GenericUsage;
 use crate::predicates::is_on_node;
@@ -25,16 +26,32 @@ pub(crate) enum DeviceShortage {
 }
 
 /// Returns the devices for one more task with these settings.
-pub(crate) fn claim_devices(settings: &HostSettings, node: &Node, usage: &GenericUsage) -> Result<Vec<GenericResource>, DeviceShortage> {
-    let is_free = |device: &NodeDevice| !usage.held_names(NodeDevice::KIND).any(|name| is_named(device, name));
+pub(crate) fn claim_devices(
+    settings: &HostSettings,
+    node: &Node,
+    usage: &GenericUsage,
+) -> Result<Vec<GenericResource>, DeviceShortage> {
+    let is_free = |device: &NodeDevice| {
+        !usage.held_names(NodeDevice::KIND).any(|name| is_named(device, name))
+    };
     let Some(chosen) = choose_devices(settings, &node.devices, is_free) else {
         let needs_cdi = settings.gpus.is_some() || !settings.cdi_devices.is_empty();
-        return Err(if needs_cdi && has_old_engine(node) { DeviceShortage::OldEngine } else { DeviceShortage::Missing });
+        return Err(if needs_cdi && has_old_engine(node) {
+            DeviceShortage::OldEngine
+        } else {
+            DeviceShortage::Missing
+        });
     };
     if !chosen.iter().all(|device| is_free(device)) {
         return Err(DeviceShortage::InUse);
     }
-    Ok(chosen.iter().map(|device| GenericResource::Named { kind: NodeDevice::KIND.to_owned(), value: device.name.clone() }).collect())
+    Ok(chosen
+        .iter()
+        .map(|device| GenericResource::Named {
+            kind: NodeDevice::KIND.to_owned(),
+            value: device.name.clone(),
+        })
+        .collect())
 }
 
 /// Prefers free devices. Returns `None` if the node has too few even without other tasks.
@@ -43,7 +60,10 @@ fn choose_devices<'a>(
     devices: &'a [NodeDevice],
     is_free: impl Fn(&NodeDevice) -> bool,
 ) -> Option<BTreeSet<&'a NodeDevice>> {
-    let find = |name: &str| Some(Vec::from_iter(devices.iter().filter(|device| is_named(device, name)))).filter(|found| !found.is_empty());
+    let find = |name: &str| {
+        Some(Vec::from_iter(devices.iter().filter(|device| is_named(device, name))))
+            .filter(|found| !found.is_empty())
+    };
     let mut chosen = BTreeSet::new();
     for name in settings.counted_devices() {
         chosen.extend(find(name)?);
@@ -57,7 +77,8 @@ fn choose_devices<'a>(
             }
         }
         GpuSelection::Count(count) => {
-            let mut candidates: Vec<_> = devices.iter().filter(|device| kind_of(device) == Some(kind)).collect();
+            let mut candidates: Vec<_> =
+                devices.iter().filter(|device| kind_of(device) == Some(kind)).collect();
             candidates.sort_by_cached_key(|device| (!chosen.contains(device), !is_free(device)));
             chosen.extend(candidates.get(..*count)?);
         }
@@ -67,7 +88,9 @@ fn choose_devices<'a>(
 
 fn is_named(device: &NodeDevice, name: &str) -> bool {
     device.names().any(|own| own == name)
-        || name.strip_suffix(NodeDevice::ALL).is_some_and(|kind| kind.ends_with('=') && device.name.starts_with(kind))
+        || name
+            .strip_suffix(NodeDevice::ALL)
+            .is_some_and(|kind| kind.ends_with('=') && device.name.starts_with(kind))
 }
 
 fn kind_of(device: &NodeDevice) -> Option<&str> {
@@ -76,26 +99,51 @@ fn kind_of(device: &NodeDevice) -> Option<&str> {
 
 fn default_gpu_kind(devices: &[NodeDevice]) -> Option<&str> {
     let kinds = devices.iter().filter_map(kind_of).filter(|kind| kind.ends_with("/gpu"));
-    kinds.min_by_key(|kind| (PREFERRED_GPU_KINDS.iter().position(|preferred| preferred == kind).unwrap_or(usize::MAX), *kind))
+    kinds.min_by_key(|kind| {
+        (
+            PREFERRED_GPU_KINDS
+                .iter()
+                .position(|preferred| preferred == kind)
+                .unwrap_or(usize::MAX),
+            *kind,
+        )
+    })
 }
 
 fn has_old_engine(node: &Node) -> bool {
-    let version: Vec<u32> = node.api.description.engine.engine_version.split('.').map_while(|part| part.parse().ok()).collect();
+    let version: Vec<u32> = node
+        .api
+        .description
+        .engine
+        .engine_version
+        .split('.')
+        .map_while(|part| part.parse().ok())
+        .collect();
     !version.is_empty() && version[..] < CDI_ENGINE[..]
 }
 
-/// Lists the devices of a node with their tasks, and then the devices that tasks hold and the node has lost.
+/// Lists the devices of a node with their tasks, and then the devices that tasks hold and the node
+/// has lost.
 #[must_use]
 pub fn device_statuses(state: &State, node: &Node) -> Vec<DeviceStatus> {
-    let free = |device: &NodeDevice| DeviceStatus { names: device.names().cloned().collect(), ..DeviceStatus::default() };
+    let free = |device: &NodeDevice| DeviceStatus {
+        names: device.names().cloned().collect(),
+        ..DeviceStatus::default()
+    };
     let mut statuses: Vec<_> = node.devices.iter().map(free).collect();
     if !state.has_host_access() {
         return statuses;
     }
     for task in state.tasks_of_node(node.id()).filter(|task| is_on_node(task)) {
         for name in held_devices(&task.generic_resources) {
-            let task = state.spec(task.spec).map_or_else(|| task.id.to_string(), |spec| task.full_name(spec));
-            let mut held = statuses.iter_mut().zip(&node.devices).filter(|(_, device)| is_named(device, name)).peekable();
+            let task = state
+                .spec(task.spec)
+                .map_or_else(|| task.id.to_string(), |spec| task.full_name(spec));
+            let mut held = statuses
+                .iter_mut()
+                .zip(&node.devices)
+                .filter(|(_, device)| is_named(device, name))
+                .peekable();
             if held.peek().is_some() {
                 held.for_each(|(status, _)| status.task.clone_from(&task));
             } else {

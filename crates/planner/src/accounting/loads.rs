@@ -82,11 +82,17 @@ struct Footprint {
 }
 
 impl Footprint {
-    /// Returns `None` if the task has no node or has ended. A stopping task still holds its resources.
+    /// Returns `None` if the task has no node or has ended. A stopping task still holds its
+    /// resources.
     fn of(task: &Task) -> Option<Self> {
         let node = task.node_id.filter(|_| is_on_node(task))?;
         let desired = task.desired_state <= TaskState::Complete;
-        Some(Self { node, spec: task.spec, service: task.service_id, staying: desired && !task.replaced })
+        Some(Self {
+            node,
+            spec: task.spec,
+            service: task.service_id,
+            staying: desired && !task.replaced,
+        })
     }
 }
 
@@ -100,7 +106,8 @@ impl Loads {
         self.nodes.iter().filter(|(_, load)| load.node.is_some()).map(|(id, load)| (*id, load))
     }
 
-    /// Updates the order of the nodes. Sorting is lazy, because a pass reverts its changes and its batch then repeats them.
+    /// Updates the order of the nodes. Sorting is lazy, because a pass reverts its changes and its
+    /// batch then repeats them.
     pub(crate) fn sort(&mut self) {
         for id in std::mem::take(&mut self.unsorted) {
             let Some(load) = self.nodes.get_mut(&id) else { continue };
@@ -126,12 +133,19 @@ impl Loads {
     }
 
     /// Returns the service's task counts per node, in no particular order.
-    pub(crate) fn of_service(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, TaskCounts)> {
+    pub(crate) fn of_service(
+        &self,
+        service: ServiceId,
+    ) -> impl Iterator<Item = (NodeId, TaskCounts)> {
         self.by_service.get(&service).into_iter().flatten().map(|(node, tasks)| (*node, *tasks))
     }
 
     pub(crate) fn of_service_on(&self, service: ServiceId, node: NodeId) -> TaskCounts {
-        self.by_service.get(&service).and_then(|nodes| nodes.get(&node)).copied().unwrap_or_default()
+        self.by_service
+            .get(&service)
+            .and_then(|nodes| nodes.get(&node))
+            .copied()
+            .unwrap_or_default()
     }
 
     pub(crate) fn take_changed(&mut self) -> bool {
@@ -156,7 +170,12 @@ impl Loads {
     }
 
     /// Subtracts the load of `old` and adds that of `new`.
-    pub(crate) fn replace(&mut self, old: Option<&Task>, new: Option<&Task>, templates: &Templates) {
+    pub(crate) fn replace(
+        &mut self,
+        old: Option<&Task>,
+        new: Option<&Task>,
+        templates: &Templates,
+    ) {
         let before = old.and_then(Footprint::of);
         let after = new.and_then(Footprint::of);
         if before == after {
@@ -172,7 +191,11 @@ impl Loads {
     }
 
     /// Adds the load of a standalone container. The amounts come from a node, and may be absurd.
-    pub(crate) fn add_container(&mut self, node: NodeId, container: &swarm_types::standalone::ContainerReservation) {
+    pub(crate) fn add_container(
+        &mut self,
+        node: NodeId,
+        container: &swarm_types::standalone::ContainerReservation,
+    ) {
         let load = self.nodes.entry(node).or_default();
         load.staying += 1;
         load.memory_bytes = load.memory_bytes.saturating_add(container.memory_bytes.max(0));
@@ -195,7 +218,13 @@ impl Loads {
         result
     }
 
-    fn account(&mut self, task: Footprint, generic: &[GenericResource], sign: i64, templates: &Templates) {
+    fn account(
+        &mut self,
+        task: Footprint,
+        generic: &[GenericResource],
+        sign: i64,
+        templates: &Templates,
+    ) {
         let load = self.nodes.entry(task.node).or_default();
         if let Some(template) = templates.get(task.spec) {
             load.nano_cpus += sign * template.nano_cpus;
@@ -245,7 +274,11 @@ impl Loads {
 
 impl NodeLoad {
     /// Returns the reservations with one more task.
-    pub(crate) fn with_reservation(&self, template: &Template, claimed: &[GenericResource]) -> Self {
+    pub(crate) fn with_reservation(
+        &self,
+        template: &Template,
+        claimed: &[GenericResource],
+    ) -> Self {
         let mut generic = self.generic.clone();
         generic.account(claimed, 1);
         Self {
@@ -283,5 +316,9 @@ fn count(ports: &mut HashMap<HostPort, u32>, port: HostPort, sign: i64) {
 }
 
 fn add(number: u32, sign: i64) -> u32 {
-    if sign < 0 { number.checked_sub(1).expect("a task is subtracted only after it was added") } else { number + 1 }
+    if sign < 0 {
+        number.checked_sub(1).expect("a task is subtracted only after it was added")
+    } else {
+        number + 1
+    }
 }

@@ -1,4 +1,5 @@
-//! Records which addresses, ports and resources of nodes are taken. The stages of a pass read and update these records.
+//! Records which addresses, ports and resources of nodes are taken. The stages of a pass read and
+//! update these records.
 
 pub(crate) mod affinities;
 pub(crate) mod allocations;

@@ -1,8 +1,9 @@
 //! Quarantines the addresses of tasks whose containers may still be running.
 //!
-//! The planner ends a task without confirmation from its agent when the node is removed, stays down too long, or no longer fits the task.
-//! That releases the task's addresses, but its container runs until the managers reach the node. Each network therefore lists such
-//! addresses for a day. The allocator uses them only if no other address is free, so the quarantine never blocks a task.
+//! The planner ends a task without confirmation from its agent when the node is removed, stays down
+//! too long, or no longer fits the task. That releases the task's addresses, but its container runs
+//! until the managers reach the node. Each network therefore lists such addresses for a day. The
+//! allocator uses them only if no other address is free, so the quarantine never blocks a task.
 
 use crate::{predicates::is_end_unconfirmed, specs::defaults::ORPHANED_AFTER};
 use std::{
@@ -15,8 +16,8 @@ use swarm_types::{NetworkId, Timestamp};
 
 /// Equals the time for which the planner waits for a node that is down.
 const QUARANTINE_PERIOD: Duration = ORPHANED_AFTER;
-/// A network lists only this many of the newest addresses, because every allocation stores the network again. The cursor still delays the
-/// reuse of the older ones.
+/// A network lists only this many of the newest addresses, because every allocation stores the
+/// network again. The cursor still delays the reuse of the older ones.
 const QUARANTINED_MAX: usize = 256;
 
 /// Maps each quarantined address to the end of its quarantine.
@@ -39,8 +40,13 @@ impl AddressQuarantine {
         }
     }
 
-    /// Returns the new list of each network whose stored list is incomplete, and drops the entries of all other networks.
-    pub(crate) fn unstored_lists(&mut self, state: &State, now: Timestamp) -> BTreeMap<NetworkId, QuarantineList> {
+    /// Returns the new list of each network whose stored list is incomplete, and drops the entries
+    /// of all other networks.
+    pub(crate) fn unstored_lists(
+        &mut self,
+        state: &State,
+        now: Timestamp,
+    ) -> BTreeMap<NetworkId, QuarantineList> {
         let mut unstored_lists = BTreeMap::new();
         self.0.retain(|id, pending| {
             let Some(network) = state.network(*id) else { return false };
@@ -57,16 +63,29 @@ impl AddressQuarantine {
 }
 
 /// Returns the newest unexpired entries, at most [`QUARANTINED_MAX`].
-fn newest<'a>(all: impl Iterator<Item = (&'a IpAddr, &'a Timestamp)>, now: Timestamp) -> QuarantineList {
+fn newest<'a>(
+    all: impl Iterator<Item = (&'a IpAddr, &'a Timestamp)>,
+    now: Timestamp,
+) -> QuarantineList {
     let mut latest = QuarantineList::new();
     for (address, until) in all.filter(|(_, until)| **until > now) {
         let known = latest.entry(*address).or_insert(*until);
         *known = (*known).max(*until);
     }
-    let by_age: BTreeSet<(Timestamp, IpAddr)> = latest.into_iter().map(|(address, until)| (until, address)).collect();
-    by_age.into_iter().rev().take(QUARANTINED_MAX).map(|(until, address)| (address, until)).collect()
+    let by_age: BTreeSet<(Timestamp, IpAddr)> =
+        latest.into_iter().map(|(address, until)| (until, address)).collect();
+    by_age
+        .into_iter()
+        .rev()
+        .take(QUARANTINED_MAX)
+        .map(|(until, address)| (address, until))
+        .collect()
 }
 
-pub(crate) fn is_quarantined(quarantined: &QuarantineList, address: IpAddr, now: Timestamp) -> bool {
+pub(crate) fn is_quarantined(
+    quarantined: &QuarantineList,
+    address: IpAddr,
+    now: Timestamp,
+) -> bool {
     quarantined.get(&address).is_some_and(|until| *until > now)
 }

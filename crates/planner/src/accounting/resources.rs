@@ -8,7 +8,8 @@ use swarm_types::{GenericResource, NodeDevice};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GenericUsage {
     counts: BTreeMap<String, i64>,
-    /// The number of holders per kind and name. It exceeds one only after the node changed its description.
+    /// The number of holders per kind and name. It exceeds one only after the node changed its
+    /// description.
     named: BTreeMap<(String, String), u32>,
 }
 
@@ -50,23 +51,34 @@ impl GenericUsage {
             return true;
         }
         let (counts, named) = inventory(total);
-        self.counts.iter().all(|(kind, held)| counts.get(kind.as_str()).is_some_and(|has| held <= has))
-            && self
-                .named
-                .iter()
-                .filter(|((kind, _), _)| kind != NodeDevice::KIND)
-                .all(|((kind, name), holders)| *holders == 1 && named.get(kind.as_str()).is_some_and(|names| names.contains(name.as_str())))
+        self.counts
+            .iter()
+            .all(|(kind, held)| counts.get(kind.as_str()).is_some_and(|has| held <= has))
+            && self.named.iter().filter(|((kind, _), _)| kind != NodeDevice::KIND).all(
+                |((kind, name), holders)| {
+                    *holders == 1
+                        && named
+                            .get(kind.as_str())
+                            .is_some_and(|names| names.contains(name.as_str()))
+                },
+            )
     }
 
-    /// Chooses free resources, or returns `None` if too few are free. A count takes named resources in name order.
-    pub(crate) fn claim(&self, total: &[GenericResource], requested: &GenericRequest) -> Option<Vec<GenericResource>> {
+    /// Chooses free resources, or returns `None` if too few are free. A count takes named resources
+    /// in name order.
+    pub(crate) fn claim(
+        &self,
+        total: &[GenericResource],
+        requested: &GenericRequest,
+    ) -> Option<Vec<GenericResource>> {
         if requested.counts.is_empty() && requested.named.is_empty() {
             return Some(Vec::new());
         }
         let (counts, mut named) = inventory(total);
         let mut claimed = Vec::new();
         for key @ (kind, name) in &requested.named {
-            if self.named.contains_key(key) || !named.get_mut(kind.as_str())?.remove(name.as_str()) {
+            if self.named.contains_key(key) || !named.get_mut(kind.as_str())?.remove(name.as_str())
+            {
                 return None;
             }
             claimed.push(GenericResource::Named { kind: kind.clone(), value: name.clone() });
@@ -80,20 +92,29 @@ impl GenericUsage {
                 claimed.push(GenericResource::Discrete { kind: kind.clone(), value: *required });
             } else {
                 let names = named.get(kind.as_str())?;
-                let free = names.iter().filter(|name| !self.named.contains_key(&(kind.clone(), (**name).to_owned())));
+                let free = names
+                    .iter()
+                    .filter(|name| !self.named.contains_key(&(kind.clone(), (**name).to_owned())));
                 let required = usize::try_from(*required).ok()?;
                 let taken: Vec<_> = free.take(required).collect();
                 if taken.len() < required {
                     return None;
                 }
-                claimed.extend(taken.into_iter().map(|name| GenericResource::Named { kind: kind.clone(), value: (*name).to_owned() }));
+                claimed.extend(taken.into_iter().map(|name| GenericResource::Named {
+                    kind: kind.clone(),
+                    value: (*name).to_owned(),
+                }));
             }
         }
         Some(claimed)
     }
 
     /// Returns the part of the request that is not free.
-    pub(crate) fn shortage(&self, total: &[GenericResource], requested: &GenericRequest) -> Vec<GenericResource> {
+    pub(crate) fn shortage(
+        &self,
+        total: &[GenericResource],
+        requested: &GenericRequest,
+    ) -> Vec<GenericResource> {
         let (counts, mut named) = inventory(total);
         for (kind, names) in &mut named {
             self.held_names(kind).for_each(|held| names.retain(|name| *name != held));
@@ -107,10 +128,15 @@ impl GenericUsage {
         for (kind, required) in &requested.counts {
             let free = match counts.get(kind.as_str()) {
                 Some(has) => has - self.counts.get(kind).copied().unwrap_or(0),
-                None => named.get(kind.as_str()).map_or(0, |names| i64::try_from(names.len()).unwrap_or(i64::MAX)),
+                None => named
+                    .get(kind.as_str())
+                    .map_or(0, |names| i64::try_from(names.len()).unwrap_or(i64::MAX)),
             };
             if free < *required {
-                missing.push(GenericResource::Discrete { kind: kind.clone(), value: required.saturating_sub(free) });
+                missing.push(GenericResource::Discrete {
+                    kind: kind.clone(),
+                    value: required.saturating_sub(free),
+                });
             }
         }
         missing
@@ -123,7 +149,9 @@ fn inventory(total: &[GenericResource]) -> Inventory<'_> {
     let (mut counts, mut named) = Inventory::default();
     for resource in total {
         match resource {
-            GenericResource::Discrete { kind, value } => *counts.entry(kind.as_str()).or_default() += value,
+            GenericResource::Discrete { kind, value } => {
+                *counts.entry(kind.as_str()).or_default() += value
+            }
             GenericResource::Named { kind, value } => {
                 named.entry(kind.as_str()).or_default().insert(value.as_str());
             }
@@ -157,7 +185,10 @@ mod tests {
         used.account(&first, 1);
         assert_eq!(used.claim(&total, &by_name), None);
         assert_eq!(used.claim(&total, &requested), None);
-        assert_eq!(used.claim(&total, &GenericRequest::of(&[count("GPU", 1)])), Some(vec![named("GPU", "c")]));
+        assert_eq!(
+            used.claim(&total, &GenericRequest::of(&[count("GPU", 1)])),
+            Some(vec![named("GPU", "c")])
+        );
         assert_eq!(used.claim(&total, &GenericRequest::of(&[count("FPGA", 1)])), None);
         assert_eq!(used.shortage(&total, &requested), [count("GPU", 1), count("SSD", 1)]);
         assert_eq!(used.shortage(&total, &by_name), [named("GPU", "a")]);

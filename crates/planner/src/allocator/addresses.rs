@@ -1,7 +1,8 @@
 //! Allocates the addresses of tasks and attached containers, and the data path indexes of nodes.
 //!
-//! A task gets its addresses before it gets its node, and holds them until it ends. The search for a free address starts after the
-//! network's cursor, so a released address is reused late. Quarantined addresses come last. Nodes use no addresses.
+//! A task gets its addresses before it gets its node, and holds them until it ends. The search for
+//! a free address starts after the network's cursor, so a released address is reused late.
+//! Quarantined addresses come last. Nodes use no addresses.
 
 use crate::accounting::quarantine::is_quarantined;
 use crate::planning_pass::PlanningPass;
@@ -17,15 +18,21 @@ use swarm_types::{NetworkId, NodeId, SharedSpec, Subnet, TaskSpec, Timestamp};
 
 /// The address families as values of `is_ipv4`, in the order of allocation and display.
 const FAMILIES: [bool; 2] = [true, false];
-/// The search for a free address fails after this many candidates. No supported cluster uses that many addresses.
+/// The search for a free address fails after this many candidates. No supported cluster uses that
+/// many addresses.
 const ADDRESSES_TRIED_MAX: u128 = 1 << 20;
 
-/// Returns the cluster networks of a template in its own order, with the ingress network last. Fails if one does not exist.
+/// Returns the cluster networks of a template in its own order, with the ingress network last.
+/// Fails if one does not exist.
 pub(crate) fn networks_of(state: &State, spec: &SharedSpec) -> Result<Vec<NetworkId>, String> {
     required_networks(state, &spec.template, template_needs_ingress(spec))
 }
 
-pub(crate) fn required_networks(state: &State, template: &TaskSpec, needs_ingress: bool) -> Result<Vec<NetworkId>, String> {
+pub(crate) fn required_networks(
+    state: &State,
+    template: &TaskSpec,
+    needs_ingress: bool,
+) -> Result<Vec<NetworkId>, String> {
     let mut networks = Vec::new();
     // A target that is not an id names one of the engine's own networks.
     for id in template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok()) {
@@ -37,7 +44,9 @@ pub(crate) fn required_networks(state: &State, template: &TaskSpec, needs_ingres
         }
     }
     if needs_ingress {
-        let ingress = state.ingress().ok_or("service needs ingress network, but no ingress network is present")?;
+        let ingress = state
+            .ingress()
+            .ok_or("service needs ingress network, but no ingress network is present")?;
         networks.push(ingress.id);
     }
     Ok(networks)
@@ -57,16 +66,22 @@ impl FreeAddresses {
         let subnets = network.subnets.iter().filter(|s| s.subnet.addr().is_ipv4());
         let all = subnets.map(|s| {
             let (first, last) = bounds(s);
-            let reserved: BTreeSet<u128> = std::iter::once(&s.gateway).chain(s.reserved.values()).map(|a| to_integer(*a)).collect();
+            let reserved: BTreeSet<u128> = std::iter::once(&s.gateway)
+                .chain(s.reserved.values())
+                .map(|a| to_integer(*a))
+                .collect();
             capacity(s).saturating_sub(reserved.range(first..=last.max(first)).count() as u128)
         });
         let all = all.sum();
-        let held = state.addresses_of(network.id).take_while(|(address, _)| address.is_ipv4()).count() as u128;
+        let held =
+            state.addresses_of(network.id).take_while(|(address, _)| address.is_ipv4()).count()
+                as u128;
         Self { all, free: all.saturating_sub(held) }
     }
 }
 
-/// Returns a task's addresses on all its networks, and allocates those missing from `held`. A failure allocates nothing.
+/// Returns a task's addresses on all its networks, and allocates those missing from `held`. A
+/// failure allocates nothing.
 pub(crate) fn allocate_task_addresses(
     pass: &mut PlanningPass<'_>,
     spec: &SharedSpec,
@@ -74,7 +89,9 @@ pub(crate) fn allocate_task_addresses(
 ) -> Result<Vec<Attachment>, String> {
     let networks = networks_of(pass.state, spec)?;
     let has_address = |network: &NetworkId| held.iter().any(|a| a.network == *network);
-    if let Some(reason) = networks.iter().filter(|n| !has_address(n)).find_map(|n| pass.allocations.exhausted.get(n)) {
+    if let Some(reason) =
+        networks.iter().filter(|n| !has_address(n)).find_map(|n| pass.allocations.exhausted.get(n))
+    {
         return Err(reason.clone());
     }
     let mut attachments: Vec<Attachment> = Vec::new();
@@ -98,9 +115,14 @@ pub(crate) fn allocate_task_addresses(
 }
 
 /// Undoes the allocations of a task after one of its networks turned out to be exhausted.
-fn undo_allocations(pass: &mut PlanningPass<'_>, attachments: &[Attachment], old_cursors: Vec<(NetworkId, Option<Vec<IpAddr>>)>) {
+fn undo_allocations(
+    pass: &mut PlanningPass<'_>,
+    attachments: &[Attachment],
+    old_cursors: Vec<(NetworkId, Option<Vec<IpAddr>>)>,
+) {
     for (network, cursors) in old_cursors {
-        let allocations = attachments.iter().filter(|a| a.network == network).flat_map(|a| &a.addresses);
+        let allocations =
+            attachments.iter().filter(|a| a.network == network).flat_map(|a| &a.addresses);
         for address in allocations {
             pass.allocations.addresses.remove(&(network, address.addr()));
         }
@@ -111,47 +133,70 @@ fn undo_allocations(pass: &mut PlanningPass<'_>, attachments: &[Attachment], old
     }
 }
 
-/// Returns the address families of a network in the order of [`FAMILIES`], or none if the network does not exist.
+/// Returns the address families of a network in the order of [`FAMILIES`], or none if the network
+/// does not exist.
 pub(crate) fn families_of(state: &State, id: NetworkId) -> impl Iterator<Item = bool> {
     let network = state.network(id);
-    FAMILIES.into_iter().filter(move |is_v4| network.is_some_and(|n| n.subnets.iter().any(|s| s.subnet.addr().is_ipv4() == *is_v4)))
+    FAMILIES.into_iter().filter(move |is_v4| {
+        network.is_some_and(|n| n.subnets.iter().any(|s| s.subnet.addr().is_ipv4() == *is_v4))
+    })
 }
 
 /// Allocates one address for each of these families that the network has.
-pub(crate) fn allocate_addresses(pass: &mut PlanningPass<'_>, id: NetworkId, families: &[bool]) -> Result<Vec<IpNet>, String> {
+pub(crate) fn allocate_addresses(
+    pass: &mut PlanningPass<'_>,
+    id: NetworkId,
+    families: &[bool],
+) -> Result<Vec<IpNet>, String> {
     if let Some(reason) = pass.allocations.exhausted.get(&id) {
         return Err(reason.clone());
     }
-    let network = pass.state.network(id).cloned().ok_or_else(|| format!("network {id} not found"))?;
-    let mut cursors = pass.allocations.cursors.get(&id).cloned().unwrap_or_else(|| cursors_of(&network));
+    let network =
+        pass.state.network(id).cloned().ok_or_else(|| format!("network {id} not found"))?;
+    let mut cursors =
+        pass.allocations.cursors.get(&id).cloned().unwrap_or_else(|| cursors_of(&network));
     let mut addresses = Vec::new();
     for is_v4 in families.iter().copied() {
-        let of_family: Vec<(usize, &Subnet)> =
-            network.subnets.iter().enumerate().filter(|(_, s)| s.subnet.addr().is_ipv4() == is_v4).collect();
+        let of_family: Vec<(usize, &Subnet)> = network
+            .subnets
+            .iter()
+            .enumerate()
+            .filter(|(_, s)| s.subnet.addr().is_ipv4() == is_v4)
+            .collect();
         if of_family.is_empty() {
             continue;
         }
         let quarantined = pass.allocations.quarantined.get(&id).unwrap_or(&network.quarantined);
-        let free =
-            |address: IpAddr| pass.state.address_holder(id, address).is_none() && !pass.allocations.addresses.contains(&(id, address));
+        let free = |address: IpAddr| {
+            pass.state.address_holder(id, address).is_none()
+                && !pass.allocations.addresses.contains(&(id, address))
+        };
         // A host cannot forward a published port to its own address.
-        let is_of_host = |address| network.spec.ingress && pass.state.nodes().any(|node| node.host_addresses.contains(&address));
-        let found = first_free(&of_family, &cursors, free, |address| is_quarantined(quarantined, address, pass.now) || is_of_host(address));
+        let is_of_host = |address| {
+            network.spec.ingress
+                && pass.state.nodes().any(|node| node.host_addresses.contains(&address))
+        };
+        let found = first_free(&of_family, &cursors, free, |address| {
+            is_quarantined(quarantined, address, pass.now) || is_of_host(address)
+        });
         let Some((index, address)) = found else {
             let reason = exhausted_message(&network, is_v4);
             pass.allocations.exhausted.insert(id, reason.clone());
             return Err(reason);
         };
         cursors[index] = address;
-        addresses
-            .push(IpNet::new(address, network.subnets[index].subnet.prefix_len()).expect("the prefix length comes from a valid subnet"));
+        addresses.push(
+            IpNet::new(address, network.subnets[index].subnet.prefix_len())
+                .expect("the prefix length comes from a valid subnet"),
+        );
     }
     pass.allocations.addresses.extend(addresses.iter().map(|net| (id, net.addr())));
     pass.allocations.cursors.insert(id, cursors);
     Ok(addresses)
 }
 
-/// Returns the next free address and the index of its subnet. Returns a quarantined address only if no other is free.
+/// Returns the next free address and the index of its subnet. Returns a quarantined address only if
+/// no other is free.
 fn first_free(
     subnets: &[(usize, &Subnet)],
     cursors: &[IpAddr],
@@ -159,47 +204,73 @@ fn first_free(
     in_quarantine: impl Fn(IpAddr) -> bool,
 ) -> Option<(usize, IpAddr)> {
     let search = |free: &dyn Fn(IpAddr) -> bool| {
-        subnets.iter().find_map(|(index, subnet)| next_free(subnet, cursors[*index], free).map(|address| (*index, address)))
+        subnets.iter().find_map(|(index, subnet)| {
+            next_free(subnet, cursors[*index], free).map(|address| (*index, address))
+        })
     };
     search(&|address| free(address) && !in_quarantine(address)).or_else(|| search(&free))
 }
 
-/// Chooses one address per family for a standalone container: the requested address, or else the next free one.
-pub(crate) fn choose_for_container(state: &State, network: &Network, requested: &[IpAddr], now: Timestamp) -> Result<Vec<IpNet>, String> {
+/// Chooses one address per family for a standalone container: the requested address, or else the
+/// next free one.
+pub(crate) fn choose_for_container(
+    state: &State,
+    network: &Network,
+    requested: &[IpAddr],
+    now: Timestamp,
+) -> Result<Vec<IpNet>, String> {
     let cursors = cursors_of(network);
     let free = |address: IpAddr| state.address_holder(network.id, address).is_none();
     let mut addresses = Vec::new();
     for is_v4 in FAMILIES {
-        let of_family: Vec<(usize, &Subnet)> =
-            network.subnets.iter().enumerate().filter(|(_, s)| s.subnet.addr().is_ipv4() == is_v4).collect();
+        let of_family: Vec<(usize, &Subnet)> = network
+            .subnets
+            .iter()
+            .enumerate()
+            .filter(|(_, s)| s.subnet.addr().is_ipv4() == is_v4)
+            .collect();
         if of_family.is_empty() {
             continue;
         }
         let found = match requested.iter().find(|a| a.is_ipv4() == is_v4) {
             Some(address) => {
                 let subnet = of_family.iter().map(|(_, s)| *s).find(|s| is_usable(s, *address));
-                let subnet = subnet.ok_or_else(|| format!("address {address} does not belong to network {}", network.spec.name))?;
+                let subnet = subnet.ok_or_else(|| {
+                    format!("address {address} does not belong to network {}", network.spec.name)
+                })?;
                 if is_reserved(subnet, *address) || !free(*address) {
                     return Err("Address already in use".to_owned());
                 }
                 Some((subnet, *address))
             }
             None => {
-                let found = first_free(&of_family, &cursors, free, |address| is_quarantined(&network.quarantined, address, now));
+                let found = first_free(&of_family, &cursors, free, |address| {
+                    is_quarantined(&network.quarantined, address, now)
+                });
                 found.map(|(index, address)| (&network.subnets[index], address))
             }
         };
         let (subnet, address) = found.ok_or_else(|| exhausted_message(network, is_v4))?;
-        addresses.push(IpNet::new(address, subnet.subnet.prefix_len()).expect("the prefix length comes from a valid subnet"));
+        addresses.push(
+            IpNet::new(address, subnet.subnet.prefix_len())
+                .expect("the prefix length comes from a valid subnet"),
+        );
     }
     match requested.iter().find(|a| !addresses.iter().any(|net| net.addr() == **a)) {
-        Some(other) => Err(format!("address {other} does not belong to network {}", network.spec.name)),
+        Some(other) => {
+            Err(format!("address {other} does not belong to network {}", network.spec.name))
+        }
         None => Ok(addresses),
     }
 }
 
-/// Gives each of these nodes the lowest free data path index. A cluster without networks needs no indexes.
-pub(crate) fn allocate_data_path_indexes(state: &State, without_data_path_index: &BTreeSet<NodeId>, changes: &mut Vec<Change>) {
+/// Gives each of these nodes the lowest free data path index. A cluster without networks needs no
+/// indexes.
+pub(crate) fn allocate_data_path_indexes(
+    state: &State,
+    without_data_path_index: &BTreeSet<NodeId>,
+    changes: &mut Vec<Change>,
+) {
     if without_data_path_index.is_empty() || state.networks().next().is_none() {
         return;
     }
@@ -210,9 +281,15 @@ pub(crate) fn allocate_data_path_indexes(state: &State, without_data_path_index:
             *is_taken = true;
         }
     }
-    let mut free = (0..).zip(is_taken).skip(1).filter(|(_, is_taken)| !is_taken).map(|(index, _)| index);
-    for (node, index) in without_data_path_index.iter().filter_map(|id| state.node(*id)).zip(&mut free) {
-        changes.push(Change::update(Object::Node(Arc::new(Node { data_path_index: index, ..(**node).clone() }))));
+    let mut free =
+        (0..).zip(is_taken).skip(1).filter(|(_, is_taken)| !is_taken).map(|(index, _)| index);
+    for (node, index) in
+        without_data_path_index.iter().filter_map(|id| state.node(*id)).zip(&mut free)
+    {
+        changes.push(Change::update(Object::Node(Arc::new(Node {
+            data_path_index: index,
+            ..(**node).clone()
+        }))));
     }
 }
 
@@ -244,7 +321,9 @@ fn bounds(subnet: &Subnet) -> (u128, u128) {
     // Excludes the network and broadcast addresses, unless the subnet has no others.
     let (low, high) = if high - low >= 2 { (low + 1, high - 1) } else { (low, high) };
     match subnet.range {
-        Some(range) => (low.max(to_integer(range.network())), high.min(to_integer(range.broadcast()))),
+        Some(range) => {
+            (low.max(to_integer(range.network())), high.min(to_integer(range.broadcast())))
+        }
         None => (low, high),
     }
 }
@@ -259,7 +338,8 @@ fn next_free(subnet: &Subnet, cursor: IpAddr, free: impl Fn(IpAddr) -> bool) -> 
     let cursor = to_integer(cursor);
     let start = if (first..last).contains(&cursor) { cursor + 1 } else { first };
     let is_v4 = subnet.subnet.addr().is_ipv4();
-    let candidates = (0..count.min(ADDRESSES_TRIED_MAX)).map(|step| first + (start - first + step) % count);
+    let candidates =
+        (0..count.min(ADDRESSES_TRIED_MAX)).map(|step| first + (start - first + step) % count);
     candidates.map(|n| from_integer(n, is_v4)).find(|a| !is_reserved(subnet, *a) && free(*a))
 }
 
@@ -337,7 +417,10 @@ mod tests {
             quarantined: BTreeMap::new(),
             removed_at: None,
         };
-        assert_eq!(FreeAddresses::of(&State::default(), &network), FreeAddresses { all: 4, free: 4 });
+        assert_eq!(
+            FreeAddresses::of(&State::default(), &network),
+            FreeAddresses { all: 4, free: 4 }
+        );
     }
 
     #[test]
@@ -346,7 +429,11 @@ mod tests {
         net.range = Some("fd00:1::10/126".parse().expect("a subnet"));
         net.reserved.insert("router".into(), ip("fd00:1::11"));
         let allocations: Vec<_> =
-            std::iter::successors(next_free(&net, ip("fd00:1::"), |_| true), |last| next_free(&net, *last, |_| true)).take(3).collect();
+            std::iter::successors(next_free(&net, ip("fd00:1::"), |_| true), |last| {
+                next_free(&net, *last, |_| true)
+            })
+            .take(3)
+            .collect();
         assert_eq!(allocations, [ip("fd00:1::10"), ip("fd00:1::12"), ip("fd00:1::13")]);
         assert_eq!(capacity(&net), 4);
     }

@@ -1,7 +1,8 @@
 //! Allocates the VIPs and ingress ports of services.
 //!
-//! The API rejects a spec whose published port is taken. A conflict still arises when an automatic rollback returns to a port that another
-//! service has taken since. The new tasks then stay pending until the port is free.
+//! The API rejects a spec whose published port is taken. A conflict still arises when an automatic
+//! rollback returns to a port that another service has taken since. The new tasks then stay pending
+//! until the port is free.
 
 use super::addresses::{allocate_addresses, families_of, required_networks};
 use crate::planning_pass::PlanningPass;
@@ -9,48 +10,65 @@ use crate::predicates::is_ingress_port;
 use ipnet::IpNet;
 use swarm_state::State;
 use swarm_types::{
-    Endpoint, EndpointMode, NetworkId, PortConfig, PortProtocol, PublishMode, ServiceId, ServiceSpec, VirtualIp, validate::PortInUse,
+    Endpoint, EndpointMode, NetworkId, PortConfig, PortProtocol, PublishMode, ServiceId,
+    ServiceSpec, VirtualIp, validate::PortInUse,
 };
 
 /// Docker's range for ingress ports whose spec names no number.
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30_000..=32_767;
 
-/// Allocates the VIPs and ingress ports that the service lacks, and releases the VIPs that it no longer needs. If one allocation fails, the
-/// others stay in effect.
+/// Allocates the VIPs and ingress ports that the service lacks, and releases the VIPs that it no
+/// longer needs. If one allocation fails, the others stay in effect.
 pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> Result<(), String> {
     let Some(service) = pass.service(id).cloned() else { return Ok(()) };
     let spec: &ServiceSpec = &service.current.spec;
     let mode = spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default();
     let requested = spec.endpoint_spec.as_ref().map_or(&[][..], |e| &e.ports);
     let networks = match mode {
-        EndpointMode::Vip => required_networks(pass.state, &spec.task_template, requested.iter().any(is_ingress_port))?,
+        EndpointMode::Vip => required_networks(
+            pass.state,
+            &spec.task_template,
+            requested.iter().any(is_ingress_port),
+        )?,
         EndpointMode::Dnsrr => Vec::new(),
     };
     let mut endpoint = service.endpoint.clone();
     let mut result = Ok(());
-    endpoint.virtual_ips.retain(|vip| NetworkId::parse(&vip.network_id).is_ok_and(|id| networks.contains(&id)));
+    endpoint
+        .virtual_ips
+        .retain(|vip| NetworkId::parse(&vip.network_id).is_ok_and(|id| networks.contains(&id)));
     for network in networks {
         // A service that an earlier version stored has only one VIP on a dual-stack network.
         let has = |is_v4: &bool| {
-            let mut own = endpoint.virtual_ips.iter().filter(|vip| vip.network_id == network.as_str());
+            let mut own =
+                endpoint.virtual_ips.iter().filter(|vip| vip.network_id == network.as_str());
             own.any(|vip| vip.addr.contains(':') != *is_v4)
         };
-        let lacking: Vec<bool> = families_of(pass.state, network).filter(|is_v4| !has(is_v4)).collect();
+        let lacking: Vec<bool> =
+            families_of(pass.state, network).filter(|is_v4| !has(is_v4)).collect();
         if lacking.is_empty() {
             continue;
         }
         match allocate_addresses(pass, network, &lacking) {
             Ok(addresses) => {
-                let vip = |net: &IpNet| VirtualIp { network_id: network.to_string(), addr: net.to_string() };
+                let vip = |net: &IpNet| VirtualIp {
+                    network_id: network.to_string(),
+                    addr: net.to_string(),
+                };
                 endpoint.virtual_ips.extend(addresses.iter().map(vip));
             }
             Err(reason) => result = Err(reason),
         }
     }
-    // An automatic rollback drops a port that another service holds. The service gets the port back when it is free.
+    // An automatic rollback drops a port that another service holds. The service gets the port back
+    // when it is free.
     for port in requested.iter().filter(|p| is_ingress_port(p) && p.published_port != 0) {
         let port_key = (port.protocol, port.published_port);
-        if endpoint.ports.iter().any(|have| is_ingress_port(have) && (have.protocol, have.published_port) == port_key) {
+        if endpoint
+            .ports
+            .iter()
+            .any(|have| is_ingress_port(have) && (have.protocol, have.published_port) == port_key)
+        {
             continue;
         }
         match pass.state.port_holder(port_key.0, port_key.1).filter(|holder| *holder != id) {
@@ -59,12 +77,19 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
             None => {}
         }
     }
-    for port in endpoint.ports.iter_mut().filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port == 0) {
+    for port in endpoint
+        .ports
+        .iter_mut()
+        .filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port == 0)
+    {
         let state = pass.state;
         let allocations = &mut pass.allocations;
-        let free =
-            |number: &u32| state.port_holder(port.protocol, *number).is_none() && !allocations.ports.contains(&(port.protocol, *number));
-        let is_proxy_port = |number: &u32| state.proxy().is_some_and(|proxy| proxy.ports().contains(number));
+        let free = |number: &u32| {
+            state.port_holder(port.protocol, *number).is_none()
+                && !allocations.ports.contains(&(port.protocol, *number))
+        };
+        let is_proxy_port =
+            |number: &u32| state.proxy().is_some_and(|proxy| proxy.ports().contains(number));
         match DYNAMIC_PORTS.clone().filter(|number| !is_proxy_port(number)).find(free) {
             Some(number) => {
                 allocations.ports.insert((port.protocol, number));
@@ -81,17 +106,21 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
 
 /// Removes the ingress ports that another service holds from the endpoint.
 pub(crate) fn drop_taken_ports(state: &State, id: ServiceId, endpoint: &mut Endpoint) {
-    let is_taken = |p: &PortConfig| state.port_holder(p.protocol, p.published_port).is_some_and(|holder| holder != id);
+    let is_taken = |p: &PortConfig| {
+        state.port_holder(p.protocol, p.published_port).is_some_and(|holder| holder != id)
+    };
     endpoint.ports.retain(|p| !is_ingress_port(p) || p.published_port == 0 || !is_taken(p));
 }
 
 /// Returns the same message as the API does for a port conflict.
 fn port_conflict(state: &State, port: &PortConfig, holder: ServiceId) -> String {
     let name = state.service(holder).map(|s| s.current.spec.name.clone()).unwrap_or_default();
-    PortInUse { port: port.published_port, mode: PublishMode::Ingress, name, id: holder }.to_string()
+    PortInUse { port: port.published_port, mode: PublishMode::Ingress, name, id: holder }
+        .to_string()
 }
 
-/// Returns the endpoint before allocation. The allocator adds the VIPs and the numbers of dynamic ingress ports.
+/// Returns the endpoint before allocation. The allocator adds the VIPs and the numbers of dynamic
+/// ingress ports.
 pub(crate) fn endpoint_of(spec: &ServiceSpec) -> Endpoint {
     let desired = spec.endpoint_spec.clone().unwrap_or_default();
     Endpoint { ports: desired.ports.clone(), spec: desired, virtual_ips: Vec::new() }
@@ -104,13 +133,20 @@ pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoin
     }
     // The allocator releases the VIPs on networks that the service leaves.
     let mut after = Endpoint { virtual_ips: endpoint.virtual_ips.clone(), ..endpoint_of(spec) };
-    let is_dynamic = |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
-    let fixed_ports: Vec<(PortProtocol, u32)> = after.ports.iter().map(|p| (p.protocol, p.published_port)).collect();
+    let is_dynamic =
+        |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
+    let fixed_ports: Vec<(PortProtocol, u32)> =
+        after.ports.iter().map(|p| (p.protocol, p.published_port)).collect();
     for port in after.ports.iter_mut().filter(|p| is_dynamic(p)) {
         let same = |old: &&PortConfig| {
-            (&old.name, old.protocol, old.target_port, old.publish_mode) == (&port.name, port.protocol, port.target_port, port.publish_mode)
+            (&old.name, old.protocol, old.target_port, old.publish_mode)
+                == (&port.name, port.protocol, port.target_port, port.publish_mode)
         };
-        let kept = endpoint.ports.iter().find(same).filter(|old| !fixed_ports.contains(&(old.protocol, old.published_port)));
+        let kept = endpoint
+            .ports
+            .iter()
+            .find(same)
+            .filter(|old| !fixed_ports.contains(&(old.protocol, old.published_port)));
         port.published_port = kept.map_or(0, |old| old.published_port);
     }
     after

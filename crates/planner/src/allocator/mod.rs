@@ -1,6 +1,7 @@
 //! Allocates subnets, VNIs, task addresses, VIPs and ingress ports.
 //!
-//! The state indexes the holder of every address and ingress port, and rejects a batch that adds a second holder.
+//! The state indexes the holder of every address and ingress port, and rejects a batch that adds a
+//! second holder.
 
 pub(crate) mod addresses;
 pub(crate) mod endpoints;

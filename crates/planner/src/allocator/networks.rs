@@ -1,8 +1,9 @@
 //! Creates and removes cluster networks, and allocates their subnets and VNIs.
 //!
-//! The search for a free subnet or VNI starts after that of the newest network, so released values are reused late. A removed network is
-//! hidden at once and stays stored until no task has an address on it. The allocator skips its VNI meanwhile, and its subnets while others
-//! are free. An operator may request both explicitly.
+//! The search for a free subnet or VNI starts after that of the newest network, so released values
+//! are reused late. A removed network is hidden at once and stays stored until no task has an
+//! address on it. The allocator skips its VNI meanwhile, and its subnets while others are free. An
+//! operator may request both explicitly.
 
 use crate::predicates::needs_ingress;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -18,7 +19,8 @@ const POOL_DEFAULT: &str = "10.0.0.0/8";
 /// Docker's default prefix length for allocated subnets.
 const SUBNET_SIZE_DEFAULT: u8 = 24;
 const SUBNET_SIZE_IPV6: u8 = 64;
-/// Docker counts from 4096. Its swarm may run on the same hosts, and may leave rules and devices for its VNIs behind.
+/// Docker counts from 4096. Its swarm may run on the same hosts, and may leave rules and devices
+/// for its VNIs behind.
 const VNIS: std::ops::RangeInclusive<u32> = (1 << 20)..=VXLAN_ID_MAX;
 /// A removed network stays stored at least this long, because unreachable nodes may still carry it.
 const REMOVED_RETENTION: Duration = Duration::from_secs(60);
@@ -31,7 +33,9 @@ pub enum CreateNetworkError {
     IngressPresent(NetworkId),
     #[error("invalid pool request: Pool overlaps with other one on this address space")]
     Overlap,
-    #[error("could not find an available, non-overlapping {0} address pool among the defaults to assign to the network")]
+    #[error(
+        "could not find an available, non-overlapping {0} address pool among the defaults to assign to the network"
+    )]
     NoSubnet(&'static str),
     #[error("vxlan id {vni} is already in use by network {name}")]
     VniTaken { vni: u32, name: String },
@@ -63,7 +67,8 @@ pub fn new_network(
     if let Some(present) = state.ingress().filter(|_| spec.ingress) {
         return Err(CreateNetworkError::IngressPresent(present.id));
     }
-    let (subnets, vni) = if spec.is_node_local() { (Vec::new(), 0) } else { allocate_overlay(state, checked)? };
+    let (subnets, vni) =
+        if spec.is_node_local() { (Vec::new(), 0) } else { allocate_overlay(state, checked)? };
     let id = NetworkId::from_random(ids.random());
     let network = Network {
         id,
@@ -82,24 +87,40 @@ pub fn new_network(
 }
 
 /// Returns the subnets and the VNI of a new overlay network.
-fn allocate_overlay(state: &State, checked: &CheckedNetwork) -> Result<(Vec<Subnet>, u32), CreateNetworkError> {
+fn allocate_overlay(
+    state: &State,
+    checked: &CheckedNetwork,
+) -> Result<(Vec<Subnet>, u32), CreateNetworkError> {
     let mut subnets = checked.subnets.clone();
-    let taken = |subnet: &Subnet| state.live_networks().flat_map(|n| &n.subnets).any(|other| overlap(&other.subnet, &subnet.subnet));
+    let taken = |subnet: &Subnet| {
+        state
+            .live_networks()
+            .flat_map(|n| &n.subnets)
+            .any(|other| overlap(&other.subnet, &subnet.subnet))
+    };
     if subnets.iter().any(taken) {
         return Err(CreateNetworkError::Overlap);
     }
     if !subnets.iter().any(|s| s.subnet.addr().is_ipv4()) {
         subnets.insert(
             0,
-            with_default_gateway(choose_subnet(state, &subnets, ipv4_pools(state)).ok_or(CreateNetworkError::NoSubnet("IPv4"))?),
+            with_default_gateway(
+                choose_subnet(state, &subnets, ipv4_pools(state))
+                    .ok_or(CreateNetworkError::NoSubnet("IPv4"))?,
+            ),
         );
     }
     if checked.spec.ipv6_enabled && !subnets.iter().any(|s| s.subnet.addr().is_ipv6()) {
-        subnets.push(with_default_gateway(choose_subnet(state, &subnets, ipv6_pool(state)).ok_or(CreateNetworkError::NoSubnet("IPv6"))?));
+        subnets.push(with_default_gateway(
+            choose_subnet(state, &subnets, ipv6_pool(state))
+                .ok_or(CreateNetworkError::NoSubnet("IPv6"))?,
+        ));
     }
     let vni = match checked.vni {
         Some(vni) => match state.live_networks().find(|n| n.vni == vni) {
-            Some(other) => return Err(CreateNetworkError::VniTaken { vni, name: other.spec.name.clone() }),
+            Some(other) => {
+                return Err(CreateNetworkError::VniTaken { vni, name: other.spec.name.clone() });
+            }
             None => vni,
         },
         None => choose_vni(state).ok_or(CreateNetworkError::NoVni)?,
@@ -107,15 +128,22 @@ fn allocate_overlay(state: &State, checked: &CheckedNetwork) -> Result<(Vec<Subn
     Ok((subnets, vni))
 }
 
-/// Returns the guards and changes that mark a network as removed. Tasks that are stopping may still use it. Propose as `Actor::Operator`.
-pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Result<(Vec<Guard>, Vec<Change>), NetworkInUse> {
+/// Returns the guards and changes that mark a network as removed. Tasks that are stopping may still
+/// use it. Propose as `Actor::Operator`.
+pub fn remove_network(
+    state: &State,
+    network: &Network,
+    now: Timestamp,
+) -> Result<(Vec<Guard>, Vec<Change>), NetworkInUse> {
     let id = network.id;
     if network.spec.ingress {
         if let Some(service) = state.services().find(|s| needs_ingress(&s.current.spec)) {
             return Err(NetworkInUse::Ingress(service.id));
         }
     } else {
-        let uses_network = |s: &swarm_state::Service| s.current.spec.task_template.networks.iter().any(|n| n.target == id.as_str());
+        let uses_network = |s: &swarm_state::Service| {
+            s.current.spec.task_template.networks.iter().any(|n| n.target == id.as_str())
+        };
         if let Some(service) = state.services().find(|s| uses_network(s)) {
             return Err(NetworkInUse::Service(id, service.id));
         }
@@ -124,8 +152,12 @@ pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Resul
             _ => None,
         });
         // The tasks of a node-local network hold no addresses.
-        let unindexed = network.spec.is_node_local().then(|| state.tasks().filter(|t| t.attachments.iter().any(|a| a.network == id)));
-        // The planner is about to stop the tasks of a deleted service. The removal of a stack does not wait for that.
+        let unindexed = network
+            .spec
+            .is_node_local()
+            .then(|| state.tasks().filter(|t| t.attachments.iter().any(|a| a.network == id)));
+        // The planner is about to stop the tasks of a deleted service. The removal of a stack does
+        // not wait for that.
         let is_active = |t: &&Arc<swarm_state::Task>| {
             let is_kept = t.service_id.is_none_or(|id| state.service(id).is_some());
             is_kept && t.desired_state <= TaskState::Running && t.status.state <= TaskState::Running
@@ -135,13 +167,18 @@ pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Resul
         }
     }
     let removed = Network { removed_at: Some(now), ..network.clone() };
-    // The guard catches a service that starts to use the network. An attachment has its own guard on the network's version.
+    // The guard catches a service that starts to use the network. An attachment has its own guard
+    // on the network's version.
     let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
     Ok((guards, vec![Change::update(Object::Network(Arc::new(removed)))]))
 }
 
 /// Deletes the removed networks that are unused and old enough. Returns the time of the next check.
-pub(crate) fn delete_removed(state: &State, now: Timestamp, changes: &mut Vec<Change>) -> Option<Timestamp> {
+pub(crate) fn delete_removed(
+    state: &State,
+    now: Timestamp,
+    changes: &mut Vec<Change>,
+) -> Option<Timestamp> {
     let mut next_check = None;
     for network in state.networks() {
         let Some(removed_at) = network.removed_at else { continue };
@@ -160,18 +197,41 @@ pub(crate) fn delete_removed(state: &State, now: Timestamp, changes: &mut Vec<Ch
 }
 
 fn with_default_gateway(subnet: IpNet) -> Subnet {
-    Subnet { subnet, gateway: default_gateway(&subnet), range: None, reserved: std::collections::BTreeMap::new() }
+    Subnet {
+        subnet,
+        gateway: default_gateway(&subnet),
+        range: None,
+        reserved: std::collections::BTreeMap::new(),
+    }
 }
 
-/// Returns the first subnet after that of the newest network that overlaps no network and contains no node address. The subnets of removed
-/// networks come later. Their reuse is safe, because each network has its own VNI and namespace. Those that a node routes come last.
-fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = IpNet> + Clone) -> Option<IpNet> {
-    let taken: Vec<IpNet> = state.live_networks().flat_map(|n| &n.subnets).chain(requested).map(|s| s.subnet).collect();
-    let released: Vec<IpNet> = state.networks().filter(|n| n.removed_at.is_some()).flat_map(|n| &n.subnets).map(|s| s.subnet).collect();
-    let nodes: Vec<std::net::IpAddr> = state.nodes().filter_map(|n| n.data_path_addr.or_else(|| n.api.status.addr.parse().ok())).collect();
-    let is_free = |net: &IpNet| !taken.iter().any(|t| overlap(t, net)) && !nodes.iter().any(|node| net.contains(node));
+/// Returns the first subnet after that of the newest network that overlaps no network and contains
+/// no node address. The subnets of removed networks come later. Their reuse is safe, because each
+/// network has its own VNI and namespace. Those that a node routes come last.
+fn choose_subnet(
+    state: &State,
+    requested: &[Subnet],
+    all: impl Iterator<Item = IpNet> + Clone,
+) -> Option<IpNet> {
+    let taken: Vec<IpNet> =
+        state.live_networks().flat_map(|n| &n.subnets).chain(requested).map(|s| s.subnet).collect();
+    let released: Vec<IpNet> = state
+        .networks()
+        .filter(|n| n.removed_at.is_some())
+        .flat_map(|n| &n.subnets)
+        .map(|s| s.subnet)
+        .collect();
+    let nodes: Vec<std::net::IpAddr> = state
+        .nodes()
+        .filter_map(|n| n.data_path_addr.or_else(|| n.api.status.addr.parse().ok()))
+        .collect();
+    let is_free = |net: &IpNet| {
+        !taken.iter().any(|t| overlap(t, net)) && !nodes.iter().any(|node| net.contains(node))
+    };
     let pool_of = |net: &IpNet| {
-        all.clone().next().is_some_and(|first| first.prefix_len() == net.prefix_len() && first.addr().is_ipv4() == net.addr().is_ipv4())
+        all.clone().next().is_some_and(|first| {
+            first.prefix_len() == net.prefix_len() && first.addr().is_ipv4() == net.addr().is_ipv4()
+        })
     };
     let newest_first = {
         let mut networks: Vec<&Arc<Network>> = state.networks().collect();
@@ -179,11 +239,17 @@ fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = 
         networks
     };
     let last = newest_first.iter().flat_map(|n| &n.subnets).map(|s| s.subnet).find(pool_of);
-    let following = last.into_iter().flat_map(|last| all.clone().skip_while(move |net| *net != last).skip(1));
+    let following =
+        last.into_iter().flat_map(|last| all.clone().skip_while(move |net| *net != last).skip(1));
     let mut free = following.chain(all.clone()).filter(is_free);
-    let routed = IpNet::aggregate(&state.nodes().flat_map(|node| &node.host_subnets).copied().collect());
+    let routed =
+        IpNet::aggregate(&state.nodes().flat_map(|node| &node.host_subnets).copied().collect());
     // The merged subnets are sorted and disjoint.
-    let is_routed = |net: &IpNet| routed.get(routed.partition_point(|r| r.broadcast() < net.network())).is_some_and(|r| overlap(r, net));
+    let is_routed = |net: &IpNet| {
+        routed
+            .get(routed.partition_point(|r| r.broadcast() < net.network()))
+            .is_some_and(|r| overlap(r, net))
+    };
     let is_fresh = |net: &IpNet| !released.iter().any(|other| overlap(other, net));
     let mut unrouted = free.clone().filter(|net| !is_routed(net));
     unrouted.clone().find(is_fresh).or_else(|| unrouted.next()).or_else(|| free.next())
@@ -192,30 +258,46 @@ fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = 
 /// Returns the subnets of the cluster's address pools, in order.
 fn ipv4_pools(state: &State) -> impl Iterator<Item = IpNet> + Clone {
     let cluster = state.cluster();
-    let size = cluster.and_then(|c| u8::try_from(c.api.subnet_size).ok()).filter(|size| *size > 0).unwrap_or(SUBNET_SIZE_DEFAULT);
+    let size = cluster
+        .and_then(|c| u8::try_from(c.api.subnet_size).ok())
+        .filter(|size| *size > 0)
+        .unwrap_or(SUBNET_SIZE_DEFAULT);
     let named = cluster.map_or(&[][..], |c| &c.api.default_addr_pool);
     let pools: Vec<Ipv4Net> = match named {
         [] => vec![POOL_DEFAULT.parse().expect("a subnet")],
         pools => pools.iter().filter_map(|pool| pool.parse().ok()).collect(),
     };
-    pools.into_iter().filter_map(move |pool| pool.trunc().subnets(size).ok()).flatten().map(IpNet::V4)
+    pools
+        .into_iter()
+        .filter_map(move |pool| pool.trunc().subnets(size).ok())
+        .flatten()
+        .map(IpNet::V4)
 }
 
-/// Returns subnets of unique local addresses (RFC 4193). Their global id derives from the cluster id.
+/// Returns subnets of unique local addresses (RFC 4193). Their global id derives from the cluster
+/// id.
 fn ipv6_pool(state: &State) -> impl Iterator<Item = IpNet> + Clone {
     let id = state.cluster().map(|c| c.id().to_string()).unwrap_or_default();
     // FNV-1a gives the same hash on every manager and in every version.
-    let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
+    let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
     let global = u128::from(hash >> 24);
     (0..=u128::from(u16::MAX)).map(move |subnet| {
         let bits = 0xfd << 120 | global << 80 | subnet << 64;
-        IpNet::V6(Ipv6Net::new(Ipv6Addr::from(bits), SUBNET_SIZE_IPV6).expect("a prefix of an address"))
+        IpNet::V6(
+            Ipv6Net::new(Ipv6Addr::from(bits), SUBNET_SIZE_IPV6).expect("a prefix of an address"),
+        )
     })
 }
 
 /// Returns the first free VNI after that of the newest network.
 fn choose_vni(state: &State) -> Option<u32> {
     let is_taken = |vni: &u32| state.networks().any(|n| n.vni == *vni);
-    let newest = state.networks().filter(|n| VNIS.contains(&n.vni)).max_by_key(|n| n.created_at).map_or(*VNIS.end(), |n| n.vni);
+    let newest = state
+        .networks()
+        .filter(|n| VNIS.contains(&n.vni))
+        .max_by_key(|n| n.created_at)
+        .map_or(*VNIS.end(), |n| n.vni);
     (newest + 1..=*VNIS.end()).chain(VNIS).find(|vni| !is_taken(vni))
 }

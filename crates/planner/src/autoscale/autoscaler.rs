@@ -6,10 +6,13 @@ use std::{collections::VecDeque, time::Duration};
 use swarm_state::{Service, State};
 use swarm_types::{
     Timestamp,
-    autoscale::{AutoscalePolicy, AutoscaleStatus, Metric, MetricFigures, Obstacle, ScalingDecision},
+    autoscale::{
+        AutoscalePolicy, AutoscaleStatus, Metric, MetricFigures, Obstacle, ScalingDecision,
+    },
 };
 
-/// An increase needs this many periods in a row above the target, and takes their median. One peak therefore adds nothing.
+/// An increase needs this many periods in a row above the target, and takes their median. One peak
+/// therefore adds nothing.
 const PERIODS: usize = 3;
 /// A load of this multiple of the target is no noise, so each period is one sample.
 const SURGE_RATIO: f64 = 1.5;
@@ -20,10 +23,12 @@ const LONG_PERIOD: Duration = Duration::from_secs(5);
 /// A shorter gap in the reports is normal after a start or an election.
 const MISSING_SAMPLES_MAX: usize = 10;
 
-/// Returns the status without the figures that only the leader has, or `None` if the service is not autoscaled.
+/// Returns the status without the figures that only the leader has, or `None` if the service is not
+/// autoscaled.
 #[must_use]
 pub fn autoscale_status(service: &Service) -> Option<AutoscaleStatus> {
-    let AutoscalePolicy { min, max, targets, is_paused, .. } = AutoscalePolicy::of(&service.current.spec)?;
+    let AutoscalePolicy { min, max, targets, is_paused, .. } =
+        AutoscalePolicy::of(&service.current.spec)?;
     let replicas = replicas(service);
     let message = match replicas {
         0 => "stopped until the service is scaled up",
@@ -35,7 +40,10 @@ pub fn autoscale_status(service: &Service) -> Option<AutoscaleStatus> {
         max,
         replicas,
         paused: is_paused,
-        metrics: targets.into_iter().map(|(metric, target)| MetricFigures { metric, usage: None, target }).collect(),
+        metrics: targets
+            .into_iter()
+            .map(|(metric, target)| MetricFigures { metric, usage: None, target })
+            .collect(),
         obstacle: None,
         message: message.to_owned(),
         decisions: service.scaling_decisions.clone(),
@@ -82,31 +90,47 @@ impl Autoscaler {
         let mut status = autoscale_status(service)?;
         let Some(policy) = policy else { return Some((status, None)) };
         let demands = measure_demand(state, service, &policy, sample, now);
-        let long_period = LONG_PERIOD.div_duration_f64(sample.interval.max(Duration::from_secs(1))).ceil() as usize;
+        let long_period = LONG_PERIOD
+            .div_duration_f64(sample.interval.max(Duration::from_secs(1)))
+            .ceil() as usize;
         self.record_demands(&demands, count, PERIODS * long_period);
-        let peak = self.record_peak(&policy, count, count > self.count || service.is_updating(), elapsed);
+        let peak =
+            self.record_peak(&policy, count, count > self.count || service.is_updating(), elapsed);
         self.count = count;
         status.metrics = self.recent_demands().map(|demand| demand.figures).collect();
         if policy.is_paused {
             return Some((status, None));
         }
-        let excess = self.find_excess(1, SURGE_RATIO).or_else(|| self.find_excess(long_period, 1.0 + policy.tolerance));
+        let excess = self
+            .find_excess(1, SURGE_RATIO)
+            .or_else(|| self.find_excess(long_period, 1.0 + policy.tolerance));
         if let Some((obstacle, message)) = self.describe(&policy, service, excess, elapsed) {
             status.obstacle = obstacle;
             status.message = message;
         }
         let (need, figures, reason) = match excess {
-            _ if !(policy.min..=policy.max).contains(&count) => (count, None, "the count was outside of min and max".to_owned()),
-            Some(Demand { low, figures, is_throttled, .. }) => {
-                (round_up(low), Some(figures), format!("{figures}{}", if is_throttled { ", throttled at the limit" } else { "" }))
+            _ if !(policy.min..=policy.max).contains(&count) => {
+                (count, None, "the count was outside of min and max".to_owned())
             }
+            Some(Demand { low, figures, is_throttled, .. }) => (
+                round_up(low),
+                Some(figures),
+                format!("{figures}{}", if is_throttled { ", throttled at the limit" } else { "" }),
+            ),
             None => {
-                let reason = format!("{}; no load of the last {}s needed more", peak.figures, policy.down_after.as_secs());
+                let reason = format!(
+                    "{}; no load of the last {}s needed more",
+                    peak.figures,
+                    policy.down_after.as_secs()
+                );
                 (peak.replicas.min(count), Some(peak.figures), reason)
             }
         };
         let to = need.clamp(policy.min, policy.max);
-        Some((status, (to != count).then_some(ScalingDecision { at: now, from: count, to, reason, figures })))
+        Some((
+            status,
+            (to != count).then_some(ScalingDecision { at: now, from: count, to, reason, figures }),
+        ))
     }
 
     fn record_demands(&mut self, demands: &[Demand], count: u64, length: usize) {
@@ -119,7 +143,11 @@ impl Autoscaler {
             series.insert(0, *demand);
             series.truncate(length);
         }
-        self.missing_samples = if demands.iter().any(|demand| demand.lacks_report) { self.missing_samples + 1 } else { 0 };
+        self.missing_samples = if demands.iter().any(|demand| demand.lacks_report) {
+            self.missing_samples + 1
+        } else {
+            0
+        };
     }
 
     fn recent_demands(&self) -> impl Iterator<Item = Demand> {
@@ -127,28 +155,57 @@ impl Autoscaler {
     }
 
     /// Returns the highest need of the window.
-    fn record_peak(&mut self, policy: &AutoscalePolicy, count: u64, holds_count: bool, at: Duration) -> Peak {
-        let demand = self.recent_demands().max_by(|one, other| one.high.total_cmp(&other.high)).expect("a policy has a metric");
+    fn record_peak(
+        &mut self,
+        policy: &AutoscalePolicy,
+        count: u64,
+        holds_count: bool,
+        at: Duration,
+    ) -> Peak {
+        let demand = self
+            .recent_demands()
+            .max_by(|one, other| one.high.total_cmp(&other.high))
+            .expect("a policy has a metric");
         // A leader that was suspended for a whole window knows nothing about it.
-        let has_gap = self.peaks.back().is_none_or(|last| at.saturating_sub(last.until) > policy.down_after.max(6 * LONG_PERIOD));
-        let is_low = !holds_count && !has_gap && demand.high < count as f64 * (1.0 - policy.tolerance);
+        let has_gap = self.peaks.back().is_none_or(|last| {
+            at.saturating_sub(last.until) > policy.down_after.max(6 * LONG_PERIOD)
+        });
+        let is_low =
+            !holds_count && !has_gap && demand.high < count as f64 * (1.0 - policy.tolerance);
         let replicas = if is_low { round_up(demand.high).max(policy.min) } else { count };
-        self.peaks.retain(|peak| peak.replicas > replicas && at.saturating_sub(peak.until) < policy.down_after);
-        // The average passes through several counts when the load drops. The higher one stands for them, so that one step follows.
-        match self.peaks.back_mut().filter(|peak| at.saturating_sub(peak.since) < LONG_PERIOD.min(policy.down_after / 2)) {
+        self.peaks.retain(|peak| {
+            peak.replicas > replicas && at.saturating_sub(peak.until) < policy.down_after
+        });
+        // The average passes through several counts when the load drops. The higher one stands for
+        // them, so that one step follows.
+        match self
+            .peaks
+            .back_mut()
+            .filter(|peak| at.saturating_sub(peak.since) < LONG_PERIOD.min(policy.down_after / 2))
+        {
             Some(peak) => peak.until = at,
-            None => self.peaks.push_back(Peak { since: at, until: at, replicas, figures: demand.figures }),
+            None => self.peaks.push_back(Peak {
+                since: at,
+                until: at,
+                replicas,
+                figures: demand.figures,
+            }),
         }
         self.peaks[0]
     }
 
-    /// Returns the highest demand among the metrics that were above `ratio` times their target in each of the last periods.
+    /// Returns the highest demand among the metrics that were above `ratio` times their target in
+    /// each of the last periods.
     fn find_excess(&self, period: usize, ratio: f64) -> Option<Demand> {
         let excesses = self.series.iter().filter_map(|series| {
-            let mut periods: Vec<_> = series.get(..PERIODS * period)?.chunks(period).map(average).collect();
-            // Short bursts at the limit must not count double, because the added replicas would end them and be removed again.
+            let mut periods: Vec<_> =
+                series.get(..PERIODS * period)?.chunks(period).map(average).collect();
+            // Short bursts at the limit must not count double, because the added replicas would end
+            // them and be removed again.
             if periods.iter().all(|demand| demand.is_throttled) {
-                periods.iter_mut().for_each(|demand| demand.low = demand.low.max(self.count as f64 * THROTTLED_GROWTH));
+                periods.iter_mut().for_each(|demand| {
+                    demand.low = demand.low.max(self.count as f64 * THROTTLED_GROWTH)
+                });
             }
             periods.sort_by(|one, other| one.low.total_cmp(&other.low));
             (periods[0].low > self.count as f64 * ratio).then(|| periods[PERIODS / 2])
@@ -164,17 +221,34 @@ impl Autoscaler {
         excess: Option<Demand>,
         elapsed: Duration,
     ) -> Option<(Option<Obstacle>, String)> {
-        let unreported = self.recent_demands().find(|demand| demand.lacks_report && self.missing_samples > MISSING_SAMPLES_MAX);
+        let unreported = self
+            .recent_demands()
+            .find(|demand| demand.lacks_report && self.missing_samples > MISSING_SAMPLES_MAX);
         let is_above = |demand: Demand| demand.low > self.count as f64 * (1.0 + policy.tolerance);
         let message = match (excess.filter(|_| self.count >= policy.max), unreported) {
             (Some(excess), _) => {
-                return Some((Some(Obstacle::Max), format!("the load needs {} replicas, and max is {}", round_up(excess.low), policy.max)));
+                return Some((
+                    Some(Obstacle::Max),
+                    format!(
+                        "the load needs {} replicas, and max is {}",
+                        round_up(excess.low),
+                        policy.max
+                    ),
+                ));
             }
             (_, Some(Demand { figures, .. })) => {
                 let message = match (figures.metric, figures.usage) {
-                    (Metric::Requests, None) => "no proxy reports requests; `swarm update --proxy=on` starts the proxies".to_owned(),
-                    (Metric::Requests, Some(_)) => "the proxy of a node does not report, so the count does not decrease".to_owned(),
-                    (metric, _) => format!("a node does not report the {metric} usage of its tasks"),
+                    (Metric::Requests, None) => {
+                        "no proxy reports requests; `swarm update --proxy=on` starts the proxies"
+                            .to_owned()
+                    }
+                    (Metric::Requests, Some(_)) => {
+                        "the proxy of a node does not report, so the count does not decrease"
+                            .to_owned()
+                    }
+                    (metric, _) => {
+                        format!("a node does not report the {metric} usage of its tasks")
+                    }
                 };
                 return Some((Some(Obstacle::NoMetric), message));
             }

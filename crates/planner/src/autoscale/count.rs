@@ -11,7 +11,8 @@ use swarm_types::{
 /// Each write of the service carries its decisions. The oldest one beyond this number is dropped.
 const DECISIONS_MAX: usize = 5;
 
-/// Returns the service with the decided count. Its spec version stays, so that no client's update and no saved plan becomes outdated.
+/// Returns the service with the decided count. Its spec version stays, so that no client's update
+/// and no saved plan becomes outdated.
 #[must_use]
 pub fn scaled_service(service: &Service, decision: ScalingDecision) -> Service {
     let mut scaled = service.clone();
@@ -19,17 +20,26 @@ pub fn scaled_service(service: &Service, decision: ScalingDecision) -> Service {
     for stored in stable.into_iter().chain([&mut scaled.current]) {
         set_count(Arc::make_mut(&mut stored.spec), decision.to);
     }
-    scaled.scaling_decisions.drain(..service.scaling_decisions.len().saturating_sub(DECISIONS_MAX - 1));
+    scaled
+        .scaling_decisions
+        .drain(..service.scaling_decisions.len().saturating_sub(DECISIONS_MAX - 1));
     scaled.scaling_decisions.push(decision);
     scaled
 }
 
-/// Returns the count with which a client's spec is stored, or `None` if the spec is not autoscaled or stops the service.
+/// Returns the count with which a client's spec is stored, or `None` if the spec is not autoscaled
+/// or stops the service.
 #[must_use]
 pub fn autoscaled_count(spec: &ServiceSpec, stored: Option<&Service>) -> Option<u64> {
     let policy = AutoscalePolicy::of(spec)?;
     let requested = running_count(spec)?;
-    Some(stored.map(replicas).filter(|count| *count > 0).unwrap_or(requested).clamp(policy.min, policy.max))
+    Some(
+        stored
+            .map(replicas)
+            .filter(|count| *count > 0)
+            .unwrap_or(requested)
+            .clamp(policy.min, policy.max),
+    )
 }
 
 pub(crate) fn keep_count(mut spec: ServiceSpec, stored: Option<&Service>) -> ServiceSpec {
@@ -43,8 +53,9 @@ pub(crate) fn keep_count(mut spec: ServiceSpec, stored: Option<&Service>) -> Ser
 #[must_use]
 pub fn restored_count(previous: &ServiceSpec, service: &Service) -> Option<u64> {
     let current = &service.current.spec;
-    autoscaled_count(previous, Some(service))
-        .or_else(|| AutoscalePolicy::of(current).and(running_count(previous)).and(running_count(current)))
+    autoscaled_count(previous, Some(service)).or_else(|| {
+        AutoscalePolicy::of(current).and(running_count(previous)).and(running_count(current))
+    })
 }
 
 pub(crate) fn restore_count(mut previous: StoredSpec, service: &Service) -> StoredSpec {

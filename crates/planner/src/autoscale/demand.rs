@@ -62,18 +62,29 @@ pub(super) fn measure_demand(
     let slots = SlotUsage::of(state, service, policy.warmup, sample, now);
     let measure = |(&metric, &target)| {
         let figures = MetricFigures { metric, usage: None, target };
-        if metric == Metric::Requests { measure_requests(service, figures, sample) } else { slots.measure(service, policy, figures) }
+        if metric == Metric::Requests {
+            measure_requests(service, figures, sample)
+        } else {
+            slots.measure(service, policy, figures)
+        }
     };
     policy.targets.iter().map(measure).collect()
 }
 
 fn measure_requests(service: &Service, figures: MetricFigures, sample: &UsageSample) -> Demand {
     let count = replicas(service) as f64;
-    let total = sample.requests.as_ref().map(|rates| rates.get(&service.id).copied().unwrap_or(0.0));
+    let total =
+        sample.requests.as_ref().map(|rates| rates.get(&service.id).copied().unwrap_or(0.0));
     let low = total.unwrap_or(0.0) / figures.target;
     let lacks_report = total.is_none() || sample.silent_proxies > 0;
     let figures = MetricFigures { usage: total.map(|total| total / count), ..figures };
-    Demand { low, high: if lacks_report { low.max(count) } else { low }, figures, is_throttled: false, lacks_report }
+    Demand {
+        low,
+        high: if lacks_report { low.max(count) } else { low },
+        figures,
+        is_throttled: false,
+        lacks_report,
+    }
 }
 
 #[derive(Default)]
@@ -86,11 +97,21 @@ struct SlotUsage {
 }
 
 impl SlotUsage {
-    fn of(state: &State, service: &Service, warmup: Duration, sample: &UsageSample, now: Timestamp) -> Self {
+    fn of(
+        state: &State,
+        service: &Service,
+        warmup: Duration,
+        sample: &UsageSample,
+        now: Timestamp,
+    ) -> Self {
         let mut slots = Self::default();
-        for task in state.tasks_of_service(service.id).filter(|task| is_live(task) && !task.canary) {
+        for task in state.tasks_of_service(service.id).filter(|task| is_live(task) && !task.canary)
+        {
             slots.unschedulable.extend(is_unschedulable(task).then_some(task.slot));
-            let Some(node) = task.node_id.filter(|_| task.status.state == TaskState::Running) else { continue };
+            let Some(node) = task.node_id.filter(|_| task.status.state == TaskState::Running)
+            else {
+                continue;
+            };
             let since = task.running_since.unwrap_or(task.created_at);
             // A start in the far future precedes a backward step of the clock.
             let uptime = now.since(since).max(since.since(now));
@@ -109,22 +130,45 @@ impl SlotUsage {
         slots
     }
 
-    fn measure(&self, service: &Service, policy: &AutoscalePolicy, figures: MetricFigures) -> Demand {
+    fn measure(
+        &self,
+        service: &Service,
+        policy: &AutoscalePolicy,
+        figures: MetricFigures,
+    ) -> Demand {
         let count = replicas(service) as f64;
         if self.measured.is_empty() {
-            return Demand { high: count, figures, lacks_report: self.lacks_report, ..Demand::default() };
+            return Demand {
+                high: count,
+                figures,
+                lacks_report: self.lacks_report,
+                ..Demand::default()
+            };
         }
         let is_cpu = figures.metric == Metric::Cpu;
-        let limit = figures.metric.limit(&service.stable().unwrap_or(&service.current).spec).unwrap_or(f64::INFINITY);
-        let amounts = self.measured.values().map(|usage| if is_cpu { usage.cores } else { usage.memory_bytes }.min(limit));
+        let limit = figures
+            .metric
+            .limit(&service.stable().unwrap_or(&service.current).spec)
+            .unwrap_or(f64::INFINITY);
+        let amounts = self
+            .measured
+            .values()
+            .map(|usage| if is_cpu { usage.cores } else { usage.memory_bytes }.min(limit));
         let measured = self.measured.len() as f64;
         let usage = amounts.clone().sum::<f64>() / measured;
         let low: f64 = amounts.map(|amount| (amount / figures.target).min(TASK_DEMAND_MAX)).sum();
-        let is_throttled = is_cpu && usage >= (limit * THROTTLED_FRACTION).max(figures.target * (1.0 + policy.tolerance));
+        let is_throttled = is_cpu
+            && usage >= (limit * THROTTLED_FRACTION).max(figures.target * (1.0 + policy.tolerance));
         let unknown = (count - measured - self.unschedulable.len() as f64).max(0.0);
         let high = if is_throttled { low.max(count) } else { low + unknown };
         // The load of a missing slot may be what throttles the others.
         let is_throttled = is_throttled && measured == count && !service.is_updating();
-        Demand { low, high, figures: MetricFigures { usage: Some(usage), ..figures }, is_throttled, lacks_report: self.lacks_report }
+        Demand {
+            low,
+            high,
+            figures: MetricFigures { usage: Some(usage), ..figures },
+            is_throttled,
+            lacks_report: self.lacks_report,
+        }
     }
 }

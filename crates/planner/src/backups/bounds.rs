@@ -1,7 +1,8 @@
 //! Bounds the time of each kind of work on the data of a stack.
 //!
-//! A dump command prints one byte per minute. It never fails, and no connection is silent, so only the leader can end it. A backup of 2 TB
-//! takes as long, and must succeed. So the bounds ask for progress, and only the last one is a total time.
+//! A dump command prints one byte per minute. It never fails, and no connection is silent, so only
+//! the leader can end it. A backup of 2 TB takes as long, and must succeed. So the bounds ask for
+//! progress, and only the last one is a total time.
 
 use std::time::Duration;
 use swarm_types::schedule::format_duration;
@@ -9,7 +10,8 @@ use swarm_types::schedule::format_duration;
 const HOUR: Duration = Duration::from_secs(3600);
 /// Fewer bytes do not count as progress. Once per hour, this is 5 KB/s.
 const PROGRESS_BYTES_MIN: u64 = 16 << 20;
-/// Work is overdue after this fraction of the time that it may spend without progress: five minutes of an hour.
+/// Work is overdue after this fraction of the time that it may spend without progress: five minutes
+/// of an hour.
 const OVERDUE_DIVISOR: u32 = 12;
 
 /// A step of a backup, or one pass of a move or a restore.
@@ -37,7 +39,11 @@ struct TimeBounds {
 
 impl WorkKind {
     fn bounds(self) -> TimeBounds {
-        let hours = |start: u32, stall: u32, total: u32| TimeBounds { start: start * HOUR, stall: stall * HOUR, total: total * HOUR };
+        let hours = |start: u32, stall: u32, total: u32| TimeBounds {
+            start: start * HOUR,
+            stall: stall * HOUR,
+            total: total * HOUR,
+        };
 
         match self {
             // The node counts no byte while it makes the frozen copy.
@@ -49,7 +55,8 @@ impl WorkKind {
             Self::Verification => hours(6, 1, 72),
             // A prune counts no bytes.
             Self::Prune => hours(12, 12, 12),
-            // Unchanged and empty files add almost no bytes. A restore cannot continue where an earlier one has ended.
+            // Unchanged and empty files add almost no bytes. A restore cannot continue where an
+            // earlier one has ended.
             Self::Move | Self::Restore => hours(6, 6, 168),
         }
     }
@@ -93,7 +100,8 @@ impl ProgressWatch {
         Self { kind, counted_bytes: done_bytes, progressed_after: None }
     }
 
-    /// `elapsed` is the age of the work on a monotonic clock. `done_bytes` falls when the work starts again after an interruption.
+    /// `elapsed` is the age of the work on a monotonic clock. `done_bytes` falls when the work
+    /// starts again after an interruption.
     pub fn observe(&mut self, elapsed: Duration, done_bytes: u64) -> WorkVerdict {
         if done_bytes.abs_diff(self.counted_bytes) >= PROGRESS_BYTES_MIN {
             self.counted_bytes = done_bytes;
@@ -107,8 +115,10 @@ impl ProgressWatch {
         };
 
         let noun = self.kind.noun();
-        let describe_stall = |span| format!("the {noun} has made almost no progress for {}", format_duration(span));
-        let describe_age = |span| format!("the {noun} has not ended within {}", format_duration(span));
+        let describe_stall =
+            |span| format!("the {noun} has made almost no progress for {}", format_duration(span));
+        let describe_age =
+            |span| format!("the {noun} has not ended within {}", format_duration(span));
 
         if elapsed >= bounds.total {
             WorkVerdict::Exceeded(describe_age(bounds.total))
@@ -118,7 +128,11 @@ impl ProgressWatch {
             let stall = describe_stall(idle_max / OVERDUE_DIVISOR);
             WorkVerdict::Overdue(format!("{stall}, and fails after {}", format_duration(idle_max)))
         } else if elapsed >= bounds.total / 2 {
-            WorkVerdict::Overdue(format!("{}, and fails after {}", describe_age(bounds.total / 2), format_duration(bounds.total)))
+            WorkVerdict::Overdue(format!(
+                "{}, and fails after {}",
+                describe_age(bounds.total / 2),
+                format_duration(bounds.total)
+            ))
         } else {
             WorkVerdict::InTime
         }

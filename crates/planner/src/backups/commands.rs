@@ -10,11 +10,16 @@ use super::{
 };
 use crate::cron::{ScheduleError, calendar::Calendar};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
-use swarm_state::{BackupRun, BackupRunKind, BackupSettings, BackupSource, BackupSubject, Change, Key, Object, Requester, Service, State};
+use swarm_state::{
+    BackupRun, BackupRunKind, BackupSettings, BackupSource, BackupSubject, Change, Key, Object,
+    Requester, Service, State,
+};
 use swarm_types::{
     IdSource, ServiceSpec, Timestamp,
     backup::BackupTarget,
-    backup_policy::{DEFAULT_TIMEZONE, DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, dump_label},
+    backup_policy::{
+        DEFAULT_TIMEZONE, DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, dump_label,
+    },
     claims::declared_targets,
 };
 
@@ -25,67 +30,108 @@ const RUNS_PER_SOURCE_MAX: usize = 3;
 pub enum BackupError {
     #[error("backups are not enabled: run `swarm backup enable`")]
     Disabled,
-    #[error("invalid schedule {0:?} of backups: expected minute, hour, day, month and weekday, such as \"30 2 * * *\", or @daily")]
+    #[error(
+        "invalid schedule {0:?} of backups: expected minute, hour, day, month and weekday, such as \"30 2 * * *\", or @daily"
+    )]
     Schedule(String),
     #[error("unknown time zone {0:?}: expected a name such as Europe/Berlin")]
     Timezone(String),
     #[error("the label {label} names {target}, which is not the target of a mount")]
     UnknownMount { label: &'static str, target: String },
-    #[error("{0} has backups that this cluster does not know: bring them back with `swarm restore`, or choose another path")]
+    #[error(
+        "{0} has backups that this cluster does not know: bring them back with `swarm restore`, or choose another path"
+    )]
     ForeignTarget(String),
     #[error("no data that the backups cover matches the request: see `swarm backup ls`")]
     NoSource,
     #[error("there is no backup to verify: see `swarm backup ls`")]
     NoSnapshot,
-    #[error("{RUNS_PER_SOURCE_MAX} runs are already active for this data: wait until one has ended")]
+    #[error(
+        "{RUNS_PER_SOURCE_MAX} runs are already active for this data: wait until one has ended"
+    )]
     Busy,
-    #[error("{name} has so many snapshots that its next backup must wait until {until}; an admin of the cluster can start one now")]
+    #[error(
+        "{name} has so many snapshots that its next backup must wait until {until}; an admin of the cluster can start one now"
+    )]
     Paused { name: String, until: Timestamp },
 }
 
-/// Sets the version and `enabled_at` itself. `state_snapshots` are the ids that the repository of the state lists in the new target.
+/// Sets the version and `enabled_at` itself. `state_snapshots` are the ids that the repository of
+/// the state lists in the new target.
 ///
-/// They tell a copied bucket, whose records stay valid, from an empty one. They also keep a new cluster from hiding the backups of a lost one.
-pub fn enable(state: &State, mut settings: BackupSettings, state_snapshots: &[String], now: Timestamp) -> Result<Vec<Change>, BackupError> {
+/// They tell a copied bucket, whose records stay valid, from an empty one. They also keep a new
+/// cluster from hiding the backups of a lost one.
+pub fn enable(
+    state: &State,
+    mut settings: BackupSettings,
+    state_snapshots: &[String],
+    now: Timestamp,
+) -> Result<Vec<Change>, BackupError> {
     check_schedule(&settings.schedule, &settings.timezone)?;
     let backups = state.backups();
     let address = |of: &BackupSettings| (of.target.restic_url(""), of.key.clone());
     let is_same_address = backups.settings().is_some_and(|old| address(old) == address(&settings));
-    let recorded = Vec::from_iter(backups.sources().filter(|it| it.subject == BackupSubject::State).flat_map(|it| &it.snapshots));
+    let recorded = Vec::from_iter(
+        backups
+            .sources()
+            .filter(|it| it.subject == BackupSubject::State)
+            .flat_map(|it| &it.snapshots),
+    );
     let continues = recorded.iter().any(|snapshot| state_snapshots.contains(&snapshot.id))
         || is_same_address && (recorded.is_empty() || !state_snapshots.is_empty());
     if !continues && !state_snapshots.is_empty() {
         return Err(BackupError::ForeignTarget(settings.target.url));
     }
     // A changed schedule counts from now, so that it starts no run for a time that has passed.
-    let unchanged = backups.settings().filter(|old| continues && old.schedule == settings.schedule && old.timezone == settings.timezone);
+    let unchanged = backups.settings().filter(|old| {
+        continues && old.schedule == settings.schedule && old.timezone == settings.timezone
+    });
     settings.enabled_at = unchanged.and_then(|old| old.enabled_at).or(Some(now));
     settings.version = state.version(Key::BackupSettings).unwrap_or_default();
     let mut changes = vec![put_settings(settings)];
     if !continues || !is_same_address {
         changes.extend(cancel_runs(state, "the target of the backups was changed", now));
     }
-    changes.extend(backups.sources().filter(|_| !continues).map(|source| Change::delete(&Object::BackupSource(Arc::clone(source)))));
+    changes.extend(
+        backups
+            .sources()
+            .filter(|_| !continues)
+            .map(|source| Change::delete(&Object::BackupSource(Arc::clone(source)))),
+    );
     Ok(changes)
 }
 
 /// Keeps the target and all records, so that restores still work.
 pub fn disable(state: &State, now: Timestamp) -> Result<Vec<Change>, BackupError> {
     let settings = state.backups().settings().ok_or(BackupError::Disabled)?;
-    let mut changes = vec![put_settings(BackupSettings { enabled_at: None, ..(**settings).clone() })];
+    let mut changes =
+        vec![put_settings(BackupSettings { enabled_at: None, ..(**settings).clone() })];
     changes.extend(cancel_runs(state, "backups were disabled", now));
     Ok(changes)
 }
 
-/// Prepares a state that was read from `target`. It still shows the run that saved it. The schedules count from now.
+/// Prepares a state that was read from `target`. It still shows the run that saved it. The
+/// schedules count from now.
 #[must_use]
 pub fn plan_after_restore(state: &State, target: BackupTarget, now: Timestamp) -> Vec<Change> {
-    let settings = state.backups().settings().map(|old| BackupSettings { target, enabled_at: Some(now), ..(**old).clone() });
-    let runs = state.backups().active_runs().map(|run| Change::delete(&Object::BackupRun(Arc::clone(run))));
+    let settings = state.backups().settings().map(|old| BackupSettings {
+        target,
+        enabled_at: Some(now),
+        ..(**old).clone()
+    });
+    let runs = state
+        .backups()
+        .active_runs()
+        .map(|run| Change::delete(&Object::BackupRun(Arc::clone(run))));
     // A saved state cannot contain the success of its own backup.
-    let own_source = state.backups().sources().find(|source| source.subject == BackupSubject::State);
-    let failed = own_source.filter(|source| source.last_backup.as_ref().is_some_and(|attempt| attempt.failure.is_some()));
-    let cleared = failed.map(|old| Object::BackupSource(Arc::new(BackupSource { last_backup: None, ..(**old).clone() })));
+    let own_source =
+        state.backups().sources().find(|source| source.subject == BackupSubject::State);
+    let failed = own_source.filter(|source| {
+        source.last_backup.as_ref().is_some_and(|attempt| attempt.failure.is_some())
+    });
+    let cleared = failed.map(|old| {
+        Object::BackupSource(Arc::new(BackupSource { last_backup: None, ..(**old).clone() }))
+    });
     runs.chain(settings.map(put_settings)).chain(cleared.map(Change::update)).collect()
 }
 
@@ -93,9 +139,11 @@ fn put_settings(settings: BackupSettings) -> Change {
     Change::update(Object::BackupSettings(Arc::new(settings)))
 }
 
-/// Starts a run of the selected sources. A backup also has the other data of their tasks, the images and the state.
+/// Starts a run of the selected sources. A backup also has the other data of their tasks, the
+/// images and the state.
 ///
-/// Unless an admin of the cluster asks, it fails for a source that must pause, and leaves a pausing state to a later run.
+/// Unless an admin of the cluster asks, it fails for a source that must pause, and leaves a pausing
+/// state to a later run.
 pub fn request_run(
     state: &State,
     kind: BackupRunKind,
@@ -113,34 +161,46 @@ pub fn request_run(
     if is_backup {
         sources.reconcile(&coverage, now, ids);
     }
-    let is_eligible = |source: &BackupSource| if is_backup { !source.is_retired } else { !source.snapshots.is_empty() };
-    let chosen = BTreeSet::from_iter(sources.all.values().filter(|it| is_eligible(it) && selects(it)).map(|it| it.id));
+    let is_eligible = |source: &BackupSource| {
+        if is_backup { !source.is_retired } else { !source.snapshots.is_empty() }
+    };
+    let chosen = BTreeSet::from_iter(
+        sources.all.values().filter(|it| is_eligible(it) && selects(it)).map(|it| it.id),
+    );
     let runs_of = |id| {
-        let own = state.backups().active_runs().filter(|run| run.kind == kind && run.results.contains_key(id));
+        let own = state
+            .backups()
+            .active_runs()
+            .filter(|run| run.kind == kind && run.results.contains_key(id));
         own.filter(|run| !waits_for_other_stack(state, run, &sources.all[id])).count()
     };
     match chosen.iter().map(runs_of).min() {
-        None => return Err(if is_backup { BackupError::NoSource } else { BackupError::NoSnapshot }),
+        None => {
+            return Err(if is_backup { BackupError::NoSource } else { BackupError::NoSnapshot });
+        }
         Some(RUNS_PER_SOURCE_MAX..) => return Err(BackupError::Busy),
         Some(_) => {}
     }
 
     let is_paced = is_backup && requester != Requester::Cluster;
-    let throttle = if is_paced { Throttle::find(&sources.all, &coverage, now) } else { Throttle::default() };
+    let throttle =
+        if is_paced { Throttle::find(&sources.all, &coverage, now) } else { Throttle::default() };
     for id in &chosen {
         if let Some(until) = throttle.end_of(*id) {
             return Err(BackupError::Paused { name: sources.all[id].name().to_owned(), until });
         }
     }
 
-    let members = if is_backup { with_companions(&sources, &coverage, &chosen, &throttle) } else { chosen };
+    let members =
+        if is_backup { with_companions(&sources, &coverage, &chosen, &throttle) } else { chosen };
     let run = BackupRun { requester, ..new_run(kind, members, now, ids) };
     let changes = [put_run(run.clone())].into_iter().chain(sources.changes()).collect();
     Ok((run, changes))
 }
 
-/// Returns all snapshots to the present retention: those from before a loss of data, and those of a label that kept more. They expire with
-/// the next backup. The client must be an admin of the cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
+/// Returns all snapshots to the present retention: those from before a loss of data, and those of a
+/// label that kept more. They expire with the next backup. The client must be an admin of the
+/// cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
 #[must_use]
 pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) -> Vec<Change> {
     let Some(settings) = state.backups().settings() else { return Vec::new() };
@@ -159,12 +219,19 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
     sources.changes()
 }
 
-/// Drops the records of the retired sources that have failed their verification, because no backup can repair them.
+/// Drops the records of the retired sources that have failed their verification, because no backup
+/// can repair them.
 ///
-/// It ignores the minimum age, and takes the bytes out of the stack's share. So the client must be an admin of the cluster.
+/// It ignores the minimum age, and takes the bytes out of the stack's share. So the client must be
+/// an admin of the cluster.
 #[must_use]
-pub fn forget_damaged_sources(state: &State, selects: &dyn Fn(&BackupSource) -> bool) -> Vec<Change> {
-    let is_damaged = |source: &BackupSource| source.last_verification.as_ref().is_some_and(|attempt| attempt.failure.is_some());
+pub fn forget_damaged_sources(
+    state: &State,
+    selects: &dyn Fn(&BackupSource) -> bool,
+) -> Vec<Change> {
+    let is_damaged = |source: &BackupSource| {
+        source.last_verification.as_ref().is_some_and(|attempt| attempt.failure.is_some())
+    };
 
     let mut sources = SourceDrafts::new(state);
     sources.all.retain(|_, source| !(source.is_retired && is_damaged(source) && selects(source)));
@@ -172,9 +239,16 @@ pub fn forget_damaged_sources(state: &State, selects: &dyn Fn(&BackupSource) -> 
 }
 
 /// Accepts the labels that `existing` already has, so that every stored service can be scaled.
-pub fn check_backup_spec(spec: &ServiceSpec, existing: Option<&Service>) -> Result<(), BackupError> {
+pub fn check_backup_spec(
+    spec: &ServiceSpec,
+    existing: Option<&Service>,
+) -> Result<(), BackupError> {
     let labels = &spec.labels;
-    let new_value = |label: &str| labels.get(label).filter(|value| existing.is_none_or(|old| !old.has_stored_label(label, value)));
+    let new_value = |label: &str| {
+        labels
+            .get(label)
+            .filter(|value| existing.is_none_or(|old| !old.has_stored_label(label, value)))
+    };
     if let Some(schedule) = new_value(SCHEDULE_LABEL) {
         // Each run saves the state, so a label must not start one per second.
         if schedule.split_whitespace().count() > 5 {
@@ -182,9 +256,13 @@ pub fn check_backup_spec(spec: &ServiceSpec, existing: Option<&Service>) -> Resu
         }
         check_schedule(schedule, DEFAULT_TIMEZONE)?;
     }
-    let listed = [EXCLUDE_LABEL, INCLUDE_LABEL].into_iter().flat_map(|label| declared_targets(labels, label).map(move |it| (label, it)));
-    for (label, target) in listed.chain(dump_label(labels).map(|(target, _)| (DUMP_LABEL, target))) {
-        let mut mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let listed = [EXCLUDE_LABEL, INCLUDE_LABEL]
+        .into_iter()
+        .flat_map(|label| declared_targets(labels, label).map(move |it| (label, it)));
+    for (label, target) in listed.chain(dump_label(labels).map(|(target, _)| (DUMP_LABEL, target)))
+    {
+        let mut mounts =
+            spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
         if new_value(label).is_some() && !mounts.any(|mount| Path::new(&mount.target) == target) {
             return Err(BackupError::UnknownMount { label, target: target.display().to_string() });
         }

@@ -1,4 +1,5 @@
-//! Lists the data of all services, and decides from their labels which of it gets a backup, and how.
+//! Lists the data of all services, and decides from their labels which of it gets a backup, and
+//! how.
 
 use super::pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause};
 use crate::predicates::{is_desired, may_run_tasks};
@@ -13,7 +14,10 @@ use swarm_types::{
     Labels, Mount, NodeId, SpecId, TaskId, TaskState,
     access::stack_of,
     backup_policy::{EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, Retention, dump_label},
-    claims::{CopyCondition, DISPOSABLE_LABEL, DataClaim, SHARED_LABEL, Storage, declared_targets, is_bind_path},
+    claims::{
+        CopyCondition, DISPOSABLE_LABEL, DataClaim, SHARED_LABEL, Storage, declared_targets,
+        is_bind_path,
+    },
     volumes::{expand_source, resolve_name},
 };
 
@@ -52,7 +56,8 @@ pub struct DumpCommand {
 }
 
 impl DumpCommand {
-    /// Whether the task has started with this command in its labels, or is what the spec with the command would start.
+    /// Whether the task has started with this command in its labels, or is what the spec with the
+    /// command would start.
     #[must_use]
     pub fn is_meant_for_task(&self, state: &State) -> bool {
         let Some(task) = state.task(self.task) else { return false };
@@ -118,10 +123,19 @@ impl Coverage {
         let mut uncovered = Vec::new();
         let mut wanted = Vec::new();
         for ((name, node), mut uses) in find_uses(state) {
-            // A writer names the stack and runs the dump. The task's id only makes the order the same on all managers.
-            uses.sort_by_key(|used| (used.is_reader, used.user.service.id, used.has_old_task(), used.user.task.map(|task| task.id)));
+            // A writer names the stack and runs the dump. The task's id only makes the order the
+            // same on all managers.
+            uses.sort_by_key(|used| {
+                (
+                    used.is_reader,
+                    used.user.service.id,
+                    used.has_old_task(),
+                    used.user.task.map(|task| task.id),
+                )
+            });
             match common_gap(&uses) {
-                Some(gap) => uncovered.push(UncoveredData { location: locate(state, name, node, &uses), gap }),
+                Some(gap) => uncovered
+                    .push(UncoveredData { location: locate(state, name, node, &uses), gap }),
                 None => {
                     uses.retain(|used| used.gap.is_none());
                     wanted.push((name, node, uses));
@@ -134,7 +148,9 @@ impl Coverage {
         for (name, node, uses) in &wanted {
             let claims = DataClaims::new(name, uses.iter().map(|used| used.claim(state)).collect());
             let joining = uses.iter().filter(|used| claims.joins_task(&used.claim(state)));
-            groups.add(joining.map(|used| (used.user.owner(state).current.spec.name.as_str(), used.user.slot, *node)));
+            groups.add(joining.map(|used| {
+                (used.user.owner(state).current.spec.name.as_str(), used.user.slot, *node)
+            }));
             all_claims.push(claims);
         }
 
@@ -142,7 +158,9 @@ impl Coverage {
         for (index, claims) in all_claims.iter().enumerate() {
             members.entry(groups.root(index)).or_default().push(claims);
         }
-        let pauses = BTreeMap::from_iter(members.iter().map(|(group, claims)| (*group, agree_on_pause(claims))));
+        let pauses = BTreeMap::from_iter(
+            members.iter().map(|(group, claims)| (*group, agree_on_pause(claims))),
+        );
 
         let mut covered = Vec::new();
         for (index, (name, node, uses)) in wanted.iter().enumerate() {
@@ -150,13 +168,22 @@ impl Coverage {
             let group = groups.root(index);
             let (pause, freeze_limit) = pauses[&group].clone();
 
-            // The stack that owns a source starts its backups, so it must be one of those that decide.
-            let deciding = Vec::from_iter(uses.iter().copied().filter(|used| claims.heeds(&used.claim(state))));
+            // The stack that owns a source starts its backups, so it must be one of those that
+            // decide.
+            let deciding = Vec::from_iter(
+                uses.iter().copied().filter(|used| claims.heeds(&used.claim(state))),
+            );
             let stack = owning_stack(state, name, &deciding);
-            let retentions = label_values(uses, &stack, KEEP_LABEL).into_iter().map(|value| value?.parse().ok()).collect();
+            let retentions = label_values(uses, &stack, KEEP_LABEL)
+                .into_iter()
+                .map(|value| value?.parse().ok())
+                .collect();
 
             // A dump replaces the files in the backup of every stack that writes them.
-            let dump = uses.iter().filter(|used| claims.speaks_for_all_writers(&used.claim(state))).find_map(|used| used.dump(state));
+            let dump = uses
+                .iter()
+                .filter(|used| claims.speaks_for_all_writers(&used.claim(state)))
+                .find_map(|used| used.dump(state));
 
             covered.push(CoveredData {
                 location: DataLocation { stack, ..locate(state, name.clone(), *node, uses) },
@@ -177,7 +204,12 @@ impl Coverage {
     #[must_use]
     pub fn data_of(&self, source: &BackupSource) -> Option<&CoveredData> {
         let own = source.location().filter(|_| !source.is_retired)?;
-        let index = self.covered.binary_search_by_key(&(&own.name, own.node), |data| (&data.location.name, data.location.node)).ok()?;
+        let index = self
+            .covered
+            .binary_search_by_key(&(&own.name, own.node), |data| {
+                (&data.location.name, data.location.node)
+            })
+            .ok()?;
         Some(&self.covered[index]).filter(|data| data.stacks.contains(&own.stack))
     }
 }
@@ -200,52 +232,84 @@ struct DataUse<'a> {
     gap: Option<CoverageGap>,
 }
 
-/// A copy exists if its record says so. Some have no record, such as those of global services. Those exist once a task has run.
+/// A copy exists if its record says so. Some have no record, such as those of global services.
+/// Those exist once a task has run.
 fn find_uses(state: &State) -> BTreeMap<(String, NodeId), Vec<DataUse<'_>>> {
     let mut uses = BTreeMap::<_, Vec<_>>::new();
     for volume in state.volumes().iter() {
-        for (node, copy) in volume.current_copies().filter(|(_, copy)| copy.state == CopyState::InUse) {
+        for (node, copy) in
+            volume.current_copies().filter(|(_, copy)| copy.state == CopyState::InUse)
+        {
             let mut slots = copy.slots.clone();
-            copy.left_by.iter().for_each(|left| slots.entry(left.service.clone()).or_default().extend(left.slot));
+            copy.left_by
+                .iter()
+                .for_each(|left| slots.entry(left.service.clone()).or_default().extend(left.slot));
             let listed = listed_uses(state, &volume.name, node, &slots);
-            if !listed.is_empty() || !is_bind_path(&volume.name) && !matches!(copy.condition, CopyCondition::Empty | CopyCondition::Lost) {
+            if !listed.is_empty()
+                || !is_bind_path(&volume.name)
+                    && !matches!(copy.condition, CopyCondition::Empty | CopyCondition::Lost)
+            {
                 uses.insert((volume.name.clone(), node), listed);
             }
         }
     }
-    for DataLocation { name, node, slots, .. } in state.backups().sources().filter(|it| !it.is_retired).filter_map(|it| it.location()) {
+    for DataLocation { name, node, slots, .. } in
+        state.backups().sources().filter(|it| !it.is_retired).filter_map(|it| it.location())
+    {
         let is_absent = state.node(*node).is_some_and(|node| !may_run_tasks(Some(node)));
         for listed in listed_uses(state, name, *node, slots) {
-            let is_own = |task: &Task| task.service_id == Some(listed.user.service.id) && is_desired(task);
+            let is_own =
+                |task: &Task| task.service_id == Some(listed.user.service.id) && is_desired(task);
             let is_global = listed.user.owner(state).current.spec.mode.is_global();
             if is_global && (is_absent || state.tasks_of_node(*node).any(|task| is_own(task))) {
                 uses.entry((name.clone(), *node)).or_default().push(listed);
             }
         }
     }
-    let has_run = |task: &Task| task.status.state == TaskState::Running || task.status.state == TaskState::Complete && task.slot == 0;
+    let has_run = |task: &Task| {
+        task.status.state == TaskState::Running
+            || task.status.state == TaskState::Complete && task.slot == 0
+    };
     for task in state.tasks().filter(|task| has_run(task) && is_desired(task)) {
-        let Some((service, node)) = task.service_id.and_then(|id| state.service(id)).zip(task.node_id) else { continue };
+        let Some((service, node)) =
+            task.service_id.and_then(|id| state.service(id)).zip(task.node_id)
+        else {
+            continue;
+        };
         let user = DataUser { service, slot: task.slot, node, task: Some(task) };
         let mut own = user.uses(state, task.spec);
-        if crate::volumes::mounts::has_anonymous_data(state, task) && own.iter().all(|(_, it)| it.gap != Some(CoverageGap::Anonymous)) {
-            let of_image = DataUse { user, target: "", is_reader: false, gap: Some(CoverageGap::Anonymous) };
+        if crate::volumes::mounts::has_anonymous_data(state, task)
+            && own.iter().all(|(_, it)| it.gap != Some(CoverageGap::Anonymous))
+        {
+            let of_image =
+                DataUse { user, target: "", is_reader: false, gap: Some(CoverageGap::Anonymous) };
             own.push((format!("{}:VOLUME", service.current.spec.name), of_image));
         }
         own.into_iter().for_each(|(name, it)| uses.entry((name, node)).or_default().push(it));
     }
-    uses.retain(|(name, node), _| state.volumes().named(name).and_then(|volume| volume.state_on(*node)) != Some(CopyState::Kept));
+    uses.retain(|(name, node), _| {
+        state.volumes().named(name).and_then(|volume| volume.state_on(*node))
+            != Some(CopyState::Kept)
+    });
     uses
 }
 
-fn listed_uses<'a>(state: &'a State, name: &str, node: NodeId, slots: &BTreeMap<String, BTreeSet<u64>>) -> Vec<DataUse<'a>> {
+fn listed_uses<'a>(
+    state: &'a State,
+    name: &str,
+    node: NodeId,
+    slots: &BTreeMap<String, BTreeSet<u64>>,
+) -> Vec<DataUse<'a>> {
     let mut uses = Vec::new();
-    for (owner, numbers) in slots.iter().filter_map(|(service, numbers)| Some((state.service_named(service)?, numbers))) {
+    for (owner, numbers) in
+        slots.iter().filter_map(|(service, numbers)| Some((state.service_named(service)?, numbers)))
+    {
         let implied = numbers.is_empty().then_some(u64::from(!owner.current.spec.mode.is_global()));
         for service in state.sidecars_of(&owner.current.spec).chain([owner]) {
             for slot in numbers.iter().copied().chain(implied) {
                 let user = DataUser { service, slot, node, task: None };
-                let all = service.active_specs().flat_map(|stored| user.uses(state, stored.template));
+                let all =
+                    service.active_specs().flat_map(|stored| user.uses(state, stored.template));
                 uses.extend(all.filter(|(own, _)| own == name).map(|(_, it)| it));
             }
         }
@@ -256,7 +320,11 @@ fn listed_uses<'a>(state: &'a State, name: &str, node: NodeId, slots: &BTreeMap<
 impl<'a> DataUser<'a> {
     fn uses(self, state: &'a State, template: SpecId) -> Vec<(String, DataUse<'a>)> {
         let container = state.spec(template).and_then(|spec| spec.template.container_spec.as_ref());
-        container.into_iter().flat_map(|container| &container.mounts).filter_map(|mount| self.classify(state, mount)).collect()
+        container
+            .into_iter()
+            .flat_map(|container| &container.mounts)
+            .filter_map(|mount| self.classify(state, mount))
+            .collect()
     }
 
     fn classify(self, state: &State, mount: &'a Mount) -> Option<(String, DataUse<'a>)> {
@@ -266,9 +334,12 @@ impl<'a> DataUser<'a> {
         let name = expand_source(source, |field| match field {
             ".Node.ID" => Some(self.node.to_string()),
             ".Node.Hostname" => Some(state.hostname(self.node)),
-            _ => resolve_name(&format!("{{{{{field}}}}}"), Some(self.service.id), service, self.slot),
+            _ => {
+                resolve_name(&format!("{{{{{field}}}}}"), Some(self.service.id), service, self.slot)
+            }
         });
-        let copy = name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));
+        let copy =
+            name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));
         let has = |label| declares(self.labels(), label, mount);
         let gap = match storage {
             _ if has(EXCLUDE_LABEL) => Some(CoverageGap::Excluded),
@@ -277,12 +348,18 @@ impl<'a> DataUser<'a> {
             Storage::Network => Some(CoverageGap::Network),
             Storage::Anonymous => Some(CoverageGap::Anonymous),
             _ if name.is_none() => Some(CoverageGap::Template),
-            _ if copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt) => Some(CoverageGap::Network),
+            _ if copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt) => {
+                Some(CoverageGap::Network)
+            }
             _ if has(INCLUDE_LABEL) => None,
             Storage::Bind => Some(CoverageGap::Bind),
             _ => has(SHARED_LABEL).then_some(CoverageGap::Shared),
         };
-        let name = if source.is_empty() { format!("{service}:{}", mount.target) } else { name.unwrap_or_else(|| source.to_owned()) };
+        let name = if source.is_empty() {
+            format!("{service}:{}", mount.target)
+        } else {
+            name.unwrap_or_else(|| source.to_owned())
+        };
         Some((name, DataUse { user: self, target: &mount.target, is_reader: mount.read_only, gap }))
     }
 
@@ -302,18 +379,29 @@ impl<'a> DataUser<'a> {
 impl<'a> DataUse<'a> {
     /// A reader must not decide what the backup of a writer's data contains.
     fn dump(&self, state: &State) -> Option<DumpCommand> {
-        let (_, command) = dump_label(self.user.labels()).filter(|(target, _)| *target == Path::new(self.target) && !self.is_reader)?;
+        let (_, command) = dump_label(self.user.labels())
+            .filter(|(target, _)| *target == Path::new(self.target) && !self.is_reader)?;
         let task = self.user.task.filter(|task| task.status.state == TaskState::Running)?;
-        let dump = DumpCommand { task: task.id, command: command.to_owned(), author: SpecAuthor::of(state, &self.user.service.current) };
+        let dump = DumpCommand {
+            task: task.id,
+            command: command.to_owned(),
+            author: SpecAuthor::of(state, &self.user.service.current),
+        };
 
-        // `stack reset` makes a deployer's label the admin's, and leaves no grants by which to judge an old task.
+        // `stack reset` makes a deployer's label the admin's, and leaves no grants by which to
+        // judge an old task.
         let is_restricted = state.access().restriction(self.user.labels()).is_some();
         if is_restricted || dump.is_meant_for_task(state) { Some(dump) } else { None }
     }
 
     fn claim(&self, state: &State) -> BackupClaim<'a> {
         let author = SpecAuthor::of(state, &self.user.service.current);
-        BackupClaim { author, stack: self.user.stack(), labels: self.user.labels(), is_reader: self.is_reader }
+        BackupClaim {
+            author,
+            stack: self.user.stack(),
+            labels: self.user.labels(),
+            is_reader: self.is_reader,
+        }
     }
 
     /// Whether the task runs another template than the current one of its service.
@@ -324,16 +412,34 @@ impl<'a> DataUse<'a> {
 
 /// One user that wants a backup suffices. A reader does not overrule the labels of all writers.
 fn common_gap(uses: &[DataUse<'_>]) -> Option<CoverageGap> {
-    let least = |has_readers: bool| uses.iter().filter(|it| has_readers || !it.is_reader).map(|it| it.gap).min();
-    least(false).filter(|gap| *gap != Some(CoverageGap::Bind)).or_else(|| least(true)).unwrap_or(Some(CoverageGap::Unused))
+    let least = |has_readers: bool| {
+        uses.iter().filter(|it| has_readers || !it.is_reader).map(|it| it.gap).min()
+    };
+    least(false)
+        .filter(|gap| *gap != Some(CoverageGap::Bind))
+        .or_else(|| least(true))
+        .unwrap_or(Some(CoverageGap::Unused))
 }
 
-/// A label speaks for its stack, so a stack without one adds `None`. A reader outside the stack `owner` must not spend its share.
-fn label_values<'a>(uses: &[DataUse<'a>], owner: &str, label: &str) -> BTreeSet<Option<&'a String>> {
-    let users = Vec::from_iter(uses.iter().filter(|data| !data.is_reader || data.user.stack() == owner).map(|data| data.user));
+/// A label speaks for its stack, so a stack without one adds `None`. A reader outside the stack
+/// `owner` must not spend its share.
+fn label_values<'a>(
+    uses: &[DataUse<'a>],
+    owner: &str,
+    label: &str,
+) -> BTreeSet<Option<&'a String>> {
+    let users = Vec::from_iter(
+        uses.iter()
+            .filter(|data| !data.is_reader || data.user.stack() == owner)
+            .map(|data| data.user),
+    );
 
-    let labelled = BTreeSet::from_iter(users.iter().filter(|user| user.labels().contains_key(label)).map(|user| user.stack()));
-    let deciding = users.iter().filter(|user| user.labels().contains_key(label) || !labelled.contains(user.stack()));
+    let labelled = BTreeSet::from_iter(
+        users.iter().filter(|user| user.labels().contains_key(label)).map(|user| user.stack()),
+    );
+    let deciding = users
+        .iter()
+        .filter(|user| user.labels().contains_key(label) || !labelled.contains(user.stack()));
     deciding.map(|user| user.labels().get(label)).collect()
 }
 
@@ -343,10 +449,12 @@ fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> Da
     let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
     for DataUse { user, .. } in uses {
         let spec = &user.owner(state).current.spec;
-        let lasts = user.slot > 0 && !spec.mode.is_job() && user.task.is_none_or(|task| !task.canary);
+        let lasts =
+            user.slot > 0 && !spec.mode.is_job() && user.task.is_none_or(|task| !task.canary);
         slots.entry(spec.name.clone()).or_default().extend(lasts.then_some(user.slot));
     }
-    let copy = volume.and_then(|volume| volume.copies.get(&node)).filter(|_| state.node(node).is_none());
+    let copy =
+        volume.and_then(|volume| volume.copies.get(&node)).filter(|_| state.node(node).is_none());
     let hostname = copy.map_or_else(|| state.hostname(node), |copy| copy.hostname.clone());
     DataLocation { name, stack, node, hostname, slots }
 }

@@ -1,11 +1,13 @@
-//! Gives each snapshot the date until which it stays. This module alone decides what a stack can do to the retention.
+//! Gives each snapshot the date until which it stays. This module alone decides what a stack can do
+//! to the retention.
 //!
-//! The cluster keeps `last=7` of its nightly backups, so the snapshot of Monday gets the next Monday as its date. On Tuesday a stolen token
-//! of the stack removes a label, empties the volume and starts 50 runs. The date stays. The 50 snapshots take no place in the retention,
-//! because the schedule did not ask for them. They leave with the snapshot of Tuesday.
+//! The cluster keeps `last=7` of its nightly backups, so the snapshot of Monday gets the next
+//! Monday as its date. On Tuesday a stolen token of the stack removes a label, empties the volume
+//! and starts 50 runs. The date stays. The 50 snapshots take no place in the retention, because the
+//! schedule did not ask for them. They leave with the snapshot of Tuesday.
 //!
-//! Invariant: a date only advances. The exceptions are a stack with the grant [`RETENTION_GRANT`], `swarm backup accept`, and a lower
-//! retention of the cluster.
+//! Invariant: a date only advances. The exceptions are a stack with the grant [`RETENTION_GRANT`],
+//! `swarm backup accept`, and a lower retention of the cluster.
 
 use super::{coverage::CoveredData, schedule::SourceSchedule};
 use crate::cron::calendar::find_zone;
@@ -23,15 +25,20 @@ const NEVER: Timestamp = Timestamp::from_nanos(i64::MAX);
 /// Whether the stack has the grant with which its labels and runs push out snapshots at once.
 #[must_use]
 pub fn may_shorten_retention(state: &State, stack: &str) -> bool {
-    state.access().policy(stack).is_some_and(|policy| policy.grants.has(GrantKind::Field, RETENTION_GRANT))
+    state
+        .access()
+        .policy(stack)
+        .is_some_and(|policy| policy.grants.has(GrantKind::Field, RETENTION_GRANT))
 }
 
 /// What the labels of the services may do to the retention of their data.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LabelAuthority {
-    /// A deployer may have written them, so the retention and the schedule of the cluster apply as well.
+    /// A deployer may have written them, so the retention and the schedule of the cluster apply as
+    /// well.
     Extend,
-    /// Only the admins of the cluster write them. An operator can still start runs, so the dates hold.
+    /// Only the admins of the cluster write them. An operator can still start runs, so the dates
+    /// hold.
     Replace,
     /// All stacks that use the data have the grant.
     Shorten,
@@ -42,8 +49,10 @@ impl LabelAuthority {
         // The state, the images and retired data have no labels.
         let Some(data) = data else { return Self::Replace };
 
-        let is_restricted = |stack: &str| state.access().policy(stack).is_some_and(|policy| policy.restricted);
-        let mut without_grant = data.stacks.iter().filter(|stack| !may_shorten_retention(state, stack)).peekable();
+        let is_restricted =
+            |stack: &str| state.access().policy(stack).is_some_and(|policy| policy.restricted);
+        let mut without_grant =
+            data.stacks.iter().filter(|stack| !may_shorten_retention(state, stack)).peekable();
 
         if without_grant.peek().is_none() {
             Self::Shorten
@@ -55,29 +64,47 @@ impl LabelAuthority {
     }
 }
 
-/// Whether the source has snapshots from release 0.2.0, or from before a change of the cluster's retention.
+/// Whether the source has snapshots from release 0.2.0, or from before a change of the cluster's
+/// retention.
 pub(super) fn has_outdated_dates(settings: &BackupSettings, source: &BackupSource) -> bool {
     !source.snapshots.is_empty() && source.dated_under != Some(settings.retention)
 }
 
-/// Moves each date to the backup at which the present retention would drop the snapshot, if from now on only the schedule ran.
-pub(super) fn update_dates(state: &State, settings: &BackupSettings, data: Option<&CoveredData>, source: &mut BackupSource) {
+/// Moves each date to the backup at which the present retention would drop the snapshot, if from
+/// now on only the schedule ran.
+pub(super) fn update_dates(
+    state: &State,
+    settings: &BackupSettings,
+    data: Option<&CoveredData>,
+    source: &mut BackupSource,
+) {
     let authority = LabelAuthority::of(state, data);
-    let labels = data.into_iter().flat_map(|data| &data.retentions).map(|own| own.unwrap_or(settings.retention));
+    let labels = data
+        .into_iter()
+        .flat_map(|data| &data.retentions)
+        .map(|own| own.unwrap_or(settings.retention));
     let of_labels = labels.reduce(Retention::union).unwrap_or(settings.retention);
-    let retention = if authority == LabelAuthority::Extend { of_labels.union(settings.retention) } else { of_labels };
+    let retention = if authority == LabelAuthority::Extend {
+        of_labels.union(settings.retention)
+    } else {
+        of_labels
+    };
 
     let earlier_retention = source.dated_under.replace(settings.retention);
-    let has_admin_lowered = earlier_retention.is_some_and(|earlier| !settings.retention.includes(earlier));
+    let has_admin_lowered =
+        earlier_retention.is_some_and(|earlier| !settings.retention.includes(earlier));
     if has_admin_lowered || authority == LabelAuthority::Shorten {
         clear_dates(source);
     }
 
     // A held snapshot stays anyway, and takes no place in the retention.
-    let mut snapshots = Vec::from_iter(source.snapshots.iter_mut().filter(|snapshot| snapshot.held_below_bytes.is_none()));
+    let mut snapshots = Vec::from_iter(
+        source.snapshots.iter_mut().filter(|snapshot| snapshot.held_below_bytes.is_none()),
+    );
     let projection = Projection::new(settings, data, retention);
 
-    // Release 0.2.0 counted the snapshots of all runs, and the upgrade must not shorten their retention.
+    // Release 0.2.0 counted the snapshots of all runs, and the upgrade must not shorten their
+    // retention.
     if authority == LabelAuthority::Shorten || earlier_retention.is_none() {
         let all = Vec::from_iter(0..snapshots.len());
         projection.date_counted(&mut snapshots, &all);
@@ -90,7 +117,8 @@ pub(super) fn update_dates(state: &State, settings: &BackupSettings, data: Optio
     projection.date_counted(&mut snapshots, &scheduled);
     projection.date_unscheduled(&mut snapshots, &scheduled);
 
-    // The dates of data that had no backups for a while have passed. A label with a dense schedule could then push it out in minutes.
+    // The dates of data that had no backups for a while have passed. A label with a dense schedule
+    // could then push it out in minutes.
     if authority == LabelAuthority::Extend {
         let of_cluster = Projection::new(settings, None, settings.retention);
         let scheduled = of_cluster.list_scheduled(&snapshots);
@@ -105,7 +133,8 @@ pub(super) fn clear_dates(source: &mut BackupSource) {
     }
 }
 
-/// Applies a retention to the backups that a schedule will ask for. Snapshots come oldest first, and lists of positions are ascending.
+/// Applies a retention to the backups that a schedule will ask for. Snapshots come oldest first,
+/// and lists of positions are ascending.
 struct Projection {
     retention: Retention,
     schedule: SourceSchedule,
@@ -114,10 +143,15 @@ struct Projection {
 
 impl Projection {
     fn new(settings: &BackupSettings, data: Option<&CoveredData>, retention: Retention) -> Self {
-        Self { retention, schedule: SourceSchedule::new(settings, data), zone: find_zone(&settings.timezone).unwrap_or(TimeZone::UTC) }
+        Self {
+            retention,
+            schedule: SourceSchedule::new(settings, data),
+            zone: find_zone(&settings.timezone).unwrap_or(TimeZone::UTC),
+        }
     }
 
-    /// Returns the position of the first snapshot after each occurrence. The oldest snapshot is always among them.
+    /// Returns the position of the first snapshot after each occurrence. The oldest snapshot is
+    /// always among them.
     fn list_scheduled(&self, snapshots: &[&mut BackupSnapshot]) -> Vec<usize> {
         let mut positions = Vec::new();
         let mut interval = Timestamp::default()..Timestamp::default();
@@ -144,10 +178,16 @@ impl Projection {
         }
     }
 
-    /// The snapshot of any other run stays as long as `last` keeps the scheduled one before it, and at least until the next one.
+    /// The snapshot of any other run stays as long as `last` keeps the scheduled one before it, and
+    /// at least until the next one.
     fn date_unscheduled(&self, snapshots: &mut [&mut BackupSnapshot], scheduled: &[usize]) {
-        let times = Vec::from_iter(scheduled.iter().map(|position| snapshots[*position].taken_at()));
-        let last = self.retention.counts().find(|(period, _)| *period == RetentionPeriod::Snapshot).map_or(0, |(_, count)| count);
+        let times =
+            Vec::from_iter(scheduled.iter().map(|position| snapshots[*position].taken_at()));
+        let last = self
+            .retention
+            .counts()
+            .find(|(period, _)| *period == RetentionPeriod::Snapshot)
+            .map_or(0, |(_, count)| count);
         let dates = self.find_expiries(&times, RetentionPeriod::Snapshot, last.max(1));
 
         for (position, snapshot) in snapshots.iter_mut().enumerate() {
@@ -156,8 +196,14 @@ impl Projection {
         }
     }
 
-    /// Returns for each of `times` the occurrence at which one term of the retention drops it, or zero if that term does not keep it.
-    fn find_expiries(&self, times: &[Timestamp], period: RetentionPeriod, count: usize) -> Vec<Timestamp> {
+    /// Returns for each of `times` the occurrence at which one term of the retention drops it, or
+    /// zero if that term does not keep it.
+    fn find_expiries(
+        &self,
+        times: &[Timestamp],
+        period: RetentionPeriod,
+        count: usize,
+    ) -> Vec<Timestamp> {
         let mut expiries = vec![Timestamp::default(); times.len()];
         let Some(&newest) = times.last() else { return expiries };
 
@@ -172,7 +218,8 @@ impl Projection {
         let mut newer_period = None;
         for (index, time) in times.iter().enumerate().rev() {
             let period_end = self.last_moment_of(period, *time);
-            let is_last_of_period = period == RetentionPeriod::Snapshot || newer_period != Some(period_end);
+            let is_last_of_period =
+                period == RetentionPeriod::Snapshot || newer_period != Some(period_end);
             newer_period = Some(period_end);
             if !is_last_of_period {
                 continue;
@@ -190,7 +237,8 @@ impl Projection {
     }
 
     fn last_moment_of(&self, period: RetentionPeriod, time: Timestamp) -> Timestamp {
-        let instant = jiff::Timestamp::from_nanosecond(time.as_nanos().into()).expect("jiff covers 64 bits of nanoseconds");
+        let instant = jiff::Timestamp::from_nanosecond(time.as_nanos().into())
+            .expect("jiff covers 64 bits of nanoseconds");
         let local = self.zone.to_datetime(instant);
         let midnight = local.start_of_day();
 
@@ -198,12 +246,15 @@ impl Projection {
             RetentionPeriod::Snapshot => return time,
             RetentionPeriod::Hour => midnight + (local.hour() + 1).hours(),
             RetentionPeriod::Day => midnight + 1.days(),
-            RetentionPeriod::Week => midnight + (7 - local.weekday().to_monday_zero_offset()).days(),
+            RetentionPeriod::Week => {
+                midnight + (7 - local.weekday().to_monday_zero_offset()).days()
+            }
             RetentionPeriod::Month => midnight.first_of_month() + 1.months(),
             RetentionPeriod::Year => midnight.first_of_year() + 1.years(),
         };
 
-        let start = self.zone.to_timestamp(next_period).expect("jiff covers 64 bits of nanoseconds");
+        let start =
+            self.zone.to_timestamp(next_period).expect("jiff covers 64 bits of nanoseconds");
         i64::try_from(start.as_nanosecond() - 1).map_or(NEVER, Timestamp::from_nanos).max(time)
     }
 }

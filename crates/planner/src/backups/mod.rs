@@ -1,18 +1,25 @@
 //! Decides what gets a backup, when, and which snapshots stay.
 //!
-//! `coverage` lists the data of the services, and `sources` gives each copy a repository. `schedule` and `commands` start runs. `steps`
-//! divides them into work for the leader, `turns` orders it, `bounds` ends it, and `results` stores its outcome after `retention`.
-//! `expiry` dates the snapshots, `pace` limits their number, and `share` limits the bytes of a stack.
+//! `coverage` lists the data of the services, and `sources` gives each copy a repository.
+//! `schedule` and `commands` start runs. `steps` divides them into work for the leader, `turns`
+//! orders it, `bounds` ends it, and `results` stores its outcome after `retention`. `expiry` dates
+//! the snapshots, `pace` limits their number, and `share` limits the bytes of a stack.
 //!
 //! `pauses` decides whose labels count for data that several stacks mount.
 //!
 //! Invariants:
-//! - A run saves the state last, so that state names the snapshots of the run. A run that drags on also saves it meanwhile.
-//! - A step delays the steps of another stack for one turn, and the backup of the state for no longer.
-//! - Only a successful backup of a source expires its snapshots. They are deleted once a saved state no longer names them.
-//! - No snapshot expires before its date and the minimum age. A stack cannot make a date earlier without a grant.
-//! - A prune names the snapshots to delete, so an outdated leader or a restored state deletes nothing newer.
-//! - A step holds nothing outside the leader's memory. The next leader repeats each step that has no result.
+//! - A run saves the state last, so that state names the snapshots of the run. A run that drags on
+//!   also saves it meanwhile.
+//! - A step delays the steps of another stack for one turn, and the backup of the state for no
+//!   longer.
+//! - Only a successful backup of a source expires its snapshots. They are deleted once a saved
+//!   state no longer names them.
+//! - No snapshot expires before its date and the minimum age. A stack cannot make a date earlier
+//!   without a grant.
+//! - A prune names the snapshots to delete, so an outdated leader or a restored state deletes
+//!   nothing newer.
+//! - A step holds nothing outside the leader's memory. The next leader repeats each step that has
+//!   no result.
 
 mod bounds;
 mod commands;
@@ -31,7 +38,8 @@ mod turns;
 
 pub use bounds::{ProgressWatch, WorkKind, WorkVerdict};
 pub use commands::{
-    BackupError, accept_shrinkage, check_backup_spec, disable, enable, forget_damaged_sources, plan_after_restore, request_run,
+    BackupError, accept_shrinkage, check_backup_spec, disable, enable, forget_damaged_sources,
+    plan_after_restore, request_run,
 };
 pub use coverage::{Coverage, CoverageGap, CoveredData, DumpCommand, UncoveredData, is_excluded};
 pub use expiry::may_shorten_retention;
@@ -41,7 +49,11 @@ pub use results::{StepOutput, record_step};
 pub use retention::snapshots_to_delete;
 pub use runs::{BackupPlan, plan_backups};
 pub use schedule::{next_backup_at, next_run_at, overdue_since};
-pub use share::{SpareShare, begin_steps, find_spare_shares, list_shares, list_unmeasured_sources, share_of};
+pub use share::{
+    SpareShare, begin_steps, find_spare_shares, list_shares, list_unmeasured_sources, share_of,
+};
 pub use sources::follow_data;
-pub use steps::{BackupStep, QUEUE_NOTICE, StepAction, VERIFICATION_PARTS, find_long_waits, next_steps};
+pub use steps::{
+    BackupStep, QUEUE_NOTICE, StepAction, VERIFICATION_PARTS, find_long_waits, next_steps,
+};
 pub use turns::RunningStep;

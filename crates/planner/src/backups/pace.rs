@@ -1,7 +1,9 @@
-//! Slows down the backups of a source that has many snapshots. The state lists each snapshot, and no run may push one out.
+//! Slows down the backups of a source that has many snapshots. The state lists each snapshot, and
+//! no run may push one out.
 //!
-//! A label asks for a backup every minute, and the minimum age is three days. Without a limit the source would have 4,320 snapshots. From
-//! the 500th on, it must pause between two backups, and the pause doubles with each 50 further ones. It settles at about 650.
+//! A label asks for a backup every minute, and the minimum age is three days. Without a limit the
+//! source would have 4,320 snapshots. From the 500th on, it must pause between two backups, and the
+//! pause doubles with each 50 further ones. It settles at about 650.
 
 use super::coverage::Coverage;
 use crate::clock_skew::SKEW_MAX;
@@ -14,8 +16,9 @@ const UNPACED_SNAPSHOTS_MAX: usize = 500;
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
 /// The pause is 17 hours at 1,000 snapshots, and two years at 1,500.
 const SNAPSHOTS_PER_DOUBLING: usize = 50;
-/// The runs of all stacks save the state and the images, so one stack must not delay these for longer. Only the settings of the cluster
-/// decide how long their snapshots stay, which bounds their number.
+/// The runs of all stacks save the state and the images, so one stack must not delay these for
+/// longer. Only the settings of the cluster decide how long their snapshots stay, which bounds
+/// their number.
 const SHARED_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the least time between two backups of the source, or `None` while it has few snapshots.
@@ -37,8 +40,14 @@ pub(super) struct Throttle(BTreeMap<BackupSourceId, Timestamp>);
 
 impl Throttle {
     /// The data that is frozen together pauses together.
-    pub(super) fn find(sources: &BTreeMap<BackupSourceId, Arc<BackupSource>>, coverage: &Coverage, now: Timestamp) -> Self {
-        let group_of = |source: &BackupSource| coverage.data_of(source).map(|data| (source.stack().map(str::to_owned), data.group));
+    pub(super) fn find(
+        sources: &BTreeMap<BackupSourceId, Arc<BackupSource>>,
+        coverage: &Coverage,
+        now: Timestamp,
+    ) -> Self {
+        let group_of = |source: &BackupSource| {
+            coverage.data_of(source).map(|data| (source.stack().map(str::to_owned), data.group))
+        };
 
         let mut ends = BTreeMap::new();
         let mut ends_by_group = BTreeMap::new();
@@ -76,13 +85,23 @@ fn find_end_of_pause(source: &BackupSource, now: Timestamp) -> Option<Timestamp>
     if is_ahead || end <= now { None } else { Some(end) }
 }
 
-/// Whether a run has left out the state because of its pause. A restore finds the snapshots of that run only once the state is saved.
-pub(super) fn has_skipped_run(source: &BackupSource, sources: &BTreeMap<BackupSourceId, Arc<BackupSource>>, now: Timestamp) -> bool {
+/// Whether a run has left out the state because of its pause. A restore finds the snapshots of that
+/// run only once the state is saved.
+pub(super) fn has_skipped_run(
+    source: &BackupSource,
+    sources: &BTreeMap<BackupSourceId, Arc<BackupSource>>,
+    now: Timestamp,
+) -> bool {
     if source.subject != BackupSubject::State || pause_between_backups(source).is_none() {
         return false;
     }
     let Some(saved) = &source.last_backup else { return false };
 
-    let attempts = sources.values().filter(|other| other.location().is_some()).filter_map(|other| other.last_backup.as_ref());
-    attempts.filter(|attempt| attempt.failure.is_none()).any(|attempt| saved.ended_at < attempt.ended_at && attempt.ended_at <= now)
+    let attempts = sources
+        .values()
+        .filter(|other| other.location().is_some())
+        .filter_map(|other| other.last_backup.as_ref());
+    attempts
+        .filter(|attempt| attempt.failure.is_none())
+        .any(|attempt| saved.ended_at < attempt.ended_at && attempt.ended_at <= now)
 }

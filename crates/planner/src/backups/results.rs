@@ -12,14 +12,15 @@ use super::{
 use crate::{clock_skew::SKEW_MAX, status_text::printable};
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{
-    BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables, Change, Cluster, Object, Requester,
-    SavedImage, State,
+    BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables,
+    Change, Cluster, Object, Requester, SavedImage, State,
 };
 use swarm_types::Timestamp;
 
 #[derive(Debug, Clone, Default)]
 pub struct StepOutput {
-    /// After a backup, the new snapshot of each source in their order. Otherwise all that the repository lists.
+    /// After a backup, the new snapshot of each source in their order. Otherwise all that the
+    /// repository lists.
     pub snapshots: Vec<BackupSnapshot>,
     /// The contents of a snapshot of the images.
     pub images: Vec<SavedImage>,
@@ -33,11 +34,20 @@ pub struct StepOutput {
 
 /// Returns nothing if the state no longer waits for the result, so a repeated call is harmless.
 #[must_use]
-pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput, String>, now: Timestamp) -> Vec<Change> {
-    let Some(settings) = state.backups().settings().filter(|_| step.is_current(state)) else { return Vec::new() };
+pub fn record_step(
+    state: &State,
+    step: &BackupStep,
+    outcome: &Result<StepOutput, String>,
+    now: Timestamp,
+) -> Vec<Change> {
+    let Some(settings) = state.backups().settings().filter(|_| step.is_current(state)) else {
+        return Vec::new();
+    };
     let mut sources = SourceDrafts::new(state);
     let answered_runs = if step.is_interim { &[] } else { step.runs.as_slice() };
-    let mut runs = Vec::from_iter(answered_runs.iter().filter_map(|id| state.backups().run(*id)).map(|run| (**run).clone()));
+    let mut runs = Vec::from_iter(
+        answered_runs.iter().filter_map(|id| state.backups().run(*id)).map(|run| (**run).clone()),
+    );
     let mut saved = Vec::new();
     for (index, before) in step.sources.iter().enumerate() {
         let Some(source) = sources.edit(before.id) else { continue };
@@ -46,7 +56,11 @@ pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput
             StepAction::Verify(part) => record_verification(source, *part, outcome, now),
             StepAction::Prune => record_prune(state, source, before, outcome, now),
             StepAction::Measure => {
-                record_measurement(source, outcome.as_ref().ok().map(|output| output.stored_bytes), now);
+                record_measurement(
+                    source,
+                    outcome.as_ref().ok().map(|output| output.stored_bytes),
+                    now,
+                );
                 outcome.map(drop)
             }
             _ => {
@@ -57,7 +71,8 @@ pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput
 
                 let result = outcome.and_then(|output| record_snapshot(source, output, index, now));
                 saved.extend(result.is_ok().then_some(index));
-                source.skips_retry = !runs.is_empty() && runs.iter().all(|run| matches!(run.requester, Requester::Limited { .. }));
+                source.skips_retry = !runs.is_empty()
+                    && runs.iter().all(|run| matches!(run.requester, Requester::Limited { .. }));
                 record_attempt(&mut source.last_backup, result, now)
             }
         };
@@ -67,9 +82,14 @@ pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput
     }
     apply_retention(state, &mut sources, settings, step, &saved);
     let mut changes = Vec::from_iter(runs.into_iter().map(put_run));
-    if let (StepAction::SaveState, Ok(output), Some(cluster)) = (&step.action, outcome, state.cluster()) {
+    if let (StepAction::SaveState, Ok(output), Some(cluster)) =
+        (&step.action, outcome, state.cluster())
+    {
         release_expired(&mut sources, &output.saved_records);
-        changes.push(Change::update(Object::Cluster(Arc::new(Cluster { backed_up_at: Some(now), ..(**cluster).clone() }))));
+        changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
+            backed_up_at: Some(now),
+            ..(**cluster).clone()
+        }))));
     }
     changes.extend(sources.changes());
     changes
@@ -79,8 +99,14 @@ fn data_of(step: &BackupStep, index: usize) -> Option<&CoveredData> {
     if let StepAction::SaveData(_, data) = &step.action { data.get(index) } else { None }
 }
 
-fn record_snapshot(source: &mut BackupSource, output: &StepOutput, index: usize, now: Timestamp) -> Result<(), String> {
-    let mut snapshot = output.snapshots.get(index).ok_or("the backup ended without a snapshot")?.clone();
+fn record_snapshot(
+    source: &mut BackupSource,
+    output: &StepOutput,
+    index: usize,
+    now: Timestamp,
+) -> Result<(), String> {
+    let mut snapshot =
+        output.snapshots.get(index).ok_or("the backup ended without a snapshot")?.clone();
     if snapshot.time.since(now) > SKEW_MAX {
         snapshot.clock_time = Some(now);
     }
@@ -92,10 +118,25 @@ fn record_snapshot(source: &mut BackupSource, output: &StepOutput, index: usize,
     Ok(())
 }
 
-/// `saved` has the positions of the step's sources with a new snapshot. A held snapshot needs those that were frozen with it.
-fn apply_retention(state: &State, sources: &mut SourceDrafts<'_>, settings: &BackupSettings, step: &BackupStep, saved: &[usize]) {
-    let snapshots = step.sources.iter().filter_map(|before| sources.all.get(&before.id)).flat_map(|source| &source.snapshots);
-    let held_times = BTreeSet::from_iter(snapshots.filter(|snapshot| snapshot.held_below_bytes.is_some()).map(|snapshot| snapshot.time));
+/// `saved` has the positions of the step's sources with a new snapshot. A held snapshot needs those
+/// that were frozen with it.
+fn apply_retention(
+    state: &State,
+    sources: &mut SourceDrafts<'_>,
+    settings: &BackupSettings,
+    step: &BackupStep,
+    saved: &[usize],
+) {
+    let snapshots = step
+        .sources
+        .iter()
+        .filter_map(|before| sources.all.get(&before.id))
+        .flat_map(|source| &source.snapshots);
+    let held_times = BTreeSet::from_iter(
+        snapshots
+            .filter(|snapshot| snapshot.held_below_bytes.is_some())
+            .map(|snapshot| snapshot.time),
+    );
 
     for &index in saved {
         let Some(source) = sources.edit(step.sources[index].id) else { continue };
@@ -104,18 +145,26 @@ fn apply_retention(state: &State, sources: &mut SourceDrafts<'_>, settings: &Bac
     }
 }
 
-/// The saved state may name a snapshot that has expired since. A restore does not need it to find the snapshots of the state itself.
+/// The saved state may name a snapshot that has expired since. A restore does not need it to find
+/// the snapshots of the state itself.
 fn release_expired(sources: &mut SourceDrafts<'_>, saved: &BackupTables) {
-    for source in sources.all.values_mut().filter(|source| source.expired.is_some()).map(Arc::make_mut) {
-        let before = saved.source(source.id).filter(|_| source.subject != swarm_state::BackupSubject::State);
-        let is_named = |id: &String| before.is_some_and(|before| before.snapshots.iter().any(|snapshot| snapshot.id == *id));
-        let (named, released): (BTreeSet<_>, BTreeSet<_>) = source.expired.take().into_iter().flatten().partition(is_named);
+    for source in
+        sources.all.values_mut().filter(|source| source.expired.is_some()).map(Arc::make_mut)
+    {
+        let before =
+            saved.source(source.id).filter(|_| source.subject != swarm_state::BackupSubject::State);
+        let is_named = |id: &String| {
+            before.is_some_and(|before| before.snapshots.iter().any(|snapshot| snapshot.id == *id))
+        };
+        let (named, released): (BTreeSet<_>, BTreeSet<_>) =
+            source.expired.take().into_iter().flatten().partition(is_named);
         source.expired = Some(named).filter(|named| !named.is_empty());
         source.deletable.get_or_insert_default().extend(released);
     }
 }
 
-/// A failed verification is repeated until it passes, so that the success of another part does not hide it.
+/// A failed verification is repeated until it passes, so that the success of another part does not
+/// hide it.
 fn record_verification(
     source: &mut BackupSource,
     part: Option<u32>,
@@ -123,7 +172,8 @@ fn record_verification(
     now: Timestamp,
 ) -> Result<(), String> {
     let result = outcome.and_then(|output| require_listed(source, &output.snapshots));
-    source.next_part = if result.is_ok() { Some(part.unwrap_or(0) % VERIFICATION_PARTS + 1) } else { part };
+    source.next_part =
+        if result.is_ok() { Some(part.unwrap_or(0) % VERIFICATION_PARTS + 1) } else { part };
     record_attempt(&mut source.last_verification, result, now)
 }
 
@@ -137,7 +187,8 @@ fn record_prune(
 ) -> Result<(), String> {
     match &outcome {
         Ok(output) => {
-            let has_leftovers = output.has_retired_data || has_leftover_snapshot(state, before, &output.snapshots);
+            let has_leftovers =
+                output.has_retired_data || has_leftover_snapshot(state, before, &output.snapshots);
             record_cleanup(source, Some(output.stored_bytes), has_leftovers, now);
         }
         Err(_) => record_cleanup(source, None, true, now),
@@ -148,8 +199,11 @@ fn record_prune(
         let result = require_listed(source, &output.snapshots);
         // A listing without the newest snapshot may be that of the wrong directory.
         if has_newest(source, &output.snapshots) {
-            source.snapshots.retain(|own| output.snapshots.iter().any(|listed| listed.id == own.id));
-            remaining.retain(|id| before.deletable.as_ref().is_none_or(|deleted| !deleted.contains(id)));
+            source
+                .snapshots
+                .retain(|own| output.snapshots.iter().any(|listed| listed.id == own.id));
+            remaining
+                .retain(|id| before.deletable.as_ref().is_none_or(|deleted| !deleted.contains(id)));
         }
         result
     });
@@ -160,13 +214,27 @@ fn record_prune(
 }
 
 fn require_listed(source: &BackupSource, listed: &[BackupSnapshot]) -> Result<(), String> {
-    let missing = source.snapshots.iter().rfind(|own| listed.iter().all(|other| other.id != own.id));
-    missing.map_or(Ok(()), |snapshot| Err(format!("the snapshot of {} is missing in the target", snapshot.time)))
+    let missing =
+        source.snapshots.iter().rfind(|own| listed.iter().all(|other| other.id != own.id));
+    missing.map_or(Ok(()), |snapshot| {
+        Err(format!("the snapshot of {} is missing in the target", snapshot.time))
+    })
 }
 
-fn record_attempt(last: &mut Option<BackupAttempt>, result: Result<(), String>, now: Timestamp) -> Result<(), String> {
-    let (since, count) = last.take().and_then(|attempt| attempt.failure).map_or((now, 0), |failure| (failure.since, failure.count));
-    let failure = result.clone().err().map(|error| BackupFailure { since, count: count.saturating_add(1), error });
+fn record_attempt(
+    last: &mut Option<BackupAttempt>,
+    result: Result<(), String>,
+    now: Timestamp,
+) -> Result<(), String> {
+    let (since, count) = last
+        .take()
+        .and_then(|attempt| attempt.failure)
+        .map_or((now, 0), |failure| (failure.since, failure.count));
+    let failure = result.clone().err().map(|error| BackupFailure {
+        since,
+        count: count.saturating_add(1),
+        error,
+    });
     *last = Some(BackupAttempt { ended_at: now, failure });
     result
 }

@@ -1,11 +1,13 @@
-//! Decides which snapshots stay. It compares them with the newest one and never reads the clock, so an outage expires nothing.
+//! Decides which snapshots stay. It compares them with the newest one and never reads the clock, so
+//! an outage expires nothing.
 
 use super::share::LEFTOVER_AGE;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{BackupSnapshot, BackupSource, State};
 use swarm_types::{Timestamp, backup_policy::KEPT_SNAPSHOTS_MAX};
 
-/// A database that starts on an empty volume writes some files, so a much smaller snapshot counts as empty.
+/// A database that starts on an empty volume writes some files, so a much smaller snapshot counts
+/// as empty.
 const SHRINK_FACTOR: u64 = 4;
 /// Smaller data changes by that factor in normal use. It counts as lost only if no byte is left.
 const SHRINK_BYTES_MIN: u64 = 1 << 20;
@@ -17,12 +19,16 @@ pub(super) fn add_snapshot(source: &mut BackupSource, mut new: BackupSnapshot) {
     for snapshot in &mut source.snapshots {
         snapshot.held_below_bytes.take_if(|bytes| new.bytes >= *bytes);
     }
-    let held = source.snapshots.iter().filter(|snapshot| snapshot.held_below_bytes.is_some()).count();
+    let held =
+        source.snapshots.iter().filter(|snapshot| snapshot.held_below_bytes.is_some()).count();
     if source.location().is_some()
         && held <= KEPT_SNAPSHOTS_MAX
-        && let Some(bytes) = source.snapshots.last().filter(|last| has_shrunk(last, &new)).map(|last| last.bytes)
+        && let Some(bytes) =
+            source.snapshots.last().filter(|last| has_shrunk(last, &new)).map(|last| last.bytes)
     {
-        source.snapshots.iter_mut().for_each(|snapshot| snapshot.held_below_bytes = snapshot.held_below_bytes.or(Some(bytes - bytes / 10)));
+        source.snapshots.iter_mut().for_each(|snapshot| {
+            snapshot.held_below_bytes = snapshot.held_below_bytes.or(Some(bytes - bytes / 10))
+        });
     }
 
     // A backup of unchanged images confirms the last snapshot, which keeps its date.
@@ -32,9 +38,13 @@ pub(super) fn add_snapshot(source: &mut BackupSource, mut new: BackupSnapshot) {
     source.snapshots.push(new);
 }
 
-/// Moves the snapshots that have passed their date and `min_age` to `expired`. Another volume of the same tasks holds its snapshots of
-/// `held_times`.
-pub(super) fn expire_snapshots(source: &mut BackupSource, min_age: Duration, held_times: &BTreeSet<Timestamp>) {
+/// Moves the snapshots that have passed their date and `min_age` to `expired`. Another volume of
+/// the same tasks holds its snapshots of `held_times`.
+pub(super) fn expire_snapshots(
+    source: &mut BackupSource,
+    min_age: Duration,
+    held_times: &BTreeSet<Timestamp>,
+) {
     let Some(newest) = source.snapshots.last().map(BackupSnapshot::taken_at) else { return };
 
     let dropped = source.snapshots.extract_if(.., |snapshot| {
@@ -45,25 +55,39 @@ pub(super) fn expire_snapshots(source: &mut BackupSource, min_age: Duration, hel
 }
 
 fn has_shrunk(last: &BackupSnapshot, new: &BackupSnapshot) -> bool {
-    new.bytes == 0 && last.bytes > 0 || last.bytes >= SHRINK_BYTES_MIN && new.bytes < last.bytes / SHRINK_FACTOR
+    new.bytes == 0 && last.bytes > 0
+        || last.bytes >= SHRINK_BYTES_MIN && new.bytes < last.bytes / SHRINK_FACTOR
 }
 
 /// Chooses from the snapshots that the repository lists.
 #[must_use]
-pub fn snapshots_to_delete(state: &State, source: &BackupSource, listed: &[BackupSnapshot]) -> Vec<String> {
+pub fn snapshots_to_delete(
+    state: &State,
+    source: &BackupSource,
+    listed: &[BackupSnapshot],
+) -> Vec<String> {
     // A listing without the newest snapshot may be that of the wrong directory.
     if !source.snapshots.is_empty() && !has_newest(source, listed) {
         return Vec::new();
     }
 
     let unrecorded = listed.iter().filter(|snapshot| !is_recorded(source, snapshot));
-    let chosen = unrecorded.filter(|snapshot| contains(&source.deletable, snapshot) || is_outlived(state, source, snapshot));
+    let chosen = unrecorded.filter(|snapshot| {
+        contains(&source.deletable, snapshot) || is_outlived(state, source, snapshot)
+    });
     chosen.map(|snapshot| snapshot.id.clone()).collect()
 }
 
-/// Whether an election or a failed group has left a snapshot without a record, which a later prune deletes.
-pub(super) fn has_leftover_snapshot(state: &State, source: &BackupSource, listed: &[BackupSnapshot]) -> bool {
-    let mut unrecorded = listed.iter().filter(|snapshot| !is_recorded(source, snapshot) && !contains(&source.deletable, snapshot));
+/// Whether an election or a failed group has left a snapshot without a record, which a later prune
+/// deletes.
+pub(super) fn has_leftover_snapshot(
+    state: &State,
+    source: &BackupSource,
+    listed: &[BackupSnapshot],
+) -> bool {
+    let mut unrecorded = listed.iter().filter(|snapshot| {
+        !is_recorded(source, snapshot) && !contains(&source.deletable, snapshot)
+    });
     unrecorded.any(|snapshot| is_leftover(state, source, snapshot))
 }
 
@@ -75,27 +99,35 @@ fn contains(ids: &Option<BTreeSet<String>>, snapshot: &BackupSnapshot) -> bool {
     ids.as_ref().is_some_and(|ids| ids.contains(&snapshot.id))
 }
 
-/// A restored state also lacks the records of the snapshots that were taken after it. Those are no leftovers.
+/// A restored state also lacks the records of the snapshots that were taken after it. Those are no
+/// leftovers.
 fn is_leftover(state: &State, source: &BackupSource, unrecorded: &BackupSnapshot) -> bool {
     let restored_at = state.cluster().and_then(|cluster| cluster.restored_at).unwrap_or_default();
     source.location().is_some() && unrecorded.time >= source.created_at.max(restored_at)
 }
 
-/// A leftover stays for a week. Any other snapshot without a record stays until it is older than all recorded ones.
+/// A leftover stays for a week. Any other snapshot without a record stays until it is older than
+/// all recorded ones.
 fn is_outlived(state: &State, source: &BackupSource, unrecorded: &BackupSnapshot) -> bool {
-    // The age counts until the last result of the source, so that a deposed leader spares the snapshots of its successor.
+    // The age counts until the last result of the source, so that a deposed leader spares the
+    // snapshots of its successor.
     let attempts = [&source.last_backup, &source.last_prune].into_iter().flatten();
-    let age = attempts.map(|attempt| attempt.ended_at).max().unwrap_or_default().since(unrecorded.time);
+    let age =
+        attempts.map(|attempt| attempt.ended_at).max().unwrap_or_default().since(unrecorded.time);
     let min_age = state.backups().settings().map_or(Duration::MAX, |settings| settings.min_age);
     if age < min_age || unrecorded.time < source.created_at {
         return false;
     }
 
-    let oldest_recorded = source.snapshots.iter().map(|snapshot| snapshot.time).min().unwrap_or_default();
+    let oldest_recorded =
+        source.snapshots.iter().map(|snapshot| snapshot.time).min().unwrap_or_default();
     let is_old_leftover = is_leftover(state, source, unrecorded) && age >= LEFTOVER_AGE;
     is_old_leftover || oldest_recorded.since(unrecorded.time) > UNRECORDED_AGE_MIN
 }
 
 pub(super) fn has_newest(source: &BackupSource, listed: &[BackupSnapshot]) -> bool {
-    source.snapshots.last().is_some_and(|newest| listed.iter().any(|snapshot| snapshot.id == newest.id))
+    source
+        .snapshots
+        .last()
+        .is_some_and(|newest| listed.iter().any(|snapshot| snapshot.id == newest.id))
 }

@@ -10,12 +10,16 @@ use super::{
     steps::is_prune_due,
 };
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
-use swarm_state::{BackupRun, BackupRunKind, BackupSource, BackupSubject, Change, DataLocation, Object, Requester, State};
+use swarm_state::{
+    BackupRun, BackupRunKind, BackupSource, BackupSubject, Change, DataLocation, Object, Requester,
+    State,
+};
 use swarm_types::{BackupRunId, BackupSourceId, IdSource, Timestamp, Version};
 
 /// The clients of the last runs may still read their results.
 const ENDED_RUNS_MAX: usize = 32;
-/// Bounds the size of a batch after an upgrade or a change of the retention. The next pass continues.
+/// Bounds the size of a batch after an upgrade or a change of the retention. The next pass
+/// continues.
 const DATED_SOURCES_PER_PASS_MAX: usize = 32;
 
 #[derive(Debug, Default)]
@@ -26,13 +30,23 @@ pub struct BackupPlan {
 }
 
 #[must_use]
-pub fn plan_backups(state: &State, coverage: &Coverage, now: Timestamp, ids: &mut dyn IdSource) -> BackupPlan {
+pub fn plan_backups(
+    state: &State,
+    coverage: &Coverage,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> BackupPlan {
     let mut plan = BackupPlan { changes: end_runs(state, now), next_due_at: None };
     let Some(settings) = active_settings(state) else { return plan };
 
     let mut sources = SourceDrafts::new(state);
     sources.reconcile(coverage, now, ids);
-    for source in sources.all.values_mut().filter(|source| has_outdated_dates(settings, source)).take(DATED_SOURCES_PER_PASS_MAX) {
+    for source in sources
+        .all
+        .values_mut()
+        .filter(|source| has_outdated_dates(settings, source))
+        .take(DATED_SOURCES_PER_PASS_MAX)
+    {
         let data = coverage.data_of(source);
         update_dates(state, settings, data, Arc::make_mut(source));
     }
@@ -42,17 +56,30 @@ pub fn plan_backups(state: &State, coverage: &Coverage, now: Timestamp, ids: &mu
     let throttle = Throttle::find(&sources.all, coverage, now);
     let next_paced_backup_at = |source: &BackupSource| {
         let scheduled_at = next_backup_at(state, coverage, source, now)?;
-        let due_at = if has_skipped_run(source, &sources.all, now) { scheduled_at.min(now) } else { scheduled_at };
+        let due_at = if has_skipped_run(source, &sources.all, now) {
+            scheduled_at.min(now)
+        } else {
+            scheduled_at
+        };
         Some(throttle.end_of(source.id).map_or(due_at, |end| end.max(due_at)))
     };
 
     for kind in [BackupRunKind::Backup, BackupRunKind::RegularVerification] {
         let is_backup = kind == BackupRunKind::Backup;
-        let similar = Vec::from_iter(state.backups().active_runs().filter(|run| (run.kind == BackupRunKind::Backup) == is_backup));
+        let similar = Vec::from_iter(
+            state
+                .backups()
+                .active_runs()
+                .filter(|run| (run.kind == BackupRunKind::Backup) == is_backup),
+        );
 
         let mut due = BTreeSet::new();
         for source in sources.all.values() {
-            let due_at = if is_backup { next_paced_backup_at(source) } else { next_verification_at(source, now) };
+            let due_at = if is_backup {
+                next_paced_backup_at(source)
+            } else {
+                next_verification_at(source, now)
+            };
             let Some(due_at) = due_at else { continue };
 
             if similar.iter().any(|run| serves_occurrence(state, run, source, due_at)) {
@@ -67,7 +94,8 @@ pub fn plan_backups(state: &State, coverage: &Coverage, now: Timestamp, ids: &mu
         }
 
         if !due.is_empty() {
-            let members = if is_backup { with_companions(&sources, coverage, &due, &throttle) } else { due };
+            let members =
+                if is_backup { with_companions(&sources, coverage, &due, &throttle) } else { due };
             plan.changes.push(put_run(new_run(kind, members, now, ids)));
         }
     }
@@ -75,29 +103,43 @@ pub fn plan_backups(state: &State, coverage: &Coverage, now: Timestamp, ids: &mu
 }
 
 /// Whether the active `run` makes a new one for the source needless.
-fn serves_occurrence(state: &State, run: &BackupRun, source: &BackupSource, due_at: Timestamp) -> bool {
+fn serves_occurrence(
+    state: &State,
+    run: &BackupRun,
+    source: &BackupSource,
+    due_at: Timestamp,
+) -> bool {
     if run.results.get(&source.id) != Some(&None) {
         return false;
     }
 
-    // The data of a stack may keep a run active for days. The state then follows its schedule in other runs.
+    // The data of a stack may keep a run active for days. The state then follows its schedule in
+    // other runs.
     let is_earlier_run = run.kind == BackupRunKind::Backup && run.started_at < due_at;
-    let is_held_up = source.subject == BackupSubject::State && list_pending_data(state, run).next().is_some();
+    let is_held_up =
+        source.subject == BackupSubject::State && list_pending_data(state, run).next().is_some();
     !(is_earlier_run && is_held_up)
 }
 
-/// Whether the run is only active for the sake of another stack. It then must not keep the source from getting further runs.
+/// Whether the run is only active for the sake of another stack. It then must not keep the source
+/// from getting further runs.
 pub(super) fn waits_for_other_stack(state: &State, run: &BackupRun, source: &BackupSource) -> bool {
-    let stacks = BTreeSet::from_iter(list_pending_data(state, run).map(|location| location.stack.as_str()));
-    let waits_for_own_stack = source.location().is_some_and(|own| stacks.contains(own.stack.as_str()));
+    let stacks =
+        BTreeSet::from_iter(list_pending_data(state, run).map(|location| location.stack.as_str()));
+    let waits_for_own_stack =
+        source.location().is_some_and(|own| stacks.contains(own.stack.as_str()));
     !stacks.is_empty() && !waits_for_own_stack
 }
 
-fn list_pending_data<'a>(state: &'a State, run: &'a BackupRun) -> impl Iterator<Item = &'a DataLocation> {
+fn list_pending_data<'a>(
+    state: &'a State,
+    run: &'a BackupRun,
+) -> impl Iterator<Item = &'a DataLocation> {
     run.pending_sources().filter_map(|id| state.backups().source(id)?.location())
 }
 
-/// Adds what a restore needs from the same time: the other data of the same tasks, the images and the state. Omits those that pause.
+/// Adds what a restore needs from the same time: the other data of the same tasks, the images and
+/// the state. Omits those that pause.
 pub(super) fn with_companions(
     sources: &SourceDrafts<'_>,
     coverage: &Coverage,
@@ -106,11 +148,23 @@ pub(super) fn with_companions(
 ) -> BTreeSet<BackupSourceId> {
     let group_of = |source: &BackupSource| coverage.data_of(source).map(|data| data.group);
     let groups = BTreeSet::from_iter(chosen.iter().filter_map(|id| group_of(sources.all.get(id)?)));
-    let is_member = |source: &BackupSource| source.location().is_none() || group_of(source).is_some_and(|group| groups.contains(&group));
-    sources.all.values().filter(|source| is_member(source) && throttle.end_of(source.id).is_none()).map(|source| source.id).collect()
+    let is_member = |source: &BackupSource| {
+        source.location().is_none() || group_of(source).is_some_and(|group| groups.contains(&group))
+    };
+    sources
+        .all
+        .values()
+        .filter(|source| is_member(source) && throttle.end_of(source.id).is_none())
+        .map(|source| source.id)
+        .collect()
 }
 
-pub(super) fn new_run(kind: BackupRunKind, sources: BTreeSet<BackupSourceId>, now: Timestamp, ids: &mut dyn IdSource) -> BackupRun {
+pub(super) fn new_run(
+    kind: BackupRunKind,
+    sources: BTreeSet<BackupSourceId>,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> BackupRun {
     BackupRun {
         id: BackupRunId::from_random(ids.random()),
         version: Version::default(),
@@ -128,7 +182,10 @@ pub(super) fn put_run(run: BackupRun) -> Change {
 
 pub(super) fn cancel_runs(state: &State, reason: &str, now: Timestamp) -> Vec<Change> {
     let cancel = |run: &Arc<BackupRun>| {
-        let results = run.results.iter().map(|(id, result)| (*id, result.clone().or_else(|| Some(Err(reason.to_owned())))));
+        let results = run
+            .results
+            .iter()
+            .map(|(id, result)| (*id, result.clone().or_else(|| Some(Err(reason.to_owned())))));
         put_run(BackupRun { ended_at: Some(now), results: results.collect(), ..(**run).clone() })
     };
     state.backups().active_runs().map(cancel).collect()
@@ -140,10 +197,21 @@ fn end_runs(state: &State, now: Timestamp) -> Vec<Change> {
     for run in backups.active_runs() {
         let mut next = (**run).clone();
         // The removal of a service during a run is no failure.
-        let is_needed = |id| backups.source(id).is_some_and(|source| !source.is_retired || run.kind != BackupRunKind::Backup);
+        let is_needed = |id| {
+            backups
+                .source(id)
+                .is_some_and(|source| !source.is_retired || run.kind != BackupRunKind::Backup)
+        };
         next.results.retain(|id, result| result.is_some() || is_needed(*id));
-        let awaits_prune = || run.results.keys().filter_map(|id| backups.source(*id)).any(|source| is_prune_due(state, source));
-        if next.pending_sources().next().is_none() && (run.kind != BackupRunKind::Backup || !awaits_prune()) {
+        let awaits_prune = || {
+            run.results
+                .keys()
+                .filter_map(|id| backups.source(*id))
+                .any(|source| is_prune_due(state, source))
+        };
+        if next.pending_sources().next().is_none()
+            && (run.kind != BackupRunKind::Backup || !awaits_prune())
+        {
             next.ended_at = Some(now);
         }
         if next != **run {
@@ -152,6 +220,11 @@ fn end_runs(state: &State, now: Timestamp) -> Vec<Change> {
     }
     let mut ended = Vec::from_iter(backups.runs().filter(|run| run.ended_at.is_some()));
     ended.sort_by_key(|run| Reverse(run.version));
-    changes.extend(ended.into_iter().skip(ENDED_RUNS_MAX).map(|run| Change::delete(&Object::BackupRun(Arc::clone(run)))));
+    changes.extend(
+        ended
+            .into_iter()
+            .skip(ENDED_RUNS_MAX)
+            .map(|run| Change::delete(&Object::BackupRun(Arc::clone(run)))),
+    );
     changes
 }

@@ -1,4 +1,5 @@
-//! Decides when a source is due for a backup or a verification. A missed occurrence is made up at once, whatever its age.
+//! Decides when a source is due for a backup or a verification. A missed occurrence is made up at
+//! once, whatever its age.
 
 use super::coverage::{Coverage, CoveredData};
 use crate::{clock_skew::SKEW_MAX, cron::calendar::Calendar};
@@ -6,7 +7,8 @@ use std::time::Duration;
 use swarm_state::{BackupAttempt, BackupSettings, BackupSource, State};
 use swarm_types::Timestamp;
 
-/// The delays after the first failures. The next attempts follow the schedule, because each one may freeze tasks.
+/// The delays after the first failures. The next attempts follow the schedule, because each one may
+/// freeze tasks.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(10 * 60), Duration::from_secs(3600)];
 /// A run may take this long before its sources are overdue.
 const OVERDUE_AFTER: Duration = Duration::from_secs(6 * 3600);
@@ -14,7 +16,11 @@ const VERIFICATION_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns the settings while the cluster may write to the target.
 pub(super) fn active_settings(state: &State) -> Option<&BackupSettings> {
-    state.backups().settings().map(|settings| &**settings).filter(|settings| settings.enabled_at.is_some() && !state.is_rehearsal())
+    state
+        .backups()
+        .settings()
+        .map(|settings| &**settings)
+        .filter(|settings| settings.enabled_at.is_some() && !state.is_rehearsal())
 }
 
 /// Returns the next occurrence of the cluster's schedule.
@@ -25,9 +31,15 @@ pub fn next_run_at(settings: &BackupSettings, now: Timestamp) -> Option<Timestam
 
 /// Returns `None` if the source gets no backups. The time may be in the past.
 #[must_use]
-pub fn next_backup_at(state: &State, coverage: &Coverage, source: &BackupSource, now: Timestamp) -> Option<Timestamp> {
+pub fn next_backup_at(
+    state: &State,
+    coverage: &Coverage,
+    source: &BackupSource,
+    now: Timestamp,
+) -> Option<Timestamp> {
     let last = source.last_backup.as_ref();
-    let regular = occurrence_after(state, coverage, source, last.map(|attempt| attempt.ended_at), now)?;
+    let regular =
+        occurrence_after(state, coverage, source, last.map(|attempt| attempt.ended_at), now)?;
     if source.skips_retry {
         return Some(regular);
     }
@@ -36,17 +48,28 @@ pub fn next_backup_at(state: &State, coverage: &Coverage, source: &BackupSource,
 
 /// Returns the time since which the source lacks a backup that its schedule has asked for.
 #[must_use]
-pub fn overdue_since(state: &State, coverage: &Coverage, source: &BackupSource, now: Timestamp) -> Option<Timestamp> {
-    let success = source.last_backup.as_ref().filter(|attempt| attempt.failure.is_none()).map(|attempt| attempt.ended_at);
+pub fn overdue_since(
+    state: &State,
+    coverage: &Coverage,
+    source: &BackupSource,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let success = source
+        .last_backup
+        .as_ref()
+        .filter(|attempt| attempt.failure.is_none())
+        .map(|attempt| attempt.ended_at);
     let success = success.or(source.snapshots.last().map(|snapshot| snapshot.time));
-    Some(occurrence_after(state, coverage, source, success, now)?.after(OVERDUE_AFTER)).filter(|since| *since <= now)
+    Some(occurrence_after(state, coverage, source, success, now)?.after(OVERDUE_AFTER))
+        .filter(|since| *since <= now)
 }
 
 pub(super) fn next_verification_at(source: &BackupSource, now: Timestamp) -> Option<Timestamp> {
     source.snapshots.first()?;
     let last = source.last_verification.as_ref();
     let since = last.map_or(source.created_at, |attempt| attempt.ended_at);
-    let is_requested = source.next_part.is_none() && last.is_none_or(|attempt| attempt.failure.is_none());
+    let is_requested =
+        source.next_part.is_none() && last.is_none_or(|attempt| attempt.failure.is_none());
     Some(if is_requested || since.since(now) > SKEW_MAX {
         now
     } else {
@@ -67,9 +90,12 @@ fn occurrence_after(
     last: Option<Timestamp>,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let settings = active_settings(state).filter(|_| !source.is_retired && !awaits_recovery(state, source))?;
+    let settings =
+        active_settings(state).filter(|_| !source.is_retired && !awaits_recovery(state, source))?;
     let starts = [last, Some(source.created_at), settings.enabled_at].into_iter().flatten();
-    let Some(since) = starts.filter(|time| time.since(now) <= SKEW_MAX).max() else { return Some(now) };
+    let Some(since) = starts.filter(|time| time.since(now) <= SKEW_MAX).max() else {
+        return Some(now);
+    };
     SourceSchedule::new(settings, coverage.data_of(source)).first_after(since)
 }
 
@@ -85,7 +111,9 @@ impl SourceSchedule {
     pub(super) fn new(settings: &BackupSettings, data: Option<&CoveredData>) -> Self {
         let parse = |expression: &str| Calendar::parse(expression, &settings.timezone).ok();
         let of_users = match data {
-            Some(data) => data.schedules.iter().map(|label| label.as_deref().and_then(parse)).collect(),
+            Some(data) => {
+                data.schedules.iter().map(|label| label.as_deref().and_then(parse)).collect()
+            }
             None => vec![None],
         };
 
@@ -94,11 +122,16 @@ impl SourceSchedule {
 
     pub(super) fn first_after(&self, time: Timestamp) -> Option<Timestamp> {
         let occurrence = |calendar: &Option<Calendar>| calendar.as_ref()?.first_after(time);
-        self.of_users.iter().filter_map(|own| occurrence(own).or_else(|| occurrence(&self.of_cluster))).min()
+        self.of_users
+            .iter()
+            .filter_map(|own| occurrence(own).or_else(|| occurrence(&self.of_cluster)))
+            .min()
     }
 }
 
 pub(super) fn awaits_recovery(state: &State, source: &BackupSource) -> bool {
-    let copy = source.location().and_then(|location| state.volumes().named(&location.name)?.copies.get(&location.node));
+    let copy = source
+        .location()
+        .and_then(|location| state.volumes().named(&location.name)?.copies.get(&location.node));
     copy.is_some_and(|copy| copy.recovery.is_some())
 }

@@ -1,11 +1,13 @@
 //! Counts what the backups of each stack take in the target, and limits it.
 //!
-//! A dump prints 30 MB, and the leader dies. No snapshot names these bytes. But the source was marked before the step began, so the next
-//! leader measures its repository, charges the stack, and prunes the data. The record of the source stays until the repository is gone.
+//! A dump prints 30 MB, and the leader dies. No snapshot names these bytes. But the source was
+//! marked before the step began, so the next leader measures its repository, charges the stack, and
+//! prunes the data. The record of the source stays until the repository is gone.
 //!
 //! Invariants:
 //! - A source is marked before a backup writes to it, and only a measurement removes the mark.
-//! - A stack with a limit writes one step at a time, and that step first measures the marked sources. So the limit counts all bytes.
+//! - A stack with a limit writes one step at a time, and that step first measures the marked
+//!   sources. So the limit counts all bytes.
 
 use super::{
     sources::{RETIRED_SOURCES_MAX, SourceDrafts},
@@ -19,11 +21,14 @@ use std::{
 use swarm_state::{BackupSource, Change, RepositoryUsage, State};
 use swarm_types::{BackupSourceId, Timestamp, access::BackupShare};
 
-/// The limit of a restricted stack without a quota. What release 0.2.0 has stored counts twice on top, so an upgrade stops no backup.
+/// The limit of a restricted stack without a quota. What release 0.2.0 has stored counts twice on
+/// top, so an upgrade stops no backup.
 const DEFAULT_LIMIT_BYTES: u64 = 100 << 30;
-/// The next backup of files continues with the data of a failed one, and a large volume may need several nights.
+/// The next backup of files continues with the data of a failed one, and a large volume may need
+/// several nights.
 pub(super) const LEFTOVER_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// A prune deletes what one has retired a day earlier. A source with nightly backups gets that prune in time without this one.
+/// A prune deletes what one has retired a day earlier. A source with nightly backups gets that
+/// prune in time without this one.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(25 * 3600);
 const MEASUREMENT_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
@@ -43,14 +48,24 @@ pub fn list_shares(state: &State) -> BTreeMap<&str, BackupShare> {
         }
     }
 
-    usages.into_iter().map(|(stack, usages)| (stack, sum_usage(state, stack, usages.into_iter()))).collect()
+    usages
+        .into_iter()
+        .map(|(stack, usages)| (stack, sum_usage(state, stack, usages.into_iter())))
+        .collect()
 }
 
-fn sources_of_stack<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<BackupSource>> {
+fn sources_of_stack<'a>(
+    state: &'a State,
+    stack: &'a str,
+) -> impl Iterator<Item = &'a Arc<BackupSource>> {
     state.backups().sources().filter(move |source| source.stack() == Some(stack))
 }
 
-fn sum_usage(state: &State, stack: &str, usages: impl Iterator<Item = RepositoryUsage>) -> BackupShare {
+fn sum_usage(
+    state: &State,
+    stack: &str,
+    usages: impl Iterator<Item = RepositoryUsage>,
+) -> BackupShare {
     let mut used_bytes = 0_u64;
     let mut inherited_bytes = 0_u64;
     for usage in usages {
@@ -66,18 +81,25 @@ fn find_limit(state: &State, stack: &str, inherited_bytes: u64) -> Option<u64> {
     match policy.backup_bytes {
         Some(u64::MAX) => None,
         Some(quota) => Some(quota),
-        None if policy.restricted => Some(DEFAULT_LIMIT_BYTES.saturating_add(inherited_bytes.saturating_mul(2))),
+        None if policy.restricted => {
+            Some(DEFAULT_LIMIT_BYTES.saturating_add(inherited_bytes.saturating_mul(2)))
+        }
         None => None,
     }
 }
 
-/// Returns the stacks with a limit for which the step writes data. No two running steps have the same one.
+/// Returns the stacks with a limit for which the step writes data. No two running steps have the
+/// same one.
 pub(super) fn list_limited_stacks<'a>(state: &State, step: &'a BackupStep) -> BTreeSet<&'a str> {
     if !matches!(step.action, StepAction::SaveData(..)) {
         return BTreeSet::new();
     }
 
-    step.sources.iter().filter_map(|source| source.stack()).filter(|stack| find_limit(state, stack, 0).is_some()).collect()
+    step.sources
+        .iter()
+        .filter_map(|source| source.stack())
+        .filter(|stack| find_limit(state, stack, 0).is_some())
+        .collect()
 }
 
 /// Marks the sources to which the steps will write. Commit it before they start.
@@ -91,9 +113,12 @@ pub fn begin_steps(state: &State, steps: &[BackupStep], now: Timestamp) -> Vec<C
         for (before, data) in step.sources.iter().zip(data) {
             let Some(source) = sources.edit(before.id) else { continue };
 
-            // A success cancels the cleanup. The next dump starts from its beginning, so nothing of a failed one needs to stay.
+            // A success cancels the cleanup. The next dump starts from its beginning, so nothing of
+            // a failed one needs to stay.
             let clean_up_at = if data.dump.is_some() { now } else { now.after(LEFTOVER_AGE) };
-            source.usage.clean_up_at = Some(source.usage.clean_up_at.map_or(clean_up_at, |earlier| earlier.min(clean_up_at)));
+            source.usage.clean_up_at = Some(
+                source.usage.clean_up_at.map_or(clean_up_at, |earlier| earlier.min(clean_up_at)),
+            );
             source.usage.measure_at = Some(Timestamp::default());
         }
     }
@@ -103,7 +128,9 @@ pub fn begin_steps(state: &State, steps: &[BackupStep], now: Timestamp) -> Vec<C
 /// Returns the sources whose sizes [`find_spare_shares`] needs for this step.
 #[must_use]
 pub fn list_unmeasured_sources(state: &State, step: &BackupStep) -> Vec<Arc<BackupSource>> {
-    let of_stacks = list_limited_stacks(state, step).into_iter().flat_map(|stack| sources_of_stack(state, stack));
+    let of_stacks = list_limited_stacks(state, step)
+        .into_iter()
+        .flat_map(|stack| sources_of_stack(state, stack));
     of_stacks.filter(|source| source.usage.measure_at.is_some()).cloned().collect()
 }
 
@@ -115,7 +142,8 @@ pub struct SpareShare {
     pub refusal: String,
 }
 
-/// Returns an entry for each stack of the step that has a limit. `measured` has the sizes of [`list_unmeasured_sources`] in bytes.
+/// Returns an entry for each stack of the step that has a limit. `measured` has the sizes of
+/// [`list_unmeasured_sources`] in bytes.
 ///
 /// # Errors
 /// Returns why the step must not start.
@@ -132,7 +160,11 @@ pub fn find_spare_shares(
             Some(bytes) => with_size(source.usage, *bytes),
             None => source.usage,
         });
-        let BackupShare { used_bytes, limit_bytes: Some(limit_bytes) } = sum_usage(state, stack, usages) else { continue };
+        let BackupShare { used_bytes, limit_bytes: Some(limit_bytes) } =
+            sum_usage(state, stack, usages)
+        else {
+            continue;
+        };
 
         let refusal = format!(
             "the backups of stack {stack} would exceed its quota of {} MiB; an admin raises it with `swarm stack quota {stack} \
@@ -147,22 +179,33 @@ pub fn find_spare_shares(
     Ok(spares)
 }
 
-/// The state never forgets a retired source of a restricted stack, so a stack with too many gets no further repository.
+/// The state never forgets a retired source of a restricted stack, so a stack with too many gets no
+/// further repository.
 fn check_source_count(state: &State, source: &BackupSource) -> Result<(), String> {
-    let Some(policy) = source.stack().and_then(|stack| state.access().policy(stack)) else { return Ok(()) };
+    let Some(policy) = source.stack().and_then(|stack| state.access().policy(stack)) else {
+        return Ok(());
+    };
     if !policy.restricted || !source.snapshots.is_empty() {
         return Ok(());
     }
 
     let stack = &policy.name;
-    if sources_of_stack(state, stack).filter(|other| other.is_retired).count() < RETIRED_SOURCES_MAX {
+    if sources_of_stack(state, stack).filter(|other| other.is_retired).count() < RETIRED_SOURCES_MAX
+    {
         return Ok(());
     }
-    Err(format!("stack {stack} has backups of {RETIRED_SOURCES_MAX} retired volumes, so a new volume gets none: see `swarm backup ls`"))
+    Err(format!(
+        "stack {stack} has backups of {RETIRED_SOURCES_MAX} retired volumes, so a new volume gets none: see `swarm backup ls`"
+    ))
 }
 
 fn with_size(usage: RepositoryUsage, bytes: u64) -> RepositoryUsage {
-    RepositoryUsage { bytes, inherited_bytes: usage.inherited_bytes.or(Some(bytes)), measure_at: None, ..usage }
+    RepositoryUsage {
+        bytes,
+        inherited_bytes: usage.inherited_bytes.or(Some(bytes)),
+        measure_at: None,
+        ..usage
+    }
 }
 
 /// Whether a step should measure the source, once no other step works on it.
@@ -172,7 +215,8 @@ pub(super) fn is_measurement_due(source: &BackupSource, now: Timestamp) -> bool 
     source.location().is_some() && source.usage.measure_at.is_some_and(is_due)
 }
 
-/// `bytes` is `None` after a failure. The next backup of the stack then measures the source itself, and reports the error.
+/// `bytes` is `None` after a failure. The next backup of the stack then measures the source itself,
+/// and reports the error.
 pub(super) fn record_measurement(source: &mut BackupSource, bytes: Option<u64>, now: Timestamp) {
     let Some(bytes) = bytes else {
         source.usage.measure_at = Some(now.after(MEASUREMENT_RETRY_DELAY));
@@ -189,8 +233,14 @@ pub(super) fn record_measurement(source: &mut BackupSource, bytes: Option<u64>, 
     source.usage = with_size(source.usage, bytes);
 }
 
-/// `bytes` is `None` after a failed prune, which may have changed the size. `has_leftovers` asks for another prune.
-pub(super) fn record_cleanup(source: &mut BackupSource, bytes: Option<u64>, has_leftovers: bool, now: Timestamp) {
+/// `bytes` is `None` after a failed prune, which may have changed the size. `has_leftovers` asks
+/// for another prune.
+pub(super) fn record_cleanup(
+    source: &mut BackupSource,
+    bytes: Option<u64>,
+    has_leftovers: bool,
+    now: Timestamp,
+) {
     if source.location().is_none() {
         return;
     }
@@ -202,7 +252,11 @@ pub(super) fn record_cleanup(source: &mut BackupSource, bytes: Option<u64>, has_
 
     // The repository goes as well if the source retires without a snapshot.
     let is_repository_unused = source.snapshots.is_empty() && !source.usage.is_empty();
-    source.usage.clean_up_at = if has_leftovers || is_repository_unused { Some(now.after(CLEANUP_INTERVAL)) } else { None };
+    source.usage.clean_up_at = if has_leftovers || is_repository_unused {
+        Some(now.after(CLEANUP_INTERVAL))
+    } else {
+        None
+    };
 }
 
 /// Asks for the prunes that are due. Returns when the next prune or measurement is.

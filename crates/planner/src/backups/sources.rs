@@ -1,12 +1,14 @@
-//! Gives each covered copy a source. A source follows its data to another node, so its backups stay incremental.
+//! Gives each covered copy a source. A source follows its data to another node, so its backups stay
+//! incremental.
 
 use super::coverage::{Coverage, CoveredData};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use swarm_state::{BackupSource, BackupSubject, Change, DataLocation, Object, State};
 use swarm_types::{BackupSourceId, IdSource, NodeId, Timestamp};
 
-/// A restricted stack with this many retired sources gets no new repository. The other stacks have this many together: the one with the
-/// most loses the records of its oldest ones, whose repositories stay in the target.
+/// A restricted stack with this many retired sources gets no new repository. The other stacks have
+/// this many together: the one with the most loses the records of its oldest ones, whose
+/// repositories stay in the target.
 pub(super) const RETIRED_SOURCES_MAX: usize = 1000;
 
 /// The sources of a state, with the changes of one batch.
@@ -17,7 +19,10 @@ pub(super) struct SourceDrafts<'a> {
 
 impl<'a> SourceDrafts<'a> {
     pub(super) fn new(state: &'a State) -> Self {
-        Self { state, all: state.backups().sources().map(|source| (source.id, Arc::clone(source))).collect() }
+        Self {
+            state,
+            all: state.backups().sources().map(|source| (source.id, Arc::clone(source))).collect(),
+        }
     }
 
     pub(super) fn edit(&mut self, id: BackupSourceId) -> Option<&mut BackupSource> {
@@ -26,14 +31,29 @@ impl<'a> SourceDrafts<'a> {
 
     pub(super) fn changes(&self) -> Vec<Change> {
         let stored = self.state.backups();
-        let is_stored = |draft: &Arc<BackupSource>| stored.source(draft.id).is_some_and(|old| Arc::ptr_eq(old, draft) || old == draft);
-        let puts = self.all.values().filter(|draft| !is_stored(draft)).cloned().map(Object::BackupSource).map(Change::update);
+        let is_stored = |draft: &Arc<BackupSource>| {
+            stored.source(draft.id).is_some_and(|old| Arc::ptr_eq(old, draft) || old == draft)
+        };
+        let puts = self
+            .all
+            .values()
+            .filter(|draft| !is_stored(draft))
+            .cloned()
+            .map(Object::BackupSource)
+            .map(Change::update);
         let removed = stored.sources().filter(|source| !self.all.contains_key(&source.id));
-        puts.chain(removed.map(|source| Change::delete(&Object::BackupSource(Arc::clone(source))))).collect()
+        puts.chain(removed.map(|source| Change::delete(&Object::BackupSource(Arc::clone(source)))))
+            .collect()
     }
 
-    /// Afterwards the state, the images and each covered copy have exactly one source that is not retired.
-    pub(super) fn reconcile(&mut self, coverage: &Coverage, now: Timestamp, ids: &mut dyn IdSource) {
+    /// Afterwards the state, the images and each covered copy have exactly one source that is not
+    /// retired.
+    pub(super) fn reconcile(
+        &mut self,
+        coverage: &Coverage,
+        now: Timestamp,
+        ids: &mut dyn IdSource,
+    ) {
         let mut missing = vec![BackupSubject::State, BackupSubject::Images];
         missing.retain(|subject| self.all.values().all(|source| source.subject != *subject));
         let mut unmatched = BTreeMap::<String, Vec<Arc<BackupSource>>>::new();
@@ -42,12 +62,16 @@ impl<'a> SourceDrafts<'a> {
         }
         for copies in coverage.covered.chunk_by(|a, b| a.location.name == b.location.name) {
             let sources = unmatched.entry(copies[0].location.name.clone()).or_default();
-            sources.sort_by_key(|source| (source.is_retired, Reverse(source.snapshots.last().map(|snapshot| snapshot.time))));
+            sources.sort_by_key(|source| {
+                (source.is_retired, Reverse(source.snapshots.last().map(|snapshot| snapshot.time)))
+            });
             let mut open = Vec::from_iter(copies);
             for rule in MATCH_RULES {
                 open.retain(|data| {
                     let fits = |source: &Arc<BackupSource>| {
-                        source.location().is_some_and(|old| data.stacks.contains(&old.stack) && rule(source, old, &data.location))
+                        source.location().is_some_and(|old| {
+                            data.stacks.contains(&old.stack) && rule(source, old, &data.location)
+                        })
                     };
                     let Some(index) = sources.iter().position(fits) else { return true };
                     self.assign(&sources.remove(index), data);
@@ -57,7 +81,10 @@ impl<'a> SourceDrafts<'a> {
             missing.extend(open.into_iter().map(|data| BackupSubject::Data(data.location.clone())));
         }
         for source in unmatched.into_values().flatten().filter(|source| !source.is_retired) {
-            self.all.insert(source.id, Arc::new(BackupSource { is_retired: true, ..(*source).clone() }));
+            self.all.insert(
+                source.id,
+                Arc::new(BackupSource { is_retired: true, ..(*source).clone() }),
+            );
         }
         for subject in missing {
             let id = BackupSourceId::from_random(ids.random());
@@ -67,20 +94,29 @@ impl<'a> SourceDrafts<'a> {
     }
 
     fn assign(&mut self, source: &BackupSource, data: &CoveredData) {
-        let subject = BackupSubject::Data(DataLocation { stack: source.stack().unwrap_or_default().to_owned(), ..data.location.clone() });
+        let subject = BackupSubject::Data(DataLocation {
+            stack: source.stack().unwrap_or_default().to_owned(),
+            ..data.location.clone()
+        });
         if source.is_retired || source.subject != subject {
-            self.all.insert(source.id, Arc::new(BackupSource { subject, is_retired: false, ..source.clone() }));
+            self.all.insert(
+                source.id,
+                Arc::new(BackupSource { subject, is_retired: false, ..source.clone() }),
+            );
         }
     }
 
     fn bound_retired(&mut self) {
-        let is_idle = |source: &BackupSource| self.state.backups().active_runs().all(|run| !run.results.contains_key(&source.id));
+        let is_idle = |source: &BackupSource| {
+            self.state.backups().active_runs().all(|run| !run.results.contains_key(&source.id))
+        };
 
         let mut forgotten = Vec::new();
         let mut retired = Vec::new();
         for source in self.all.values().filter(|source| source.is_retired && is_idle(source)) {
             let policy = source.stack().and_then(|stack| self.state.access().policy(stack));
-            // A deployer could otherwise push out the record of its real data, or hide bytes from its share.
+            // A deployer could otherwise push out the record of its real data, or hide bytes from
+            // its share.
             let is_restricted = policy.is_some_and(|policy| policy.restricted);
 
             if source.snapshots.is_empty() && source.usage.is_empty() {
@@ -90,8 +126,14 @@ impl<'a> SourceDrafts<'a> {
             }
         }
 
-        retired.sort_by_key(|&source| (source.stack(), Reverse(source.snapshots.last().map(|snapshot| snapshot.time))));
-        let mut ranked = Vec::from_iter(retired.chunk_by(|a, b| a.stack() == b.stack()).flat_map(|of_stack| of_stack.iter().enumerate()));
+        retired.sort_by_key(|&source| {
+            (source.stack(), Reverse(source.snapshots.last().map(|snapshot| snapshot.time)))
+        });
+        let mut ranked = Vec::from_iter(
+            retired
+                .chunk_by(|a, b| a.stack() == b.stack())
+                .flat_map(|of_stack| of_stack.iter().enumerate()),
+        );
         ranked.sort_by_key(|(rank, _)| *rank);
         forgotten.extend(ranked.into_iter().skip(RETIRED_SOURCES_MAX).map(|(_, source)| source.id));
 
@@ -101,21 +143,37 @@ impl<'a> SourceDrafts<'a> {
     }
 }
 
-/// Each rule tells whether a source, with its last location, belongs to a copy of the same name. An earlier rule chooses first.
+/// Each rule tells whether a source, with its last location, belongs to a copy of the same name. An
+/// earlier rule chooses first.
 const MATCH_RULES: [fn(&BackupSource, &DataLocation, &DataLocation) -> bool; 3] = [
     |source, old, new| !source.is_retired && old.node == new.node,
-    |_, old, new| old.slots.iter().any(|(service, slots)| new.slots.get(service).is_some_and(|own| !own.is_disjoint(slots))),
+    |_, old, new| {
+        old.slots.iter().any(|(service, slots)| {
+            new.slots.get(service).is_some_and(|own| !own.is_disjoint(slots))
+        })
+    },
     |_, old, new| old.node == new.node,
 ];
 
-/// Belongs in the batch that completes a move or a restore. The source of the data that it replaces on `to` retires.
+/// Belongs in the batch that completes a move or a restore. The source of the data that it replaces
+/// on `to` retires.
 #[must_use]
 pub fn follow_data(state: &State, name: &str, from: NodeId, to: NodeId) -> Vec<Change> {
-    let on = |node| state.backups().sources_of(name).filter(move |(_, location)| location.node == node);
-    let newest = on(from).max_by_key(|(source, _)| (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time)));
+    let on =
+        |node| state.backups().sources_of(name).filter(move |(_, location)| location.node == node);
+    let newest = on(from).max_by_key(|(source, _)| {
+        (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time))
+    });
     let Some((source, location)) = newest.filter(|_| from != to) else { return Vec::new() };
-    let subject = BackupSubject::Data(DataLocation { node: to, hostname: state.hostname(to), ..location.clone() });
-    let replaced = on(to).filter(|(other, _)| !other.is_retired).map(|(other, _)| BackupSource { is_retired: true, ..(**other).clone() });
-    let changed = replaced.chain([BackupSource { subject, is_retired: false, ..(**source).clone() }]);
+    let subject = BackupSubject::Data(DataLocation {
+        node: to,
+        hostname: state.hostname(to),
+        ..location.clone()
+    });
+    let replaced = on(to)
+        .filter(|(other, _)| !other.is_retired)
+        .map(|(other, _)| BackupSource { is_retired: true, ..(**other).clone() });
+    let changed =
+        replaced.chain([BackupSource { subject, is_retired: false, ..(**source).clone() }]);
     changed.map(|source| Change::update(Object::BackupSource(Arc::new(source)))).collect()
 }

@@ -1,4 +1,5 @@
-//! Divides the runs into steps for the leader. A repository has one step at a time, and `turns` chooses between the stacks.
+//! Divides the runs into steps for the leader. A repository has one step at a time, and `turns`
+//! chooses between the stacks.
 
 use super::{
     bounds::WorkKind,
@@ -17,21 +18,25 @@ use swarm_types::{BackupRunId, BackupSourceId, NodeId, NodeState, Timestamp};
 
 /// The regular verification reads one part per day, and so all data in four weeks.
 pub const VERIFICATION_PARTS: u32 = 28;
-/// A run waits this long for a move or for the session of a node. The data then fails, so that the run can end.
+/// A run waits this long for a move or for the session of a node. The data then fails, so that the
+/// run can end.
 const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
-/// A source that has waited this long for its step is a problem. The wait ends at the latest with the bounds of the steps before it.
+/// A source that has waited this long for its step is a problem. The wait ends at the latest with
+/// the bounds of the steps before it.
 pub const QUEUE_NOTICE: Duration = Duration::from_secs(3600);
 /// The least time between two interim backups of the state in one run. Each adds a snapshot.
 const INTERIM_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct BackupStep {
-    /// Empty for a prune and a measurement. One backup of the state or of the images serves all runs that wait for it.
+    /// Empty for a prune and a measurement. One backup of the state or of the images serves all
+    /// runs that wait for it.
     pub runs: Vec<BackupRunId>,
     /// Not empty. Only data that is frozen together has several.
     pub sources: Vec<Arc<BackupSource>>,
     pub action: StepAction,
-    /// Whether it saves the state for runs that still wait for other sources. They get no result, and save the state again.
+    /// Whether it saves the state for runs that still wait for other sources. They get no result,
+    /// and save the state again.
     pub is_interim: bool,
 }
 
@@ -76,14 +81,19 @@ impl BackupStep {
             self.runs.iter().filter_map(|id| backups.run(*id)).any(|run| is_pending(run, source.id))
         };
 
-        self.sources.iter().filter_map(|source| backups.source(source.id)).any(|source| is_awaited(source))
+        self.sources
+            .iter()
+            .filter_map(|source| backups.source(source.id))
+            .any(|source| is_awaited(source))
     }
 
     /// Selects the bounds of the step.
     #[must_use]
     pub fn work_kind(&self) -> WorkKind {
         match self.action {
-            StepAction::SaveData(..) if self.has_dump() && self.has_frozen_copy() => WorkKind::FilesAndDump,
+            StepAction::SaveData(..) if self.has_dump() && self.has_frozen_copy() => {
+                WorkKind::FilesAndDump
+            }
             StepAction::SaveData(..) if self.has_dump() => WorkKind::Dump,
             StepAction::SaveData(..) | StepAction::Fail(_) => WorkKind::Files,
             StepAction::SaveImages => WorkKind::Images,
@@ -102,10 +112,11 @@ impl BackupStep {
     }
 }
 
-/// Returns the steps to start beside the `running` ones. The result also changes with the time, so ask again while a run is active.
+/// Returns the steps to start beside the `running` ones. The result also changes with the time, so
+/// ask again while a run is active.
 ///
-/// `group_of` returns the same name for all stacks that one client can multiply. `leader_since` is the start of the term, at which no node
-/// had a session.
+/// `group_of` returns the same name for all stacks that one client can multiply. `leader_since` is
+/// the start of the term, at which no node had a session.
 #[must_use]
 pub fn next_steps(
     state: &State,
@@ -116,11 +127,15 @@ pub fn next_steps(
     now: Timestamp,
 ) -> Vec<BackupStep> {
     let prunable = state.backups().sources().filter(|source| is_prune_due(state, source));
-    let mut candidates = Vec::from_iter(prunable.map(|source| BackupStep::new(Vec::new(), source, StepAction::Prune)));
+    let mut candidates = Vec::from_iter(
+        prunable.map(|source| BackupStep::new(Vec::new(), source, StepAction::Prune)),
+    );
 
     if active_settings(state).is_some() {
         let unmeasured = state.backups().sources().filter(|source| is_measurement_due(source, now));
-        candidates.extend(unmeasured.map(|source| BackupStep::new(Vec::new(), source, StepAction::Measure)));
+        candidates.extend(
+            unmeasured.map(|source| BackupStep::new(Vec::new(), source, StepAction::Measure)),
+        );
     }
 
     for source in state.backups().sources() {
@@ -141,11 +156,19 @@ pub fn next_steps(
     Turns::new(state, running, group_of, now).choose_steps(candidates)
 }
 
-/// Returns the sources that have waited for their step for [`QUEUE_NOTICE`], each with the start of its longest wait.
+/// Returns the sources that have waited for their step for [`QUEUE_NOTICE`], each with the start of
+/// its longest wait.
 #[must_use]
-pub fn find_long_waits(state: &State, running: &[RunningStep<'_>], now: Timestamp) -> BTreeMap<BackupSourceId, Timestamp> {
-    let busy = BTreeSet::from_iter(running.iter().flat_map(|running| &running.step.sources).map(|source| source.id));
-    let old_runs = state.backups().active_runs().filter(|run| now.since(run.started_at) >= QUEUE_NOTICE);
+pub fn find_long_waits(
+    state: &State,
+    running: &[RunningStep<'_>],
+    now: Timestamp,
+) -> BTreeMap<BackupSourceId, Timestamp> {
+    let busy = BTreeSet::from_iter(
+        running.iter().flat_map(|running| &running.step.sources).map(|source| source.id),
+    );
+    let old_runs =
+        state.backups().active_runs().filter(|run| now.since(run.started_at) >= QUEUE_NOTICE);
 
     let mut waits = BTreeMap::new();
     for run in old_runs {
@@ -166,8 +189,14 @@ fn is_pending(run: &BackupRun, source: BackupSourceId) -> bool {
     run.results.get(&source) == Some(&None)
 }
 
-fn list_waiting_backups(state: &State, source: BackupSourceId) -> impl Iterator<Item = &Arc<BackupRun>> {
-    state.backups().active_runs().filter(move |run| run.kind == BackupRunKind::Backup && is_pending(run, source))
+fn list_waiting_backups(
+    state: &State,
+    source: BackupSourceId,
+) -> impl Iterator<Item = &Arc<BackupRun>> {
+    state
+        .backups()
+        .active_runs()
+        .filter(move |run| run.kind == BackupRunKind::Backup && is_pending(run, source))
 }
 
 fn plan_images_step(state: &State, source: &Arc<BackupSource>) -> Option<BackupStep> {
@@ -179,8 +208,13 @@ fn plan_images_step(state: &State, source: &Arc<BackupSource>) -> Option<BackupS
     Some(BackupStep::new(runs, source, StepAction::SaveImages))
 }
 
-/// A run saves the state last. One that drags on also saves it meanwhile, because a restore finds only the snapshots that a state names.
-fn plan_state_step(state: &State, source: &Arc<BackupSource>, now: Timestamp) -> Option<BackupStep> {
+/// A run saves the state last. One that drags on also saves it meanwhile, because a restore finds
+/// only the snapshots that a state names.
+fn plan_state_step(
+    state: &State,
+    source: &Arc<BackupSource>,
+    now: Timestamp,
+) -> Option<BackupStep> {
     let mut finished = Vec::new();
     let mut dragging = Vec::new();
     for run in list_waiting_backups(state, source.id) {
@@ -194,14 +228,23 @@ fn plan_state_step(state: &State, source: &Arc<BackupSource>, now: Timestamp) ->
     if !finished.is_empty() {
         Some(BackupStep::new(finished, source, StepAction::SaveState))
     } else if !dragging.is_empty() {
-        Some(BackupStep { is_interim: true, ..BackupStep::new(dragging, source, StepAction::SaveState) })
+        Some(BackupStep {
+            is_interim: true,
+            ..BackupStep::new(dragging, source, StepAction::SaveState)
+        })
     } else {
         None
     }
 }
 
-/// Returns `None` if the last backup of the state is newer than the start of the run and than all of its snapshots.
-fn interim_due_at(state: &State, state_source: &BackupSource, run: &BackupRun, now: Timestamp) -> Option<Timestamp> {
+/// Returns `None` if the last backup of the state is newer than the start of the run and than all
+/// of its snapshots.
+fn interim_due_at(
+    state: &State,
+    state_source: &BackupSource,
+    run: &BackupRun,
+    now: Timestamp,
+) -> Option<Timestamp> {
     let saved_at = match last_state_read_at(state_source) {
         // A time that a faster clock has written does not count.
         Some(time) if run.started_at <= time && time <= now => time,
@@ -209,13 +252,17 @@ fn interim_due_at(state: &State, state_source: &BackupSource, run: &BackupRun, n
     };
 
     let succeeded = run.results.iter().filter(|(_, result)| matches!(result, Some(Ok(()))));
-    let attempts = succeeded.filter_map(|(id, _)| state.backups().source(*id)?.last_backup.as_ref());
-    let has_unnamed_snapshot = attempts.map(|attempt| attempt.ended_at).any(|ended_at| saved_at < ended_at && ended_at <= now);
+    let attempts =
+        succeeded.filter_map(|(id, _)| state.backups().source(*id)?.last_backup.as_ref());
+    let has_unnamed_snapshot = attempts
+        .map(|attempt| attempt.ended_at)
+        .any(|ended_at| saved_at < ended_at && ended_at <= now);
 
     if has_unnamed_snapshot { Some(saved_at.after(INTERIM_INTERVAL)) } else { None }
 }
 
-/// A snapshot has the time at which its step read the state. Results that arrived during the upload are not in it.
+/// A snapshot has the time at which its step read the state. Results that arrived during the upload
+/// are not in it.
 fn last_state_read_at(source: &BackupSource) -> Option<Timestamp> {
     let attempt = source.last_backup.as_ref()?;
     match (&attempt.failure, source.snapshots.last()) {
@@ -225,14 +272,23 @@ fn last_state_read_at(source: &BackupSource) -> Option<Timestamp> {
 }
 
 pub(super) fn is_prune_due(state: &State, source: &BackupSource) -> bool {
-    let mut restored = state.volumes().active_moves().flat_map(|moving| &moving.restore).flat_map(|restore| restore.snapshots.values());
+    let mut restored = state
+        .volumes()
+        .active_moves()
+        .flat_map(|moving| &moving.restore)
+        .flat_map(|restore| restore.snapshots.values());
     source.deletable.is_some()
         && active_settings(state).is_some()
         && !awaits_recovery(state, source)
         && restored.all(|snapshot| snapshot.repository != source.repository)
 }
 
-fn open_steps(state: &State, coverage: &Coverage, run: &BackupRun, may_wait: bool) -> Vec<BackupStep> {
+fn open_steps(
+    state: &State,
+    coverage: &Coverage,
+    run: &BackupRun,
+    may_wait: bool,
+) -> Vec<BackupStep> {
     let mut steps = Vec::new();
     let mut groups = BTreeMap::<usize, (Vec<Arc<BackupSource>>, Vec<CoveredData>)>::new();
     let mut waiting = BTreeSet::new();
@@ -245,9 +301,14 @@ fn open_steps(state: &State, coverage: &Coverage, run: &BackupRun, may_wait: boo
             (BackupRunKind::Backup, BackupSubject::Data(location)) => {
                 let Some(data) = coverage.data_of(source) else { continue };
                 let delay = find_delay(state, location);
-                let Some(reason) = find_obstacle(state, source, location).or(delay.clone().filter(|_| !may_wait)) else {
+                let Some(reason) =
+                    find_obstacle(state, source, location).or(delay.clone().filter(|_| !may_wait))
+                else {
                     waiting.extend(delay.map(|_| data.group));
-                    groups.entry(data.group).or_default().extend([(Arc::clone(source), data.clone())]);
+                    groups
+                        .entry(data.group)
+                        .or_default()
+                        .extend([(Arc::clone(source), data.clone())]);
                     continue;
                 };
                 StepAction::Fail(reason)
@@ -262,18 +323,33 @@ fn open_steps(state: &State, coverage: &Coverage, run: &BackupRun, may_wait: boo
     steps
 }
 
-fn find_obstacle(state: &State, source: &BackupSource, DataLocation { name, node, hostname, .. }: &DataLocation) -> Option<String> {
+fn find_obstacle(
+    state: &State,
+    source: &BackupSource,
+    DataLocation { name, node, hostname, .. }: &DataLocation,
+) -> Option<String> {
     match state.node(*node).map(|node| node.api.status.state) {
         _ if awaits_recovery(state, source) => Some("the data is not restored yet".to_owned()),
         None => Some(format!("node {hostname} was removed")),
         Some(NodeState::Down) => Some(format!("node {hostname} is down")),
-        Some(_) => state.volumes().named(name)?.copies.get(node)?.condition.explain(name, hostname).map(|(cause, _)| cause),
+        Some(_) => state
+            .volumes()
+            .named(name)?
+            .copies
+            .get(node)?
+            .condition
+            .explain(name, hostname)
+            .map(|(cause, _)| cause),
     }
 }
 
-fn find_delay(state: &State, DataLocation { name, node, hostname, .. }: &DataLocation) -> Option<String> {
+fn find_delay(
+    state: &State,
+    DataLocation { name, node, hostname, .. }: &DataLocation,
+) -> Option<String> {
     if state.volumes().named(name).is_some_and(|volume| volume.move_id.is_some()) {
         return Some("a move or a restore of the data has not ended".to_owned());
     }
-    (state.node(*node)?.api.status.state != NodeState::Ready).then(|| format!("node {hostname} is not connected"))
+    (state.node(*node)?.api.status.state != NodeState::Ready)
+        .then(|| format!("node {hostname} is not connected"))
 }

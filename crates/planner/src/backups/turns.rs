@@ -1,7 +1,8 @@
 //! Shares the leader and the nodes between the stacks.
 //!
-//! The stack `shop` has a volume whose backup takes five hours, and `blog` has a small one on the same node. The step of `shop` has the node
-//! to itself for one turn. It then goes on, but the step of `blog` starts beside it. The other volumes of `shop` on that node wait.
+//! The stack `shop` has a volume whose backup takes five hours, and `blog` has a small one on the
+//! same node. The step of `shop` has the node to itself for one turn. It then goes on, but the step
+//! of `blog` starts beside it. The other volumes of `shop` on that node wait.
 
 use super::{
     share::list_limited_stacks,
@@ -51,12 +52,15 @@ impl Lane {
     fn limits(self) -> LaneLimits {
         match self {
             Self::Leader => LaneLimits { in_turn: 4, total: 16, per_group: 4, per_stack: 3 },
-            Self::Node(_) | Self::Verifications => LaneLimits { in_turn: 1, total: 4, per_group: 2, per_stack: 1 },
+            Self::Node(_) | Self::Verifications => {
+                LaneLimits { in_turn: 1, total: 4, per_group: 2, per_stack: 1 }
+            }
             Self::Dumps => LaneLimits { in_turn: 3, total: 12, per_group: 2, per_stack: 1 },
         }
     }
 
-    /// The state and the images need no lane, so no stack can delay them. Each is one repository, and so has one step at a time.
+    /// The state and the images need no lane, so no stack can delay them. Each is one repository,
+    /// and so has one step at a time.
     fn list_for(step: &BackupStep) -> Vec<Self> {
         if step.sources[0].location().is_none() {
             return Vec::new();
@@ -73,7 +77,11 @@ impl Lane {
                 }
             }
             StepAction::Verify(_) => lanes.push(Self::Verifications),
-            StepAction::SaveImages | StepAction::SaveState | StepAction::Fail(_) | StepAction::Prune | StepAction::Measure => {}
+            StepAction::SaveImages
+            | StepAction::SaveState
+            | StepAction::Fail(_)
+            | StepAction::Prune
+            | StepAction::Measure => {}
         }
         lanes
     }
@@ -102,8 +110,15 @@ pub(super) struct Turns<'a> {
 
 impl<'a> Turns<'a> {
     /// The stacks that one client can multiply have the same `group_of`.
-    pub(super) fn new(state: &'a State, running: &[RunningStep<'_>], group_of: &dyn Fn(&str) -> String, now: Timestamp) -> Self {
-        let stacks = BTreeSet::from_iter(state.backups().sources().map(|source| source.stack().unwrap_or_default()));
+    pub(super) fn new(
+        state: &'a State,
+        running: &[RunningStep<'_>],
+        group_of: &dyn Fn(&str) -> String,
+        now: Timestamp,
+    ) -> Self {
+        let stacks = BTreeSet::from_iter(
+            state.backups().sources().map(|source| source.stack().unwrap_or_default()),
+        );
         let mut turns = Self {
             state,
             now,
@@ -120,7 +135,10 @@ impl<'a> Turns<'a> {
 
             // A new source counts too, so that a stack cannot get ahead by replacing its volumes.
             turns.record_turn(&location.stack, source.created_at);
-            for attempt in [&source.last_backup, &source.last_verification, &source.last_prune].into_iter().flatten() {
+            for attempt in [&source.last_backup, &source.last_verification, &source.last_prune]
+                .into_iter()
+                .flatten()
+            {
                 turns.record_turn(&location.stack, attempt.ended_at);
             }
         }
@@ -131,13 +149,17 @@ impl<'a> Turns<'a> {
         turns
     }
 
-    /// Returns the `candidates` that may start. The group that has waited longest goes first, and within it such a stack. The steps of
-    /// one stack keep their order.
+    /// Returns the `candidates` that may start. The group that has waited longest goes first, and
+    /// within it such a stack. The steps of one stack keep their order.
     pub(super) fn choose_steps(mut self, mut candidates: Vec<BackupStep>) -> Vec<BackupStep> {
         let mut chosen = Vec::new();
         loop {
             candidates.retain(|step| self.may_start(step));
-            let Some(first) = (0..candidates.len()).min_by_key(|index| self.rank(&candidates[*index])) else { return chosen };
+            let Some(first) =
+                (0..candidates.len()).min_by_key(|index| self.rank(&candidates[*index]))
+            else {
+                return chosen;
+            };
 
             let step = candidates.remove(first);
             self.add_step(&step, Duration::ZERO);
@@ -150,7 +172,10 @@ impl<'a> Turns<'a> {
             return false;
         }
 
-        if list_limited_stacks(self.state, step).into_iter().any(|stack| self.busy_shares.contains(stack)) {
+        if list_limited_stacks(self.state, step)
+            .into_iter()
+            .any(|stack| self.busy_shares.contains(stack))
+        {
             return false;
         }
 
@@ -161,7 +186,9 @@ impl<'a> Turns<'a> {
         let others = Vec::from_iter(self.uses.iter().filter(|other| other.lane == lane));
 
         // The disk may have space for only one copy at a time.
-        if matches!(lane, Lane::Node(_)) && step.sources.iter().any(|source| has_lacked_space(source)) {
+        if matches!(lane, Lane::Node(_))
+            && step.sources.iter().any(|source| has_lacked_space(source))
+        {
             return others.is_empty();
         }
 
@@ -171,18 +198,23 @@ impl<'a> Turns<'a> {
 
         others.len() < limits.total
             && others.iter().filter(|other| other.is_in_turn).count() < limits.in_turn
-            && others.iter().filter(|other| self.group_of(&other.stack) == group).count() < limits.per_group
+            && others.iter().filter(|other| self.group_of(&other.stack) == group).count()
+                < limits.per_group
             && others.iter().filter(|other| other.stack == stack).count() < limits.per_stack
     }
 
     fn rank(&self, step: &BackupStep) -> (Option<Timestamp>, Option<Timestamp>) {
         let stack = stack_of_step(step);
-        (self.group_served_at.get(self.group_of(stack)).copied(), self.stack_served_at.get(stack).copied())
+        (
+            self.group_served_at.get(self.group_of(stack)).copied(),
+            self.stack_served_at.get(stack).copied(),
+        )
     }
 
     fn add_step(&mut self, step: &BackupStep, elapsed: Duration) {
         self.busy_sources.extend(step.sources.iter().map(|source| source.id));
-        self.busy_shares.extend(list_limited_stacks(self.state, step).into_iter().map(str::to_owned));
+        self.busy_shares
+            .extend(list_limited_stacks(self.state, step).into_iter().map(str::to_owned));
 
         let stack = stack_of_step(step);
         let elapsed_nanos = i64::try_from(elapsed.as_nanos()).unwrap_or(i64::MAX);
@@ -200,7 +232,10 @@ impl<'a> Turns<'a> {
         }
 
         let group = self.group_of(stack).to_owned();
-        for served_at in [self.stack_served_at.entry(stack.to_owned()).or_default(), self.group_served_at.entry(group).or_default()] {
+        for served_at in [
+            self.stack_served_at.entry(stack.to_owned()).or_default(),
+            self.group_served_at.entry(group).or_default(),
+        ] {
             *served_at = time.max(*served_at);
         }
     }

@@ -13,37 +13,58 @@ use swarm_types::{Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryP
 /// Begins the message of an automatic rollback.
 pub(crate) const ROLLED_BACK: &str = "canary rolled back";
 
-/// Completes `updated`, which is `old` with a new spec. A restart, a new placement and a service without replicas start no canary.
+/// Completes `updated`, which is `old` with a new spec. A restart, a new placement and a service
+/// without replicas start no canary.
 pub(crate) fn continue_or_start_canary(old: &Service, updated: &mut Service, now: Timestamp) {
     let spec = &updated.current.spec;
     let has_label = CanaryPolicy::of(spec).count > 0 && check_canary_spec(spec).is_ok();
     if old.canary.is_none() && !(has_label && replicas(old) > 0 && replicas(updated) > 0) {
         return;
     }
-    let template = |stored: &StoredSpec| new_template(old.id, &stored.spec, &stored.payload_versions, &mut || [0; 16]);
+    let template = |stored: &StoredSpec| {
+        new_template(old.id, &stored.spec, &stored.payload_versions, &mut || [0; 16])
+    };
     let mut stable = old.stable().unwrap_or(&old.current).clone();
     let desired = template(&updated.current);
     let mut restarted = template(&stable);
     restarted.template.force_update = desired.template.force_update;
-    updated.canary = (has_label && SpecDiff::of(&restarted, &desired) == SpecDiff::Different).then(|| match old.canary {
-        Some(canary) if SpecDiff::of(&template(&old.current), &desired) != SpecDiff::Different => canary,
-        Some(canary) => Canary { started: now.max(canary.started.after(Duration::from_nanos(1))) },
-        None => Canary { started: now },
-    });
+    updated.canary =
+        (has_label && SpecDiff::of(&restarted, &desired) == SpecDiff::Different).then(|| match old
+            .canary
+        {
+            Some(canary)
+                if SpecDiff::of(&template(&old.current), &desired) != SpecDiff::Different =>
+            {
+                canary
+            }
+            Some(canary) => {
+                Canary { started: now.max(canary.started.after(Duration::from_nanos(1))) }
+            }
+            None => Canary { started: now },
+        });
     if old.canary.is_some() || updated.canary.is_some() {
         Arc::make_mut(&mut stable.spec).mode = spec.mode.clone();
         updated.previous = Some(stable);
     }
-    updated.update = updated.canary.map(|canary| new_status(UpdateState::Updating, "canary waits for its promotion", canary.started));
+    updated.update = updated.canary.map(|canary| {
+        new_status(UpdateState::Updating, "canary waits for its promotion", canary.started)
+    });
 }
 
 /// Starts the rolling update of the replicas. Propose as `Actor::Operator`.
-pub fn promote_canary(state: &State, service: &Service, now: Timestamp) -> Result<Change, CanaryError> {
+pub fn promote_canary(
+    state: &State,
+    service: &Service,
+    now: Timestamp,
+) -> Result<Change, CanaryError> {
     if service.canary.is_none() {
         return Err(CanaryError::Absent(service.current.spec.name.clone()));
     }
     // A task in a crash loop runs for a moment after each restart.
-    let is_steady = |task: &&Task| task.failures.is_empty() || task.running_since.is_some_and(|since| now.since(since) >= UPDATE_MONITOR);
+    let is_steady = |task: &&Task| {
+        task.failures.is_empty()
+            || task.running_since.is_some_and(|since| now.since(since) >= UPDATE_MONITOR)
+    };
     let running = count_running_slots(canary_tasks(state, service).filter(is_steady));
     let desired = canary_count(service);
     if running < desired {
@@ -53,7 +74,12 @@ pub fn promote_canary(state: &State, service: &Service, now: Timestamp) -> Resul
 }
 
 pub(super) fn promoted(service: &Service, now: Timestamp) -> Service {
-    Service { canary: None, update: Some(new_status(UpdateState::Updating, "canary promoted", now)), updated_at: now, ..service.clone() }
+    Service {
+        canary: None,
+        update: Some(new_status(UpdateState::Updating, "canary promoted", now)),
+        updated_at: now,
+        ..service.clone()
+    }
 }
 
 /// Restores the stable spec. Like the rollback of a failed update, it leaves no previous spec.
@@ -63,9 +89,15 @@ pub(crate) fn roll_back_canary(service: &mut Service, reason: &str, now: Timesta
     service.current = stable;
     service.spec_version = Version::default();
     service.updated_at = now;
-    service.update = Some(new_status(UpdateState::RollbackStarted, &format!("{ROLLED_BACK} {reason}"), now));
+    service.update =
+        Some(new_status(UpdateState::RollbackStarted, &format!("{ROLLED_BACK} {reason}"), now));
 }
 
 fn new_status(state: UpdateState, message: &str, started_at: Timestamp) -> UpdateStatus {
-    UpdateStatus { state, started_at: Some(started_at), completed_at: None, message: message.to_owned() }
+    UpdateStatus {
+        state,
+        started_at: Some(started_at),
+        completed_at: None,
+        message: message.to_owned(),
+    }
 }

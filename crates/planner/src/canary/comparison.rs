@@ -1,21 +1,24 @@
 //! Decides from the counts of the proxies whether canary tasks respond worse than the stable ones.
 //!
-//! The rates of failed and of slow requests are compared with a likelihood-ratio test (G-test). The test runs on the sum of all proxies, on
-//! each proxy alone, and on the sum without each proxy. The worst result counts, so invented counts of one node hide nothing that the other
-//! nodes have seen.
+//! The rates of failed and of slow requests are compared with a likelihood-ratio test (G-test). The
+//! test runs on the sum of all proxies, on each proxy alone, and on the sum without each proxy. The
+//! worst result counts, so invented counts of one node hide nothing that the other nodes have seen.
 
 use swarm_types::canary::{CanaryCounts, ResponseCounts};
 
 /// Equal versions reach this log-likelihood ratio in one of 20 comparisons.
 const EVIDENCE_FOR_DOUBT: f64 = 1.35;
-/// Equal versions reach this in one of 100,000 comparisons. It is strict because each report is compared again.
+/// Equal versions reach this in one of 100,000 comparisons. It is strict because each report is
+/// compared again.
 const EVIDENCE_FOR_ROLLBACK: f64 = 9.1;
-/// A large sample proves the smallest difference. So a rate is worse only above the stable rate times this factor, plus a margin.
+/// A large sample proves the smallest difference. So a rate is worse only above the stable rate
+/// times this factor, plus a margin.
 const TOLERATED_FACTOR: f64 = 1.25;
 const FAILED_MARGIN: f64 = 0.001;
 /// A new task has cold caches, and an open request counts as slow.
 const SLOW_MARGIN: f64 = 0.1;
-/// A request is slow if it takes twice the time within which the stable tasks answer this part of theirs.
+/// A request is slow if it takes twice the time within which the stable tasks answer this part of
+/// theirs.
 const USUAL_PART: f64 = 0.9;
 
 /// Ordered from best to worst. The texts have the figures.
@@ -28,19 +31,29 @@ pub(super) enum Comparison {
 }
 
 pub(super) fn compare(proxies: &[CanaryCounts]) -> Comparison {
-    let each = || proxies.iter().map(|counts| [Sample::of(&counts.canary), Sample::of(&counts.stable)]);
-    let total = each().fold([Sample::default(); 2], |sum, one| [0, 1].map(|group| sum[group].add(one[group], 1.0)));
+    let each =
+        || proxies.iter().map(|counts| [Sample::of(&counts.canary), Sample::of(&counts.stable)]);
+    let total = each().fold([Sample::default(); 2], |sum, one| {
+        [0, 1].map(|group| sum[group].add(one[group], 1.0))
+    });
     let without_one = each().map(|one| [0, 1].map(|group| total[group].add(one[group], -1.0)));
     let is_worse = |result: &Comparison| matches!(result, Comparison::Worse(_));
     // Among many proxies, chance makes some doubtful.
     let alone = each().map(compare_samples).filter(is_worse);
-    let results: Vec<_> = std::iter::once(total).chain(without_one).map(compare_samples).chain(alone).collect();
+    let results: Vec<_> =
+        std::iter::once(total).chain(without_one).map(compare_samples).chain(alone).collect();
     // The first result has the figures of all proxies.
-    let worst = results.iter().find(|result| is_worse(result)).or_else(|| results.iter().find(|result| **result != Comparison::NoWorse));
+    let worst = results
+        .iter()
+        .find(|result| is_worse(result))
+        .or_else(|| results.iter().find(|result| **result != Comparison::NoWorse));
     match (worst, total) {
         (Some(worst), _) => worst.clone(),
         (None, [canary, stable]) if canary.requests == 0.0 && stable.requests > 0.0 => {
-            Comparison::Doubtful(format!("it got no request, and the old tasks got {}", stable.requests))
+            Comparison::Doubtful(format!(
+                "it got no request, and the old tasks got {}",
+                stable.requests
+            ))
         }
         (None, _) => Comparison::NoWorse,
     }
@@ -64,7 +77,9 @@ impl Sample {
         Self {
             requests: self.requests + sign * other.requests,
             failed: self.failed + sign * other.failed,
-            slower_than: std::array::from_fn(|index| self.slower_than[index] + sign * other.slower_than[index]),
+            slower_than: std::array::from_fn(|index| {
+                self.slower_than[index] + sign * other.slower_than[index]
+            }),
         }
     }
 }
@@ -72,11 +87,19 @@ impl Sample {
 fn compare_samples([canary, stable]: [Sample; 2]) -> Comparison {
     let compare_counts = |what: &str, of_canary, of_stable, margin| {
         let figures = || {
-            format!("{of_canary} of its {} requests {what}, against {of_stable} of {} for the old tasks", canary.requests, stable.requests)
+            format!(
+                "{of_canary} of its {} requests {what}, against {of_stable} of {} for the old tasks",
+                canary.requests, stable.requests
+            )
         };
-        // Without requests of the stable tasks, a flawless sample of the same size takes their place.
+        // Without requests of the stable tasks, a flawless sample of the same size takes their
+        // place.
         let stable_total = if stable.requests > 0.0 { stable.requests } else { canary.requests };
-        match weigh_evidence(Rate { bad: of_canary, total: canary.requests }, Rate { bad: of_stable, total: stable_total }, margin) {
+        match weigh_evidence(
+            Rate { bad: of_canary, total: canary.requests },
+            Rate { bad: of_stable, total: stable_total },
+            margin,
+        ) {
             EVIDENCE_FOR_ROLLBACK.. => Comparison::Worse(figures()),
             EVIDENCE_FOR_DOUBT.. => Comparison::Doubtful(figures()),
             _ => Comparison::NoWorse,
@@ -84,12 +107,18 @@ fn compare_samples([canary, stable]: [Sample; 2]) -> Comparison {
     };
     let by_failures = compare_counts("failed", canary.failed, stable.failed, FAILED_MARGIN);
     let last = stable.slower_than.len() - 1;
-    let usual = stable.slower_than.iter().position(|slower| *slower < stable.requests * (1.0 - USUAL_PART));
+    let usual =
+        stable.slower_than.iter().position(|slower| *slower < stable.requests * (1.0 - USUAL_PART));
     let slow = usual.map_or(last, |usual| last.min(usual + 1));
     let what = format!("took over {} ms", ResponseCounts::LATENCY_BOUNDS_MS[slow]);
     match by_failures {
         Comparison::Worse(_) => by_failures,
-        _ => by_failures.max(compare_counts(&what, canary.slower_than[slow], stable.slower_than[slow], SLOW_MARGIN)),
+        _ => by_failures.max(compare_counts(
+            &what,
+            canary.slower_than[slow],
+            stable.slower_than[slow],
+            SLOW_MARGIN,
+        )),
     }
 }
 
@@ -101,13 +130,20 @@ struct Rate {
 
 impl Rate {
     fn log_likelihood(self) -> f64 {
-        [self.bad, self.total - self.bad].into_iter().filter(|count| *count > 0.0).map(|count| count * (count / self.total).ln()).sum()
+        [self.bad, self.total - self.bad]
+            .into_iter()
+            .filter(|count| *count > 0.0)
+            .map(|count| count * (count / self.total).ln())
+            .sum()
     }
 }
 
-/// Returns how much better two rates explain the counts than a common one. Returns zero if the canary's rate is tolerated.
+/// Returns how much better two rates explain the counts than a common one. Returns zero if the
+/// canary's rate is tolerated.
 fn weigh_evidence(canary: Rate, stable: Rate, margin: f64) -> f64 {
-    if canary.total == 0.0 || canary.bad / canary.total <= stable.bad / stable.total * TOLERATED_FACTOR + margin {
+    if canary.total == 0.0
+        || canary.bad / canary.total <= stable.bad / stable.total * TOLERATED_FACTOR + margin
+    {
         return 0.0;
     }
     let common = Rate { bad: canary.bad + stable.bad, total: canary.total + stable.total };

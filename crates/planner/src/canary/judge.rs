@@ -25,8 +25,8 @@ pub struct ProxyReport {
     pub counts: Option<CanaryCounts>,
 }
 
-/// Measures how long the canary tasks have run under this leader. A new leader starts each period again, because the agents could report no
-/// failure before its election.
+/// Measures how long the canary tasks have run under this leader. A new leader starts each period
+/// again, because the agents could report no failure before its election.
 #[derive(Debug, Default)]
 pub struct CanaryJudge {
     healthy_since: BTreeMap<(ServiceId, Vec<TaskId>), Duration>,
@@ -39,8 +39,8 @@ impl CanaryJudge {
         Self { admission, ..Self::default() }
     }
 
-    /// Returns one batch per verdict. `clock` is monotonic, so a step of the time shortens no period. `traffic` returns `None` for a
-    /// service that is not behind the proxy.
+    /// Returns one batch per verdict. `clock` is monotonic, so a step of the time shortens no
+    /// period. `traffic` returns `None` for a service that is not behind the proxy.
     pub fn plan(
         &mut self,
         state: &State,
@@ -51,12 +51,15 @@ impl CanaryJudge {
         let earlier = std::mem::take(&mut self.healthy_since);
         let mut batches = Vec::new();
         for service in state.services() {
-            let Some(period) = canary_policy(service).and_then(|policy| policy.auto_after) else { continue };
+            let Some(period) = canary_policy(service).and_then(|policy| policy.auto_after) else {
+                continue;
+            };
             let tasks = healthy_tasks(state, service);
             let key = (service.id, tasks.iter().map(|task| task.id).collect());
             let since = earlier.get(&key).copied().filter(|_| !tasks.is_empty()).unwrap_or(clock);
             self.healthy_since.insert(key, since);
-            let mut decision = decide(period, clock.saturating_sub(since), traffic(service).as_deref());
+            let mut decision =
+                decide(period, clock.saturating_sub(since), traffic(service).as_deref());
             if matches!(decision, CanaryDecision::Promote)
                 && let Err(refusal) = self.admission.check(state, &service.current)
             {
@@ -72,8 +75,13 @@ impl CanaryJudge {
                     service
                 }
             };
-            let guards = tasks.iter().map(|task| Guard::At(Key::Task(task.id), task.version)).collect();
-            batches.push(Batch { by: Actor::Planner, guards, changes: vec![Change::update(Object::Service(Arc::new(decided)))] });
+            let guards =
+                tasks.iter().map(|task| Guard::At(Key::Task(task.id), task.version)).collect();
+            batches.push(Batch {
+                by: Actor::Planner,
+                guards,
+                changes: vec![Change::update(Object::Service(Arc::new(decided)))],
+            });
         }
         batches
     }
@@ -81,10 +89,19 @@ impl CanaryJudge {
 
 /// Returns the canary tasks if all of them run on ready nodes, and none otherwise.
 pub(super) fn healthy_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
-    let has_ready_node =
-        |task: &Task| task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.api.status.state == NodeState::Ready);
-    let tasks: Vec<_> = canary_tasks(state, service).filter(|task| is_running(task) && has_ready_node(task)).collect();
-    if count_running_slots(tasks.iter().copied()) == canary_count(service) { tasks } else { Vec::new() }
+    let has_ready_node = |task: &Task| {
+        task.node_id
+            .and_then(|id| state.node(id))
+            .is_some_and(|node| node.api.status.state == NodeState::Ready)
+    };
+    let tasks: Vec<_> = canary_tasks(state, service)
+        .filter(|task| is_running(task) && has_ready_node(task))
+        .collect();
+    if count_running_slots(tasks.iter().copied()) == canary_count(service) {
+        tasks
+    } else {
+        Vec::new()
+    }
 }
 
 pub(super) enum CanaryDecision {
@@ -93,7 +110,11 @@ pub(super) enum CanaryDecision {
     RollBack(String),
 }
 
-pub(super) fn decide(period: Duration, healthy_for: Duration, traffic: Option<&[ProxyReport]>) -> CanaryDecision {
+pub(super) fn decide(
+    period: Duration,
+    healthy_for: Duration,
+    traffic: Option<&[ProxyReport]>,
+) -> CanaryDecision {
     let counts: Vec<_> = traffic.into_iter().flatten().filter_map(|report| report.counts).collect();
     let doubt = match compare(&counts) {
         Comparison::Worse(figures) => return CanaryDecision::RollBack(figures),
@@ -104,12 +125,16 @@ pub(super) fn decide(period: Duration, healthy_for: Duration, traffic: Option<&[
         return CanaryDecision::Wait(format!("it must stay healthy for {period:?}"));
     };
     let covers_period = |report: &ProxyReport| {
-        report.age <= overtime.min(REPORT_AGE_MAX) && report.counts.is_some_and(|counts| counts.counted_for >= period)
+        report.age <= overtime.min(REPORT_AGE_MAX)
+            && report.counts.is_some_and(|counts| counts.counted_for >= period)
     };
-    let missing = traffic.and_then(|reports| match reports.iter().find(|report| !covers_period(report)) {
-        Some(report) => Some(format!("the proxy on {} has not reported the whole period", report.hostname)),
-        None => reports.is_empty().then(|| "no node runs a proxy".to_owned()),
-    });
+    let missing =
+        traffic.and_then(|reports| match reports.iter().find(|report| !covers_period(report)) {
+            Some(report) => {
+                Some(format!("the proxy on {} has not reported the whole period", report.hostname))
+            }
+            None => reports.is_empty().then(|| "no node runs a proxy".to_owned()),
+        });
     match missing.or(doubt) {
         None => CanaryDecision::Promote,
         Some(reason) if overtime >= period + EXTRA_TIME => CanaryDecision::RollBack(reason),

@@ -1,7 +1,9 @@
-//! Decides when an update becomes a canary, and when it is promoted or rolled back. `orchestrator/update/canary.rs` runs its tasks.
+//! Decides when an update becomes a canary, and when it is promoted or rolled back.
+//! `orchestrator/update/canary.rs` runs its tasks.
 //!
 //! Invariants:
-//! - During a canary the previous spec is the stable one with the current count, so a rollback replaces no replica.
+//! - During a canary the previous spec is the stable one with the current count, so a rollback
+//!   replaces no replica.
 //! - Only a promotion, or a spec without the label, gives the new spec to a replica.
 //! - A rejected canary never becomes the previous spec.
 //! - A proxy that does not report prevents an automatic promotion.
@@ -29,33 +31,47 @@ pub fn canary_policy(service: &Service) -> Option<CanaryPolicy> {
     service.canary.map(|_| CanaryPolicy::of(&service.current.spec))
 }
 
-/// Returns how many extra tasks the service may have. They stay after a promotion, until the update has replaced the last replica.
+/// Returns how many extra tasks the service may have. They stay after a promotion, until the update
+/// has replaced the last replica.
 #[must_use]
 pub fn canary_count(service: &Service) -> u64 {
-    let is_updating = service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
-        && service.rollout.as_ref().is_none_or(|rollout| rollout.last_slot_done.is_zero());
-    if (service.canary.is_some() || is_updating) && replicas(service) > 0 { CanaryPolicy::of(&service.current.spec).count } else { 0 }
+    let is_updating =
+        service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+            && service.rollout.as_ref().is_none_or(|rollout| rollout.last_slot_done.is_zero());
+    if (service.canary.is_some() || is_updating) && replicas(service) > 0 {
+        CanaryPolicy::of(&service.current.spec).count
+    } else {
+        0
+    }
 }
 
 /// Returns the percentage of the proxy's requests that the canary tasks get.
 #[must_use]
 pub fn canary_share(service: &Service) -> Option<u8> {
     let policy = canary_policy(service)?;
-    let by_count = (100 * policy.count).checked_div(replicas(service).saturating_add(policy.count))?;
+    let by_count =
+        (100 * policy.count).checked_div(replicas(service).saturating_add(policy.count))?;
     policy.share_percent.or(u8::try_from(by_count.clamp(1, 99)).ok())
 }
 
 /// Returns the canary tasks of the current spec, including those that have ended.
-pub fn canary_tasks<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> + use<'a> {
+pub fn canary_tasks<'a>(
+    state: &'a State,
+    service: &Service,
+) -> impl Iterator<Item = &'a Task> + use<'a> {
     let tasks = state.tasks_of_service(service.id).map(|task| &**task);
-    tasks.filter(|task| task.canary && task.desired_state < TaskState::Remove && has_current_spec(state, task))
+    tasks.filter(|task| {
+        task.canary && task.desired_state < TaskState::Remove && has_current_spec(state, task)
+    })
 }
 
-/// A task with a health check runs only after it has passed the check, and ends when it is unhealthy.
+/// A task with a health check runs only after it has passed the check, and ends when it is
+/// unhealthy.
 fn is_running(task: &Task) -> bool {
     is_desired(task) && task.status.state == TaskState::Running
 }
 
 fn count_running_slots<'a>(tasks: impl Iterator<Item = &'a Task>) -> u64 {
-    tasks.filter(|task| is_running(task)).map(|task| task.slot).collect::<BTreeSet<_>>().len() as u64
+    tasks.filter(|task| is_running(task)).map(|task| task.slot).collect::<BTreeSet<_>>().len()
+        as u64
 }

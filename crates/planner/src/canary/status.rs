@@ -14,34 +14,63 @@ use swarm_types::{
 
 /// Returns `None` without a canary. `traffic` is `None` for a service that is not behind the proxy.
 #[must_use]
-pub fn canary_status(state: &State, service: &Service, now: Timestamp, traffic: Option<&[ProxyReport]>) -> Option<CanaryStatus> {
+pub fn canary_status(
+    state: &State,
+    service: &Service,
+    now: Timestamp,
+    traffic: Option<&[ProxyReport]>,
+) -> Option<CanaryStatus> {
     let policy = canary_policy(service)?;
-    let group = |stored: &StoredSpec, running, desired, select: fn(CanaryCounts) -> ResponseCounts| {
-        let counts = || traffic.into_iter().flatten().filter_map(|report| report.counts).map(select);
-        CanaryGroup {
-            image: stored.spec.task_template.container_spec.as_ref().map(|container| container.image.clone()).unwrap_or_default(),
-            running,
-            desired,
-            requests: counts().map(|counts| u64::from(counts.requests)).sum(),
-            failed_requests: counts().map(|counts| u64::from(counts.failed)).sum(),
-        }
-    };
-    let healthy_since = healthy_tasks(state, service).iter().filter_map(|task| task.running_since).max();
+    let group =
+        |stored: &StoredSpec, running, desired, select: fn(CanaryCounts) -> ResponseCounts| {
+            let counts =
+                || traffic.into_iter().flatten().filter_map(|report| report.counts).map(select);
+            CanaryGroup {
+                image: stored
+                    .spec
+                    .task_template
+                    .container_spec
+                    .as_ref()
+                    .map(|container| container.image.clone())
+                    .unwrap_or_default(),
+                running,
+                desired,
+                requests: counts().map(|counts| u64::from(counts.requests)).sum(),
+                failed_requests: counts().map(|counts| u64::from(counts.failed)).sum(),
+            }
+        };
+    let healthy_since =
+        healthy_tasks(state, service).iter().filter_map(|task| task.running_since).max();
     let message = match (healthy_since, policy.auto_after) {
         _ if replicas(service) == 0 => "waits until the service has replicas".to_owned(),
         (None, _) => "waits for its tasks to run".to_owned(),
         (Some(_), None) => "waits for a promotion or a rollback".to_owned(),
         (Some(since), Some(period)) => match decide(period, now.since(since), traffic) {
-            CanaryDecision::Wait(reason) | CanaryDecision::RollBack(reason) => format!("waits for the verdict: {reason}"),
+            CanaryDecision::Wait(reason) | CanaryDecision::RollBack(reason) => {
+                format!("waits for the verdict: {reason}")
+            }
             CanaryDecision::Promote => "waits for the verdict".to_owned(),
         },
     };
-    let stable_tasks = state.tasks_of_service(service.id).map(|task| &**task).filter(|task| !task.canary);
+    let stable_tasks =
+        state.tasks_of_service(service.id).map(|task| &**task).filter(|task| !task.canary);
     Some(CanaryStatus {
-        stable: group(service.stable()?, count_running_slots(stable_tasks), replicas(service), |counts| counts.stable),
-        canary: group(&service.current, count_running_slots(canary_tasks(state, service)), canary_count(service), |counts| counts.canary),
+        stable: group(
+            service.stable()?,
+            count_running_slots(stable_tasks),
+            replicas(service),
+            |counts| counts.stable,
+        ),
+        canary: group(
+            &service.current,
+            count_running_slots(canary_tasks(state, service)),
+            canary_count(service),
+            |counts| counts.canary,
+        ),
         share_percent: traffic.and(canary_share(service)),
-        promotes_at: healthy_since.zip(policy.auto_after).map(|(since, period)| since.after(period)),
+        promotes_at: healthy_since
+            .zip(policy.auto_after)
+            .map(|(since, period)| since.after(period)),
         tasks: canary_tasks(state, service).map(|task| task.id).collect(),
         is_automatic: policy.auto_after.is_some(),
         message,

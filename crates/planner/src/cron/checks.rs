@@ -15,28 +15,42 @@ const RETRIES_MAX: u64 = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    #[error("invalid label swarm.schedule ({0}): expected minute, hour, day, month and weekday, such as \"30 2 * * *\", or @daily")]
+    #[error(
+        "invalid label swarm.schedule ({0}): expected minute, hour, day, month and weekday, such as \"30 2 * * *\", or @daily"
+    )]
     Expression(String),
     #[error("the schedule {0:?} never occurs")]
     Never(String),
-    #[error("unknown time zone {0:?} in the label swarm.schedule.timezone: expected a name such as Europe/Berlin")]
+    #[error(
+        "unknown time zone {0:?} in the label swarm.schedule.timezone: expected a name such as Europe/Berlin"
+    )]
     Timezone(String),
     #[error("a schedule needs the mode replicated-job or global-job")]
     Mode,
     #[error("the label {0} needs the label swarm.schedule")]
     NoSchedule(&'static str),
-    #[error("a job on a schedule has at most {COMPLETIONS_MAX} completions and {RETRIES_MAX} restart attempts")]
+    #[error(
+        "a job on a schedule has at most {COMPLETIONS_MAX} completions and {RETRIES_MAX} restart attempts"
+    )]
     Size,
 }
 
 /// Accepts the labels that `existing` already has, so that every stored service can be scaled.
-pub fn check_schedule_spec(spec: &ServiceSpec, existing: Option<&Service>, now: Timestamp) -> Result<(), ScheduleError> {
+pub fn check_schedule_spec(
+    spec: &ServiceSpec,
+    existing: Option<&Service>,
+    now: Timestamp,
+) -> Result<(), ScheduleError> {
     let completions = spec.mode.replicated_job.as_ref().map(|job| job_size(job).1);
     let retries = spec.task_template.restart_policy.as_ref().and_then(|policy| policy.max_attempts);
     if is_scheduled(spec) && (completions > Some(COMPLETIONS_MAX) || retries > Some(RETRIES_MAX)) {
         return Err(ScheduleError::Size);
     }
-    if existing.is_some_and(|old| SCHEDULE_LABELS.iter().all(|name| old.current.spec.labels.get(*name) == spec.labels.get(*name))) {
+    if existing.is_some_and(|old| {
+        SCHEDULE_LABELS
+            .iter()
+            .all(|name| old.current.spec.labels.get(*name) == spec.labels.get(*name))
+    }) {
         return Ok(());
     }
     let Some(expression) = spec.labels.get(SCHEDULE_LABEL) else {
@@ -47,5 +61,9 @@ pub fn check_schedule_spec(spec: &ServiceSpec, existing: Option<&Service>, now: 
         return Err(ScheduleError::Mode);
     }
     let calendar = Calendar::parse(expression, timezone_of(spec))?;
-    if calendar.recurs() && calendar.first_after(now).is_some() { Ok(()) } else { Err(ScheduleError::Never(expression.clone())) }
+    if calendar.recurs() && calendar.first_after(now).is_some() {
+        Ok(())
+    } else {
+        Err(ScheduleError::Never(expression.clone()))
+    }
 }

@@ -1,11 +1,15 @@
-//! Decides when a job on a schedule starts a run, and keeps its history. `orchestrator/scheduled_job.rs` runs the tasks.
+//! Decides when a job on a schedule starts a run, and keeps its history.
+//! `orchestrator/scheduled_job.rs` runs the tasks.
 //!
 //! Invariants:
-//! - One batch moves the cursor over an occurrence, records its run and creates its first tasks. No leader can therefore repeat it.
+//! - One batch moves the cursor over an occurrence, records its run and creates its first tasks. No
+//!   leader can therefore repeat it.
 //! - An occurrence that starts no run is recorded with its reason, unless the job is suspended.
 //! - A change of the spec starts no run and ends none.
-//! - One batch handles an occurrence of a schedule and records its run or its skip, so no leader repeats it.
-//! - Runs and the suspension of a job are stored beside its spec, so no update starts a run or resumes the job.
+//! - One batch handles an occurrence of a schedule and records its run or its skip, so no leader
+//!   repeats it.
+//! - Runs and the suspension of a job are stored beside its spec, so no update starts a run or
+//!   resumes the job.
 
 pub(crate) mod calendar;
 mod checks;

@@ -8,7 +8,8 @@ use swarm_types::{
     schedule::{Overlap, Run, RunState, SchedulePolicy},
 };
 
-/// The history keeps this many entries of each final state, so good runs displace no failure. A run keeps its containers for their logs.
+/// The history keeps this many entries of each final state, so good runs displace no failure. A run
+/// keeps its containers for their logs.
 const ENTRIES_PER_STATE_MAX: usize = 5;
 
 /// Returns the number of the new run, or the reason why none may start.
@@ -25,7 +26,9 @@ pub(super) fn begin_run(
     let number = schedule.last_number + 1;
     let active: Vec<u64> = schedule.active.keys().copied().collect();
     if policy.overlap == Overlap::Replace {
-        active.into_iter().for_each(|old| end_run(schedule, old, RunState::Replaced, format!("run {number} has replaced it"), now));
+        active.into_iter().for_each(|old| {
+            end_run(schedule, old, RunState::Replaced, format!("run {number} has replaced it"), now)
+        });
     } else if active.len() as u64 >= policy.runs_max() {
         return Err(match active[..] {
             [only] => format!("run {only} has not ended"),
@@ -33,19 +36,35 @@ pub(super) fn begin_run(
         });
     }
     schedule.last_number = number;
-    schedule.active.insert(number, RunLimits { completions: run_size(spec).1, timeout: policy.timeout });
-    schedule.runs.push(Run { number: Some(number), scheduled_at, started_at: now, ..Run::default() });
+    schedule
+        .active
+        .insert(number, RunLimits { completions: run_size(spec).1, timeout: policy.timeout });
+    schedule.runs.push(Run {
+        number: Some(number),
+        scheduled_at,
+        started_at: now,
+        ..Run::default()
+    });
     Ok(number)
 }
 
-/// Returns the concurrency and the completions of a replicated job. Either both are zero, or neither.
+/// Returns the concurrency and the completions of a replicated job. Either both are zero, or
+/// neither.
 pub(crate) fn run_size(spec: &ServiceSpec) -> (u64, u64) {
-    let size = spec.mode.replicated_job.as_ref().map(job_size).filter(|(concurrent, _)| *concurrent > 0);
+    let size =
+        spec.mode.replicated_job.as_ref().map(job_size).filter(|(concurrent, _)| *concurrent > 0);
     size.map_or((0, 0), |(concurrent, total)| (concurrent.min(total), total))
 }
 
-pub(crate) fn end_run(schedule: &mut ScheduleState, number: u64, state: RunState, message: String, now: Timestamp) {
-    // A slow run may be older than all others, and a client may wait for its verdict. It therefore survives its own end.
+pub(crate) fn end_run(
+    schedule: &mut ScheduleState,
+    number: u64,
+    state: RunState,
+    message: String,
+    now: Timestamp,
+) {
+    // A slow run may be older than all others, and a client may wait for its verdict. It therefore
+    // survives its own end.
     make_room(schedule, state);
     schedule.active.remove(&number);
     *schedule.totals.entry(state).or_default() += 1;
@@ -57,11 +76,20 @@ pub(crate) fn end_run(schedule: &mut ScheduleState, number: u64, state: RunState
     }
 }
 
-/// Records `count` occurrences from `first` on. They join the newest entry if that has the same reason.
-pub(super) fn record_skipped(schedule: &mut ScheduleState, first: Timestamp, count: u64, message: String, now: Timestamp) {
+/// Records `count` occurrences from `first` on. They join the newest entry if that has the same
+/// reason.
+pub(super) fn record_skipped(
+    schedule: &mut ScheduleState,
+    first: Timestamp,
+    count: u64,
+    message: String,
+    now: Timestamp,
+) {
     let state = RunState::Skipped;
     *schedule.totals.entry(state).or_default() += count;
-    if let Some(last) = schedule.runs.last_mut().filter(|last| last.state == state && last.message == message) {
+    if let Some(last) =
+        schedule.runs.last_mut().filter(|last| last.state == state && last.message == message)
+    {
         last.skipped += count;
         last.ended_at = Some(now);
         return;
@@ -79,7 +107,8 @@ pub(super) fn record_skipped(schedule: &mut ScheduleState, first: Timestamp, cou
 }
 
 fn make_room(schedule: &mut ScheduleState, state: RunState) {
-    let same: Vec<usize> = (0..schedule.runs.len()).filter(|index| schedule.runs[*index].state == state).collect();
+    let same: Vec<usize> =
+        (0..schedule.runs.len()).filter(|index| schedule.runs[*index].state == state).collect();
     if same.len() >= ENTRIES_PER_STATE_MAX {
         schedule.runs.remove(same[0]);
     }
@@ -87,8 +116,10 @@ fn make_room(schedule: &mut ScheduleState, state: RunState) {
 
 /// Also shows the newest run as Docker's `JobStatus`.
 pub(crate) fn store_schedule(service: &mut Service, schedule: ScheduleState) {
-    let last_execution = schedule.run(schedule.last_number).map(|run| run.started_at).unwrap_or_default();
-    service.job = Some(JobStatus { job_iteration: iteration_of(schedule.last_number), last_execution });
+    let last_execution =
+        schedule.run(schedule.last_number).map(|run| run.started_at).unwrap_or_default();
+    service.job =
+        Some(JobStatus { job_iteration: iteration_of(schedule.last_number), last_execution });
     service.schedule = Some(Arc::new(schedule));
 }
 

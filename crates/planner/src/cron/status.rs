@@ -41,5 +41,11 @@ fn describe_task(task: &Task) -> RunTask {
     // A container that has not started or not ended also has the code zero.
     let exit_code = status.container_status.as_ref().map(|container| container.exit_code);
     let exit_code = exit_code.filter(|code| *code != 0 || status.state == TaskState::Complete);
-    RunTask { id: task.id, node_id: task.node_id, state: status.state, exit_code, error: status.err.clone() }
+    RunTask {
+        id: task.id,
+        node_id: task.node_id,
+        state: status.state,
+        exit_code,
+        error: status.err.clone(),
+    }
 }

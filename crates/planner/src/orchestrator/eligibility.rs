@@ -1,4 +1,5 @@
-//! Decides whether a node must have a task of a global service. For a sidecar, each task of its primary takes the place of a node.
+//! Decides whether a node must have a task of a global service. For a sidecar, each task of its
+//! primary takes the place of a node.
 
 use super::{affinity::admits_global_task, service_pass::ServicePass};
 use crate::{
@@ -26,7 +27,9 @@ pub(crate) fn eligibility(pass: &ServicePass<'_, '_>, key: SlotKey) -> NodeEligi
     if !pass.is_global {
         return NodeEligibility::Eligible;
     }
-    if let Some(primary) = pass.primary(key).filter(|primary| primary.desired_state < TaskState::Remove) {
+    if let Some(primary) =
+        pass.primary(key).filter(|primary| primary.desired_state < TaskState::Remove)
+    {
         return match (is_live(&primary), is_on_node(&primary)) {
             (false, _) => NodeEligibility::Unsuitable,
             (true, false) => NodeEligibility::NotReady,
@@ -38,13 +41,16 @@ pub(crate) fn eligibility(pass: &ServicePass<'_, '_>, key: SlotKey) -> NodeEligi
     match node {
         None => NodeEligibility::Deleted,
         Some(node) if !may_run_tasks(Some(node)) => NodeEligibility::Unavailable,
-        Some(node) if !pass.template().fits(node) || !admits_global_task(pass, node) => NodeEligibility::Unsuitable,
+        Some(node) if !pass.template().fits(node) || !admits_global_task(pass, node) => {
+            NodeEligibility::Unsuitable
+        }
         Some(node) if !is_ready(node) => NodeEligibility::NotReady,
         Some(_) => NodeEligibility::Eligible,
     }
 }
 
-/// Whether the slot belongs to a global service and its node is not eligible. An update neither changes nor waits for such a slot.
+/// Whether the slot belongs to a global service and its node is not eligible. An update neither
+/// changes nor waits for such a slot.
 pub(crate) fn is_excluded(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     eligibility(pass, key) != NodeEligibility::Eligible
 }

@@ -1,10 +1,14 @@
 //! Reconciles jobs, whose tasks run to completion: a fixed number of them, or one on every node.
 //!
-//! Every update of a job starts a new iteration, which removes the earlier tasks and runs the whole job again. A slot is finished when a
-//! task of the current iteration completes or the restart policy allows no further attempt.
+//! Every update of a job starts a new iteration, which removes the earlier tasks and runs the whole
+//! job again. A slot is finished when a task of the current iteration completes or the restart
+//! policy allows no further attempt.
 
 use super::{orphans, reaper, replacement::step, service_pass::ServicePass, slot::reconcile_slot};
-use crate::{dirty_set::DirtySlots, plan::Progress, predicates::is_live, service_status::job_size, slots::SlotKey};
+use crate::{
+    dirty_set::DirtySlots, plan::Progress, predicates::is_live, service_status::job_size,
+    slots::SlotKey,
+};
 use std::collections::BTreeSet;
 use swarm_types::TaskState;
 
@@ -30,10 +34,15 @@ fn reconcile_slots(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progre
     started.max(reaped.unwrap_or(Progress::Complete))
 }
 
-/// A container that has started may finish. A stopped task keeps its slot, so the job counts as failed and the next deployment runs it.
+/// A container that has started may finish. A stopped task keeps its slot, so the job counts as
+/// failed and the next deployment runs it.
 fn stop_unstarted_tasks(pass: &mut ServicePass<'_, '_>) {
     for key in pass.all_slots() {
-        for task in pass.tasks(key).iter().filter(|task| is_live(task) && task.status.state < TaskState::Starting) {
+        for task in pass
+            .tasks(key)
+            .iter()
+            .filter(|task| is_live(task) && task.status.state < TaskState::Starting)
+        {
             pass.stop(key, task.id, false);
         }
     }
@@ -42,9 +51,14 @@ fn stop_unstarted_tasks(pass: &mut ServicePass<'_, '_>) {
 /// Starts as many slots as the concurrency allows, lowest numbers first.
 fn start_slots(pass: &mut ServicePass<'_, '_>) -> Progress {
     let service = pass.service();
-    let Some((concurrent, total)) = service.current.spec.mode.replicated_job.as_ref().map(job_size) else { return Progress::Complete };
-    let taken: BTreeSet<SlotKey> = pass.all_slots().into_iter().filter(|key| pass.is_taken(*key)).collect();
-    let active = taken.iter().filter(|key| pass.tasks(**key).iter().any(|t| is_live(t))).count() as u64;
+    let Some((concurrent, total)) = service.current.spec.mode.replicated_job.as_ref().map(job_size)
+    else {
+        return Progress::Complete;
+    };
+    let taken: BTreeSet<SlotKey> =
+        pass.all_slots().into_iter().filter(|key| pass.is_taken(*key)).collect();
+    let active =
+        taken.iter().filter(|key| pass.tasks(**key).iter().any(|t| is_live(t))).count() as u64;
     let remaining = total.saturating_sub(taken.len() as u64);
     let mut missing = remaining.min(concurrent.saturating_sub(active));
     for number in 1.. {

@@ -1,7 +1,8 @@
 //! Decides which tasks a service has: creates, restarts, updates, stops and deletes them.
 //!
-//! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales, begins replacements, judges the update
-//! and trims the task history, in this order. The orchestrator chooses no nodes and no addresses.
+//! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales,
+//! begins replacements, judges the update and trims the task history, in this order. The
+//! orchestrator chooses no nodes and no addresses.
 
 pub(crate) mod affinity;
 pub(crate) mod causes;
@@ -18,7 +19,10 @@ mod slot;
 mod steady_state;
 mod update;
 
-use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, rollbacks::missing_rotations, slots::SlotKey};
+use crate::{
+    dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass,
+    rollbacks::missing_rotations, slots::SlotKey,
+};
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;
@@ -26,8 +30,14 @@ use swarm_types::claims::DataClaim;
 use update::canary;
 
 /// After [`Progress::Partial`], `dirty` holds the slots that the next pass must reconcile.
-pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &mut DirtySlots) -> Progress {
-    let Some(service) = planning.state.service(id) else { return remove_deleted_service(planning, id, dirty) };
+pub(crate) fn reconcile_service(
+    planning: &mut PlanningPass<'_>,
+    id: ServiceId,
+    dirty: &mut DirtySlots,
+) -> Progress {
+    let Some(service) = planning.state.service(id) else {
+        return remove_deleted_service(planning, id, dirty);
+    };
     let is_global = service.current.spec.mode.is_global();
     let mut pass = ServicePass::new(planning, id, is_global);
     record_volumes(&mut pass, dirty);
@@ -76,7 +86,12 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
 
 /// Runs before the pass stops a task, so that its successor finds the record.
 fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
-    if !pass.service().active_specs().flat_map(|stored| DataClaim::of_spec(&stored.spec)).any(DataClaim::has_home) {
+    if !pass
+        .service()
+        .active_specs()
+        .flat_map(|stored| DataClaim::of_spec(&stored.spec))
+        .any(DataClaim::has_home)
+    {
         return;
     }
     for key in pass.dirty_keys(dirty) {
@@ -88,9 +103,12 @@ fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
     }
 }
 
-/// Ends the lost tasks of these slots and counts the failures of a running update. Returns the slots to reconcile, or `None` if the pass is
-/// full.
-fn detect_failures(pass: &mut ServicePass<'_, '_>, keys: BTreeSet<SlotKey>) -> Option<BTreeSet<SlotKey>> {
+/// Ends the lost tasks of these slots and counts the failures of a running update. Returns the
+/// slots to reconcile, or `None` if the pass is full.
+fn detect_failures(
+    pass: &mut ServicePass<'_, '_>,
+    keys: BTreeSet<SlotKey>,
+) -> Option<BTreeSet<SlotKey>> {
     let template = pass.service().current.template;
     for key in &keys {
         if pass.is_full() {
@@ -100,8 +118,8 @@ fn detect_failures(pass: &mut ServicePass<'_, '_>, keys: BTreeSet<SlotKey>) -> O
         update::verdict::monitor_slot(pass, *key);
         canary::monitor_slot(pass, *key);
         if pass.service().current.template != template {
-            // A rollback has started. The previous spec may need other nodes, so all slots are checked again. This recurses only once,
-            // because a rollback is never rolled back.
+            // A rollback has started. The previous spec may need other nodes, so all slots are
+            // checked again. This recurses only once, because a rollback is never rolled back.
             let all = pass.dirty_keys(&DirtySlots { all: true, slots: keys });
             return detect_failures(pass, all);
         }
@@ -109,8 +127,13 @@ fn detect_failures(pass: &mut ServicePass<'_, '_>, keys: BTreeSet<SlotKey>) -> O
     Some(keys)
 }
 
-/// Takes each slot out of `dirty`, so that the passes over a large service do not visit the same slots again.
-fn remove_deleted_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &mut DirtySlots) -> Progress {
+/// Takes each slot out of `dirty`, so that the passes over a large service do not visit the same
+/// slots again.
+fn remove_deleted_service(
+    planning: &mut PlanningPass<'_>,
+    id: ServiceId,
+    dirty: &mut DirtySlots,
+) -> Progress {
     let mut pass = ServicePass::new(planning, id, false);
     if dirty.all {
         *dirty = DirtySlots { all: false, slots: pass.dirty_keys(dirty) };

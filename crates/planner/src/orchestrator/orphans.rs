@@ -1,5 +1,5 @@
-//! Ends tasks without a report from their agent. Orphans the tasks of nodes that are deleted or stay down, and rejects the tasks that no
-//! longer fit their node.
+//! Ends tasks without a report from their agent. Orphans the tasks of nodes that are deleted or
+//! stay down, and rejects the tasks that no longer fit their node.
 
 use super::service_pass::ServicePass;
 use crate::{
@@ -14,7 +14,9 @@ use crate::{
 };
 use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Node, State, Task};
-use swarm_types::{Availability, NodeId, NodeState, Role, TaskId, TaskState, Timestamp, access::GrantKind};
+use swarm_types::{
+    Availability, NodeId, NodeState, Role, TaskId, TaskState, Timestamp, access::GrantKind,
+};
 
 const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";
 const NODE_DOWN: &str = "node has been down for 24 hours";
@@ -35,7 +37,8 @@ pub(crate) fn orphan_decision(node: Option<&Node>, now: Timestamp) -> OrphanDeci
         None => OrphanDecision::Orphan(NODE_DELETED),
         Some(node) if node.api.status.state == NodeState::Down => {
             // An unset `state_since` must not orphan the tasks at once.
-            let since = if node.state_since.is_zero() { node.api.updated_at } else { node.state_since };
+            let since =
+                if node.state_since.is_zero() { node.api.updated_at } else { node.state_since };
             let at = since.after(ORPHANED_AFTER);
             if now < at { OrphanDecision::RecheckAt(at) } else { OrphanDecision::Orphan(NODE_DOWN) }
         }
@@ -43,14 +46,28 @@ pub(crate) fn orphan_decision(node: Option<&Node>, now: Timestamp) -> OrphanDeci
     }
 }
 
-/// Whether a job's task waits for the return of its node, which is down. A task that has started may complete meanwhile, and its
-/// successor would do the work twice.
-pub(crate) fn awaits_node(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, is_replaceable: bool) -> bool {
+/// Whether a job's task waits for the return of its node, which is down. A task that has started
+/// may complete meanwhile, and its successor would do the work twice.
+pub(crate) fn awaits_node(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+    is_replaceable: bool,
+) -> bool {
     if is_replaceable && task.status.state < TaskState::Starting {
         return false;
     }
-    let is_away = |node: &Node| node.api.status.state == NodeState::Down && node.api.spec.availability != Availability::Drain;
-    let Some(node) = pass.planning.node(task.node_id).filter(|node| pass.is_job && is_on_node(task) && is_away(node)) else { return false };
+    let is_away = |node: &Node| {
+        node.api.status.state == NodeState::Down
+            && node.api.spec.availability != Availability::Drain
+    };
+    let Some(node) = pass
+        .planning
+        .node(task.node_id)
+        .filter(|node| pass.is_job && is_on_node(task) && is_away(node))
+    else {
+        return false;
+    };
     let until = node.state_since.after(NODE_RETURN_TIMEOUT);
     if pass.planning.now < until {
         pass.recheck_at(until, key);
@@ -72,7 +89,8 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             }
             OrphanDecision::RecheckAt(at) => pass.recheck_at(at, key),
             OrphanDecision::Keep
-                if should_reject(pass, task, node) || node.is_some_and(|node| is_on_forbidden_manager(pass, task, node)) =>
+                if should_reject(pass, task, node)
+                    || node.is_some_and(|node| is_on_forbidden_manager(pass, task, node)) =>
             {
                 pass.edit(key, task.id, |task| {
                     task.status.state = TaskState::Rejected;
@@ -88,15 +106,20 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
 /// Whether the task must leave its ready node.
 ///
-/// It must if it is evicted, or if the node violates the constraints of both the task's template and the service's current template. The
-/// updater moves a task that violates only the current template. A global service checks its constraints per node instead.
+/// It must if it is evicted, or if the node violates the constraints of both the task's template
+/// and the service's current template. The updater moves a task that violates only the current
+/// template. A global service checks its constraints per node instead.
 fn should_reject(pass: &ServicePass<'_, '_>, task: &Task, node: Option<&Node>) -> bool {
     let Some(node) = node.filter(|n| is_ready(n) && is_desired(task)) else { return false };
-    let is_unfit = || violates_own_placement(task, node, pass.planning.templates) && !pass.template_for(task).fits(node);
+    let is_unfit = || {
+        violates_own_placement(task, node, pass.planning.templates)
+            && !pass.template_for(task).fits(node)
+    };
     pass.planning.evicted.contains(&task.id) || (!pass.is_global || pass.is_sidecar) && is_unfit()
 }
 
-/// Whether the node of a restricted task was promoted. Neither a pause of the node nor a newer template excuses that.
+/// Whether the node of a restricted task was promoted. Neither a pause of the node nor a newer
+/// template excuses that.
 fn is_on_forbidden_manager(pass: &ServicePass<'_, '_>, task: &Task, node: &Node) -> bool {
     let state = pass.planning.state;
     let policy = || state.access().restriction(state.task_owner_labels(task)?);
@@ -109,7 +132,8 @@ fn is_on_forbidden_manager(pass: &ServicePass<'_, '_>, task: &Task, node: &Node)
 /// Returns the tasks that must leave an overcommitted node. The oldest tasks stay.
 pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTreeSet<TaskId> {
     let Some(node) = state.node(id).filter(|n| is_ready(n)) else { return BTreeSet::new() };
-    let mut tasks: Vec<_> = state.tasks_of_node(id).filter(|t| is_on_node(t) && is_desired(t)).collect();
+    let mut tasks: Vec<_> =
+        state.tasks_of_node(id).filter(|t| is_on_node(t) && is_desired(t)).collect();
     tasks.sort_by_key(|t| (t.created_at, t.id));
     let total = &node.api.description.resources;
     let mut cpus = total.nano_cpus;
@@ -118,8 +142,8 @@ pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTr
     let mut evicted = BTreeSet::new();
     for task in tasks {
         let Some(template) = templates.get(task.spec) else { continue };
-        let fits =
-            (template.nano_cpus <= 0 || template.nano_cpus <= cpus) && (template.memory_bytes <= 0 || template.memory_bytes <= memory);
+        let fits = (template.nano_cpus <= 0 || template.nano_cpus <= cpus)
+            && (template.memory_bytes <= 0 || template.memory_bytes <= memory);
         generic.account(&task.generic_resources, 1);
         if fits && generic.is_within(&total.generic_resources) {
             cpus -= template.nano_cpus;

@@ -8,36 +8,48 @@ use crate::{plan::Progress, predicates::is_desired, slots::SlotKey};
 use swarm_state::State;
 use swarm_types::{TaskSpec, TaskState};
 
-/// A schedule keeps five runs of each of the four final states with tasks, and up to five runs overlap.
+/// A schedule keeps five runs of each of the four final states with tasks, and up to five runs
+/// overlap.
 const KEPT_RUNS_MAX: u64 = 25;
 
-/// Returns how many tasks of one slot the state may hold. A history without a limit is the operator's choice, and does not count.
+/// Returns how many tasks of one slot the state may hold. A history without a limit is the
+/// operator's choice, and does not count.
 #[must_use]
 pub fn tasks_per_slot(state: &State, template: &TaskSpec, is_scheduled: bool) -> u64 {
-    let attempts = template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
+    let attempts =
+        template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
     if is_scheduled {
-        return KEPT_RUNS_MAX.saturating_mul(if attempts == 0 { RETRIES } else { attempts }.saturating_add(1));
+        return KEPT_RUNS_MAX
+            .saturating_mul(if attempts == 0 { RETRIES } else { attempts }.saturating_add(1));
     }
     // A task and its successor exist together under any limit.
     history_limit(state, attempts).max(2).unsigned_abs()
 }
 
-/// Deletes the slot's oldest ended tasks beyond the limit, which includes the running task. The newest task always stays, because it
-/// carries the restart history.
+/// Deletes the slot's oldest ended tasks beyond the limit, which includes the running task. The
+/// newest task always stays, because it carries the restart history.
 pub(crate) fn reap(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Progress {
     // Otherwise the history of a sidecar would grow to the square of the limit.
     let is_beside_history = pass.primary(key).is_some_and(|primary| !is_desired(&primary));
     let limit = if is_beside_history { pass.history_limit.min(1) } else { pass.history_limit };
     let tasks = pass.tasks(key);
-    let Some((_, older)) = tasks.split_last().filter(|_| limit >= 0) else { return Progress::Complete };
+    let Some((_, older)) = tasks.split_last().filter(|_| limit >= 0) else {
+        return Progress::Complete;
+    };
     // The scheduler needs this rejection to place the newest task.
-    let older = older.split_last().filter(|(last, _)| last.status.has_wrong_architecture()).map_or(older, |(_, rest)| rest);
+    let older = older
+        .split_last()
+        .filter(|(last, _)| last.status.has_wrong_architecture())
+        .map_or(older, |(_, rest)| rest);
     let mut surplus = tasks.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
     for task in older {
         if surplus == 0 {
             break;
         }
-        if task.status.state.is_terminal() && !is_desired(task) && task.desired_state < TaskState::Remove {
+        if task.status.state.is_terminal()
+            && !is_desired(task)
+            && task.desired_state < TaskState::Remove
+        {
             if pass.is_full() {
                 return Progress::Partial;
             }

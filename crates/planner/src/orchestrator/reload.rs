@@ -1,7 +1,7 @@
 //! Gives new versions of secrets and configs to the tasks of a service with `swarm.reload`.
 //!
-//! A live task is not outdated. It moves to the current template, and its agent then rewrites its files and sends the signal.
-//! A task counts as outdated if admission refuses that.
+//! A live task is not outdated. It moves to the current template, and its agent then rewrites its
+//! files and sends the signal. A task counts as outdated if admission refuses that.
 
 use super::service_pass::ServicePass;
 use crate::{predicates::is_live, slots::SlotKey};
@@ -11,7 +11,9 @@ pub(super) fn reload_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     for task in pass.tasks(key).iter().filter(|task| is_live(task)) {
         let desired = service.spec_for(task);
         let old = pass.planning.template(task.spec);
-        if old.is_some_and(|old| old.spec.payload_versions != desired.payload_versions) && !pass.is_outdated(task) {
+        if old.is_some_and(|old| old.spec.payload_versions != desired.payload_versions)
+            && !pass.is_outdated(task)
+        {
             pass.edit(key, task.id, |task| task.spec = desired.template);
         }
     }

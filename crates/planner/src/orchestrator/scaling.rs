@@ -1,6 +1,8 @@
 //! Scales a replicated service: a fixed number of slots with one task each.
 
-use super::{replacement::predecessor::stopping_predecessor, service_pass::ServicePass, update::canary};
+use super::{
+    replacement::predecessor::stopping_predecessor, service_pass::ServicePass, update::canary,
+};
 use crate::{
     plan::Progress,
     predicates::is_desired,
@@ -21,14 +23,19 @@ pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKe
     let desired = replicas(&pass.service());
     let taken = taken_count(pass);
     let missing_canaries = canary::missing_count(pass);
-    let before: Vec<SlotKey> = reconciled.iter().copied().filter(|key| !pass.is_taken(*key)).collect();
+    let before: Vec<SlotKey> =
+        reconciled.iter().copied().filter(|key| !pass.is_taken(*key)).collect();
     let progress = match taken.cmp(&desired) {
         Ordering::Less => add_slots(pass, desired - taken, false),
         Ordering::Equal => Progress::Complete,
         Ordering::Greater => remove_slots(pass, desired),
     };
     // The replicas take the lower numbers.
-    let progress = if progress == Progress::Complete && missing_canaries > 0 { add_slots(pass, missing_canaries, true) } else { progress };
+    let progress = if progress == Progress::Complete && missing_canaries > 0 {
+        add_slots(pass, missing_canaries, true)
+    } else {
+        progress
+    };
     for key in before {
         if Occupancy::of(&pass.tasks(key)) != Occupancy::Free || canary::keeps_history(pass, key) {
             continue;
@@ -48,7 +55,8 @@ fn taken_count(pass: &ServicePass<'_, '_>) -> u64 {
     let view = pass.view;
     let mut taken = view.map_or(0, |v| v.taken_count());
     for key in pass.planning.edited_slots(pass.id) {
-        taken = taken + usize::from(pass.is_taken(key)) - usize::from(view.is_some_and(|v| v.is_taken(key)));
+        taken = taken + usize::from(pass.is_taken(key))
+            - usize::from(view.is_some_and(|v| v.is_taken(key)));
     }
     (taken - pass.canary_slots().len()) as u64
 }
@@ -58,7 +66,9 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
     let view = pass.view;
     let edited_slots: BTreeSet<SlotKey> = pass.planning.edited_slots(pass.id).collect();
     // This pass may have freed a slot below the first free one in the state.
-    let first = edited_slots.iter().find_map(|key| if let SlotKey::Number(number) = key { Some(*number) } else { None });
+    let first = edited_slots
+        .iter()
+        .find_map(|key| if let SlotKey::Number(number) = key { Some(*number) } else { None });
     let first = view.map_or(1, |v| v.first_free()).min(first.unwrap_or(u64::MAX));
     let mut stored = view.into_iter().flat_map(|v| v.slots_from(first)).peekable();
     for number in first.. {
@@ -75,7 +85,8 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
-        let predecessor = if is_edited || slot.is_some() { stopping_predecessor(pass, key) } else { None };
+        let predecessor =
+            if is_edited || slot.is_some() { stopping_predecessor(pass, key) } else { None };
         pass.create(key, |task| {
             task.predecessor = predecessor.map(Box::new);
             task.canary = is_canary;
@@ -85,11 +96,13 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
     Progress::Complete
 }
 
-/// Removes first the slots that have several tasks or no node, then slots on the nodes with the most replicas. Among equals, slots without
-/// a running task and slots with high numbers go first.
+/// Removes first the slots that have several tasks or no node, then slots on the nodes with the
+/// most replicas. Among equals, slots without a running task and slots with high numbers go first.
 fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
     let mut slots: Vec<(bool, SlotKey, Option<NodeId>)> = Vec::new();
-    for key in pass.all_slots().into_iter().filter(|key| pass.is_taken(*key) && !pass.is_canary(*key)) {
+    for key in
+        pass.all_slots().into_iter().filter(|key| pass.is_taken(*key) && !pass.is_canary(*key))
+    {
         let tasks = pass.tasks(key);
         let runs = tasks.iter().any(|t| is_desired(t) && t.status.state == TaskState::Running);
         slots.push((!runs, key, only_node(&tasks)));
@@ -107,9 +120,11 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
     }
     ranked.sort_by_key(|(rank, _)| *rank); // The sort is stable, so the order above breaks ties.
     let service = pass.service();
-    let has_home = !accepts_loss(&service.current.spec) && group_claims(pass.planning.state, &service).any(DataClaim::has_home);
+    let has_home = !accepts_loss(&service.current.spec)
+        && group_claims(pass.planning.state, &service).any(DataClaim::has_home);
     if has_home || pass.planning.volumes.has_sticky_data(&service) {
-        // A service that is created again has the slots from 1, and must find the data that was in use last.
+        // A service that is created again has the slots from 1, and must find the data that was in
+        // use last.
         ranked.sort_by_key(|(_, key)| *key);
     }
     let kept = usize::try_from(desired).unwrap_or(usize::MAX).min(ranked.len());

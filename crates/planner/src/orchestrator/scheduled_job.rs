@@ -1,7 +1,9 @@
-//! Reconciles a job on a schedule: creates and retries the tasks of its active runs, and judges those runs.
+//! Reconciles a job on a schedule: creates and retries the tasks of its active runs, and judges
+//! those runs.
 //!
-//! All runs share the slots, and the iteration of a task names its run. Each new task gets the current spec, because only that spec has
-//! passed admission and keeps its secrets and networks. A task stays as long as its run is in the history.
+//! All runs share the slots, and the iteration of a task names its run. Each new task gets the
+//! current spec, because only that spec has passed admission and keeps its secrets and networks. A
+//! task stays as long as its run is in the history.
 
 use super::{
     eligibility::{NodeEligibility, eligibility},
@@ -20,7 +22,10 @@ use crate::{
     },
     join_timeout::is_unregistered,
     plan::Progress,
-    predicates::{ended_by_itself, is_desired, is_live, is_misassigned, is_on_node, is_unplaced, may_run_tasks},
+    predicates::{
+        ended_by_itself, is_desired, is_live, is_misassigned, is_on_node, is_unplaced,
+        may_run_tasks,
+    },
     slots::SlotKey,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -32,10 +37,14 @@ use swarm_types::{
 
 /// Applies if the restart policy has no limit, so that a failing run ends.
 pub(super) const RETRIES: u64 = 2;
-/// The time in which the agents tell a new leader that a run has ended. Until then that run causes no overlap and has no timeout.
+/// The time in which the agents tell a new leader that a run has ended. Until then that run causes
+/// no overlap and has no timeout.
 const REPORT_GRACE: Duration = Duration::from_secs(15);
 
-pub(super) fn reconcile_scheduled_job(pass: &mut ServicePass<'_, '_>, stored: &ScheduleState) -> Progress {
+pub(super) fn reconcile_scheduled_job(
+    pass: &mut ServicePass<'_, '_>,
+    stored: &ScheduleState,
+) -> Progress {
     if pass.is_full() {
         return Progress::Partial;
     }
@@ -44,16 +53,27 @@ pub(super) fn reconcile_scheduled_job(pass: &mut ServicePass<'_, '_>, stored: &S
     follow_clock_back(&mut schedule, now);
     pass.all_slots().into_iter().for_each(|key| orphans::end_lost_tasks(pass, key));
     end_finished_runs(pass, &mut schedule);
-    let grace_end = schedule.active.keys().filter_map(|number| grace_end(pass, &schedule, *number)).find(|end| now < *end);
+    let grace_end = schedule
+        .active
+        .keys()
+        .filter_map(|number| grace_end(pass, &schedule, *number))
+        .find(|end| now < *end);
     let admit = || pass.planning.admission.check(pass.planning.state, &pass.service().current);
-    let next = grace_end.or_else(|| handle_due(&mut schedule, &pass.service().current.spec, now, admit));
+    let next =
+        grace_end.or_else(|| handle_due(&mut schedule, &pass.service().current.spec, now, admit));
     if schedule.last_number != stored.last_number {
         // A global run without a node fails at once.
         end_finished_runs(pass, &mut schedule);
     }
     retire_tasks(pass, &schedule);
     start_tasks(pass, &schedule);
-    if let Some(at) = schedule.active.keys().filter_map(|number| deadline(pass, &schedule, *number)).chain(next).min() {
+    if let Some(at) = schedule
+        .active
+        .keys()
+        .filter_map(|number| deadline(pass, &schedule, *number))
+        .chain(next)
+        .min()
+    {
         pass.planning.dirty_set.mark_at(at, pass.id, None);
     }
     if schedule != *stored {
@@ -67,7 +87,10 @@ fn end_finished_runs(pass: &mut ServicePass<'_, '_>, schedule: &mut ScheduleStat
     let now = pass.planning.now;
     for (number, limits) in schedule.active.clone() {
         for (key, task) in last_attempts(pass, number) {
-            if is_unplaced(&task) && task.spec != pass.service().current.template && (!pass.is_global || takes_part(pass, key)) {
+            if is_unplaced(&task)
+                && task.spec != pass.service().current.template
+                && (!pass.is_global || takes_part(pass, key))
+            {
                 renew_unplaced(pass, key, &task);
             } else {
                 retry_if_failed(pass, key, &task);
@@ -75,11 +98,20 @@ fn end_finished_runs(pass: &mut ServicePass<'_, '_>, schedule: &mut ScheduleStat
         }
         let attempts = last_attempts(pass, number);
         let total = attempts.len().max(usize::try_from(limits.completions).unwrap_or(usize::MAX));
-        let missing = total - attempts.values().filter(|task| task.status.state == TaskState::Complete).count();
-        let is_finished = !attempts.values().any(|task| is_open(task)) && unstarted_slots(pass, limits, &attempts).is_empty();
+        let missing = total
+            - attempts.values().filter(|task| task.status.state == TaskState::Complete).count();
+        let is_finished = !attempts.values().any(|task| is_open(task))
+            && unstarted_slots(pass, limits, &attempts).is_empty();
         let (state, message) = match (total, missing) {
-            _ if !is_finished && deadline(pass, schedule, number).is_none_or(|deadline| now < deadline) => continue,
-            _ if !is_finished => (RunState::TimedOut, format!("it did not end within {}", format_duration(limits.timeout))),
+            _ if !is_finished
+                && deadline(pass, schedule, number).is_none_or(|deadline| now < deadline) =>
+            {
+                continue;
+            }
+            _ if !is_finished => (
+                RunState::TimedOut,
+                format!("it did not end within {}", format_duration(limits.timeout)),
+            ),
             (0, _) => (RunState::Failed, "no active node satisfies its constraints".to_owned()),
             (_, 0) => (RunState::Succeeded, String::new()),
             (1, _) => (RunState::Failed, "its task did not complete".to_owned()),
@@ -91,7 +123,8 @@ fn end_finished_runs(pass: &mut ServicePass<'_, '_>, schedule: &mut ScheduleStat
 
 /// Returns the run's newest task in each slot.
 fn last_attempts(pass: &ServicePass<'_, '_>, run: u64) -> BTreeMap<SlotKey, Arc<Task>> {
-    let last = |key| Some((key, Arc::clone(pass.tasks(key).iter().rfind(|task| run_of(task) == run)?)));
+    let last =
+        |key| Some((key, Arc::clone(pass.tasks(key).iter().rfind(|task| run_of(task) == run)?)));
     pass.all_slots().into_iter().filter_map(last).collect()
 }
 
@@ -112,9 +145,11 @@ fn renew_unplaced(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
 
 /// The loss of a node uses an attempt too, which bounds the tasks of a run.
 fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
-    let has_lost_node = task.node_id.is_some() && !may_run_tasks(pass.planning.node(task.node_id).map(|node| &**node));
+    let has_lost_node = task.node_id.is_some()
+        && !may_run_tasks(pass.planning.node(task.node_id).map(|node| &**node));
     let is_excluded = pass.is_global && !takes_part(pass, key);
-    let has_failed = task.status.state.is_terminal() || has_lost_node || is_excluded && is_unplaced(task);
+    let has_failed =
+        task.status.state.is_terminal() || has_lost_node || is_excluded && is_unplaced(task);
     if !is_open(task) || !has_failed {
         return;
     }
@@ -123,15 +158,21 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     }
     let rules = pass.template().restart;
     let retries_max = if rules.max_attempts == 0 { RETRIES } else { rules.max_attempts };
-    let attempts =
-        pass.tasks(key).iter().filter(|other| other.job_iteration == task.job_iteration && !is_misassigned(other)).count() as u64;
-    let retries = (rules.condition != RestartCondition::None || is_misassigned(task)) && attempts <= retries_max && !is_excluded;
+    let attempts = pass
+        .tasks(key)
+        .iter()
+        .filter(|other| other.job_iteration == task.job_iteration && !is_misassigned(other))
+        .count() as u64;
+    let retries = (rules.condition != RestartCondition::None || is_misassigned(task))
+        && attempts <= retries_max
+        && !is_excluded;
     if orphans::awaits_node(pass, key, task, retries) {
         return;
     }
     pass.stop(key, task.id, retries);
     if retries {
-        let start_after = (ended_by_itself(task) && !rules.delay.is_zero()).then(|| pass.planning.now.after(rules.delay));
+        let start_after = (ended_by_itself(task) && !rules.delay.is_zero())
+            .then(|| pass.planning.now.after(rules.delay));
         let predecessor = stopping_predecessor(pass, key).or(task.predecessor());
         let (_, failures) = inherited_history(pass, task);
         pass.create(key, |new| {
@@ -149,37 +190,65 @@ fn takes_part(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     matches!(eligibility(pass, key), NodeEligibility::Eligible | NodeEligibility::NotReady)
         && pass.planning.node(Some(id)).is_some_and(|node| {
             let engine = &node.api.description.engine;
-            node.api.spec.availability == Availability::Active && !engine.unresponsive && !engine.disk_full && !is_unregistered(node)
+            node.api.spec.availability == Availability::Active
+                && !engine.unresponsive
+                && !engine.disk_full
+                && !is_unregistered(node)
         })
 }
 
 /// A global run chooses its nodes once, at its start.
-fn unstarted_slots(pass: &ServicePass<'_, '_>, limits: RunLimits, attempts: &BTreeMap<SlotKey, Arc<Task>>) -> Vec<SlotKey> {
+fn unstarted_slots(
+    pass: &ServicePass<'_, '_>,
+    limits: RunLimits,
+    attempts: &BTreeMap<SlotKey, Arc<Task>>,
+) -> Vec<SlotKey> {
     if pass.is_global && attempts.is_empty() {
-        return pass.planning.state.nodes().map(|node| SlotKey::Node(node.id())).filter(|key| takes_part(pass, *key)).collect();
+        return pass
+            .planning
+            .state
+            .nodes()
+            .map(|node| SlotKey::Node(node.id()))
+            .filter(|key| takes_part(pass, *key))
+            .collect();
     }
     let (concurrent, _) = run_size(&pass.service().current.spec);
-    (1..=limits.completions).map(SlotKey::Number).filter(|key| concurrent > 0 && !attempts.contains_key(key)).collect()
+    (1..=limits.completions)
+        .map(SlotKey::Number)
+        .filter(|key| concurrent > 0 && !attempts.contains_key(key))
+        .collect()
 }
 
 /// Returns `None` for a run that this leader has started.
-fn grace_end(pass: &ServicePass<'_, '_>, schedule: &ScheduleState, number: u64) -> Option<Timestamp> {
+fn grace_end(
+    pass: &ServicePass<'_, '_>,
+    schedule: &ScheduleState,
+    number: u64,
+) -> Option<Timestamp> {
     let leader_since = pass.planning.leader_since;
     (schedule.run(number)?.started_at < leader_since).then(|| leader_since.after(REPORT_GRACE))
 }
 
 /// A timeout that has passed without a leader, or in a forward step of the clock, begins again.
-fn deadline(pass: &ServicePass<'_, '_>, schedule: &ScheduleState, number: u64) -> Option<Timestamp> {
-    let timeout = Some(schedule.active.get(&number)?.timeout).filter(|timeout| !timeout.is_zero())?;
+fn deadline(
+    pass: &ServicePass<'_, '_>,
+    schedule: &ScheduleState,
+    number: u64,
+) -> Option<Timestamp> {
+    let timeout =
+        Some(schedule.active.get(&number)?.timeout).filter(|timeout| !timeout.is_zero())?;
     let leader_since = pass.planning.leader_since;
     let regular = schedule.run(number)?.started_at.after(timeout);
-    Some(if regular < leader_since { leader_since.after(timeout) } else { regular }).max(grace_end(pass, schedule, number))
+    Some(if regular < leader_since { leader_since.after(timeout) } else { regular })
+        .max(grace_end(pass, schedule, number))
 }
 
 /// Stops the tasks of the ended runs, and removes those of the runs that have left the history.
 fn retire_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
     for key in pass.all_slots() {
-        for task in pass.tasks(key).iter().filter(|task| !schedule.active.contains_key(&run_of(task))) {
+        for task in
+            pass.tasks(key).iter().filter(|task| !schedule.active.contains_key(&run_of(task)))
+        {
             if is_open(task) {
                 pass.stop(key, task.id, false);
             } else if schedule.run(run_of(task)).is_none() && !pass.is_full() {
@@ -194,14 +263,23 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
     let service = pass.service();
     let policy = SchedulePolicy::of(&service.current.spec);
     let concurrent = if pass.is_global { u64::MAX } else { run_size(&service.current.spec).0 };
-    let stopping = if policy.overlap == Overlap::Allow { None } else { stopping_task_of_ended_run(pass, schedule) };
-    let count_open = |pass: &ServicePass<'_, '_>, run| last_attempts(pass, run).values().filter(|task| is_open(task)).count() as u64;
+    let stopping = if policy.overlap == Overlap::Allow {
+        None
+    } else {
+        stopping_task_of_ended_run(pass, schedule)
+    };
+    let count_open = |pass: &ServicePass<'_, '_>, run| {
+        last_attempts(pass, run).values().filter(|task| is_open(task)).count() as u64
+    };
     for (&number, &limits) in &schedule.active {
         // After a change of the overlap more runs may be active than the quota covers.
         let open: u64 = schedule.active.keys().map(|run| count_open(pass, *run)).sum();
-        let free =
-            concurrent.saturating_sub(count_open(pass, number)).min(concurrent.saturating_mul(policy.runs_max()).saturating_sub(open));
-        for (key, _) in unstarted_slots(pass, limits, &last_attempts(pass, number)).into_iter().zip(0..free) {
+        let free = concurrent
+            .saturating_sub(count_open(pass, number))
+            .min(concurrent.saturating_mul(policy.runs_max()).saturating_sub(open));
+        for (key, _) in
+            unstarted_slots(pass, limits, &last_attempts(pass, number)).into_iter().zip(0..free)
+        {
             pass.create(key, |task| {
                 task.job_iteration = Some(iteration_of(number));
                 task.predecessor = stopping.map(Box::new);
@@ -209,7 +287,12 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
         }
     }
     for key in pass.all_slots() {
-        let held_until = pass.tasks(key).iter().filter(|task| is_live(task)).filter_map(|task| Some(task.predecessor()?.until)).max();
+        let held_until = pass
+            .tasks(key)
+            .iter()
+            .filter(|task| is_live(task))
+            .filter_map(|task| Some(task.predecessor()?.until))
+            .max();
         match held_until.filter(|until| stopping.is_some() && pass.planning.now < *until) {
             Some(until) => pass.recheck_at(until, key),
             None => handover::advance_slot(pass, key),
@@ -218,8 +301,17 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
 }
 
 /// A new run waits for such a task in any slot.
-fn stopping_task_of_ended_run(pass: &ServicePass<'_, '_>, schedule: &ScheduleState) -> Option<Predecessor> {
-    let has_ended_run =
-        |key: &SlotKey| pass.tasks(*key).iter().any(|task| is_on_node(task) && !schedule.active.contains_key(&run_of(task)));
-    pass.all_slots().into_iter().filter(has_ended_run).find_map(|key| stopping_predecessor(pass, key))
+fn stopping_task_of_ended_run(
+    pass: &ServicePass<'_, '_>,
+    schedule: &ScheduleState,
+) -> Option<Predecessor> {
+    let has_ended_run = |key: &SlotKey| {
+        pass.tasks(*key)
+            .iter()
+            .any(|task| is_on_node(task) && !schedule.active.contains_key(&run_of(task)))
+    };
+    pass.all_slots()
+        .into_iter()
+        .filter(has_ended_run)
+        .find_map(|key| stopping_predecessor(pass, key))
 }

@@ -52,7 +52,8 @@ pub(crate) struct ServicePass<'w, 'a> {
 impl<'w, 'a> ServicePass<'w, 'a> {
     pub(crate) fn new(planning: &'w mut PlanningPass<'a>, id: ServiceId, is_global: bool) -> Self {
         let service = planning.service(id).cloned();
-        let template = service.as_ref().and_then(|s| planning.template(s.current.template).cloned());
+        let template =
+            service.as_ref().and_then(|s| planning.template(s.current.template).cloned());
         let view = planning.views.get(&id);
         let attempts = template.as_ref().map_or(0, |t| t.restart.max_attempts);
         let history_limit = history_limit(planning.state, attempts);
@@ -81,7 +82,10 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             keys.extend(self.view.into_iter().flat_map(|view| view.slots().map(|(key, _)| key)));
             if self.is_sidecar {
                 let state = self.planning.state;
-                let primaries = state.primary_of(&self.service().current.spec).into_iter().flat_map(|it| state.tasks_of_service(it.id));
+                let primaries = state
+                    .primary_of(&self.service().current.spec)
+                    .into_iter()
+                    .flat_map(|it| state.tasks_of_service(it.id));
                 keys.extend(primaries.map(|task| SlotKey::Primary(task.id)));
             } else if self.is_global {
                 keys.extend(self.planning.state.nodes().map(|n| SlotKey::Node(n.api.id)));
@@ -106,7 +110,8 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let after = self.service().current.template;
         if before != after {
             self.template = self.planning.template(after).cloned();
-            self.history_limit = history_limit(self.planning.state, self.template().restart.max_attempts);
+            self.history_limit =
+                history_limit(self.planning.state, self.template().restart.max_attempts);
         }
     }
 
@@ -116,7 +121,9 @@ impl<'w, 'a> ServicePass<'w, 'a> {
 
     /// Returns the template that a successor of the task gets.
     pub(crate) fn template_for(&self, task: &Task) -> &'a Template {
-        self.planning.template(self.service().spec_for(task).template).expect("the state holds the templates of every service")
+        self.planning
+            .template(self.service().spec_for(task).template)
+            .expect("the state holds the templates of every service")
     }
 
     /// Returns the task that a slot of a sidecar belongs to.
@@ -168,7 +175,8 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         self.planning.dirty_set.mark_at(at, self.id, Some(key));
     }
 
-    /// Stops a task and keeps it as history. `frees_slot` is false only if the restart policy allows no replacement.
+    /// Stops a task and keeps it as history. `frees_slot` is false only if the restart policy
+    /// allows no replacement.
     pub(crate) fn stop(&mut self, key: SlotKey, task: TaskId, frees_slot: bool) {
         let now = self.planning.now;
         self.edit(key, task, |task| {
@@ -207,7 +215,8 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         if self.is_job { TaskState::Complete } else { TaskState::Running }
     }
 
-    /// Adds a task of the desired template to the slot. The scheduler sets its status message later in the pass.
+    /// Adds a task of the desired template to the slot. The scheduler sets its status message later
+    /// in the pass.
     pub(crate) fn create(&mut self, key: SlotKey, finish: impl FnOnce(&mut Task)) {
         let (slot, node_id) = match key {
             SlotKey::Number(slot) => (slot, None),
@@ -219,11 +228,19 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             service_id: Some(self.id),
             slot,
             node_id,
-            status: TaskStatus { timestamp: now, state: TaskState::Pending, ..TaskStatus::default() },
+            status: TaskStatus {
+                timestamp: now,
+                state: TaskState::Pending,
+                ..TaskStatus::default()
+            },
             desired_state: self.target_state(),
             canary: self.is_canary(key),
             job_iteration: self.service().job.map(|job| job.job_iteration),
-            ..Task::new(TaskId::from_random(self.planning.ids.random()), self.service().current.template, now)
+            ..Task::new(
+                TaskId::from_random(self.planning.ids.random()),
+                self.service().current.template,
+                now,
+            )
         };
         finish(&mut task);
         if let Some(primary) = self.primary(key) {
@@ -232,10 +249,14 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         self.planning.expect_changes(self.sidecar_count);
         task.spec = self.service().spec_for(&task).template;
         if let Some(rollout) = self.service().rollout.as_ref().filter(|_| task.by_update) {
-            // An update recognizes its tasks by their creation time, and the leader that started it may have had a fast clock.
+            // An update recognizes its tasks by their creation time, and the leader that started it
+            // may have had a fast clock.
             task.created_at = task.created_at.max(rollout.started);
         }
-        if task.start_after.is_some() || task.predecessor.is_some() || awaits_displaced_task(self, &task) {
+        if task.start_after.is_some()
+            || task.predecessor.is_some()
+            || awaits_displaced_task(self, &task)
+        {
             task.desired_state = TaskState::Ready;
         }
         self.planning.create(self.id, key, task);
@@ -260,13 +281,23 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             return false;
         }
 
-        let (Some(old), Some(new)) = (self.planning.template(task.spec), self.planning.template(current)) else { return true };
-        let diff = *self.spec_diffs.borrow_mut().entry((task.spec, current)).or_insert_with(|| SpecDiff::of(&old.spec, &new.spec));
+        let (Some(old), Some(new)) =
+            (self.planning.template(task.spec), self.planning.template(current))
+        else {
+            return true;
+        };
+        let diff = *self
+            .spec_diffs
+            .borrow_mut()
+            .entry((task.spec, current))
+            .or_insert_with(|| SpecDiff::of(&old.spec, &new.spec));
         let may_keep_container = match diff {
             _ if has_missed_reload(task, &old.spec, &new.spec) => false,
             SpecDiff::Equivalent => true,
             SpecDiff::Different => false,
-            SpecDiff::PlacementOnly => self.planning.node(task.node_id).is_some_and(|node| new.fits(node)),
+            SpecDiff::PlacementOnly => {
+                self.planning.node(task.node_id).is_some_and(|node| new.fits(node))
+            }
         };
         if !may_keep_container {
             return true;
@@ -274,7 +305,8 @@ impl<'w, 'a> ServicePass<'w, 'a> {
 
         // If the author of the new files may not enter the task, a successor gets them instead.
         let needs_reload = old.spec.payload_versions != new.spec.payload_versions;
-        needs_reload && (self.planning.admission.check_reload)(self.planning.state, desired, task).is_err()
+        needs_reload
+            && (self.planning.admission.check_reload)(self.planning.state, desired, task).is_err()
     }
 }
 
@@ -287,10 +319,15 @@ fn end_if_unplaced(task: &mut Task, now: Timestamp) {
     }
 }
 
-/// Returns the number of tasks kept per slot; negative means unlimited. A slot with limited restart attempts keeps its first task and one
-/// task per attempt.
+/// Returns the number of tasks kept per slot; negative means unlimited. A slot with limited restart
+/// attempts keeps its first task and one task per attempt.
 pub(super) fn history_limit(state: &State, attempts: u64) -> i64 {
-    let configured = state.cluster().and_then(|c| c.api.spec.orchestration.task_history_retention_limit);
+    let configured =
+        state.cluster().and_then(|c| c.api.spec.orchestration.task_history_retention_limit);
     let configured = configured.unwrap_or(TASK_HISTORY_LIMIT);
-    if attempts > 0 && configured >= 0 { i64::try_from(attempts).unwrap_or(i64::MAX).saturating_add(1) } else { configured }
+    if attempts > 0 && configured >= 0 {
+        i64::try_from(attempts).unwrap_or(i64::MAX).saturating_add(1)
+    } else {
+        configured
+    }
 }

@@ -12,7 +12,8 @@ use crate::{
 };
 use swarm_types::TaskState;
 
-/// Advances the slot's replacement, replaces its tasks that have ended, and gives an eligible node its task.
+/// Advances the slot's replacement, replaces its tasks that have ended, and gives an eligible node
+/// its task.
 pub(super) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let eligibility = eligibility(pass, key);
     if eligibility == NodeEligibility::Deleted {
@@ -23,14 +24,18 @@ pub(super) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
     let iteration = pass.service().job.map(|job| job.job_iteration);
     for task in pass.tasks(key).iter() {
-        let is_record_of_completion = pass.is_job && is_desired(task) && task.status.state == TaskState::Complete;
+        let is_record_of_completion =
+            pass.is_job && is_desired(task) && task.status.state == TaskState::Complete;
         if pass.is_job && task.job_iteration != iteration {
             pass.remove(key, task);
         } else if !is_record_of_completion {
             ended::reconcile_task(pass, key, task, eligibility);
         }
     }
-    if pass.is_global && eligibility == NodeEligibility::Eligible && Occupancy::of(&pass.tasks(key)) == Occupancy::Free {
+    if pass.is_global
+        && eligibility == NodeEligibility::Eligible
+        && Occupancy::of(&pass.tasks(key)) == Occupancy::Free
+    {
         step::fill(pass, key);
     }
     handover::advance_slot(pass, key);

@@ -1,6 +1,9 @@
-//! Recognizes slots that need no reconciliation, so that a pass can skip them. Nearly all slots are in this state.
+//! Recognizes slots that need no reconciliation, so that a pass can skip them. Nearly all slots are
+//! in this state.
 
-use super::{affinity::admits_global_task, orphans, reaper, service_pass::ServicePass, slot::reconcile_slot};
+use super::{
+    affinity::admits_global_task, orphans, reaper, service_pass::ServicePass, slot::reconcile_slot,
+};
 use crate::{
     predicates::{has_open_relocation, is_desired, is_on_node, is_ready},
     slots::SlotKey,
@@ -8,8 +11,8 @@ use crate::{
 };
 use swarm_types::TaskState;
 
-/// Whether the slot has one current, correctly placed task and a history within its limit. A false negative only costs time. A false
-/// positive would lose a decision.
+/// Whether the slot has one current, correctly placed task and a history within its limit. A false
+/// negative only costs time. A false positive would lose a decision.
 pub(crate) fn is_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> bool {
     let steady = !pass.is_sidecar && pass.sidecar_count == 0 && has_steady_tasks(pass, key);
     // A move of volumes may have edited the slot earlier in the pass.
@@ -30,14 +33,19 @@ fn assert_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     let service = pass.service();
     let tasks = pass.tasks(key);
-    if service.rollout.is_some() || pass.history_limit >= 0 && tasks.len() as u64 > pass.history_limit.unsigned_abs() {
+    if service.rollout.is_some()
+        || pass.history_limit >= 0 && tasks.len() as u64 > pass.history_limit.unsigned_abs()
+    {
         return false;
     }
     if tasks.iter().any(|task| has_open_relocation(task)) {
         return false;
     }
     let Some((task, history)) = tasks.split_last() else { return false };
-    if !history.iter().all(|t| t.status.state.is_terminal() && t.desired_state == TaskState::Shutdown) {
+    if !history
+        .iter()
+        .all(|t| t.status.state.is_terminal() && t.desired_state == TaskState::Shutdown)
+    {
         return false;
     }
     let is_current = is_desired(task)
@@ -51,7 +59,10 @@ fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
 
 fn is_well_placed(pass: &ServicePass<'_, '_>, task: &swarm_state::Task) -> bool {
     let load = task.node_id.and_then(|id| pass.planning.loads.node(id));
-    let node = load.and_then(|load| load.node.as_deref()).filter(|node| is_on_node(task) && is_ready(node));
+    let node = load
+        .and_then(|load| load.node.as_deref())
+        .filter(|node| is_on_node(task) && is_ready(node));
     let node = node.filter(|node| !pass.is_global || admits_global_task(pass, node));
-    node.is_some_and(|node| !violates_own_placement(task, node, pass.planning.templates)) && !pass.planning.evicted.contains(&task.id)
+    node.is_some_and(|node| !violates_own_placement(task, node, pass.planning.templates))
+        && !pass.planning.evicted.contains(&task.id)
 }

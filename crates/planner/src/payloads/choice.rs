@@ -9,10 +9,12 @@ use swarm_types::{
     deploy::{PayloadVersions, ServicePhase},
 };
 
-/// Returns the versions that a new or updated service gets. A deployment passes the versions of its file as `of_stack`, including each 1.
+/// Returns the versions that a new or updated service gets. A deployment passes the versions of its
+/// file as `of_stack`, including each 1.
 ///
-/// A pin keeps the versions. Otherwise the service gets a current version that is new to it. A version from which it was rolled back
-/// returns only with a changed task template, a changed pin, or the next run of a job.
+/// A pin keeps the versions. Otherwise the service gets a current version that is new to it. A
+/// version from which it was rolled back returns only with a changed task template, a changed pin,
+/// or the next run of a job.
 #[must_use]
 pub fn choose_payload_versions(
     state: &State,
@@ -20,22 +22,33 @@ pub fn choose_payload_versions(
     spec: &ServiceSpec,
     of_stack: Option<&PayloadVersions>,
 ) -> PayloadVersions {
-    let stored = existing.iter().flat_map(|service| service.current.spec.task_template.payloads(&service.current.payload_versions));
+    let stored = existing.iter().flat_map(|service| {
+        service.current.spec.task_template.payloads(&service.current.payload_versions)
+    });
     let stored: BTreeMap<PayloadId, u64> = stored.map(|id| (id.payload, id.number)).collect();
     let pin = spec.labels.get(PIN_LABEL);
-    let moves_pin = existing.and_then(|service| service.current.spec.labels.get(PIN_LABEL)).is_some_and(|old| Some(old) != pin);
+    let moves_pin = existing
+        .and_then(|service| service.current.spec.labels.get(PIN_LABEL))
+        .is_some_and(|old| Some(old) != pin);
     let takes_current = LazyCell::new(|| {
-        moves_pin || existing.is_some_and(|service| runs_on_update(service) && of_stack.is_none() || changes_template(service, spec))
+        moves_pin
+            || existing.is_some_and(|service| {
+                runs_on_update(service) && of_stack.is_none() || changes_template(service, spec)
+            })
     });
     let choose = |id: PayloadId| {
         let current = state.current_payload_version(id);
         let of_file = of_stack.and_then(|versions| versions.get(id.as_str())).copied();
-        let Some((service, &stored)) = existing.zip(stored.get(&id)) else { return of_file.unwrap_or(current) };
+        let Some((service, &stored)) = existing.zip(stored.get(&id)) else {
+            return of_file.unwrap_or(current);
+        };
         if pin.is_some() && !moves_pin {
             return stored;
         }
         let is_staged = stored > current && running_deployment(state, service).is_some();
-        let advances = stored != current && !is_staged && (has_newer_version(state, service, id) || *takes_current);
+        let advances = stored != current
+            && !is_staged
+            && (has_newer_version(state, service, id) || *takes_current);
         of_file.unwrap_or(if advances { current } else { stored })
     };
     let chosen = spec.task_template.payload_ids().map(|id| (id, choose(id)));
@@ -46,23 +59,31 @@ pub fn choose_payload_versions(
 #[must_use]
 pub fn due_payload_versions(state: &State, service: &Service) -> Option<PayloadVersions> {
     let spec = &service.current.spec;
-    let lags = !spec.labels.contains_key(PIN_LABEL) && spec.task_template.payload_ids().any(|id| has_newer_version(state, service, id));
+    let lags = !spec.labels.contains_key(PIN_LABEL)
+        && spec.task_template.payload_ids().any(|id| has_newer_version(state, service, id));
     lags.then(|| choose_payload_versions(state, Some(service), spec, None))
 }
 
-/// Whether the service should follow the current version. That would run a job again, or replace the spec that a canary tests.
+/// Whether the service should follow the current version. That would run a job again, or replace
+/// the spec that a canary tests.
 pub(super) fn has_newer_version(state: &State, service: &Service, id: PayloadId) -> bool {
     !runs_on_update(service)
         && service.canary.is_none()
-        && state.current_payload_version(id) > PayloadVersionId::selected(id, &service.newest_payload_versions).number
+        && state.current_payload_version(id)
+            > PayloadVersionId::selected(id, &service.newest_payload_versions).number
 }
 
-/// Whether a new version waits for the deployment of the service's stack. A canary may wait for days, so it holds back no other service.
+/// Whether a new version waits for the deployment of the service's stack. A canary may wait for
+/// days, so it holds back no other service.
 pub(super) fn awaits_deployment(state: &State, service: &Service) -> bool {
     running_deployment(state, service).is_some_and(|deployment| {
         let has_step = |phase| deployment.steps.iter().any(|step| step.phase == phase);
-        let is_updated = deployment.steps.iter().any(|step| step.phase == ServicePhase::Updating && step.name == service.current.spec.name);
-        is_updated || !has_step(ServicePhase::Canary) && (has_step(ServicePhase::Updating) || has_step(ServicePhase::Waiting))
+        let is_updated = deployment.steps.iter().any(|step| {
+            step.phase == ServicePhase::Updating && step.name == service.current.spec.name
+        });
+        is_updated
+            || !has_step(ServicePhase::Canary)
+                && (has_step(ServicePhase::Updating) || has_step(ServicePhase::Waiting))
     })
 }
 
@@ -73,6 +94,7 @@ fn running_deployment<'a>(state: &'a State, service: &Service) -> Option<&'a Sta
 
 /// A forced restart is no change.
 fn changes_template(service: &Service, spec: &ServiceSpec) -> bool {
-    let [old, new] = [&*service.current.spec, spec].map(|spec| TaskSpec { force_update: 0, ..normalized(&spec.task_template) });
+    let [old, new] = [&*service.current.spec, spec]
+        .map(|spec| TaskSpec { force_update: 0, ..normalized(&spec.task_template) });
     old != new
 }

@@ -1,20 +1,23 @@
 //! Updates the services that lag behind the current version of a secret or config.
 //!
-//! `docker stack deploy` sends the data first, and then every service, changed or not. Each of those updates takes the new version along.
-//! An earlier update by the leader would roll the service twice, and fail the client with "update out of sequence". So a *held* version
-//! reaches the services of its own stack only after that stack has been quiet.
+//! `docker stack deploy` sends the data first, and then every service, changed or not. Each of
+//! those updates takes the new version along. An earlier update by the leader would roll the
+//! service twice, and fail the client with "update out of sequence". So a *held* version reaches
+//! the services of its own stack only after that stack has been quiet.
 
 use super::{
     choice::{awaits_deployment, choose_payload_versions, has_newer_version},
     versions::{current_version, delete_unused_versions},
 };
 use crate::{
-    commands::update_service_with, plan::CHANGES_PER_PASS_MAX, predicates::is_live, revisions::record_revision,
-    specs::spec_diff::is_up_to_date,
+    commands::update_service_with, plan::CHANGES_PER_PASS_MAX, predicates::is_live,
+    revisions::record_revision, specs::spec_diff::is_up_to_date,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{Batch, Change, Guard, Key, Object, Service, State};
-use swarm_types::{Actor, IdSource, PIN_LABEL, PayloadId, ServiceSpec, Timestamp, UpdateState, access::stack_of};
+use swarm_types::{
+    Actor, IdSource, PIN_LABEL, PayloadId, ServiceSpec, Timestamp, UpdateState, access::stack_of,
+};
 
 /// Exceeds the time that a client needs for one service, including a registry that times out.
 const QUIET_PERIOD: Duration = Duration::from_secs(120);
@@ -36,13 +39,17 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
         return plan;
     }
     let mut last_writes = BTreeMap::new();
-    for service in state.services().filter(|service| !service.current.spec.labels.contains_key(PIN_LABEL)) {
+    for service in
+        state.services().filter(|service| !service.current.spec.labels.contains_key(PIN_LABEL))
+    {
         let spec = &service.current.spec;
-        let newer = spec.task_template.payload_ids().filter(|id| has_newer_version(state, service, *id));
+        let newer =
+            spec.task_template.payload_ids().filter(|id| has_newer_version(state, service, *id));
         let due = newer.map(|id| match hold_of(state, spec, id) {
             // A start far in the future comes from a wrong clock.
             Some((stack, since)) if since.since(now) < QUIET_PERIOD => {
-                let last_write = *last_writes.entry(stack).or_insert_with(|| last_write(state, stack));
+                let last_write =
+                    *last_writes.entry(stack).or_insert_with(|| last_write(state, stack));
                 last_write.max(since).after(QUIET_PERIOD).min(since.after(HOLD_MAX))
             }
             _ => now,
@@ -54,13 +61,22 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
         }
     }
     let changes: Vec<_> = delete_unused_versions(state).take(CHANGES_PER_PASS_MAX).collect();
-    plan.batches.extend((!changes.is_empty()).then_some(Batch { by: Actor::Planner, guards: Vec::new(), changes }));
+    plan.batches.extend((!changes.is_empty()).then_some(Batch {
+        by: Actor::Planner,
+        guards: Vec::new(),
+        changes,
+    }));
     plan
 }
 
 /// Returns the stack and the start of the hold, if the current version is held for the service.
-fn hold_of<'a>(state: &'a State, spec: &ServiceSpec, id: PayloadId) -> Option<(&'a str, Timestamp)> {
-    let stack = stack_of(&state.payload(id)?.labels).filter(|stack| stack_of(&spec.labels) == Some(*stack));
+fn hold_of<'a>(
+    state: &'a State,
+    spec: &ServiceSpec,
+    id: PayloadId,
+) -> Option<(&'a str, Timestamp)> {
+    let stack =
+        stack_of(&state.payload(id)?.labels).filter(|stack| stack_of(&spec.labels) == Some(*stack));
     stack.zip(current_version(state, id).1.held_since)
 }
 
@@ -76,17 +92,25 @@ fn last_write(state: &State, stack: &str) -> Timestamp {
     times.max().unwrap_or_default()
 }
 
-fn follow_versions(state: &State, service: &Service, now: Timestamp, ids: &mut dyn IdSource) -> Batch {
+fn follow_versions(
+    state: &State,
+    service: &Service,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Batch {
     let spec = &service.current.spec;
     let versions = choose_payload_versions(state, Some(service), spec, None);
     let keys = spec.task_template.payloads(&versions).map(Key::PayloadVersion);
-    let mut guards: Vec<_> = keys.filter_map(|key| Some(Guard::At(key, state.version(key)?))).collect();
+    let mut guards: Vec<_> =
+        keys.filter_map(|key| Some(Guard::At(key, state.version(key)?))).collect();
     let stack = stack_of(&spec.labels).and_then(|name| state.stacks().named(name));
     guards.extend(stack.map(|stack| Guard::At(Key::Stack(stack.id), stack.version)));
     // The spec of an update that has failed or not begun must not become the target of a rollback.
     let keeps_previous = match &service.update {
         Some(update) => update.state == UpdateState::Paused,
-        None => state.tasks_of_service(service.id).any(|task| is_live(task) && !is_up_to_date(state, task)),
+        None => state
+            .tasks_of_service(service.id)
+            .any(|task| is_live(task) && !is_up_to_date(state, task)),
     };
     let mut changes = update_service_with(service, ServiceSpec::clone(spec), versions, now, ids);
     for change in &mut changes {

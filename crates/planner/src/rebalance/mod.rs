@@ -1,10 +1,11 @@
 //! Plans, starts, cancels and describes a rebalance.
 //!
-//! One write stores each planned move in its task, and the orchestrator then performs the moves. A rebalance therefore needs
-//! neither its client nor its leader, and changes no service.
+//! One write stores each planned move in its task, and the orchestrator then performs the moves. A
+//! rebalance therefore needs neither its client nor its leader, and changes no service.
 //!
 //! Invariants:
-//! - Each move of a rebalance has a chosen target and strictly improves the spread, so a second rebalance moves nothing.
+//! - Each move of a rebalance has a chosen target and strictly improves the spread, so a second
+//!   rebalance moves nothing.
 
 mod exclusions;
 mod search;
@@ -27,14 +28,20 @@ pub struct RebalancePlan {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a rebalance is running; `swarm node rebalance` follows it, and `swarm node rebalance --cancel` ends it")]
+#[error(
+    "a rebalance is running; `swarm node rebalance` follows it, and `swarm node rebalance --cancel` ends it"
+)]
 pub struct RebalanceRunning;
 
 impl RebalancePlan {
     #[must_use]
     pub fn describe(&self, state: &State) -> Rebalance {
         let moves = self.marked_tasks(state).filter_map(|task| describe_move(state, &task));
-        Rebalance { moves: sorted(moves), skipped: self.skipped.clone(), truncated: self.is_truncated }
+        Rebalance {
+            moves: sorted(moves),
+            skipped: self.skipped.clone(),
+            truncated: self.is_truncated,
+        }
     }
 
     /// Returns the changes that start the rebalance. `state` may be newer than the plan.
@@ -47,8 +54,16 @@ impl RebalancePlan {
 
     fn marked_tasks(&self, state: &State) -> impl Iterator<Item = Task> {
         self.moves.iter().filter_map(|(id, planned)| {
-            let task = state.task(*id).filter(|task| is_live(task) && !task.replaced && !has_open_relocation(task))?;
-            Some(Task { relocation: Some(Box::new(Relocation { rebalance: Some(*planned), ..Relocation::default() })), ..(**task).clone() })
+            let task = state
+                .task(*id)
+                .filter(|task| is_live(task) && !task.replaced && !has_open_relocation(task))?;
+            Some(Task {
+                relocation: Some(Box::new(Relocation {
+                    rebalance: Some(*planned),
+                    ..Relocation::default()
+                })),
+                ..(**task).clone()
+            })
         })
     }
 }
@@ -62,16 +77,28 @@ pub fn cancel_rebalance(state: &State, now: Timestamp) -> Vec<Change> {
         "the operator has cancelled the rebalance".clone_into(&mut relocation.error);
         update(task, now)
     };
-    state.tasks().filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting)).map(|task| cancel((**task).clone())).collect()
+    state
+        .tasks()
+        .filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))
+        .map(|task| cancel((**task).clone()))
+        .collect()
 }
 
 /// Describes the last rebalance that had moves. A move leaves the list when its task is deleted.
 #[must_use]
 pub fn rebalance_status(state: &State) -> Rebalance {
-    let tasks: Vec<_> = state.tasks().filter_map(|task| Some((task.relocation.as_ref()?.rebalance?.planned_at, task))).collect();
+    let tasks: Vec<_> = state
+        .tasks()
+        .filter_map(|task| Some((task.relocation.as_ref()?.rebalance?.planned_at, task)))
+        .collect();
     let last = tasks.iter().map(|(planned_at, _)| *planned_at).max();
-    let shown = tasks.into_iter().filter(|(planned_at, task)| Some(*planned_at) == last || has_open_relocation(task));
-    Rebalance { moves: sorted(shown.filter_map(|(_, task)| describe_move(state, task))), ..Rebalance::default() }
+    let shown = tasks
+        .into_iter()
+        .filter(|(planned_at, task)| Some(*planned_at) == last || has_open_relocation(task));
+    Rebalance {
+        moves: sorted(shown.filter_map(|(_, task)| describe_move(state, task))),
+        ..Rebalance::default()
+    }
 }
 
 fn update(task: Task, now: Timestamp) -> Change {

@@ -1,4 +1,5 @@
-//! Applies the rules about other services to the choice of a node. `orchestrator/affinity.rs` applies them to the tasks that have one.
+//! Applies the rules about other services to the choice of a node. `orchestrator/affinity.rs`
+//! applies them to the tasks that have one.
 
 use crate::{accounting::loads::Loads, predicates::may_run_tasks};
 use std::collections::BTreeSet;
@@ -15,28 +16,38 @@ pub(super) fn has_partners(service: ServiceId, node: &Node, loads: &Loads) -> bo
             let tasks = loads.of_service_on(*id, node.id());
             // In a cycle one service goes first, to a node on which the others may follow.
             let may_follow = || partner.is_mutual && partner.template.fits(node);
-            tasks.staying > 0 || partner.is_global && may_follow() || !has_staying_task(*id, loads) && (tasks.all > 0 || may_follow())
+            tasks.staying > 0
+                || partner.is_global && may_follow()
+                || !has_staying_task(*id, loads) && (tasks.all > 0 || may_follow())
         })
 }
 
 /// A task that is being stopped still counts.
 pub(super) fn has_rival(service: ServiceId, node: NodeId, loads: &Loads) -> bool {
-    let holds_node = |id| loads.of_service_on(id, node).all > 0 || loads.affinities.has_claimed(id, node);
-    loads.affinities.rules(service).is_some_and(|rules| rules.never_with.iter().any(|(id, rival)| !rival.is_displaced && holds_node(*id)))
+    let holds_node =
+        |id| loads.of_service_on(id, node).all > 0 || loads.affinities.has_claimed(id, node);
+    loads.affinities.rules(service).is_some_and(|rules| {
+        rules.never_with.iter().any(|(id, rival)| !rival.is_displaced && holds_node(*id))
+    })
 }
 
 pub(crate) fn has_staying_task(service: ServiceId, loads: &Loads) -> bool {
-    loads
-        .of_service(service)
-        .any(|(node, tasks)| tasks.staying > 0 && may_run_tasks(loads.node(node).and_then(|load| load.node.as_deref())))
+    loads.of_service(service).any(|(node, tasks)| {
+        tasks.staying > 0 && may_run_tasks(loads.node(node).and_then(|load| load.node.as_deref()))
+    })
 }
 
-/// Returns the nodes on which followers lack a task of the service. Its new tasks go there first, so that an update or a restart moves no
-/// follower.
+/// Returns the nodes on which followers lack a task of the service. Its new tasks go there first,
+/// so that an update or a restart moves no follower.
 pub(super) fn nodes_of_lone_followers(service: ServiceId, loads: &Loads) -> BTreeSet<NodeId> {
     let followers = loads.affinities.rules(service).into_iter().flat_map(|rules| &rules.followers);
-    let nodes = followers.flat_map(|follower| loads.of_service(*follower)).filter(|(_, tasks)| tasks.staying > 0);
-    nodes.map(|(node, _)| node).filter(|node| loads.of_service_on(service, *node).staying == 0).collect()
+    let nodes = followers
+        .flat_map(|follower| loads.of_service(*follower))
+        .filter(|(_, tasks)| tasks.staying > 0);
+    nodes
+        .map(|(node, _)| node)
+        .filter(|node| loads.of_service_on(service, *node).staying == 0)
+        .collect()
 }
 
 /// Sorts each service after its partners, so that one pass places both.
@@ -51,8 +62,12 @@ pub(super) fn partner_names(service: ServiceId, loads: &Loads) -> String {
 }
 
 pub(super) fn rival_names(service: ServiceId, loads: &Loads) -> String {
-    let rivals =
-        loads.affinities.rules(service).into_iter().flat_map(|rules| rules.never_with.values()).filter(|rival| !rival.is_displaced);
+    let rivals = loads
+        .affinities
+        .rules(service)
+        .into_iter()
+        .flat_map(|rules| rules.never_with.values())
+        .filter(|rival| !rival.is_displaced);
     join_sorted(rivals.take(RIVAL_NAMES_MAX).map(|rival| &rival.template.spec.service_name), " or ")
 }
 

@@ -1,7 +1,7 @@
 //! Lets a service that its rivals keep from all nodes claim one, which they then vacate.
 //!
-//! Without a claim, the service that happens to be created first would spread over all nodes and keep the other from running. Each pass
-//! derives the claims anew.
+//! Without a claim, the service that happens to be created first would spread over all nodes and
+//! keep the other from running. Each pass derives the claims anew.
 
 use super::{
     affinity::has_staying_task,
@@ -19,7 +19,12 @@ use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId};
 
 /// Returns whether the claims have changed.
-pub(crate) fn claim_nodes(state: &State, waiting: &BTreeSet<ServiceId>, templates: &Templates, loads: &mut Loads) -> bool {
+pub(crate) fn claim_nodes(
+    state: &State,
+    waiting: &BTreeSet<ServiceId>,
+    templates: &Templates,
+    loads: &mut Loads,
+) -> bool {
     let former = std::mem::take(&mut loads.affinities.claims);
     for &service in waiting {
         if let Some(node) = claim_of(state, service, templates, loads) {
@@ -29,27 +34,59 @@ pub(crate) fn claim_nodes(state: &State, waiting: &BTreeSet<ServiceId>, template
     former != loads.affinities.claims
 }
 
-fn claim_of(state: &State, service: ServiceId, templates: &Templates, loads: &Loads) -> Option<NodeId> {
+fn claim_of(
+    state: &State,
+    service: ServiceId,
+    templates: &Templates,
+    loads: &Loads,
+) -> Option<NodeId> {
     loads.affinities.rules(service)?;
-    let is_kept_out = |task: &Task| is_unplaced(task) && task.node_id.is_none() && is_rejected_by(task, Filter::NeverWith);
+    let is_kept_out = |task: &Task| {
+        is_unplaced(task) && task.node_id.is_none() && is_rejected_by(task, Filter::NeverWith)
+    };
     let task = state.tasks_of_service(service).find(|task| is_kept_out(task))?;
-    let data_node = if let Binding::Node { node, .. } = VolumeRecords::new(state).binding(task, templates) { Some(node) } else { None };
-    node_to_claim(state, &PlacementRequest::of(state, service, templates.get(task.spec)?), data_node, loads)
+    let data_node =
+        if let Binding::Node { node, .. } = VolumeRecords::new(state).binding(task, templates) {
+            Some(node)
+        } else {
+            None
+        };
+    node_to_claim(
+        state,
+        &PlacementRequest::of(state, service, templates.get(task.spec)?),
+        data_node,
+        loads,
+    )
 }
 
-/// Returns the node with the fewest tasks of rivals, all of which fit elsewhere. The choice is stable, because that number only decreases.
-/// A task whose volume is on `data_node` can use no other.
-pub(super) fn node_to_claim(state: &State, request: &PlacementRequest<'_>, data_node: Option<NodeId>, loads: &Loads) -> Option<NodeId> {
+/// Returns the node with the fewest tasks of rivals, all of which fit elsewhere. The choice is
+/// stable, because that number only decreases. A task whose volume is on `data_node` can use no
+/// other.
+pub(super) fn node_to_claim(
+    state: &State,
+    request: &PlacementRequest<'_>,
+    data_node: Option<NodeId>,
+    loads: &Loads,
+) -> Option<NodeId> {
     let service = request.service;
-    let rules = loads.affinities.rules(service).filter(|_| data_node.is_some() || !has_staying_task(service, loads))?;
+    let rules = loads
+        .affinities
+        .rules(service)
+        .filter(|_| data_node.is_some() || !has_staying_task(service, loads))?;
     let mut rivals = Vec::new();
     for (id, rival) in rules.never_with.iter().filter(|(_, rival)| !rival.is_displaced) {
         let request = PlacementRequest::of(state, *id, &rival.template);
         // The rival could take a partner of the service along, and the next claim would chase both.
         let may_move = rival.is_stateless
-            && !state.tasks_of_service(*id).any(|task| is_live(task) && has_anonymous_data(state, task))
-            && (rules.with.is_empty() || loads.affinities.rules(*id).is_none_or(|rules| rules.followers.is_empty()));
-        let fitting = loads.nodes().map(|(node, _)| node).filter(|node| may_move && request.check(*node, loads).is_ok());
+            && !state
+                .tasks_of_service(*id)
+                .any(|task| is_live(task) && has_anonymous_data(state, task))
+            && (rules.with.is_empty()
+                || loads.affinities.rules(*id).is_none_or(|rules| rules.followers.is_empty()));
+        let fitting = loads
+            .nodes()
+            .map(|(node, _)| node)
+            .filter(|node| may_move && request.check(*node, loads).is_ok());
         rivals.push((*id, fitting.take(2).collect::<Vec<_>>()));
     }
     let tasks_to_move = |node: NodeId| -> Option<u32> {
@@ -61,6 +98,7 @@ pub(super) fn node_to_claim(state: &State, request: &PlacementRequest<'_>, data_
         rivals.iter().map(of_rival).sum()
     };
     let allowed = loads.nodes().filter(|(node, _)| data_node.is_none_or(|only| only == *node));
-    let suitable = allowed.filter(|(node, _)| matches!(request.check(*node, loads), Ok(_) | Err(Filter::NeverWith)));
+    let suitable = allowed
+        .filter(|(node, _)| matches!(request.check(*node, loads), Ok(_) | Err(Filter::NeverWith)));
     suitable.filter_map(|(node, _)| Some((tasks_to_move(node)?, node))).min().map(|(_, node)| node)
 }

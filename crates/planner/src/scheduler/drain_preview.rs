@@ -23,7 +23,8 @@ pub enum DrainOutcome {
     Waits(String),
 }
 
-/// Returns the outcome for each live task on the node that has no successor yet. Recent failures on the other nodes do not count.
+/// Returns the outcome for each live task on the node that has no successor yet. Recent failures on
+/// the other nodes do not count.
 #[must_use]
 pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome)> {
     let templates = Templates::of(state);
@@ -35,16 +36,33 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
         }
         loads.set_node(node.id(), Some(node));
     }
-    state.tasks().filter(|task| task.node_id != Some(drained)).for_each(|task| loads.replace(None, Some(task), &templates));
-    let mut tasks: Vec<_> = state.tasks_of_node(drained).filter(|task| is_live(task) && !is_draining(task)).collect();
-    tasks.sort_by_key(|task| (task.service_id.map(|id| (placement_order(id, &loads), id)), task.slot, task.id));
+    state
+        .tasks()
+        .filter(|task| task.node_id != Some(drained))
+        .for_each(|task| loads.replace(None, Some(task), &templates));
+    let mut tasks: Vec<_> =
+        state.tasks_of_node(drained).filter(|task| is_live(task) && !is_draining(task)).collect();
+    tasks.sort_by_key(|task| {
+        (task.service_id.map(|id| (placement_order(id, &loads), id)), task.slot, task.id)
+    });
     let primaries = tasks.iter().filter(|task| task.primary.is_none());
-    let outcomes: BTreeMap<_, _> =
-        primaries.filter_map(|task| Some((task.id, place_successor(state, task, &templates, &mut loads)?))).collect();
-    tasks.into_iter().filter_map(|task| Some((&**task, outcomes.get(&task.primary().unwrap_or(task.id))?.clone()))).collect()
+    let outcomes: BTreeMap<_, _> = primaries
+        .filter_map(|task| Some((task.id, place_successor(state, task, &templates, &mut loads)?)))
+        .collect();
+    tasks
+        .into_iter()
+        .filter_map(|task| {
+            Some((&**task, outcomes.get(&task.primary().unwrap_or(task.id))?.clone()))
+        })
+        .collect()
 }
 
-fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mut Loads) -> Option<DrainOutcome> {
+fn place_successor(
+    state: &State,
+    task: &Task,
+    templates: &Templates,
+    loads: &mut Loads,
+) -> Option<DrainOutcome> {
     let service = state.service(task.service_id?)?;
     if task.slot == 0 || templates.get(task.spec)?.restart.condition == RestartCondition::None {
         return Some(DrainOutcome::Stops);
@@ -56,11 +74,13 @@ fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mu
     if let Binding::Node { volume, .. } = &binding {
         return Some(DrainOutcome::Waits(format!("volume {volume} is on this node")));
     }
-    let (node, generic) = match choose_node(&records, binding, None, &request, loads, &BTreeSet::new()) {
-        Ok(choice) => choice,
-        Err(reason) => return Some(DrainOutcome::Waits(reason)),
-    };
-    let successor = Task { node_id: Some(node), spec, generic_resources: generic.into(), ..task.clone() };
+    let (node, generic) =
+        match choose_node(&records, binding, None, &request, loads, &BTreeSet::new()) {
+            Ok(choice) => choice,
+            Err(reason) => return Some(DrainOutcome::Waits(reason)),
+        };
+    let successor =
+        Task { node_id: Some(node), spec, generic_resources: generic.into(), ..task.clone() };
     loads.replace(None, Some(&successor), templates);
     request.sidecars.add_loads(&successor, loads, templates);
     Some(DrainOutcome::Moves(node))

@@ -13,7 +13,10 @@ use crate::{
 };
 use std::{collections::BTreeSet, net::IpAddr};
 use swarm_state::{Node, State};
-use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, host_access::HostSettings, sidecar::is_sidecar};
+use swarm_types::{
+    GenericResource, NetworkId, NodeId, Platform, ServiceId, host_access::HostSettings,
+    sidecar::is_sidecar,
+};
 
 /// The requirements of a group of identical tasks.
 #[derive(Debug, Clone)]
@@ -25,7 +28,8 @@ pub(crate) struct PlacementRequest<'a> {
     pub(crate) default_log_driver: Option<&'a str>,
     /// The drivers of the node-local networks.
     network_drivers: Vec<&'a str>,
-    /// The addresses of bound ports that some node reports. No node reports those that all have, such as the one of `docker0`.
+    /// The addresses of bound ports that some node reports. No node reports those that all have,
+    /// such as the one of `docker0`.
     host_addresses: Vec<IpAddr>,
     /// The nodes that the volumes or the image of the task rule out.
     pub(super) excluded_nodes: BTreeSet<NodeId>,
@@ -34,10 +38,24 @@ pub(crate) struct PlacementRequest<'a> {
 impl<'a> PlacementRequest<'a> {
     pub(crate) fn of(state: &'a State, service: ServiceId, template: &'a Template) -> Self {
         let devices = template.devices.as_deref().filter(|_| state.has_host_access());
-        let driver = state.cluster().and_then(|c| c.api.spec.task_defaults.log_driver.as_ref()).map(|d| d.name.as_str());
-        let networks = template.spec.template.networks.iter().filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
-        let network_drivers = networks.filter(|n| n.spec.is_node_local()).map(|n| n.spec.driver_configuration.name.as_str()).collect();
-        let is_reported = |address: &IpAddr| !address.is_loopback() && state.nodes().any(|node| node.host_addresses.contains(address));
+        let driver = state
+            .cluster()
+            .and_then(|c| c.api.spec.task_defaults.log_driver.as_ref())
+            .map(|d| d.name.as_str());
+        let networks = template
+            .spec
+            .template
+            .networks
+            .iter()
+            .filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
+        let network_drivers = networks
+            .filter(|n| n.spec.is_node_local())
+            .map(|n| n.spec.driver_configuration.name.as_str())
+            .collect();
+        let is_reported = |address: &IpAddr| {
+            !address.is_loopback()
+                && state.nodes().any(|node| node.host_addresses.contains(address))
+        };
         Self {
             service,
             sidecars: SidecarTemplates::of(state, service),
@@ -50,9 +68,12 @@ impl<'a> PlacementRequest<'a> {
         }
     }
 
-    /// Checks that the node fits one more task. Returns the task's generic resources, or the filter that fails.
+    /// Checks that the node fits one more task. Returns the task's generic resources, or the filter
+    /// that fails.
     pub(crate) fn check(&self, id: NodeId, loads: &Loads) -> Result<Vec<GenericResource>, Filter> {
-        let Some((load, node)) = loads.node(id).and_then(|load| Some((load, load.node.as_deref()?))) else {
+        let Some((load, node)) =
+            loads.node(id).and_then(|load| Some((load, load.node.as_deref()?)))
+        else {
             return Err(Filter::Ready);
         };
         // A sidecar follows its primary, also on a node that takes no other task.
@@ -70,14 +91,17 @@ impl<'a> PlacementRequest<'a> {
             return Err(Filter::Platform);
         }
         // A task with data waits too, because its container could neither be created nor write.
-        if node.api.description.engine.disk_full && !is_sidecar(&self.template.spec.service_labels) {
+        if node.api.description.engine.disk_full && !is_sidecar(&self.template.spec.service_labels)
+        {
             return Err(Filter::DiskFull);
         }
         if let Some(settings) = self.devices {
-            generic.extend(claim_devices(settings, node, &load.generic).map_err(|shortage| match shortage {
-                DeviceShortage::OldEngine => Filter::CdiEngine,
-                DeviceShortage::Missing => Filter::MissingDevice,
-                DeviceShortage::InUse => Filter::DeviceInUse,
+            generic.extend(claim_devices(settings, node, &load.generic).map_err(|shortage| {
+                match shortage {
+                    DeviceShortage::OldEngine => Filter::CdiEngine,
+                    DeviceShortage::Missing => Filter::MissingDevice,
+                    DeviceShortage::InUse => Filter::DeviceInUse,
+                }
             })?);
         }
         self.sidecars.check(node, loads, || load.with_reservation(self.template, &generic))?;
@@ -104,14 +128,18 @@ impl<'a> PlacementRequest<'a> {
         (is_ready(node) || is_sidecar(&self.template.spec.service_labels))
             && self.has_plugins(node)
             && self.check_bound_ports(node).is_ok()
-            && templates.all(|template| template.fits(node) && runs_on(&template.platforms, &node.api.description.platform))
+            && templates.all(|template| {
+                template.fits(node) && runs_on(&template.platforms, &node.api.description.platform)
+            })
     }
 
     pub(super) fn claim(&self, load: &NodeLoad, node: &Node) -> Option<Vec<GenericResource>> {
         let required = self.template;
         let total = &node.api.description.resources;
-        let cpus = required.nano_cpus <= 0 || total.nano_cpus - load.nano_cpus >= required.nano_cpus;
-        let memory = required.memory_bytes <= 0 || total.memory_bytes - load.memory_bytes >= required.memory_bytes;
+        let cpus =
+            required.nano_cpus <= 0 || total.nano_cpus - load.nano_cpus >= required.nano_cpus;
+        let memory = required.memory_bytes <= 0
+            || total.memory_bytes - load.memory_bytes >= required.memory_bytes;
         if !(cpus && memory) {
             return None;
         }
@@ -122,7 +150,11 @@ impl<'a> PlacementRequest<'a> {
         if node.api.description.engine.outdated_agent && !self.template.bound_addresses.is_empty() {
             return Err(Filter::OutdatedAgent);
         }
-        if self.host_addresses.iter().all(|address| node.host_addresses.contains(address)) { Ok(()) } else { Err(Filter::HostAddress) }
+        if self.host_addresses.iter().all(|address| node.host_addresses.contains(address)) {
+            Ok(())
+        } else {
+            Err(Filter::HostAddress)
+        }
     }
 
     fn has_plugins(&self, node: &Node) -> bool {
@@ -135,7 +167,9 @@ impl<'a> PlacementRequest<'a> {
         }
         match self.template.log_driver.as_deref().or(self.default_log_driver) {
             // An engine that lists no log drivers may still have this one.
-            Some(driver) if driver != "none" => has("Log", driver) || !engine.plugins.iter().any(|p| p.kind == "Log"),
+            Some(driver) if driver != "none" => {
+                has("Log", driver) || !engine.plugins.iter().any(|p| p.kind == "Log")
+            }
             _ => true,
         }
     }
@@ -144,8 +178,13 @@ impl<'a> PlacementRequest<'a> {
 /// An empty list, and an empty field of a required platform, match every node.
 #[must_use]
 pub fn runs_on(required: &[Platform], node: &Platform) -> bool {
-    let same = |required: &str, has: &str| required.is_empty() || architecture(required).eq_ignore_ascii_case(architecture(has));
-    required.is_empty() || required.iter().any(|w| same(&w.os, &node.os) && same(&w.architecture, &node.architecture))
+    let same = |required: &str, has: &str| {
+        required.is_empty() || architecture(required).eq_ignore_ascii_case(architecture(has))
+    };
+    required.is_empty()
+        || required
+            .iter()
+            .any(|w| same(&w.os, &node.os) && same(&w.architecture, &node.architecture))
 }
 
 /// Maps the kernel's name of an architecture to the name that images use.
@@ -175,17 +214,26 @@ impl FilterFailures {
 
     /// Like [`Self::explain`], and names the other services that are in the way of this one.
     pub(crate) fn explain_for(&self, service: ServiceId, loads: &Loads) -> String {
-        self.explain_with(&affinity::partner_names(service, loads), &affinity::rival_names(service, loads))
+        self.explain_with(
+            &affinity::partner_names(service, loads),
+            &affinity::rival_names(service, loads),
+        )
     }
 
     fn explain_with(&self, partners: &str, rivals: &str) -> String {
-        let mut reasons: Vec<(u32, Filter)> =
-            FILTERS.into_iter().map(|f| (self.0[f as usize], f)).filter(|(nodes, _)| *nodes > 0).collect();
+        let mut reasons: Vec<(u32, Filter)> = FILTERS
+            .into_iter()
+            .map(|f| (self.0[f as usize], f))
+            .filter(|(nodes, _)| *nodes > 0)
+            .collect();
         reasons.sort_by_key(|(nodes, filter)| (std::cmp::Reverse(*nodes), *filter));
         if reasons.is_empty() {
             return NO_NODE.to_owned();
         }
-        let texts: Vec<String> = reasons.into_iter().map(|(nodes, filter)| filter.explain(nodes, partners, rivals)).collect();
+        let texts: Vec<String> = reasons
+            .into_iter()
+            .map(|(nodes, filter)| filter.explain(nodes, partners, rivals))
+            .collect();
         format!("{NO_NODE} ({})", texts.join("; "))
     }
 }
@@ -260,12 +308,18 @@ mod tests {
             failures.record(filter);
             assert_eq!(TaskError::parse_pending(&failures.explain()), TaskError::NoNode(filter));
         }
-        assert_eq!(TaskError::parse_pending(&FilterFailures::default().explain()), TaskError::NoNode(Filter::Ready));
+        assert_eq!(
+            TaskError::parse_pending(&FilterFailures::default().explain()),
+            TaskError::NoNode(Filter::Ready)
+        );
     }
 
     #[test]
     fn platforms_match_under_either_name_of_an_architecture() {
-        let platform = |os: &str, architecture: &str| Platform { os: os.into(), architecture: architecture.into() };
+        let platform = |os: &str, architecture: &str| Platform {
+            os: os.into(),
+            architecture: architecture.into(),
+        };
         let node = platform("linux", "x86_64");
         assert!(runs_on(&[], &node));
         assert!(runs_on(&[platform("linux", "arm64"), platform("linux", "amd64")], &node));

@@ -1,7 +1,7 @@
 //! Assigns pending tasks to nodes.
 //!
-//! `filters` decides which nodes can run a task. `rank` and `spread` choose the best of them. A task gets a node only after the allocator
-//! has given it its addresses.
+//! `filters` decides which nodes can run a task. `rank` and `spread` choose the best of them. A
+//! task gets a node only after the allocator has given it its addresses.
 
 pub(crate) mod affinity;
 pub(crate) mod claims;
@@ -43,11 +43,12 @@ const ASSIGNED: &str = "scheduler assigned task to node";
 const CONFIRMED: &str = "scheduler confirmed task can run on preassigned node";
 /// A node with this many failures within [`FAILURE_WINDOW`] ranks last.
 const FAILURES_MAX: usize = 5;
-/// A pending task's error is rewritten at most this often, because its node counts may change with every other task.
+/// A pending task's error is rewritten at most this often, because its node counts may change with
+/// every other task.
 const REASON_PERIOD: Duration = Duration::from_secs(1);
 
-/// Places the pending tasks of the `marked` services, and also of the `waiting` services if any load changed. A task that cannot be placed
-/// gets the reason in its status.
+/// Places the pending tasks of the `marked` services, and also of the `waiting` services if any
+/// load changed. A task that cannot be placed gets the reason in its status.
 pub(crate) fn schedule(
     pass: &mut PlanningPass<'_>,
     marked: &BTreeSet<ServiceId>,
@@ -58,14 +59,26 @@ pub(crate) fn schedule(
     if marked.is_empty() && !pass.loads.is_changed() {
         return (placement_failures, progress);
     }
-    let mut returning = BTreeSet::from_iter(marked.union(waiting).copied().filter(|id| !volumes::returning_tasks(pass, *id).is_empty()));
-    // A sidecar and a task with data have no choice of nodes, so they get the resources that their predecessors have freed.
-    let order = |id| (!is_sidecar_service(pass.state, id), !returning.contains(&id), affinity::placement_order(id, pass.loads));
+    let mut returning = BTreeSet::from_iter(
+        marked.union(waiting).copied().filter(|id| !volumes::returning_tasks(pass, *id).is_empty()),
+    );
+    // A sidecar and a task with data have no choice of nodes, so they get the resources that their
+    // predecessors have freed.
+    let order = |id| {
+        (
+            !is_sidecar_service(pass.state, id),
+            !returning.contains(&id),
+            affinity::placement_order(id, pass.loads),
+        )
+    };
     let services: BTreeSet<_> = marked.union(waiting).map(|id| (order(*id), *id)).collect();
     let mut reserved = Vec::new();
     for &(order, service) in &services {
         if matches!(order, (true, true, _)) && !returning.is_empty() {
-            reserved = std::mem::take(&mut returning).into_iter().flat_map(|id| volumes::returning_tasks(pass, id)).collect();
+            reserved = std::mem::take(&mut returning)
+                .into_iter()
+                .flat_map(|id| volumes::returning_tasks(pass, id))
+                .collect();
             reserved.iter().for_each(|task| pass.loads.replace(None, Some(task), pass.templates));
         }
         if !marked.contains(&service) && !pass.loads.is_changed() {
@@ -74,7 +87,14 @@ pub(crate) fn schedule(
         let endpoint_result = allocate_endpoint(pass, service);
         for (spec, tasks) in unplaced(pass, service, &mut progress) {
             let Some(template) = pass.template(spec).cloned() else { continue };
-            let tasks = with_addresses(pass, service, &template, &endpoint_result, tasks, &mut placement_failures);
+            let tasks = with_addresses(
+                pass,
+                service,
+                &template,
+                &endpoint_result,
+                tasks,
+                &mut placement_failures,
+            );
             place_tasks(pass, service, &template, tasks, &mut placement_failures);
         }
     }
@@ -90,7 +110,11 @@ pub(crate) fn schedule(
 type Group = Vec<(SlotKey, Arc<Task>)>;
 
 /// Groups the service's unplaced tasks by template, so that identical tasks are placed together.
-fn unplaced(pass: &PlanningPass<'_>, service: ServiceId, progress: &mut Progress) -> BTreeMap<SpecId, Group> {
+fn unplaced(
+    pass: &PlanningPass<'_>,
+    service: ServiceId,
+    progress: &mut Progress,
+) -> BTreeMap<SpecId, Group> {
     let mut groups: BTreeMap<SpecId, Group> = BTreeMap::new();
     let full = pass.change_count() >= CHANGES_PER_PASS_MAX;
     for (key, task) in pass.unplaced(service) {
@@ -116,19 +140,30 @@ fn with_addresses(
     let mut ready = Group::new();
     let mut reasons = BTreeMap::new();
     for (key, task) in tasks {
-        let attachments = endpoint_result.clone().and_then(|()| allocate_task_addresses(pass, &template.spec, &task.attachments));
+        let attachments = endpoint_result
+            .clone()
+            .and_then(|()| allocate_task_addresses(pass, &template.spec, &task.attachments));
         match attachments {
             Ok(attachments) if task.attachments == attachments => ready.push((key, task)),
             Ok(attachments) => {
                 let id = task.id;
                 drop(task); // An unshared task is edited in place.
                 pass.edit(service, key, id, |task| task.attachments = attachments.into());
-                ready.extend(pass.tasks(service, key).iter().find(|t| t.id == id).map(|t| (key, Arc::clone(t))));
+                ready.extend(
+                    pass.tasks(service, key)
+                        .iter()
+                        .find(|t| t.id == id)
+                        .map(|t| (key, Arc::clone(t))),
+                );
             }
             Err(reason) => keep_pending(pass, service, key, &task, &reason, &mut reasons),
         }
     }
-    placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure { service, tasks, reason }));
+    placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure {
+        service,
+        tasks,
+        reason,
+    }));
     ready
 }
 
@@ -141,11 +176,19 @@ fn place_tasks(
 ) {
     let request = PlacementRequest::of(pass.state, service, template);
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-    let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty() || may_await_restore(pass.state, template.spec.id);
-    let tasks = if has_volumes { volumes::place_bound_tasks(pass, &request, tasks, &mut reasons) } else { tasks };
-    let to_record: Vec<_> = tasks.iter().filter(|_| has_volumes).map(|(key, task)| (*key, task.id)).collect();
-    let (preset, mut free): (Group, Group) = tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
-    // A task that an update stops frees its node for its own successor, not for a slot that waited before.
+    let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty()
+        || may_await_restore(pass.state, template.spec.id);
+    let tasks = if has_volumes {
+        volumes::place_bound_tasks(pass, &request, tasks, &mut reasons)
+    } else {
+        tasks
+    };
+    let to_record: Vec<_> =
+        tasks.iter().filter(|_| has_volumes).map(|(key, task)| (*key, task.id)).collect();
+    let (preset, mut free): (Group, Group) =
+        tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
+    // A task that an update stops frees its node for its own successor, not for a slot that waited
+    // before.
     free.sort_by_key(|(_, task)| !task.by_update);
     for (key, task) in preset {
         let Some(node) = task.node_id else { continue };
@@ -154,13 +197,21 @@ fn place_tasks(
             Err(filter) => {
                 let mut filter_failures = FilterFailures::default();
                 filter_failures.record(filter);
-                keep_pending(pass, service, key, &task, &filter_failures.explain_for(service, pass.loads), &mut reasons);
+                keep_pending(
+                    pass,
+                    service,
+                    key,
+                    &task,
+                    &filter_failures.explain_for(service, pass.loads),
+                    &mut reasons,
+                );
             }
         }
     }
     let mut free = VecDeque::from(free);
     if !free.is_empty() {
-        // A low rank does not suffice, because a spread preference ranks only the nodes of one group.
+        // A low rank does not suffice, because a spread preference ranks only the nodes of one
+        // group.
         let unfit = nodes_of_wrong_architecture(pass, service, template.spec.id);
         if !unfit.is_empty() {
             let mut narrowed = request.clone();
@@ -172,8 +223,14 @@ fn place_tasks(
             keep_pending(pass, service, key, &task, &reason, &mut reasons);
         }
     }
-    to_record.into_iter().for_each(|(key, task)| volumes::record_placement(pass, service, key, task));
-    placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure { service, tasks, reason }));
+    to_record
+        .into_iter()
+        .for_each(|(key, task)| volumes::record_placement(pass, service, key, task));
+    placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure {
+        service,
+        tasks,
+        reason,
+    }));
 }
 
 /// Leaves the tasks for which no node remains, and returns the reasons.
@@ -207,7 +264,10 @@ enum NodeSource {
 
 impl NodeSource {
     fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
-        Self::Preferred { nodes: &affinity::nodes_of_lone_followers(request.service, loads) - &failing, failing }
+        Self::Preferred {
+            nodes: &affinity::nodes_of_lone_followers(request.service, loads) - &failing,
+            failing,
+        }
     }
 
     fn ranked(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
@@ -218,10 +278,16 @@ impl NodeSource {
         }
     }
 
-    fn next(&mut self, request: &PlacementRequest<'_>, loads: &Loads, filter_failures: &mut FilterFailures) -> Option<NodeChoice> {
+    fn next(
+        &mut self,
+        request: &PlacementRequest<'_>,
+        loads: &Loads,
+        filter_failures: &mut FilterFailures,
+    ) -> Option<NodeChoice> {
         match self {
             Self::Preferred { nodes, failing } => {
-                let choice = std::iter::from_fn(|| nodes.pop_first()).find_map(|node| Some((node, request.check(node, loads).ok()?)));
+                let choice = std::iter::from_fn(|| nodes.pop_first())
+                    .find_map(|node| Some((node, request.check(node, loads).ok()?)));
                 if choice.is_some() {
                     return choice;
                 }
@@ -234,7 +300,8 @@ impl NodeSource {
     }
 }
 
-/// Returns the nodes on which tasks of this template have recently failed too often, or would fail for their architecture.
+/// Returns the nodes on which tasks of this template have recently failed too often, or would fail
+/// for their architecture.
 fn failing_nodes(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<NodeId> {
     let mut failures: BTreeMap<NodeId, usize> = BTreeMap::new();
     for key in pass.failing(service) {
@@ -244,49 +311,83 @@ fn failing_nodes(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> B
             *failures.entry(failure.node).or_default() += 1;
         }
     }
-    let failing = failures.into_iter().filter(|(_, count)| *count >= FAILURES_MAX).map(|(node, _)| node);
+    let failing =
+        failures.into_iter().filter(|(_, count)| *count >= FAILURES_MAX).map(|(node, _)| node);
     failing.chain(nodes_of_wrong_architecture(pass, service, spec)).collect()
 }
 
-/// Returns the nodes for whose architecture an agent has recently found no build. They remain the last choice, because a build can appear
-/// without a change of the state.
-fn nodes_of_wrong_architecture(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<NodeId> {
+/// Returns the nodes for whose architecture an agent has recently found no build. They remain the
+/// last choice, because a build can appear without a change of the state.
+fn nodes_of_wrong_architecture(
+    pass: &PlanningPass<'_>,
+    service: ServiceId,
+    spec: SpecId,
+) -> BTreeSet<NodeId> {
     let mut architectures = BTreeSet::new();
     for key in pass.failing(service) {
         let tasks = pass.tasks(service, key);
-        let rejected =
-            tasks.iter().filter(|t| t.spec == spec && t.status.has_wrong_architecture() && pass.now.since(t.updated_at) < FAILURE_WINDOW);
+        let rejected = tasks.iter().filter(|t| {
+            t.spec == spec
+                && t.status.has_wrong_architecture()
+                && pass.now.since(t.updated_at) < FAILURE_WINDOW
+        });
         let nodes = rejected.filter_map(|task| pass.state.node(task.node_id?));
         architectures.extend(nodes.map(|node| &node.api.description.platform.architecture));
     }
-    let nodes_of = |name| pass.state.nodes().filter(move |node| String::eq(&node.api.description.platform.architecture, name));
+    let nodes_of = |name| {
+        pass.state
+            .nodes()
+            .filter(move |node| String::eq(&node.api.description.platform.architecture, name))
+    };
     architectures.into_iter().flat_map(nodes_of).map(|node| node.id()).collect()
 }
 
-fn assign(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, task: TaskId, (node, generic): NodeChoice, message: &str) {
+fn assign(
+    pass: &mut PlanningPass<'_>,
+    service: ServiceId,
+    key: SlotKey,
+    task: TaskId,
+    (node, generic): NodeChoice,
+    message: &str,
+) {
     let now = pass.now;
     pass.edit(service, key, task, |task| {
         task.node_id = Some(node);
         task.generic_resources = generic.into();
-        task.status = TaskStatus { state: TaskState::Assigned, timestamp: now, message: message.to_owned(), ..TaskStatus::default() };
+        task.status = TaskStatus {
+            state: TaskState::Assigned,
+            timestamp: now,
+            message: message.to_owned(),
+            ..TaskStatus::default()
+        };
     });
     place_sidecars(pass, service, key, task);
 }
 
-/// Creates and assigns the sidecars of a task that has just got its node, before another task takes their resources.
+/// Creates and assigns the sidecars of a task that has just got its node, before another task takes
+/// their resources.
 fn place_sidecars(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, id: TaskId) {
     for sidecar in sidecars_of(pass.state, service) {
         let primary = pass.tasks(service, key).iter().find(|task| task.id == id).cloned();
-        let template = pass.service(sidecar.id).and_then(|sidecar| pass.template(sidecar.current.template));
+        let template =
+            pass.service(sidecar.id).and_then(|sidecar| pass.template(sidecar.current.template));
         let Some((primary, template)) = primary.zip(template) else { continue };
-        let mut task = Task::new(TaskId::from_random(pass.ids.random()), template.spec.id, pass.now);
+        let mut task =
+            Task::new(TaskId::from_random(pass.ids.random()), template.spec.id, pass.now);
         task.service_id = Some(sidecar.id);
         task.status.state = TaskState::Pending;
-        // If both services change at once, these may be the only new tasks that the sidecar's update can judge.
+        // If both services change at once, these may be the only new tasks that the sidecar's
+        // update can judge.
         task.by_update = pass.service(sidecar.id).is_some_and(|sidecar| sidecar.rollout.is_some());
         attach(&mut task, &primary);
         pass.create(sidecar.id, SlotKey::Primary(id), task.clone());
-        place_tasks(pass, sidecar.id, template, vec![(SlotKey::Primary(id), Arc::new(task))], &mut Vec::new());
+        place_tasks(
+            pass,
+            sidecar.id,
+            template,
+            vec![(SlotKey::Primary(id), Arc::new(task))],
+            &mut Vec::new(),
+        );
     }
 }
 
@@ -318,9 +419,18 @@ fn keep_pending(
     });
 }
 
-/// Whether this pass created the task, in a slot that has no task on a live node. An update does not wait for a node for such a task,
-/// because the update did not take the slot down.
-fn is_new_in_idle_slot(pass: &PlanningPass<'_>, service: ServiceId, key: SlotKey, task: &Task) -> bool {
-    let is_on_live_node = |task: &Task| is_on_node(task) && pass.node(task.node_id).is_some_and(|n| n.api.status.state != NodeState::Down);
-    pass.state.task(task.id).is_none() && !pass.tasks(service, key).iter().any(|other| is_on_live_node(other))
+/// Whether this pass created the task, in a slot that has no task on a live node. An update does
+/// not wait for a node for such a task, because the update did not take the slot down.
+fn is_new_in_idle_slot(
+    pass: &PlanningPass<'_>,
+    service: ServiceId,
+    key: SlotKey,
+    task: &Task,
+) -> bool {
+    let is_on_live_node = |task: &Task| {
+        is_on_node(task)
+            && pass.node(task.node_id).is_some_and(|n| n.api.status.state != NodeState::Down)
+    };
+    pass.state.task(task.id).is_none()
+        && !pass.tasks(service, key).iter().any(|other| is_on_live_node(other))
 }

@@ -1,4 +1,5 @@
-//! Predicts which tasks of new or changed services fit on no node, with the filters and the ranking of a pass.
+//! Predicts which tasks of new or changed services fit on no node, with the filters and the ranking
+//! of a pass.
 
 use super::{
     NodeSource,
@@ -39,7 +40,8 @@ pub struct PlacementForecast {
     pub data_warnings: Vec<(ServiceId, String)>,
 }
 
-/// Places the missing tasks of the stored services in this order, partners first, as if their outdated and surplus tasks had stopped.
+/// Places the missing tasks of the stored services in this order, partners first, as if their
+/// outdated and surplus tasks had stopped.
 #[must_use]
 pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementForecast {
     if services.is_empty() {
@@ -54,35 +56,52 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
     preview.loads.affinities = Affinities::of(state);
     state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
     let changed: BTreeSet<_> = services.iter().collect();
-    let mut services: Vec<_> =
-        services.iter().filter_map(|id| state.service(*id)).map(|service| (service, kept_tasks(state, service))).collect();
+    let mut services: Vec<_> = services
+        .iter()
+        .filter_map(|id| state.service(*id))
+        .map(|service| (service, kept_tasks(state, service)))
+        .collect();
     services.sort_by_key(|(service, _)| placement_order(service.id, &preview.loads));
     let others = state
         .tasks()
-        .filter(|task| task.service_id.is_none_or(|id| !changed.contains(&id) && state.service(id).is_some()))
+        .filter(|task| {
+            task.service_id.is_none_or(|id| !changed.contains(&id) && state.service(id).is_some())
+        })
         .map(|task| &**task);
     let kept = || services.iter().flat_map(|(_, kept)| kept).copied();
     let kept_ids: BTreeSet<_> = kept().map(|task| task.id).collect();
-    let stays = |task: &Task| kept_ids.contains(&task.id) || task.service_id.is_none_or(|id| !changed.contains(&id));
-    for task in others.chain(kept()).filter(|task| task.primary().and_then(|id| state.task(id)).is_none_or(|primary| stays(primary))) {
+    let stays = |task: &Task| {
+        kept_ids.contains(&task.id) || task.service_id.is_none_or(|id| !changed.contains(&id))
+    };
+    for task in others.chain(kept()).filter(|task| {
+        task.primary().and_then(|id| state.task(id)).is_none_or(|primary| stays(primary))
+    }) {
         preview.loads.replace(None, Some(task), &preview.templates);
     }
     let mut forecast = PlacementForecast::default();
     for (service, kept) in &services {
-        let has_data = concurrent_tasks(service).is_some() && group_claims(state, service).any(DataClaim::has_home);
+        let has_data = concurrent_tasks(service).is_some()
+            && group_claims(state, service).any(DataClaim::has_home);
         forecast.failures.extend(if has_data {
             preview.place_slots(state, service, kept)
         } else {
             preview.place_service(state, service, kept)
         });
-        let warnings = [departure_warnings(&preview.records, service), replacement_warnings(&preview.records, service)];
-        forecast.data_warnings.extend(warnings.concat().into_iter().map(|warning| (service.id, warning)));
+        let warnings = [
+            departure_warnings(&preview.records, service),
+            replacement_warnings(&preview.records, service),
+        ];
+        forecast
+            .data_warnings
+            .extend(warnings.concat().into_iter().map(|warning| (service.id, warning)));
     }
     forecast
 }
 
 fn kept_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
-    let tasks = state.tasks_of_service(service.id).filter(|task| task.node_id.is_some() && is_live(task) && is_up_to_date(state, task));
+    let tasks = state
+        .tasks_of_service(service.id)
+        .filter(|task| task.node_id.is_some() && is_live(task) && is_up_to_date(state, task));
     tasks.map(|task| &**task).take(concurrent_tasks(service).unwrap_or(usize::MAX)).collect()
 }
 
@@ -106,19 +125,33 @@ struct PlacementPreview<'a> {
 
 impl PlacementPreview<'_> {
     /// Places each slot as its data allows. A volume without a record counts as new.
-    fn place_slots(&mut self, state: &State, service: &Service, kept: &[&Task]) -> Option<PlacementFailure> {
+    fn place_slots(
+        &mut self,
+        state: &State,
+        service: &Service,
+        kept: &[&Task],
+    ) -> Option<PlacementFailure> {
         let Self { templates, loads, records, placements_left } = self;
         let spec = service.current.template;
         let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
-        let live = BTreeSet::from_iter(state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot));
+        let live = BTreeSet::from_iter(
+            state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot),
+        );
         let kept = BTreeSet::from_iter(kept.iter().map(|task| task.slot));
-        let slots = live.difference(&kept).copied().chain((1..).filter(|slot| !live.contains(slot)));
+        let slots =
+            live.difference(&kept).copied().chain((1..).filter(|slot| !live.contains(slot)));
         let mut failure = None;
         // Each claim of each slot may add a record.
         let cost = DATA_PLACEMENT_COST.max(group_claims(state, service).count());
-        for slot in slots.take((concurrent_tasks(service)? - kept.len()).min(*placements_left / cost)) {
+        for slot in
+            slots.take((concurrent_tasks(service)? - kept.len()).min(*placements_left / cost))
+        {
             *placements_left -= cost;
-            let mut task = Task { service_id: Some(service.id), slot, ..Task::new(TaskId::from_random([0; 16]), spec, service.updated_at) };
+            let mut task = Task {
+                service_id: Some(service.id),
+                slot,
+                ..Task::new(TaskId::from_random([0; 16]), spec, service.updated_at)
+            };
             task.job_iteration = service.job.map(|job| job.job_iteration);
             for name in slot_data(state, spec, slot) {
                 records.edit(&name);
@@ -129,22 +162,38 @@ impl PlacementPreview<'_> {
             match choose_node(records, binding, None, &request, loads, &BTreeSet::new()) {
                 Ok((node, generic)) => {
                     records.record_placement(&task, node, service.updated_at);
-                    task = Task { node_id: Some(node), desired_state: TaskState::Running, generic_resources: generic.into(), ..task };
+                    task = Task {
+                        node_id: Some(node),
+                        desired_state: TaskState::Running,
+                        generic_resources: generic.into(),
+                        ..task
+                    };
                     task.status.state = TaskState::Assigned;
                     loads.replace(None, Some(&task), templates);
                     request.sidecars.add_loads(&task, loads, templates);
                 }
                 Err(_) if may_claim && node_to_claim(state, &request, home, loads).is_some() => {}
-                Err(reason) => failure.get_or_insert(PlacementFailure { service: service.id, tasks: 0, reason }).tasks += 1,
+                Err(reason) => {
+                    failure
+                        .get_or_insert(PlacementFailure { service: service.id, tasks: 0, reason })
+                        .tasks += 1
+                }
             }
         }
         failure
     }
 
-    fn place_service(&mut self, state: &State, service: &Service, kept: &[&Task]) -> Option<PlacementFailure> {
+    fn place_service(
+        &mut self,
+        state: &State,
+        service: &Service,
+        kept: &[&Task],
+    ) -> Option<PlacementFailure> {
         let Self { templates, loads, placements_left, .. } = self;
-        let request = PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
-        let mut task = Task::new(TaskId::from_random([0; 16]), service.current.template, service.updated_at);
+        let request =
+            PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
+        let mut task =
+            Task::new(TaskId::from_random([0; 16]), service.current.template, service.updated_at);
         task.service_id = Some(service.id);
         task.status.state = TaskState::Assigned;
         task.desired_state = TaskState::Running;
@@ -183,16 +232,32 @@ impl PlacementPreview<'_> {
                 }
             }
         }
-        (unplaced > 0).then(|| PlacementFailure { service: service.id, tasks: unplaced, reason: failures.explain_for(service.id, loads) })
+        (unplaced > 0).then(|| PlacementFailure {
+            service: service.id,
+            tasks: unplaced,
+            reason: failures.explain_for(service.id, loads),
+        })
     }
 }
 
-/// Returns the node of each missing task of a global service or a sidecar. The new tasks of a primary include their sidecars.
-fn unserved_nodes<'a>(state: &'a State, service: &Service, template: &Template, kept: &[&Task]) -> Vec<&'a Arc<Node>> {
+/// Returns the node of each missing task of a global service or a sidecar. The new tasks of a
+/// primary include their sidecars.
+fn unserved_nodes<'a>(
+    state: &'a State,
+    service: &Service,
+    template: &Template,
+    kept: &[&Task],
+) -> Vec<&'a Arc<Node>> {
     if is_sidecar(&service.current.spec.labels) {
         let served: BTreeSet<_> = kept.iter().filter_map(|task| task.primary()).collect();
-        let primaries = state.primary_of(&service.current.spec).into_iter().flat_map(|primary| kept_tasks(state, primary));
-        return primaries.filter(|task| !served.contains(&task.id)).filter_map(|task| state.node(task.node_id?)).collect();
+        let primaries = state
+            .primary_of(&service.current.spec)
+            .into_iter()
+            .flat_map(|primary| kept_tasks(state, primary));
+        return primaries
+            .filter(|task| !served.contains(&task.id))
+            .filter_map(|task| state.node(task.node_id?))
+            .collect();
     }
     let served: BTreeSet<_> = kept.iter().filter_map(|task| task.node_id).collect();
     state.nodes().filter(|node| !served.contains(&node.id()) && template.fits(node)).collect()

@@ -17,15 +17,20 @@ use swarm_types::{GenericResource, Resources, ServiceId, TaskCause};
 const SHORTAGE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Must follow all placements of the pass.
-pub(super) fn record_shortages(pass: &mut PlanningPass<'_>, service: ServiceId, progress: &mut Progress) {
+pub(super) fn record_shortages(
+    pass: &mut PlanningPass<'_>,
+    service: ServiceId,
+    progress: &mut Progress,
+) {
     let mut shortages = BTreeMap::new();
     for (key, task) in pass.unplaced(service) {
         let mut shortage = Resources::default();
         if is_rejected_by(&task, Filter::Resource) {
             let binding = pass.volumes.binding(&task, pass.templates);
             let group = (task.spec, task.node_id, binding.home());
-            shortage
-                .clone_from(shortages.entry(group).or_insert_with(|| find_shortage(pass, service, &task, &binding).unwrap_or_default()));
+            shortage.clone_from(shortages.entry(group).or_insert_with(|| {
+                find_shortage(pass, service, &task, &binding).unwrap_or_default()
+            }));
         }
         let cause = TaskCause { shortage, ..TaskCause::default() }.into_field();
         if cause == task.status.cause {
@@ -44,7 +49,12 @@ pub(super) fn record_shortages(pass: &mut PlanningPass<'_>, service: ServiceId, 
 }
 
 /// Considers only the nodes that would take the task if they had the resources.
-fn find_shortage(pass: &PlanningPass<'_>, service: ServiceId, task: &Task, binding: &Binding) -> Option<Resources> {
+fn find_shortage(
+    pass: &PlanningPass<'_>,
+    service: ServiceId,
+    task: &Task,
+    binding: &Binding,
+) -> Option<Resources> {
     let request = PlacementRequest::of(pass.state, service, pass.template(task.spec)?);
     let mut required = Reservation::default();
     for template in request.sidecars.templates().chain([request.template]) {
@@ -58,11 +68,16 @@ fn find_shortage(pass: &PlanningPass<'_>, service: ServiceId, task: &Task, bindi
     }
     let suitable = |id, load: &NodeLoad| {
         let node = load.node.as_deref().filter(|node| binding.allows(id) && request.suits(node))?;
-        Some(required.shortage_on(&node.api.description.resources, load)).filter(|shortage| *shortage != Resources::default())
+        Some(required.shortage_on(&node.api.description.resources, load))
+            .filter(|shortage| *shortage != Resources::default())
     };
     match task.node_id {
         Some(id) => suitable(id, pass.loads.node(id)?),
-        None => pass.loads.nodes().filter_map(|(id, load)| suitable(id, load)).min_by_key(|shortage| required.rank(shortage)),
+        None => pass
+            .loads
+            .nodes()
+            .filter_map(|(id, load)| suitable(id, load))
+            .min_by_key(|shortage| required.rank(shortage)),
     }
 }
 
@@ -76,10 +91,15 @@ struct Reservation {
 
 impl Reservation {
     fn shortage_on(&self, total: &Resources, load: &NodeLoad) -> Resources {
-        let lacking = |required: i64, free: i64| if required > 0 { required.saturating_sub(free).max(0) } else { 0 };
+        let lacking = |required: i64, free: i64| {
+            if required > 0 { required.saturating_sub(free).max(0) } else { 0 }
+        };
         Resources {
             nano_cpus: lacking(self.nano_cpus, total.nano_cpus.saturating_sub(load.nano_cpus)),
-            memory_bytes: lacking(self.memory_bytes, total.memory_bytes.saturating_sub(load.memory_bytes)),
+            memory_bytes: lacking(
+                self.memory_bytes,
+                total.memory_bytes.saturating_sub(load.memory_bytes),
+            ),
             generic_resources: load.generic.shortage(&total.generic_resources, &self.generic),
         }
     }
@@ -90,7 +110,13 @@ impl Reservation {
             GenericResource::Discrete { value, .. } => i128::from(*value),
             GenericResource::Named { .. } => 1,
         });
-        let millionths = |missing: i64, required: i64| i128::from(missing) * 1_000_000 / i128::from(required.max(1));
-        (units.sum(), millionths(shortage.nano_cpus, self.nano_cpus) + millionths(shortage.memory_bytes, self.memory_bytes))
+        let millionths = |missing: i64, required: i64| {
+            i128::from(missing) * 1_000_000 / i128::from(required.max(1))
+        };
+        (
+            units.sum(),
+            millionths(shortage.nano_cpus, self.nano_cpus)
+                + millionths(shortage.memory_bytes, self.memory_bytes),
+        )
     }
 }

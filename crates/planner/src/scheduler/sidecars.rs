@@ -18,8 +18,14 @@ pub(crate) struct SidecarTemplates<'a> {
 
 impl<'a> SidecarTemplates<'a> {
     pub(super) fn of(state: &'a State, primary: ServiceId) -> Self {
-        let specs = sidecars_of(state, primary).filter_map(|sidecar| Some((sidecar.id, state.spec(sidecar.current.template)?)));
-        Self { state, templates: specs.map(|(id, spec)| (id, Arc::new(Template::new(Arc::clone(spec))))).collect() }
+        let specs = sidecars_of(state, primary)
+            .filter_map(|sidecar| Some((sidecar.id, state.spec(sidecar.current.template)?)));
+        Self {
+            state,
+            templates: specs
+                .map(|(id, spec)| (id, Arc::new(Template::new(Arc::clone(spec)))))
+                .collect(),
+        }
     }
 
     pub(super) fn templates(&self) -> impl Iterator<Item = &Template> {
@@ -27,18 +33,29 @@ impl<'a> SidecarTemplates<'a> {
     }
 
     fn requests(&self) -> impl Iterator<Item = PlacementRequest<'_>> {
-        self.templates.iter().map(|(service, template)| PlacementRequest::of(self.state, *service, template))
+        self.templates
+            .iter()
+            .map(|(service, template)| PlacementRequest::of(self.state, *service, template))
     }
 
-    /// Checks that the node suits each sidecar, and holds all of them in addition to the load `with_primary`.
-    pub(super) fn check(&self, node: &Node, loads: &Loads, with_primary: impl FnOnce() -> NodeLoad) -> Result<(), Filter> {
+    /// Checks that the node suits each sidecar, and holds all of them in addition to the load
+    /// `with_primary`.
+    pub(super) fn check(
+        &self,
+        node: &Node,
+        loads: &Loads,
+        with_primary: impl FnOnce() -> NodeLoad,
+    ) -> Result<(), Filter> {
         if self.templates.is_empty() {
             return Ok(());
         }
         let mut load = with_primary();
         for request in self.requests() {
             request.check(node.id(), loads)?;
-            load = load.with_reservation(request.template, &request.claim(&load, node).ok_or(Filter::Resource)?);
+            load = load.with_reservation(
+                request.template,
+                &request.claim(&load, node).ok_or(Filter::Resource)?,
+            );
         }
         Ok(())
     }
@@ -46,8 +63,17 @@ impl<'a> SidecarTemplates<'a> {
     /// Adds the sidecars of an assigned task to the loads of a prediction.
     pub(crate) fn add_loads(&self, primary: &Task, loads: &mut Loads, templates: &Templates) {
         for request in self.requests() {
-            let generic_resources = primary.node_id.and_then(|node| request.check(node, loads).ok()).unwrap_or_default().into();
-            let task = Task { service_id: Some(request.service), spec: request.template.spec.id, generic_resources, ..primary.clone() };
+            let generic_resources = primary
+                .node_id
+                .and_then(|node| request.check(node, loads).ok())
+                .unwrap_or_default()
+                .into();
+            let task = Task {
+                service_id: Some(request.service),
+                spec: request.template.spec.id,
+                generic_resources,
+                ..primary.clone()
+            };
             loads.replace(None, Some(&task), templates);
         }
     }

@@ -1,5 +1,6 @@
-//! Implements spread preferences. Tasks are distributed evenly over the values of the first label, then of the next. The node ranking
-//! applies only within a leaf. The share of a full branch goes to the other branches.
+//! Implements spread preferences. Tasks are distributed evenly over the values of the first label,
+//! then of the next. The node ranking applies only within a leaf. The share of a full branch goes
+//! to the other branches.
 
 use super::{
     filters::{FilterFailures, PlacementRequest},
@@ -24,7 +25,11 @@ pub(crate) enum SpreadTree {
 }
 
 impl SpreadTree {
-    pub(crate) fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: &BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(
+        request: &PlacementRequest<'_>,
+        loads: &Loads,
+        failing: &BTreeSet<NodeId>,
+    ) -> Self {
         let all = loads.nodes().map(|(node, load)| Rank {
             failing: failing.contains(&node),
             of_service: loads.of_service_on(request.service, node).staying,
@@ -40,20 +45,26 @@ impl SpreadTree {
         };
         let mut by_value: BTreeMap<&str, Vec<Rank>> = BTreeMap::new();
         for rank in nodes {
-            let value = loads.node(rank.node.id).and_then(|load| load.node.as_deref()).map_or("", |node| key.value(node));
+            let value = loads
+                .node(rank.node.id)
+                .and_then(|load| load.node.as_deref())
+                .map_or("", |node| key.value(node));
             by_value.entry(value).or_default().push(rank);
         }
         let mut children = Vec::new();
         let mut order = BinaryHeap::new();
         for nodes in by_value.into_values() {
-            order.push(Reverse((nodes.iter().map(|rank| u64::from(rank.of_service)).sum(), children.len())));
+            order.push(Reverse((
+                nodes.iter().map(|rank| u64::from(rank.of_service)).sum(),
+                children.len(),
+            )));
             children.push(Self::build(nodes, deeper, loads));
         }
         Self::Branch { children, order }
     }
 
-    /// Returns the best fitting node of the branch with the fewest tasks of the service. The caller must assign the task before the next
-    /// call.
+    /// Returns the best fitting node of the branch with the fewest tasks of the service. The caller
+    /// must assign the task before the next call.
     pub(crate) fn next(
         &mut self,
         request: &PlacementRequest<'_>,

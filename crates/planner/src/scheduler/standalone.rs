@@ -13,7 +13,10 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::State;
-use swarm_types::{NodeId, Placement, PortProtocol, ServiceId, SharedSpec, SpecId, TaskSpec, standalone::ContainerPlacement};
+use swarm_types::{
+    NodeId, Placement, PortProtocol, ServiceId, SharedSpec, SpecId, TaskSpec,
+    standalone::ContainerPlacement,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlaceContainerError {
@@ -27,16 +30,29 @@ pub enum PlaceContainerError {
 }
 
 /// Returns the nodes that satisfy the constraints, including those that take no containers now.
-pub fn matching_nodes(state: &State, constraints: &[String]) -> Result<BTreeSet<NodeId>, ConstraintError> {
+pub fn matching_nodes(
+    state: &State,
+    constraints: &[String],
+) -> Result<BTreeSet<NodeId>, ConstraintError> {
     let constraints = parse_constraints(constraints)?;
-    Ok(state.nodes().filter(|node| constraints.iter().all(|constraint| constraint.matches(node))).map(|node| node.api.id).collect())
+    Ok(state
+        .nodes()
+        .filter(|node| constraints.iter().all(|constraint| constraint.matches(node)))
+        .map(|node| node.api.id)
+        .collect())
 }
 
 /// Returns the fitting candidate with the fewest tasks and containers.
-pub fn place_container(state: &State, placement: &ContainerPlacement) -> Result<NodeId, PlaceContainerError> {
+pub fn place_container(
+    state: &State,
+    placement: &ContainerPlacement,
+) -> Result<NodeId, PlaceContainerError> {
     parse_constraints(&placement.constraints)?;
-    if let Some(&(protocol, port)) =
-        placement.reservation.ports.iter().find(|(protocol, port)| state.port_holder(*protocol, *port).is_some())
+    if let Some(&(protocol, port)) = placement
+        .reservation
+        .ports
+        .iter()
+        .find(|(protocol, port)| state.port_holder(*protocol, *port).is_some())
     {
         return Err(PlaceContainerError::IngressPort { protocol, port });
     }
@@ -52,7 +68,8 @@ pub fn place_container(state: &State, placement: &ContainerPlacement) -> Result<
     // No service has this id, so all tasks count alike.
     let request = PlacementRequest::of(state, ServiceId::from_random([0; 16]), &template);
     let mut failures = FilterFailures::default();
-    let choice = NodeQueue::new(&request, &loads, BTreeSet::new()).next(&request, &loads, &mut failures);
+    let choice =
+        NodeQueue::new(&request, &loads, BTreeSet::new()).next(&request, &loads, &mut failures);
     choice.map(|(node, _)| node).ok_or_else(|| PlaceContainerError::NoNode(failures.explain()))
 }
 
@@ -65,7 +82,10 @@ fn template_of(placement: &ContainerPlacement) -> Template {
         service_name: String::new(),
         payload_versions: Default::default(),
         service_labels: swarm_types::Labels::new(),
-        template: TaskSpec { placement: Some(Placement { constraints, platforms, ..Placement::default() }), ..TaskSpec::default() },
+        template: TaskSpec {
+            placement: Some(Placement { constraints, platforms, ..Placement::default() }),
+            ..TaskSpec::default()
+        },
         endpoint: None,
     }));
     template.memory_bytes = placement.reservation.memory_bytes;

@@ -13,7 +13,10 @@ use crate::{
     sidecars::sidecars_of,
     slots::SlotKey,
     specs::template::Templates,
-    volumes::{binding::Binding, commands::VolumeError, mounts::group_claims, records::VolumeRecords, upkeep::SEARCHING},
+    volumes::{
+        binding::Binding, commands::VolumeError, mounts::group_claims, records::VolumeRecords,
+        upkeep::SEARCHING,
+    },
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +25,8 @@ use std::{
 use swarm_state::{Node, State, Task};
 use swarm_types::{NodeId, ServiceId, TaskId, TaskState, claims::DataClaim};
 
-/// Returns the tasks that no volume binds. The others are placed one by one, because each placement may bind the next task.
+/// Returns the tasks that no volume binds. The others are placed one by one, because each placement
+/// may bind the next task.
 pub(super) fn place_bound_tasks(
     pass: &mut PlanningPass<'_>,
     request: &PlacementRequest<'_>,
@@ -32,7 +36,9 @@ pub(super) fn place_bound_tasks(
     let service = request.service;
     let spec = request.template.spec.id;
     // A slot that has data goes first, so that a new slot does not take its node.
-    tasks.sort_by_cached_key(|(_, task)| pass.volumes.binding(task, pass.templates).home().is_none());
+    tasks.sort_by_cached_key(|(_, task)| {
+        pass.volumes.binding(task, pass.templates).home().is_none()
+    });
     let failing = failing_nodes(pass, service, spec);
     let mut unbound = Group::new();
     // Saves a check of all nodes for each further task that does not fit.
@@ -40,15 +46,28 @@ pub(super) fn place_bound_tasks(
     for (key, task) in tasks {
         match settle_binding(pass, request, &task) {
             Binding::Unbound => unbound.push((key, task)),
-            binding if task.node_id.is_some_and(|node| binding.allows(node)) => unbound.push((key, task)),
+            binding if task.node_id.is_some_and(|node| binding.allows(node)) => {
+                unbound.push((key, task))
+            }
             Binding::Search if task.status.message == SEARCHING => {}
             Binding::Search => pass.edit(service, key, task.id, |task| {
                 SEARCHING.clone_into(&mut task.status.message);
                 task.status.err.clear();
             }),
             binding => {
-                let repeated = last_failure.take().filter(|(failed, _)| *failed == binding && task.node_id.is_none());
-                let choose = || choose_node(&pass.volumes, binding.clone(), task.node_id, request, pass.loads, &failing);
+                let repeated = last_failure
+                    .take()
+                    .filter(|(failed, _)| *failed == binding && task.node_id.is_none());
+                let choose = || {
+                    choose_node(
+                        &pass.volumes,
+                        binding.clone(),
+                        task.node_id,
+                        request,
+                        pass.loads,
+                        &failing,
+                    )
+                };
                 match repeated.map_or_else(choose, |(_, reason)| Err(reason)) {
                     Ok(choice) => {
                         pass.volumes.record_placement(&task, choice.0, pass.now);
@@ -65,21 +84,38 @@ pub(super) fn place_bound_tasks(
     unbound
 }
 
-/// Decides whether a task that is not sticky waits for its home. A task that would start at once also waits for a former writer.
-fn settle_binding(pass: &mut PlanningPass<'_>, request: &PlacementRequest<'_>, task: &Task) -> Binding {
+/// Decides whether a task that is not sticky waits for its home. A task that would start at once
+/// also waits for a former writer.
+fn settle_binding(
+    pass: &mut PlanningPass<'_>,
+    request: &PlacementRequest<'_>,
+    task: &Task,
+) -> Binding {
     let binding = match pass.volumes.binding(task, pass.templates) {
-        Binding::Home { node, volume } if task.node_id.is_none() && will_fit(pass, request, task, node) => Binding::Node { node, volume },
+        Binding::Home { node, volume }
+            if task.node_id.is_none() && will_fit(pass, request, task, node) =>
+        {
+            Binding::Node { node, volume }
+        }
         Binding::Home { .. } => Binding::Unbound,
         binding => binding,
     };
-    let node = task.node_id.or(binding.home()).filter(|node| pass.state.node(*node).is_some_and(|node| is_ready(node)));
+    let node = task
+        .node_id
+        .or(binding.home())
+        .filter(|node| pass.state.node(*node).is_some_and(|node| is_ready(node)));
     let node = node.filter(|_| task.desired_state > TaskState::Ready);
     node.and_then(|node| pass.explain_former_writer(task, node)).map_or(binding, Binding::Blocked)
 }
 
-/// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node that has lost its session may return,
-/// and a full disk is no reason to leave data behind.
-fn will_fit(pass: &mut PlanningPass<'_>, request: &PlacementRequest<'_>, task: &Task, id: NodeId) -> bool {
+/// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node
+/// that has lost its session may return, and a full disk is no reason to leave data behind.
+fn will_fit(
+    pass: &mut PlanningPass<'_>,
+    request: &PlacementRequest<'_>,
+    task: &Task,
+    id: NodeId,
+) -> bool {
     let Some(node) = pass.state.node(id) else { return false };
     if !is_ready(node) || node.api.description.engine.disk_full {
         return may_become_ready(node) && request.template.fits(node);
@@ -87,28 +123,51 @@ fn will_fit(pass: &mut PlanningPass<'_>, request: &PlacementRequest<'_>, task: &
     if request.check(id, pass.loads).is_ok() {
         return true;
     }
-    let drafted = |stored: &Arc<Task>| pass.tasks(stored.service_id?, SlotKey::of(stored)).iter().find(|it| it.id == stored.id).cloned();
+    let drafted = |stored: &Arc<Task>| {
+        pass.tasks(stored.service_id?, SlotKey::of(stored))
+            .iter()
+            .find(|it| it.id == stored.id)
+            .cloned()
+    };
     let tasks = Vec::from_iter(pass.state.tasks_of_node(id).filter_map(drafted));
-    let is_leaving = |other: &&Arc<Task>| !is_desired(other) || (other.service_id, other.slot) == (task.service_id, task.slot);
+    let is_leaving = |other: &&Arc<Task>| {
+        !is_desired(other) || (other.service_id, other.slot) == (task.service_id, task.slot)
+    };
     let leaving = BTreeSet::from_iter(tasks.iter().filter(is_leaving).map(|other| other.id));
-    let with_sidecars = tasks.iter().filter(|other| other.primary().into_iter().chain([other.id]).any(|id| leaving.contains(&id)));
-    pass.loads.without(with_sidecars.map(|other| &**other), pass.templates, |loads| request.check(id, loads).is_ok())
+    let with_sidecars = tasks.iter().filter(|other| {
+        other.primary().into_iter().chain([other.id]).any(|id| leaving.contains(&id))
+    });
+    pass.loads.without(with_sidecars.map(|other| &**other), pass.templates, |loads| {
+        request.check(id, loads).is_ok()
+    })
 }
 
-/// Returns the load of the service's pending tasks that will fit on the node of their data, with their sidecars.
+/// Returns the load of the service's pending tasks that will fit on the node of their data, with
+/// their sidecars.
 pub(super) fn returning_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) -> Vec<Task> {
     let state = pass.state;
     let mut returning = Vec::new();
-    if state.service(service).is_none_or(|service| !group_claims(state, service).any(DataClaim::has_home)) {
+    if state
+        .service(service)
+        .is_none_or(|service| !group_claims(state, service).any(DataClaim::has_home))
+    {
         return returning;
     }
     for (_, task) in pass.unplaced(service).into_iter().filter(|(_, task)| task.node_id.is_none()) {
-        if let Some((node, template)) = pass.volumes.binding(&task, pass.templates).home().zip(pass.template(task.spec))
+        if let Some((node, template)) =
+            pass.volumes.binding(&task, pass.templates).home().zip(pass.template(task.spec))
             && will_fit(pass, &PlacementRequest::of(state, service, template), &task, node)
         {
-            let mut load = Task { node_id: Some(node), replaced: true, ..Task::new(task.id, task.spec, pass.now) };
+            let mut load = Task {
+                node_id: Some(node),
+                replaced: true,
+                ..Task::new(task.id, task.spec, pass.now)
+            };
             load.status.state = TaskState::Assigned;
-            returning.extend(sidecars_of(state, service).map(|sidecar| Task { spec: sidecar.current.template, ..load.clone() }));
+            returning.extend(
+                sidecars_of(state, service)
+                    .map(|sidecar| Task { spec: sidecar.current.template, ..load.clone() }),
+            );
             returning.push(load);
         }
     }
@@ -116,15 +175,24 @@ pub(super) fn returning_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) -
 }
 
 /// Ignores a task that stays pending.
-pub(super) fn record_placement(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, id: TaskId) {
-    if let Some(task) = pass.tasks(service, key).iter().find(|task| task.id == id && task.status.state == TaskState::Assigned)
+pub(super) fn record_placement(
+    pass: &mut PlanningPass<'_>,
+    service: ServiceId,
+    key: SlotKey,
+    id: TaskId,
+) {
+    if let Some(task) = pass
+        .tasks(service, key)
+        .iter()
+        .find(|task| task.id == id && task.status.state == TaskState::Assigned)
         && let Some(node) = task.node_id
     {
         pass.volumes.record_placement(task, node, pass.now);
     }
 }
 
-/// Returns the best node that the binding allows, or the reason why the task waits. `preset` is a node that the binding does not allow.
+/// Returns the best node that the binding allows, or the reason why the task waits. `preset` is a
+/// node that the binding does not allow.
 pub(super) fn choose_node(
     records: &VolumeRecords<'_>,
     binding: Binding,
@@ -143,15 +211,21 @@ pub(super) fn choose_node(
     match binding {
         Binding::Blocked(reason) => return Err(reason),
         Binding::Node { node, volume } => {
-            let generic =
-                if preset.is_some() { Err("its primary is on another node") } else { request.check(node, loads).map_err(Filter::describe) };
-            return generic.map(|generic| (node, generic)).map_err(|failure| records.explain_wait(&volume, node, failure));
+            let generic = if preset.is_some() {
+                Err("its primary is on another node")
+            } else {
+                request.check(node, loads).map_err(Filter::describe)
+            };
+            return generic
+                .map(|generic| (node, generic))
+                .map_err(|failure| records.explain_wait(&volume, node, failure));
         }
         Binding::New { excluded, .. } => request.excluded_nodes = excluded,
         Binding::Unbound | Binding::Home { .. } | Binding::Search => {}
     }
     loads.sort();
-    let choice = NodeSource::new(&request, loads, failing.clone()).next(&request, loads, &mut failures);
+    let choice =
+        NodeSource::new(&request, loads, failing.clone()).next(&request, loads, &mut failures);
     choice.filter(|_| preset.is_none()).ok_or_else(|| failures.explain_for(request.service, loads))
 }
 
@@ -182,12 +256,15 @@ impl<'a> TargetCheck<'a> {
     /// The tasks that fit stay in the load of that node.
     pub(crate) fn check(&mut self, tasks: &[Task], node: &Node) -> Result<(), VolumeError> {
         // A task may need another one first, for an affinity.
-        let unplaced: Vec<_> = tasks.iter().filter(|task| self.place(task, node).is_err()).collect();
+        let unplaced: Vec<_> =
+            tasks.iter().filter(|task| self.place(task, node).is_err()).collect();
         unplaced.into_iter().try_for_each(|task| self.place(task, node))
     }
 
     fn place(&mut self, task: &Task, node: &Node) -> Result<(), VolumeError> {
-        let Some((service, template)) = task.service_id.zip(self.templates.get(task.spec)) else { return Ok(()) };
+        let Some((service, template)) = task.service_id.zip(self.templates.get(task.spec)) else {
+            return Ok(());
+        };
         let request = PlacementRequest::of(self.state, service, template);
         let generic = request.check(node.id(), &self.loads).map_err(|filter| {
             let node = node.api.description.hostname.clone();
@@ -197,7 +274,8 @@ impl<'a> TargetCheck<'a> {
                 _ => VolumeError::Unfit { node, service, reason: filter.describe() },
             }
         })?;
-        let mut placed = Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
+        let mut placed =
+            Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
         placed.status.state = TaskState::Assigned;
         self.loads.replace(None, Some(&placed), &self.templates);
         request.sidecars.add_loads(&placed, &mut self.loads, &self.templates);

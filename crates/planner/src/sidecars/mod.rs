@@ -1,9 +1,11 @@
 //! Relates the tasks of sidecars to those of their primaries during a pass.
 //!
-//! Each task of the primary is one slot of the sidecar, as each node is one slot of a global service. Restarts, updates and rollbacks of a
-//! sidecar therefore need no rules of their own. The agent orders the containers of a group.
+//! Each task of the primary is one slot of the sidecar, as each node is one slot of a global
+//! service. Restarts, updates and rollbacks of a sidecar therefore need no rules of their own. The
+//! agent orders the containers of a group.
 //!
-//! Invariant: the batch that assigns, starts, stops or deletes a task does the same for its sidecars, unless the pass is full.
+//! Invariant: the batch that assigns, starts, stops or deletes a task does the same for its
+//! sidecars, unless the pass is full.
 
 pub(crate) mod serving;
 pub(crate) mod specs;
@@ -26,7 +28,10 @@ use swarm_types::{ServiceId, TaskId, Timestamp, claims::DataClaim, sidecar::is_s
 /// Within this time a sidecar that fits in the place of its predecessor has begun to take it.
 const MOVE_DELAY: Duration = Duration::from_secs(5);
 
-pub(crate) fn sidecars_of(state: &State, service: ServiceId) -> impl Iterator<Item = &Arc<Service>> {
+pub(crate) fn sidecars_of(
+    state: &State,
+    service: ServiceId,
+) -> impl Iterator<Item = &Arc<Service>> {
     state.service(service).into_iter().flat_map(|service| state.sidecars_of(&service.current.spec))
 }
 
@@ -36,17 +41,28 @@ pub(crate) fn is_sidecar_service(state: &State, service: ServiceId) -> bool {
 
 /// Returns the tasks of all sidecars beside a task.
 pub(crate) fn sidecar_tasks(pass: &PlanningPass<'_>, primary: &Task) -> Vec<Arc<Task>> {
-    let sidecars = primary.service_id.into_iter().flat_map(|service| sidecars_of(pass.state, service));
-    sidecars.flat_map(|sidecar| pass.tasks(sidecar.id, SlotKey::Primary(primary.id)).into_owned()).collect()
+    let sidecars =
+        primary.service_id.into_iter().flat_map(|service| sidecars_of(pass.state, service));
+    sidecars
+        .flat_map(|sidecar| pass.tasks(sidecar.id, SlotKey::Primary(primary.id)).into_owned())
+        .collect()
 }
 
 /// Returns a stored task of the sidecar's primary, with the decisions of the pass.
-pub(crate) fn primary_task(pass: &PlanningPass<'_>, sidecar: &Service, id: TaskId) -> Option<Arc<Task>> {
+pub(crate) fn primary_task(
+    pass: &PlanningPass<'_>,
+    sidecar: &Service,
+    id: TaskId,
+) -> Option<Arc<Task>> {
     let service = pass.state.primary_of(&sidecar.current.spec)?;
-    pass.tasks(service.id, SlotKey::of(pass.state.task(id)?)).iter().find(|task| task.id == id).cloned()
+    pass.tasks(service.id, SlotKey::of(pass.state.task(id)?))
+        .iter()
+        .find(|task| task.id == id)
+        .cloned()
 }
 
-/// Makes a new task the sidecar of `primary`. An update does not wait for the sidecar of a task in its restart delay.
+/// Makes a new task the sidecar of `primary`. An update does not wait for the sidecar of a task in
+/// its restart delay.
 pub(crate) fn attach(task: &mut Task, primary: &Task) {
     task.primary = Some(Box::new(primary.id));
     task.slot = primary.slot;
@@ -55,9 +71,12 @@ pub(crate) fn attach(task: &mut Task, primary: &Task) {
     task.by_update &= primary.start_after.is_none();
 }
 
-/// Returns the slots whose task must leave its node because a sidecar does not fit there, each with the earliest time for that. A group
-/// with local data stays.
-pub(crate) fn outgrown_slots(pass: &PlanningPass<'_>, primary: &Service) -> BTreeMap<SlotKey, Timestamp> {
+/// Returns the slots whose task must leave its node because a sidecar does not fit there, each with
+/// the earliest time for that. A group with local data stays.
+pub(crate) fn outgrown_slots(
+    pass: &PlanningPass<'_>,
+    primary: &Service,
+) -> BTreeMap<SlotKey, Timestamp> {
     let sidecars = || pass.state.sidecars_of(&primary.current.spec);
     if sidecars().next().is_none() || group_claims(pass.state, primary).any(DataClaim::has_home) {
         return BTreeMap::new();
@@ -80,7 +99,10 @@ pub(crate) fn mark_groups(dirty_set: &mut DirtySet, state: &State, event: &Event
         mark_group_of_task(dirty_set, state, task);
     }
     for spec in objects().filter_map(Object::as_service).map(|service| &service.current.spec) {
-        state.sidecars_of(spec).chain(state.primary_of(spec)).for_each(|member| dirty_set.mark_all_slots(member.id));
+        state
+            .sidecars_of(spec)
+            .chain(state.primary_of(spec))
+            .for_each(|member| dirty_set.mark_all_slots(member.id));
     }
 }
 
@@ -95,7 +117,8 @@ fn mark_group_of_task(dirty_set: &mut DirtySet, state: &State, task: &Task) {
     }
 }
 
-/// Yields each dirty service of a pass once. The sidecars come last, because they follow the decisions about their primaries.
+/// Yields each dirty service of a pass once. The sidecars come last, because they follow the
+/// decisions about their primaries.
 #[derive(Default)]
 pub(crate) struct ServiceQueue {
     last: Option<ServiceId>,
@@ -120,10 +143,15 @@ impl ServiceQueue {
         self.has_only_sidecars = true;
         let id = self.sidecars.pop_first()?;
         let mut dirty = pass.dirty_set.take_service(id);
-        if let Some(primary) = state.service(id).and_then(|sidecar| state.primary_of(&sidecar.current.spec))
+        if let Some(primary) =
+            state.service(id).and_then(|sidecar| state.primary_of(&sidecar.current.spec))
             && let Some(view) = pass.views.get(&primary.id)
         {
-            dirty.slots.extend(pass.edited_slots(primary.id).flat_map(|key| view.tasks(key)).map(|task| SlotKey::Primary(task.id)));
+            dirty.slots.extend(
+                pass.edited_slots(primary.id)
+                    .flat_map(|key| view.tasks(key))
+                    .map(|task| SlotKey::Primary(task.id)),
+            );
         }
         Some((id, dirty))
     }

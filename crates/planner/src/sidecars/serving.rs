@@ -1,6 +1,8 @@
-//! Takes a task out of service while an update replaces one of its sidecars, because the sidecar may serve the task's ports.
+//! Takes a task out of service while an update replaces one of its sidecars, because the sidecar
+//! may serve the task's ports.
 //!
-//! Invariant: a task leaves only while another one serves with all its sidecars. The update of a log shipper therefore causes no outage.
+//! Invariant: a task leaves only while another one serves with all its sidecars. The update of a
+//! log shipper therefore causes no outage.
 
 use super::sidecars_of;
 use crate::{
@@ -12,11 +14,16 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::Task;
 use swarm_types::{ServiceId, TaskState, is_request_label};
 
-/// Must follow the decisions about the `reconciled` services, so that the batch that stops a sidecar also marks its primary.
-pub(crate) fn mark_awaiting_primaries(pass: &mut PlanningPass<'_>, reconciled: &BTreeSet<ServiceId>) {
+/// Must follow the decisions about the `reconciled` services, so that the batch that stops a
+/// sidecar also marks its primary.
+pub(crate) fn mark_awaiting_primaries(
+    pass: &mut PlanningPass<'_>,
+    reconciled: &BTreeSet<ServiceId>,
+) {
     let state = pass.state;
     let services = reconciled.iter().filter_map(|id| state.service(*id));
-    let primaries = services.map(|service| state.primary_of(&service.current.spec).unwrap_or(service).id);
+    let primaries =
+        services.map(|service| state.primary_of(&service.current.spec).unwrap_or(service).id);
     for id in BTreeSet::from_iter(primaries) {
         mark_tasks(pass, id);
     }
@@ -24,15 +31,26 @@ pub(crate) fn mark_awaiting_primaries(pass: &mut PlanningPass<'_>, reconciled: &
 
 fn mark_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) {
     let sidecars = Vec::from_iter(sidecars_of(pass.state, service).map(|sidecar| sidecar.id));
-    let Some(view) = pass.views.get(&service).filter(|view| !sidecars.is_empty() || !view.awaiting_sidecars().is_empty()) else { return };
+    let Some(view) = pass
+        .views
+        .get(&service)
+        .filter(|view| !sidecars.is_empty() || !view.awaiting_sidecars().is_empty())
+    else {
+        return;
+    };
     let mut has_complete_group = false;
     let mut decisions = Vec::new();
     for (key, _) in view.slots() {
-        for task in pass.tasks(service, key).iter().filter(|task| task.can_serve() || task.awaits_sidecar) {
-            let starting = Vec::from_iter(sidecars.iter().filter_map(|sidecar| starting_sidecar(pass, *sidecar, task)));
+        for task in
+            pass.tasks(service, key).iter().filter(|task| task.can_serve() || task.awaits_sidecar)
+        {
+            let starting = Vec::from_iter(
+                sidecars.iter().filter_map(|sidecar| starting_sidecar(pass, *sidecar, task)),
+            );
             has_complete_group |= task.can_serve() && starting.is_empty();
             // The mark outlasts the restarts of a new sidecar that fails.
-            let awaits = starting.iter().any(|sidecar| sidecar.by_update || task.awaits_sidecar) && is_balanced(pass, task);
+            let awaits = starting.iter().any(|sidecar| sidecar.by_update || task.awaits_sidecar)
+                && is_balanced(pass, task);
             decisions.push((key, task.id, task.awaits_sidecar, awaits));
         }
     }
@@ -44,17 +62,23 @@ fn mark_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) {
 }
 
 /// Returns the next task of the sidecar beside `primary`, unless one runs there.
-fn starting_sidecar(pass: &PlanningPass<'_>, sidecar: ServiceId, primary: &Task) -> Option<Arc<Task>> {
+fn starting_sidecar(
+    pass: &PlanningPass<'_>,
+    sidecar: ServiceId,
+    primary: &Task,
+) -> Option<Arc<Task>> {
     let tasks = pass.tasks(sidecar, SlotKey::Primary(primary.id));
     let runs = tasks.iter().any(|task| is_live(task) && task.status.state == TaskState::Running);
     tasks.iter().rfind(|task| !runs && is_live(task)).cloned()
 }
 
-/// Whether the task serves a published port or a route that other tasks can take over. No other task serves its host-mode ports.
+/// Whether the task serves a published port or a route that other tasks can take over. No other
+/// task serves its host-mode ports.
 fn is_balanced(pass: &PlanningPass<'_>, task: &Task) -> bool {
     let Some(spec) = pass.state.spec(task.spec) else { return false };
     task.can_serve()
         && task.open_ports().is_empty()
         && !spec.service_labels.contains_key(swarm_types::bound_ports::PUBLISH_LABEL)
-        && (template_needs_ingress(spec) || spec.service_labels.keys().any(|name| is_request_label(name)))
+        && (template_needs_ingress(spec)
+            || spec.service_labels.keys().any(|name| is_request_label(name)))
 }

@@ -6,7 +6,10 @@ use swarm_types::{
     access::stack_of,
     host_access::HostOption,
     is_default, is_request_label,
-    sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing, is_sidecar, primary_name},
+    sidecar::{
+        SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing, is_sidecar,
+        primary_name,
+    },
 };
 
 /// A task and its sidecars are created in one batch.
@@ -20,7 +23,9 @@ pub enum SidecarError {
     PrimarySetting { setting: String, primary: String },
     #[error("the label {0} needs the label {SIDECAR_LABEL}")]
     NoSidecar(&'static str),
-    #[error("the label {SIDECAR_LABEL} cannot be added, changed or removed; remove the service and create it again")]
+    #[error(
+        "the label {SIDECAR_LABEL} cannot be added, changed or removed; remove the service and create it again"
+    )]
     PrimaryChange,
     #[error("service {0} is a job, which can neither be a sidecar nor have one")]
     Job(String),
@@ -28,15 +33,20 @@ pub enum SidecarError {
     Chain(String),
     #[error("service {0} cannot have more than {SIDECARS_MAX} sidecars")]
     TooMany(String),
-    #[error("a sidecar shares the IPC namespace of service {0}, which therefore needs the IPC mode shareable")]
+    #[error(
+        "a sidecar shares the IPC namespace of service {0}, which therefore needs the IPC mode shareable"
+    )]
     PrivateIpc(String),
     #[error("a sidecar cannot both set swarm.{0} and share that namespace with its primary")]
     OwnNamespace(&'static str),
-    #[error("a sidecar must be in the stack of its primary {primary}; add the label com.docker.stack.namespace={stack}")]
+    #[error(
+        "a sidecar must be in the stack of its primary {primary}; add the label com.docker.stack.namespace={stack}"
+    )]
     OtherStack { primary: String, stack: String },
 }
 
-/// Drops what clients add by themselves: the primary's mode, which the API shows, and the default network of a stack.
+/// Drops what clients add by themselves: the primary's mode, which the API shows, and the default
+/// network of a stack.
 pub fn complete_sidecar(spec: &mut ServiceSpec) {
     if !is_sidecar(&spec.labels) || spec.mode.is_job() {
         return;
@@ -50,16 +60,23 @@ pub fn complete_sidecar(spec: &mut ServiceSpec) {
 /// Checks a completed spec by itself.
 pub fn check_sidecar_spec(spec: &ServiceSpec) -> Result<(), SidecarError> {
     let Some(primary) = primary_name(&spec.labels) else {
-        let stray = [SIDECAR_VOLUMES_LABEL, SIDECAR_NAMESPACES_LABEL].into_iter().find(|label| spec.labels.contains_key(*label));
+        let stray = [SIDECAR_VOLUMES_LABEL, SIDECAR_NAMESPACES_LABEL]
+            .into_iter()
+            .find(|label| spec.labels.contains_key(*label));
         return stray.map_or(Ok(()), |label| Err(SidecarError::NoSidecar(label)));
     };
     let sharing = SidecarSharing::of(&spec.labels);
     match () {
         () if spec.mode.is_job() => Err(SidecarError::Job(spec.name.clone())),
         () if primary == spec.name => Err(SidecarError::Chain(primary)),
-        () if sharing.pid && spec.labels.contains_key(HostOption::Pid.label()) => Err(SidecarError::OwnNamespace("pid")),
-        () if sharing.ipc && spec.labels.contains_key(HostOption::Ipc.label()) => Err(SidecarError::OwnNamespace("ipc")),
-        () => find_primary_setting(spec).map_or(Ok(()), |setting| Err(SidecarError::PrimarySetting { setting, primary })),
+        () if sharing.pid && spec.labels.contains_key(HostOption::Pid.label()) => {
+            Err(SidecarError::OwnNamespace("pid"))
+        }
+        () if sharing.ipc && spec.labels.contains_key(HostOption::Ipc.label()) => {
+            Err(SidecarError::OwnNamespace("ipc"))
+        }
+        () => find_primary_setting(spec)
+            .map_or(Ok(()), |setting| Err(SidecarError::PrimarySetting { setting, primary })),
     }
 }
 
@@ -77,24 +94,37 @@ fn find_primary_setting(spec: &ServiceSpec) -> Option<String> {
         ("a placement preference", !placement.preferences.is_empty()),
         ("a limit of replicas per node", placement.max_replicas > 0),
     ];
-    let label = spec.labels.keys().find(|name| is_request_label(name) || PRIMARY_LABELS.iter().any(|start| name.starts_with(start)));
-    settings.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()).or(label.map(|name| format!("the label {name}")))
+    let label = spec.labels.keys().find(|name| {
+        is_request_label(name) || PRIMARY_LABELS.iter().any(|start| name.starts_with(start))
+    });
+    settings
+        .into_iter()
+        .find(|(_, is_set)| *is_set)
+        .map(|(name, _)| name.to_owned())
+        .or(label.map(|name| format!("the label {name}")))
 }
 
-/// Checks a spec against its primary and its sidecars, which may be created in any order. The result for a service of a stack depends on
-/// no other stack.
+/// Checks a spec against its primary and its sidecars, which may be created in any order. The
+/// result for a service of a stack depends on no other stack.
 pub fn check_sidecar_pairs(state: &State, spec: &ServiceSpec) -> Result<(), SidecarError> {
     let stack = stack_of(&spec.labels);
-    let is_neighbour = |other: &&ServiceSpec| other.name != spec.name && stack_of(&other.labels) == stack;
-    let sidecars_of = |name| state.sidecars_naming(name).map(|sidecar| &*sidecar.current.spec).filter(is_neighbour);
+    let is_neighbour =
+        |other: &&ServiceSpec| other.name != spec.name && stack_of(&other.labels) == stack;
+    let sidecars_of = |name| {
+        state.sidecars_naming(name).map(|sidecar| &*sidecar.current.spec).filter(is_neighbour)
+    };
     sidecars_of(&spec.name).try_for_each(|sidecar| check_pair(spec, sidecar))?;
     let Some(name) = primary_name(&spec.labels) else { return Ok(()) };
     if sidecars_of(&name).count() >= SIDECARS_MAX {
         return Err(SidecarError::TooMany(name));
     }
-    let Some(primary) = state.service_named(&name).map(|primary| &*primary.current.spec) else { return Ok(()) };
+    let Some(primary) = state.service_named(&name).map(|primary| &*primary.current.spec) else {
+        return Ok(());
+    };
     match (stack, stack_of(&primary.labels)) {
-        (None, Some(stack)) => Err(SidecarError::OtherStack { primary: name, stack: stack.to_owned() }),
+        (None, Some(stack)) => {
+            Err(SidecarError::OtherStack { primary: name, stack: stack.to_owned() })
+        }
         _ if is_neighbour(&primary) => check_pair(primary, spec),
         _ => Ok(()),
     }
@@ -102,11 +132,14 @@ pub fn check_sidecar_pairs(state: &State, spec: &ServiceSpec) -> Result<(), Side
 
 fn check_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> Result<(), SidecarError> {
     let name = primary.name.clone();
-    let is_shareable = primary.labels.get(HostOption::Ipc.label()).is_some_and(|mode| mode == "shareable");
+    let is_shareable =
+        primary.labels.get(HostOption::Ipc.label()).is_some_and(|mode| mode == "shareable");
     match () {
         () if primary.mode.is_job() => Err(SidecarError::Job(name)),
         () if is_sidecar(&primary.labels) => Err(SidecarError::Chain(name)),
-        () if SidecarSharing::of(&sidecar.labels).ipc && !is_shareable => Err(SidecarError::PrivateIpc(name)),
+        () if SidecarSharing::of(&sidecar.labels).ipc && !is_shareable => {
+            Err(SidecarError::PrivateIpc(name))
+        }
         () => Ok(()),
     }
 }

@@ -7,7 +7,8 @@ use swarm_state::{State, StoredSpec, Task};
 pub struct SpecAdmission {
     /// Whether a rollback, a promotion or a run may use a stored spec now.
     pub check_use: fn(&State, &StoredSpec) -> Result<(), String>,
-    /// Whether the secrets, the configs and the signal of a stored spec may enter a task that has started with another one.
+    /// Whether the secrets, the configs and the signal of a stored spec may enter a task that has
+    /// started with another one.
     pub check_reload: fn(&State, &StoredSpec, &Task) -> Result<(), String>,
 }
 

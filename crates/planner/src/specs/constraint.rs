@@ -1,7 +1,7 @@
 //! Parses placement constraints and spread descriptors, and evaluates them on nodes.
 //!
-//! A text with `==` or `!=` is read as in Docker. Docker rejects every other text, so `in`, `exists` and the comparisons change the meaning
-//! of no valid constraint.
+//! A text with `==` or `!=` is read as in Docker. Docker rejects every other text, so `in`,
+//! `exists` and the comparisons change the meaning of no valid constraint.
 
 use ipnet::IpNet;
 use std::{
@@ -14,7 +14,8 @@ use swarm_state::Node;
 const NODE_LABELS: &str = "node.labels.";
 const ENGINE_LABELS: &str = "engine.labels.";
 /// A sign precedes the signs that it starts with.
-const COMPARISONS: [(&str, &[Ordering]); 4] = [("<=", &[Less, Equal]), (">=", &[Greater, Equal]), ("<", &[Less]), (">", &[Greater])];
+const COMPARISONS: [(&str, &[Ordering]); 4] =
+    [("<=", &[Less, Equal]), (">=", &[Greater, Equal]), ("<", &[Less]), (">", &[Greater])];
 
 #[derive(Debug, Clone)]
 pub struct Constraint {
@@ -38,7 +39,8 @@ enum Subject {
 
 #[derive(Debug, Clone)]
 enum Condition {
-    /// Sorted and in lower case, because the scheduler searches a list of any length for each node, and ignores case.
+    /// Sorted and in lower case, because the scheduler searches a list of any length for each node,
+    /// and ignores case.
     OneOf(Vec<String>),
     InSubnets(Vec<IpNet>),
     Exists,
@@ -63,7 +65,9 @@ pub enum ConstraintError {
          node.labels.<label> or engine.labels.<label>"
     )]
     UnknownKey(String),
-    #[error("key '{0}' is invalid: exists, <, <=, > and >= need node.labels.<label> or engine.labels.<label>")]
+    #[error(
+        "key '{0}' is invalid: exists, <, <=, > and >= need node.labels.<label> or engine.labels.<label>"
+    )]
     NoLabel(String),
     #[error("value '{0}' is invalid: expected a number such as 16 or 2.5")]
     Number(String),
@@ -86,23 +90,39 @@ impl Constraint {
     }
 
     fn parse_extended(text: &str) -> Result<Self, ConstraintError> {
-        let (key, rest) = text.split_at(text.find(|c: char| c.is_whitespace() || "<>=".contains(c)).ok_or(ConstraintError::Operator)?);
+        let (key, rest) = text.split_at(
+            text.find(|c: char| c.is_whitespace() || "<>=".contains(c))
+                .ok_or(ConstraintError::Operator)?,
+        );
         let rest = rest.trim_start();
-        if let Some((number, accepted)) = COMPARISONS.iter().find_map(|(sign, accepted)| Some((rest.strip_prefix(sign)?.trim(), *accepted)))
+        if let Some((number, accepted)) = COMPARISONS
+            .iter()
+            .find_map(|(sign, accepted)| Some((rest.strip_prefix(sign)?.trim(), *accepted)))
         {
             let subject = Subject::parse_label(key)?;
-            let bound = parse_number(number).ok_or_else(|| ConstraintError::Number(number.to_owned()))?;
-            return Ok(Self { subject, condition: Condition::Compares { bound, accepted }, is_negated: false });
+            let bound =
+                parse_number(number).ok_or_else(|| ConstraintError::Number(number.to_owned()))?;
+            return Ok(Self {
+                subject,
+                condition: Condition::Compares { bound, accepted },
+                is_negated: false,
+            });
         }
         let after_not = strip_word(rest, "not");
         let is_negated = after_not.is_some();
         let rest = after_not.unwrap_or(rest);
         if strip_word(rest, "exists") == Some("") {
-            return Ok(Self { subject: Subject::parse_label(key)?, condition: Condition::Exists, is_negated });
+            return Ok(Self {
+                subject: Subject::parse_label(key)?,
+                condition: Condition::Exists,
+                is_negated,
+            });
         }
         let list = strip_word(rest, "in").ok_or(ConstraintError::Operator)?;
-        let values =
-            list.strip_prefix('(').and_then(|list| list.strip_suffix(')')).ok_or_else(|| ConstraintError::List(list.to_owned()))?;
+        let values = list
+            .strip_prefix('(')
+            .and_then(|list| list.strip_suffix(')'))
+            .ok_or_else(|| ConstraintError::List(list.to_owned()))?;
         Self::one_of(key, &values.split(',').map(str::trim).collect::<Vec<_>>(), is_negated)
     }
 
@@ -116,23 +136,33 @@ impl Constraint {
         }
         let subject = Subject::parse(key)?;
         let condition = if subject == Subject::Ip {
-            Condition::InSubnets(values.iter().map(|value| parse_subnet(value).ok_or_else(|| invalid(value))).collect::<Result<_, _>>()?)
+            Condition::InSubnets(
+                values
+                    .iter()
+                    .map(|value| parse_subnet(value).ok_or_else(|| invalid(value)))
+                    .collect::<Result<_, _>>()?,
+            )
         } else {
-            Condition::OneOf(Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| value.to_lowercase()))))
+            Condition::OneOf(Vec::from_iter(BTreeSet::from_iter(
+                values.iter().map(|value| value.to_lowercase()),
+            )))
         };
         Ok(Self { subject, condition, is_negated })
     }
 
-    /// Whether the node satisfies the constraint. An absent label satisfies only `!=`, `not in` and `not exists`.
+    /// Whether the node satisfies the constraint. An absent label satisfies only `!=`, `not in` and
+    /// `not exists`.
     #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
         let holds = self.subject.value(node).is_some_and(|actual| match &self.condition {
             Condition::OneOf(values) => contains_ignoring_case(values, actual),
-            Condition::InSubnets(subnets) => actual.parse().is_ok_and(|node: IpAddr| subnets.iter().any(|subnet| subnet.contains(&node))),
+            Condition::InSubnets(subnets) => actual
+                .parse()
+                .is_ok_and(|node: IpAddr| subnets.iter().any(|subnet| subnet.contains(&node))),
             Condition::Exists => true,
-            Condition::Compares { bound, accepted } => {
-                parse_number(actual).and_then(|number| number.partial_cmp(bound)).is_some_and(|order| accepted.contains(&order))
-            }
+            Condition::Compares { bound, accepted } => parse_number(actual)
+                .and_then(|number| number.partial_cmp(bound))
+                .is_some_and(|order| accepted.contains(&order)),
         });
         holds != self.is_negated
     }
@@ -204,7 +234,8 @@ impl SpreadKey {
         }
     }
 
-    /// Returns the node's value. An absent label counts as the empty value and forms its own branch.
+    /// Returns the node's value. An absent label counts as the empty value and forms its own
+    /// branch.
     pub(crate) fn value<'a>(&self, node: &'a Node) -> &'a str {
         match self {
             Self::NodeLabel(label) => node.api.spec.labels.get(label),
@@ -222,18 +253,30 @@ fn is_key(key: &str) -> bool {
 }
 
 fn is_value(value: &str) -> bool {
-    !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || b.is_ascii_whitespace() || b":-_.*()?+[]\\^$|/".contains(&b))
+    !value.is_empty()
+        && value.bytes().all(|b| {
+            b.is_ascii_alphanumeric()
+                || b.is_ascii_whitespace()
+                || b":-_.*()?+[]\\^$|/".contains(&b)
+        })
 }
 
 fn contains_ignoring_case(sorted: &[String], actual: &str) -> bool {
-    let contains = |text: &str| sorted.binary_search_by(|value| value.bytes().cmp(text.bytes().map(|b| b.to_ascii_lowercase()))).is_ok();
+    let contains = |text: &str| {
+        sorted
+            .binary_search_by(|value| {
+                value.bytes().cmp(text.bytes().map(|b| b.to_ascii_lowercase()))
+            })
+            .is_ok()
+    };
     contains(actual) || !actual.is_ascii() && contains(&actual.to_lowercase())
 }
 
 /// Returns the text after a whole word, regardless of its case.
 fn strip_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
     let (head, rest) = text.split_at_checked(word.len())?;
-    (head.eq_ignore_ascii_case(word) && !rest.starts_with(char::is_alphanumeric)).then(|| rest.trim_start())
+    (head.eq_ignore_ascii_case(word) && !rest.starts_with(char::is_alphanumeric))
+        .then(|| rest.trim_start())
 }
 
 /// Accepts only decimal notation, so that a label such as `inf` or `1e5` is no number.
@@ -254,11 +297,14 @@ mod tests {
     use swarm_types::{NodeId, Role, Timestamp};
 
     fn node() -> Node {
-        let mut node = swarm_fixtures::ready_node(NodeId::from_random([7; 16]), "Alpha", Timestamp::default());
+        let mut node =
+            swarm_fixtures::ready_node(NodeId::from_random([7; 16]), "Alpha", Timestamp::default());
         node.role = Role::Manager;
         node.api.spec.labels.insert("zone".into(), "East 1".into());
         node.api.description.engine.labels.insert("disk".into(), "ssd".into());
-        for (name, value) in [("cores", "16"), ("empty", ""), ("limit", "inf"), ("note", "not in (a)")] {
+        for (name, value) in
+            [("cores", "16"), ("empty", ""), ("limit", "inf"), ("note", "not in (a)")]
+        {
             node.api.spec.labels.insert(name.into(), value.into());
         }
         node.api.status.addr = "10.1.2.3".into();
@@ -314,17 +360,36 @@ mod tests {
             ("node.labels.disk", "exists", false),
         ] {
             assert_eq!(matches(&format!("{key} {condition}")), expected, "{key} {condition}");
-            assert_eq!(matches(&format!(" {key}  not {condition} ")), !expected, "{key} not {condition}");
+            assert_eq!(
+                matches(&format!(" {key}  not {condition} ")),
+                !expected,
+                "{key} not {condition}"
+            );
         }
     }
 
     #[test]
     fn only_numbers_compare() {
-        for (comparison, expected) in [(">9", true), (">16", false), (" >= 16.0", true), ("<=16", true), ("<16", false), ("> -0.5", true)] {
-            assert_eq!(matches(&format!("node.labels.cores{comparison}")), expected, "{comparison}");
+        for (comparison, expected) in [
+            (">9", true),
+            (">16", false),
+            (" >= 16.0", true),
+            ("<=16", true),
+            ("<16", false),
+            ("> -0.5", true),
+        ] {
+            assert_eq!(
+                matches(&format!("node.labels.cores{comparison}")),
+                expected,
+                "{comparison}"
+            );
         }
         for label in ["missing", "empty", "zone", "limit"] {
-            assert!(!matches(&format!("node.labels.{label} < 1")) && !matches(&format!("node.labels.{label} >= 1")), "{label}");
+            assert!(
+                !matches(&format!("node.labels.{label} < 1"))
+                    && !matches(&format!("node.labels.{label} >= 1")),
+                "{label}"
+            );
         }
     }
 
@@ -344,13 +409,28 @@ mod tests {
         assert_eq!(error("node.role=="), "value '' is invalid");
         assert_eq!(error("node.labels.a==ä"), "value 'ä' is invalid");
         assert_eq!(error("node.ip==10.1"), "value '10.1' is invalid");
-        for text in ["node.role = manager", "node.labels.a=>1", "node.labels.a inside (b)", "node.labels.a exists b", "a not", "a ää"] {
+        for text in [
+            "node.role = manager",
+            "node.labels.a=>1",
+            "node.labels.a inside (b)",
+            "node.labels.a exists b",
+            "a not",
+            "a ää",
+        ] {
             assert_eq!(error(text), "constraint expected one operator from ==, !=");
         }
         assert_eq!(error("node.labels.a in (b,)"), "value '' is invalid");
-        assert_eq!(error("node.labels.a in b, c"), "value 'b, c' is invalid: expected a list such as (a, b)");
-        assert_eq!(error("node.labels.a > 8G"), "value '8G' is invalid: expected a number such as 16 or 2.5");
-        assert!(error("node.hostname > 1").starts_with("key 'node.hostname' is invalid: exists, <"));
+        assert_eq!(
+            error("node.labels.a in b, c"),
+            "value 'b, c' is invalid: expected a list such as (a, b)"
+        );
+        assert_eq!(
+            error("node.labels.a > 8G"),
+            "value '8G' is invalid: expected a number such as 16 or 2.5"
+        );
+        assert!(
+            error("node.hostname > 1").starts_with("key 'node.hostname' is invalid: exists, <")
+        );
         assert!(error("node.rack==1").starts_with("key 'node.rack' is unknown"));
         assert!(error("node.labels.==1").starts_with("key 'node.labels.' is unknown"));
     }

@@ -1,7 +1,9 @@
 //! Defines the planner's defaults and inserts them into specs.
 
 use std::{collections::BTreeSet, time::Duration};
-use swarm_types::{FailureAction, Nanos, Privileges, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder};
+use swarm_types::{
+    FailureAction, Nanos, Privileges, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
+};
 
 /// The time between the stop signal and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -11,8 +13,8 @@ pub(crate) const RESTART_DELAY: Duration = Duration::from_secs(5);
 pub(crate) const UPDATE_MONITOR: Duration = Duration::from_secs(5);
 /// The number of slots that an update replaces at a time.
 pub(crate) const UPDATE_PARALLELISM: u64 = 1;
-/// A new task of an update counts as failed if it does not run within this time, plus the durations that its spec sets. The value allows
-/// for a large image on a slow link. Docker waits forever.
+/// A new task of an update counts as failed if it does not run within this time, plus the durations
+/// that its spec sets. The value allows for a large image on a slow link. Docker waits forever.
 pub(crate) const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 /// The number of tasks kept per slot, including the running one.
 pub(crate) const TASK_HISTORY_LIMIT: i64 = 5;
@@ -29,10 +31,14 @@ pub(crate) fn duration(nanos: Option<Nanos>) -> Option<Duration> {
 /// Returns the spec with every default filled in, as `inspect` shows it.
 #[must_use]
 pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
-    let mut spec = ServiceSpec { task_template: template_with_defaults(&spec.task_template), ..spec.clone() };
+    let mut spec =
+        ServiceSpec { task_template: template_with_defaults(&spec.task_template), ..spec.clone() };
     if !spec.mode.is_job() {
         for config in [&mut spec.update_config, &mut spec.rollback_config] {
-            let config = config.get_or_insert_with(|| UpdateConfig { parallelism: UPDATE_PARALLELISM, ..UpdateConfig::default() });
+            let config = config.get_or_insert_with(|| UpdateConfig {
+                parallelism: UPDATE_PARALLELISM,
+                ..UpdateConfig::default()
+            });
             config.failure_action.get_or_insert(FailureAction::Pause);
             config.monitor.get_or_insert(nanos(UPDATE_MONITOR));
             config.order.get_or_insert(UpdateOrder::StopFirst);
@@ -60,9 +66,11 @@ fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
 pub(crate) fn normalized(template: &TaskSpec) -> TaskSpec {
     let mut template = template_with_defaults(template);
     if let Some(container) = &mut template.container_spec {
-        // The docker CLI writes empty privileges into every service of a stack. Other clients omit them.
+        // The docker CLI writes empty privileges into every service of a stack. Other clients omit
+        // them.
         container.privileges.take_if(|privileges| *privileges == Privileges::default());
-        // The clients order these lists differently. The engine mounts parent directories first, whatever the order.
+        // The clients order these lists differently. The engine mounts parent directories first,
+        // whatever the order.
         container.mounts.sort_by(|one, other| one.target.cmp(&other.target));
         container.secrets.sort_by_key(|secret| secret.file.as_ref().map(|file| file.name.clone()));
         container.configs.sort_by_key(|config| config.file.as_ref().map(|file| file.name.clone()));
@@ -105,20 +113,36 @@ mod tests {
     #[test]
     fn absent_fields_get_dockers_defaults_and_present_ones_stay() {
         let spec = ServiceSpec {
-            task_template: TaskSpec { container_spec: Some(ContainerSpec::default()), ..TaskSpec::default() },
-            update_config: Some(UpdateConfig { parallelism: 0, monitor: Some(7), ..UpdateConfig::default() }),
+            task_template: TaskSpec {
+                container_spec: Some(ContainerSpec::default()),
+                ..TaskSpec::default()
+            },
+            update_config: Some(UpdateConfig {
+                parallelism: 0,
+                monitor: Some(7),
+                ..UpdateConfig::default()
+            }),
             ..ServiceSpec::default()
         };
         let full = insert_defaults(&spec);
-        assert_eq!(full.task_template.container_spec.expect("kept").stop_grace_period, Some(10_000_000_000));
+        assert_eq!(
+            full.task_template.container_spec.expect("kept").stop_grace_period,
+            Some(10_000_000_000)
+        );
         let restart = full.task_template.restart_policy.expect("inserted");
         assert_eq!(
             (restart.condition, restart.delay, restart.max_attempts, restart.window),
             (RestartCondition::Any, Some(5_000_000_000), Some(0), None)
         );
         let update = full.update_config.expect("kept");
-        assert_eq!((update.parallelism, update.monitor, update.failure_action), (0, Some(7), Some(FailureAction::Pause)));
+        assert_eq!(
+            (update.parallelism, update.monitor, update.failure_action),
+            (0, Some(7), Some(FailureAction::Pause))
+        );
         let rollback = full.rollback_config.expect("inserted");
-        assert_eq!((rollback.parallelism, rollback.monitor, rollback.order), (1, Some(5_000_000_000), Some(UpdateOrder::StopFirst)));
+        assert_eq!(
+            (rollback.parallelism, rollback.monitor, rollback.order),
+            (1, Some(5_000_000_000), Some(UpdateOrder::StopFirst))
+        );
     }
 }

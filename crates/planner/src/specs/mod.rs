@@ -1,4 +1,5 @@
-//! Reads the spec of a service: its defaults, its constraints, the template of its tasks, and the difference to another spec.
+//! Reads the spec of a service: its defaults, its constraints, the template of its tasks, and the
+//! difference to another spec.
 
 pub(super) mod admission;
 pub(super) mod constraint;

@@ -1,23 +1,28 @@
-//! Compares a task's template with the current template of its service, to decide whether an update must replace the task.
+//! Compares a task's template with the current template of its service, to decide whether an update
+//! must replace the task.
 
 use super::{defaults::normalized, template::Template};
 use crate::predicates::{is_desired, template_needs_ingress};
 use std::sync::Arc;
 use swarm_state::{State, Task};
 use swarm_types::{
-    EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount, bound_ports::BoundPort, host_access::HostSettings,
-    sidecar::SidecarSharing,
+    EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount,
+    bound_ports::BoundPort, host_access::HostSettings, sidecar::SidecarSharing,
 };
 
-/// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not up to date.
+/// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not
+/// up to date.
 #[must_use]
 pub fn is_up_to_date(state: &State, task: &Task) -> bool {
-    // The clients count these tasks against the replicas, so a sidecar counts only beside a replica.
-    let is_replica = |id| state.task(id).is_some_and(|primary| !primary.canary && is_desired(primary));
+    // The clients count these tasks against the replicas, so a sidecar counts only beside a
+    // replica.
+    let is_replica =
+        |id| state.task(id).is_some_and(|primary| !primary.canary && is_desired(primary));
     !task.canary && task.primary().is_none_or(is_replica) && has_current_spec(state, task)
 }
 
-/// Whether the task has the current spec of its service, or one that an update would not replace it for.
+/// Whether the task has the current spec of its service, or one that an update would not replace it
+/// for.
 #[must_use]
 pub fn has_current_spec(state: &State, task: &Task) -> bool {
     let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
@@ -40,9 +45,12 @@ pub fn has_current_spec(state: &State, task: &Task) -> bool {
     }
 }
 
-/// A task that has ended cannot reload, so only a successor brings other versions of secrets and configs to its slot.
+/// A task that has ended cannot reload, so only a successor brings other versions of secrets and
+/// configs to its slot.
 pub(crate) fn has_missed_reload(task: &Task, old: &SharedSpec, new: &SharedSpec) -> bool {
-    !is_desired(task) && task.status.state.is_terminal() && old.payload_versions != new.payload_versions
+    !is_desired(task)
+        && task.status.state.is_terminal()
+        && old.payload_versions != new.payload_versions
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,9 +66,14 @@ impl SpecDiff {
         let ports = |spec: &SharedSpec| {
             let mut endpoint = spec.endpoint.clone().unwrap_or_default();
             // Each version of the docker CLI orders the ports of a stack in its own way.
-            endpoint
-                .ports
-                .sort_by_key(|port| (port.published_port, port.target_port, port.protocol, port.publish_mode == PublishMode::Host));
+            endpoint.ports.sort_by_key(|port| {
+                (
+                    port.published_port,
+                    port.target_port,
+                    port.protocol,
+                    port.publish_mode == PublishMode::Host,
+                )
+            });
             endpoint.mode.get_or_insert(EndpointMode::Vip);
             (endpoint, BoundPort::of(&spec.service_labels))
         };
@@ -68,10 +81,14 @@ impl SpecDiff {
             return Self::Different;
         }
         // A task gets its socket and its rights at its start.
-        if ServiceAccount::rights(&old.service_labels) != ServiceAccount::rights(&new.service_labels) {
+        if ServiceAccount::rights(&old.service_labels)
+            != ServiceAccount::rights(&new.service_labels)
+        {
             return Self::Different;
         }
-        if old.payload_versions != new.payload_versions && Extensions::parse(&new.service_labels).0.reload_signal.is_none() {
+        if old.payload_versions != new.payload_versions
+            && Extensions::parse(&new.service_labels).0.reload_signal.is_none()
+        {
             return Self::Different;
         }
         if SidecarSharing::of(&old.service_labels) != SidecarSharing::of(&new.service_labels) {
@@ -83,7 +100,8 @@ impl SpecDiff {
         if old.template == new.template {
             return Self::Equivalent;
         }
-        // Some clients write back the defaults that `insertDefaults` returned. That is not a change.
+        // Some clients write back the defaults that `insertDefaults` returned. That is not a
+        // change.
         let [old, new] = [old, new].map(|spec| normalized(&spec.template));
         if old == new {
             return Self::Equivalent;

@@ -12,8 +12,9 @@ use std::{
 };
 use swarm_state::{IdMap, Node, State, Task};
 use swarm_types::{
-    GenericResource, IdSource, MountType, Platform, PortProtocol, RestartCondition, ServiceId, ServiceSpec, SharedSpec, SpecId, TaskSpec,
-    bound_ports::BoundPort, deploy::PayloadVersions, host_access::HostSettings,
+    GenericResource, IdSource, MountType, Platform, PortProtocol, RestartCondition, ServiceId,
+    ServiceSpec, SharedSpec, SpecId, TaskSpec, bound_ports::BoundPort, deploy::PayloadVersions,
+    host_access::HostSettings,
 };
 
 /// The scheduler recurses once for each placement preference, and ignores those beyond this number.
@@ -71,19 +72,27 @@ impl RestartRules {
 impl Template {
     pub(crate) fn new(spec: Arc<SharedSpec>) -> Self {
         let template = &spec.template;
-        let reserved = template.resources.as_ref().and_then(|r| r.reservations.clone()).unwrap_or_default();
+        let reserved =
+            template.resources.as_ref().and_then(|r| r.reservations.clone()).unwrap_or_default();
         let placement = template.placement.clone().unwrap_or_default();
         let host = HostSettings::of(&spec.service_labels);
         let log_driver = template.log_driver.as_ref().map(|d| d.name.clone());
         Self {
             restart: RestartRules::of(template),
-            stop_grace: duration(template.container_spec.as_ref().and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE),
+            stop_grace: duration(
+                template.container_spec.as_ref().and_then(|c| c.stop_grace_period),
+            )
+            .unwrap_or(STOP_GRACE),
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
             generic: GenericRequest::of(&reserved.generic_resources),
-            devices: (host.gpus.is_some() || host.counted_devices().next().is_some()).then(|| Box::new(host)),
+            devices: (host.gpus.is_some() || host.counted_devices().next().is_some())
+                .then(|| Box::new(host)),
             host_ports: spec.claimed_host_ports(),
-            bound_addresses: BoundPort::of(&spec.service_labels).iter().map(|port| port.published.ip()).collect(),
+            bound_addresses: BoundPort::of(&spec.service_labels)
+                .iter()
+                .map(|port| port.published.ip())
+                .collect(),
             constraints: parse_constraints(&placement.constraints).ok(),
             max_replicas: placement.max_replicas,
             platforms: placement.platforms,
@@ -93,7 +102,9 @@ impl Template {
                 .preferences
                 .iter()
                 .take(PREFERENCES_MAX)
-                .filter_map(|p| p.spread.as_ref().and_then(|s| SpreadKey::parse(&s.spread_descriptor)))
+                .filter_map(|p| {
+                    p.spread.as_ref().and_then(|s| SpreadKey::parse(&s.spread_descriptor))
+                })
                 .collect(),
             spec,
         }

@@ -1,7 +1,8 @@
 //! Starts and ends the moves of volumes. A restore is a move whose files come from a backup.
 //!
-//! `moves` and `restores` serve the operator, and `recovery` starts the restores of a restored cluster. `restore_group` chooses their
-//! volumes and snapshots, and `restore_outcome` stores their results. `orchestrator/causes/volume_move.rs` stops the tasks.
+//! `moves` and `restores` serve the operator, and `recovery` starts the restores of a restored
+//! cluster. `restore_group` chooses their volumes and snapshots, and `restore_outcome` stores their
+//! results. `orchestrator/causes/volume_move.rs` stops the tasks.
 //!
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.

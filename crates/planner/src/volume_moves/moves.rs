@@ -14,14 +14,18 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Change, CopyState, Node, Object, State, Task, VolumeMove};
-use swarm_types::{IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, claims::is_bind_path, volumes::MovePhase};
+use swarm_types::{
+    IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, claims::is_bind_path,
+    volumes::MovePhase,
+};
 
 /// Each move passes its data through the leader. A further one is refused.
 const ACTIVE_MOVES_MAX: usize = 8;
 /// The clients of the last moves may still read their results.
 const ENDED_MOVES_MAX: usize = 32;
 
-/// Starts to move a volume, together with all volumes that its users have on that node. Without a `target`, the scheduler chooses one.
+/// Starts to move a volume, together with all volumes that its users have on that node. Without a
+/// `target`, the scheduler chooses one.
 pub fn start_move(
     state: &State,
     name: &str,
@@ -34,7 +38,10 @@ pub fn start_move(
         return Err(VolumeError::Bind(name.to_owned()));
     }
     let volume = idle_volume(state, name)?;
-    let source = match &Vec::from_iter(volume.current_copies().filter(|(id, _)| target.is_some_and(|target| target.id() != *id)))[..] {
+    let source = match &Vec::from_iter(
+        volume.current_copies().filter(|(id, _)| target.is_some_and(|target| target.id() != *id)),
+    )[..]
+    {
         [(id, _)] if from.is_empty() => *id,
         _ => select_copy(state, volume, from, "from")?,
     };
@@ -43,20 +50,32 @@ pub fn start_move(
     }
     let (volumes, successors) = moving_group(state, name, source, now)?;
     require_no_global_user(state, &volumes, source)?;
-    let mut copies = volumes.iter().filter_map(|name| Some((name, state.volumes().named(name)?.copies.get(&source)?)));
-    if let Some((cause, advice)) = copies.find_map(|(name, copy)| copy.condition.explain(name, &copy.hostname)) {
+    let mut copies = volumes
+        .iter()
+        .filter_map(|name| Some((name, state.volumes().named(name)?.copies.get(&source)?)));
+    if let Some((cause, advice)) =
+        copies.find_map(|(name, copy)| copy.condition.explain(name, &copy.hostname))
+    {
         return Err(VolumeError::Unusable(cause, advice));
     }
     let mut placement = TargetCheck::new(state);
     let candidates = placement.nodes_by_load();
-    let mut check =
-        |node: &Node| check_target(state, &volumes, target.map(|_| source), node).and_then(|()| placement.check(&successors, node));
+    let mut check = |node: &Node| {
+        check_target(state, &volumes, target.map(|_| source), node)
+            .and_then(|()| placement.check(&successors, node))
+    };
     let target = match target {
         Some(target) if target.id() == source => {
-            return Err(VolumeError::Occupied { volume: name.to_owned(), node: state.hostname(source) });
+            return Err(VolumeError::Occupied {
+                volume: name.to_owned(),
+                node: state.hostname(source),
+            });
         }
         Some(target) => check(target).map(|()| target)?,
-        None => candidates.into_iter().find(|node| check(node).is_ok()).ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
+        None => candidates
+            .into_iter()
+            .find(|node| check(node).is_ok())
+            .ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
     };
     let volume_move = new_move(state, volumes, source, target.id(), now, ids);
     let changes = store_new_move(state, VolumeRecords::new(state), &volume_move)?;
@@ -72,13 +91,22 @@ pub(super) fn new_move(
     ids: &mut dyn IdSource,
 ) -> VolumeMove {
     // The clock keeps the attempts in order after the restore of an older state.
-    let millis = |at: Timestamp| u64::try_from(at.since(Timestamp::default()).as_millis()).unwrap_or_default();
-    let known = volumes.iter().filter_map(|name| state.volumes().named(name)).flat_map(|volume| volume.copies.values());
+    let millis = |at: Timestamp| {
+        u64::try_from(at.since(Timestamp::default()).as_millis()).unwrap_or_default()
+    };
+    let known = volumes
+        .iter()
+        .filter_map(|name| state.volumes().named(name))
+        .flat_map(|volume| volume.copies.values());
     let by_clock = known.map(|copy| millis(copy.recorded_at) + 1).fold(millis(now), u64::max);
     VolumeMove {
         id: VolumeMoveId::from_random(ids.random()),
         version: Version::default(),
-        attempt: state.volumes().moves().map(|earlier| earlier.attempt + 1).fold(by_clock, u64::max),
+        attempt: state
+            .volumes()
+            .moves()
+            .map(|earlier| earlier.attempt + 1)
+            .fold(by_clock, u64::max),
         volumes,
         source,
         target,
@@ -90,24 +118,47 @@ pub(super) fn new_move(
     }
 }
 
-pub(super) fn store_new_move(state: &State, mut records: VolumeRecords<'_>, volume_move: &VolumeMove) -> Result<Vec<Change>, VolumeError> {
+pub(super) fn store_new_move(
+    state: &State,
+    mut records: VolumeRecords<'_>,
+    volume_move: &VolumeMove,
+) -> Result<Vec<Change>, VolumeError> {
     if state.volumes().active_moves().count() >= ACTIVE_MOVES_MAX {
         return Err(VolumeError::TooManyMoves(ACTIVE_MOVES_MAX));
     }
     records.put_move(volume_move.clone());
     let mut changes = records.changes();
-    let mut ended: Vec<_> = state.volumes().moves().filter(|earlier| earlier.phase.is_terminal()).collect();
+    let mut ended: Vec<_> =
+        state.volumes().moves().filter(|earlier| earlier.phase.is_terminal()).collect();
     ended.sort_by_key(|earlier| std::cmp::Reverse(earlier.version));
-    changes.extend(ended.into_iter().skip(ENDED_MOVES_MAX).map(|earlier| Change::delete(&Object::VolumeMove(Arc::clone(earlier)))));
+    changes.extend(
+        ended
+            .into_iter()
+            .skip(ENDED_MOVES_MAX)
+            .map(|earlier| Change::delete(&Object::VolumeMove(Arc::clone(earlier)))),
+    );
     Ok(changes)
 }
 
 /// Returns the volumes that must move together, and a model of each task that the target must run.
-fn moving_group(state: &State, name: &str, source: NodeId, now: Timestamp) -> Result<(BTreeSet<String>, Vec<Task>), VolumeError> {
-    let is_on_source =
-        |name: &String| !is_bind_path(name) && state.volumes().named(name).is_some_and(|volume| volume.homes().any(|(id, _)| id == source));
+fn moving_group(
+    state: &State,
+    name: &str,
+    source: NodeId,
+    now: Timestamp,
+) -> Result<(BTreeSet<String>, Vec<Task>), VolumeError> {
+    let is_on_source = |name: &String| {
+        !is_bind_path(name)
+            && state
+                .volumes()
+                .named(name)
+                .is_some_and(|volume| volume.homes().any(|(id, _)| id == source))
+    };
     if !is_on_source(&name.to_owned()) {
-        return Err(VolumeError::Unusable(format!("volume {name} is on network storage"), "its tasks can run on any node".to_owned()));
+        return Err(VolumeError::Unusable(
+            format!("volume {name} is on network storage"),
+            "its tasks can run on any node".to_owned(),
+        ));
     }
     let mut volumes = BTreeSet::new();
     let mut slots = BTreeSet::new();
@@ -117,72 +168,143 @@ fn moving_group(state: &State, name: &str, source: NodeId, now: Timestamp) -> Re
             continue;
         }
         let copy = &idle_volume(state, &name)?.copies[&source];
-        if let Some((left, service)) = copy.left_by.as_ref().and_then(|left| Some((left, state.service_named(&left.service)?))) {
+        if let Some((left, service)) =
+            copy.left_by.as_ref().and_then(|left| Some((left, state.service_named(&left.service)?)))
+        {
             unvisited.extend(slot_data(state, service.current.template, left.slot.unwrap_or(1)));
         }
         for (service, numbers) in &copy.slots {
             let Some(service) = state.service_named(service) else { continue };
             let spec = service.stable().unwrap_or(&service.current).template;
-            let live: BTreeSet<u64> = state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot).collect();
+            let live: BTreeSet<u64> = state
+                .tasks_of_service(service.id)
+                .filter(|task| is_live(task))
+                .map(|task| task.slot)
+                .collect();
             for slot in numbers.iter().copied().chain(service.job.map(|_| 1)) {
                 let mounted = slot_data(state, spec, slot);
                 if mounted.contains(&name) {
                     unvisited.extend(mounted);
-                    slots.extend((live.contains(&slot) || service.job.is_some()).then_some((service.id, slot, spec)));
+                    slots.extend(
+                        (live.contains(&slot) || service.job.is_some())
+                            .then_some((service.id, slot, spec)),
+                    );
                 }
             }
         }
     }
-    let model = |(service, slot, spec)| Task { service_id: Some(service), slot, ..Task::new(TaskId::from_random([0; 16]), spec, now) };
+    let model = |(service, slot, spec)| Task {
+        service_id: Some(service),
+        slot,
+        ..Task::new(TaskId::from_random([0; 16]), spec, now)
+    };
     Ok((volumes, slots.into_iter().map(model).collect()))
 }
 
-/// With a `source`, the target may have a copy on which only the slot that has left the source has started.
-fn check_target(state: &State, volumes: &BTreeSet<String>, source: Option<NodeId>, target: &Node) -> Result<(), VolumeError> {
+/// With a `source`, the target may have a copy on which only the slot that has left the source has
+/// started.
+fn check_target(
+    state: &State,
+    volumes: &BTreeSet<String>,
+    source: Option<NodeId>,
+    target: &Node,
+) -> Result<(), VolumeError> {
     let node = target.api.description.hostname.clone();
     for volume in volumes.iter().filter_map(|name| state.volumes().named(name)) {
-        let Some(present) = volume.copies.get(&target.id()).filter(|copy| copy.state != CopyState::Kept) else { continue };
+        let Some(present) =
+            volume.copies.get(&target.id()).filter(|copy| copy.state != CopyState::Kept)
+        else {
+            continue;
+        };
         let is_of_left_slot = |source: &NodeId| {
             let left = volume.copies[source].left_by.as_ref();
-            left.is_some_and(|left| present.slots.get(&left.service).is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot)))
+            left.is_some_and(|left| {
+                present
+                    .slots
+                    .get(&left.service)
+                    .is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot))
+            })
         };
-        let source =
-            source.filter(is_of_left_slot).ok_or_else(|| VolumeError::Occupied { volume: volume.name.clone(), node: node.clone() })?;
+        let source = source.filter(is_of_left_slot).ok_or_else(|| VolumeError::Occupied {
+            volume: volume.name.clone(),
+            node: node.clone(),
+        })?;
         require_no_sibling(volume, source, target)?;
     }
-    if is_ready(target) { require_no_global_user(state, volumes, target.id()) } else { Err(VolumeError::Unavailable(node)) }
+    if is_ready(target) {
+        require_no_global_user(state, volumes, target.id())
+    } else {
+        Err(VolumeError::Unavailable(node))
+    }
 }
 
-pub(crate) fn require_no_global_user(state: &State, volumes: &BTreeSet<String>, node: NodeId) -> Result<(), VolumeError> {
-    let user = group_users(state, volumes, node).into_iter().find(|task| task.slot == 0 && is_live(task));
-    user.and_then(|task| state.spec(task.spec)).map_or(Ok(()), |spec| Err(VolumeError::GlobalUser(spec.service_name.clone())))
+pub(crate) fn require_no_global_user(
+    state: &State,
+    volumes: &BTreeSet<String>,
+    node: NodeId,
+) -> Result<(), VolumeError> {
+    let user =
+        group_users(state, volumes, node).into_iter().find(|task| task.slot == 0 && is_live(task));
+    user.and_then(|task| state.spec(task.spec))
+        .map_or(Ok(()), |spec| Err(VolumeError::GlobalUser(spec.service_name.clone())))
 }
 
-/// Returns the move of the volume, and the change after which the planner resumes its tasks on the source.
-pub fn cancel_move<'a>(state: &'a State, name: &str, now: Timestamp) -> Result<(&'a VolumeMove, Vec<Change>), VolumeError> {
-    let volume_move = state.volumes().named(name).and_then(|volume| state.volumes().volume_move(volume.move_id?));
+/// Returns the move of the volume, and the change after which the planner resumes its tasks on the
+/// source.
+pub fn cancel_move<'a>(
+    state: &'a State,
+    name: &str,
+    now: Timestamp,
+) -> Result<(&'a VolumeMove, Vec<Change>), VolumeError> {
+    let volume_move =
+        state.volumes().named(name).and_then(|volume| state.volumes().volume_move(volume.move_id?));
     let volume_move = volume_move.ok_or_else(|| VolumeError::NotMoving(name.to_owned()))?;
     if volume_move.restore.is_some() {
         return Ok((volume_move, cancel_restore(state, volume_move, now)));
     }
-    Ok((volume_move, end_copy_pass(state, volume_move, Err("the operator cancelled the move".to_owned()), now)))
+    Ok((
+        volume_move,
+        end_copy_pass(state, volume_move, Err("the operator cancelled the move".to_owned()), now),
+    ))
 }
 
-/// Stores the result of a copy pass. After the last pass this is the switch. The changes conflict if the move has changed since it was read.
+/// Stores the result of a copy pass. After the last pass this is the switch. The changes conflict
+/// if the move has changed since it was read.
 #[must_use]
-pub fn end_copy_pass(state: &State, volume_move: &VolumeMove, result: Result<(), String>, now: Timestamp) -> Vec<Change> {
+pub fn end_copy_pass(
+    state: &State,
+    volume_move: &VolumeMove,
+    result: Result<(), String>,
+    now: Timestamp,
+) -> Vec<Change> {
     if let Some(restore) = &volume_move.restore {
-        return end_restore_pass(state, volume_move, restore, result.map_err(|error| printable(&error)), now);
+        return end_restore_pass(
+            state,
+            volume_move,
+            restore,
+            result.map_err(|error| printable(&error)),
+            now,
+        );
     }
     let mut records = VolumeRecords::new(state);
     let mut changes = Vec::new();
     let mut next = VolumeMove { phase_since: now, ..volume_move.clone() };
-    let target = result.and_then(|()| state.node(next.target).ok_or_else(|| format!("node {} was removed", state.hostname(next.target))));
+    let target = result.and_then(|()| {
+        state
+            .node(next.target)
+            .ok_or_else(|| format!("node {} was removed", state.hostname(next.target)))
+    });
     next.phase = match (target, volume_move.phase) {
         (Ok(_), MovePhase::Copying) => MovePhase::Preparing,
         (Ok(target), MovePhase::Finishing) => {
-            next.volumes.iter().for_each(|name| transfer_slots(records.edit(name), &[next.source], target, now));
-            changes.extend(next.volumes.iter().flat_map(|name| follow_data(state, name, next.source, next.target)));
+            next.volumes
+                .iter()
+                .for_each(|name| transfer_slots(records.edit(name), &[next.source], target, now));
+            changes.extend(
+                next.volumes
+                    .iter()
+                    .flat_map(|name| follow_data(state, name, next.source, next.target)),
+            );
             MovePhase::Completed
         }
         (Err(error), phase) if phase < MovePhase::Cancelling => {

@@ -1,4 +1,5 @@
-//! Brings the data of a restored cluster back. A node that returns has newer data than any backup, and keeps it.
+//! Brings the data of a restored cluster back. A node that returns has newer data than any backup,
+//! and keeps it.
 
 use super::{
     restore_group::{RestoreGroup, UsingSlot},
@@ -7,51 +8,86 @@ use super::{
 use crate::{
     backups::is_excluded,
     predicates::{is_node_gone, is_ready},
-    volumes::{commands::VolumeError, missing_data::restore_command, mounts::accepts_loss, records::VolumeRecords},
+    volumes::{
+        commands::VolumeError, missing_data::restore_command, mounts::accepts_loss,
+        records::VolumeRecords,
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Change, CopyRecovery, CopyState, Node, Object, RestoreKind, State, VolumeCopy, VolumeMove};
+use swarm_state::{
+    Change, CopyRecovery, CopyState, Node, Object, RestoreKind, State, VolumeCopy, VolumeMove,
+};
 use swarm_types::{IdSource, NodeState, Timestamp, claims::CopyCondition, volumes::MovePhase};
 
-/// Each restore has a process on the leader. The rest of the limit of moves stays with the operator.
+/// Each restore has a process on the leader. The rest of the limit of moves stays with the
+/// operator.
 const CONCURRENT_RESTORES_MAX: usize = 4;
 const QUEUED: &str = "waits for its restore";
 
-/// Marks all data in the state of a backup as missing. Apply it once, before that state gets a new node.
+/// Marks all data in the state of a backup as missing. Apply it once, before that state gets a new
+/// node.
 #[must_use]
 pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
     for moving in state.volumes().active_moves() {
         // The planner removes the successors of a move.
-        let phase = if moving.restore.is_some() { MovePhase::Failed } else { MovePhase::Cancelling };
-        records.put_move(VolumeMove { phase, phase_since: now, error: "the swarm was restored".to_owned(), ..(**moving).clone() });
+        let phase =
+            if moving.restore.is_some() { MovePhase::Failed } else { MovePhase::Cancelling };
+        records.put_move(VolumeMove {
+            phase,
+            phase_since: now,
+            error: "the swarm was restored".to_owned(),
+            ..(**moving).clone()
+        });
     }
-    let mark = |is_manual| Some(CopyRecovery { is_manual, failed_on: BTreeSet::new(), obstacle: QUEUED.to_owned() });
+    let mark = |is_manual| {
+        Some(CopyRecovery { is_manual, failed_on: BTreeSet::new(), obstacle: QUEUED.to_owned() })
+    };
     for volume in state.volumes().iter() {
-        for (node, _) in volume.homes().filter(|(_, copy)| copy.state == CopyState::InUse && !copy.slots.is_empty()) {
-            records.edit(&volume.name).copies.entry(node).and_modify(|copy| copy.recovery = mark(true));
+        for (node, _) in volume
+            .homes()
+            .filter(|(_, copy)| copy.state == CopyState::InUse && !copy.slots.is_empty())
+        {
+            records
+                .edit(&volume.name)
+                .copies
+                .entry(node)
+                .and_modify(|copy| copy.recovery = mark(true));
         }
     }
-    for location in state.backups().sources().filter(|it| !it.is_retired && !it.snapshots.is_empty()).filter_map(|it| it.location()) {
+    for location in state
+        .backups()
+        .sources()
+        .filter(|it| !it.is_retired && !it.snapshots.is_empty())
+        .filter_map(|it| it.location())
+    {
         let volume = records.edit(&location.name);
         if volume.copies.is_empty() {
             volume.stack.clone_from(&location.stack);
         }
         // Data without a claim, such as that of a global service, has no record yet.
         if let Some(node) = state.node(location.node) {
-            volume.copies.entry(location.node).or_insert_with(|| VolumeCopy::new(node, CopyState::InUse, now));
+            volume
+                .copies
+                .entry(location.node)
+                .or_insert_with(|| VolumeCopy::new(node, CopyState::InUse, now));
         }
         let is_home = RestoreGroup::of(state, &location.name, location.node).home == location.node;
-        if let Some(copy) = volume.copies.get_mut(&location.node).filter(|copy| is_home && copy.state != CopyState::Kept) {
+        if let Some(copy) = volume
+            .copies
+            .get_mut(&location.node)
+            .filter(|copy| is_home && copy.state != CopyState::Kept)
+        {
             copy.recovery = mark(false);
         }
     }
     // A node counts as returned once it is ready.
-    let unconfirmed = state.nodes().filter(|node| node.api.status.state == NodeState::Ready).map(|stored| {
-        let mut node = Node { state_since: now, ..(**stored).clone() };
-        node.api.status.state = NodeState::Unknown;
-        Change::update(Object::Node(Arc::new(node)))
-    });
+    let unconfirmed =
+        state.nodes().filter(|node| node.api.status.state == NodeState::Ready).map(|stored| {
+            let mut node = Node { state_since: now, ..(**stored).clone() };
+            node.api.status.state = NodeState::Unknown;
+            Change::update(Object::Node(Arc::new(node)))
+        });
     records.changes().into_iter().chain(unconfirmed).collect()
 }
 
@@ -66,17 +102,33 @@ enum RecoveryStep {
 
 /// Returns the batches that start the next restore, or else those that update the missing copies.
 #[must_use]
-pub fn advance_data_recovery(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Vec<Vec<Change>> {
-    let copies = state.volumes().iter().flat_map(|volume| volume.homes().map(move |(node, copy)| (&volume.name, node, copy)));
-    let mut missing = Vec::from_iter(copies.filter_map(|(name, node, copy)| Some((name, node, copy, copy.recovery.as_ref()?))));
+pub fn advance_data_recovery(
+    state: &State,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Vec<Vec<Change>> {
+    let copies = state
+        .volumes()
+        .iter()
+        .flat_map(|volume| volume.homes().map(move |(node, copy)| (&volume.name, node, copy)));
+    let mut missing = Vec::from_iter(
+        copies.filter_map(|(name, node, copy)| Some((name, node, copy, copy.recovery.as_ref()?))),
+    );
     // A node takes one copy of a name: that of its host name, or else that of the lowest slot.
     missing.sort_by_cached_key(|(_, _, copy, _)| {
-        let has_namesake = state.nodes().any(|node| is_ready(node) && node.api.description.hostname == copy.hostname);
+        let has_namesake = state
+            .nodes()
+            .any(|node| is_ready(node) && node.api.description.hostname == copy.hostname);
         (!has_namesake, copy.slots.values().flatten().min().copied())
     });
     let mut records = VolumeRecords::new(state);
     for (name, node, copy, recovery) in missing {
-        let missing = MissingCopy { group: RestoreGroup { state, origin: node, home: node }, name, copy, recovery };
+        let missing = MissingCopy {
+            group: RestoreGroup { state, origin: node, home: node },
+            name,
+            copy,
+            recovery,
+        };
         let recovery = match missing.plan_step(&records, now, ids) {
             RecoveryStep::Restore(changes) => return vec![changes],
             RecoveryStep::GiveUp => {
@@ -99,7 +151,12 @@ struct MissingCopy<'a> {
 }
 
 impl MissingCopy<'_> {
-    fn plan_step(&self, records: &VolumeRecords<'_>, now: Timestamp, ids: &mut dyn IdSource) -> RecoveryStep {
+    fn plan_step(
+        &self,
+        records: &VolumeRecords<'_>,
+        now: Timestamp,
+        ids: &mut dyn IdSource,
+    ) -> RecoveryStep {
         let Self { group, name, copy, recovery } = *self;
         let RestoreGroup { state, home, .. } = group;
         let host = &copy.hostname;
@@ -107,7 +164,9 @@ impl MissingCopy<'_> {
             return RecoveryStep::Keep;
         }
         if !is_node_gone(state, home) {
-            return RecoveryStep::Wait(format!("is on node {host}, which may still return: wait, or run `swarm node rm --force {home}`"));
+            return RecoveryStep::Wait(format!(
+                "is on node {host}, which may still return: wait, or run `swarm node rm --force {home}`"
+            ));
         }
         let users = group.users(name);
         let has_failed = !recovery.failed_on.is_empty();
@@ -123,26 +182,42 @@ impl MissingCopy<'_> {
             Some(command) if recovery.is_manual || !users.iter().any(UsingSlot::is_desired) => {
                 format!("was on node {host}: restore its backup with `{command}`, {forget}")
             }
-            Some(_) if state.volumes().active_moves().count() >= CONCURRENT_RESTORES_MAX => QUEUED.to_owned(),
+            Some(_) if state.volumes().active_moves().count() >= CONCURRENT_RESTORES_MAX => {
+                QUEUED.to_owned()
+            }
             Some(_) => {
-                match plan_restore(group, RestoreRequest { volume: name, ..RestoreRequest::default() }, RestoreKind::Recovery, now, ids) {
+                match plan_restore(
+                    group,
+                    RestoreRequest { volume: name, ..RestoreRequest::default() },
+                    RestoreKind::Recovery,
+                    now,
+                    ids,
+                ) {
                     Ok(started) => return RecoveryStep::Restore(started.changes),
                     Err(VolumeError::Moving(_) | VolumeError::Restoring(_)) => QUEUED.to_owned(),
-                    Err(error) => format!("waits for a node to be restored on ({error}): add or label a node, or change the service"),
+                    Err(error) => format!(
+                        "waits for a node to be restored on ({error}): add or label a node, or change the service"
+                    ),
                 }
             }
         };
         RecoveryStep::Wait(if has_failed { recovery.obstacle.clone() } else { obstacle })
     }
 
-    /// Whether the copy had no files, or is not sticky and has the label of each user for a start without it.
+    /// Whether the copy had no files, or is not sticky and has the label of each user for a start
+    /// without it.
     fn is_dispensable(&self, records: &VolumeRecords<'_>, users: &[UsingSlot<'_>]) -> bool {
         let agrees = |user: &UsingSlot<'_>| {
             let spec = &user.service.current.spec;
-            let mut writes = user.mounts.iter().filter(|it| it.name == self.name && !it.mount.read_only);
-            !records.is_sticky_data(self.name, spec) && (accepts_loss(spec) || writes.all(|it| is_excluded(it.labels, it.mount)))
+            let mut writes =
+                user.mounts.iter().filter(|it| it.name == self.name && !it.mount.read_only);
+            !records.is_sticky_data(self.name, spec)
+                && (accepts_loss(spec) || writes.all(|it| is_excluded(it.labels, it.mount)))
         };
-        let has_writer = users.iter().flat_map(|user| &user.mounts).any(|it| it.name == self.name && !it.mount.read_only);
+        let has_writer = users
+            .iter()
+            .flat_map(|user| &user.mounts)
+            .any(|it| it.name == self.name && !it.mount.read_only);
         self.copy.condition == CopyCondition::Empty || has_writer && users.iter().all(agrees)
     }
 }

@@ -9,7 +9,9 @@ use crate::{
     },
 };
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_state::{BackupSnapshot, BackupSource, RestoredSnapshot, Service, State, Task, VolumeCopy};
+use swarm_state::{
+    BackupSnapshot, BackupSource, RestoredSnapshot, Service, State, Task, VolumeCopy,
+};
 use swarm_types::{NodeId, SpecId, TaskId, Timestamp, claims::is_bind_path};
 
 /// The data that one node has backed up.
@@ -41,19 +43,36 @@ impl<'a> RestoreGroup<'a> {
         let saved = backup_of(state, name, origin).and_then(BackupSource::location);
         let has_saved_slot = |copy: &VolumeCopy| {
             let mut slots = saved.iter().flat_map(|location| &location.slots);
-            slots.any(|(service, numbers)| copy.slots.get(service).is_some_and(|own| own == numbers || !own.is_disjoint(numbers)))
+            slots.any(|(service, numbers)| {
+                copy.slots
+                    .get(service)
+                    .is_some_and(|own| own == numbers || !own.is_disjoint(numbers))
+            })
         };
-        let copies = state.volumes().named(name).into_iter().flat_map(|volume| volume.current_copies());
-        let homes = copies.filter(|(node, copy)| if *node == origin { !copy.slots.is_empty() } else { has_saved_slot(copy) });
-        Self { state, origin, home: homes.map(|(node, _)| node).min_by_key(|node| *node != origin).unwrap_or(origin) }
+        let copies =
+            state.volumes().named(name).into_iter().flat_map(|volume| volume.current_copies());
+        let homes = copies.filter(|(node, copy)| {
+            if *node == origin { !copy.slots.is_empty() } else { has_saved_slot(copy) }
+        });
+        Self {
+            state,
+            origin,
+            home: homes.map(|(node, _)| node).min_by_key(|node| *node != origin).unwrap_or(origin),
+        }
     }
 
     pub(super) fn copy(self, name: &str) -> Option<&'a VolumeCopy> {
-        self.state.volumes().named(name)?.homes().find(|(node, _)| *node == self.home).map(|(_, copy)| copy)
+        self.state
+            .volumes()
+            .named(name)?
+            .homes()
+            .find(|(node, _)| *node == self.home)
+            .map(|(_, copy)| copy)
     }
 
     pub(super) fn backup(self, name: &str) -> Option<&'a BackupSource> {
-        backup_of(self.state, name, self.origin).filter(|_| Self::of(self.state, name, self.origin).home == self.home)
+        backup_of(self.state, name, self.origin)
+            .filter(|_| Self::of(self.state, name, self.origin).home == self.home)
     }
 
     /// Only the backup lists the users of data without a claim, such as that of a global service.
@@ -61,16 +80,26 @@ impl<'a> RestoreGroup<'a> {
         let saved = self.backup(name).and_then(BackupSource::location);
         let recorded = self.copy(name).map(|copy| &copy.slots).filter(|slots| !slots.is_empty());
         let mut users = Vec::new();
-        for (service, numbers) in recorded.or(saved.map(|location| &location.slots)).into_iter().flatten() {
+        for (service, numbers) in
+            recorded.or(saved.map(|location| &location.slots)).into_iter().flatten()
+        {
             let Some(service) = self.state.service_named(service) else { continue };
             let spec = service.stable().unwrap_or(&service.current).template;
-            let implied = numbers.is_empty().then_some(u64::from(!service.current.spec.mode.is_global()));
+            let implied =
+                numbers.is_empty().then_some(u64::from(!service.current.spec.mode.is_global()));
             for number in numbers.iter().copied().chain(implied) {
-                users.push(UsingSlot { service, number, spec, mounts: slot_mounts(self.state, spec, number, Some(self.home)) });
+                users.push(UsingSlot {
+                    service,
+                    number,
+                    spec,
+                    mounts: slot_mounts(self.state, spec, number, Some(self.home)),
+                });
             }
         }
         // A name with the template of a node changes with the removal of that node.
-        users.retain(|user| recorded.is_none() || user.mounts.iter().any(|mount| mount.name == name));
+        users.retain(|user| {
+            recorded.is_none() || user.mounts.iter().any(|mount| mount.name == name)
+        });
         users
     }
 
@@ -79,26 +108,48 @@ impl<'a> RestoreGroup<'a> {
         self.connected_data(name, |_, _| true)
     }
 
-    /// Returns the data that must have one age. A job or a reader connects no volumes, because it often mounts those of many services.
+    /// Returns the data that must have one age. A job or a reader connects no volumes, because it
+    /// often mounts those of many services.
     pub(super) fn written_with(self, name: &str) -> BTreeSet<String> {
         // A dump is not frozen with other volumes, and may not be restorable in place.
-        let is_dump = |name: &str| self.backup(name).and_then(|source| source.snapshots.last()).is_some_and(|last| last.is_dump);
-        self.connected_data(name, |user, it| !it.mount.read_only && user.service.job.is_none() && !is_dump(&it.name))
+        let is_dump = |name: &str| {
+            self.backup(name)
+                .and_then(|source| source.snapshots.last())
+                .is_some_and(|last| last.is_dump)
+        };
+        self.connected_data(name, |user, it| {
+            !it.mount.read_only && user.service.job.is_none() && !is_dump(&it.name)
+        })
     }
 
-    fn connected_data(self, name: &str, connects: impl Fn(&UsingSlot<'_>, &SlotMount<'_>) -> bool) -> BTreeSet<String> {
+    fn connected_data(
+        self,
+        name: &str,
+        connects: impl Fn(&UsingSlot<'_>, &SlotMount<'_>) -> bool,
+    ) -> BTreeSet<String> {
         let mut names = BTreeSet::from([name.to_owned()]);
-        // On a live node, a missing copy may also have been deleted, and its task must not start without it.
+        // On a live node, a missing copy may also have been deleted, and its task must not start
+        // without it.
         let may_forget = self.copy(name).is_some() && is_node_gone(self.state, self.home);
-        let is_forgotten = |other: &str| may_forget && self.state.volumes().named(other).is_some() && self.copy(other).is_none();
+        let is_forgotten = |other: &str| {
+            may_forget && self.state.volumes().named(other).is_some() && self.copy(other).is_none()
+        };
         let mut unvisited = vec![name.to_owned()];
         while let Some(name) = unvisited.pop() {
             for user in self.users(&name) {
-                let mounted = Vec::from_iter(user.mounts.iter().filter(|mount| connects(&user, mount)).map(|mount| &mount.name));
+                let mounted = Vec::from_iter(
+                    user.mounts
+                        .iter()
+                        .filter(|mount| connects(&user, mount))
+                        .map(|mount| &mount.name),
+                );
                 for &other in mounted.iter().filter(|_| mounted.contains(&&name)) {
                     let has_backup = self.backup(other).is_some() && !is_forgotten(other);
                     // A path such as `/var/log` relates no two services.
-                    if (has_backup || self.copy(other).is_some()) && names.insert(other.clone()) && (has_backup || !is_bind_path(other)) {
+                    if (has_backup || self.copy(other).is_some())
+                        && names.insert(other.clone())
+                        && (has_backup || !is_bind_path(other))
+                    {
                         unvisited.push(other.clone());
                     }
                 }
@@ -108,38 +159,72 @@ impl<'a> RestoreGroup<'a> {
         names
     }
 
-    /// Removed services have no specs, so their data belongs together if it was last frozen together.
+    /// Removed services have no specs, so their data belongs together if it was last frozen
+    /// together.
     fn left_with(self, name: &str) -> Vec<String> {
-        let Some(own) = self.backup(name).and_then(BackupSource::location).filter(|_| self.users(name).is_empty()) else {
+        let Some(own) = self
+            .backup(name)
+            .and_then(BackupSource::location)
+            .filter(|_| self.users(name).is_empty())
+        else {
             return Vec::new();
         };
         let locations = self.state.backups().sources().filter_map(|source| source.location());
         locations
-            .filter(|it| it.node == own.node && it.stack == own.stack && it.slots.keys().any(|service| own.slots.contains_key(service)))
-            .filter(|it| self.was_last_frozen_with(name, &it.name) && self.users(&it.name).is_empty())
+            .filter(|it| {
+                it.node == own.node
+                    && it.stack == own.stack
+                    && it.slots.keys().any(|service| own.slots.contains_key(service))
+            })
+            .filter(|it| {
+                self.was_last_frozen_with(name, &it.name) && self.users(&it.name).is_empty()
+            })
             .map(|it| it.name.clone())
             .collect()
     }
 
     pub(super) fn was_last_frozen_with(self, name: &str, other: &str) -> bool {
-        let frozen_at = |name: &str| self.backup(name)?.snapshots.last().filter(|last| !last.is_dump).map(|last| last.time);
+        let frozen_at = |name: &str| {
+            self.backup(name)?.snapshots.last().filter(|last| !last.is_dump).map(|last| last.time)
+        };
         frozen_at(name).is_some_and(|time| frozen_at(other) == Some(time))
     }
 
-    /// Prefers the newest time at which all of the `restored` volumes that a task writes with this one have a snapshot.
-    pub(super) fn choose_snapshot(self, name: &str, restored: &BTreeSet<String>, at: Option<Timestamp>) -> Option<RestoredSnapshot> {
+    /// Prefers the newest time at which all of the `restored` volumes that a task writes with this
+    /// one have a snapshot.
+    pub(super) fn choose_snapshot(
+        self,
+        name: &str,
+        restored: &BTreeSet<String>,
+        at: Option<Timestamp>,
+    ) -> Option<RestoredSnapshot> {
         let source = self.backup(name)?;
-        let others = Vec::from_iter(self.written_with(name).intersection(restored).filter_map(|other| self.backup(other)));
-        let is_complete = |snapshot: &&BackupSnapshot| others.iter().all(|other| other.snapshots.iter().any(|it| it.time == snapshot.time));
-        let mut candidates = source.snapshots.iter().rev().filter(|snapshot| at.is_none_or(|at| is_taken_by(snapshot, at)));
-        let BackupSnapshot { id, time, bytes, .. } = candidates.clone().find(is_complete).or_else(|| candidates.next())?;
-        Some(RestoredSnapshot { repository: source.repository.clone(), id: id.clone(), taken_at: *time, bytes: *bytes })
+        let others = Vec::from_iter(
+            self.written_with(name).intersection(restored).filter_map(|other| self.backup(other)),
+        );
+        let is_complete = |snapshot: &&BackupSnapshot| {
+            others.iter().all(|other| other.snapshots.iter().any(|it| it.time == snapshot.time))
+        };
+        let mut candidates = source
+            .snapshots
+            .iter()
+            .rev()
+            .filter(|snapshot| at.is_none_or(|at| is_taken_by(snapshot, at)));
+        let BackupSnapshot { id, time, bytes, .. } =
+            candidates.clone().find(is_complete).or_else(|| candidates.next())?;
+        Some(RestoredSnapshot {
+            repository: source.repository.clone(),
+            id: id.clone(),
+            taken_at: *time,
+            bytes: *bytes,
+        })
     }
 
     /// Returns a model of each task that the target must run.
     pub(super) fn successors(self, names: &BTreeSet<String>) -> Vec<Task> {
         let users = names.iter().flat_map(|name| self.users(name)).filter(UsingSlot::is_desired);
-        let slots = BTreeMap::from_iter(users.map(|user| ((user.service.id, user.number), user.spec)));
+        let slots =
+            BTreeMap::from_iter(users.map(|user| ((user.service.id, user.number), user.spec)));
         let model = |((service, slot), spec)| Task {
             service_id: Some(service),
             slot,

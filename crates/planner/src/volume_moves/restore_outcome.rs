@@ -1,7 +1,7 @@
 //! Stores the results of a restore.
 //!
-//! Invariant: no task starts on a part of a restore. One that fails while it exchanges the files of the tasks stays in the phase
-//! `cancelling` until the node has undone that.
+//! Invariant: no task starts on a part of a restore. One that fails while it exchanges the files of
+//! the tasks stays in the phase `cancelling` until the node has undone that.
 
 use super::restore_group::RestoreGroup;
 use crate::{
@@ -10,7 +10,9 @@ use crate::{
     volumes::{commands::transfer_slots, records::VolumeRecords},
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{BackupSource, Change, CopyRecovery, Node, Object, RestoreKind, State, VolumeMove, VolumeRestore};
+use swarm_state::{
+    BackupSource, Change, CopyRecovery, Node, Object, RestoreKind, State, VolumeMove, VolumeRestore,
+};
 use swarm_types::{Timestamp, volumes::MovePhase};
 
 /// Stores the result of the download, of the installation, or of undoing it.
@@ -27,7 +29,8 @@ pub(super) fn end_restore_pass(
         changes.extend(request_verification(state, restore));
     }
     let enter = |phase| VolumeMove { phase, phase_since: now, ..moving.clone() };
-    let target = result.and_then(|()| state.node(moving.target).ok_or_else(|| "the node was removed".to_owned()));
+    let target = result
+        .and_then(|()| state.node(moving.target).ok_or_else(|| "the node was removed".to_owned()));
     match (target, moving.phase) {
         (Ok(_), MovePhase::Copying) => records.put_move(enter(MovePhase::Preparing)),
         (Ok(target), MovePhase::Finishing) => {
@@ -44,41 +47,74 @@ pub(super) fn end_restore_pass(
             records.put_move(enter(MovePhase::Completed));
         }
         (Ok(_), MovePhase::Cancelling) => records.put_move(enter(MovePhase::Failed)),
-        (Err(error), phase) if !phase.is_terminal() => fail_restore(&mut records, state, moving, &error, now),
+        (Err(error), phase) if !phase.is_terminal() => {
+            fail_restore(&mut records, state, moving, &error, now)
+        }
         _ => {}
     }
     changes.extend(records.changes());
     changes
 }
 
-/// A download may have met damage. Only a verification reports that, and keeps the next backup from building on it.
+/// A download may have met damage. Only a verification reports that, and keeps the next backup from
+/// building on it.
 fn request_verification(state: &State, restore: &VolumeRestore) -> Vec<Change> {
-    let sources = state.backups().sources().filter(|source| restore.snapshots.values().any(|it| it.repository == source.repository));
-    sources.map(|source| Change::update(Object::BackupSource(Arc::new(BackupSource { next_part: None, ..(**source).clone() })))).collect()
+    let sources = state
+        .backups()
+        .sources()
+        .filter(|source| restore.snapshots.values().any(|it| it.repository == source.repository));
+    sources
+        .map(|source| {
+            Change::update(Object::BackupSource(Arc::new(BackupSource {
+                next_part: None,
+                ..(**source).clone()
+            })))
+        })
+        .collect()
 }
 
-fn switch_copy(records: &mut VolumeRecords<'_>, group: RestoreGroup<'_>, name: &str, target: &Node, now: Timestamp) {
+fn switch_copy(
+    records: &mut VolumeRecords<'_>,
+    group: RestoreGroup<'_>,
+    name: &str,
+    target: &Node,
+    now: Timestamp,
+) {
     let volume = records.edit(name);
     transfer_slots(volume, &[group.home, group.origin], target, now);
     // The record of a removed volume is gone, and each replica must still find its own data.
-    let saved = group.backup(name).and_then(BackupSource::location).filter(|_| group.copy(name).is_none());
+    let saved =
+        group.backup(name).and_then(BackupSource::location).filter(|_| group.copy(name).is_none());
     if let Some((location, copy)) = saved.zip(volume.copies.get_mut(&target.id())) {
-        copy.slots.extend(location.slots.clone().into_iter().filter(|(_, numbers)| !numbers.is_empty()));
+        copy.slots
+            .extend(location.slots.clone().into_iter().filter(|(_, numbers)| !numbers.is_empty()));
     }
 }
 
 /// The tasks also wait for their data without a backup, which has stayed on the dead node.
-fn mark_missing_data(records: &mut VolumeRecords<'_>, group: RestoreGroup<'_>, restored: &BTreeSet<String>) {
-    let related = restored.iter().filter(|_| is_node_gone(group.state, group.home)).flat_map(|name| group.mounted_with(name));
+fn mark_missing_data(
+    records: &mut VolumeRecords<'_>,
+    group: RestoreGroup<'_>,
+    restored: &BTreeSet<String>,
+) {
+    let related = restored
+        .iter()
+        .filter(|_| is_node_gone(group.state, group.home))
+        .flat_map(|name| group.mounted_with(name));
     for name in related.filter(|name| !restored.contains(name) && group.copy(name).is_some()) {
         if let Some(copy) = records.edit(&name).copies.get_mut(&group.home) {
             let obstacle = format!("has stayed on node {}", copy.hostname);
-            copy.recovery.get_or_insert(CopyRecovery { is_manual: true, failed_on: BTreeSet::new(), obstacle });
+            copy.recovery.get_or_insert(CopyRecovery {
+                is_manual: true,
+                failed_on: BTreeSet::new(),
+                obstacle,
+            });
         }
     }
 }
 
-/// The leader does not repeat a cancelled restore. A second call ends the wait for a node that is down.
+/// The leader does not repeat a cancelled restore. A second call ends the wait for a node that is
+/// down.
 pub(super) fn cancel_restore(state: &State, moving: &VolumeMove, now: Timestamp) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
     if moving.phase != MovePhase::Cancelling {
@@ -90,7 +126,13 @@ pub(super) fn cancel_restore(state: &State, moving: &VolumeMove, now: Timestamp)
     records.changes()
 }
 
-pub(crate) fn fail_restore(records: &mut VolumeRecords<'_>, state: &State, moving: &VolumeMove, error: &str, now: Timestamp) {
+pub(crate) fn fail_restore(
+    records: &mut VolumeRecords<'_>,
+    state: &State,
+    moving: &VolumeMove,
+    error: &str,
+    now: Timestamp,
+) {
     let target = state.hostname(moving.target);
     edit_recoveries(records, moving, |recovery, hostname| {
         recovery.failed_on.insert(moving.target);
@@ -101,19 +143,28 @@ pub(crate) fn fail_restore(records: &mut VolumeRecords<'_>, state: &State, movin
              accept the files of a node with `swarm volume adopt`, or start empty with `swarm volume forget`"
         );
     });
-    let is_in_place = moving.source == moving.target && moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
+    let is_in_place = moving.source == moving.target
+        && moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
     let (phase, error) = match moving.phase {
         MovePhase::Finishing if is_in_place => (MovePhase::Cancelling, error.to_owned()),
-        MovePhase::Cancelling => {
-            (MovePhase::Failed, format!("{}; node {target} may still have restored files in place: {error}", moving.error))
-        }
+        MovePhase::Cancelling => (
+            MovePhase::Failed,
+            format!(
+                "{}; node {target} may still have restored files in place: {error}",
+                moving.error
+            ),
+        ),
         _ => (MovePhase::Failed, error.to_owned()),
     };
     records.put_move(VolumeMove { phase, error, phase_since: now, ..moving.clone() });
 }
 
 /// `edit` also gets the host name of the copy.
-fn edit_recoveries(records: &mut VolumeRecords<'_>, moving: &VolumeMove, edit: impl Fn(&mut CopyRecovery, &str)) {
+fn edit_recoveries(
+    records: &mut VolumeRecords<'_>,
+    moving: &VolumeMove,
+    edit: impl Fn(&mut CopyRecovery, &str),
+) {
     for name in &moving.volumes {
         if let Some(copy) = records.edit(name).copies.get_mut(&moving.source)
             && let Some(recovery) = &mut copy.recovery

@@ -15,14 +15,18 @@ use crate::{
     },
 };
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_state::{BackupSource, Change, CopyState, DataLocation, Node, Requester, RestoreKind, State, Task, VolumeMove, VolumeRestore};
+use swarm_state::{
+    BackupSource, Change, CopyState, DataLocation, Node, Requester, RestoreKind, State, Task,
+    VolumeMove, VolumeRestore,
+};
 use swarm_types::{IdSource, NodeId, NodeState, Timestamp, claims::is_bind_path};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RestoreRequest<'a> {
     /// The name of a volume, or the path of a bind.
     pub volume: &'a str,
-    /// The host name or the id of the node whose backups count. It may be empty if only one node has some.
+    /// The host name or the id of the node whose backups count. It may be empty if only one node
+    /// has some.
     pub from: &'a str,
     /// The default is the node of the data. The scheduler chooses if that one is down or removed.
     pub target: Option<&'a Node>,
@@ -43,7 +47,8 @@ pub struct StartedRestore {
     pub without_backup: BTreeSet<String>,
 }
 
-/// Starts to restore a volume, together with the volumes that its tasks write. From a dead node it takes all data of those tasks.
+/// Starts to restore a volume, together with the volumes that its tasks write. From a dead node it
+/// takes all data of those tasks.
 pub fn start_restore(
     state: &State,
     request: RestoreRequest<'_>,
@@ -52,20 +57,37 @@ pub fn start_restore(
 ) -> Result<StartedRestore, VolumeError> {
     let group = RestoreGroup::of(state, request.volume, select_origin(state, request)?);
     if let Some(name) = request.beside {
-        let is_mounted = state.services().any(|it| slot_mounts(state, it.current.template, 1, None).iter().any(|mount| mount.name == name));
-        if is_mounted || state.volumes().named(name).is_some_and(|volume| !volume.copies.is_empty()) {
+        let is_mounted = state.services().any(|it| {
+            slot_mounts(state, it.current.template, 1, None).iter().any(|mount| mount.name == name)
+        });
+        if is_mounted || state.volumes().named(name).is_some_and(|volume| !volume.copies.is_empty())
+        {
             return Err(VolumeError::NameTaken(name.to_owned()));
         }
     }
-    plan_restore(group, request, if request.beside.is_some() { RestoreKind::Beside } else { RestoreKind::Replace }, now, ids)
+    plan_restore(
+        group,
+        request,
+        if request.beside.is_some() { RestoreKind::Beside } else { RestoreKind::Replace },
+        now,
+        ids,
+    )
 }
 
-fn select_origin(state: &State, RestoreRequest { volume, from, .. }: RestoreRequest<'_>) -> Result<NodeId, VolumeError> {
+fn select_origin(
+    state: &State,
+    RestoreRequest { volume, from, .. }: RestoreRequest<'_>,
+) -> Result<NodeId, VolumeError> {
     let mut locations = backup_locations(state, volume);
-    locations.retain(|it| from.is_empty() || [it.node.as_str(), it.node.short(), &it.hostname].contains(&from));
+    locations.retain(|it| {
+        from.is_empty() || [it.node.as_str(), it.node.short(), &it.hostname].contains(&from)
+    });
     let is_current = |it: &&DataLocation| {
         backup_of(state, volume, it.node).is_some_and(|source| !source.is_retired)
-            || state.volumes().named(volume).is_some_and(|record| record.state_on(it.node) == Some(CopyState::InUse))
+            || state
+                .volumes()
+                .named(volume)
+                .is_some_and(|record| record.state_on(it.node) == Some(CopyState::InUse))
     };
     if locations.iter().any(is_current) {
         locations.retain(is_current);
@@ -77,7 +99,9 @@ fn select_origin(state: &State, RestoreRequest { volume, from, .. }: RestoreRequ
         [] => Err(VolumeError::NoBackupFromNode { volume, node: from.to_owned() }),
         _ => {
             // Two nodes with one host name differ in their ids.
-            let nodes = locations.iter().map(|it| if from.is_empty() { it.hostname.as_str() } else { it.node.as_str() });
+            let nodes = locations
+                .iter()
+                .map(|it| if from.is_empty() { it.hostname.as_str() } else { it.node.as_str() });
             Err(VolumeError::AmbiguousBackup { volume, nodes: Vec::from_iter(nodes).join(", ") })
         }
     }
@@ -99,9 +123,16 @@ pub(super) fn plan_restore(
     };
     // A label has excluded such a volume since its last backup.
     let is_retired = |name: &str| group.backup(name).is_none_or(|source| source.is_retired);
-    let is_current = |other: &&String| !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other);
+    let is_current = |other: &&String| {
+        !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other)
+    };
     let current = BTreeSet::from_iter(related.iter().filter(is_current).cloned());
-    let choose = |other: &String| Some((request.beside.unwrap_or(other).to_owned(), group.choose_snapshot(other, &current, request.at)?));
+    let choose = |other: &String| {
+        Some((
+            request.beside.unwrap_or(other).to_owned(),
+            group.choose_snapshot(other, &current, request.at)?,
+        ))
+    };
     let snapshots = BTreeMap::from_iter(current.iter().filter_map(choose));
     if !snapshots.contains_key(request.beside.unwrap_or(name)) {
         return Err(VolumeError::NoEarlierBackup(name.to_owned()));
@@ -113,14 +144,24 @@ pub(super) fn plan_restore(
             idle_volume(state, volume)?;
         } else {
             let source = group.backup(if kind == RestoreKind::Beside { name } else { volume });
-            source.and_then(BackupSource::stack).unwrap_or_default().clone_into(&mut records.edit(volume).stack);
+            source
+                .and_then(BackupSource::stack)
+                .unwrap_or_default()
+                .clone_into(&mut records.edit(volume).stack);
         }
     }
     let target = TargetChoice { group, name, volumes: &volumes, kind }.choose(request.target)?;
-    let without_backup = related.into_iter().filter(|other| other != name && !volumes.contains(other)).collect();
+    let without_backup =
+        related.into_iter().filter(|other| other != name && !volumes.contains(other)).collect();
     let source = if kind == RestoreKind::Beside { target } else { home };
-    let restore = VolumeRestore { kind, origin, snapshots, requester: request.requester.cloned().unwrap_or_default() };
-    let volume_move = VolumeMove { restore: Some(restore), ..new_move(state, volumes, source, target, now, ids) };
+    let restore = VolumeRestore {
+        kind,
+        origin,
+        snapshots,
+        requester: request.requester.cloned().unwrap_or_default(),
+    };
+    let volume_move =
+        VolumeMove { restore: Some(restore), ..new_move(state, volumes, source, target, now, ids) };
     let changes = store_new_move(state, records, &volume_move)?;
     Ok(StartedRestore { volume_move, changes, home, without_backup })
 }
@@ -147,29 +188,61 @@ impl TargetChoice<'_> {
         Ok(target.id())
     }
 
-    /// The restore must not take the other volumes of the tasks back in time only because they change their node.
+    /// The restore must not take the other volumes of the tasks back in time only because they
+    /// change their node.
     fn require_separable(&self) -> Result<(), VolumeError> {
         let RestoreGroup { state, home, .. } = self.group;
-        if let Some(other) = self.group.mounted_with(self.name).difference(self.volumes).find(|other| !is_bind_path(other)) {
-            return Err(VolumeError::Inseparable { volume: self.name.to_owned(), other: other.clone(), node: state.hostname(home) });
+        if let Some(other) = self
+            .group
+            .mounted_with(self.name)
+            .difference(self.volumes)
+            .find(|other| !is_bind_path(other))
+        {
+            return Err(VolumeError::Inseparable {
+                volume: self.name.to_owned(),
+                other: other.clone(),
+                node: state.hostname(home),
+            });
         }
         require_no_global_user(state, self.volumes, home)
     }
 
-    /// Prefers a node with other data of the slots, then the former host name, then few tasks. Returns the error of the first choice.
+    /// Prefers a node with other data of the slots, then the former host name, then few tasks.
+    /// Returns the error of the first choice.
     fn choose_other_node(&self) -> Result<NodeId, VolumeError> {
         let state = self.group.state;
-        let hostname = self.group.backup(self.name).and_then(BackupSource::location).map(|location| &location.hostname);
-        let recovery = self.group.copy(self.name).and_then(|copy| copy.recovery.as_ref()).filter(|_| self.kind == RestoreKind::Recovery);
+        let hostname = self
+            .group
+            .backup(self.name)
+            .and_then(BackupSource::location)
+            .map(|location| &location.hostname);
+        let recovery = self
+            .group
+            .copy(self.name)
+            .and_then(|copy| copy.recovery.as_ref())
+            .filter(|_| self.kind == RestoreKind::Recovery);
         let mut with_data = BTreeSet::new();
         for user in self.volumes.iter().flat_map(|name| self.group.users(name)) {
-            let copies = user.mounts.iter().filter_map(|mount| state.volumes().named(&mount.name)).flat_map(|volume| volume.homes());
-            with_data.extend(copies.filter(|(_, copy)| copy.has_slot(&user.service.current.spec.name, user.number)).map(|(node, _)| node));
+            let copies = user
+                .mounts
+                .iter()
+                .filter_map(|mount| state.volumes().named(&mount.name))
+                .flat_map(|volume| volume.homes());
+            with_data.extend(
+                copies
+                    .filter(|(_, copy)| copy.has_slot(&user.service.current.spec.name, user.number))
+                    .map(|(node, _)| node),
+            );
         }
         let mut placement = count_loads(state);
         let mut nodes = placement.nodes_by_load();
-        nodes.retain(|node| is_ready(node) && recovery.is_none_or(|recovery| !recovery.failed_on.contains(&node.id())));
-        nodes.sort_by_key(|node| (!with_data.contains(&node.id()), Some(&node.api.description.hostname) != hostname));
+        nodes.retain(|node| {
+            is_ready(node)
+                && recovery.is_none_or(|recovery| !recovery.failed_on.contains(&node.id()))
+        });
+        nodes.sort_by_key(|node| {
+            (!with_data.contains(&node.id()), Some(&node.api.description.hostname) != hostname)
+        });
         let mut first_error = None;
         for node in nodes {
             match self.check(&mut placement, node) {
@@ -187,14 +260,17 @@ impl TargetChoice<'_> {
             return Err(VolumeError::Unavailable(node));
         }
         let is_occupied = |name: &&String| {
-            let copy = state.volumes().named(name).and_then(|volume| volume.copies.get(&target.id()));
+            let copy =
+                state.volumes().named(name).and_then(|volume| volume.copies.get(&target.id()));
             copy.is_some_and(|copy| !copy.slots.is_empty() || self.kind == RestoreKind::Recovery)
         };
         if let Some(volume) = self.volumes.iter().find(is_occupied) {
             return Err(VolumeError::Occupied { volume: volume.clone(), node });
         }
         let runs_there = |model: &Task| {
-            state.tasks_of_node(target.id()).any(|task| is_on_node(task) && (task.service_id, task.slot) == (model.service_id, model.slot))
+            state.tasks_of_node(target.id()).any(|task| {
+                is_on_node(task) && (task.service_id, task.slot) == (model.service_id, model.slot)
+            })
         };
         let mut successors = self.group.successors(self.volumes);
         successors.retain(|model| !runs_there(model));

@@ -11,7 +11,9 @@ use swarm_types::{NodeId, NodeState, TaskState, Timestamp, claims::CopyCondition
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
-    #[error("the swarm has no record of volume {0}: if a node has it, run `swarm volume adopt {0} NODE` first")]
+    #[error(
+        "the swarm has no record of volume {0}: if a node has it, run `swarm volume adopt {0} NODE` first"
+    )]
     Unknown(String),
     #[error("volume {volume} is not on node {node}")]
     NotOnNode { volume: String, node: String },
@@ -29,7 +31,9 @@ pub enum VolumeError {
     Occupied { volume: String, node: String },
     #[error("volume {volume} on node {node} has the data of another replica of service {service}")]
     Sibling { volume: String, service: String, node: String },
-    #[error("{0} is a path of its host, which no move copies: copy it yourself, and run `swarm volume adopt {0} NODE`")]
+    #[error(
+        "{0} is a path of its host, which no move copies: copy it yourself, and run `swarm volume adopt {0} NODE`"
+    )]
     Bind(String),
     #[error("{0}: {1}")]
     Unusable(String, String),
@@ -56,7 +60,9 @@ pub enum VolumeError {
     NoBackup(String),
     #[error("volume {volume} has no backup from node {node}: `swarm backup ls` lists the backups")]
     NoBackupFromNode { volume: String, node: String },
-    #[error("volume {0} has no backup from that time or earlier: `swarm backup ls {0}` lists its backups")]
+    #[error(
+        "volume {0} has no backup from that time or earlier: `swarm backup ls {0}` lists its backups"
+    )]
     NoEarlierBackup(String),
     #[error("volume {volume} has backups from several nodes ({nodes}): name one with --from")]
     AmbiguousBackup { volume: String, nodes: String },
@@ -64,16 +70,27 @@ pub enum VolumeError {
     Restoring(String),
     #[error("a volume {0} exists, or a service mounts that name: choose another one")]
     NameTaken(String),
-    #[error("the tasks of volume {volume} also need volume {other} on node {node}: restore it there, and then run `swarm volume move`")]
+    #[error(
+        "the tasks of volume {volume} also need volume {other} on node {node}: restore it there, and then run `swarm volume move`"
+    )]
     Inseparable { volume: String, other: String, node: String },
 }
 
-/// Gives up one copy. Its slots then start on an empty volume. `node` is a host name or an id, or empty for the only current copy.
+/// Gives up one copy. Its slots then start on an empty volume. `node` is a host name or an id, or
+/// empty for the only current copy.
 pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change>, VolumeError> {
     let stored = idle_volume(state, name)?;
     let node = select_copy(state, stored, node, "node").or_else(|error| {
-        let is_named = |(id, copy): &(&NodeId, &VolumeCopy)| copy.state == CopyState::Kept && names_copy(state, node, **id, copy);
-        stored.copies.iter().find(is_named).map(|(id, _)| *id).filter(|_| matches!(error, VolumeError::NotOnNode { .. })).ok_or(error)
+        let is_named = |(id, copy): &(&NodeId, &VolumeCopy)| {
+            copy.state == CopyState::Kept && names_copy(state, node, **id, copy)
+        };
+        stored
+            .copies
+            .iter()
+            .find(is_named)
+            .map(|(id, _)| *id)
+            .filter(|_| matches!(error, VolumeError::NotOnNode { .. }))
+            .ok_or(error)
     })?;
     let mut records = VolumeRecords::new(state);
     let copy = &stored.copies[&node];
@@ -85,12 +102,22 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
     // A task that its agent rejects for a missing volume must not prevent this.
     require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
     let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
-    let is_bound = stored.is_pinned || users.any(|service| records.is_sticky_data(name, &service.current.spec));
+    let is_bound = stored.is_pinned
+        || users.any(|service| records.is_sticky_data(name, &service.current.spec));
     let may_return = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
     let volume = records.edit(name);
     if is_bound && may_return && copy.state == CopyState::InUse {
         // A new slot would otherwise start on the old files.
-        volume.copies.insert(node, VolumeCopy { state: CopyState::Kept, slots: [].into(), left_by: None, recovery: None, ..copy.clone() });
+        volume.copies.insert(
+            node,
+            VolumeCopy {
+                state: CopyState::Kept,
+                slots: [].into(),
+                left_by: None,
+                recovery: None,
+                ..copy.clone()
+            },
+        );
         volume.is_pinned = true;
     } else {
         volume.copies.remove(&node);
@@ -99,29 +126,47 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
     Ok(records.changes())
 }
 
-/// Declares that `node` has the data. It takes the place of the copy on `from`, or else of all other copies.
-pub fn adopt_volume(state: &State, name: &str, node: &Node, from: &str, now: Timestamp) -> Result<Vec<Change>, VolumeError> {
+/// Declares that `node` has the data. It takes the place of the copy on `from`, or else of all
+/// other copies.
+pub fn adopt_volume(
+    state: &State,
+    name: &str,
+    node: &Node,
+    from: &str,
+    now: Timestamp,
+) -> Result<Vec<Change>, VolumeError> {
     let mut replaced = Vec::new();
     if state.volumes().named(name).is_some() || !from.is_empty() {
         let volume = idle_volume(state, name)?;
-        let from = (!from.is_empty()).then(|| select_copy(state, volume, from, "from")).transpose()?;
-        if from.is_none() && volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty()).count() > 1 {
+        let from =
+            (!from.is_empty()).then(|| select_copy(state, volume, from, "from")).transpose()?;
+        if from.is_none()
+            && volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty()).count() > 1
+        {
             // The replicas would all get one copy.
             return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
         }
         from.map_or(Ok(()), |from| require_no_sibling(volume, from, node))?;
-        replaced.extend(volume.current_copies().map(|(id, _)| id).filter(|id| *id != node.id() && from.is_none_or(|from| from == *id)));
+        replaced.extend(
+            volume
+                .current_copies()
+                .map(|(id, _)| id)
+                .filter(|id| *id != node.id() && from.is_none_or(|from| from == *id)),
+        );
     }
     replaced.iter().try_for_each(|id| require_unused(state, name, *id, is_on_node))?;
     let mut records = VolumeRecords::new(state);
     let volume = records.edit(name);
     transfer_slots(volume, &replaced, node, now);
     // The copy of a host that joined again is not outdated.
-    volume.copies.retain(|id, copy| !replaced.contains(id) || copy.hostname != node.api.description.hostname);
+    volume.copies.retain(|id, copy| {
+        !replaced.contains(id) || copy.hostname != node.api.description.hostname
+    });
     Ok(records.changes())
 }
 
-/// Declares that `node` has the data of one slot. The service need not exist yet, and the copies of the other slots stay current.
+/// Declares that `node` has the data of one slot. The service need not exist yet, and the copies of
+/// the other slots stay current.
 pub fn adopt_slot_volume(
     state: &State,
     name: &str,
@@ -132,7 +177,8 @@ pub fn adopt_slot_volume(
 ) -> Result<Vec<Change>, VolumeError> {
     if state.volumes().named(name).is_some() {
         let copies = idle_volume(state, name)?.current_copies();
-        let mut former = copies.filter(|(id, copy)| *id != node.id() && copy.has_slot(service, slot));
+        let mut former =
+            copies.filter(|(id, copy)| *id != node.id() && copy.has_slot(service, slot));
         former.try_for_each(|(id, _)| require_unused(state, name, id, is_on_node))?;
     }
     let mut records = VolumeRecords::new(state);
@@ -146,12 +192,21 @@ pub fn adopt_slot_volume(
 }
 
 /// Gives the slots of the `sources` to `target`, and keeps the sources as outdated.
-pub(crate) fn transfer_slots(volume: &mut Volume, sources: &[NodeId], target: &Node, now: Timestamp) {
+pub(crate) fn transfer_slots(
+    volume: &mut Volume,
+    sources: &[NodeId],
+    target: &Node,
+    now: Timestamp,
+) {
     // The clock of an earlier leader may have been ahead.
-    let known = volume.copies.values().map(|copy| if let CopyCondition::Superseded(at) = copy.condition { at } else { copy.recorded_at });
+    let known = volume.copies.values().map(|copy| {
+        if let CopyCondition::Superseded(at) = copy.condition { at } else { copy.recorded_at }
+    });
     let recorded_at = known.map(|at| at.after(Duration::from_millis(1))).fold(now, Timestamp::max);
     let mut new = VolumeCopy::new(target, CopyState::InUse, recorded_at);
-    for (_, old) in volume.copies.iter_mut().filter(|(id, _)| sources.contains(id) || **id == target.id()) {
+    for (_, old) in
+        volume.copies.iter_mut().filter(|(id, _)| sources.contains(id) || **id == target.id())
+    {
         old.state = CopyState::Kept;
         old.left_by = None;
         old.recovery = None;
@@ -164,25 +219,50 @@ pub(crate) fn transfer_slots(volume: &mut Volume, sources: &[NodeId], target: &N
 }
 
 /// Two replicas with a copy each must not end on one.
-pub(crate) fn require_no_sibling(volume: &Volume, source: NodeId, target: &Node) -> Result<(), VolumeError> {
-    let Some(present) = volume.copies.get(&target.id()).filter(|_| source != target.id()) else { return Ok(()) };
-    let mut services =
-        volume.copies[&source].slots.iter().filter(|(service, slots)| !slots.is_empty() && present.slots.contains_key(*service));
+pub(crate) fn require_no_sibling(
+    volume: &Volume,
+    source: NodeId,
+    target: &Node,
+) -> Result<(), VolumeError> {
+    let Some(present) = volume.copies.get(&target.id()).filter(|_| source != target.id()) else {
+        return Ok(());
+    };
+    let mut services = volume.copies[&source]
+        .slots
+        .iter()
+        .filter(|(service, slots)| !slots.is_empty() && present.slots.contains_key(*service));
     services.next().map_or(Ok(()), |(service, _)| {
-        Err(VolumeError::Sibling { volume: volume.name.clone(), service: service.clone(), node: present.hostname.clone() })
+        Err(VolumeError::Sibling {
+            volume: volume.name.clone(),
+            service: service.clone(),
+            node: present.hostname.clone(),
+        })
     })
 }
 
 pub(crate) fn idle_volume<'a>(state: &'a State, name: &str) -> Result<&'a Volume, VolumeError> {
-    let volume = state.volumes().named(name).ok_or_else(|| VolumeError::Unknown(name.to_owned()))?;
+    let volume =
+        state.volumes().named(name).ok_or_else(|| VolumeError::Unknown(name.to_owned()))?;
     let Some(id) = volume.move_id else { return Ok(volume) };
     let is_restore = state.volumes().volume_move(id).is_some_and(|moving| moving.restore.is_some());
-    Err(if is_restore { VolumeError::Restoring(name.to_owned()) } else { VolumeError::Moving(name.to_owned()) })
+    Err(if is_restore {
+        VolumeError::Restoring(name.to_owned())
+    } else {
+        VolumeError::Moving(name.to_owned())
+    })
 }
 
 /// Also finds the copy of a removed node.
-pub(crate) fn select_copy(state: &State, volume: &Volume, node: &str, flag: &'static str) -> Result<NodeId, VolumeError> {
-    let matches: Vec<_> = volume.current_copies().filter(|(id, copy)| node.is_empty() || names_copy(state, node, *id, copy)).collect();
+pub(crate) fn select_copy(
+    state: &State,
+    volume: &Volume,
+    node: &str,
+    flag: &'static str,
+) -> Result<NodeId, VolumeError> {
+    let matches: Vec<_> = volume
+        .current_copies()
+        .filter(|(id, copy)| node.is_empty() || names_copy(state, node, *id, copy))
+        .collect();
     let volume = volume.name.clone();
     match matches[..] {
         [(id, _)] => Ok(id),
@@ -196,10 +276,20 @@ fn names_copy(state: &State, text: &str, node: NodeId, copy: &VolumeCopy) -> boo
     [node.as_str(), node.short(), &copy.hostname, &state.hostname(node)].contains(&text)
 }
 
-fn require_unused(state: &State, name: &str, node: NodeId, counts: impl Fn(&Task) -> bool) -> Result<(), VolumeError> {
+fn require_unused(
+    state: &State,
+    name: &str,
+    node: NodeId,
+    counts: impl Fn(&Task) -> bool,
+) -> Result<(), VolumeError> {
     let is_alive = state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
-    let user = volume_users(state, name, node).find(|task| counts(task) && task.slot > 0 && (is_alive || is_desired(task)));
+    let user = volume_users(state, name, node)
+        .find(|task| counts(task) && task.slot > 0 && (is_alive || is_desired(task)));
     user.and_then(|task| state.spec(task.spec)).map_or(Ok(()), |spec| {
-        Err(VolumeError::InUse { volume: name.to_owned(), service: spec.service_name.clone(), node: state.hostname(node) })
+        Err(VolumeError::InUse {
+            volume: name.to_owned(),
+            service: spec.service_name.clone(),
+            node: state.hostname(node),
+        })
     })
 }

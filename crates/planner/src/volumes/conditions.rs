@@ -1,4 +1,5 @@
-//! Tells each node which copies the cluster needs, stores what the node finds, and lists the copies that need the operator.
+//! Tells each node which copies the cluster needs, stores what the node finds, and lists the copies
+//! that need the operator.
 
 use super::{
     mounts::{accepts_loss, own_data, owner_of, slot_data},
@@ -14,26 +15,38 @@ use swarm_types::{
 /// Bounds a time that a node reports, because the numbers of later moves exceed it.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Returns the copies of all nodes. The result depends on the volumes, their moves, the services and the settings of the cluster.
+/// Returns the copies of all nodes. The result depends on the volumes, their moves, the services
+/// and the settings of the cluster.
 #[must_use]
 pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
     let records = VolumeRecords::new(state);
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
     for volume in state.volumes().iter() {
         let has_user = find_user(&records, volume).is_some();
-        let awaits_first_user = volume.is_pinned && volume.copies.values().all(|copy| copy.slots.is_empty());
+        let awaits_first_user =
+            volume.is_pinned && volume.copies.values().all(|copy| copy.slots.is_empty());
         let is_protected = has_user || awaits_first_user || volume.move_id.is_some();
         let mut add = |node, role, recorded_at, condition| {
             let is_protected = is_protected && condition != CopyCondition::Exempt;
-            by_node.entry(node).or_default().push(ClaimedCopy { name: volume.name.clone(), recorded_at, role, condition, is_protected });
+            by_node.entry(node).or_default().push(ClaimedCopy {
+                name: volume.name.clone(),
+                recorded_at,
+                role,
+                condition,
+                is_protected,
+            });
         };
         let target = records.move_of(volume).map(|moving| moving.target);
-        target.into_iter().for_each(|node| add(node, CopyRole::Expected, Timestamp::default(), CopyCondition::Unchecked));
+        target.into_iter().for_each(|node| {
+            add(node, CopyRole::Expected, Timestamp::default(), CopyCondition::Unchecked)
+        });
         for (node, copy) in volume.copies.iter().filter(|(node, _)| Some(**node) != target) {
             let role = match copy.state {
                 CopyState::Planned => CopyRole::Expected,
                 CopyState::Kept => CopyRole::Outdated,
-                CopyState::InUse if has_user || is_sticky_record(state, volume) => CopyRole::Current,
+                CopyState::InUse if has_user || is_sticky_record(state, volume) => {
+                    CopyRole::Current
+                }
                 CopyState::InUse => CopyRole::Released,
             };
             add(*node, role, copy.recorded_at, copy.condition);
@@ -48,39 +61,62 @@ fn find_user<'a>(records: &VolumeRecords<'a>, volume: &Volume) -> Option<&'a Ser
     let needs = |(service, slot): (&String, u64)| {
         let service = state.service_named(service)?;
         let spec = &service.current.spec;
-        let claims = service.active_specs().any(|stored| slot_data(state, stored.template, slot).contains(&volume.name));
-        (claims && (!accepts_loss(spec) || records.is_sticky_data(&volume.name, spec))).then_some(&**service)
+        let claims = service
+            .active_specs()
+            .any(|stored| slot_data(state, stored.template, slot).contains(&volume.name));
+        (claims && (!accepts_loss(spec) || records.is_sticky_data(&volume.name, spec)))
+            .then_some(&**service)
     };
     let listed = volume.copies.values().flat_map(|copy| &copy.slots);
-    let user = listed.map(|(service, slots)| (service, slots.first().copied().unwrap_or(1))).find_map(needs);
-    user.or_else(|| records.users.of(&volume.name).iter().find_map(|user| needs((&user.spec.name, user.slot))))
+    let user = listed
+        .map(|(service, slots)| (service, slots.first().copied().unwrap_or(1)))
+        .find_map(needs);
+    user.or_else(|| {
+        records.users.of(&volume.name).iter().find_map(|user| needs((&user.spec.name, user.slot)))
+    })
 }
 
 /// Such a record also keeps a loss after its services are removed.
 fn is_sticky_record(state: &State, volume: &Volume) -> bool {
-    let is_default = state.cluster().is_some_and(|cluster| cluster.api.spec.sticky_volumes == Some(true));
+    let is_default =
+        state.cluster().is_some_and(|cluster| cluster.api.spec.sticky_volumes == Some(true));
     volume.is_pinned || volume.move_id.is_some() || volume.sticky_service.is_some() || is_default
 }
 
 /// Whether a node has seen data in the copy.
 fn has_had_data(copy: &VolumeCopy) -> bool {
-    matches!(copy.condition, CopyCondition::Present | CopyCondition::Lost | CopyCondition::Superseded(_))
+    matches!(
+        copy.condition,
+        CopyCondition::Present | CopyCondition::Lost | CopyCondition::Superseded(_)
+    )
 }
 
-/// Stores the reports of a node about its own copies. A lost copy that no service misses loses its record.
+/// Stores the reports of a node about its own copies. A lost copy that no service misses loses its
+/// record.
 #[must_use]
-pub fn record_conditions(state: &State, node: NodeId, reports: &[CopyReport], now: Timestamp) -> Vec<Change> {
+pub fn record_conditions(
+    state: &State,
+    node: NodeId,
+    reports: &[CopyReport],
+    now: Timestamp,
+) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
     for CopyReport { name, recorded_at, condition } in reports {
         let Some(volume) = state.volumes().named(name) else { continue };
-        let copy = volume.copies.get(&node).filter(|copy| copy.state == CopyState::InUse && copy.recorded_at == *recorded_at);
+        let copy = volume
+            .copies
+            .get(&node)
+            .filter(|copy| copy.state == CopyState::InUse && copy.recorded_at == *recorded_at);
         let Some(copy) = copy.filter(|_| !matches!(condition, CopyCondition::Superseded(at) if at.since(now) > CLOCK_ERROR_MAX)) else {
             continue;
         };
-        let is_spare = copy.slots.is_empty() && copy.left_by.is_none() && volume.homes().any(|(_, other)| !other.slots.is_empty());
+        let is_spare = copy.slots.is_empty()
+            && copy.left_by.is_none()
+            && volume.homes().any(|(_, other)| !other.slots.is_empty());
         let is_missed = !is_spare
             && copy.condition != CopyCondition::Exempt
-            && (is_sticky_record(state, volume) || has_had_data(copy) && find_user(&records, volume).is_some());
+            && (is_sticky_record(state, volume)
+                || has_had_data(copy) && find_user(&records, volume).is_some());
         let copies = &mut records.edit(name).copies;
         if *condition == CopyCondition::Lost && !is_missed && volume.move_id.is_none() {
             copies.remove(&node);
@@ -91,19 +127,26 @@ pub fn record_conditions(state: &State, node: NodeId, reports: &[CopyReport], no
     records.changes()
 }
 
-/// Lets a later service start on a new volume after `stack rm` and `volume rm`, as in Docker, unless the data is sticky.
+/// Lets a later service start on a new volume after `stack rm` and `volume rm`, as in Docker,
+/// unless the data is sticky.
 #[must_use]
 pub fn release_unused_copies(state: &State) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
-    for volume in state.volumes().iter().filter(|volume| volume.copies.values().any(has_had_data) && !is_sticky_record(state, volume)) {
+    for volume in state.volumes().iter().filter(|volume| {
+        volume.copies.values().any(has_had_data) && !is_sticky_record(state, volume)
+    }) {
         if find_user(&records, volume).is_none() {
-            records.edit(&volume.name).copies.retain(|_, copy| std::mem::take(&mut copy.condition) != CopyCondition::Lost);
+            records
+                .edit(&volume.name)
+                .copies
+                .retain(|_, copy| std::mem::take(&mut copy.condition) != CopyCondition::Lost);
         }
     }
     records.changes()
 }
 
-/// Returns the volumes that must already exist on the task's node, each with the time of its record.
+/// Returns the volumes that must already exist on the task's node, each with the time of its
+/// record.
 #[must_use]
 pub fn existing_volumes(state: &State, task: &Task) -> BTreeMap<String, Timestamp> {
     if task.status.state >= TaskState::Running || state.volumes().iter().len() == 0 {
@@ -112,11 +155,17 @@ pub fn existing_volumes(state: &State, task: &Task) -> BTreeMap<String, Timestam
     let records = VolumeRecords::new(state);
     let required = |name: String| {
         let (_, copy) =
-            state.volumes().named(&name)?.homes().find(|(node, copy)| Some(*node) == task.node_id && copy.state == CopyState::InUse)?;
+            state.volumes().named(&name)?.homes().find(|(node, copy)| {
+                Some(*node) == task.node_id && copy.state == CopyState::InUse
+            })?;
         let owner = &owner_of(state, task.service_id?)?.current.spec;
-        (has_had_data(copy) && !accepts_loss(owner) || records.is_sticky_data(&name, owner)).then_some((name, copy.recorded_at))
+        (has_had_data(copy) && !accepts_loss(owner) || records.is_sticky_data(&name, owner))
+            .then_some((name, copy.recorded_at))
     };
-    own_data(state, task.spec, task.slot).filter(|name| !is_bind_path(name)).filter_map(required).collect()
+    own_data(state, task.spec, task.slot)
+        .filter(|name| !is_bind_path(name))
+        .filter_map(required)
+        .collect()
 }
 
 /// A copy that is lost, superseded or left behind.
@@ -133,30 +182,53 @@ pub struct UnsettledCopy<'a> {
 #[must_use]
 pub fn unsettled_copies(state: &State) -> Vec<UnsettledCopy<'_>> {
     let records = VolumeRecords::new(state);
-    let copies = state.volumes().iter().flat_map(|volume| volume.homes().map(move |(node, copy)| (volume, node, copy)));
+    let copies = state
+        .volumes()
+        .iter()
+        .flat_map(|volume| volume.homes().map(move |(node, copy)| (volume, node, copy)));
     let unsettled = copies.filter_map(|(volume, node, copy)| {
         let left = copy.left_by.as_ref().filter(|_| copy.condition != CopyCondition::Empty);
-        let (cause, advice) =
-            copy.condition.explain(&volume.name, &copy.hostname).or_else(|| Some(explain_departure(volume, copy, left?)))?;
+        let (cause, advice) = copy
+            .condition
+            .explain(&volume.name, &copy.hostname)
+            .or_else(|| Some(explain_departure(volume, copy, left?)))?;
         let user = find_user(&records, volume)?;
-        let service = left.and_then(|left| state.service_named(&left.service)).map_or(user, |service| service);
+        let service = left
+            .and_then(|left| state.service_named(&left.service))
+            .map_or(user, |service| service);
         Some(UnsettledCopy { name: &volume.name, node, copy, service, cause, advice })
     });
     unsettled.collect()
 }
 
 /// Returns the cause and the advice.
-pub(crate) fn explain_departure(volume: &Volume, copy: &VolumeCopy, Departure { service, slot, .. }: &Departure) -> (String, String) {
+pub(crate) fn explain_departure(
+    volume: &Volume,
+    copy: &VolumeCopy,
+    Departure { service, slot, .. }: &Departure,
+) -> (String, String) {
     let name = &volume.name;
     let host = &copy.hostname;
-    let has_task = |other: &VolumeCopy| slot.map_or(other.slots.contains_key(service), |slot| other.has_slot(service, slot));
-    let target = volume.current_copies().find(|(_, other)| has_task(other)).map_or("NODE", |(_, other)| &other.hostname);
+    let has_task = |other: &VolumeCopy| {
+        slot.map_or(other.slots.contains_key(service), |slot| other.has_slot(service, slot))
+    };
+    let target = volume
+        .current_copies()
+        .find(|(_, other)| has_task(other))
+        .map_or("NODE", |(_, other)| &other.hostname);
     let task = slot.map_or_else(|| service.clone(), |slot| format!("{service}.{slot}"));
     let forget = format!("`swarm volume forget --node {host} {name}`");
     let advice = if is_bind_path(name) {
         format!("copy the files if the task needs them, and then run {forget}")
     } else {
-        format!("bring it to the task with `swarm volume move --from {host} {name} {target}`, or give it up with {forget}")
+        format!(
+            "bring it to the task with `swarm volume move --from {host} {name} {target}`, or give it up with {forget}"
+        )
     };
-    (format!("{task} starts on another node without the data in {name}, which stays on node {host}"), advice)
+    (
+        format!(
+            "{task} starts on another node without the data in {name}, which stays on node {host}"
+        ),
+        advice,
+    )
 }

@@ -12,14 +12,24 @@ use swarm_types::{NodeId, SpecId, Timestamp, claims::CopyCondition, volumes::Mov
 /// Returns the source with the snapshots of a node's copy.
 #[must_use]
 pub fn backup_of<'a>(state: &'a State, name: &str, node: NodeId) -> Option<&'a BackupSource> {
-    let is_own = |source: &&BackupSource| source.location().is_some_and(|location| location.node == node && location.name == name);
-    let sources = state.backups().sources().map(|source| &**source).filter(is_own).filter(|source| !source.snapshots.is_empty());
-    sources.max_by_key(|source| (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time)))
+    let is_own = |source: &&BackupSource| {
+        source.location().is_some_and(|location| location.node == node && location.name == name)
+    };
+    let sources = state
+        .backups()
+        .sources()
+        .map(|source| &**source)
+        .filter(is_own)
+        .filter(|source| !source.snapshots.is_empty());
+    sources.max_by_key(|source| {
+        (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time))
+    })
 }
 
 /// Returns one location for each node that has backups of the name.
 pub(crate) fn backup_locations<'a>(state: &'a State, name: &str) -> Vec<&'a DataLocation> {
-    let nodes = BTreeSet::from_iter(state.backups().sources_of(name).map(|(_, location)| location.node));
+    let nodes =
+        BTreeSet::from_iter(state.backups().sources_of(name).map(|(_, location)| location.node));
     nodes.into_iter().filter_map(|node| backup_of(state, name, node)?.location()).collect()
 }
 
@@ -32,21 +42,31 @@ pub fn restore_command(state: &State, name: &str, node: NodeId) -> Option<String
     Some(format!("swarm volume restore {name}{from}"))
 }
 
-/// Returns the time of the last backup of the data that the task cannot reach. Of several volumes, the oldest counts.
+/// Returns the time of the last backup of the data that the task cannot reach. Of several volumes,
+/// the oldest counts.
 #[must_use]
 pub fn last_awaited_backup(state: &State, task: &Task) -> Option<Timestamp> {
-    let volumes = slot_data(state, task.spec, task.slot).into_iter().filter_map(|name| state.volumes().named(&name));
+    let volumes = slot_data(state, task.spec, task.slot)
+        .into_iter()
+        .filter_map(|name| state.volumes().named(&name));
     let times = volumes.filter(|volume| volume.move_id.is_none()).filter_map(|volume| {
         let (node, copy) = own_copy(state, volume, task).or_else(|| volume.homes().next())?;
         let is_unreachable = is_node_gone(state, node) || copy.condition == CopyCondition::Lost;
-        Some(backup_of(state, &volume.name, node).filter(|_| is_unreachable)?.snapshots.last()?.time)
+        Some(
+            backup_of(state, &volume.name, node).filter(|_| is_unreachable)?.snapshots.last()?.time,
+        )
     });
     times.min()
 }
 
 pub(crate) fn may_await_restore(state: &State, spec: SpecId) -> bool {
-    let has_mounts = |spec| state.spec(spec).is_some_and(|spec| spec.template.container_spec.iter().any(|it| !it.mounts.is_empty()));
-    state.backups().settings().is_some() && (has_mounts(spec) || !slot_mounts(state, spec, 1, None).is_empty())
+    let has_mounts = |spec| {
+        state
+            .spec(spec)
+            .is_some_and(|spec| spec.template.container_spec.iter().any(|it| !it.mounts.is_empty()))
+    };
+    state.backups().settings().is_some()
+        && (has_mounts(spec) || !slot_mounts(state, spec, 1, None).is_empty())
 }
 
 /// Returns why the task must not start on any node, or on the only one that it can use.
@@ -54,46 +74,82 @@ pub(super) fn explain_missing_data(records: &VolumeRecords<'_>, task: &Task) -> 
     let state = records.state;
     state.backups().settings()?;
     let claimed = slot_data(state, task.spec, task.slot);
-    slot_mounts(state, task.spec, task.slot, task.node_id).iter().filter_map(|mount| records.get(&mount.name)).find_map(|volume| {
-        let is_claimed = claimed.contains(&volume.name);
-        let awaited = find_awaited_copy(state, volume, task, is_claimed);
-        // A task without a home could get the target of the restore, or start empty on another node.
-        let target = records.move_of(volume).map(|moving| moving.target).filter(|_| !is_claimed || volume.homes().next().is_none());
-        let mut nodes = awaited.map(|(node, _)| node).into_iter().chain(task.node_id.or(target));
-        let restore = nodes.find_map(|node| explain_restore(records, volume, node));
-        restore.or_else(|| Some(format!("volume {} {}", volume.name, awaited?.1.recovery.as_ref()?.obstacle)))
-    })
+    slot_mounts(state, task.spec, task.slot, task.node_id)
+        .iter()
+        .filter_map(|mount| records.get(&mount.name))
+        .find_map(|volume| {
+            let is_claimed = claimed.contains(&volume.name);
+            let awaited = find_awaited_copy(state, volume, task, is_claimed);
+            // A task without a home could get the target of the restore, or start empty on another
+            // node.
+            let target = records
+                .move_of(volume)
+                .map(|moving| moving.target)
+                .filter(|_| !is_claimed || volume.homes().next().is_none());
+            let mut nodes =
+                awaited.map(|(node, _)| node).into_iter().chain(task.node_id.or(target));
+            let restore = nodes.find_map(|node| explain_restore(records, volume, node));
+            restore.or_else(|| {
+                Some(format!("volume {} {}", volume.name, awaited?.1.recovery.as_ref()?.obstacle))
+            })
+        })
 }
 
-/// Returns why a restore lets no task start on this node. Tasks may use the present files during the download.
-pub(super) fn explain_restore(records: &VolumeRecords<'_>, volume: &Volume, node: NodeId) -> Option<String> {
+/// Returns why a restore lets no task start on this node. Tasks may use the present files during
+/// the download.
+pub(super) fn explain_restore(
+    records: &VolumeRecords<'_>,
+    volume: &Volume,
+    node: NodeId,
+) -> Option<String> {
     let state = records.state;
-    let moving = records.move_of(volume).filter(|moving| [moving.source, moving.target].contains(&node))?;
+    let moving =
+        records.move_of(volume).filter(|moving| [moving.source, moving.target].contains(&node))?;
     let has_files = moving.restore.as_ref()?.kind == RestoreKind::Replace
         && !is_node_gone(state, node)
         && volume.homes().any(|(home, copy)| home == node && copy.condition != CopyCondition::Lost);
-    (moving.phase != MovePhase::Copying || !has_files)
-        .then(|| format!("volume {} is being restored on node {}", volume.name, state.hostname(moving.target)))
+    (moving.phase != MovePhase::Copying || !has_files).then(|| {
+        format!(
+            "volume {} is being restored on node {}",
+            volume.name,
+            state.hostname(moving.target)
+        )
+    })
 }
 
-/// A task without a copy of its own waits while no copy is back. The task of a global service waits for a copy on its node.
-fn find_awaited_copy<'v>(state: &State, volume: &'v Volume, task: &Task, is_claimed: bool) -> Option<(NodeId, &'v VolumeCopy)> {
+/// A task without a copy of its own waits while no copy is back. The task of a global service waits
+/// for a copy on its node.
+fn find_awaited_copy<'v>(
+    state: &State,
+    volume: &'v Volume,
+    task: &Task,
+    is_claimed: bool,
+) -> Option<(NodeId, &'v VolumeCopy)> {
     if let Some(own) = own_copy(state, volume, task) {
         return Some(own).filter(|(_, copy)| copy.recovery.is_some());
     }
     let owner = task.service_id.and_then(|id| owner_of(state, id));
-    let is_back = |copy: &VolumeCopy| copy.recovery.is_none() && copy.left_by.is_none() && (!is_claimed || !copy.slots.is_empty());
+    let is_back = |copy: &VolumeCopy| {
+        copy.recovery.is_none() && copy.left_by.is_none() && (!is_claimed || !copy.slots.is_empty())
+    };
     if owner.is_some() && volume.homes().any(|(_, copy)| is_back(copy)) {
         return None;
     }
     volume.homes().filter(|(_, copy)| copy.recovery.is_some()).find(|(node, copy)| {
-        let is_related = owner.is_some_and(|owner| is_claimed && is_of_stack(volume, copy.slots.keys(), &owner.current.spec));
+        let is_related = owner.is_some_and(|owner| {
+            is_claimed && is_of_stack(volume, copy.slots.keys(), &owner.current.spec)
+        });
         is_related || backup_of(state, &volume.name, *node).is_some()
     })
 }
 
-fn own_copy<'v>(state: &State, volume: &'v Volume, task: &Task) -> Option<(NodeId, &'v VolumeCopy)> {
-    let owner = task.service_id.and_then(|id| owner_of(state, id)).map(|owner| &owner.current.spec.name);
+fn own_copy<'v>(
+    state: &State,
+    volume: &'v Volume,
+    task: &Task,
+) -> Option<(NodeId, &'v VolumeCopy)> {
+    let owner =
+        task.service_id.and_then(|id| owner_of(state, id)).map(|owner| &owner.current.spec.name);
     volume.homes().find(|(node, copy)| match (owner, lasting_slot(task)) {
         (Some(owner), Some(slot)) => copy.has_slot(owner, slot),
         (Some(owner), None) => copy.slots.contains_key(owner),

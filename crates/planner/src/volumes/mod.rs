@@ -1,12 +1,15 @@
 //! Owns the rule that local data has one home and one writer.
 //!
-//! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a name. `records` notes on which node each
-//! slot has its data, `binding` derives where its next task may run, and `writers` and `stack_files` when it may start.
-//! `conditions` exchanges the records with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends a move, and
-//! `orchestrator/causes/volume_move.rs` replaces its tasks. `missing_data` holds a task until its data is back from a backup.
+//! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a
+//! name. `records` notes on which node each slot has its data, `binding` derives where its next
+//! task may run, and `writers` and `stack_files` when it may start. `conditions` exchanges the
+//! records with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends
+//! a move, and `orchestrator/causes/volume_move.rs` replaces its tasks. `missing_data` holds a task
+//! until its data is back from a backup.
 //!
 //! Invariants:
-//! - A task and the record of its data are placed in one batch. If it leaves data behind, that batch says so.
+//! - A task and the record of its data are placed in one batch. If it leaves data behind, that
+//!   batch says so.
 //! - A sticky slot never chooses one of several copies while another would stay unused.
 //! - Between the stop on the source and the switch, no task may start on either node.
 

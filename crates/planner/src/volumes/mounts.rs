@@ -9,46 +9,80 @@ use swarm_types::{
 };
 
 /// Includes the stable spec during a canary, and the sidecars.
-pub fn group_claims<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = DataClaim<'a>> {
+pub fn group_claims<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = DataClaim<'a>> {
     let sidecars = state.sidecars_of(&service.current.spec).map(|sidecar| &sidecar.current);
     service.active_specs().chain(sidecars).flat_map(|stored| DataClaim::of_spec(&stored.spec))
 }
 
-/// Whether the task has a volume that ends with it. Only the agent sees a `VOLUME` of the image, and it does not report the target. So
-/// any disposable target that is not a named mount stands for it.
+/// Whether the task has a volume that ends with it. Only the agent sees a `VOLUME` of the image,
+/// and it does not report the target. So any disposable target that is not a named mount stands for
+/// it.
 #[must_use]
 pub fn has_anonymous_data(state: &State, task: &Task) -> bool {
-    let is_reported = task.status.container_status.as_ref().is_some_and(|container| container.has_anonymous_volume);
-    task.service_id.filter(|_| is_reported).and_then(|id| state.service(id)).is_some_and(|service| {
-        let spec = &service.current.spec;
-        let mounts = || spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-        let is_named = |target| mounts().any(|mount| !mount.source.is_empty() && Path::new(&mount.target) == target);
-        DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous)
-            || declared_targets(&spec.labels, DISPOSABLE_LABEL).all(is_named)
-    })
+    let is_reported = task
+        .status
+        .container_status
+        .as_ref()
+        .is_some_and(|container| container.has_anonymous_volume);
+    task.service_id.filter(|_| is_reported).and_then(|id| state.service(id)).is_some_and(
+        |service| {
+            let spec = &service.current.spec;
+            let mounts =
+                || spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+            let is_named = |target| {
+                mounts().any(|mount| !mount.source.is_empty() && Path::new(&mount.target) == target)
+            };
+            DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous)
+                || declared_targets(&spec.labels, DISPOSABLE_LABEL).all(is_named)
+        },
+    )
 }
 
 /// Returns the claims of a spec that have a record.
-pub(crate) fn spec_claims(spec: &ServiceSpec, id: Option<ServiceId>, slot: u64) -> impl Iterator<Item = (String, DataClaim<'_>)> {
+pub(crate) fn spec_claims(
+    spec: &ServiceSpec,
+    id: Option<ServiceId>,
+    slot: u64,
+) -> impl Iterator<Item = (String, DataClaim<'_>)> {
     DataClaim::of_spec(spec)
         .filter(|claim| claim.has_home())
         .filter_map(move |claim| Some((resolve_name(claim.source(), id, &spec.name, slot)?, claim)))
 }
 
 /// The current labels count, because their change replaces no task.
-pub(crate) fn own_claims(state: &State, spec: SpecId, slot: u64) -> impl Iterator<Item = (String, DataClaim<'_>)> {
+pub(crate) fn own_claims(
+    state: &State,
+    spec: SpecId,
+    slot: u64,
+) -> impl Iterator<Item = (String, DataClaim<'_>)> {
     state.spec(spec).into_iter().flat_map(move |spec| {
-        let labels = spec.service_id.and_then(|id| state.service(id)).map_or(&spec.service_labels, |service| &service.current.spec.labels);
-        let claims = DataClaim::of_template(&spec.template, labels).filter(|claim| claim.has_home());
-        claims.filter_map(move |claim| Some((resolve_name(claim.source(), spec.service_id, &spec.service_name, slot)?, claim)))
+        let labels = spec
+            .service_id
+            .and_then(|id| state.service(id))
+            .map_or(&spec.service_labels, |service| &service.current.spec.labels);
+        let claims =
+            DataClaim::of_template(&spec.template, labels).filter(|claim| claim.has_home());
+        claims.filter_map(move |claim| {
+            Some((resolve_name(claim.source(), spec.service_id, &spec.service_name, slot)?, claim))
+        })
     })
 }
 
 /// Includes the claims of the sidecars, which run on the same node.
-pub(crate) fn slot_claims(state: &State, spec: SpecId, slot: u64) -> impl Iterator<Item = (String, DataClaim<'_>)> {
+pub(crate) fn slot_claims(
+    state: &State,
+    spec: SpecId,
+    slot: u64,
+) -> impl Iterator<Item = (String, DataClaim<'_>)> {
     let service = state.spec(spec).and_then(|spec| state.service(spec.service_id?));
     let sidecars = service.into_iter().flat_map(|service| state.sidecars_of(&service.current.spec));
-    sidecars.map(|sidecar| sidecar.current.template).chain([spec]).flat_map(move |spec| own_claims(state, spec, slot))
+    sidecars
+        .map(|sidecar| sidecar.current.template)
+        .chain([spec])
+        .flat_map(move |spec| own_claims(state, spec, slot))
 }
 
 pub(crate) fn own_data(state: &State, spec: SpecId, slot: u64) -> impl Iterator<Item = String> {
@@ -59,7 +93,9 @@ pub(crate) fn slot_data(state: &State, spec: SpecId, slot: u64) -> BTreeSet<Stri
     slot_claims(state, spec, slot).map(|(name, _)| name).collect()
 }
 
-pub(crate) fn written<'a>(claims: impl Iterator<Item = (String, DataClaim<'a>)>) -> BTreeSet<String> {
+pub(crate) fn written<'a>(
+    claims: impl Iterator<Item = (String, DataClaim<'a>)>,
+) -> BTreeSet<String> {
     claims.filter(|(_, claim)| claim.writes()).map(|(name, _)| name).collect()
 }
 
@@ -72,18 +108,36 @@ pub(crate) struct SlotMount<'a> {
 }
 
 /// Includes the mounts of the sidecars. A name with the template of a host name needs the `node`.
-pub(crate) fn slot_mounts(state: &State, spec: SpecId, slot: u64, node: Option<NodeId>) -> Vec<SlotMount<'_>> {
+pub(crate) fn slot_mounts(
+    state: &State,
+    spec: SpecId,
+    slot: u64,
+    node: Option<NodeId>,
+) -> Vec<SlotMount<'_>> {
     let service_of = |spec: SpecId| state.service(state.spec(spec)?.service_id?);
-    let sidecars = service_of(spec).into_iter().flat_map(|service| state.sidecars_of(&service.current.spec));
+    let sidecars =
+        service_of(spec).into_iter().flat_map(|service| state.sidecars_of(&service.current.spec));
     let mut mounts = Vec::new();
-    for spec in sidecars.map(|sidecar| sidecar.current.template).chain([spec]).filter_map(|id| state.spec(id)) {
-        let labels = service_of(spec.id).map_or(&spec.service_labels, |service| &service.current.spec.labels);
+    for spec in sidecars
+        .map(|sidecar| sidecar.current.template)
+        .chain([spec])
+        .filter_map(|id| state.spec(id))
+    {
+        let labels = service_of(spec.id)
+            .map_or(&spec.service_labels, |service| &service.current.spec.labels);
         for mount in spec.template.container_spec.iter().flat_map(|container| &container.mounts) {
-            let Some(storage @ (Storage::Volume | Storage::Bind)) = Storage::of(mount) else { continue };
+            let Some(storage @ (Storage::Volume | Storage::Bind)) = Storage::of(mount) else {
+                continue;
+            };
             let name = expand_source(DataClaim { storage, mount }.source(), |field| match field {
                 ".Node.ID" => node.map(|id| id.to_string()),
                 ".Node.Hostname" => node.map(|id| state.hostname(id)),
-                _ => resolve_name(&format!("{{{{{field}}}}}"), spec.service_id, &spec.service_name, slot),
+                _ => resolve_name(
+                    &format!("{{{{{field}}}}}"),
+                    spec.service_id,
+                    &spec.service_name,
+                    slot,
+                ),
             });
             mounts.extend(name.map(|name| SlotMount { name, mount, labels }));
         }
@@ -91,10 +145,19 @@ pub(crate) fn slot_mounts(state: &State, spec: SpecId, slot: u64, node: Option<N
     mounts
 }
 
-/// Returns the tasks of a node whose slots mount one of the names, in the order of their ids. Includes the ended ones.
+/// Returns the tasks of a node whose slots mount one of the names, in the order of their ids.
+/// Includes the ended ones.
 #[must_use]
-pub fn mounting_tasks<'a>(state: &'a State, names: &BTreeSet<String>, node: NodeId) -> Vec<&'a Arc<Task>> {
-    let mounts_one = |task: &&Arc<Task>| slot_mounts(state, task.spec, task.slot, Some(node)).iter().any(|it| names.contains(&it.name));
+pub fn mounting_tasks<'a>(
+    state: &'a State,
+    names: &BTreeSet<String>,
+    node: NodeId,
+) -> Vec<&'a Arc<Task>> {
+    let mounts_one = |task: &&Arc<Task>| {
+        slot_mounts(state, task.spec, task.slot, Some(node))
+            .iter()
+            .any(|it| names.contains(&it.name))
+    };
     let mut tasks = Vec::from_iter(state.tasks_of_node(node).filter(mounts_one));
     tasks.sort_by_key(|task| task.id);
     tasks
@@ -110,39 +173,59 @@ pub(crate) fn accepts_loss(spec: &ServiceSpec) -> bool {
     sticky_label(&spec.labels) == Some(false)
 }
 
-/// Returns the service whose slots own the data: the primary of a sidecar, or else the service itself. Returns `None` if that service is
-/// global, because its tasks never change their nodes.
+/// Returns the service whose slots own the data: the primary of a sidecar, or else the service
+/// itself. Returns `None` if that service is global, because its tasks never change their nodes.
 pub(crate) fn owner_of(state: &State, service: ServiceId) -> Option<&Arc<Service>> {
     let service = state.service(service)?;
-    Some(state.primary_of(&service.current.spec).unwrap_or(service)).filter(|owner| !owner.current.spec.mode.is_global())
+    Some(state.primary_of(&service.current.spec).unwrap_or(service))
+        .filter(|owner| !owner.current.spec.mode.is_global())
 }
 
-/// Whether the label of the service, that of a sidecar, or the default of the cluster keeps the slots with their data.
+/// Whether the label of the service, that of a sidecar, or the default of the cluster keeps the
+/// slots with their data.
 #[must_use]
 pub fn is_sticky(state: &State, spec: &ServiceSpec) -> bool {
     let default = state.cluster().and_then(|cluster| cluster.api.spec.sticky_volumes);
     sticky_label(&spec.labels).or(default) == Some(true)
-        || state.sidecars_of(spec).any(|sidecar| sticky_label(&sidecar.current.spec.labels) == Some(true))
+        || state
+            .sidecars_of(spec)
+            .any(|sidecar| sticky_label(&sidecar.current.spec.labels) == Some(true))
 }
 
-/// Returns the tasks of a node that mount the volume, including ended ones and those that do not claim it.
-pub fn volume_users<'a>(state: &'a State, name: &str, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
+/// Returns the tasks of a node that mount the volume, including ended ones and those that do not
+/// claim it.
+pub fn volume_users<'a>(
+    state: &'a State,
+    name: &str,
+    node: NodeId,
+) -> impl Iterator<Item = &'a Arc<Task>> {
     state.tasks_of_node(node).filter(move |task| {
         let volumes = state.spec(task.spec).into_iter().flat_map(|spec| {
-            local_volume_sources(&spec.template).filter_map(|source| resolve_name(source, spec.service_id, &spec.service_name, task.slot))
+            local_volume_sources(&spec.template).filter_map(|source| {
+                resolve_name(source, spec.service_id, &spec.service_name, task.slot)
+            })
         });
         volumes.chain(own_data(state, task.spec, task.slot)).any(|own| own == name)
     })
 }
 
-/// Like [`volume_users`] for several volumes. Includes the primaries of sidecars, and has the same order on all managers.
-pub(crate) fn group_users<'a>(state: &'a State, names: &BTreeSet<String>, node: NodeId) -> Vec<&'a Arc<Task>> {
-    let mut users: Vec<_> = state.tasks_of_node(node).filter(|task| !slot_data(state, task.spec, task.slot).is_disjoint(names)).collect();
+/// Like [`volume_users`] for several volumes. Includes the primaries of sidecars, and has the same
+/// order on all managers.
+pub(crate) fn group_users<'a>(
+    state: &'a State,
+    names: &BTreeSet<String>,
+    node: NodeId,
+) -> Vec<&'a Arc<Task>> {
+    let mut users: Vec<_> = state
+        .tasks_of_node(node)
+        .filter(|task| !slot_data(state, task.spec, task.slot).is_disjoint(names))
+        .collect();
     users.sort_by_key(|task| task.id);
     users
 }
 
-/// Whether the task, or the primary of a sidecar, is a successor that waits on the target of a move.
+/// Whether the task, or the primary of a sidecar, is a successor that waits on the target of a
+/// move.
 #[must_use]
 pub fn awaits_volumes(state: &State, task: &Task) -> bool {
     let task = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
@@ -152,10 +235,13 @@ pub fn awaits_volumes(state: &State, task: &Task) -> bool {
             && !replaces_used_copy(state, moving)
             && !slot_data(state, task.spec, task.slot).is_disjoint(&moving.volumes)
     };
-    task.slot > 0 && task.desired_state == TaskState::Ready && state.volumes().active_moves().any(|moving| brings_volume(moving))
+    task.slot > 0
+        && task.desired_state == TaskState::Ready
+        && state.volumes().active_moves().any(|moving| brings_volume(moving))
 }
 
-/// Whether the move takes data to slots that have started without it. They stop without successors, because they are on the target.
+/// Whether the move takes data to slots that have started without it. They stop without successors,
+/// because they are on the target.
 pub(crate) fn replaces_used_copy(state: &State, moving: &VolumeMove) -> bool {
     let mut volumes = moving.volumes.iter().filter_map(|name| state.volumes().named(name));
     volumes.any(|volume| volume.current_copies().any(|(node, _)| node == moving.target))

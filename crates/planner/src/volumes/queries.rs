@@ -11,30 +11,46 @@ use swarm_types::{
     volumes::{VolumeMoveStatus, VolumeRestoreStatus, VolumeUse},
 };
 
-/// Returns where the slots of these services have their data. A task that waits for a node counts too, and so does the next run of a
-/// schedule. The list for a node omits the services whose label accepts the loss of that node.
-pub fn volume_uses<'a>(state: &State, services: impl Iterator<Item = &'a Service>, on_node: Option<NodeId>) -> Vec<VolumeUse> {
+/// Returns where the slots of these services have their data. A task that waits for a node counts
+/// too, and so does the next run of a schedule. The list for a node omits the services whose label
+/// accepts the loss of that node.
+pub fn volume_uses<'a>(
+    state: &State,
+    services: impl Iterator<Item = &'a Service>,
+    on_node: Option<NodeId>,
+) -> Vec<VolumeUse> {
     let records = VolumeRecords::new(state);
     let mut uses = Vec::new();
     let slots = services.flat_map(|service| {
         let tasks = state.tasks_of_service(service.id).filter(|task| is_desired(task));
-        let next_run = service.schedule.as_ref().map(|_| (service.id, service.current.template, 1, None));
-        tasks.map(move |task| (service.id, task.spec, task.slot, lasting_slot(task))).chain(next_run)
+        let next_run =
+            service.schedule.as_ref().map(|_| (service.id, service.current.template, 1, None));
+        tasks
+            .map(move |task| (service.id, task.spec, task.slot, lasting_slot(task)))
+            .chain(next_run)
     });
     for (service, spec, number, slot) in slots {
-        let volumes: Vec<_> = slot_data(state, spec, number).iter().filter_map(|name| state.volumes().named(name)).collect();
+        let volumes: Vec<_> = slot_data(state, spec, number)
+            .iter()
+            .filter_map(|name| state.volumes().named(name))
+            .collect();
         let Some(owner) = owner_of(state, service) else { continue };
         let service = &owner.current.spec.name;
-        let sticky = volumes.iter().any(|volume| records.is_sticky_data(&volume.name, &owner.current.spec));
+        let sticky =
+            volumes.iter().any(|volume| records.is_sticky_data(&volume.name, &owner.current.spec));
         if on_node.is_some() && !sticky && accepts_loss(&owner.current.spec) {
             continue;
         }
         for volume in volumes {
-            let copies = volume.homes().filter(|(node, _)| on_node.is_none_or(|only| only == *node));
+            let copies =
+                volume.homes().filter(|(node, _)| on_node.is_none_or(|only| only == *node));
             // A job that has not run yet takes the only copy.
             let has_no_choice = sticky && volume.homes().nth(1).is_none();
-            let own = copies
-                .filter(|(_, copy)| slot.map_or(has_no_choice || copy.slots.contains_key(service), |slot| copy.has_slot(service, slot)));
+            let own = copies.filter(|(_, copy)| {
+                slot.map_or(has_no_choice || copy.slots.contains_key(service), |slot| {
+                    copy.has_slot(service, slot)
+                })
+            });
             uses.extend(own.map(|(_, copy)| VolumeUse {
                 volume: volume.name.clone(),
                 service: service.clone(),
@@ -44,7 +60,9 @@ pub fn volume_uses<'a>(state: &State, services: impl Iterator<Item = &'a Service
             }));
         }
     }
-    uses.sort_by(|a, b| (&a.service, a.slot, &a.volume, &a.node).cmp(&(&b.service, b.slot, &b.volume, &b.node)));
+    uses.sort_by(|a, b| {
+        (&a.service, a.slot, &a.volume, &a.node).cmp(&(&b.service, b.slot, &b.volume, &b.node))
+    });
     uses.dedup();
     uses
 }
@@ -52,19 +70,33 @@ pub fn volume_uses<'a>(state: &State, services: impl Iterator<Item = &'a Service
 #[must_use]
 pub fn move_status(state: &State, volume_move: &VolumeMove, copied_bytes: u64) -> VolumeMoveStatus {
     let is_removed = state.node(volume_move.source).is_none();
-    let copy = volume_move.volumes.iter().find_map(|name| state.volumes().named(name)?.copies.get(&volume_move.source));
+    let copy = volume_move
+        .volumes
+        .iter()
+        .find_map(|name| state.volumes().named(name)?.copies.get(&volume_move.source));
     VolumeMoveStatus {
         id: volume_move.id,
         volumes: volume_move.volumes.iter().cloned().collect(),
-        source: copy.filter(|_| is_removed).map_or_else(|| state.hostname(volume_move.source), |copy| copy.hostname.clone()),
+        source: copy
+            .filter(|_| is_removed)
+            .map_or_else(|| state.hostname(volume_move.source), |copy| copy.hostname.clone()),
         target: state.hostname(volume_move.target),
         phase: volume_move.phase,
         error: volume_move.error.clone(),
         copied_bytes,
         started_at: volume_move.started_at,
         restore: volume_move.restore.as_ref().map(|restore| VolumeRestoreStatus {
-            taken_at: restore.snapshots.values().map(|snapshot| snapshot.taken_at).min().unwrap_or_default(),
-            total_bytes: restore.snapshots.values().map(|snapshot| snapshot.bytes).fold(0, u64::saturating_add),
+            taken_at: restore
+                .snapshots
+                .values()
+                .map(|snapshot| snapshot.taken_at)
+                .min()
+                .unwrap_or_default(),
+            total_bytes: restore
+                .snapshots
+                .values()
+                .map(|snapshot| snapshot.bytes)
+                .fold(0, u64::saturating_add),
         }),
     }
 }

@@ -1,7 +1,10 @@
 //! Records on which node each slot has its volumes.
 
 use super::{
-    mounts::{accepts_loss, awaits_volumes, is_sticky, lasting_slot, own_data, owner_of, slot_claims, slot_data, written},
+    mounts::{
+        accepts_loss, awaits_volumes, is_sticky, lasting_slot, own_data, owner_of, slot_claims,
+        slot_data, written,
+    },
     users::UserIndex,
 };
 use crate::{
@@ -13,7 +16,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_state::{Change, CopyState, Departure, Node, Object, Service, State, Task, Volume, VolumeCopy, VolumeMove};
+use swarm_state::{
+    Change, CopyState, Departure, Node, Object, Service, State, Task, Volume, VolumeCopy,
+    VolumeMove,
+};
 use swarm_types::{
     NodeId, ServiceSpec, TaskState, Timestamp,
     access::stack_of,
@@ -23,7 +29,8 @@ use swarm_types::{
 
 /// Keeps a record far below the size limit of a batch. A further slot of a sticky service waits.
 pub(crate) const COPIES_MAX: usize = 1000;
-/// The further copies of a volume that binds no service have no record. Each placement would otherwise rewrite a large one.
+/// The further copies of a volume that binds no service have no record. Each placement would
+/// otherwise rewrite a large one.
 const UNBOUND_COPIES_MAX: usize = 32;
 /// Beyond this many services, a copy forgets those that are removed.
 const SERVICES_PER_COPY_MAX: usize = 16;
@@ -54,7 +61,12 @@ pub(crate) struct VolumeRecords<'a> {
 
 impl<'a> VolumeRecords<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
-        Self { state, drafts: BTreeMap::new(), move_drafts: Vec::new(), users: UserIndex::new(state) }
+        Self {
+            state,
+            drafts: BTreeMap::new(),
+            move_drafts: Vec::new(),
+            users: UserIndex::new(state),
+        }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Arc<Volume>> {
@@ -63,7 +75,9 @@ impl<'a> VolumeRecords<'a> {
 
     /// Creates a missing record.
     pub(crate) fn edit(&mut self, name: &str) -> &mut Volume {
-        let stored = || self.state.volumes().named(name).cloned().unwrap_or_else(|| Arc::new(Volume::new(name)));
+        let stored = || {
+            self.state.volumes().named(name).cloned().unwrap_or_else(|| Arc::new(Volume::new(name)))
+        };
         Arc::make_mut(self.drafts.entry(name.to_owned()).or_insert_with(stored))
     }
 
@@ -73,17 +87,25 @@ impl<'a> VolumeRecords<'a> {
         for name in &volume_move.volumes {
             let volume = self.edit(name);
             volume.move_id = move_id;
-            // The final pass leaves its attempt on the source. The agent then starts no task there for an older record.
-            let is_final_pass = volume_move.phase == MovePhase::Finishing && volume_move.restore.is_none();
-            if let Some(source) = volume.copies.get_mut(&volume_move.source).filter(|_| is_final_pass) {
-                source.recorded_at = Timestamp::default().after(Duration::from_millis(volume_move.attempt));
+            // The final pass leaves its attempt on the source. The agent then starts no task there
+            // for an older record.
+            let is_final_pass =
+                volume_move.phase == MovePhase::Finishing && volume_move.restore.is_none();
+            if let Some(source) =
+                volume.copies.get_mut(&volume_move.source).filter(|_| is_final_pass)
+            {
+                source.recorded_at =
+                    Timestamp::default().after(Duration::from_millis(volume_move.attempt));
             }
         }
         self.move_drafts.push(volume_move);
     }
 
     pub(crate) fn changes(&self) -> Vec<Change> {
-        let changed = self.drafts.values().filter(|draft| self.state.volumes().named(&draft.name) != Some(draft));
+        let changed = self
+            .drafts
+            .values()
+            .filter(|draft| self.state.volumes().named(&draft.name) != Some(draft));
         let moves = self.move_drafts.iter().cloned().map(Arc::new).map(Object::VolumeMove);
         changed.cloned().map(Object::Volume).chain(moves).map(Change::update).collect()
     }
@@ -98,35 +120,64 @@ impl<'a> VolumeRecords<'a> {
         record.is_some_and(|volume| volume.is_pinned || volume.move_id.is_some())
             || is_sticky(self.state, owner)
             || !accepts_loss(owner)
-                && (record
-                    .is_some_and(|volume| volume.sticky_service.is_some() && is_of_stack(volume, volume.sticky_service.iter(), owner))
-                    || self.users.beside(name, owner).iter().any(|user| is_sticky(self.state, user.spec)))
+                && (record.is_some_and(|volume| {
+                    volume.sticky_service.is_some()
+                        && is_of_stack(volume, volume.sticky_service.iter(), owner)
+                }) || self
+                    .users
+                    .beside(name, owner)
+                    .iter()
+                    .any(|user| is_sticky(self.state, user.spec)))
     }
 
     pub(crate) fn has_sticky_data(&self, service: &Service) -> bool {
-        slot_data(self.state, service.current.template, 1).iter().any(|name| self.is_sticky_data(name, &service.current.spec))
+        slot_data(self.state, service.current.template, 1)
+            .iter()
+            .any(|name| self.is_sticky_data(name, &service.current.spec))
     }
 
-    /// Returns the copies that may hold the data of a task that is not sticky. A copy with a lower rank is more likely to.
-    pub(super) fn likely_homes(&self, volume: &Volume, owner: &ServiceSpec, task: &Task) -> Vec<(HomeRank, NodeId)> {
+    /// Returns the copies that may hold the data of a task that is not sticky. A copy with a lower
+    /// rank is more likely to.
+    pub(super) fn likely_homes(
+        &self,
+        volume: &Volume,
+        owner: &ServiceSpec,
+        task: &Task,
+    ) -> Vec<(HomeRank, NodeId)> {
         let slot = lasting_slot(task);
-        let is_writer = slot.is_some() && written(slot_claims(self.state, task.spec, task.slot)).contains(&volume.name);
+        let is_writer = slot.is_some()
+            && written(slot_claims(self.state, task.spec, task.slot)).contains(&volume.name);
         let is_removed = |service: &str| self.state.service_named(service).is_none();
         let rank = |copy: &VolumeCopy| {
             let is_listed = copy.slots.contains_key(&owner.name);
             let has_writer = || {
                 let mut others = self.users.of(&volume.name).iter();
-                others.any(|user| user.is_writer && user.is_stored && copy.slots.contains_key(&user.spec.name))
+                others.any(|user| {
+                    user.is_writer && user.is_stored && copy.slots.contains_key(&user.spec.name)
+                })
             };
             match slot {
-                Some(slot) if copy.has_slot(&owner.name, slot) && copy.state == CopyState::InUse => Some(HomeRank::Own),
+                Some(slot)
+                    if copy.has_slot(&owner.name, slot) && copy.state == CopyState::InUse =>
+                {
+                    Some(HomeRank::Own)
+                }
                 Some(_) if copy.is_left_by(&owner.name, slot) => Some(HomeRank::Former),
-                Some(slot) if is_listed => copy.has_slot(&owner.name, slot).then_some(HomeRank::Planned),
+                Some(slot) if is_listed => {
+                    copy.has_slot(&owner.name, slot).then_some(HomeRank::Planned)
+                }
                 _ if !is_of_stack(volume, copy.slots.keys(), owner) => None,
                 Some(slot) if is_inherited(self.state, copy, slot) => Some(HomeRank::Inherited),
-                Some(_) if copy.slots.is_empty() && copy.left_by.as_ref().is_some_and(|left| !is_removed(&left.service)) => None,
+                Some(_)
+                    if copy.slots.is_empty()
+                        && copy.left_by.as_ref().is_some_and(|left| !is_removed(&left.service)) =>
+                {
+                    None
+                }
                 _ if has_writer() => (!is_writer).then_some(HomeRank::OfWriter),
-                _ => Some(if copy.slots.is_empty() { HomeRank::Unused } else { HomeRank::LastUsed }),
+                _ => {
+                    Some(if copy.slots.is_empty() { HomeRank::Unused } else { HomeRank::LastUsed })
+                }
             }
         };
         volume.homes().filter_map(|(node, copy)| Some((rank(copy)?, node))).collect()
@@ -139,19 +190,32 @@ impl<'a> VolumeRecords<'a> {
             self.record_label(&name, task);
             self.drop_removed_slots(&name, task, node);
             // The node may fail before it reports the task's files.
-            if self.get(&name).and_then(|volume| volume.copies.get(&node)).is_some_and(|copy| copy.condition == CopyCondition::Empty) {
-                self.edit(&name).copies.entry(node).and_modify(|copy| copy.condition = CopyCondition::Present);
+            if self
+                .get(&name)
+                .and_then(|volume| volume.copies.get(&node))
+                .is_some_and(|copy| copy.condition == CopyCondition::Empty)
+            {
+                self.edit(&name)
+                    .copies
+                    .entry(node)
+                    .and_modify(|copy| copy.condition = CopyCondition::Present);
             }
         }
     }
 
-    /// Records the data of a slot's assigned tasks, which may be older than the records. Returns whether a record changed.
+    /// Records the data of a slot's assigned tasks, which may be older than the records. Returns
+    /// whether a record changed.
     pub(crate) fn record_slot(&mut self, tasks: &[Arc<Task>], now: Timestamp) -> bool {
         // The sidecars of two tasks in one slot would take the record from each other.
         let follows_slot = |task: &Task| {
-            task.primary().is_none_or(|id| self.state.task(id).is_some_and(|primary| is_desired(primary) && !primary.replaced))
+            task.primary().is_none_or(|id| {
+                self.state.task(id).is_some_and(|primary| is_desired(primary) && !primary.replaced)
+            })
         };
-        let newest = tasks.iter().rfind(|task| is_desired(task) && is_on_node(task) && follows_slot(task)).map(|task| task.id);
+        let newest = tasks
+            .iter()
+            .rfind(|task| is_desired(task) && is_on_node(task) && follows_slot(task))
+            .map(|task| task.id);
         let mut is_changed = false;
         for task in tasks {
             let Some(node) = task.node_id else { continue };
@@ -165,28 +229,60 @@ impl<'a> VolumeRecords<'a> {
         is_changed
     }
 
-    /// A slot that scaling has removed from a copy with another slot would return as a second writer.
+    /// A slot that scaling has removed from a copy with another slot would return as a second
+    /// writer.
     fn drop_removed_slots(&mut self, name: &str, task: &Task, node: NodeId) -> bool {
         let state = self.state;
         let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else { return false };
         let spec = &owner.current.spec;
-        let Some(slots) = self.get(name).and_then(|volume| volume.copies.get(&node)?.slots.get(&spec.name)) else { return false };
-        let has_task = |slot| state.tasks_of_node(node).any(|it| it.service_id == Some(owner.id) && it.slot == slot && is_desired(it));
-        let removed = Vec::from_iter(slots.iter().skip(1).copied().filter(|slot| *slot > replicas(owner) && !has_task(*slot)));
+        let Some(slots) =
+            self.get(name).and_then(|volume| volume.copies.get(&node)?.slots.get(&spec.name))
+        else {
+            return false;
+        };
+        let has_task = |slot| {
+            state
+                .tasks_of_node(node)
+                .any(|it| it.service_id == Some(owner.id) && it.slot == slot && is_desired(it))
+        };
+        let removed = Vec::from_iter(
+            slots
+                .iter()
+                .skip(1)
+                .copied()
+                .filter(|slot| *slot > replicas(owner) && !has_task(*slot)),
+        );
         let is_changed = !removed.is_empty() && self.is_sticky_data(name, spec);
-        removed.into_iter().filter(|_| is_changed).for_each(|slot| release_slot(self.edit(name), &spec.name, slot));
+        removed
+            .into_iter()
+            .filter(|_| is_changed)
+            .for_each(|slot| release_slot(self.edit(name), &spec.name, slot));
         is_changed
     }
 
-    /// A node that has rejected all tasks of a slot has none of its data, so the next task may try another one.
-    fn record_first_start(&mut self, name: &str, task: &Task, node: NodeId, of_slot: &[Arc<Task>]) -> bool {
-        let Some(copy) = self.get(name).and_then(|volume| volume.copies.get(&node)).filter(|copy| copy.state == CopyState::Planned) else {
+    /// A node that has rejected all tasks of a slot has none of its data, so the next task may try
+    /// another one.
+    fn record_first_start(
+        &mut self,
+        name: &str,
+        task: &Task,
+        node: NodeId,
+        of_slot: &[Arc<Task>],
+    ) -> bool {
+        let Some(copy) = self
+            .get(name)
+            .and_then(|volume| volume.copies.get(&node))
+            .filter(|copy| copy.state == CopyState::Planned)
+        else {
             return false;
         };
-        let is_rejected = |task: &Arc<Task>| task.status.state == TaskState::Rejected && !is_end_unconfirmed(task);
+        let is_rejected = |task: &Arc<Task>| {
+            task.status.state == TaskState::Rejected && !is_end_unconfirmed(task)
+        };
         if has_used(task, copy) {
             self.edit(name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
-        } else if let Some(spec) = self.state.spec(task.spec).filter(|spec| copy.has_slot(&spec.service_name, task.slot))
+        } else if let Some(spec) =
+            self.state.spec(task.spec).filter(|spec| copy.has_slot(&spec.service_name, task.slot))
             && of_slot.iter().filter(|task| task.node_id == Some(node)).all(is_rejected)
         {
             release_slot(self.edit(name), &spec.service_name, task.slot);
@@ -199,12 +295,21 @@ impl<'a> VolumeRecords<'a> {
     /// Returns whether the record changed.
     fn record_label(&mut self, name: &str, task: &Task) -> bool {
         let state = self.state;
-        let service = task.service_id.filter(|id| owner_of(state, *id).is_some()).and_then(|id| state.service(id));
+        let service = task
+            .service_id
+            .filter(|id| owner_of(state, *id).is_some())
+            .and_then(|id| state.service(id));
         let Some((service, volume)) = service.zip(self.get(name)) else { return false };
         let spec = &service.current.spec;
-        let Some(declared) = sticky_label(&spec.labels).map(|is_sticky| is_sticky.then(|| spec.name.clone())) else { return false };
+        let Some(declared) =
+            sticky_label(&spec.labels).map(|is_sticky| is_sticky.then(|| spec.name.clone()))
+        else {
+            return false;
+        };
         let is_changed = volume.sticky_service != declared
-            && volume.sticky_service.as_ref().is_none_or(|recorded| *recorded == spec.name || state.service_named(recorded).is_none());
+            && volume.sticky_service.as_ref().is_none_or(|recorded| {
+                *recorded == spec.name || state.service_named(recorded).is_none()
+            });
         if is_changed {
             self.edit(name).sticky_service = declared;
         }
@@ -213,38 +318,60 @@ impl<'a> VolumeRecords<'a> {
 
     fn record(&mut self, name: &str, task: &Task, node: NodeId, now: Timestamp) -> bool {
         let state = self.state;
-        let Some((owner, node)) = task.service_id.and_then(|id| owner_of(state, id)).zip(state.node(node)) else { return false };
+        let Some((owner, node)) =
+            task.service_id.and_then(|id| owner_of(state, id)).zip(state.node(node))
+        else {
+            return false;
+        };
         let spec = &owner.current.spec;
         let slot = lasting_slot(task);
         // A move may fail, and the slot then returns to its binds.
-        if self.get(name).is_some_and(|volume| !self.should_record(volume, owner, slot, node)) || awaits_volumes(state, task) {
+        if self.get(name).is_some_and(|volume| !self.should_record(volume, owner, slot, node))
+            || awaits_volumes(state, task)
+        {
             return false;
         }
         if let Some(unreported) = self.find_unreported_start(name, spec, task) {
-            self.edit(name).copies.entry(unreported).and_modify(|copy| copy.state = CopyState::InUse);
+            self.edit(name)
+                .copies
+                .entry(unreported)
+                .and_modify(|copy| copy.state = CopyState::InUse);
         }
-        let left = self.get(name).and_then(|volume| self.find_left_copy(volume, spec, task, node.id()));
+        let left =
+            self.get(name).and_then(|volume| self.find_left_copy(volume, spec, task, node.id()));
         let volume = self.edit(name);
         if volume.stack.is_empty() && (!is_bind_path(name) || volume.copies.is_empty()) {
             stack_of(&spec.labels).unwrap_or_default().clone_into(&mut volume.stack);
         }
-        let is_new_slot = slot.is_some_and(|slot| !volume.copies.values().any(|copy| copy.has_slot(&spec.name, slot)));
+        let is_new_slot = slot.is_some_and(|slot| {
+            !volume.copies.values().any(|copy| copy.has_slot(&spec.name, slot))
+        });
         if let Some(slot) = slot {
             release_slot(volume, &spec.name, slot);
         }
         if let Some(left) = left.and_then(|node| volume.copies.get_mut(&node)) {
             left.left_by = Some(Departure { service: spec.name.clone(), slot, at: now });
             // A service that returns under an earlier name must find the newer copy.
-            left.slots.retain(|service, slots| state.service_named(service).is_some() && (*service != spec.name || !slots.is_empty()));
+            left.slots.retain(|service, slots| {
+                state.service_named(service).is_some()
+                    && (*service != spec.name || !slots.is_empty())
+            });
         }
-        let copy = volume.copies.entry(node.id()).or_insert_with(|| VolumeCopy::new(node, CopyState::Planned, now));
+        let copy = volume
+            .copies
+            .entry(node.id())
+            .or_insert_with(|| VolumeCopy::new(node, CopyState::Planned, now));
         if copy.is_left_by(&spec.name, slot) {
             copy.left_by = None;
         }
         if is_new_slot && written(slot_claims(state, task.spec, task.slot)).contains(name) {
             // The slot succeeds that of a removed service.
             copy.left_by.take_if(|left| state.service_named(&left.service).is_none());
-            copy.slots.retain(|service, slots| state.service_named(service).is_some() || !slots.remove(&task.slot) || !slots.is_empty());
+            copy.slots.retain(|service, slots| {
+                state.service_named(service).is_some()
+                    || !slots.remove(&task.slot)
+                    || !slots.is_empty()
+            });
         }
         copy.slots.entry(spec.name.clone()).or_default().extend(slot);
         if copy.slots.len() > SERVICES_PER_COPY_MAX {
@@ -253,39 +380,85 @@ impl<'a> VolumeRecords<'a> {
         true
     }
 
-    /// Returns the node of the slot's planned copy if a task may have started there. That node reports a copy that is missing or empty.
-    fn find_unreported_start(&self, name: &str, owner: &ServiceSpec, task: &Task) -> Option<NodeId> {
-        let is_own = |copy: &VolumeCopy| copy.state == CopyState::Planned && copy.has_slot(&owner.name, task.slot);
+    /// Returns the node of the slot's planned copy if a task may have started there. That node
+    /// reports a copy that is missing or empty.
+    fn find_unreported_start(
+        &self,
+        name: &str,
+        owner: &ServiceSpec,
+        task: &Task,
+    ) -> Option<NodeId> {
+        let is_own = |copy: &VolumeCopy| {
+            copy.state == CopyState::Planned && copy.has_slot(&owner.name, task.slot)
+        };
         let (node, _) = self.get(name)?.current_copies().find(|(_, copy)| is_own(copy))?;
-        let mut tasks = self.state.tasks_of_node(node).filter(|it| (it.service_id, it.slot) == (task.service_id, task.slot));
+        let mut tasks = self
+            .state
+            .tasks_of_node(node)
+            .filter(|it| (it.service_id, it.slot) == (task.service_id, task.slot));
         let is_new = task.status.state <= TaskState::Assigned && !self.is_sticky_data(name, owner);
-        (is_new && tasks.any(|it| is_on_node(it) && it.desired_state >= TaskState::Running)).then_some(node)
+        (is_new && tasks.any(|it| is_on_node(it) && it.desired_state >= TaskState::Running))
+            .then_some(node)
     }
 
-    /// Returns the copy that the task leaves behind if it starts on `node`. A task that is older than its record leaves only its own.
-    fn find_left_copy(&self, volume: &Volume, owner: &ServiceSpec, task: &Task, node: NodeId) -> Option<NodeId> {
+    /// Returns the copy that the task leaves behind if it starts on `node`. A task that is older
+    /// than its record leaves only its own.
+    fn find_left_copy(
+        &self,
+        volume: &Volume,
+        owner: &ServiceSpec,
+        task: &Task,
+        node: NodeId,
+    ) -> Option<NodeId> {
         let homes = self.likely_homes(volume, owner, task);
         let has_data = |home: NodeId| volume.copies[&home].state == CopyState::InUse;
-        let (rank, home) = homes.iter().copied().filter(|(_, home)| *home != node && has_data(*home)).min()?;
+        let (rank, home) =
+            homes.iter().copied().filter(|(_, home)| *home != node && has_data(*home)).min()?;
         let is_a_guess = || {
             let copy = &volume.copies[&home];
-            let is_new = task.status.state <= TaskState::Assigned && !self.is_sticky_data(&volume.name, owner);
-            let has_siblings = owner.mode.replicated.as_ref().is_some_and(|mode| mode.replicas > Some(1));
-            let has_better = homes
-                .iter()
-                .any(|(own, home)| *home == node && (*own < rank || *own == rank && (rank != HomeRank::Unused || has_siblings)));
-            is_new && !has_better && copy.left_by.is_none() && copy.condition != CopyCondition::Empty
+            let is_new = task.status.state <= TaskState::Assigned
+                && !self.is_sticky_data(&volume.name, owner);
+            let has_siblings =
+                owner.mode.replicated.as_ref().is_some_and(|mode| mode.replicas > Some(1));
+            let has_better = homes.iter().any(|(own, home)| {
+                *home == node
+                    && (*own < rank || *own == rank && (rank != HomeRank::Unused || has_siblings))
+            });
+            is_new
+                && !has_better
+                && copy.left_by.is_none()
+                && copy.condition != CopyCondition::Empty
         };
-        (!accepts_loss(owner) && !task.canary && (rank == HomeRank::Own || is_a_guess())).then_some(home)
+        (!accepts_loss(owner) && !task.canary && (rank == HomeRank::Own || is_a_guess()))
+            .then_some(home)
     }
 
-    fn should_record(&self, volume: &Volume, owner: &Service, slot: Option<u64>, node: &Node) -> bool {
+    fn should_record(
+        &self,
+        volume: &Volume,
+        owner: &Service,
+        slot: Option<u64>,
+        node: &Node,
+    ) -> bool {
         let is_listed = |slots: &BTreeSet<u64>| slot.is_none_or(|slot| slots.contains(&slot));
         match volume.copies.get(&node.id()) {
-            Some(copy) => copy.state != CopyState::Kept && !copy.slots.get(&owner.current.spec.name).is_some_and(is_listed),
-            None if self.move_of(volume).is_some_and(|volume_move| volume_move.target == node.id()) => false,
+            Some(copy) => {
+                copy.state != CopyState::Kept
+                    && !copy.slots.get(&owner.current.spec.name).is_some_and(is_listed)
+            }
+            None if self
+                .move_of(volume)
+                .is_some_and(|volume_move| volume_move.target == node.id()) =>
+            {
+                false
+            }
             None => {
-                volume.copies.len() < if self.is_sticky_data(&volume.name, &owner.current.spec) { COPIES_MAX } else { UNBOUND_COPIES_MAX }
+                volume.copies.len()
+                    < if self.is_sticky_data(&volume.name, &owner.current.spec) {
+                        COPIES_MAX
+                    } else {
+                        UNBOUND_COPIES_MAX
+                    }
             }
         }
     }
@@ -293,17 +466,27 @@ impl<'a> VolumeRecords<'a> {
 
 /// Whether a removed service had the copy in this slot, as before a rename.
 pub(super) fn is_inherited(state: &State, copy: &VolumeCopy, slot: u64) -> bool {
-    copy.slots.iter().any(|(service, slots)| slots.contains(&slot) && state.service_named(service).is_none())
+    copy.slots
+        .iter()
+        .any(|(service, slots)| slots.contains(&slot) && state.service_named(service).is_none())
 }
 
-/// Whether `owner` may take over the data of these services, which may be removed. Many stacks bind a path such as `/var/log`.
-pub(super) fn is_of_stack<'s>(volume: &Volume, mut services: impl Iterator<Item = &'s String>, owner: &ServiceSpec) -> bool {
+/// Whether `owner` may take over the data of these services, which may be removed. Many stacks bind
+/// a path such as `/var/log`.
+pub(super) fn is_of_stack<'s>(
+    volume: &Volume,
+    mut services: impl Iterator<Item = &'s String>,
+    owner: &ServiceSpec,
+) -> bool {
     let stack = stack_of(&owner.labels).unwrap_or_default();
     // The service `shop_eu_db` is not one of `shop` in a record of the stack `shop_eu`.
-    let prefix_length = |stack: &str, name: &str| name.starts_with(&format!("{stack}_")).then_some(stack.len());
+    let prefix_length =
+        |stack: &str, name: &str| name.starts_with(&format!("{stack}_")).then_some(stack.len());
     !is_bind_path(&volume.name)
         || volume.stack == stack
-        || services.any(|name| *name == owner.name || prefix_length(stack, name) > prefix_length(&volume.stack, name))
+        || services.any(|name| {
+            *name == owner.name || prefix_length(stack, name) > prefix_length(&volume.stack, name)
+        })
 }
 
 /// A task that ended before the record may have used a volume that the operator has deleted since.
@@ -317,7 +500,8 @@ fn has_used(task: &Task, copy: &VolumeCopy) -> bool {
 /// Also drops a copy on which no task has started.
 pub(super) fn release_slot(volume: &mut Volume, service: &str, slot: u64) {
     volume.copies.retain(|_, copy| {
-        if copy.slots.get_mut(service).is_some_and(|slots| slots.remove(&slot) && slots.is_empty()) {
+        if copy.slots.get_mut(service).is_some_and(|slots| slots.remove(&slot) && slots.is_empty())
+        {
             copy.slots.remove(service);
         }
         copy.state != CopyState::Planned || !copy.slots.is_empty()

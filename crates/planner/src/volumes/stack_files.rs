@@ -1,5 +1,6 @@
-//! Keeps a service that `docker stack deploy` has renamed from the sticky data of the old one. Without `--prune` that client leaves the
-//! old service running, and the managers see only single writes.
+//! Keeps a service that `docker stack deploy` has renamed from the sticky data of the old one.
+//! Without `--prune` that client leaves the old service running, and the managers see only single
+//! writes.
 //!
 //! Invariant: a wrong guess lets a new service wait, with a reason. It stops no task.
 
@@ -12,23 +13,34 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Change, Object, Service, State};
 use swarm_types::{STACK_IMAGE_LABEL, ServiceId, access::stack_of, claims::DataClaim};
 
-/// Completes the `changes` that create or update one service. `connection` is that of the client, or zero if it is unknown.
+/// Completes the `changes` that create or update one service. `connection` is that of the client,
+/// or zero if it is unknown.
 pub fn track_writers(state: &State, changes: &mut Vec<Change>, connection: u64) {
-    let mut services =
-        changes.iter_mut().filter_map(|change| if let Change::Put { object: Object::Service(it), .. } = change { Some(it) } else { None });
+    let mut services = changes.iter_mut().filter_map(|change| {
+        if let Change::Put { object: Object::Service(it), .. } = change { Some(it) } else { None }
+    });
     let Some(service) = services.next().filter(|_| connection != 0) else { return };
     let spec = Arc::clone(&service.current.spec);
     let writes_data = DataClaim::of_spec(&spec).any(|claim| claim.has_home() && claim.writes());
-    let Some(stack) = stack_of(&spec.labels).filter(|_| writes_data && spec.labels.contains_key(STACK_IMAGE_LABEL)) else { return };
+    let Some(stack) = stack_of(&spec.labels)
+        .filter(|_| writes_data && spec.labels.contains_key(STACK_IMAGE_LABEL))
+    else {
+        return;
+    };
     let Service { id, writer_origin: origin, .. } = Arc::make_mut(service);
     let id = *id;
     origin.connection = connection;
     let mut released = Vec::new();
-    for other in state.services().filter(|other| other.id != id && stack_of(&other.current.spec.labels) == Some(stack)) {
+    for other in state
+        .services()
+        .filter(|other| other.id != id && stack_of(&other.current.spec.labels) == Some(stack))
+    {
         if other.writer_origin.connection == connection {
             origin.unlisted_writers.remove(&other.id);
             released.extend(accept_writers(other, &BTreeSet::from([id])));
-        } else if state.service(id).is_none() && contested_sticky_data(state, &spec, other).is_some() {
+        } else if state.service(id).is_none()
+            && contested_sticky_data(state, &spec, other).is_some()
+        {
             origin.unlisted_writers.insert(other.id);
         }
     }
@@ -50,7 +62,8 @@ fn accept_writers(service: &Service, listed: &BTreeSet<ServiceId>) -> Option<Cha
     Some(Change::update(Object::Service(Arc::new(service))))
 }
 
-/// Returns why no task of the service may start. `None` once the other service has given the data up.
+/// Returns why no task of the service may start. `None` once the other service has given the data
+/// up.
 #[must_use]
 pub fn explain_unlisted_writer(state: &State, service: &Service) -> Option<String> {
     service.writer_origin.unlisted_writers.iter().filter_map(|id| state.service(*id)).find_map(|other| {

@@ -42,8 +42,14 @@ impl<'a> UserIndex<'a> {
 
     /// Returns the users other than `own`. A path such as `/var/log` relates no two stacks.
     pub(super) fn beside(&self, name: &str, own: &ServiceSpec) -> Vec<DataUser<'a>> {
-        let is_related = |other: &ServiceSpec| !is_bind_path(name) || stack_of(&other.labels) == stack_of(&own.labels);
-        self.of(name).iter().copied().filter(|user| user.spec.name != own.name && is_related(user.spec)).collect()
+        let is_related = |other: &ServiceSpec| {
+            !is_bind_path(name) || stack_of(&other.labels) == stack_of(&own.labels)
+        };
+        self.of(name)
+            .iter()
+            .copied()
+            .filter(|user| user.spec.name != own.name && is_related(user.spec))
+            .collect()
     }
 
     fn build(&self) -> BTreeMap<String, Vec<DataUser<'a>>> {
@@ -51,22 +57,38 @@ impl<'a> UserIndex<'a> {
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
         let mut add = |mounting, id: Option<_>, spec: &'a ServiceSpec| {
             let is_per_slot = |claim: DataClaim<'_>| claim.source().contains(".Task.Slot");
-            let count =
-                spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).filter(|_| DataClaim::of_spec(mounting).any(is_per_slot));
+            let count = spec
+                .mode
+                .replicated
+                .as_ref()
+                .and_then(|mode| mode.replicas)
+                .filter(|_| DataClaim::of_spec(mounting).any(is_per_slot));
             for slot in 1..=count.unwrap_or(1).clamp(1, SLOTS_MAX) {
-                for (name, claim) in spec_claims(mounting, id, slot).filter(|(_, claim)| slot == 1 || is_per_slot(*claim)) {
+                for (name, claim) in spec_claims(mounting, id, slot)
+                    .filter(|(_, claim)| slot == 1 || is_per_slot(*claim))
+                {
                     let is_writer = claim.writes() && !spec.mode.is_job();
-                    by_name.entry(name).or_default().push(DataUser { spec, slot, is_writer, is_stored: id.is_some() });
+                    by_name.entry(name).or_default().push(DataUser {
+                        spec,
+                        slot,
+                        is_writer,
+                        is_stored: id.is_some(),
+                    });
                 }
             }
         };
-        for (service, owner) in state.services().filter_map(|service| Some((service, owner_of(state, service.id)?))) {
+        for (service, owner) in
+            state.services().filter_map(|service| Some((service, owner_of(state, service.id)?)))
+        {
             add(&*service.current.spec, Some(service.id), &owner.current.spec);
         }
         for deployment in state.stacks().iter().map(|stack| &stack.deployment) {
             let steps = deployment.steps.iter().filter(|step| step.phase == ServicePhase::Waiting);
-            let services = steps.filter_map(|step| state.stacks().revision(deployment.target)?.service(&step.name));
-            services.filter(|service| !service.spec.mode.is_global()).for_each(|service| add(&*service.spec, None, &service.spec));
+            let services = steps
+                .filter_map(|step| state.stacks().revision(deployment.target)?.service(&step.name));
+            services
+                .filter(|service| !service.spec.mode.is_global())
+                .for_each(|service| add(&*service.spec, None, &service.spec));
         }
         by_name
     }

@@ -2,7 +2,9 @@
 
 use super::{
     conditions::explain_departure,
-    mounts::{accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, spec_claims},
+    mounts::{
+        accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, spec_claims,
+    },
     records::VolumeRecords,
     writers::contested_data,
 };
@@ -32,12 +34,15 @@ pub fn check_sticky_spec(spec: &ServiceSpec) -> Result<(), UnresolvedVolume> {
 }
 
 fn unresolved_volume(spec: &ServiceSpec) -> Option<UnresolvedVolume> {
-    let mut sources = DataClaim::of_spec(spec).filter(|claim| claim.storage == Storage::Volume).map(DataClaim::source);
+    let mut sources = DataClaim::of_spec(spec)
+        .filter(|claim| claim.storage == Storage::Volume)
+        .map(DataClaim::source);
     let source = sources.find(|source| resolve_name(source, None, &spec.name, 1).is_none())?;
     (!spec.mode.is_global()).then(|| UnresolvedVolume(source.to_owned()))
 }
 
-/// Warns if a task of the service can start without its data. The label `false` accepts that, and a constraint to one node prevents it.
+/// Warns if a task of the service can start without its data. The label `false` accepts that, and a
+/// constraint to one node prevents it.
 #[must_use]
 pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let owner = state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
@@ -48,8 +53,12 @@ pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
         return unresolved_volume(spec).map(|error| error.to_string());
     }
     let records = VolumeRecords::new(state);
-    let (names, sources): (Vec<_>, Vec<_>) = spec_claims(spec, None, 1).map(|(name, claim)| (name, claim.source())).unzip();
-    if names.is_empty() || is_constrained_to_one_node(state, owner) || names.iter().any(|name| records.is_sticky_data(name, owner)) {
+    let (names, sources): (Vec<_>, Vec<_>) =
+        spec_claims(spec, None, 1).map(|(name, claim)| (name, claim.source())).unzip();
+    if names.is_empty()
+        || is_constrained_to_one_node(state, owner)
+        || names.iter().any(|name| records.is_sticky_data(name, owner))
+    {
         return None;
     }
     Some(format!(
@@ -59,52 +68,85 @@ pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
 }
 
 fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
-    let constraints = spec.task_template.placement.as_ref().and_then(|placement| parse_constraints(&placement.constraints).ok());
-    constraints.is_some_and(|all| !all.is_empty() && state.nodes().filter(|node| all.iter().all(|c| c.matches(node))).count() <= 1)
+    let constraints = spec
+        .task_template
+        .placement
+        .as_ref()
+        .and_then(|placement| parse_constraints(&placement.constraints).ok());
+    constraints.is_some_and(|all| {
+        !all.is_empty()
+            && state.nodes().filter(|node| all.iter().all(|c| c.matches(node))).count() <= 1
+    })
 }
 
 /// Returns the sticky data that `spec` begins to write beside `other`.
 #[must_use]
 pub fn contested_sticky_data(state: &State, spec: &ServiceSpec, other: &Service) -> Option<String> {
-    let name = contested_data(state, spec, &other.current.spec).filter(|_| replicas(other) > 0 && other.job.is_none())?;
+    let name = contested_data(state, spec, &other.current.spec)
+        .filter(|_| replicas(other) > 0 && other.job.is_none())?;
     let records = VolumeRecords::new(state);
-    (records.is_sticky_data(&name, spec) || records.is_sticky_data(&name, &other.current.spec)).then_some(name)
+    (records.is_sticky_data(&name, spec) || records.is_sticky_data(&name, &other.current.spec))
+        .then_some(name)
 }
 
 /// Names the copies that the placements in `records` leave behind.
 pub(crate) fn departure_warnings(records: &VolumeRecords<'_>, service: &Service) -> Vec<String> {
-    let copies = records.drafts.values().flat_map(|volume| volume.homes().map(move |(node, copy)| (volume, node, copy)));
+    let copies = records
+        .drafts
+        .values()
+        .flat_map(|volume| volume.homes().map(move |(node, copy)| (volume, node, copy)));
     let warnings = copies.filter_map(|(volume, node, copy)| {
         let stored = records.state.volumes().named(&volume.name)?.copies.get(&node)?;
-        let left = copy.left_by.as_ref().filter(|left| left.service == service.current.spec.name && copy.left_by != stored.left_by)?;
+        let left = copy.left_by.as_ref().filter(|left| {
+            left.service == service.current.spec.name && copy.left_by != stored.left_by
+        })?;
         let (cause, advice) = explain_departure(volume, copy, left);
         Some(format!("{cause}: afterwards {advice}"))
     });
     warnings.collect()
 }
 
-/// Warns of what the replacement of the outdated tasks does to their data. An anonymous volume in the spec is scratch space.
+/// Warns of what the replacement of the outdated tasks does to their data. An anonymous volume in
+/// the spec is scratch space.
 pub(crate) fn replacement_warnings(records: &VolumeRecords<'_>, service: &Service) -> Vec<String> {
     let state = records.state;
     let spec = &service.current.spec;
     if accepts_loss(spec) || service.job.is_some() || owner_of(state, service.id).is_none() {
         return Vec::new();
     }
-    let outdated = || state.tasks_of_service(service.id).filter(|task| is_live(task) && !is_up_to_date(state, task));
-    let dropped = outdated().filter_map(|task| Some((task, task.node_id?))).flat_map(|(task, node)| {
-        let [old, new] = [task.spec, service.current.template].map(|spec| own_data(state, spec, task.slot).collect::<BTreeSet<_>>());
-        (&old - &new).into_iter().filter(|name| records.users.of(name).is_empty()).map(move |name| (name, state.hostname(node)))
-    });
-    let describe = |(name, host)| format!("the new tasks no longer mount {name}, whose data stays on node {host}");
-    let mut warnings = Vec::from_iter(BTreeMap::from_iter(BTreeSet::from_iter(dropped)).into_iter().map(describe));
-    if DataClaim::of_spec(spec).all(|claim| claim.storage != Storage::Anonymous) && outdated().any(|task| has_anonymous_data(state, task)) {
+    let outdated = || {
+        state
+            .tasks_of_service(service.id)
+            .filter(|task| is_live(task) && !is_up_to_date(state, task))
+    };
+    let dropped =
+        outdated().filter_map(|task| Some((task, task.node_id?))).flat_map(|(task, node)| {
+            let [old, new] = [task.spec, service.current.template]
+                .map(|spec| own_data(state, spec, task.slot).collect::<BTreeSet<_>>());
+            (&old - &new)
+                .into_iter()
+                .filter(|name| records.users.of(name).is_empty())
+                .map(move |name| (name, state.hostname(node)))
+        });
+    let describe = |(name, host)| {
+        format!("the new tasks no longer mount {name}, whose data stays on node {host}")
+    };
+    let mut warnings =
+        Vec::from_iter(BTreeMap::from_iter(BTreeSet::from_iter(dropped)).into_iter().map(describe));
+    if DataClaim::of_spec(spec).all(|claim| claim.storage != Storage::Anonymous)
+        && outdated().any(|task| has_anonymous_data(state, task))
+    {
         warnings.push(format!(
             "the new tasks start without the data in an anonymous volume: \
              mount a named volume there, or list the path in the label {DISPOSABLE_LABEL}"
         ));
     }
-    if spec.update_config.as_ref().is_some_and(|config| config.order == Some(UpdateOrder::StartFirst))
-        && let Some(claim) = group_claims(state, service).find(|claim| claim.has_home() && claim.writes())
+    if spec
+        .update_config
+        .as_ref()
+        .is_some_and(|config| config.order == Some(UpdateOrder::StartFirst))
+        && let Some(claim) =
+            group_claims(state, service).find(|claim| claim.has_home() && claim.writes())
         && (claim.has_single_writer(replicas(service)) || records.has_sticky_data(service))
     {
         warnings

@@ -4,13 +4,20 @@ use super::mounts::{own_claims, owner_of, slot_claims, spec_claims, written};
 use crate::{predicates::is_on_node, service_status::replicas};
 use std::collections::BTreeSet;
 use swarm_state::{Service, StackDeployment, State, Task};
-use swarm_types::{NodeId, ServiceSpec, TaskState, access::stack_of, claims::is_bind_path, deploy::ServicePhase, sidecar::is_sidecar};
+use swarm_types::{
+    NodeId, ServiceSpec, TaskState, access::stack_of, claims::is_bind_path, deploy::ServicePhase,
+    sidecar::is_sidecar,
+};
 
 /// Returns the data of `holder` that `spec` begins to write. A job takes no data over.
 #[must_use]
 pub fn contested_data(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> Option<String> {
     let of = |spec: &ServiceSpec| written(spec_claims(spec, None, 1));
-    let waits = |old: &Service| state.service_named(&holder.name).is_some_and(|it| old.writer_origin.unlisted_writers.contains(&it.id));
+    let waits = |old: &Service| {
+        state
+            .service_named(&holder.name)
+            .is_some_and(|it| old.writer_origin.unlisted_writers.contains(&it.id))
+    };
     let gained = &of(spec)
         - &state
             .service_named(&spec.name)
@@ -20,8 +27,9 @@ pub fn contested_data(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -
     (&gained & &of(holder)).pop_first().filter(|_| !spec.mode.is_job() && spec.name != holder.name)
 }
 
-/// Returns why the task must not start on the node yet: another task still writes its data, and no spec asks for both. `drafts` are the
-/// tasks of this pass, which may also have rolled the `service` back.
+/// Returns why the task must not start on the node yet: another task still writes its data, and no
+/// spec asks for both. `drafts` are the tasks of this pass, which may also have rolled the
+/// `service` back.
 pub(crate) fn explain_former_writer<'a>(
     state: &'a State,
     drafts: impl Iterator<Item = &'a Task>,
@@ -29,25 +37,38 @@ pub(crate) fn explain_former_writer<'a>(
     task: &Task,
     node: NodeId,
 ) -> Option<String> {
-    let own = Some(written(slot_claims(state, task.spec, task.slot))).filter(|own| !own.is_empty())?;
+    let own =
+        Some(written(slot_claims(state, task.spec, task.slot))).filter(|own| !own.is_empty())?;
     let spec = &service.current.spec;
-    let is_pruned = deployment_of(state, spec).is_some_and(|it| !it.outcome.is_final() && it.prune.contains_key(&spec.name));
+    let is_pruned = deployment_of(state, spec)
+        .is_some_and(|it| !it.outcome.is_final() && it.prune.contains_key(&spec.name));
     let yielded = if is_pruned { own.clone() } else { dropped_data(state, service) };
     let owner = |task: &Task| owner_of(state, task.service_id?).map(|owner| owner.id);
     let describe = |other: &Task| {
         let mut contested = &own & &released_data(state, other);
         // A task that is only ready waits for this one.
         if other.desired_state > TaskState::Ready && owner(other) != owner(task) {
-            contested.extend(&(&own & &yielded) & &written(own_claims(state, other.spec, other.slot)));
+            contested
+                .extend(&(&own & &yielded) & &written(own_claims(state, other.spec, other.slot)));
         }
-        let is_related = |name: &str| !is_bind_path(name) || state.task_owner_labels(other).and_then(stack_of) == stack_of(&spec.labels);
-        let name = contested.into_iter().find(|name| is_related(name) && !has_run_beside(state, task, other, name))?;
+        let is_related = |name: &str| {
+            !is_bind_path(name)
+                || state.task_owner_labels(other).and_then(stack_of) == stack_of(&spec.labels)
+        };
+        let name = contested
+            .into_iter()
+            .find(|name| is_related(name) && !has_run_beside(state, task, other, name))?;
         // The other service may be in another stack.
-        Some(format!("volume {name} is on node {}, where its former writer has yet to stop", state.hostname(node)))
+        Some(format!(
+            "volume {name} is on node {}, where its former writer has yet to stop",
+            state.hostname(node)
+        ))
     };
     let others = state.tasks_of_node(node).map(|other| &**other).chain(drafts);
     others
-        .filter(|other| other.node_id == Some(node) && is_on_node(other) && other.service_id != task.service_id)
+        .filter(|other| {
+            other.node_id == Some(node) && is_on_node(other) && other.service_id != task.service_id
+        })
         .filter_map(describe)
         .min()
 }
@@ -56,22 +77,31 @@ pub(crate) fn explain_former_writer<'a>(
 fn released_data(state: &State, task: &Task) -> BTreeSet<String> {
     let held = written(own_claims(state, task.spec, task.slot));
     let service = task.service_id.filter(|_| !held.is_empty()).and_then(|id| state.service(id));
-    let Some(service) = service.filter(|it| !is_sidecar(&it.current.spec.labels) || state.primary_of(&it.current.spec).is_some()) else {
+    let Some(service) = service.filter(|it| {
+        !is_sidecar(&it.current.spec.labels) || state.primary_of(&it.current.spec).is_some()
+    }) else {
         return held;
     };
-    let kept = written(service.active_specs().flat_map(|stored| own_claims(state, stored.template, task.slot)));
+    let kept = written(
+        service.active_specs().flat_map(|stored| own_claims(state, stored.template, task.slot)),
+    );
     &held - &(&kept - &dropped_data(state, service))
 }
 
-/// Returns the data that the last file takes from a service whose step has not begun or was rolled back.
+/// Returns the data that the last file takes from a service whose step has not begun or was rolled
+/// back.
 fn dropped_data(state: &State, service: &Service) -> BTreeSet<String> {
     let spec = &service.current.spec;
     let next = deployment_of(state, spec).and_then(|deployment| {
         let step = deployment.steps.iter().find(|step| step.name == spec.name)?;
-        let is_unwritten = matches!(step.phase, ServicePhase::Waiting | ServicePhase::Skipped) || service.is_rolled_back();
+        let is_unwritten = matches!(step.phase, ServicePhase::Waiting | ServicePhase::Skipped)
+            || service.is_rolled_back();
         state.stacks().revision(deployment.target).filter(|_| is_unwritten)?.service(&spec.name)
     });
-    next.map(|next| &written(spec_claims(spec, None, 1)) - &written(spec_claims(&next.spec, None, 1))).unwrap_or_default()
+    next.map(|next| {
+        &written(spec_claims(spec, None, 1)) - &written(spec_claims(&next.spec, None, 1))
+    })
+    .unwrap_or_default()
 }
 
 fn deployment_of<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a StackDeployment> {
@@ -81,24 +111,36 @@ fn deployment_of<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a StackDe
 /// Two services whose tasks have written the data at the same time need not wait for each other.
 fn has_run_beside(state: &State, task: &Task, other: &Task, name: &str) -> bool {
     let writers = |service| {
-        let tasks = other.node_id.into_iter().flat_map(|node| state.tasks_of_node(node)).filter(move |it| it.service_id == service);
+        let tasks = other
+            .node_id
+            .into_iter()
+            .flat_map(|node| state.tasks_of_node(node))
+            .filter(move |it| it.service_id == service);
         tasks.filter(|it| written(slot_claims(state, it.spec, it.slot)).contains(name))
     };
     let starts_before_end = |first: &Task, second: &Task| {
-        first.running_since.is_some_and(|since| second.status.state == TaskState::Running || since < second.updated_at)
+        first.running_since.is_some_and(|since| {
+            second.status.state == TaskState::Running || since < second.updated_at
+        })
     };
-    writers(task.service_id)
-        .any(|own| writers(other.service_id).any(|theirs| starts_before_end(own, theirs) && starts_before_end(theirs, own)))
+    writers(task.service_id).any(|own| {
+        writers(other.service_id)
+            .any(|theirs| starts_before_end(own, theirs) && starts_before_end(theirs, own))
+    })
 }
 
-/// Returns the data of a starting task that no other slot writes. Its agent waits for every stopping task that writes it, because the
-/// managers do not know those that a partition or a restore has left.
+/// Returns the data of a starting task that no other slot writes. Its agent waits for every
+/// stopping task that writes it, because the managers do not know those that a partition or a
+/// restore has left.
 #[must_use]
 pub fn exclusive_data(state: &State, task: &Task) -> BTreeSet<String> {
     if task.status.state >= TaskState::Running || state.volumes().iter().len() == 0 {
         return BTreeSet::new();
     }
-    let Some((owner, node)) = task.service_id.and_then(|id| owner_of(state, id)).zip(task.node_id) else { return BTreeSet::new() };
+    let Some((owner, node)) = task.service_id.and_then(|id| owner_of(state, id)).zip(task.node_id)
+    else {
+        return BTreeSet::new();
+    };
     let mut names = written(own_claims(state, task.spec, task.slot));
     names.retain(|name| {
         let is_other_writer = |service: &String, slot: u64| {
@@ -109,7 +151,12 @@ pub fn exclusive_data(state: &State, task: &Task) -> BTreeSet<String> {
             })
         };
         let copy = state.volumes().named(name).and_then(|volume| volume.copies.get(&node));
-        copy.is_some_and(|copy| !copy.slots.iter().any(|(service, slots)| slots.iter().any(|slot| is_other_writer(service, *slot))))
+        copy.is_some_and(|copy| {
+            !copy
+                .slots
+                .iter()
+                .any(|(service, slots)| slots.iter().any(|slot| is_other_writer(service, *slot)))
+        })
     });
     names
 }

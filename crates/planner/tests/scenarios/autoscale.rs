@@ -1,4 +1,5 @@
-//! Runs the autoscaler and the planner in a closed loop: the running tasks share the load, and each second has one sample.
+//! Runs the autoscaler and the planner in a closed loop: the running tasks share the load, and each
+//! second has one sample.
 
 use crate::world::{World, label};
 use proptest::{prelude::*, test_runner::RngSeed};
@@ -25,7 +26,12 @@ impl ClosedLoop {
         });
         world.settle();
         world.advance(100);
-        Self { world, autoscaler: Autoscaler::default(), elapsed: Duration::ZERO, status: AutoscaleStatus::default() }
+        Self {
+            world,
+            autoscaler: Autoscaler::default(),
+            elapsed: Duration::ZERO,
+            status: AutoscaleStatus::default(),
+        }
     }
 
     /// Returns the decided counts. The load is in cores and in requests per second.
@@ -42,9 +48,20 @@ impl ClosedLoop {
             let mut sample = self.sample(load);
             edit(&mut sample);
             let service = Arc::clone(self.world.get("web"));
-            let (status, decision) = self.autoscaler.observe(&self.world.state, &service, &sample, self.world.now, self.elapsed)?;
+            let (status, decision) = self.autoscaler.observe(
+                &self.world.state,
+                &service,
+                &sample,
+                self.world.now,
+                self.elapsed,
+            )?;
             self.status = status;
-            self.world.commit(Actor::Planner, vec![Change::update(Object::Service(Arc::new(scaled_service(&service, decision?))))]);
+            self.world.commit(
+                Actor::Planner,
+                vec![Change::update(Object::Service(Arc::new(scaled_service(
+                    &service, decision?,
+                ))))],
+            );
             Some(self.count())
         };
         (0..seconds).filter_map(run_second).collect()
@@ -52,14 +69,25 @@ impl ClosedLoop {
 
     /// Each task has 1 GiB, and takes four more cores while it starts.
     fn sample(&self, load: f64) -> UsageSample {
-        let running = Vec::from_iter(self.world.state.tasks().filter(|task| task.status.state == TaskState::Running));
+        let running = Vec::from_iter(
+            self.world.state.tasks().filter(|task| task.status.state == TaskState::Running),
+        );
         let tasks = running.iter().filter_map(|task| {
-            let start_cores = if self.world.now.since(task.running_since?).as_secs() <= 5 { 4.0 } else { 0.0 };
+            let start_cores =
+                if self.world.now.since(task.running_since?).as_secs() <= 5 { 4.0 } else { 0.0 };
             let cores = load / running.len() as f64 + start_cores;
-            Some(((task.id, task.node_id?), TaskSample { age: Duration::ZERO, cores, memory_bytes: f64::from(1 << 30) }))
+            Some((
+                (task.id, task.node_id?),
+                TaskSample { age: Duration::ZERO, cores, memory_bytes: f64::from(1 << 30) },
+            ))
         });
         let requests = Some([(self.world.get("web").id, load)].into());
-        UsageSample { interval: Duration::from_secs(1), tasks: tasks.collect(), requests, silent_proxies: 0 }
+        UsageSample {
+            interval: Duration::from_secs(1),
+            tasks: tasks.collect(),
+            requests,
+            silent_proxies: 0,
+        }
     }
 
     fn count(&self) -> u64 {
@@ -70,7 +98,9 @@ impl ClosedLoop {
 const NONE: [u64; 0] = [];
 
 fn limit_cpu(spec: &mut ServiceSpec) {
-    spec.task_template.resources = serde_json::from_value(json!({"Limits": {"NanoCPUs": 1_250_000_000}})).expect("valid resources");
+    spec.task_template.resources =
+        serde_json::from_value(json!({"Limits": {"NanoCPUs": 1_250_000_000}}))
+            .expect("valid resources");
 }
 
 #[test]
@@ -83,24 +113,40 @@ fn a_fourfold_load_takes_one_step_up_and_one_down_after_the_window() {
     assert_eq!(web.run(100, 2.5), [3]);
     let after = web.world.get("web");
     assert_eq!(after.scaling_decisions[0].reason, "cpu 4 cores per replica, target 1 cores");
-    assert_eq!((after.spec_version, &after.previous, &after.revision), (before.spec_version, &None, &before.revision));
+    assert_eq!(
+        (after.spec_version, &after.previous, &after.revision),
+        (before.spec_version, &None, &before.revision)
+    );
 }
 
 #[test]
 fn a_peak_and_a_load_within_the_tolerance_change_nothing() {
     let mut web = ClosedLoop::new(POLICY, 12, |_| {});
-    assert_eq!([web.run(70, 13.1), web.run(70, 10.9), web.run(2, 100.0), web.run(20, 12.0)].concat(), NONE);
+    assert_eq!(
+        [web.run(70, 13.1), web.run(70, 10.9), web.run(2, 100.0), web.run(20, 12.0)].concat(),
+        NONE
+    );
     assert_eq!(web.run(15, 13.5), [14]);
     assert_eq!(web.run(30, 100.0), [30]);
-    assert_eq!((web.status.obstacle, &*web.status.message), (Some(Obstacle::Max), "the load needs 100 replicas, and max is 30"));
+    assert_eq!(
+        (web.status.obstacle, &*web.status.message),
+        (Some(Obstacle::Max), "the load needs 100 replicas, and max is 30")
+    );
 }
 
 #[test]
 fn an_update_or_a_canary_adds_no_replica() {
-    for (order, parallelism, canary) in [("start-first", 0, "0"), ("start-first", 1, "0"), ("stop-first", 1, "0"), ("stop-first", 1, "2")] {
+    for (order, parallelism, canary) in [
+        ("start-first", 0, "0"),
+        ("start-first", 1, "0"),
+        ("stop-first", 1, "0"),
+        ("stop-first", 1, "2"),
+    ] {
         let mut web = ClosedLoop::new(&format!("{POLICY},memory=1G"), 5, limit_cpu);
         web.world.update("web", |spec| {
-            spec.update_config = serde_json::from_value(json!({"Order": order, "Parallelism": parallelism})).unwrap();
+            spec.update_config =
+                serde_json::from_value(json!({"Order": order, "Parallelism": parallelism}))
+                    .unwrap();
             label("swarm.canary", canary)(spec);
         });
         web.world.image("web", "image:2");
@@ -118,14 +164,20 @@ fn a_canary_only_grows_and_each_rollback_keeps_the_count() {
     assert_eq!(web.world.get("web").canary, canary);
     web.world.rollback("web");
     web.world.update("web", |spec| {
-        spec.update_config = serde_json::from_value(json!({"FailureAction": "rollback", "Monitor": 100_000_000_000_u64})).unwrap();
+        spec.update_config = serde_json::from_value(
+            json!({"FailureAction": "rollback", "Monitor": 100_000_000_000_u64}),
+        )
+        .unwrap();
         spec.labels.remove("swarm.canary");
     });
     web.world.image("web", "image:3");
     assert_eq!((web.count(), web.run(30, 7.0)), (4, vec![7]));
     web.world.report("web.1", TaskState::Failed);
     web.world.settle_for(30);
-    assert_eq!((web.count(), &*web.world.update_status("web")), (7, "rollback_completed: rollback completed"));
+    assert_eq!(
+        (web.count(), &*web.world.update_status("web")),
+        (7, "rollback_completed: rollback completed")
+    );
 }
 
 #[test]
@@ -140,7 +192,10 @@ fn throttled_tasks_double_and_pending_ones_add_nothing() {
 #[test]
 fn short_bursts_at_the_limit_add_no_replica() {
     let mut web = ClosedLoop::new(POLICY, 4, limit_cpu);
-    assert_eq!(Vec::from_iter((0..20).flat_map(|_| [web.run(1, 5.0), web.run(2, 3.2)].concat())), NONE);
+    assert_eq!(
+        Vec::from_iter((0..20).flat_map(|_| [web.run(1, 5.0), web.run(2, 3.2)].concat())),
+        NONE
+    );
 }
 
 #[test]
@@ -149,7 +204,11 @@ fn a_node_speaks_only_for_its_own_tasks_and_silence_removes_no_replica() {
     let liar = web.world.node_id("n1");
     let lie = |cores| {
         move |sample: &mut UsageSample| {
-            sample.tasks = sample.tasks.iter().map(|((task, _), usage)| ((*task, liar), TaskSample { cores, ..*usage })).collect();
+            sample.tasks = sample
+                .tasks
+                .iter()
+                .map(|((task, _), usage)| ((*task, liar), TaskSample { cores, ..*usage }))
+                .collect();
         }
     };
     assert_eq!(web.run_with(70, 0.0, |sample| sample.tasks.clear()), NONE);

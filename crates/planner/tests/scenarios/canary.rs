@@ -10,7 +10,8 @@ use swarm_types::{
 
 /// Returns three replicas of version 1, and an update to version 2 that is not planned yet.
 fn start_canary(auto: &str) -> World {
-    let mut world = World::with_nodes(3).service_with("web", 3, label("swarm.canary", "1")).settled();
+    let mut world =
+        World::with_nodes(3).service_with("web", 3, label("swarm.canary", "1")).settled();
     world.update("web", label("swarm.canary.auto", auto));
     world.image("web", "image:2");
     world
@@ -23,14 +24,23 @@ fn versions(world: &mut World) -> String {
     assert_eq!(world.running("web"), tasks.len(), "{}", world.tasks("web"));
     tasks.sort_by_key(|task| task.slot);
     let versions = tasks.iter().map(|task| {
-        let container = world.state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref()).expect("a container");
+        let container = world
+            .state
+            .spec(task.spec)
+            .and_then(|spec| spec.template.container_spec.as_ref())
+            .expect("a container");
         container.image.replace("image:", if task.canary { "*" } else { "" })
     });
     Vec::from_iter(versions).join(" ")
 }
 
 fn replica_ids(world: &World) -> BTreeSet<TaskId> {
-    world.state.tasks().filter(|task| !task.canary && is_desired(task)).map(|task| task.id).collect()
+    world
+        .state
+        .tasks()
+        .filter(|task| !task.canary && is_desired(task))
+        .map(|task| task.id)
+        .collect()
 }
 
 #[test]
@@ -58,7 +68,11 @@ fn each_task_keeps_its_version_over_failures_and_drains() {
     world.report("web.2", TaskState::Failed);
     world.report("web.4", TaskState::Failed);
     assert_eq!(versions(&mut world), "1 1 1 *2");
-    assert_eq!(world.promote("web"), Err(CanaryError::NotRunning { running: 0, desired: 1 }), "it has just restarted");
+    assert_eq!(
+        world.promote("web"),
+        Err(CanaryError::NotRunning { running: 0, desired: 1 }),
+        "it has just restarted"
+    );
     world.drain("n1");
     assert_eq!(versions(&mut world), "1 1 1 *2");
     world.down("n2");
@@ -83,7 +97,10 @@ fn a_rollback_after_scaling_and_a_second_update_keeps_the_count_and_the_replicas
     world.rollback("web");
     assert_eq!(versions(&mut world), "1 1 1 1");
     assert_eq!(replica_ids(&world), replicas);
-    assert!(swarm_planner::rollback_service(world.get("web"), world.now).is_err(), "a second rollback would spread the rejected spec");
+    assert!(
+        swarm_planner::rollback_service(world.get("web"), world.now).is_err(),
+        "a second rollback would spread the rejected spec"
+    );
 }
 
 #[test]
@@ -108,7 +125,11 @@ fn an_automatic_canary_that_fails_or_never_starts_is_rolled_back() {
     let replicas = replica_ids(&world);
     world.report("web.4", TaskState::Failed);
     assert_eq!(versions(&mut world), "1 1 1");
-    assert!(world.update_status("web").starts_with("rollback_completed: canary rolled back due to failure"));
+    assert!(
+        world
+            .update_status("web")
+            .starts_with("rollback_completed: canary rolled back due to failure")
+    );
     assert!(world.tasks("web").contains("web.4 on n1 failed"));
     world.image("web", "image:3");
     world.update("web", constrain(&["node.hostname==none"]));
@@ -120,8 +141,15 @@ fn an_automatic_canary_that_fails_or_never_starts_is_rolled_back() {
 }
 
 /// Returns whether the judge has decided.
-fn run_judge(world: &mut World, judge: &mut CanaryJudge, second: u64, traffic: Option<&[ProxyReport]>) -> bool {
-    let batch = judge.plan(&world.state, world.now, Duration::from_secs(second), |_| traffic.map(<[_]>::to_vec)).pop();
+fn run_judge(
+    world: &mut World,
+    judge: &mut CanaryJudge,
+    second: u64,
+    traffic: Option<&[ProxyReport]>,
+) -> bool {
+    let batch = judge
+        .plan(&world.state, world.now, Duration::from_secs(second), |_| traffic.map(<[_]>::to_vec))
+        .pop();
     batch.map(|batch| world.commit(batch.by, batch.changes)).is_some()
 }
 
@@ -131,22 +159,34 @@ fn the_period_starts_again_with_a_new_leader_or_a_new_task() {
     let mut judge = CanaryJudge::default();
     assert_eq!([0, 100].map(|second| run_judge(&mut world, &mut judge, second, None)), [false; 2]);
     world.settle();
-    assert_eq!([100, 159].map(|second| run_judge(&mut world, &mut judge, second, None)), [false; 2]);
+    assert_eq!(
+        [100, 159].map(|second| run_judge(&mut world, &mut judge, second, None)),
+        [false; 2]
+    );
     judge = CanaryJudge::default();
     assert!(!run_judge(&mut world, &mut judge, 200, None));
     world.drain("n1");
     world.settle();
-    assert_eq!([300, 359, 360].map(|second| run_judge(&mut world, &mut judge, second, None)), [false, false, true]);
+    assert_eq!(
+        [300, 359, 360].map(|second| run_judge(&mut world, &mut judge, second, None)),
+        [false, false, true]
+    );
     assert_eq!(versions(&mut world), "2 2 2");
 }
 
 /// Each group has its requests, its failures, and its latency in milliseconds.
 fn report(canary: [u32; 3], stable: [u32; 3]) -> ProxyReport {
     let [canary, stable] = [canary, stable].map(|[requests, failed, latency]| {
-        let answered_within = ResponseCounts::LATENCY_BOUNDS_MS.map(|bound| if latency <= bound { requests } else { 0 });
+        let answered_within = ResponseCounts::LATENCY_BOUNDS_MS
+            .map(|bound| if latency <= bound { requests } else { 0 });
         ResponseCounts { requests, failed, answered_within }
     });
-    let counts = CanaryCounts { canary, stable, counted_for: Duration::from_secs(60), ..CanaryCounts::default() };
+    let counts = CanaryCounts {
+        canary,
+        stable,
+        counted_for: Duration::from_secs(60),
+        ..CanaryCounts::default()
+    };
     ProxyReport { hostname: "n1".into(), age: Duration::from_secs(5), counts: Some(counts) }
 }
 
@@ -162,7 +202,11 @@ fn the_counts_of_the_proxies_decide_the_verdict_and_its_time() {
         (vec![report([100, 7, 90], [900, 45, 9])], 65, "promoted"),
         (vec![report([100, 0, 700], [900, 0, 500])], 65, "promoted"),
         (vec![report([1_000_000, 500, 9], [9_000_000, 0, 9])], 65, "promoted"),
-        (vec![report([100, 10, 9], [900, 1, 9])], 0, "10 of its 100 requests failed, against 1 of 900"),
+        (
+            vec![report([100, 10, 9], [900, 1, 9])],
+            0,
+            "10 of its 100 requests failed, against 1 of 900",
+        ),
         (vec![report([20, 0, 500], [180, 0, 9])], 0, "20 of its 20 requests took over 100 ms"),
         (vec![liar(), few_failures(), few_failures()], 0, "4 of its 8 requests failed"),
         (vec![liar(), liar(), report([9, 9, 9], [81, 0, 9])], 0, "9 of its 9 requests failed"),
@@ -175,7 +219,11 @@ fn the_counts_of_the_proxies_decide_the_verdict_and_its_time() {
     ] {
         let mut world = start_canary("1m").settled();
         let mut judge = CanaryJudge::default();
-        assert_eq!((0..500).find(|second| run_judge(&mut world, &mut judge, *second, Some(&traffic))), Some(second), "{traffic:?}");
+        assert_eq!(
+            (0..500).find(|second| run_judge(&mut world, &mut judge, *second, Some(&traffic))),
+            Some(second),
+            "{traffic:?}"
+        );
         assert!(world.update_status("web").contains(message), "{}", world.update_status("web"));
         assert_eq!(versions(&mut world), if message == "promoted" { "2 2 2" } else { "1 1 1" });
     }

@@ -18,13 +18,18 @@ fn clock_skew_does_not_extend_a_restart_delay() {
     assert_eq!(world.running("web"), 2, "{}", world.tasks("web"));
     let newest = world.state.tasks().map(|t| t.created_at.max(t.updated_at)).max();
     assert!(newest <= Some(world.now));
-    assert_eq!(world.tasks("web").lines().next(), Some("web.1 on n1 failed, desired shutdown"), "tasks keep their order");
+    assert_eq!(
+        world.tasks("web").lines().next(),
+        Some("web.1 on n1 failed, desired shutdown"),
+        "tasks keep their order"
+    );
 }
 
 #[test]
 fn an_update_keeps_its_delay_when_the_clock_is_set_back() {
     let delay = |spec: &mut ServiceSpec| {
-        spec.update_config = Some(UpdateConfig { parallelism: 1, delay: 3_000_000_000, ..UpdateConfig::default() });
+        spec.update_config =
+            Some(UpdateConfig { parallelism: 1, delay: 3_000_000_000, ..UpdateConfig::default() });
     };
     // The clock goes back while slots remain, or while the last slot is monitored.
     for seconds_before in [4, 10] {
@@ -56,7 +61,8 @@ fn tasks_stay_with_their_update_when_the_clock_is_set_back_by_a_minute_or_two() 
     let slowly = |spec: &mut ServiceSpec| {
         let delay = 30_000_000_000;
         let monitor = Some(100_000_000_000);
-        spec.update_config = Some(UpdateConfig { parallelism: 1, delay, monitor, ..UpdateConfig::default() });
+        spec.update_config =
+            Some(UpdateConfig { parallelism: 1, delay, monitor, ..UpdateConfig::default() });
     };
     // The update's start is either within the tolerated skew or already in the past.
     for (seconds_since, seconds_ahead, task) in [(65, 120, "web.3"), (95, 90, "web.2")] {
@@ -69,7 +75,11 @@ fn tasks_stay_with_their_update_when_the_clock_is_set_back_by_a_minute_or_two() 
         assert!(world.newest(task).created_at >= started);
         world.report(task, TaskState::Failed);
         world.settle();
-        assert!(world.update_status("web").starts_with("paused"), "{task}: {}", world.update_status("web"));
+        assert!(
+            world.update_status("web").starts_with("paused"),
+            "{task}: {}",
+            world.update_status("web")
+        );
     }
 }
 
@@ -89,7 +99,8 @@ fn a_leader_with_a_slightly_slow_clock_still_monitors_the_update() {
 #[test]
 fn timers_are_set_again_when_the_clock_goes_back_by_a_second() {
     let delay = |spec: &mut ServiceSpec| {
-        spec.update_config = Some(UpdateConfig { parallelism: 1, delay: 3_000_000_000, ..UpdateConfig::default() });
+        spec.update_config =
+            Some(UpdateConfig { parallelism: 1, delay: 3_000_000_000, ..UpdateConfig::default() });
     };
     let mut world = World::with_nodes(2).service_with("web", 3, delay).settled();
     world.image("web", "image:2");
@@ -107,7 +118,10 @@ fn many_timestamps_are_corrected_in_several_passes() {
     let mut world = World::with_nodes(3).service("web", 1500).settled();
     world.set_clock_back(TWO_HOURS);
     let plan = world.plan().plan;
-    assert_eq!((plan.changes.len(), plan.next_pass_in), (CHANGES_PER_PASS_MAX, Some(std::time::Duration::ZERO)));
+    assert_eq!(
+        (plan.changes.len(), plan.next_pass_in),
+        (CHANGES_PER_PASS_MAX, Some(std::time::Duration::ZERO))
+    );
     world.step();
     assert_eq!(world.plan().plan.changes.len(), 1500 - CHANGES_PER_PASS_MAX);
     world.step();
@@ -144,7 +158,10 @@ fn time_without_a_leader_does_not_count_against_a_drain() {
 #[test]
 fn time_without_a_leader_does_not_count_against_the_progress_deadline() {
     let roll_back = |spec: &mut ServiceSpec| {
-        spec.update_config = Some(UpdateConfig { failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() });
+        spec.update_config = Some(UpdateConfig {
+            failure_action: Some(FailureAction::Rollback),
+            ..UpdateConfig::default()
+        });
     };
     let mut world = World::with_nodes(1).service_with("web", 1, roll_back).settled();
     world.image("web", "image:2");

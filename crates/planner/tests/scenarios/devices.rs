@@ -7,7 +7,10 @@ use swarm_state::{Change, Cluster, Object};
 use swarm_types::{host_access::held_devices, *};
 
 fn gpu(index: usize, uuid: &str) -> NodeDevice {
-    NodeDevice { name: format!("nvidia.com/gpu={uuid}"), aliases: vec![format!("nvidia.com/gpu={index}")] }
+    NodeDevice {
+        name: format!("nvidia.com/gpu={uuid}"),
+        aliases: vec![format!("nvidia.com/gpu={index}")],
+    }
 }
 
 /// Returns one node with an integrated GPU, two others and a serial adapter.
@@ -18,16 +21,22 @@ fn world() -> World {
     cluster.api.spec.host_access = Some(true);
     world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
     let integrated = NodeDevice { name: "intel.com/gpu=card0".into(), aliases: Vec::new() };
-    let adapter = NodeDevice { name: "/dev/serial/by-id/stick".into(), aliases: vec!["/dev/ttyUSB0".into()] };
-    world.edit_node("n1", |node| node.devices = vec![integrated, gpu(0, "a"), gpu(1, "b"), adapter]);
+    let adapter =
+        NodeDevice { name: "/dev/serial/by-id/stick".into(), aliases: vec!["/dev/ttyUSB0".into()] };
+    world
+        .edit_node("n1", |node| node.devices = vec![integrated, gpu(0, "a"), gpu(1, "b"), adapter]);
     world
 }
 
 fn settle_without_sharing(world: &mut World) {
     for _ in 0..20 {
         while !world.step().is_empty() || world.run_agents() {
-            let held: Vec<_> =
-                world.state.tasks().filter(|task| is_on_node(task)).flat_map(|task| held_devices(&task.generic_resources)).collect();
+            let held: Vec<_> = world
+                .state
+                .tasks()
+                .filter(|task| is_on_node(task))
+                .flat_map(|task| held_devices(&task.generic_resources))
+                .collect();
             assert_eq!(BTreeSet::from_iter(&held).len(), held.len(), "{held:?}");
         }
         world.advance(1);
@@ -60,7 +69,8 @@ fn a_second_service_gets_only_what_the_first_has_left() {
         }
         let task = world.newest("second.1");
         assert_eq!(
-            Vec::from_iter(held_devices(&task.generic_resources).cloned()).join(" ") + &task.status.err,
+            Vec::from_iter(held_devices(&task.generic_resources).cloned()).join(" ")
+                + &task.status.err,
             expected,
             "{first}, {second}"
         );
@@ -72,24 +82,33 @@ fn an_update_without_a_spare_device_completes_in_either_order() {
     for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
         let mut world = world().service_with("web", 2, label("swarm.gpus", "1")).settled();
         world.update("web", |spec| {
-            spec.update_config = Some(UpdateConfig { parallelism: 1, order: Some(order), ..UpdateConfig::default() })
+            spec.update_config =
+                Some(UpdateConfig { parallelism: 1, order: Some(order), ..UpdateConfig::default() })
         });
         let old = world.newest("web.2").id;
         world.update("web", label("swarm.shm-size", "1g"));
         settle_without_sharing(&mut world);
-        assert_eq!((world.running("web"), world.update_status("web").as_str()), (2, "completed: update completed"));
+        assert_eq!(
+            (world.running("web"), world.update_status("web").as_str()),
+            (2, "completed: update completed")
+        );
         assert_ne!(world.newest("web.2").id, old);
     }
 }
 
 #[test]
 fn two_services_swap_their_devices() {
-    let mut world =
-        world().service_with("a", 1, label("swarm.gpus", "device=0")).service_with("b", 1, label("swarm.gpus", "device=1")).settled();
+    let mut world = world()
+        .service_with("a", 1, label("swarm.gpus", "device=0"))
+        .service_with("b", 1, label("swarm.gpus", "device=1"))
+        .settled();
     world.update("a", label("swarm.gpus", "device=1"));
     world.update("b", label("swarm.gpus", "device=0"));
     settle_without_sharing(&mut world);
-    assert_eq!([world.update_status("a"), world.update_status("b")], ["completed: update completed"; 2]);
+    assert_eq!(
+        [world.update_status("a"), world.update_status("b")],
+        ["completed: update completed"; 2]
+    );
 }
 
 #[test]
@@ -98,12 +117,19 @@ fn a_canary_waits_for_a_device_of_its_own() {
     world.update("web", label("swarm.canary", "1"));
     world.image("web", "image:2");
     settle_without_sharing(&mut world);
-    assert!(world.running("web") == 2 && world.newest("web.3").status.err.contains("already in use"), "{}", world.tasks("web"));
+    assert!(
+        world.running("web") == 2 && world.newest("web.3").status.err.contains("already in use"),
+        "{}",
+        world.tasks("web")
+    );
     world.edit_node("n1", |node| node.devices.push(gpu(2, "c")));
     settle_without_sharing(&mut world);
     world.promote("web").unwrap();
     settle_without_sharing(&mut world);
-    assert_eq!((world.running("web"), world.update_status("web").as_str()), (2, "completed: update completed"));
+    assert_eq!(
+        (world.running("web"), world.update_status("web").as_str()),
+        (2, "completed: update completed")
+    );
 }
 
 #[test]
@@ -115,5 +141,8 @@ fn a_task_keeps_a_device_that_vanishes_and_returns_with_another_index() {
         matches!(&device_statuses(&world.state, world.node("n1"))[..], [status] if status.missing && status.task.starts_with("web.1."))
     );
     world.edit_node("n1", |node| node.devices = vec![gpu(1, "a")]);
-    assert_eq!(world.service_with("other", 1, label("swarm.gpus", "device=1")).settled().running("other"), 0);
+    assert_eq!(
+        world.service_with("other", 1, label("swarm.gpus", "device=1")).settled().running("other"),
+        0
+    );
 }

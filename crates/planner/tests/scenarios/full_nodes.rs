@@ -12,14 +12,20 @@ const LIMITS: [fn(&mut ServiceSpec); 3] = [
     |spec| reserve_memory(5 * GIB)(spec),
 ];
 
-fn configure(limit: fn(&mut ServiceSpec), order: UpdateOrder, parallelism: u64) -> impl FnOnce(&mut ServiceSpec) {
+fn configure(
+    limit: fn(&mut ServiceSpec),
+    order: UpdateOrder,
+    parallelism: u64,
+) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         limit(spec);
-        spec.update_config = Some(UpdateConfig { parallelism, order: Some(order), ..UpdateConfig::default() });
+        spec.update_config =
+            Some(UpdateConfig { parallelism, order: Some(order), ..UpdateConfig::default() });
     }
 }
 
-/// Updates `web` to its end, and returns the smallest number of running tasks. No node may ever have two tasks.
+/// Updates `web` to its end, and returns the smallest number of running tasks. No node may ever
+/// have two tasks.
 fn update(world: &mut World) -> usize {
     let before = world.running("web");
     world.image("web", "image:2");
@@ -28,8 +34,10 @@ fn update(world: &mut World) -> usize {
         world.step();
         fewest = fewest.min(world.running("web"));
         for node in world.state.nodes() {
-            let placed =
-                world.state.tasks_of_node(node.api.id).filter(|t| (TaskState::Assigned..=TaskState::Running).contains(&t.status.state));
+            let placed = world
+                .state
+                .tasks_of_node(node.api.id)
+                .filter(|t| (TaskState::Assigned..=TaskState::Running).contains(&t.status.state));
             assert!(placed.count() <= 1, "{}", world.tasks("web"));
         }
         world.run_agents();
@@ -37,7 +45,12 @@ fn update(world: &mut World) -> usize {
     world.settle_for(6);
     assert_eq!(world.update_status("web"), "completed: update completed", "{}", world.tasks("web"));
     let current = world.get("web").current.template;
-    assert!(world.state.tasks().all(|task| task.desired_state > TaskState::Running || task.spec == current));
+    assert!(
+        world
+            .state
+            .tasks()
+            .all(|task| task.desired_state > TaskState::Running || task.spec == current)
+    );
     assert_eq!(world.running("web"), before);
     fewest
 }
@@ -46,8 +59,13 @@ fn update(world: &mut World) -> usize {
 fn an_update_passes_the_slots_that_fit_nowhere() {
     for (limit, order) in LIMITS.into_iter().flat_map(|limit| ORDERS.map(|order| (limit, order))) {
         for (replicas, parallelism, fewest) in [(3, 1, 2), (4, 1, 2), (6, 1, 2), (4, 2, 1)] {
-            let mut world = World::with_nodes(3).service_with("web", replicas, configure(limit, order, parallelism)).settled();
-            assert!(update(&mut world) >= fewest, "{order}, {replicas} replicas, parallelism {parallelism}");
+            let mut world = World::with_nodes(3)
+                .service_with("web", replicas, configure(limit, order, parallelism))
+                .settled();
+            assert!(
+                update(&mut world) >= fewest,
+                "{order}, {replicas} replicas, parallelism {parallelism}"
+            );
         }
     }
 }
@@ -55,7 +73,8 @@ fn an_update_passes_the_slots_that_fit_nowhere() {
 #[test]
 fn the_slot_of_a_lost_node_takes_no_node_from_an_update() {
     for order in ORDERS {
-        let mut world = World::with_nodes(3).service_with("web", 3, configure(LIMITS[0], order, 1)).settled();
+        let mut world =
+            World::with_nodes(3).service_with("web", 3, configure(LIMITS[0], order, 1)).settled();
         world.down("n1");
         world.settle();
         assert_eq!(update(&mut world), 1, "{order}");
@@ -65,13 +84,17 @@ fn the_slot_of_a_lost_node_takes_no_node_from_an_update() {
 #[test]
 fn start_first_uses_a_spare_node_for_every_slot() {
     for limit in LIMITS {
-        let mut world = World::with_nodes(4).service_with("web", 3, configure(limit, UpdateOrder::StartFirst, 1)).settled();
+        let mut world = World::with_nodes(4)
+            .service_with("web", 3, configure(limit, UpdateOrder::StartFirst, 1))
+            .settled();
         assert_eq!(update(&mut world), 3);
     }
 }
 
 #[test]
 fn a_global_service_with_a_host_port_stops_first() {
-    let mut world = World::with_nodes(3).global_with("web", configure(LIMITS[1], UpdateOrder::StartFirst, 1)).settled();
+    let mut world = World::with_nodes(3)
+        .global_with("web", configure(LIMITS[1], UpdateOrder::StartFirst, 1))
+        .settled();
     assert_eq!(update(&mut world), 2);
 }

@@ -2,11 +2,14 @@
 
 use crate::world::{World, constrain, host_port, restart};
 use std::time::Duration;
-use swarm_types::{Availability, FailureAction, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig};
+use swarm_types::{
+    Availability, FailureAction, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig,
+};
 
 #[test]
 fn each_fitting_node_gets_one_task() {
-    let mut world = World::with_nodes(4).global_with("agent", constrain(&["node.labels.skip!=yes"]));
+    let mut world =
+        World::with_nodes(4).global_with("agent", constrain(&["node.labels.skip!=yes"]));
     world.label("n2", "skip", "yes");
     world.availability("n3", Availability::Pause);
     assert_eq!(world.step(), "create agent.n1 on n1\ncreate agent.n4 on n4\n");
@@ -25,7 +28,8 @@ fn each_fitting_node_gets_one_task() {
 
 #[test]
 fn a_node_that_stops_fitting_loses_its_task() {
-    let mut world = World::with_nodes(2).global_with("agent", constrain(&["node.labels.skip!=yes"])).settled();
+    let mut world =
+        World::with_nodes(2).global_with("agent", constrain(&["node.labels.skip!=yes"])).settled();
     world.label("n2", "skip", "yes");
     assert_eq!(world.step(), "stop agent.n2 on n2\n");
     world.settle();
@@ -85,7 +89,10 @@ fn a_task_that_its_node_cannot_take_waits_there() {
         world.global_with("proxy", host_port(80))
     };
     let text = world.step();
-    assert_eq!(text, "create proxy.n1: no suitable node (host-mode port already in use on 1 node)\ncreate proxy.n2 on n2\n");
+    assert_eq!(
+        text,
+        "create proxy.n1: no suitable node (host-mode port already in use on 1 node)\ncreate proxy.n2 on n2\n"
+    );
     world.settle();
     world.scale("web", 0);
     world.settle();
@@ -97,13 +104,19 @@ fn an_update_goes_node_by_node_and_leaves_paused_ones_out() {
     let mut world = World::with_nodes(3).global("agent").settled();
     world.availability("n2", Availability::Pause);
     world.image("agent", "image:2");
-    assert_eq!(world.step(), "supersede agent.n1\nprepare agent.n1 on n1\nservice agent: update in progress\n");
+    assert_eq!(
+        world.step(),
+        "supersede agent.n1\nprepare agent.n1 on n1\nservice agent: update in progress\n"
+    );
     world.settle();
     assert_eq!(world.running("agent"), 3);
     world.settle_for(6);
     assert_eq!(world.update_status("agent"), "completed: update completed");
     world.activate("n2");
-    assert_eq!(world.step(), "supersede agent.n2\nprepare agent.n2 on n2\nservice agent: update in progress\n");
+    assert_eq!(
+        world.step(),
+        "supersede agent.n2\nprepare agent.n2 on n2\nservice agent: update in progress\n"
+    );
 }
 
 #[test]
@@ -114,7 +127,8 @@ fn a_rollback_returns_at_once_to_nodes_that_the_update_left() {
         constrain(&["node.labels.skip!=yes"])(spec);
         spec.task_template.container_spec.get_or_insert_default().image = "broken".into();
         let failure_action = Some(FailureAction::Rollback);
-        spec.update_config = Some(UpdateConfig { parallelism: 1, failure_action, ..UpdateConfig::default() });
+        spec.update_config =
+            Some(UpdateConfig { parallelism: 1, failure_action, ..UpdateConfig::default() });
     });
     world.settle();
     assert_eq!(world.spread("agent"), [1, 1, 0]);
@@ -126,7 +140,11 @@ fn a_rollback_returns_at_once_to_nodes_that_the_update_left() {
 #[test]
 fn an_update_ignores_an_overdue_task_on_an_excluded_node() {
     let slowly = |spec: &mut ServiceSpec| {
-        spec.update_config = Some(UpdateConfig { parallelism: 1, delay: 700_000_000_000, ..UpdateConfig::default() });
+        spec.update_config = Some(UpdateConfig {
+            parallelism: 1,
+            delay: 700_000_000_000,
+            ..UpdateConfig::default()
+        });
     };
     let mut world = World::with_nodes(3).global_with("agent", slowly).settled();
     world.image("agent", "image:2");

@@ -7,7 +7,10 @@ use swarm_planner::{Planner, service_status};
 use swarm_types::*;
 
 fn replicated(max_concurrent: u64, total_completions: u64) -> ServiceMode {
-    let job = ReplicatedJob { max_concurrent: Some(max_concurrent), total_completions: Some(total_completions) };
+    let job = ReplicatedJob {
+        max_concurrent: Some(max_concurrent),
+        total_completions: Some(total_completions),
+    };
     ServiceMode { replicated_job: Some(job), ..ServiceMode::default() }
 }
 
@@ -31,7 +34,8 @@ fn counts(world: &World) -> (u64, u64, u64) {
 fn a_job_runs_at_its_concurrency_until_all_tasks_complete() {
     let mut world = world(2, replicated(2, 3));
     assert_eq!(world.step(), "create job.1 on n1\ncreate job.2 on n2\n");
-    assert!(world.state.tasks().all(|task| task.desired_state == TaskState::Complete && task.job_iteration == Some(Version { index: 0 })));
+    assert!(world.state.tasks().all(|task| task.desired_state == TaskState::Complete
+        && task.job_iteration == Some(Version { index: 0 })));
     world.settle();
     assert_eq!(counts(&world), (2, 2, 0));
     world.report("job.2", TaskState::Complete);
@@ -46,7 +50,9 @@ fn a_job_runs_at_its_concurrency_until_all_tasks_complete() {
 
 #[test]
 fn failed_job_tasks_are_retried_by_the_restart_policy() {
-    for (condition, tries) in [(RestartCondition::Any, 3), (RestartCondition::OnFailure, 3), (RestartCondition::None, 1)] {
+    for (condition, tries) in
+        [(RestartCondition::Any, 3), (RestartCondition::OnFailure, 3), (RestartCondition::None, 1)]
+    {
         let mut world = World::with_nodes(1);
         world.add_service("job", replicated(1, 2), restart(condition, Duration::from_secs(5), 2));
         let mut tried = 0;
@@ -55,7 +61,14 @@ fn failed_job_tasks_are_retried_by_the_restart_policy() {
             world.report("job.1", TaskState::Failed);
             world.step();
             tried += 1;
-            assert_eq!(world.state.tasks().filter(|t| t.desired_state == TaskState::Complete && t.slot == 1).count(), 0);
+            assert_eq!(
+                world
+                    .state
+                    .tasks()
+                    .filter(|t| t.desired_state == TaskState::Complete && t.slot == 1)
+                    .count(),
+                0
+            );
             world.advance(5);
             world.step();
         }
@@ -76,8 +89,12 @@ fn every_update_starts_a_new_iteration() {
     world.step();
     world.update("job", |spec| spec.task_template.force_update += 1);
     assert_eq!(counts(&world), (0, 2, 0));
-    // The completed task of the first iteration is deleted. The other task stops before its slot is reused.
-    assert_eq!(world.step(), "delete job.1\ncreate job.1 on n1\nremove job.2 on n2\nprepare job.2 on n2\n");
+    // The completed task of the first iteration is deleted. The other task stops before its slot is
+    // reused.
+    assert_eq!(
+        world.step(),
+        "delete job.1\ncreate job.1 on n1\nremove job.2 on n2\nprepare job.2 on n2\n"
+    );
     world.planner = Planner::new(&world.state);
     world.settle();
     assert_eq!(counts(&world), (2, 2, 0));
@@ -89,7 +106,13 @@ fn every_update_starts_a_new_iteration() {
     // A label change and a rollback each start an iteration too.
     world.update("job", |spec| drop(spec.labels.insert("a".into(), "b".into())));
     world.rollback("job");
-    assert_eq!((world.get("job").job.map(|job| job.job_iteration.index), world.update_status("job").as_str()), (Some(3), "none"));
+    assert_eq!(
+        (
+            world.get("job").job.map(|job| job.job_iteration.index),
+            world.update_status("job").as_str()
+        ),
+        (Some(3), "none")
+    );
     world.settle();
     assert_eq!(counts(&world), (2, 2, 0));
 }
@@ -157,10 +180,19 @@ impl Event {
     fn apply(self, world: &mut World) {
         match self {
             Self::Report(which, state) => {
-                let tasks: Vec<_> = world.state.tasks().filter(|t| t.status.state == TaskState::Running).cloned().collect();
+                let tasks: Vec<_> = world
+                    .state
+                    .tasks()
+                    .filter(|t| t.status.state == TaskState::Running)
+                    .cloned()
+                    .collect();
                 let Some(task) = tasks.get(usize::from(which) % tasks.len().max(1)) else { return };
-                let state = [TaskState::Complete, TaskState::Complete, TaskState::Failed][usize::from(state % 3)];
-                let is_ready = world.state.node(task.node_id.expect("it runs")).is_some_and(|n| n.api.status.state == NodeState::Ready);
+                let state = [TaskState::Complete, TaskState::Complete, TaskState::Failed]
+                    [usize::from(state % 3)];
+                let is_ready = world
+                    .state
+                    .node(task.node_id.expect("it runs"))
+                    .is_some_and(|n| n.api.status.state == NodeState::Ready);
                 if is_ready {
                     world.report_task(task, state);
                 }

@@ -6,10 +6,16 @@ use swarm_types::{RestartCondition, TaskState};
 #[test]
 fn new_tasks_are_assigned_and_spread_in_one_pass() {
     let mut world = World::with_nodes(3).service("web", 4);
-    assert_eq!(world.step(), "create web.1 on n1\ncreate web.2 on n2\ncreate web.3 on n3\ncreate web.4 on n1\n");
+    assert_eq!(
+        world.step(),
+        "create web.1 on n1\ncreate web.2 on n2\ncreate web.3 on n3\ncreate web.4 on n1\n"
+    );
     assert_eq!(world.step(), "");
     let task = world.newest("web.1");
-    assert_eq!((task.status.state, task.status.message.as_str()), (TaskState::Assigned, "scheduler assigned task to node"));
+    assert_eq!(
+        (task.status.state, task.status.message.as_str()),
+        (TaskState::Assigned, "scheduler assigned task to node")
+    );
     world.settle();
     assert_eq!(world.running("web"), 4);
 }
@@ -161,7 +167,10 @@ fn large_changes_take_several_passes_and_lose_nothing() {
     let all_at_once = |spec: &mut swarm_types::ServiceSpec| {
         spec.update_config = Some(swarm_types::UpdateConfig::default());
     };
-    let mut world = World::with_nodes(4).service_with("web", 1200, all_at_once).service_with("api", 300, all_at_once).settled();
+    let mut world = World::with_nodes(4)
+        .service_with("web", 1200, all_at_once)
+        .service_with("api", 300, all_at_once)
+        .settled();
     world.history_limit(1);
     world.drain("n1");
     world.image("web", "image:2");
@@ -180,7 +189,10 @@ fn large_changes_take_several_passes_and_lose_nothing() {
     world.settle();
     world.remove_node("n2");
     world.settle();
-    assert_eq!((world.running("api"), world.state.task_count(), world.state.specs().count()), (100, 100, 1));
+    assert_eq!(
+        (world.running("api"), world.state.task_count(), world.state.specs().count()),
+        (100, 100, 1)
+    );
 }
 
 #[test]

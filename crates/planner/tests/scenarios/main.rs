@@ -1,4 +1,5 @@
-//! Runs the planner on model clusters and asserts its plans as text. Every incremental plan is also compared with a full pass.
+//! Runs the planner on model clusters and asserts its plans as text. Every incremental plan is also
+//! compared with a full pass.
 
 mod autoscale;
 mod canary;

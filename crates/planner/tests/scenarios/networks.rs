@@ -4,8 +4,8 @@ use crate::world::World;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use swarm_state::{Change, Network, Object, Table};
 use swarm_types::{
-    Actor, EndpointSpec, FailureAction, NetworkAttachmentConfig, NetworkId, NetworkSpec, PortConfig, ServiceSpec, Subnet, TaskState,
-    UpdateConfig,
+    Actor, EndpointSpec, FailureAction, NetworkAttachmentConfig, NetworkId, NetworkSpec,
+    PortConfig, ServiceSpec, Subnet, TaskState, UpdateConfig,
 };
 
 fn network(world: &mut World, cidr: &str, gateway: &str) -> NetworkId {
@@ -37,7 +37,10 @@ fn named(world: &mut World, name: &str, number: u8, cidr: &str, gateway: &str) -
 
 fn on(network: NetworkId) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
-        spec.task_template.networks = vec![NetworkAttachmentConfig { target: network.to_string(), ..NetworkAttachmentConfig::default() }];
+        spec.task_template.networks = vec![NetworkAttachmentConfig {
+            target: network.to_string(),
+            ..NetworkAttachmentConfig::default()
+        }];
     }
 }
 
@@ -47,8 +50,14 @@ fn in_use(world: &World, network: NetworkId) -> usize {
     for task in world.state.tasks().filter(|t| !t.status.state.is_terminal()) {
         live.extend(task.attachments.iter().flat_map(|a| &a.addresses).map(|net| net.addr()));
     }
-    live.extend(world.state.services().flat_map(|s| s.virtual_addresses().map(|(_, address)| address).collect::<Vec<_>>()));
-    let held: BTreeSet<IpAddr> = world.state.addresses_of(network).map(|(address, _)| address).collect();
+    live.extend(
+        world
+            .state
+            .services()
+            .flat_map(|s| s.virtual_addresses().map(|(_, address)| address).collect::<Vec<_>>()),
+    );
+    let held: BTreeSet<IpAddr> =
+        world.state.addresses_of(network).map(|(address, _)| address).collect();
     assert_eq!(live.len(), held.len(), "no address is held twice");
     assert_eq!(live.into_iter().collect::<BTreeSet<_>>(), held);
     held.len()
@@ -83,7 +92,12 @@ fn add_subnet(world: &mut World, network: NetworkId, cidr: &str, gateway: &str) 
     let mut wider = (**world.state.network(network).expect("is stored")).clone();
     let subnet = cidr.parse().expect("a subnet");
     let gateway = gateway.parse().expect("an address");
-    wider.subnets.push(Subnet { subnet, gateway, range: None, reserved: std::collections::BTreeMap::new() });
+    wider.subnets.push(Subnet {
+        subnet,
+        gateway,
+        range: None,
+        reserved: std::collections::BTreeMap::new(),
+    });
     world.commit(Actor::Operator, vec![Change::update(Object::Network(Arc::new(wider)))]);
 }
 
@@ -97,10 +111,12 @@ fn allocation_continues_in_the_next_subnet_and_covers_both_families() {
     let mut world = world.service_with("web", 10, on(blue)).settled();
     assert_eq!((world.running("web"), in_use(&world, blue)), (9, 20));
     assert_eq!(world.newest("web.10").status.err, "network blue: 0 of 12 addresses free");
-    let vips: Vec<_> = world.get("web").endpoint.virtual_ips.iter().map(|vip| vip.addr.clone()).collect();
+    let vips: Vec<_> =
+        world.get("web").endpoint.virtual_ips.iter().map(|vip| vip.addr.clone()).collect();
     assert_eq!(vips, ["10.0.1.2/29", "fd00::2/64"]);
     for task in world.state.tasks().filter(|t| t.status.state == TaskState::Running) {
-        let kinds: Vec<_> = task.attachments[0].addresses.iter().map(|net| net.addr().is_ipv4()).collect();
+        let kinds: Vec<_> =
+            task.attachments[0].addresses.iter().map(|net| net.addr().is_ipv4()).collect();
         assert_eq!(kinds, [true, false]);
     }
     for round in 0..20 {
@@ -135,7 +151,10 @@ fn a_task_that_waits_for_one_network_takes_nothing_of_another() {
     let blue = network(&mut world, "10.0.1.0/29", "10.0.1.1");
     let full = named(&mut world, "full", 8, "10.0.2.0/29", "10.0.2.1");
     let on_both = move |spec: &mut ServiceSpec| {
-        let target = |id: NetworkId| NetworkAttachmentConfig { target: id.to_string(), ..NetworkAttachmentConfig::default() };
+        let target = |id: NetworkId| NetworkAttachmentConfig {
+            target: id.to_string(),
+            ..NetworkAttachmentConfig::default()
+        };
         spec.task_template.networks = vec![target(blue), target(full)];
     };
     // Each network has five addresses. Three tasks and two VIPs fill the second one.
@@ -151,7 +170,8 @@ fn a_task_that_waits_for_one_network_takes_nothing_of_another() {
 fn churn_neither_leaks_nor_duplicates_addresses() {
     let mut world = World::with_nodes(3);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
-    let mut world = world.service_with("web", 5, on(blue)).service_with("db", 3, on(blue)).settled();
+    let mut world =
+        world.service_with("web", 5, on(blue)).service_with("db", 3, on(blue)).settled();
     for round in 0..30 {
         world.image("web", &format!("image:{round}"));
         world.scale("db", round % 6);
@@ -180,7 +200,10 @@ fn addresses_of_a_removed_node_are_quarantined() {
     let addresses = |world: &World, slot: &str| world.newest(slot).attachments[0].addresses.clone();
     let (lost, slot) = (1..=3)
         .map(|n| format!("web.{n}"))
-        .find_map(|slot| (world.newest(&slot).node_id == Some(world.node_id("n1"))).then(|| (addresses(&world, &slot), slot)))
+        .find_map(|slot| {
+            (world.newest(&slot).node_id == Some(world.node_id("n1")))
+                .then(|| (addresses(&world, &slot), slot))
+        })
         .expect("one is on the node");
     world.remove_node("n1");
     world.settle();
@@ -194,7 +217,11 @@ fn addresses_of_a_removed_node_are_quarantined() {
     }
     world.scale("web", 12);
     world.settle();
-    assert_eq!((world.running("web"), in_use(&world, blue)), (12, 13), "the quarantined address is the last resort");
+    assert_eq!(
+        (world.running("web"), in_use(&world, blue)),
+        (12, 13),
+        "the quarantined address is the last resort"
+    );
 }
 
 pub(crate) fn ingress_endpoint(port: u32) -> EndpointSpec {
@@ -213,9 +240,11 @@ pub(crate) fn with_ingress(nodes: usize) -> World {
 
 #[test]
 fn dynamic_ports_come_from_the_range_and_survive_updates() {
-    let mut world = with_ingress(2).service_with("web", 1, |s| s.endpoint_spec = Some(ingress_endpoint(0)));
+    let mut world =
+        with_ingress(2).service_with("web", 1, |s| s.endpoint_spec = Some(ingress_endpoint(0)));
     world.update("web", |_| ());
-    let mut world = world.service_with("db", 1, |s| s.endpoint_spec = Some(ingress_endpoint(0))).settled();
+    let mut world =
+        world.service_with("db", 1, |s| s.endpoint_spec = Some(ingress_endpoint(0))).settled();
     let port = |world: &World, name: &str| world.get(name).endpoint.ports[0].published_port;
     let ports = BTreeSet::from([port(&world, "web"), port(&world, "db")]);
     assert_eq!(ports, BTreeSet::from([30_000, 30_001]));
@@ -229,8 +258,11 @@ fn dynamic_ports_come_from_the_range_and_survive_updates() {
 fn an_automatic_rollback_waits_for_a_taken_port() {
     let on_failure = |spec: &mut ServiceSpec| {
         spec.endpoint_spec = Some(ingress_endpoint(8080));
-        spec.update_config =
-            Some(UpdateConfig { parallelism: 1, failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() });
+        spec.update_config = Some(UpdateConfig {
+            parallelism: 1,
+            failure_action: Some(FailureAction::Rollback),
+            ..UpdateConfig::default()
+        });
     };
     let mut world = with_ingress(2).service_with("web", 1, on_failure).settled();
     world.update("web", |spec| {
@@ -238,18 +270,29 @@ fn an_automatic_rollback_waits_for_a_taken_port() {
         spec.task_template.force_update = 1;
     });
     world.step();
-    let mut world = world.service_with("other", 1, |s| s.endpoint_spec = Some(ingress_endpoint(8080)));
+    let mut world =
+        world.service_with("other", 1, |s| s.endpoint_spec = Some(ingress_endpoint(8080)));
     world.settle();
     world.report("web.1", TaskState::Failed);
     world.settle();
-    assert!(world.update_status("web").starts_with("rollback_started"), "{}", world.update_status("web"));
+    assert!(
+        world.update_status("web").starts_with("rollback_started"),
+        "{}",
+        world.update_status("web")
+    );
     assert_eq!((world.running("other"), world.running("web")), (1, 0));
     let waits = world.newest("web.1");
     let other = world.get("other").id;
-    assert_eq!(waits.status.err, format!("port '8080' is already in use by service 'other' ({other}) as an ingress port"));
+    assert_eq!(
+        waits.status.err,
+        format!("port '8080' is already in use by service 'other' ({other}) as an ingress port")
+    );
     world.remove("other");
     world.settle_for(5);
-    assert_eq!((world.running("web"), world.get("web").endpoint.ports[0].published_port), (1, 8080));
+    assert_eq!(
+        (world.running("web"), world.get("web").endpoint.ports[0].published_port),
+        (1, 8080)
+    );
 }
 
 #[test]
@@ -259,18 +302,24 @@ fn no_rollback_goes_to_a_network_that_is_gone() {
     let on_failure = |spec: &mut ServiceSpec| {
         on(blue)(spec);
         let failure_action = Some(FailureAction::Rollback);
-        spec.update_config = Some(UpdateConfig { parallelism: 1, failure_action, ..UpdateConfig::default() });
+        spec.update_config =
+            Some(UpdateConfig { parallelism: 1, failure_action, ..UpdateConfig::default() });
     };
     let mut world = world.service_with("web", 1, on_failure).settled();
     world.update("web", |spec| spec.task_template.networks.clear());
     world.settle();
     let network = world.state.network(blue).expect("is there");
-    let (_, changes) = swarm_planner::remove_network(&world.state, network, world.now).expect("the network is unused");
+    let (_, changes) = swarm_planner::remove_network(&world.state, network, world.now)
+        .expect("the network is unused");
     world.commit(Actor::Operator, changes);
     world.report("web.1", TaskState::Failed);
     world.settle_for(6);
     let status = world.update_status("web");
-    assert!(status.starts_with("paused") && status.ends_with("; it cannot be rolled back without network blue"), "{status}");
+    assert!(
+        status.starts_with("paused")
+            && status.ends_with("; it cannot be rolled back without network blue"),
+        "{status}"
+    );
     assert_eq!(world.running("web"), 1);
 }
 
@@ -279,13 +328,21 @@ fn a_removed_network_is_kept_until_its_tasks_are_gone_and_some_time_more() {
     let mut world = World::with_nodes(1);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
     let mut world = world.service_with("web", 2, on(blue)).settled();
-    let removal = |world: &World| swarm_planner::remove_network(&world.state, world.state.network(blue).expect("is there"), world.now);
+    let removal = |world: &World| {
+        swarm_planner::remove_network(
+            &world.state,
+            world.state.network(blue).expect("is there"),
+            world.now,
+        )
+    };
     assert!(matches!(removal(&world), Err(swarm_planner::NetworkInUse::Service(..))));
     world.remove("web");
     world.step();
     let (_, changes) = removal(&world).expect("only tasks that stop are on it");
     world.commit(Actor::Operator, changes);
-    assert!(world.state.live_network(blue).is_none() && world.state.network_named("blue").is_none());
+    assert!(
+        world.state.live_network(blue).is_none() && world.state.network_named("blue").is_none()
+    );
     assert!(in_use(&world, blue) > 0, "tasks that stop keep their addresses");
     world.settle();
     assert_eq!(in_use(&world, blue), 0);
@@ -302,10 +359,16 @@ fn the_subnet_of_a_removed_network_is_reused_when_no_other_is_free() {
     cluster.api.default_addr_pool = vec!["10.9.0.0/22".into()];
     world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
     let create = |world: &mut World, number: u8| {
-        let create = swarm_types::NetworkCreate { name: format!("n{number}"), driver: "overlay".into(), ..Default::default() };
+        let create = swarm_types::NetworkCreate {
+            name: format!("n{number}"),
+            driver: "overlay".into(),
+            ..Default::default()
+        };
         let checked = swarm_types::validate::check_network(create).expect("the request is valid");
         world.now = world.now.after(std::time::Duration::from_secs(1));
-        let (id, _, changes) = swarm_planner::new_network(&world.state, &checked, world.now, &mut || [number; 16]).ok()?;
+        let (id, _, changes) =
+            swarm_planner::new_network(&world.state, &checked, world.now, &mut || [number; 16])
+                .ok()?;
         world.commit(Actor::Operator, changes);
         world.state.network(id).cloned()
     };
@@ -314,11 +377,16 @@ fn the_subnet_of_a_removed_network_is_reused_when_no_other_is_free() {
     for number in 2..9 {
         let network = create(&mut world, number).expect("a free or a released subnet");
         subnets.push(network.subnets[0].subnet.to_string());
-        let (_, changes) = swarm_planner::remove_network(&world.state, &network, world.now).expect("the network is unused");
+        let (_, changes) = swarm_planner::remove_network(&world.state, &network, world.now)
+            .expect("the network is unused");
         world.commit(Actor::Operator, changes);
     }
     assert_eq!(subnets, [1, 2, 3, 1, 2, 3, 1].map(|third| format!("10.9.{third}.0/24")));
-    assert_eq!((9..14).filter_map(|number| create(&mut world, number)).count(), 3, "live networks never overlap");
+    assert_eq!(
+        (9..14).filter_map(|number| create(&mut world, number)).count(),
+        3,
+        "live networks never overlap"
+    );
 }
 
 #[test]
@@ -336,12 +404,21 @@ fn address_allocation_does_not_change_the_network_version() {
 #[test]
 fn a_node_local_network_needs_its_driver_on_the_node() {
     let mut world = World::with_nodes(1);
-    let create = swarm_types::NetworkCreate { name: "lan".into(), driver: "weave".into(), ..Default::default() };
+    let create = swarm_types::NetworkCreate {
+        name: "lan".into(),
+        driver: "weave".into(),
+        ..Default::default()
+    };
     let checked = swarm_types::validate::check_network(create).expect("the request is valid");
-    let (id, _, changes) = swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16]).expect("the name is free");
+    let (id, _, changes) =
+        swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16])
+            .expect("the name is free");
     world.commit(Actor::Operator, changes);
     let world = world.service_with("web", 1, on(id)).settled();
-    assert_eq!(world.state.tasks().next().expect("a task").status.err, "no suitable node (missing plugin on 1 node)");
+    assert_eq!(
+        world.state.tasks().next().expect("a task").status.err,
+        "no suitable node (missing plugin on 1 node)"
+    );
     assert_eq!(in_use(&world, id), 0);
 }
 
@@ -356,7 +433,9 @@ fn a_route_replaces_only_the_tasks_without_a_network() {
     let mut world = world.service("bare", 1).service_with("attached", 1, on(blue)).settled();
     for (service, is_replaced) in [("attached", false), ("bare", true)] {
         let before = world.newest(&format!("{service}.1")).id;
-        world.update(service, |spec| drop(spec.labels.insert(swarm_types::ROUTE_LABEL.into(), "shop.example.com".into())));
+        world.update(service, |spec| {
+            drop(spec.labels.insert(swarm_types::ROUTE_LABEL.into(), "shop.example.com".into()))
+        });
         world.settle();
         assert_eq!(world.newest(&format!("{service}.1")).id != before, is_replaced);
         assert_eq!(world.state.addresses_of(ingress).count(), usize::from(is_replaced));
@@ -372,12 +451,23 @@ fn a_subnet_that_a_node_routes_is_the_last_choice() {
     ] {
         let mut world = World::with_nodes(2);
         for (name, subnet) in [("n1", first), ("n2", second)] {
-            world.edit_node(name, |node| node.host_subnets = vec![subnet.parse().expect("a subnet")]);
+            world.edit_node(name, |node| {
+                node.host_subnets = vec![subnet.parse().expect("a subnet")]
+            });
         }
-        let request = swarm_types::NetworkCreate { name: "blue".into(), driver: "overlay".into(), ..Default::default() };
+        let request = swarm_types::NetworkCreate {
+            name: "blue".into(),
+            driver: "overlay".into(),
+            ..Default::default()
+        };
         let checked = swarm_types::validate::check_network(request).expect("a valid network");
-        let (id, _, changes) = swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16]).expect("a subnet is free");
+        let (id, _, changes) =
+            swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16])
+                .expect("a subnet is free");
         world.commit(Actor::Operator, changes);
-        assert_eq!(world.state.network(id).expect("the network").subnets[0].subnet.to_string(), expected);
+        assert_eq!(
+            world.state.network(id).expect("the network").subnets[0].subnet.to_string(),
+            expected
+        );
     }
 }

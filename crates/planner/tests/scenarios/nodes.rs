@@ -5,18 +5,28 @@ mod full_disk;
 mod returns;
 
 use crate::world::{GIB, World, constrain, reserve_memory};
-use swarm_types::{Availability, Mount, NodeDescription, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig, UpdateOrder};
+use swarm_types::{
+    Availability, Mount, NodeDescription, NodeState, RestartCondition, ServiceSpec, TaskState,
+    UpdateConfig, UpdateOrder,
+};
 
 #[test]
 fn without_a_policy_all_successors_start_at_once_and_each_releases_its_predecessor() {
     let mut world = World::with_nodes(2).service("web", 4).settled();
     world.drain("n1");
-    assert_eq!(world.step(), "supersede web.1\ncreate web.1 on n2\nsupersede web.3\ncreate web.3 on n2\n");
+    assert_eq!(
+        world.step(),
+        "supersede web.1\ncreate web.1 on n2\nsupersede web.3\ncreate web.3 on n2\n"
+    );
     assert_eq!(world.step(), "");
     world.report("web.3", TaskState::Running);
     assert_eq!(world.step(), "stop web.3 on n1\n");
     world.report("web.1", TaskState::Running);
-    assert_eq!(world.step(), "stop web.1 on n1\n", "no task waits for the stop grace period of another");
+    assert_eq!(
+        world.step(),
+        "stop web.1 on n1\n",
+        "no task waits for the stop grace period of another"
+    );
 }
 
 #[test]
@@ -36,11 +46,18 @@ fn a_drain_never_gives_the_storage_of_a_slot_a_second_writer() {
         (1, "data", true, "create"),
         (1, "", false, "create"),
     ] {
-        let mount = Mount { source: source.into(), target: "/data".into(), read_only, ..Mount::default() };
-        let add_mount = |spec: &mut ServiceSpec| spec.task_template.container_spec.get_or_insert_default().mounts.push(mount);
+        let mount =
+            Mount { source: source.into(), target: "/data".into(), read_only, ..Mount::default() };
+        let add_mount = |spec: &mut ServiceSpec| {
+            spec.task_template.container_spec.get_or_insert_default().mounts.push(mount)
+        };
         let mut world = World::with_nodes(2).service_with("db", replicas, add_mount).settled();
         world.drain("n1");
-        assert_eq!(world.step(), format!("supersede db.1\n{verb} db.1 on n2\n"), "{replicas} {source} {read_only}");
+        assert_eq!(
+            world.step(),
+            format!("supersede db.1\n{verb} db.1 on n2\n"),
+            "{replicas} {source} {read_only}"
+        );
     }
 }
 
@@ -111,7 +128,11 @@ fn a_drained_task_stops_at_the_deadline_if_its_successor_never_runs() {
         world.advance(10);
         world.step();
         world.run_agents();
-        let left = world.state.tasks_of_node(world.node_id("n1")).filter(|t| !t.status.state.is_terminal()).count();
+        let left = world
+            .state
+            .tasks_of_node(world.node_id("n1"))
+            .filter(|t| !t.status.state.is_terminal())
+            .count();
         assert_eq!(left, 0, "{}", world.tasks("web"));
         world.settle_for(6);
         assert_eq!(world.running("web"), 1);
@@ -149,7 +170,8 @@ fn a_long_stop_grace_is_waited_for() {
     let mut world = World::with_nodes(2)
         .service_with("db", 1, |spec| {
             stop_first(spec);
-            spec.task_template.container_spec.get_or_insert_default().stop_grace_period = Some(300_000_000_000);
+            spec.task_template.container_spec.get_or_insert_default().stop_grace_period =
+                Some(300_000_000_000);
         })
         .settled();
     world.drain("n1");
@@ -220,7 +242,8 @@ fn a_removed_nodes_tasks_are_orphaned_and_replaced() {
     world.remove_node("n2");
     assert_eq!(world.step(), "stop web.2 on n2\ncreate web.2 on n1\n");
     assert!(world.tasks("web").contains("web.2 on n2 orphaned, desired shutdown\n"));
-    let orphan = world.state.tasks().find(|t| t.status.state == TaskState::Orphaned).expect("there is one");
+    let orphan =
+        world.state.tasks().find(|t| t.status.state == TaskState::Orphaned).expect("there is one");
     assert_eq!(orphan.status.message, "Task belonged to a node that has been deleted");
 }
 
@@ -251,7 +274,10 @@ fn a_task_planned_for_a_node_that_was_just_removed_is_orphaned() {
     world.remove_node("n2");
     world.commit(swarm_types::Actor::Planner, plan.changes);
     world.ids.0 += 10;
-    assert_eq!(world.step(), "orphan web.2 on n2: Task belonged to a node that has been deleted\ncreate web.2 on n1\n");
+    assert_eq!(
+        world.step(),
+        "orphan web.2 on n2: Task belonged to a node that has been deleted\ncreate web.2 on n1\n"
+    );
 }
 
 #[test]
@@ -311,14 +337,19 @@ fn losing_nodes_uses_up_no_attempts() {
 
 #[test]
 fn a_node_that_loses_a_label_loses_the_tasks_that_ask_for_it() {
-    let mut world = World::with_nodes(3).service_with("web", 1, constrain(&["node.labels.ssd==yes"]));
+    let mut world =
+        World::with_nodes(3).service_with("web", 1, constrain(&["node.labels.ssd==yes"]));
     world.label("n2", "ssd", "yes");
     world.label("n3", "ssd", "yes");
     world.settle();
     assert_eq!(world.tasks("web"), "web.1 on n2 running, desired running\n");
     world.label("n2", "ssd", "no");
-    assert_eq!(world.step(), "reject web.1 on n2: assigned node no longer meets constraints\nprepare web.1 on n3\n");
-    let rejected = world.state.tasks().find(|t| t.status.state == TaskState::Rejected).expect("there is one");
+    assert_eq!(
+        world.step(),
+        "reject web.1 on n2: assigned node no longer meets constraints\nprepare web.1 on n3\n"
+    );
+    let rejected =
+        world.state.tasks().find(|t| t.status.state == TaskState::Rejected).expect("there is one");
     assert_eq!(rejected.status.message, "task rejected by constraint enforcer");
     world.settle_for(6);
     assert_eq!(world.running("web"), 1);
@@ -326,7 +357,8 @@ fn a_node_that_loses_a_label_loses_the_tasks_that_ask_for_it() {
 
 #[test]
 fn removing_a_label_of_an_old_constraint_keeps_the_task() {
-    let mut world = World::with_nodes(2).service_with("web", 1, constrain(&["node.labels.zone==east"]));
+    let mut world =
+        World::with_nodes(2).service_with("web", 1, constrain(&["node.labels.zone==east"]));
     world.label("n1", "zone", "east");
     world.settle();
     world.label("n1", "region", "east");
@@ -342,7 +374,8 @@ fn removing_a_label_of_an_old_constraint_keeps_the_task() {
 
 #[test]
 fn a_paused_node_is_left_alone_whatever_its_labels() {
-    let mut world = World::with_nodes(2).service_with("web", 1, constrain(&["node.labels.ssd!=no"])).settled();
+    let mut world =
+        World::with_nodes(2).service_with("web", 1, constrain(&["node.labels.ssd!=no"])).settled();
     world.availability("n1", Availability::Pause);
     world.label("n1", "ssd", "no");
     assert_eq!(world.step(), "");
@@ -360,13 +393,19 @@ fn a_node_that_shrinks_evicts_its_newest_tasks() {
     assert_eq!((world.spread("web"), world.spread("api")), (vec![1, 0], vec![1, 0]));
     world.activate("n2");
     world.edit_node("n1", |n| n.api.description.resources.memory_bytes = 7 * GIB);
-    assert_eq!(world.step(), "reject api.1 on n1: assigned node no longer meets constraints\nprepare api.1 on n2\n");
+    assert_eq!(
+        world.step(),
+        "reject api.1 on n1: assigned node no longer meets constraints\nprepare api.1 on n2\n"
+    );
 }
 
 #[test]
 fn a_drain_does_not_wait_for_the_delay_of_an_update() {
-    let policy = UpdateConfig { parallelism: 1, delay: 3600 * 1_000_000_000, ..UpdateConfig::default() };
-    let mut world = World::with_nodes(3).service_with("web", 6, |spec| spec.update_config = Some(policy)).settled();
+    let policy =
+        UpdateConfig { parallelism: 1, delay: 3600 * 1_000_000_000, ..UpdateConfig::default() };
+    let mut world = World::with_nodes(3)
+        .service_with("web", 6, |spec| spec.update_config = Some(policy))
+        .settled();
     world.image("web", "image:2");
     world.settle();
     world.drain("n3");
@@ -376,5 +415,9 @@ fn a_drain_does_not_wait_for_the_delay_of_an_update() {
         world.run_agents();
     }
     assert_eq!((world.spread("web")[2], world.running("web")), (0, 6));
-    assert_eq!(world.state.tasks().filter(|task| task.by_update).count(), 3, "the update judges them, and the other slots wait");
+    assert_eq!(
+        world.state.tasks().filter(|task| task.by_update).count(),
+        3,
+        "the update judges them, and the other slots wait"
+    );
 }

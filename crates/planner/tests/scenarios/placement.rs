@@ -12,14 +12,20 @@ fn reason(world: &mut World) -> String {
 
 #[test]
 fn a_pending_task_knows_what_it_lacks_on_the_best_suitable_node() {
-    let shortage = |world: &World| world.newest("big.1").status.cause.as_ref().map(|cause| cause.shortage.memory_bytes / GIB);
+    let shortage = |world: &World| {
+        world.newest("big.1").status.cause.as_ref().map(|cause| cause.shortage.memory_bytes / GIB)
+    };
     let on = |constraint: &'static str, gibibytes: i64| {
         move |spec: &mut ServiceSpec| {
             reserve_memory(gibibytes * GIB)(spec);
             constrain(&[constraint])(spec);
         }
     };
-    let world = World::with_nodes(3).service_with("a", 1, on("node.hostname==n1", 4)).service_with("b", 2, on("node.hostname==n2", 1));
+    let world = World::with_nodes(3).service_with("a", 1, on("node.hostname==n1", 4)).service_with(
+        "b",
+        2,
+        on("node.hostname==n2", 1),
+    );
     let world = world.settled().service_with("big", 1, on("node.hostname!=n3", 8));
     let mut world = world.service_with("log", 1, crate::sidecars::sidecar_of("big", 1)).settled();
     assert_eq!(shortage(&world), Some(3));
@@ -38,7 +44,10 @@ fn reservations_limit_placement() {
     world.step();
     world.settle();
     assert_eq!(world.spread("web"), [2, 2]);
-    assert_eq!(world.newest("web.5").status.err, "no suitable node (insufficient resources on 2 nodes)");
+    assert_eq!(
+        world.newest("web.5").status.err,
+        "no suitable node (insufficient resources on 2 nodes)"
+    );
     assert_eq!(world.newest("web.5").status.message, "pending task scheduling");
     // A pending task uses new capacity at once.
     world.scale("web", 4);
@@ -56,7 +65,8 @@ fn reservations_limit_placement() {
 fn cpus_are_counted_in_billionths() {
     let mut world = World::with_nodes(1).service_with("web", 3, |spec| {
         let reservations = Some(Resources { nano_cpus: 1_500_000_000, ..Resources::default() });
-        spec.task_template.resources = Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
+        spec.task_template.resources =
+            Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
     });
     world.settle();
     assert_eq!(world.running("web"), 2);
@@ -66,7 +76,8 @@ fn cpus_are_counted_in_billionths() {
 fn limits_reserve_nothing() {
     let mut world = World::with_nodes(1).service_with("web", 3, |spec| {
         let limits = Some(Limits { memory_bytes: 100 * GIB, ..Limits::default() });
-        spec.task_template.resources = Some(ResourceRequirements { limits, ..ResourceRequirements::default() });
+        spec.task_template.resources =
+            Some(ResourceRequirements { limits, ..ResourceRequirements::default() });
     });
     world.settle();
     assert_eq!(world.running("web"), 3);
@@ -81,37 +92,51 @@ fn a_stopping_task_still_holds_its_resources() {
         text,
         "supersede web.1\nprepare web.1: no suitable node (insufficient resources on 1 node)\nservice web: update in progress\n"
     );
-    assert_eq!(world.step(), "stop web.1 on n1\nwait web.1: no suitable node (insufficient resources on 1 node)\n");
+    assert_eq!(
+        world.step(),
+        "stop web.1 on n1\nwait web.1: no suitable node (insufficient resources on 1 node)\n"
+    );
     world.run_agents();
     assert_eq!(world.step(), "assign web.1 to n1 and start it\n");
 }
 
 #[test]
 fn no_task_stops_for_a_successor_that_would_not_fit() {
-    let mut world =
-        World::with_nodes(1).service_with("other", 1, reserve_memory(5 * GIB)).service_with("web", 1, reserve_memory(3 * GIB)).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("other", 1, reserve_memory(5 * GIB))
+        .service_with("web", 1, reserve_memory(3 * GIB))
+        .settled();
     world.update("web", reserve_memory(6 * GIB));
     let refused = "no suitable node (insufficient resources on 1 node)";
-    assert_eq!(world.step(), format!("supersede web.1\nprepare web.1: {refused}\nservice web: update in progress\n"));
+    assert_eq!(
+        world.step(),
+        format!("supersede web.1\nprepare web.1: {refused}\nservice web: update in progress\n")
+    );
     world.settle_for(10);
     assert_eq!((world.running("web"), world.newest("web.1").status.err.as_str()), (1, refused));
-    // The old task stops once that frees enough memory, which is after the other service has released its share.
+    // The old task stops once that frees enough memory, which is after the other service has
+    // released its share.
     world.scale("other", 0);
     assert_eq!(world.step(), "remove other.1 on n1\n");
     world.run_agents();
     let text = world.step();
     assert!(text.contains("stop web.1 on n1\n"), "{text}");
     world.settle_for(6);
-    assert_eq!((world.running("web"), world.update_status("web").as_str()), (1, "completed: update completed"));
+    assert_eq!(
+        (world.running("web"), world.update_status("web").as_str()),
+        (1, "completed: update completed")
+    );
 }
 
 #[test]
 fn no_task_stops_for_a_port_or_resource_that_another_service_holds() {
     let gpus = |count: i64| {
         move |spec: &mut ServiceSpec| {
-            let generic_resources = vec![GenericResource::Discrete { kind: "GPU".into(), value: count }];
+            let generic_resources =
+                vec![GenericResource::Discrete { kind: "GPU".into(), value: count }];
             let reservations = Some(Resources { generic_resources, ..Resources::default() });
-            spec.task_template.resources = Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
+            spec.task_template.resources =
+                Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
         }
     };
     let mut world = World::with_nodes(1);
@@ -122,8 +147,17 @@ fn no_task_stops_for_a_port_or_resource_that_another_service_holds() {
         host_port(80)(spec);
     };
     let mut world = world.service_with("other", 1, taker).service_with("web", 1, gpus(1)).settled();
-    for (edit, runs_on) in [(&gpus(3) as &dyn Fn(&mut ServiceSpec), true), (&|spec| host_port(80)(spec), true), (&gpus(2), false)] {
-        let before = world.state.tasks().find(|t| t.status.state == TaskState::Running && world.task_name(t) == "web.1").expect("runs").id;
+    for (edit, runs_on) in [
+        (&gpus(3) as &dyn Fn(&mut ServiceSpec), true),
+        (&|spec| host_port(80)(spec), true),
+        (&gpus(2), false),
+    ] {
+        let before = world
+            .state
+            .tasks()
+            .find(|t| t.status.state == TaskState::Running && world.task_name(t) == "web.1")
+            .expect("runs")
+            .id;
         world.update("web", |spec| {
             spec.endpoint_spec = None;
             gpus(1)(spec);
@@ -131,7 +165,10 @@ fn no_task_stops_for_a_port_or_resource_that_another_service_holds() {
         });
         world.settle_for(10);
         assert_eq!(world.running("web"), 1);
-        assert_eq!(world.state.task(before).is_some_and(|t| t.desired_state == TaskState::Running), runs_on);
+        assert_eq!(
+            world.state.task(before).is_some_and(|t| t.desired_state == TaskState::Running),
+            runs_on
+        );
     }
 }
 
@@ -160,7 +197,12 @@ fn services_can_swap_host_ports() {
         world.update("green", only_port(80));
         world.settle_for(30);
         for name in ["blue", "green"] {
-            assert_eq!(world.update_status(name), "completed: update completed", "{}", world.tasks(name));
+            assert_eq!(
+                world.update_status(name),
+                "completed: update completed",
+                "{}",
+                world.tasks(name)
+            );
             assert_eq!(world.running(name), if is_global { 2 } else { 1 });
         }
         assert_eq!(world.running("big"), 1);
@@ -171,16 +213,30 @@ fn services_can_swap_host_ports() {
 fn services_can_swap_cpu_for_memory() {
     let reserve = |cores: i64, gib: i64| {
         move |spec: &mut ServiceSpec| {
-            let reservations = Some(Resources { nano_cpus: cores * 1_000_000_000, memory_bytes: gib * GIB, ..Resources::default() });
-            spec.task_template.resources = Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
+            let reservations = Some(Resources {
+                nano_cpus: cores * 1_000_000_000,
+                memory_bytes: gib * GIB,
+                ..Resources::default()
+            });
+            spec.task_template.resources =
+                Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
         }
     };
-    let mut world = World::with_nodes(1).service_with("blue", 1, reserve(3, 2)).service_with("green", 1, reserve(1, 6)).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("blue", 1, reserve(3, 2))
+        .service_with("green", 1, reserve(1, 6))
+        .settled();
     world.update("blue", reserve(1, 6));
     world.update("green", reserve(3, 2));
     world.settle_for(10);
-    assert_eq!((world.update_status("blue"), world.running("blue")), ("completed: update completed".to_owned(), 1));
-    assert_eq!((world.update_status("green"), world.running("green")), ("completed: update completed".to_owned(), 1));
+    assert_eq!(
+        (world.update_status("blue"), world.running("blue")),
+        ("completed: update completed".to_owned(), 1)
+    );
+    assert_eq!(
+        (world.update_status("green"), world.running("green")),
+        ("completed: update completed".to_owned(), 1)
+    );
 }
 
 #[test]
@@ -198,18 +254,28 @@ fn no_task_stops_for_a_swap_that_does_not_fit() {
     // The swap proceeds once the third service returns to its old port.
     world.update("red", only_port(9000));
     world.settle_for(10);
-    assert_eq!(["blue", "green", "red"].map(|name| world.update_status(name)), ["completed: update completed"; 3]);
+    assert_eq!(
+        ["blue", "green", "red"].map(|name| world.update_status(name)),
+        ["completed: update completed"; 3]
+    );
 }
 
 #[test]
 fn constraints_must_all_hold() {
-    let mut world = World::with_nodes(3).service_with("web", 2, constrain(&["node.labels.zone == east", "node.hostname != n1"]));
+    let mut world = World::with_nodes(3).service_with(
+        "web",
+        2,
+        constrain(&["node.labels.zone == east", "node.hostname != n1"]),
+    );
     world.label("n1", "zone", "east");
     world.label("n3", "zone", "East");
     world.settle();
     assert_eq!(world.spread("web"), [0, 0, 2]);
     let mut world = world.service_with("none", 1, constrain(&["node.role==manager"]));
-    assert_eq!(reason(&mut world), "no suitable node (scheduling constraints not satisfied on 3 nodes)");
+    assert_eq!(
+        reason(&mut world),
+        "no suitable node (scheduling constraints not satisfied on 3 nodes)"
+    );
 }
 
 #[test]
@@ -232,7 +298,10 @@ fn nodes_count_for_the_first_failing_filter_and_reasons_are_sorted() {
 fn a_fixed_host_port_is_given_once_per_node_and_protocol() {
     let world = World::with_nodes(2).service_with("web", 3, host_port(80)).settled();
     assert_eq!(world.spread("web"), [1, 1]);
-    assert_eq!(world.newest("web.3").status.err, "no suitable node (host-mode port already in use on 2 nodes)");
+    assert_eq!(
+        world.newest("web.3").status.err,
+        "no suitable node (host-mode port already in use on 2 nodes)"
+    );
     let mut world = world
         .service_with("dns", 2, |spec| {
             host_port(80)(spec);
@@ -253,12 +322,16 @@ fn no_more_than_max_replicas_per_node() {
     });
     world.settle();
     assert_eq!(world.spread("web"), [2, 2]);
-    assert_eq!(world.newest("web.5").status.err, "no suitable node (max replicas per node limit exceed)");
+    assert_eq!(
+        world.newest("web.5").status.err,
+        "no suitable node (max replicas per node limit exceed)"
+    );
 }
 
 #[test]
 fn the_platform_must_be_one_of_the_images() {
-    let platform = |architecture: &str| Platform { os: "linux".into(), architecture: architecture.into() };
+    let platform =
+        |architecture: &str| Platform { os: "linux".into(), architecture: architecture.into() };
     let mut world = World::with_nodes(2).service_with("web", 2, |spec| {
         spec.task_template.placement.get_or_insert_default().platforms = vec![platform("arm64")];
     });
@@ -283,13 +356,23 @@ fn run_without_arm_build(world: &mut World) -> usize {
     let mut rejections = 0;
     for _ in 0..30 {
         world.step();
-        let is_unfit = |task: &swarm_state::Task| task.status.state == TaskState::Assigned && task.node_id != Some(world.node_id("n4"));
-        let unfit: Vec<_> =
-            world.state.tasks().filter(|task| is_unfit(task)).map(|task| (task.node_id.expect("is assigned"), task.id)).collect();
+        let is_unfit = |task: &swarm_state::Task| {
+            task.status.state == TaskState::Assigned && task.node_id != Some(world.node_id("n4"))
+        };
+        let unfit: Vec<_> = world
+            .state
+            .tasks()
+            .filter(|task| is_unfit(task))
+            .map(|task| (task.node_id.expect("is assigned"), task.id))
+            .collect();
         rejections += unfit.len();
         for (node, task) in unfit {
-            let err = "wrong architecture: the swarm has the image web:latest only for amd64".into();
-            world.record_reports(node, &[(task, TaskStatus { state: TaskState::Rejected, err, ..TaskStatus::default() })]);
+            let err =
+                "wrong architecture: the swarm has the image web:latest only for amd64".into();
+            world.record_reports(
+                node,
+                &[(task, TaskStatus { state: TaskState::Rejected, err, ..TaskStatus::default() })],
+            );
         }
         world.run_agents();
         world.advance(1);
@@ -304,7 +387,8 @@ fn one_rejection_moves_a_slot_to_the_architecture_of_its_image() {
         |spec| restart(RestartCondition::None, Duration::ZERO, 0)(spec),
         |spec| restart(RestartCondition::Any, Duration::from_secs(3600), 1)(spec),
         |spec| {
-            let placement = r#"{"Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.zone"}}]}"#;
+            let placement =
+                r#"{"Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.zone"}}]}"#;
             spec.task_template.placement = serde_json::from_str(placement).unwrap();
         },
     ];
@@ -321,7 +405,9 @@ fn one_rejection_moves_a_slot_to_the_architecture_of_its_image() {
 
 #[test]
 fn an_update_fails_for_the_architecture_only_if_no_node_fits() {
-    for (availability, expected) in [(Availability::Active, "completed"), (Availability::Pause, "wrong architecture")] {
+    for (availability, expected) in
+        [(Availability::Active, "completed"), (Availability::Pause, "wrong architecture")]
+    {
         let mut world = mixed_world().service("web", 4).settled();
         world.availability("n4", availability);
         world.image("web", "web:latest");
@@ -343,19 +429,25 @@ fn a_later_build_starts_on_the_architecture_that_lacked_one() {
 
 #[test]
 fn plugins_must_be_there() {
-    let plugin = |kind: &str, name: &str| PluginDescription { kind: kind.into(), name: name.into() };
+    let plugin =
+        |kind: &str, name: &str| PluginDescription { kind: kind.into(), name: name.into() };
     let mut world = World::with_nodes(2).service_with("web", 1, |spec| {
         let driver_config = Some(Driver { name: "nfs".into(), ..Driver::default() });
         let volume_options = Some(VolumeOptions { driver_config, ..VolumeOptions::default() });
         let mount = Mount { target: "/data".into(), volume_options, ..Mount::default() };
         spec.task_template.container_spec.get_or_insert_default().mounts.push(mount);
-        spec.task_template.log_driver = Some(Driver { name: "fluentd".into(), ..Driver::default() });
+        spec.task_template.log_driver =
+            Some(Driver { name: "fluentd".into(), ..Driver::default() });
     });
     assert_eq!(reason(&mut world), "no suitable node (missing plugin on 2 nodes)");
     // Listing log drivers without this one rules the node out; listing none does not.
-    world.edit_node("n1", |n| n.api.description.engine.plugins = vec![plugin("Volume", "nfs"), plugin("Log", "json-file")]);
+    world.edit_node("n1", |n| {
+        n.api.description.engine.plugins = vec![plugin("Volume", "nfs"), plugin("Log", "json-file")]
+    });
     assert_eq!(reason(&mut world), "no suitable node (missing plugin on 2 nodes)");
-    world.edit_node("n2", |n| n.api.description.engine.plugins = vec![plugin("Volume", "nfs:latest")]);
+    world.edit_node("n2", |n| {
+        n.api.description.engine.plugins = vec![plugin("Volume", "nfs:latest")]
+    });
     world.settle();
     assert_eq!(world.spread("web"), [0, 1]);
 }
@@ -364,16 +456,23 @@ fn plugins_must_be_there() {
 fn generic_resources_are_handed_out() {
     let gpu = |value: &str| GenericResource::Named { kind: "GPU".into(), value: value.into() };
     let mut world = World::with_nodes(2);
-    world.edit_node("n1", |n| n.api.description.resources.generic_resources = vec![gpu("a"), gpu("b"), gpu("c")]);
+    world.edit_node("n1", |n| {
+        n.api.description.resources.generic_resources = vec![gpu("a"), gpu("b"), gpu("c")]
+    });
     let mut world = world
         .service_with("train", 2, |spec| {
-            let generic_resources = vec![GenericResource::Discrete { kind: "GPU".into(), value: 2 }];
+            let generic_resources =
+                vec![GenericResource::Discrete { kind: "GPU".into(), value: 2 }];
             let reservations = Some(Resources { generic_resources, ..Resources::default() });
-            spec.task_template.resources = Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
+            spec.task_template.resources =
+                Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
         })
         .settled();
     assert_eq!(world.newest("train.1").generic_resources, [gpu("a"), gpu("b")]);
-    assert_eq!(world.newest("train.2").status.err, "no suitable node (insufficient resources on 2 nodes)");
+    assert_eq!(
+        world.newest("train.2").status.err,
+        "no suitable node (insufficient resources on 2 nodes)"
+    );
     world.report("train.1", TaskState::Failed);
     world.step();
     // The resources of an ended task go to the lowest pending slot.
@@ -382,15 +481,20 @@ fn generic_resources_are_handed_out() {
     world.settle_for(6);
     world.scale("train", 2);
     world.edit_node("n2", |n| {
-        n.api.description.resources.generic_resources = vec![GenericResource::Discrete { kind: "GPU".into(), value: 2 }]
+        n.api.description.resources.generic_resources =
+            vec![GenericResource::Discrete { kind: "GPU".into(), value: 2 }]
     });
     world.settle();
-    assert_eq!(world.newest("train.2").generic_resources, [GenericResource::Discrete { kind: "GPU".into(), value: 2 }]);
+    assert_eq!(
+        world.newest("train.2").generic_resources,
+        [GenericResource::Discrete { kind: "GPU".into(), value: 2 }]
+    );
 }
 
 #[test]
 fn the_services_task_count_ranks_before_the_total_count() {
-    let mut world = World::with_nodes(3).service_with("big", 6, constrain(&["node.hostname!=n3"])).settled();
+    let mut world =
+        World::with_nodes(3).service_with("big", 6, constrain(&["node.hostname!=n3"])).settled();
     world = world.service("web", 1).settled();
     assert_eq!(world.spread("web"), [0, 0, 1]);
     world.scale("web", 3);
@@ -402,8 +506,9 @@ fn the_services_task_count_ranks_before_the_total_count() {
 }
 
 fn spread_over(labels: &[&str]) -> impl FnOnce(&mut ServiceSpec) {
-    let preferences =
-        labels.iter().map(|label| PlacementPreference { spread: Some(SpreadOver { spread_descriptor: (*label).to_owned() }) });
+    let preferences = labels.iter().map(|label| PlacementPreference {
+        spread: Some(SpreadOver { spread_descriptor: (*label).to_owned() }),
+    });
     let preferences = preferences.collect();
     move |spec| spec.task_template.placement.get_or_insert_default().preferences = preferences
 }
@@ -427,11 +532,20 @@ fn preferences_share_tasks_out_over_label_values_first() {
 #[test]
 fn preferences_nest_in_the_order_given() {
     let mut world = World::with_nodes(6);
-    for (node, zone, rack) in [("n1", "a", "1"), ("n2", "a", "1"), ("n3", "a", "2"), ("n4", "b", "1"), ("n5", "b", "1"), ("n6", "b", "1")] {
+    for (node, zone, rack) in [
+        ("n1", "a", "1"),
+        ("n2", "a", "1"),
+        ("n3", "a", "2"),
+        ("n4", "b", "1"),
+        ("n5", "b", "1"),
+        ("n6", "b", "1"),
+    ] {
         world.label(node, "zone", zone);
         world.label(node, "rack", rack);
     }
-    let world = world.service_with("web", 12, spread_over(&["node.labels.zone", "node.labels.rack"])).settled();
+    let world = world
+        .service_with("web", 12, spread_over(&["node.labels.zone", "node.labels.rack"]))
+        .settled();
     assert_eq!(world.spread("web"), [2, 1, 3, 2, 2, 2]);
 }
 
@@ -441,10 +555,13 @@ fn preferences_without_a_label_are_ignored() {
     for (node, zone) in [("n1", "a"), ("n2", "b"), ("n3", "b"), ("n4", "b")] {
         world.label(node, "zone", zone);
     }
-    let mut world = world.service_with("web", 8, spread_over(&["node.id", "node.hostname"])).settled();
+    let mut world =
+        world.service_with("web", 8, spread_over(&["node.id", "node.hostname"])).settled();
     assert_eq!(world.spread("web"), [2, 2, 2, 2]);
     world.remove("web");
-    let world = world.service_with("api", 6, spread_over(&["node.id", "node.labels.zone", "rack"])).settled();
+    let world = world
+        .service_with("api", 6, spread_over(&["node.id", "node.labels.zone", "rack"]))
+        .settled();
     assert_eq!(world.spread("api"), [3, 1, 1, 1]);
 }
 
@@ -469,12 +586,18 @@ fn a_full_branch_passes_its_share_on() {
 fn repeated_generic_reservations_add_up() {
     let gpu = |value: &str| GenericResource::Named { kind: "GPU".into(), value: value.into() };
     let mut world = World::with_nodes(1);
-    world.edit_node("n1", |n| n.api.description.resources.generic_resources = vec![gpu("a"), gpu("b"), gpu("c")]);
+    world.edit_node("n1", |n| {
+        n.api.description.resources.generic_resources = vec![gpu("a"), gpu("b"), gpu("c")]
+    });
     let mut world = world
         .service_with("train", 1, |spec| {
             let one = GenericResource::Discrete { kind: "GPU".into(), value: 1 };
-            let reservations = Some(Resources { generic_resources: vec![one.clone(), one], ..Resources::default() });
-            spec.task_template.resources = Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
+            let reservations = Some(Resources {
+                generic_resources: vec![one.clone(), one],
+                ..Resources::default()
+            });
+            spec.task_template.resources =
+                Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
         })
         .settled();
     assert_eq!(world.newest("train.1").generic_resources, [gpu("a"), gpu("b")]);
@@ -486,13 +609,28 @@ fn a_standalone_container_counts_tasks_and_other_containers() {
     use swarm_types::standalone::{ContainerPlacement, ContainerReservation};
     let world = World::with_nodes(2).service_with("web", 1, reserve_memory(3 * GIB)).settled();
     let busy = world.newest("web.1").node_id.unwrap();
-    let idle = ["n1", "n2"].map(|name| world.node_id(name)).into_iter().find(|node| *node != busy).unwrap();
+    let idle = ["n1", "n2"]
+        .map(|name| world.node_id(name))
+        .into_iter()
+        .find(|node| *node != busy)
+        .unwrap();
     let memory = |gib| ContainerReservation { memory_bytes: gib * GIB, ports: vec![] };
     let place = |gib, on_idle: &[i64]| {
-        let candidates = [(busy, vec![]), (idle, on_idle.iter().map(|gib| memory(*gib)).collect())].into();
-        let placement = ContainerPlacement { reservation: memory(gib), candidates, ..ContainerPlacement::default() };
+        let candidates =
+            [(busy, vec![]), (idle, on_idle.iter().map(|gib| memory(*gib)).collect())].into();
+        let placement = ContainerPlacement {
+            reservation: memory(gib),
+            candidates,
+            ..ContainerPlacement::default()
+        };
         swarm_planner::place_container(&world.state, &placement).map_err(|error| error.to_string())
     };
-    assert_eq!([place(0, &[]), place(0, &[0, 0]), place(6, &[0, 0])], [Ok(idle), Ok(busy), Ok(idle)]);
-    assert_eq!(place(6, &[3]), Err("no suitable node (insufficient resources on 2 nodes)".to_owned()));
+    assert_eq!(
+        [place(0, &[]), place(0, &[0, 0]), place(6, &[0, 0])],
+        [Ok(idle), Ok(busy), Ok(idle)]
+    );
+    assert_eq!(
+        place(6, &[3]),
+        Err("no suitable node (insufficient resources on 2 nodes)".to_owned())
+    );
 }

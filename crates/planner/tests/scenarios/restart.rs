@@ -38,11 +38,14 @@ fn a_new_leader_continues_the_restart_delay() {
 
 #[test]
 fn the_stop_of_an_engine_uses_no_attempt() {
-    let mut world = World::with_nodes(1).service_with("web", 1, restart(RestartCondition::OnFailure, Duration::ZERO, 1)).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("web", 1, restart(RestartCondition::OnFailure, Duration::ZERO, 1))
+        .settled();
     for (engine_stopped, running) in [(true, 1), (true, 1), (false, 1), (true, 1), (false, 0)] {
         let task = world.newest("web.1");
         let cause = swarm_types::TaskCause { engine_stopped, ..Default::default() }.into_field();
-        let status = swarm_types::TaskStatus { state: TaskState::Failed, cause, ..task.status.clone() };
+        let status =
+            swarm_types::TaskStatus { state: TaskState::Failed, cause, ..task.status.clone() };
         world.record_reports(world.node_id("n1"), &[(task.id, status)]);
         world.settle();
         assert_eq!(world.running("web"), running);
@@ -160,7 +163,8 @@ fn a_replacement_may_go_to_another_node() {
 #[test]
 fn a_node_where_a_service_fails_again_and_again_is_tried_last() {
     let policy = restart(RestartCondition::Any, Duration::ZERO, 0);
-    let mut world = World::with_nodes(2).service("filler", 2).service_with("web", 1, policy).settled();
+    let mut world =
+        World::with_nodes(2).service("filler", 2).service_with("web", 1, policy).settled();
     // Removing the filler from n2 lowers its load, so web moves there.
     world.scale("filler", 1);
     world.settle();
@@ -190,20 +194,27 @@ fn stale_and_foreign_reports_change_nothing() {
     let own = world.node_id("n1");
     let other = world.node_id("n2");
     let unknown_task = TaskId::from_random([9; 16]);
-    let reports = [(task.id, status(TaskState::Starting)), (unknown_task, status(TaskState::Failed))];
+    let reports =
+        [(task.id, status(TaskState::Starting)), (unknown_task, status(TaskState::Failed))];
     let recorded = record_statuses(&world.state, own, &reports, world.now);
     assert_eq!(recorded.changes, []);
-    let backward = ReportError::Backward { stored: TaskState::Running, reported: TaskState::Starting };
+    let backward =
+        ReportError::Backward { stored: TaskState::Running, reported: TaskState::Starting };
     let mut refused = recorded.refused;
     refused.sort_by_key(|(id, _)| *id == unknown_task);
     assert_eq!(refused, [(task.id, backward), (unknown_task, ReportError::Unknown)]);
-    let recorded = record_statuses(&world.state, other, &[(task.id, status(TaskState::Failed))], world.now);
+    let recorded =
+        record_statuses(&world.state, other, &[(task.id, status(TaskState::Failed))], world.now);
     assert_eq!(recorded.refused, [(task.id, ReportError::ForeignTask)]);
     // The last report of a task wins, and an unchanged status causes no change.
     let reports = [(task.id, status(TaskState::Complete)), (task.id, task.status.clone())];
-    assert_eq!(record_statuses(&world.state, own, &reports, world.now), swarm_planner::ReportOutcome::default());
+    assert_eq!(
+        record_statuses(&world.state, own, &reports, world.now),
+        swarm_planner::ReportOutcome::default()
+    );
     world.remove_node("n1");
-    let recorded = record_statuses(&world.state, own, &[(task.id, status(TaskState::Failed))], world.now);
+    let recorded =
+        record_statuses(&world.state, own, &[(task.id, status(TaskState::Failed))], world.now);
     assert_eq!(recorded.refused.len(), 1, "an orphaned task stays orphaned");
 }
 
@@ -211,7 +222,9 @@ fn stale_and_foreign_reports_change_nothing() {
 fn oversized_reports_are_truncated() {
     use swarm_planner::record_statuses;
     use swarm_state::{Change, Object};
-    use swarm_types::{ContainerStatus, PortConfig, PortStatus, TaskStatus, limits::STATUS_TEXT_BYTES_MAX};
+    use swarm_types::{
+        ContainerStatus, PortConfig, PortStatus, TaskStatus, limits::STATUS_TEXT_BYTES_MAX,
+    };
     let world = World::with_nodes(1).service("web", 1).settled();
     let task = world.newest("web.1");
     let long = "x".repeat(1 << 20);
@@ -219,12 +232,20 @@ fn oversized_reports_are_truncated() {
         state: TaskState::Failed,
         message: long.clone(),
         err: long.clone(),
-        container_status: Some(ContainerStatus { container_id: long.clone(), ..ContainerStatus::default() }),
-        port_status: PortStatus { ports: vec![PortConfig { name: long, ..PortConfig::default() }; 3] },
+        container_status: Some(ContainerStatus {
+            container_id: long.clone(),
+            ..ContainerStatus::default()
+        }),
+        port_status: PortStatus {
+            ports: vec![PortConfig { name: long, ..PortConfig::default() }; 3],
+        },
         ..TaskStatus::default()
     };
-    let recorded = record_statuses(&world.state, world.node_id("n1"), &[(task.id, status)], world.now);
-    let [Change::Put { object: Object::Task(stored), .. }] = &recorded.changes[..] else { panic!("{recorded:?}") };
+    let recorded =
+        record_statuses(&world.state, world.node_id("n1"), &[(task.id, status)], world.now);
+    let [Change::Put { object: Object::Task(stored), .. }] = &recorded.changes[..] else {
+        panic!("{recorded:?}")
+    };
     let bytes = serde_json::to_vec(&stored.status).expect("serializes").len();
     assert!(bytes < 4 * STATUS_TEXT_BYTES_MAX, "{bytes} bytes");
 }

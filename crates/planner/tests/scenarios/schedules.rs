@@ -3,7 +3,9 @@
 use crate::world::{World, constrain, label, restart};
 use proptest::prelude::*;
 use std::{collections::BTreeMap, time::Duration};
-use swarm_planner::{RunError, is_desired, next_run_at, run_job, schedule_status, service_status, suspend_job};
+use swarm_planner::{
+    RunError, is_desired, next_run_at, run_job, schedule_status, service_status, suspend_job,
+};
 use swarm_types::{schedule::*, *};
 
 const MINUTELY: &str = "* * * * *";
@@ -32,17 +34,24 @@ fn wait(world: &mut World, seconds: u64) {
 }
 
 fn end_tasks(world: &mut World, state: TaskState) {
-    let running: Vec<_> = world.state.tasks().filter(|task| task.status.state == TaskState::Running).cloned().collect();
+    let running: Vec<_> = world
+        .state
+        .tasks()
+        .filter(|task| task.status.state == TaskState::Running)
+        .cloned()
+        .collect();
     running.iter().for_each(|task| world.report_task(task, state));
     world.settle();
 }
 
 fn run_by_hand(world: &mut World) -> Result<(), RunError> {
-    run_job(world.get("job"), world.now).map(|(_, change)| world.commit(Actor::Operator, vec![change]))
+    run_job(world.get("job"), world.now)
+        .map(|(_, change)| world.commit(Actor::Operator, vec![change]))
 }
 
 fn suspend(world: &mut World, suspends: bool) -> Result<(), RunError> {
-    suspend_job(world.get("job"), suspends, world.now).map(|change| world.commit(Actor::Operator, vec![change]))
+    suspend_job(world.get("job"), suspends, world.now)
+        .map(|change| world.commit(Actor::Operator, vec![change]))
 }
 
 fn status(world: &World) -> ScheduleStatus {
@@ -52,7 +61,8 @@ fn status(world: &World) -> ScheduleStatus {
 /// Lists the history, oldest first.
 fn history(world: &World) -> Vec<String> {
     let describe = |RunStatus { run, .. }: &RunStatus| {
-        let time = run.scheduled_at.map_or("hand".to_owned(), |at| at.to_string()[11..16].to_owned());
+        let time =
+            run.scheduled_at.map_or("hand".to_owned(), |at| at.to_string()[11..16].to_owned());
         let count = if run.skipped > 1 { format!(" {}x", run.skipped) } else { String::new() };
         format!("{time} {}{count} {}", run.state, run.message).trim_end().to_owned()
     };
@@ -67,7 +77,10 @@ fn counts(world: &World) -> (u64, u64) {
 #[test]
 fn an_occurrence_and_its_tasks_are_one_batch_that_no_leader_repeats() {
     let mut world = scheduled(replicated(2, 3), "@hourly");
-    assert_eq!((counts(&world), world.plan().plan.next_pass_in), ((0, 0), Some(Duration::from_secs(2800))));
+    assert_eq!(
+        (counts(&world), world.plan().plan.next_pass_in),
+        ((0, 0), Some(Duration::from_secs(2800)))
+    );
     world.advance(2800);
     assert_eq!(world.step(), "create job.1 on n1\ncreate job.2 on n2\nservice job: notes\n");
     world.settle();
@@ -105,7 +118,11 @@ fn no_change_of_the_spec_starts_or_stops_a_run() {
         end_tasks(&mut world, TaskState::Complete);
         world.image("job", "image:3");
         world.settle();
-        assert_eq!((counts(&world), &world.get("job").schedule), ((3, 3), &None), "it is an ordinary job again");
+        assert_eq!(
+            (counts(&world), &world.get("job").schedule),
+            ((3, 3), &None),
+            "it is an ordinary job again"
+        );
         world.update("job", label(SCHEDULE_LABEL, "@daily"));
         world.settle();
         assert_eq!((counts(&world), history(&world)), ((3, 3), vec!["hand running".to_owned()]));
@@ -116,8 +133,18 @@ fn no_change_of_the_spec_starts_or_stops_a_run() {
 fn a_hanging_run_skips_occurrences_until_the_default_timeout() {
     let mut world = scheduled(replicated(1, 1), "@hourly");
     (0..13).for_each(|_| wait(&mut world, HOUR));
-    assert_eq!(history(&world), ["23:00 timed-out it did not end within 12h", "00:00 skipped 11x run 1 has not ended", "11:00 running"]);
-    assert_eq!(run_by_hand(&mut world).unwrap_err().to_string(), "cannot start a run of job: run 2 has not ended");
+    assert_eq!(
+        history(&world),
+        [
+            "23:00 timed-out it did not end within 12h",
+            "00:00 skipped 11x run 1 has not ended",
+            "11:00 running"
+        ]
+    );
+    assert_eq!(
+        run_by_hand(&mut world).unwrap_err().to_string(),
+        "cannot start a run of job: run 2 has not ended"
+    );
 }
 
 #[test]
@@ -128,7 +155,10 @@ fn a_replacing_run_waits_for_the_old_tasks_of_all_slots() {
     end_tasks(&mut world, TaskState::Complete);
     world.advance(60);
     world.step();
-    assert_eq!((world.step().as_str(), world.newest("job.1").desired_state), ("", TaskState::Ready));
+    assert_eq!(
+        (world.step().as_str(), world.newest("job.1").desired_state),
+        ("", TaskState::Ready)
+    );
     world.settle();
     assert_eq!(history(&world), ["22:14 replaced run 2 has replaced it", "22:15 running"]);
     assert_eq!(counts(&world), (1, 1));
@@ -155,9 +185,11 @@ fn overlapping_runs_are_bounded() {
 
 #[test]
 fn retries_are_bounded_and_good_runs_displace_no_failure() {
-    for (condition, max_attempts, tasks) in
-        [(RestartCondition::Any, 0, 3), (RestartCondition::OnFailure, 4, 5), (RestartCondition::None, 0, 1)]
-    {
+    for (condition, max_attempts, tasks) in [
+        (RestartCondition::Any, 0, 3),
+        (RestartCondition::OnFailure, 4, 5),
+        (RestartCondition::None, 0, 1),
+    ] {
         let mut world = scheduled(replicated(1, 1), "@hourly");
         world.history_limit(0);
         world.update("job", restart(condition, Duration::from_secs(5), max_attempts));
@@ -172,7 +204,10 @@ fn retries_are_bounded_and_good_runs_displace_no_failure() {
             wait(&mut world, HOUR);
             end_tasks(&mut world, TaskState::Complete);
         }
-        assert_eq!(history(&world)[..2], ["23:00 failed its task did not complete", "04:00 succeeded"]);
+        assert_eq!(
+            history(&world)[..2],
+            ["23:00 failed its task did not complete", "04:00 succeeded"]
+        );
         assert_eq!(world.state.tasks().count(), tasks + 5);
     }
 }
@@ -250,7 +285,9 @@ fn a_clock_that_goes_back_repeats_no_run() {
 
 #[test]
 fn a_nightly_job_runs_once_in_both_nights_of_summer_time() {
-    for (start, expected) in [("2025-03-29", ["01:30", "01:00", "00:30"]), ("2025-10-25", ["00:30", "00:30", "01:30"])] {
+    for (start, expected) in
+        [("2025-03-29", ["01:30", "01:00", "00:30"]), ("2025-10-25", ["00:30", "00:30", "01:30"])]
+    {
         let mut world = scheduled(replicated(1, 1), "30 2 * * *");
         world.now = Timestamp::parse(&format!("{start}T00:00:00Z")).unwrap();
         world.update("job", label(TIMEZONE_LABEL, "Europe/Berlin"));
@@ -279,7 +316,10 @@ fn a_global_run_awaits_a_reconnecting_node_and_fails_with_a_lost_one() {
     world.settle();
     end_tasks(&mut world, TaskState::Complete);
     wait(&mut world, 60);
-    let failures = ["22:15 failed 1 of its 3 tasks did not complete", "22:16 failed no active node satisfies its constraints"];
+    let failures = [
+        "22:15 failed 1 of its 3 tasks did not complete",
+        "22:16 failed no active node satisfies its constraints",
+    ];
     assert_eq!(history(&world), [&["22:14 succeeded"], &failures[..]].concat());
 }
 
@@ -316,7 +356,8 @@ proptest! {
         let mut numbers = BTreeMap::new();
         for (operation, amount) in steps {
             disturb(&mut world, operation, amount);
-            // The correction of a clock takes a pass of its own, and so does the deletion of a template.
+            // The correction of a clock takes a pass of its own, and so does the deletion of a
+            // template.
             prop_assert!((0..6).any(|_| world.step().is_empty()));
             prop_assert!(counts(&world).1 <= tasks_max);
             prop_assert!(next_run_at(world.get("job")).unwrap().since(world.now).as_secs() <= 120);

@@ -6,14 +6,16 @@ use swarm_state::{Change, Object};
 use swarm_types::{ServiceStatus, TaskState};
 
 fn counts(world: &World, service: &str) -> (u64, u64) {
-    let ServiceStatus { running_tasks, desired_tasks, completed_tasks } = service_status(&world.state, world.get(service));
+    let ServiceStatus { running_tasks, desired_tasks, completed_tasks } =
+        service_status(&world.state, world.get(service));
     assert_eq!(completed_tasks, 0);
     (running_tasks, desired_tasks)
 }
 
 #[test]
 fn desired_counts_follow_the_service_mode() {
-    let mut world = World::with_nodes(3).service_with("web", 4, reserve_memory(5 << 30)).global("agent");
+    let mut world =
+        World::with_nodes(3).service_with("web", 4, reserve_memory(5 << 30)).global("agent");
     assert_eq!((counts(&world, "web"), counts(&world, "agent")), ((0, 4), (0, 0)));
     world.settle();
     assert_eq!((counts(&world, "web"), counts(&world, "agent")), ((3, 4), (3, 3)));
@@ -58,7 +60,9 @@ fn a_rollback_needs_a_previous_spec() {
 fn a_removed_node_stays_listed_until_its_certificate_expires() {
     let mut world = World::with_nodes(2);
     world.history_limit(5); // Creates the cluster object.
-    world.edit_node("n1", |n| n.certificate_until = swarm_types::Timestamp::from_nanos(1_700_000_100_000_000_000));
+    world.edit_node("n1", |n| {
+        n.certificate_until = swarm_types::Timestamp::from_nanos(1_700_000_100_000_000_000)
+    });
     let n1 = world.node_id("n1");
     let n2 = world.node_id("n2");
     world.remove_node("n1");

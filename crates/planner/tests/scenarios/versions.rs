@@ -3,7 +3,8 @@
 use crate::world::World;
 use std::sync::Arc;
 use swarm_planner::{
-    choose_payload_versions, make_payload_current, plan_payloads, replace_payload_data, stage_payload, update_service_with,
+    choose_payload_versions, make_payload_current, plan_payloads, replace_payload_data,
+    stage_payload, update_service_with,
 };
 use swarm_state::{Change, Object};
 use swarm_types::*;
@@ -16,14 +17,31 @@ fn key() -> PayloadId {
 fn world_with(edit: impl FnOnce(&mut ServiceSpec)) -> World {
     let mut world = World::with_nodes(3);
     let labels = Labels::from([(STACK_LABEL.into(), "shop".into())]);
-    let spec = PayloadSpec { name: "key".into(), labels: labels.clone(), data: vec![1].into(), ..PayloadSpec::default() };
-    let secret = Secret { id: key().into(), version: Version::default(), created_at: world.now, updated_at: world.now, spec };
+    let spec = PayloadSpec {
+        name: "key".into(),
+        labels: labels.clone(),
+        data: vec![1].into(),
+        ..PayloadSpec::default()
+    };
+    let secret = Secret {
+        id: key().into(),
+        version: Version::default(),
+        created_at: world.now,
+        updated_at: world.now,
+        spec,
+    };
     world.commit(Actor::Operator, vec![Change::create(Object::Secret(Arc::new(secret)))]);
-    let world = world.service_with("other", 0, |spec| spec.labels.clone_from(&labels)).service_with("web", 2, |spec| {
-        spec.labels = labels;
-        container(spec).secrets.push(SecretReference { secret_id: key().to_string(), secret_name: "key".into(), file: None });
-        edit(spec);
-    });
+    let world = world
+        .service_with("other", 0, |spec| spec.labels.clone_from(&labels))
+        .service_with("web", 2, |spec| {
+            spec.labels = labels;
+            container(spec).secrets.push(SecretReference {
+                secret_id: key().to_string(),
+                secret_name: "key".into(),
+                file: None,
+            });
+            edit(spec);
+        });
     world.settled()
 }
 
@@ -36,7 +54,10 @@ fn label(name: &str, value: &str) -> impl FnOnce(&mut ServiceSpec) {
 }
 
 fn publish(world: &mut World, is_held: bool) {
-    world.commit(Actor::Operator, replace_payload_data(&world.state, key(), is_held.then_some(world.now)).1);
+    world.commit(
+        Actor::Operator,
+        replace_payload_data(&world.state, key(), is_held.then_some(world.now)).1,
+    );
 }
 
 /// Updates `web` as admission does.
@@ -89,7 +110,11 @@ fn a_rollback_lasts_until_a_newer_version_or_template() {
 #[test]
 fn a_failed_version_is_not_tried_again_and_is_no_target_of_a_rollback() {
     for action in [FailureAction::Rollback, FailureAction::Pause] {
-        let config = UpdateConfig { parallelism: 1, failure_action: Some(action), ..UpdateConfig::default() };
+        let config = UpdateConfig {
+            parallelism: 1,
+            failure_action: Some(action),
+            ..UpdateConfig::default()
+        };
         let mut world = world_with(|spec| spec.update_config = Some(config));
         publish(&mut world, false);
         follow(&mut world);
@@ -136,7 +161,11 @@ fn a_reload_and_its_rollback_keep_the_tasks() {
 #[test]
 fn another_version_revives_a_slot_that_a_reload_has_ended() {
     for version in [1, 3] {
-        let mut world = world_with(crate::world::restart(RestartCondition::OnFailure, std::time::Duration::ZERO, 0));
+        let mut world = world_with(crate::world::restart(
+            RestartCondition::OnFailure,
+            std::time::Duration::ZERO,
+            0,
+        ));
         update(&mut world, label(RELOAD_LABEL, "HUP"));
         publish(&mut world, false);
         assert_eq!(settled_versions(&mut world), [2, 2]);
@@ -163,7 +192,10 @@ fn a_canary_keeps_its_version_to_itself_and_delays_the_next() {
     publish(&mut world, false);
     update(&mut world, |_| {});
     assert_eq!(settled_versions(&mut world), [1, 1, 2]);
-    world.commit(Actor::Operator, vec![swarm_planner::promote_canary(&world.state, world.get("web"), world.now).unwrap()]);
+    world.commit(
+        Actor::Operator,
+        vec![swarm_planner::promote_canary(&world.state, world.get("web"), world.now).unwrap()],
+    );
     assert_eq!(settled_versions(&mut world), [3, 3]);
 }
 
@@ -180,7 +212,10 @@ fn a_pin_holds_until_its_text_changes() {
 
 #[test]
 fn a_job_gets_a_new_version_with_its_next_run() {
-    let mut world = world_with(|spec| spec.mode = ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() });
+    let mut world = world_with(|spec| {
+        spec.mode =
+            ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() }
+    });
     publish(&mut world, false);
     assert_eq!(settled_versions(&mut world), [1]);
     update(&mut world, |_| {});
@@ -194,7 +229,9 @@ fn only_the_versions_of_the_history_are_kept() {
         publish(&mut world, false);
         settled_versions(&mut world);
     }
-    let stored = |world: &World| Vec::from_iter(world.state.payload_versions().map(|stored| stored.id.number));
+    let stored = |world: &World| {
+        Vec::from_iter(world.state.payload_versions().map(|stored| stored.id.number))
+    };
     assert_eq!(stored(&world), Vec::from_iter(4..=14));
     world.remove("web");
     settled_versions(&mut world);
@@ -214,24 +251,37 @@ fn a_staged_version_changes_no_service_and_its_number_is_not_reused() {
     assert_eq!(stage(&mut world, 3), 3);
     world.commit(Actor::Operator, make_payload_current(&world.state, key(), 3, world.now).unwrap());
     assert_eq!(settled_versions(&mut world), [3, 3]);
-    assert_eq!([1, 2, 3].map(|number| world.state.payload_data(key(), number).map(|data| data.bytes()[0])), [Some(1), None, Some(3)]);
+    assert_eq!(
+        [1, 2, 3].map(|number| world.state.payload_data(key(), number).map(|data| data.bytes()[0])),
+        [Some(1), None, Some(3)]
+    );
 }
 
 #[test]
 fn a_job_on_a_schedule_follows_a_version_without_a_run() {
     let mut world = world_with(|spec| {
-        spec.mode = ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() };
+        spec.mode = ServiceMode {
+            replicated_job: Some(ReplicatedJob::default()),
+            ..ServiceMode::default()
+        };
         label(schedule::SCHEDULE_LABEL, "@daily")(spec);
     });
     publish(&mut world, false);
     follow(&mut world);
     world.settle();
-    assert_eq!((world.get("web").current.payload_versions.values().next(), world.state.tasks().count()), (Some(&2), 0));
+    assert_eq!(
+        (world.get("web").current.payload_versions.values().next(), world.state.tasks().count()),
+        (Some(&2), 0)
+    );
 }
 
 #[test]
 fn a_rotation_outlasts_the_rollback_of_the_update_that_took_it_along() {
-    let config = UpdateConfig { parallelism: 1, failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() };
+    let config = UpdateConfig {
+        parallelism: 1,
+        failure_action: Some(FailureAction::Rollback),
+        ..UpdateConfig::default()
+    };
     for (is_held, expected) in [(false, [2, 2]), (true, [1, 1])] {
         let mut world = world_with(|spec| spec.update_config = Some(config.clone()));
         publish(&mut world, is_held);
@@ -244,7 +294,11 @@ fn a_rotation_outlasts_the_rollback_of_the_update_that_took_it_along() {
 }
 
 fn with_automatic_rollback() -> World {
-    let config = UpdateConfig { parallelism: 1, failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() };
+    let config = UpdateConfig {
+        parallelism: 1,
+        failure_action: Some(FailureAction::Rollback),
+        ..UpdateConfig::default()
+    };
     world_with(|spec| spec.update_config = Some(config))
 }
 
@@ -253,7 +307,12 @@ fn fail_first_new_task(world: &mut World) {
     for _ in 0..20 {
         world.step();
         world.run_agents();
-        if let Some(task) = world.state.clone().tasks().find(|task| !known.contains(&task.id) && task.status.state == TaskState::Running) {
+        if let Some(task) = world
+            .state
+            .clone()
+            .tasks()
+            .find(|task| !known.contains(&task.id) && task.status.state == TaskState::Running)
+        {
             return world.report_task(task, TaskState::Failed);
         }
     }
@@ -262,7 +321,8 @@ fn fail_first_new_task(world: &mut World) {
 
 #[test]
 fn an_automatic_rollback_starts_no_task_with_a_revoked_secret() {
-    for (has_canary, rotates_first) in [(false, true), (false, false), (true, true), (true, false)] {
+    for (has_canary, rotates_first) in [(false, true), (false, false), (true, true), (true, false)]
+    {
         let mut world = with_automatic_rollback();
         if has_canary {
             update(&mut world, label("swarm.canary", "1"));
@@ -277,11 +337,25 @@ fn an_automatic_rollback_starts_no_task_with_a_revoked_secret() {
         }
         let known = Vec::from_iter(world.state.tasks().map(|task| task.id));
         world.settle_for(20);
-        assert!(world.update_status("web").starts_with("rollback_completed"), "{}", world.update_status("web"));
+        assert!(
+            world.update_status("web").starts_with("rollback_completed"),
+            "{}",
+            world.update_status("web")
+        );
         settled_versions(&mut world);
-        let new = world.state.tasks().filter(|task| !known.contains(&task.id)).filter_map(|task| world.state.spec(task.spec));
-        let versions = Vec::from_iter(new.map(|spec| PayloadVersionId::selected(key(), &spec.payload_versions).number));
-        assert_eq!(versions, vec![2; if has_canary { 1 } else { 2 }], "{has_canary} {rotates_first}");
+        let new = world
+            .state
+            .tasks()
+            .filter(|task| !known.contains(&task.id))
+            .filter_map(|task| world.state.spec(task.spec));
+        let versions = Vec::from_iter(
+            new.map(|spec| PayloadVersionId::selected(key(), &spec.payload_versions).number),
+        );
+        assert_eq!(
+            versions,
+            vec![2; if has_canary { 1 } else { 2 }],
+            "{has_canary} {rotates_first}"
+        );
     }
 }
 

@@ -16,7 +16,11 @@ use swarm_types::{
 
 fn mount(sources: &str) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
-        let mounts = sources.split(' ').map(|source| Mount { source: source.into(), target: format!("/{source}"), ..Mount::default() });
+        let mounts = sources.split(' ').map(|source| Mount {
+            source: source.into(),
+            target: format!("/{source}"),
+            ..Mount::default()
+        });
         spec.task_template.container_spec.get_or_insert_default().mounts.extend(mounts);
     }
 }
@@ -25,7 +29,10 @@ fn sticky(sources: &str) -> impl FnOnce(&mut ServiceSpec) {
     both(mount(sources), label(STICKY_LABEL, "true"))
 }
 
-fn both(first: impl FnOnce(&mut ServiceSpec), second: impl FnOnce(&mut ServiceSpec)) -> impl FnOnce(&mut ServiceSpec) {
+fn both(
+    first: impl FnOnce(&mut ServiceSpec),
+    second: impl FnOnce(&mut ServiceSpec),
+) -> impl FnOnce(&mut ServiceSpec) {
     |spec| {
         first(spec);
         second(spec);
@@ -49,7 +56,10 @@ fn database() -> World {
 fn location(world: &mut World, slot: &str) -> String {
     world.settle_for(1);
     let task = world.newest(slot);
-    let node = task.node_id.filter(|_| task.status.state == TaskState::Running).and_then(|id| world.state.node(id));
+    let node = task
+        .node_id
+        .filter(|_| task.status.state == TaskState::Running)
+        .and_then(|id| world.state.node(id));
     node.map_or_else(|| task.status.err.clone(), |node| node.api.description.hostname.clone())
 }
 
@@ -62,16 +72,26 @@ fn assert_waits(world: &mut World, slot: &str, start: &str) {
 
 fn start(world: &mut World, volume: &str, target: &str) -> Result<(), String> {
     let target = Arc::clone(world.node(target));
-    let (_, changes) = start_move(&world.state, volume, "", Some(&target), world.now, &mut world.ids).map_err(|error| error.to_string())?;
+    let (_, changes) =
+        start_move(&world.state, volume, "", Some(&target), world.now, &mut world.ids)
+            .map_err(|error| error.to_string())?;
     world.commit(Actor::Operator, changes);
     Ok(())
 }
 
 fn last_move(world: &World) -> Arc<VolumeMove> {
-    Arc::clone(world.state.volumes().moves().max_by_key(|stored| stored.attempt).expect("a move has started"))
+    Arc::clone(
+        world
+            .state
+            .volumes()
+            .moves()
+            .max_by_key(|stored| stored.attempt)
+            .expect("a move has started"),
+    )
 }
 
-/// Lets the copies succeed until the move has entered the phase. The leader changes before each step.
+/// Lets the copies succeed until the move has entered the phase. The leader changes before each
+/// step.
 fn advance_to(world: &mut World, phase: MovePhase) {
     for _ in 0..20 {
         if last_move(world).phase == phase {
@@ -91,12 +111,18 @@ fn advance_to(world: &mut World, phase: MovePhase) {
 fn a_sticky_task_waits_for_its_node_until_the_operator_forgets_the_volume() {
     let mut world = database();
     assert!(matches!(forget_volume(&world.state, "data", ""), Err(VolumeError::InUse { .. })));
-    assert!(matches!(preview_drain(&world.state, world.node_id("n1"))[..], [(_, DrainOutcome::Waits(_))]));
+    assert!(matches!(
+        preview_drain(&world.state, world.node_id("n1"))[..],
+        [(_, DrainOutcome::Waits(_))]
+    ));
     world.drain("n1");
     assert_waits(&mut world, "db.1", "volume data is on node n1, which is drained");
     world.activate("n1");
     world.step();
-    assert_eq!(Vec::from_iter(existing_volumes(&world.state, &world.newest("db.1")).into_keys()), ["data"]);
+    assert_eq!(
+        Vec::from_iter(existing_volumes(&world.state, &world.newest("db.1")).into_keys()),
+        ["data"]
+    );
     assert_eq!(location(&mut world, "db.1"), "n1");
     world.down("n1");
     assert_waits(&mut world, "db.1", "volume data is on node n1, which is down");
@@ -111,7 +137,10 @@ fn a_host_that_joins_again_gets_its_tasks_only_from_the_operator() {
     world.remove_node("n1");
     world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
     assert_waits(&mut world, "db.1", "volume data is on node n1, which was removed");
-    world.commit(Actor::Operator, adopt_volume(&world.state, "data", world.node("n3"), "", world.now).unwrap());
+    world.commit(
+        Actor::Operator,
+        adopt_volume(&world.state, "data", world.node("n3"), "", world.now).unwrap(),
+    );
     assert_eq!(world.step(), "assign db.1 to n3\n");
 }
 
@@ -119,7 +148,14 @@ fn a_host_that_joins_again_gets_its_tasks_only_from_the_operator() {
 fn each_adopted_slot_starts_on_its_own_copy() {
     let mut world = World::with_nodes(3);
     for (slot, node) in [(1, "n2"), (1, "n3"), (2, "n1"), (3, "n3")] {
-        let changes = swarm_planner::adopt_slot_volume(&world.state, "data", world.node(node), "db", slot, world.now);
+        let changes = swarm_planner::adopt_slot_volume(
+            &world.state,
+            "data",
+            world.node(node),
+            "db",
+            slot,
+            world.now,
+        );
         world.commit(Actor::Operator, changes.unwrap());
     }
     let mut world = world.service_with("db", 3, mount("data"));
@@ -129,11 +165,19 @@ fn each_adopted_slot_starts_on_its_own_copy() {
 #[test]
 fn other_services_move_as_in_docker_and_can_become_sticky_later() {
     let mut world = World::with_nodes(2).service_with("db", 1, mount("data")).settled();
-    assert!(volume_warning(&world.state, &world.get("db").current.spec).is_some_and(|warning| warning.contains("in data")));
+    assert!(
+        volume_warning(&world.state, &world.get("db").current.spec)
+            .is_some_and(|warning| warning.contains("in data"))
+    );
     world.drain("n1");
     assert_eq!(location(&mut world, "db.1"), "n2");
     // The task is older than its record.
-    world.commit(Actor::Planner, vec![Change::delete(&Object::Volume(Arc::clone(world.state.volumes().named("data").unwrap())))]);
+    world.commit(
+        Actor::Planner,
+        vec![Change::delete(&Object::Volume(Arc::clone(
+            world.state.volumes().named("data").unwrap(),
+        )))],
+    );
     world.activate("n1");
     world.update("db", label(STICKY_LABEL, "true"));
     world.down("n2");
@@ -143,8 +187,12 @@ fn other_services_move_as_in_docker_and_can_become_sticky_later() {
 #[test]
 fn each_slot_finds_its_data_after_scaling_and_after_a_removal() {
     for source in ["data", "data-{{.Task.Slot}}"] {
-        let mut world = searched(World::with_nodes(3).service("web", 1).settled().service_with("db", 3, sticky(source)), &[]);
-        let locations = |world: &mut World| ["db.1", "db.2", "db.3"].map(|slot| location(world, slot));
+        let mut world = searched(
+            World::with_nodes(3).service("web", 1).settled().service_with("db", 3, sticky(source)),
+            &[],
+        );
+        let locations =
+            |world: &mut World| ["db.1", "db.2", "db.3"].map(|slot| location(world, slot));
         assert_eq!(locations(&mut world), ["n2", "n3", "n1"]);
         world.remove("web");
         world.report("db.1", TaskState::Failed);
@@ -154,7 +202,10 @@ fn each_slot_finds_its_data_after_scaling_and_after_a_removal() {
         world.scale("db", 3);
         assert_eq!(locations(&mut world), ["n2", "n3", "n1"]);
         world.remove("db");
-        assert_eq!(locations(&mut world.settled().service_with("db", 3, sticky(source))), ["n2", "n3", "n1"]);
+        assert_eq!(
+            locations(&mut world.settled().service_with("db", 3, sticky(source))),
+            ["n2", "n3", "n1"]
+        );
     }
 }
 
@@ -163,8 +214,11 @@ fn services_that_share_a_volume_start_together_in_any_order() {
     for skipped_ids in 0..4 {
         let mut world = World::with_nodes(3);
         world.ids.0 += skipped_ids;
-        let world =
-            world.service_with("app", 3, mount("data")).service_with("db", 1, both(sticky("data"), constrain(&["node.hostname==n3"])));
+        let world = world.service_with("app", 3, mount("data")).service_with(
+            "db",
+            1,
+            both(sticky("data"), constrain(&["node.hostname==n3"])),
+        );
         let world = searched(world, &[]);
         assert_eq!([world.spread("app"), world.spread("db")], [[0, 0, 3], [0, 0, 1]]);
     }
@@ -172,7 +226,9 @@ fn services_that_share_a_volume_start_together_in_any_order() {
 
 #[test]
 fn a_volume_that_the_operator_filled_is_found_and_two_copies_need_a_choice() {
-    let deploy = |replicas, nodes: &[&str]| searched(World::with_nodes(3).service_with("db", replicas, sticky("data")), nodes);
+    let deploy = |replicas, nodes: &[&str]| {
+        searched(World::with_nodes(3).service_with("db", replicas, sticky("data")), nodes)
+    };
     assert_eq!(deploy(1, &["n3"]).spread("db"), [0, 0, 1]);
     assert_eq!(deploy(2, &["n2", "n3"]).spread("db"), [0, 1, 1]);
     let mut world = deploy(1, &["n2", "n3"]);
@@ -184,14 +240,23 @@ fn a_volume_that_the_operator_filled_is_found_and_two_copies_need_a_choice() {
 #[test]
 fn an_update_stays_with_the_data_and_stops_no_task_in_vain() {
     for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
-        let mut world = searched(World::with_nodes(2).service_with("db", 1, both(sticky("data"), host_port(80))), &[]);
-        world
-            .update("db", |spec| spec.update_config = Some(UpdateConfig { parallelism: 1, order: Some(order), ..UpdateConfig::default() }));
+        let mut world = searched(
+            World::with_nodes(2).service_with("db", 1, both(sticky("data"), host_port(80))),
+            &[],
+        );
+        world.update("db", |spec| {
+            spec.update_config =
+                Some(UpdateConfig { parallelism: 1, order: Some(order), ..UpdateConfig::default() })
+        });
         world.image("db", "image:2");
         assert_eq!(location(&mut world, "db.1"), "n1");
         world.update("db", mount("logs"));
         let mut world = searched(world, &["n2"]);
-        assert_waits(&mut world, "db.1", "volume data is on node n1, and volume logs is on node n2");
+        assert_waits(
+            &mut world,
+            "db.1",
+            "volume data is on node n1, and volume logs is on node n2",
+        );
         assert_eq!(world.running("db"), 1);
     }
 }
@@ -199,15 +264,26 @@ fn an_update_stays_with_the_data_and_stops_no_task_in_vain() {
 #[test]
 fn only_lasting_local_volumes_have_records() {
     let driver = |name: &str, kind: &str| {
-        let driver_config = Some(Driver { name: name.into(), options: [("type".into(), kind.into())].into() });
+        let driver_config =
+            Some(Driver { name: name.into(), options: [("type".into(), kind.into())].into() });
         both(sticky("remote"), |spec| {
             spec.task_template.container_spec.get_or_insert_default().mounts[0].volume_options =
                 Some(VolumeOptions { driver_config, ..VolumeOptions::default() });
         })
     };
-    let world =
-        World::with_nodes(2).global_with("agent", sticky("cache")).service_with("scratch", 2, sticky("a{{.Task.ID}} b{{.Node.ID}}"));
-    let world = searched(world.service_with("nfs", 1, driver("local", "nfs")).service_with("plugin", 1, driver("other", "")), &[]);
+    let world = World::with_nodes(2).global_with("agent", sticky("cache")).service_with(
+        "scratch",
+        2,
+        sticky("a{{.Task.ID}} b{{.Node.ID}}"),
+    );
+    let world = searched(
+        world.service_with("nfs", 1, driver("local", "nfs")).service_with(
+            "plugin",
+            1,
+            driver("other", ""),
+        ),
+        &[],
+    );
     assert_eq!(world.state.volumes().iter().len(), 0);
     assert!(check_sticky_spec(&world.get("scratch").current.spec).is_err());
 }
@@ -217,9 +293,19 @@ fn a_flood_of_unused_records_displaces_only_those_of_its_own_stack() {
     let mut world = database();
     world.remove("db");
     world.settle();
-    let copy = (world.node_id("n1"), VolumeCopy::new(world.node("n1"), CopyState::InUse, world.now));
-    let record = |number| Volume { stack: "flood".into(), copies: [copy.clone()].into(), ..Volume::new(&format!("flood_{number}")) };
-    world.commit(Actor::Planner, (0..UNUSED_RECORDS_MAX).map(|number| Change::create(Object::Volume(Arc::new(record(number))))).collect());
+    let copy =
+        (world.node_id("n1"), VolumeCopy::new(world.node("n1"), CopyState::InUse, world.now));
+    let record = |number| Volume {
+        stack: "flood".into(),
+        copies: [copy.clone()].into(),
+        ..Volume::new(&format!("flood_{number}"))
+    };
+    world.commit(
+        Actor::Planner,
+        (0..UNUSED_RECORDS_MAX)
+            .map(|number| Change::create(Object::Volume(Arc::new(record(number)))))
+            .collect(),
+    );
     world.commit(Actor::Planner, prune_volume_records(&world.state));
     assert_eq!(world.state.volumes().iter().len(), UNUSED_RECORDS_MAX);
     assert!(world.state.volumes().named("data").is_some());
@@ -227,7 +313,8 @@ fn a_flood_of_unused_records_displaces_only_those_of_its_own_stack() {
 
 #[test]
 fn a_move_takes_all_users_and_their_volumes_and_starts_none_before_the_switch() {
-    let mut world = searched(database().service_with("backup", 1, mount("data dumps-{{.Task.Slot}}")), &[]);
+    let mut world =
+        searched(database().service_with("backup", 1, mount("data dumps-{{.Task.Slot}}")), &[]);
     start(&mut world, "data", "n3").unwrap();
     assert_eq!(Vec::from_iter(&last_move(&world).volumes), ["data", "dumps-1"]);
     advance_to(&mut world, MovePhase::Preparing);
@@ -266,10 +353,17 @@ fn a_moved_volume_binds_every_service_and_its_source_is_never_chosen() {
 
 #[test]
 fn a_move_that_ends_early_resumes_on_the_source() {
-    let cancel: fn(&mut World) = |world| world.commit(Actor::Operator, cancel_move(&world.state, "data", world.now).unwrap().1);
-    for phase in [MovePhase::Copying, MovePhase::Preparing, MovePhase::Stopping, MovePhase::Finishing] {
+    let cancel: fn(&mut World) = |world| {
+        world.commit(Actor::Operator, cancel_move(&world.state, "data", world.now).unwrap().1)
+    };
+    for phase in
+        [MovePhase::Copying, MovePhase::Preparing, MovePhase::Stopping, MovePhase::Finishing]
+    {
         for fault in [cancel, |world| world.down("n2"), |world| world.remove_node("n2")] {
-            let spec = both(both(mount("data"), host_port(80)), restart(RestartCondition::None, Duration::from_secs(60), 0));
+            let spec = both(
+                both(mount("data"), host_port(80)),
+                restart(RestartCondition::None, Duration::from_secs(60), 0),
+            );
             let mut world = World::with_nodes(3).service_with("db", 1, spec).settled();
             let first = world.newest("db.1").id;
             start(&mut world, "data", "n2").unwrap();
@@ -279,9 +373,14 @@ fn a_move_that_ends_early_resumes_on_the_source() {
             fault(&mut world);
             assert_eq!(location(&mut world, "db.1"), "n1", "{phase}");
             assert_eq!(world.newest("db.1").id == first, phase < MovePhase::Stopping);
-            world
-                .state
-                .apply(world.state.applied() + 1, vec![swarm_state::Batch { by: Actor::Planner, guards: vec![], changes: late_result }]);
+            world.state.apply(
+                world.state.applied() + 1,
+                vec![swarm_state::Batch {
+                    by: Actor::Planner,
+                    guards: vec![],
+                    changes: late_result,
+                }],
+            );
             assert_eq!(last_move(&world).phase, MovePhase::Failed);
         }
     }
@@ -300,7 +399,10 @@ fn a_source_that_is_down_proves_no_stop() {
 #[test]
 fn a_target_that_cannot_run_all_users_stops_no_task() {
     let user = || both(sticky("data"), reserve_memory(3 * GIB));
-    let mut world = searched(World::with_nodes(3).service_with("db", 1, user()).service_with("app", 1, user()), &[]);
+    let mut world = searched(
+        World::with_nodes(3).service_with("db", 1, user()).service_with("app", 1, user()),
+        &[],
+    );
     world.edit_node("n2", |node| node.api.description.resources.memory_bytes = 4 * GIB);
     assert!(start(&mut world, "data", "n2").unwrap_err().ends_with("insufficient resources"));
     assert_eq!(start(&mut world, "data", "n1").unwrap_err(), "node n1 already has a volume data");
@@ -330,7 +432,11 @@ fn a_move_completes_an_update_whose_constraint_names_the_target() {
 #[test]
 fn a_job_runs_beside_the_data_and_a_move_waits_for_it() {
     let mut world = database();
-    world.add_service("dump", ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() }, mount("data"));
+    world.add_service(
+        "dump",
+        ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() },
+        mount("data"),
+    );
     assert_eq!(location(&mut world, "dump.1"), "n1");
     start(&mut world, "data", "n2").unwrap();
     advance_to(&mut world, MovePhase::Preparing);
@@ -342,7 +448,11 @@ fn a_job_runs_beside_the_data_and_a_move_waits_for_it() {
 
 #[test]
 fn the_volume_of_a_sidecar_binds_its_primary_and_moves_it() {
-    let world = World::with_nodes(2).service("web", 1).service_with("cache", 1, both(sticky("data"), label("swarm.sidecar-of", "web")));
+    let world = World::with_nodes(2).service("web", 1).service_with(
+        "cache",
+        1,
+        both(sticky("data"), label("swarm.sidecar-of", "web")),
+    );
     let mut world = searched(world, &["n2"]);
     assert_eq!(["web.1", "cache.1"].map(|slot| location(&mut world, slot)), ["n2"; 2]);
     start(&mut world, "data", "n1").unwrap();
@@ -409,26 +519,47 @@ fn the_kept_copy_of_a_replaced_host_is_named_and_can_be_forgotten() {
     world.down("n2");
     world.settle();
     world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
-    assert_waits(&mut world, "db.1", "volume data has an outdated copy on node n1: drop it with `swarm volume forget --node n1 data`");
+    assert_waits(
+        &mut world,
+        "db.1",
+        "volume data has an outdated copy on node n1: drop it with `swarm volume forget --node n1 data`",
+    );
     world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").unwrap());
     assert_eq!(location(&mut world, "db.1"), "n1");
 }
 
 #[test]
 fn a_drain_sees_an_idle_schedule_and_not_a_service_that_accepts_the_loss() {
-    let mut world = World::with_nodes(1).service_with("web", 1, both(mount("cache"), label(STICKY_LABEL, "false")));
-    let mode = ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() };
-    world.add_service("dump", mode, both(sticky("dumps"), label(schedule::SCHEDULE_LABEL, "@daily")));
-    world.commit(Actor::Operator, adopt_volume(&world.state, "dumps", world.node("n1"), "", world.now).unwrap());
+    let mut world = World::with_nodes(1).service_with(
+        "web",
+        1,
+        both(mount("cache"), label(STICKY_LABEL, "false")),
+    );
+    let mode =
+        ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() };
+    world.add_service(
+        "dump",
+        mode,
+        both(sticky("dumps"), label(schedule::SCHEDULE_LABEL, "@daily")),
+    );
+    world.commit(
+        Actor::Operator,
+        adopt_volume(&world.state, "dumps", world.node("n1"), "", world.now).unwrap(),
+    );
     world.settle();
-    let uses = volume_uses(&world.state, world.state.services().map(|service| &**service), Some(world.node_id("n1")));
+    let uses = volume_uses(
+        &world.state,
+        world.state.services().map(|service| &**service),
+        Some(world.node_id("n1")),
+    );
     assert_eq!(Vec::from_iter(uses.iter().map(|used| &used.volume)), ["dumps"]);
 }
 
 #[test]
 fn a_service_that_returns_before_its_sticky_partner_finds_their_data() {
     for (last_label, expected) in [("true", "volume data is on node n3"), ("false", "n1")] {
-        let mut world = searched(World::with_nodes(3).service_with("db", 1, sticky("data")), &["n3"]);
+        let mut world =
+            searched(World::with_nodes(3).service_with("db", 1, sticky("data")), &["n3"]);
         world.update("db", label(STICKY_LABEL, last_label));
         world.settle();
         world.remove("db");
@@ -443,7 +574,12 @@ fn apply_operation(world: &mut World, operation: u8, node: &str) {
     match operation {
         // A refusal changes nothing.
         0..=2 => drop(start(world, "data", node)),
-        3 => world.commit(Actor::Operator, cancel_move(&world.state, "data", world.now).map(|(_, changes)| changes).unwrap_or_default()),
+        3 => world.commit(
+            Actor::Operator,
+            cancel_move(&world.state, "data", world.now)
+                .map(|(_, changes)| changes)
+                .unwrap_or_default(),
+        ),
         4 => world.down(node),
         5 => world.drain(node),
         6..=8 => {
@@ -454,12 +590,20 @@ fn apply_operation(world: &mut World, operation: u8, node: &str) {
         10 => world.image("app", node),
         11 => world.scale("app", world.state.applied() % 3),
         12 => {
-            let task = world.state.tasks_of_node(world.node_id(node)).find(|task| is_on_node(task)).cloned();
+            let task = world
+                .state
+                .tasks_of_node(world.node_id(node))
+                .find(|task| is_on_node(task))
+                .cloned();
             task.into_iter().for_each(|task| world.report_task(&task, TaskState::Failed));
         }
         13 => world.elect_leader_after(5),
         14..=18 => {
-            let results = world.state.volumes().active_moves().flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
+            let results = world
+                .state
+                .volumes()
+                .active_moves()
+                .flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
             world.commit(Actor::Planner, results.collect());
         }
         19..=24 => drop(world.run_agents()),
@@ -501,11 +645,17 @@ proptest::proptest! {
 
 #[test]
 fn a_full_disk_separates_no_task_from_its_data() {
-    for mut world in [database(), searched(World::with_nodes(3).service_with("db", 1, mount("data")), &[])] {
+    for mut world in
+        [database(), searched(World::with_nodes(3).service_with("db", 1, mount("data")), &[])]
+    {
         world.edit_node("n1", |node| node.api.description.engine.disk_full = true);
         world.report("db.1", TaskState::Failed);
         world.settle_for(10);
-        assert_waits(&mut world, "db.1", "volume data is on node n1, which has a full disk: free some space");
+        assert_waits(
+            &mut world,
+            "db.1",
+            "volume data is on node n1, which has a full disk: free some space",
+        );
         world.edit_node("n1", |node| node.api.description.engine.disk_full = false);
         assert_eq!(location(&mut world, "db.1"), "n1");
     }

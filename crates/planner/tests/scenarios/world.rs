@@ -1,7 +1,11 @@
-//! Models a cluster for the planner: a state, agents that follow their assignments, and a manual clock.
+//! Models a cluster for the planner: a state, agents that follow their assignments, and a manual
+//! clock.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_planner::{Plan, Planner, new_service, record_statuses, remove_node, remove_service, rollback_service, update_service};
+use swarm_planner::{
+    Plan, Planner, new_service, record_statuses, remove_node, remove_service, rollback_service,
+    update_service,
+};
 use swarm_state::{ApplyOutcome, Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
 use swarm_types::*;
 
@@ -82,8 +86,16 @@ impl World {
         self.service_with(name, replicas, |_| {})
     }
 
-    pub(crate) fn service_with(mut self, name: &str, replicas: u64, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
-        let mode = ServiceMode { replicated: Some(ReplicatedService { replicas: Some(replicas) }), ..ServiceMode::default() };
+    pub(crate) fn service_with(
+        mut self,
+        name: &str,
+        replicas: u64,
+        edit: impl FnOnce(&mut ServiceSpec),
+    ) -> Self {
+        let mode = ServiceMode {
+            replicated: Some(ReplicatedService { replicas: Some(replicas) }),
+            ..ServiceMode::default()
+        };
         self.add_service(name, mode, edit);
         self
     }
@@ -94,15 +106,27 @@ impl World {
     }
 
     pub(crate) fn global_with(mut self, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
-        self.add_service(name, ServiceMode { global: Some(GlobalService {}), ..ServiceMode::default() }, edit);
+        self.add_service(
+            name,
+            ServiceMode { global: Some(GlobalService {}), ..ServiceMode::default() },
+            edit,
+        );
         self
     }
 
-    pub(crate) fn add_service(&mut self, name: &str, mode: ServiceMode, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
+    pub(crate) fn add_service(
+        &mut self,
+        name: &str,
+        mode: ServiceMode,
+        edit: impl FnOnce(&mut ServiceSpec),
+    ) -> ServiceId {
         let mut spec = ServiceSpec {
             name: name.to_owned(),
             task_template: TaskSpec {
-                container_spec: Some(ContainerSpec { image: "image:1".into(), ..ContainerSpec::default() }),
+                container_spec: Some(ContainerSpec {
+                    image: "image:1".into(),
+                    ..ContainerSpec::default()
+                }),
                 ..TaskSpec::default()
             },
             mode,
@@ -125,7 +149,10 @@ impl World {
             let names = swarm_planner::volumes_to_search(&self.state);
             if !names.is_empty() {
                 let reports = self.filled.iter().map(|node| (*node, names.clone())).collect();
-                self.commit(Actor::Planner, swarm_planner::record_search(&self.state, &names, &reports));
+                self.commit(
+                    Actor::Planner,
+                    swarm_planner::record_search(&self.state, &names, &reports),
+                );
             }
             let planned = self.step();
             if planned.is_empty() && !self.run_agents() {
@@ -161,13 +188,26 @@ impl World {
 
     /// Returns the next plan, and asserts that a full pass returns the same.
     pub(crate) fn plan(&mut self) -> RenderedPlan {
-        let full = Planner::new(&self.state).leading_since(self.leader_since).plan(&self.state, self.now, &mut self.ids.clone());
+        let full = Planner::new(&self.state).leading_since(self.leader_since).plan(
+            &self.state,
+            self.now,
+            &mut self.ids.clone(),
+        );
         let plan = self.planner.plan(&self.state, self.now, &mut self.ids.clone());
         let text = self.render(&plan.changes);
-        assert_eq!(text, self.render(&full.changes), "the incremental plan is on the left, the full one on the right");
+        assert_eq!(
+            text,
+            self.render(&full.changes),
+            "the incremental plan is on the left, the full one on the right"
+        );
         assert_eq!(plan.changes, full.changes);
         let due = |plan: &Plan| plan.next_pass_in.unwrap_or(Duration::MAX);
-        assert!(due(&plan) <= due(&full), "{:?} is later than {:?}", plan.next_pass_in, full.next_pass_in);
+        assert!(
+            due(&plan) <= due(&full),
+            "{:?} is later than {:?}",
+            plan.next_pass_in,
+            full.next_pass_in
+        );
         RenderedPlan { plan, text }
     }
 
@@ -194,19 +234,24 @@ impl World {
     }
 
     fn apply(&mut self, by: Actor, changes: Vec<Change>) -> ApplyOutcome {
-        let applied = self.state.apply(self.state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
+        let applied =
+            self.state.apply(self.state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
         self.planner.observe(&applied.events, &self.state);
         applied
     }
 
-    /// Lets the agent of every ready node advance each of its tasks by one step. Returns whether any task changed.
+    /// Lets the agent of every ready node advance each of its tasks by one step. Returns whether
+    /// any task changed.
     pub(crate) fn run_agents(&mut self) -> bool {
         let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
         for task in self.state.tasks() {
-            let Some(node) = task.node_id.filter(|_| task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()) else {
+            let Some(node) = task.node_id.filter(|_| {
+                task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
+            }) else {
                 continue;
             };
-            let is_ready = self.state.node(node).is_some_and(|n| n.api.status.state == NodeState::Ready);
+            let is_ready =
+                self.state.node(node).is_some_and(|n| n.api.status.state == NodeState::Ready);
             let next = match task.desired_state {
                 TaskState::Complete => TaskState::Running, // The test reports the completion.
                 desired if desired > TaskState::Running => TaskState::Shutdown,
@@ -226,7 +271,12 @@ impl World {
     }
 
     fn status(&self, state: TaskState) -> TaskStatus {
-        TaskStatus { state, timestamp: self.now, message: state.to_string(), ..TaskStatus::default() }
+        TaskStatus {
+            state,
+            timestamp: self.now,
+            message: state.to_string(),
+            ..TaskStatus::default()
+        }
     }
 
     pub(crate) fn record_reports(&mut self, node: NodeId, reports: &[(TaskId, TaskStatus)]) {
@@ -249,7 +299,10 @@ impl World {
 
     /// Returns the newest desired task of a slot such as `web.2` or `agent.n1`.
     pub(crate) fn newest(&self, name: &str) -> Arc<Task> {
-        let tasks = self.state.tasks().filter(|t| t.desired_state <= TaskState::Complete && self.task_name(t) == name);
+        let tasks = self
+            .state
+            .tasks()
+            .filter(|t| t.desired_state <= TaskState::Complete && self.task_name(t) == name);
         let newest = tasks.max_by_key(|t| t.created_at).unwrap_or_else(|| panic!("no task {name}"));
         Arc::clone(newest)
     }
@@ -317,15 +370,20 @@ impl World {
     }
 
     pub(crate) fn scale(&mut self, service: &str, replicas: u64) {
-        self.update(service, |spec| spec.mode.replicated = Some(ReplicatedService { replicas: Some(replicas) }));
+        self.update(service, |spec| {
+            spec.mode.replicated = Some(ReplicatedService { replicas: Some(replicas) })
+        });
     }
 
     pub(crate) fn image(&mut self, service: &str, image: &str) {
-        self.update(service, |spec| spec.task_template.container_spec.get_or_insert_default().image = image.into());
+        self.update(service, |spec| {
+            spec.task_template.container_spec.get_or_insert_default().image = image.into()
+        });
     }
 
     pub(crate) fn rollback(&mut self, service: &str) {
-        let changes = rollback_service(self.get(service), self.now).expect("there is a previous spec");
+        let changes =
+            rollback_service(self.get(service), self.now).expect("there is a previous spec");
         self.commit(Actor::Operator, changes);
     }
 
@@ -342,8 +400,16 @@ impl World {
 
     /// Sets how many tasks of a slot are kept.
     pub(crate) fn history_limit(&mut self, limit: i64) {
-        let spec = SwarmSpec { orchestration: OrchestrationConfig { task_history_retention_limit: Some(limit) }, ..SwarmSpec::default() };
-        let api = Swarm { spec, data_path_port: 0, subnet_size: 0, ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), self.now) };
+        let spec = SwarmSpec {
+            orchestration: OrchestrationConfig { task_history_retention_limit: Some(limit) },
+            ..SwarmSpec::default()
+        };
+        let api = Swarm {
+            spec,
+            data_path_port: 0,
+            subnet_size: 0,
+            ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), self.now)
+        };
         let version = self.state.version(Key::Cluster).unwrap_or_default();
         let mut cluster = Cluster::new(api, String::new());
         cluster.api.version = version;
@@ -365,19 +431,35 @@ impl World {
 
     /// Lists the service's tasks by slot and age: `web.1 on n1 running, desired running`.
     pub(crate) fn tasks(&self, service: &str) -> String {
-        let mut tasks: Vec<_> = self.state.tasks().filter(|t| self.state.spec(t.spec).is_some_and(|s| s.service_name == service)).collect();
+        let mut tasks: Vec<_> = self
+            .state
+            .tasks()
+            .filter(|t| self.state.spec(t.spec).is_some_and(|s| s.service_name == service))
+            .collect();
         tasks.sort_by_key(|t| (t.slot, t.node_id.filter(|_| t.slot == 0), t.created_at));
         let line = |t: &&Arc<Task>| {
-            let err = if t.status.err.is_empty() { String::new() } else { format!(": {}", t.status.err) };
-            format!("{} on {} {}, desired {}{err}\n", self.task_name(t), self.node_name(t.node_id), t.status.state, t.desired_state)
+            let err =
+                if t.status.err.is_empty() { String::new() } else { format!(": {}", t.status.err) };
+            format!(
+                "{} on {} {}, desired {}{err}\n",
+                self.task_name(t),
+                self.node_name(t.node_id),
+                t.status.state,
+                t.desired_state
+            )
         };
         tasks.iter().map(line).collect()
     }
 
     /// Counts the desired tasks on each node, in node order.
     pub(crate) fn spread(&self, service: &str) -> Vec<usize> {
-        let mut counts: BTreeMap<NodeId, usize> = self.state.nodes().map(|n| (n.api.id, 0)).collect();
-        for task in self.state.tasks_of_service(self.get(service).id).filter(|t| t.desired_state <= TaskState::Running) {
+        let mut counts: BTreeMap<NodeId, usize> =
+            self.state.nodes().map(|n| (n.api.id, 0)).collect();
+        for task in self
+            .state
+            .tasks_of_service(self.get(service).id)
+            .filter(|t| t.desired_state <= TaskState::Running)
+        {
             if let Some(count) = task.node_id.and_then(|id| counts.get_mut(&id)) {
                 *count += 1;
             }
@@ -388,20 +470,33 @@ impl World {
     /// Counts the tasks whose desired and observed states are `running`.
     pub(crate) fn running(&self, service: &str) -> usize {
         let tasks = self.state.tasks_of_service(self.get(service).id);
-        tasks.filter(|t| t.desired_state == TaskState::Running && t.status.state == TaskState::Running).count()
+        tasks
+            .filter(|t| {
+                t.desired_state == TaskState::Running && t.status.state == TaskState::Running
+            })
+            .count()
     }
 
     pub(crate) fn update_status(&self, service: &str) -> String {
-        self.get(service).update.as_ref().map_or("none".to_owned(), |u| format!("{}: {}", u.state, u.message))
+        self.get(service)
+            .update
+            .as_ref()
+            .map_or("none".to_owned(), |u| format!("{}: {}", u.state, u.message))
     }
 
     fn render(&self, changes: &[Change]) -> String {
-        changes.iter().filter(|change| !matches!(change.key(), Key::Volume(_))).map(|change| self.render_change(change) + "\n").collect()
+        changes
+            .iter()
+            .filter(|change| !matches!(change.key(), Key::Volume(_)))
+            .map(|change| self.render_change(change) + "\n")
+            .collect()
     }
 
     fn render_change(&self, change: &Change) -> String {
         match change {
-            Change::Delete { key: Key::Task(id), .. } => format!("delete {}", self.task_name(self.state.task(*id).expect("it was stored"))),
+            Change::Delete { key: Key::Task(id), .. } => {
+                format!("delete {}", self.task_name(self.state.task(*id).expect("it was stored")))
+            }
             Change::Delete { key: Key::Spec(_), .. } => "delete template".to_owned(),
             Change::Delete { key, .. } => format!("delete {key:?}"),
             Change::Put { object: Object::Task(task), .. } => match self.state.task(task.id) {
@@ -410,7 +505,11 @@ impl World {
             },
             Change::Put { object: Object::Service(service), .. } => {
                 let old = self.state.service(service.id).and_then(|s| s.update.clone());
-                let message = service.update.clone().filter(|new| Some(new) != old.as_ref()).map_or("notes".to_owned(), |u| u.message);
+                let message = service
+                    .update
+                    .clone()
+                    .filter(|new| Some(new) != old.as_ref())
+                    .map_or("notes".to_owned(), |u| u.message);
                 format!("service {}: {message}", service.current.spec.name)
             }
             Change::Put { object, .. } => format!("put {:?}", object.key()),
@@ -431,7 +530,9 @@ impl World {
         let node = self.node_name(new.node_id);
         if old.status.state != new.status.state && new.status.state != TaskState::Shutdown {
             return match new.status.state {
-                TaskState::Assigned if old.desired_state != new.desired_state => format!("assign {name} to {node} and start it"),
+                TaskState::Assigned if old.desired_state != new.desired_state => {
+                    format!("assign {name} to {node} and start it")
+                }
                 TaskState::Assigned => format!("assign {name} to {node}"),
                 TaskState::Rejected => format!("reject {name} on {node}: {}", new.status.err),
                 TaskState::Orphaned => format!("orphan {name} on {node}: {}", new.status.message),
@@ -443,9 +544,14 @@ impl World {
             (true, TaskState::Shutdown) => format!("stop {name} on {node}"),
             (true, TaskState::Remove) => format!("remove {name} on {node}"),
             _ if old.deferred_stop != new.deferred_stop => {
-                format!("{} {name} on {node}", if new.is_in_service() { "serve" } else { "release" })
+                format!(
+                    "{} {name} on {node}",
+                    if new.is_in_service() { "serve" } else { "release" }
+                )
             }
-            _ if old.replaced != new.replaced => format!("{} {name}", if new.replaced { "supersede" } else { "keep" }),
+            _ if old.replaced != new.replaced => {
+                format!("{} {name}", if new.replaced { "supersede" } else { "keep" })
+            }
             _ => format!("wait {name}: {}", new.status.err),
         }
     }
@@ -454,7 +560,8 @@ impl World {
 pub(crate) fn reserve_memory(bytes: i64) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         let reservations = Some(Resources { memory_bytes: bytes, ..Resources::default() });
-        spec.task_template.resources = Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
+        spec.task_template.resources =
+            Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
     }
 }
 
@@ -469,14 +576,27 @@ pub(crate) fn label(name: &str, value: &str) -> impl FnOnce(&mut ServiceSpec) {
 
 pub(crate) fn host_port(port: u32) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
-        let port = PortConfig { target_port: 80, published_port: port, publish_mode: PublishMode::Host, ..PortConfig::default() };
+        let port = PortConfig {
+            target_port: 80,
+            published_port: port,
+            publish_mode: PublishMode::Host,
+            ..PortConfig::default()
+        };
         spec.endpoint_spec.get_or_insert_default().ports.push(port);
     }
 }
 
-pub(crate) fn restart(condition: RestartCondition, delay: Duration, max_attempts: u64) -> impl FnOnce(&mut ServiceSpec) {
+pub(crate) fn restart(
+    condition: RestartCondition,
+    delay: Duration,
+    max_attempts: u64,
+) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
-        spec.task_template.restart_policy =
-            Some(RestartPolicy { condition, delay: Some(delay.as_nanos() as Nanos), max_attempts: Some(max_attempts), window: None });
+        spec.task_template.restart_policy = Some(RestartPolicy {
+            condition,
+            delay: Some(delay.as_nanos() as Nanos),
+            max_attempts: Some(max_attempts),
+            window: None,
+        });
     }
 }

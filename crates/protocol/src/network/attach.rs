@@ -1,7 +1,8 @@
 //! Requests that attach standalone containers to cluster networks.
 //!
-//! The agent resolves the network before it creates the container, and attaches the container later. The session delivers the network's
-//! table as long as the node has an attachment. `Refused` and `Ambiguous` carry Docker's error text; `Unavailable` may be retried.
+//! The agent resolves the network before it creates the container, and attaches the container
+//! later. The session delivers the network's table as long as the node has an attachment. `Refused`
+//! and `Ambiguous` carry Docker's error text; `Unavailable` may be retried.
 
 use crate::{NodeNetwork, TaskAttachment};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,9 @@
-//! The cluster networks as a node receives them: endpoints, services, published ports and the data path addresses of nodes.
+//! The cluster networks as a node receives them: endpoints, services, published ports and the data
+//! path addresses of nodes.
 //!
-//! A node receives the table of the ingress network, and of each network that one of its tasks or containers is attached to. The first
-//! [`Assignment`](crate::Assignment) with a network contains its whole table. Later ones contain only changes.
+//! A node receives the table of the ingress network, and of each network that one of its tasks or
+//! containers is attached to. The first [`Assignment`](crate::Assignment) with a network contains
+//! its whole table. Later ones contain only changes.
 
 pub mod attach;
 pub(crate) mod shared_delta;
@@ -19,7 +21,10 @@ use std::{
     net::IpAddr,
     sync::Arc,
 };
-use swarm_types::{EndpointMode, NetworkId, NodeId, PortConfig, PortHandover, ServiceId, Subnet, TaskId, TunnelEndpoint};
+use swarm_types::{
+    EndpointMode, NetworkId, NodeId, PortConfig, PortHandover, ServiceId, Subnet, TaskId,
+    TunnelEndpoint,
+};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeNetwork {
@@ -42,7 +47,8 @@ pub struct NodeNetwork {
     /// The driver options as the operator wrote them, including those that are parsed above.
     #[serde(default)]
     pub options: BTreeMap<String, String>,
-    /// The network as the API shows it. `None` after its removal: a node carries the network until its tasks there have stopped.
+    /// The network as the API shows it. `None` after its removal: a node carries the network until
+    /// its tasks there have stopped.
     #[serde(default)]
     pub api: Option<Box<swarm_types::Network>>,
 }
@@ -65,7 +71,8 @@ pub struct TaskAttachment {
     pub aliases: Vec<String>,
     #[serde(default)]
     pub driver_opts: BTreeMap<String, String>,
-    /// Describes a node-local network. Such a network has no table, and the engine chooses the addresses.
+    /// Describes a node-local network. Such a network has no table, and the engine chooses the
+    /// addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_local: Option<Box<swarm_types::Network>>,
 }
@@ -88,15 +95,19 @@ pub struct NetworkEndpoint {
     /// The aliases of the service on this network.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// The short container id and the host name. They resolve while the task is in service. A service with the same name takes precedence.
+    /// The short container id and the host name. They resolve while the task is in service. A
+    /// service with the same name takes precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub task_aliases: Vec<String>,
-    /// Whether DNS and VIPs route to the task: it is running, healthy and desired to run. Its own address is reachable regardless.
+    /// Whether DNS and VIPs route to the task: it is running, healthy and desired to run. Its own
+    /// address is reachable regardless.
     pub in_service: bool,
-    /// Host-mode ports, on the ingress network only. A dynamic port has no number until the task runs.
+    /// Host-mode ports, on the ingress network only. A dynamic port has no number until the task
+    /// runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_ports: Vec<PortConfig>,
-    /// The task is on the ingress network only for the reverse proxy, so other hosts get no route to it.
+    /// The task is on the ingress network only for the reverse proxy, so other hosts get no route
+    /// to it.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_proxy_only: bool,
 }
@@ -115,7 +126,8 @@ pub struct NetworkService {
     /// The ports that the routing mesh publishes, on the ingress network only.
     #[serde(default)]
     pub ports: Vec<PortConfig>,
-    /// The service's stack is restricted and does not own the network. All other names take precedence over those of a guest.
+    /// The service's stack is restricted and does not own the network. All other names take
+    /// precedence over those of a guest.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_guest: bool,
     /// Set while Docker's swarm may publish the same `ports`.
@@ -147,7 +159,8 @@ pub struct DataPathNode {
     /// Whether all networks use WireGuard. It is the same for all nodes.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub encrypts_all: bool,
-    /// The host has `vtep`, but its session comes from the address of a router. Nodes at other sites cannot contact it first.
+    /// The host has `vtep`, but its session comes from the address of a router. Nodes at other
+    /// sites cannot contact it first.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_behind_nat: bool,
 }
@@ -155,7 +168,15 @@ pub struct DataPathNode {
 impl DataPathNode {
     #[must_use]
     pub fn new(node: NodeId, index: u32, vtep: IpAddr) -> Self {
-        Self { node, index, vtep, tunnel: None, runs_proxy: false, encrypts_all: false, is_behind_nat: false }
+        Self {
+            node,
+            index,
+            vtep,
+            tunnel: None,
+            runs_proxy: false,
+            encrypts_all: false,
+            is_behind_nat: false,
+        }
     }
 }
 
@@ -204,7 +225,8 @@ impl NetworkDelta {
     }
 }
 
-/// One network with its endpoints and services. The maps are persistent, so a change does not copy a large table.
+/// One network with its endpoints and services. The maps are persistent, so a change does not copy
+/// a large table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NetworkTable {
     pub network: NodeNetwork,
@@ -229,7 +251,8 @@ pub struct NetworkView {
     pub nodes: Arc<BTreeMap<NodeId, DataPathNode>>,
     /// The UDP port of VXLAN. Zero stands for 4789.
     pub data_path_port: u32,
-    /// A node without a proxy has only its own tasks here. The agent stores nothing but the tasks on disk.
+    /// A node without a proxy has only its own tasks here. The agent stores nothing but the tasks
+    /// on disk.
     #[serde(skip)]
     pub proxy: ProxyConfig,
     pub hosts: HostTable,
@@ -259,7 +282,9 @@ impl NetworkView {
     /// Finds a network by id, name or unique id prefix, in this order. Ignores removed networks.
     #[must_use]
     pub fn find_table(&self, reference: &str) -> Option<&NetworkTable> {
-        let live = || self.tables.values().map(|table| &**table).filter(|table| table.network.api.is_some());
+        let live = || {
+            self.tables.values().map(|table| &**table).filter(|table| table.network.api.is_some())
+        };
         let mut by_prefix = live().filter(|table| table.network.id.as_str().starts_with(reference));
         live()
             .find(|table| table.network.id.as_str() == reference)
@@ -267,11 +292,18 @@ impl NetworkView {
             .or_else(|| by_prefix.next().filter(|_| by_prefix.next().is_none()))
     }
 
-    /// Returns the first network that `delta` refers to and that is defined neither there nor in the view.
-    pub(crate) fn unknown_network(&self, delta: &NetworkDelta, complete: bool) -> Option<NetworkId> {
-        let defined: BTreeSet<NetworkId> = delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
+    /// Returns the first network that `delta` refers to and that is defined neither there nor in
+    /// the view.
+    pub(crate) fn unknown_network(
+        &self,
+        delta: &NetworkDelta,
+        complete: bool,
+    ) -> Option<NetworkId> {
+        let defined: BTreeSet<NetworkId> =
+            delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
         let endpoints = delta.parts().flat_map(|part| &part.endpoints).map(|e| e.network);
-        let mut referenced = endpoints.chain(delta.parts().flat_map(|part| &part.services).map(|s| s.network));
+        let mut referenced =
+            endpoints.chain(delta.parts().flat_map(|part| &part.services).map(|s| s.network));
         referenced.find(|id| !defined.contains(id) && (complete || !self.tables.contains_key(id)))
     }
 
@@ -348,12 +380,24 @@ impl NetworkView {
     }
 
     fn changes_since(&self, before: &Self) -> ChangedNetworks {
-        let same =
-            |id: &NetworkId, table: &Arc<NetworkTable>| before.tables.get(id).is_some_and(|old| Arc::ptr_eq(old, table) || old == table);
+        let same = |id: &NetworkId, table: &Arc<NetworkTable>| {
+            before.tables.get(id).is_some_and(|old| Arc::ptr_eq(old, table) || old == table)
+        };
         ChangedNetworks {
-            changed: self.tables.iter().filter(|(id, table)| !same(id, table)).map(|(id, _)| *id).collect(),
-            removed: before.tables.keys().filter(|id| !self.tables.contains_key(id)).copied().collect(),
-            nodes_changed: self.nodes != before.nodes || self.data_path_port != before.data_path_port,
+            changed: self
+                .tables
+                .iter()
+                .filter(|(id, table)| !same(id, table))
+                .map(|(id, _)| *id)
+                .collect(),
+            removed: before
+                .tables
+                .keys()
+                .filter(|id| !self.tables.contains_key(id))
+                .copied()
+                .collect(),
+            nodes_changed: self.nodes != before.nodes
+                || self.data_path_port != before.data_path_port,
         }
     }
 }

@@ -76,7 +76,9 @@ impl de::Visitor<'_> for DeltaVisitor {
     }
 
     fn visit_bytes<E: de::Error>(self, encoded: &[u8]) -> Result<SharedNetworkDelta, E> {
-        rmp_serde::from_slice::<NetworkDelta>(encoded).map(SharedNetworkDelta::from).map_err(E::custom)
+        rmp_serde::from_slice::<NetworkDelta>(encoded)
+            .map(SharedNetworkDelta::from)
+            .map_err(E::custom)
     }
 }
 
@@ -86,8 +88,14 @@ mod tests {
 
     #[test]
     fn a_shared_delta_round_trips_and_caches_its_encoding() {
-        let shared = SharedNetworkDelta::from(NetworkDelta { data_path_port: 4789, ..NetworkDelta::default() });
-        let delta = NetworkDelta { shared: vec![shared.clone(), shared.clone()], ..NetworkDelta::default() };
+        let shared = SharedNetworkDelta::from(NetworkDelta {
+            data_path_port: 4789,
+            ..NetworkDelta::default()
+        });
+        let delta = NetworkDelta {
+            shared: vec![shared.clone(), shared.clone()],
+            ..NetworkDelta::default()
+        };
         let encoded = rmp_serde::to_vec_named(&delta).expect("encodes");
         let read: NetworkDelta = rmp_serde::from_slice(&encoded).expect("decodes");
         assert_eq!(read, delta);
@@ -97,7 +105,9 @@ mod tests {
 
     #[test]
     fn an_invalid_shared_delta_is_an_error() {
-        let broken = rmp_serde::to_vec_named(&std::collections::BTreeMap::from([("shared", vec![7])])).expect("encodes");
+        let broken =
+            rmp_serde::to_vec_named(&std::collections::BTreeMap::from([("shared", vec![7])]))
+                .expect("encodes");
         assert!(rmp_serde::from_slice::<NetworkDelta>(&broken).is_err());
     }
 }

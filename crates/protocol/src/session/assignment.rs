@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{NetworkId, SpecId, TaskId, claims::ClaimedCopy};
 
-/// After any of these errors the agent opens a new session, which starts with a complete assignment.
+/// After any of these errors the agent opens a new session, which starts with a complete
+/// assignment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AssignmentError {
     #[error("assignment applies on generation {from:?}, this node holds {held:?}")]
@@ -33,7 +34,8 @@ impl AssignmentChanges {
     }
 }
 
-/// The tasks and networks that are assigned to a node. The agent persists the view, and needs nothing else to run without managers.
+/// The tasks and networks that are assigned to a node. The agent persists the view, and needs
+/// nothing else to run without managers.
 ///
 /// Invariants: `specs` contains the template of every task, and `generation` never decreases.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -53,29 +55,41 @@ impl AgentView {
     /// Applies an assignment. An error leaves the view unchanged.
     pub fn apply(&mut self, assign: Assignment) -> Result<AssignmentChanges, AssignmentError> {
         match assign.from {
-            Some(from) if from != self.generation => return Err(AssignmentError::Gap { from, held: self.generation }),
+            Some(from) if from != self.generation => {
+                return Err(AssignmentError::Gap { from, held: self.generation });
+            }
             None if assign.generation < self.generation => {
-                return Err(AssignmentError::Old { offered: assign.generation, held: self.generation });
+                return Err(AssignmentError::Old {
+                    offered: assign.generation,
+                    held: self.generation,
+                });
             }
             _ => {}
         }
         let complete = assign.from.is_none();
-        let sent: BTreeMap<SpecId, Arc<SharedSpec>> = assign.specs.into_iter().map(|s| (s.id, Arc::new(s))).collect();
+        let sent: BTreeMap<SpecId, Arc<SharedSpec>> =
+            assign.specs.into_iter().map(|s| (s.id, Arc::new(s))).collect();
         for task in &assign.tasks {
-            if !sent.contains_key(&task.spec) && (complete || !self.specs.contains_key(&task.spec)) {
+            if !sent.contains_key(&task.spec) && (complete || !self.specs.contains_key(&task.spec))
+            {
                 return Err(AssignmentError::UnknownSpec { task: task.id, spec: task.spec });
             }
         }
         if let Some(network) = self.networks.unknown_network(&assign.networks, complete) {
             return Err(AssignmentError::UnknownNetwork { network });
         }
-        let mut changes = AssignmentChanges { networks: self.networks.apply(assign.networks, complete), ..AssignmentChanges::default() };
+        let mut changes = AssignmentChanges {
+            networks: self.networks.apply(assign.networks, complete),
+            ..AssignmentChanges::default()
+        };
         if complete {
-            let kept: std::collections::BTreeSet<TaskId> = assign.tasks.iter().map(|t| t.id).collect();
+            let kept: std::collections::BTreeSet<TaskId> =
+                assign.tasks.iter().map(|t| t.id).collect();
             changes.removed = self.tasks.keys().filter(|id| !kept.contains(id)).copied().collect();
             self.specs = sent;
         } else {
-            changes.removed = assign.removed.iter().filter(|id| self.tasks.contains_key(id)).copied().collect();
+            changes.removed =
+                assign.removed.iter().filter(|id| self.tasks.contains_key(id)).copied().collect();
             self.specs.extend(sent);
         }
         for id in &changes.removed {
@@ -140,7 +154,12 @@ mod tests {
         }
     }
 
-    fn assign(from: Option<u64>, to: u64, tasks: Vec<AssignedTask>, removed: Vec<TaskId>) -> Assignment {
+    fn assign(
+        from: Option<u64>,
+        to: u64,
+        tasks: Vec<AssignedTask>,
+        removed: Vec<TaskId>,
+    ) -> Assignment {
         let specs = if from.is_none() { vec![spec(1)] } else { vec![] };
         Assignment {
             from: from.map(Generation::of),
@@ -158,12 +177,28 @@ mod tests {
     #[test]
     fn gaps_and_older_generations_are_rejected() {
         let mut view = AgentView::default();
-        let got = view.apply(assign(None, 5, vec![task(1, TaskState::Running), task(2, TaskState::Running)], vec![]));
+        let got = view.apply(assign(
+            None,
+            5,
+            vec![task(1, TaskState::Running), task(2, TaskState::Running)],
+            vec![],
+        ));
         assert_eq!(got.map(|a| a.changed.len()), Ok(2));
-        let got = view.apply(assign(Some(5), 7, vec![task(1, TaskState::Shutdown)], vec![task(2, TaskState::Running).id]));
+        let got = view.apply(assign(
+            Some(5),
+            7,
+            vec![task(1, TaskState::Shutdown)],
+            vec![task(2, TaskState::Running).id],
+        ));
         assert_eq!(got.map(|a| (a.changed.len(), a.removed.len())), Ok((1, 1)));
-        assert!(matches!(view.apply(assign(Some(5), 8, vec![], vec![])), Err(AssignmentError::Gap { .. })));
-        assert!(matches!(view.apply(assign(None, 6, vec![], vec![])), Err(AssignmentError::Old { .. })));
+        assert!(matches!(
+            view.apply(assign(Some(5), 8, vec![], vec![])),
+            Err(AssignmentError::Gap { .. })
+        ));
+        assert!(matches!(
+            view.apply(assign(None, 6, vec![], vec![])),
+            Err(AssignmentError::Old { .. })
+        ));
         assert_eq!(view.generation, Generation::of(7));
         let got = view.apply(assign(None, 7, vec![], vec![]));
         assert_eq!(got.map(|a| a.removed.len()), Ok(1));
@@ -172,7 +207,10 @@ mod tests {
     #[test]
     fn a_task_without_its_template_changes_nothing() {
         let mut view = AgentView::default();
-        let bad = Assignment { specs: vec![], ..assign(None, 5, vec![task(1, TaskState::Running)], vec![]) };
+        let bad = Assignment {
+            specs: vec![],
+            ..assign(None, 5, vec![task(1, TaskState::Running)], vec![])
+        };
         assert!(matches!(view.apply(bad), Err(AssignmentError::UnknownSpec { .. })));
         assert_eq!(view, AgentView::default());
     }

@@ -1,12 +1,17 @@
-//! Messages between the dispatchers of two managers. Any manager holds sessions, but only the leader writes the state.
+//! Messages between the dispatchers of two managers. Any manager holds sessions, but only the
+//! leader writes the state.
 
-use crate::{AttachRequest, AttachResponse, CloseReason, DetachRequest, LogSubscription, StatusReport};
+use crate::{
+    AttachRequest, AttachResponse, CloseReason, DetachRequest, LogSubscription, StatusReport,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use swarm_types::{EpochClaim, NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint, claims::CopyReport};
+use swarm_types::{
+    EpochClaim, NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint, claims::CopyReport,
+};
 
 /// A manager's report to the leader about its agents.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,13 +34,15 @@ pub enum LeaderMessage {
     Problems {
         node_id: NodeId,
         problems: Vec<String>,
-        /// Set if the sender has refused the node's session. Only a leader of 0.1.0 then reads `problems`.
+        /// Set if the sender has refused the node's session. Only a leader of 0.1.0 then reads
+        /// `problems`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         epoch_claim: Option<EpochClaim>,
     },
     /// Task statuses. The leader ignores tasks of other nodes.
     Statuses { node_id: NodeId, reports: Vec<StatusReport> },
-    /// The leader responds before it commits them. A leader of 0.1.0 refuses it, and the agent repeats them.
+    /// The leader responds before it commits them. A leader of 0.1.0 refuses it, and the agent
+    /// repeats them.
     Copies { node_id: NodeId, reports: Vec<CopyReport> },
     /// All open sessions of the sender, and the sessions that closed since its last digest.
     Digest { connected: Vec<(NodeId, SessionId)>, closed: Vec<ClosedSession> },
@@ -81,7 +88,8 @@ pub struct DiagnoseRequest {
     pub run_checks: bool,
 }
 
-/// Endpoints on these networks were removed from DNS and load balancing, at or before this log index.
+/// Endpoints on these networks were removed from DNS and load balancing, at or before this log
+/// index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointsRemoved {
     pub networks: BTreeSet<NetworkId>,

@@ -11,30 +11,38 @@ use std::{
 };
 pub use swarm_types::SharedSpec;
 use swarm_types::{
-    Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId, PayloadSpec, PayloadVersionId,
-    RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
+    Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId,
+    PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId,
+    SpecId, TaskId, TaskState, TaskStatus, Timestamp,
     claims::{ClaimedCopy, CopyReport},
 };
 
-/// Increases by at most one per release. Optional fields and messages that the receiver may skip need no new version.
+/// Increases by at most one per release. Optional fields and messages that the receiver may skip
+/// need no new version.
 pub const PROTOCOL_VERSION: u32 = 2;
-/// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and would send plain text.
+/// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and
+/// would send plain text.
 pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
 /// An earlier agent ignores the label `swarm.publish`, and would start a task without these ports.
 pub const BOUND_PORTS_PROTOCOL_MIN: u32 = 2;
 /// Keeps a [`FromAgent::Copies`] below 1 MiB. The other reports follow when these are stored.
 pub const COPY_REPORTS_MAX: usize = 1000;
 
-/// Whether a manager accepts a session of this version. Adjacent versions are compatible, because the newer side adapts to the older one.
+/// Whether a manager accepts a session of this version. Adjacent versions are compatible, because
+/// the newer side adapts to the older one.
 #[must_use]
 pub fn is_compatible_protocol(version: u32) -> bool {
     version != 0 && version.abs_diff(PROTOCOL_VERSION) <= 1
 }
 
-/// Identifies the state that a message was derived from. Generations are ordered by epoch, then by Raft log index.
+/// Identifies the state that a message was derived from. Generations are ordered by epoch, then by
+/// Raft log index.
 ///
-/// `--force-new-cluster` may lose log entries that nodes have seen. It starts a new epoch, so that nodes accept its lower indexes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// `--force-new-cluster` may lose log entries that nodes have seen. It starts a new epoch, so that
+/// nodes accept its lower indexes.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(from = "WireGeneration", into = "WireGeneration")]
 pub struct Generation {
     /// The Unix time of the last `--force-new-cluster` or restore in microseconds, or zero.
@@ -79,20 +87,23 @@ pub enum FromAgent {
     Hello(Box<Hello>),
     /// Sent once per heartbeat period.
     Heartbeat,
-    /// The newest status per task. The agent resends it, in this session or a later one, until it is acknowledged. `seq` increases with
-    /// each batch of a session.
+    /// The newest status per task. The agent resends it, in this session or a later one, until it
+    /// is acknowledged. `seq` increases with each batch of a session.
     Statuses { seq: u64, reports: Vec<StatusReport> },
-    /// The host's DNS and load balancing reflect at least this generation. Sent at the start of a session, and after each [`Assignment`]
-    /// that changes networks.
+    /// The host's DNS and load balancing reflect at least this generation. Sent at the start of a
+    /// session, and after each [`Assignment`] that changes networks.
     ///
-    /// The dispatcher delays the shutdown of a task until all nodes on its networks have confirmed the removal of its endpoint, for a few
-    /// seconds at most. It does not wait for nodes that never send this message.
+    /// The dispatcher delays the shutdown of a task until all nodes on its networks have confirmed
+    /// the removal of its endpoint, for a few seconds at most. It does not wait for nodes that
+    /// never send this message.
     Applied { generation: Generation },
     /// The host's description changed.
     Description(Box<NodeDescription>),
-    /// Messages for the operator: resources that a task or a network cannot get, or a wrong clock. A session starts with none.
+    /// Messages for the operator: resources that a task or a network cannot get, or a wrong clock.
+    /// A session starts with none.
     Problems(Vec<String>),
-    /// The copies whose condition differs from their claim. The agent repeats them, so a manager may drop the message.
+    /// The copies whose condition differs from their claim. The agent repeats them, so a manager
+    /// may drop the message.
     Copies(Vec<CopyReport>),
     /// The response to [`FromManager::Diagnose`].
     Diagnosis { request_id: u64, diagnosis: Box<NodeDiagnosis> },
@@ -100,9 +111,11 @@ pub enum FromAgent {
     ImageCopy { request_id: u64, copy: Option<crate::images::ImageCopy> },
     /// The response to [`FromManager::ListImages`].
     ImageList { request_id: u64, images: crate::images::ImageList },
-    /// The response to [`FromManager::ReportUsage`]. It omits the volumes if the manager has their revision.
+    /// The response to [`FromManager::ReportUsage`]. It omits the volumes if the manager has their
+    /// revision.
     Usage { report: Box<crate::usage::UsageReport>, volumes: Option<Arc<crate::usage::VolumeList>> },
-    /// The agent closes the session on purpose. The reason appears in the log and in the node's status.
+    /// The agent closes the session on purpose. The reason appears in the log and in the node's
+    /// status.
     Goodbye { reason: String },
 }
 
@@ -124,13 +137,16 @@ pub struct Hello {
     /// Whether the agent accepts [`FromManager::ReadLogs`].
     #[serde(default)]
     pub has_logs: bool,
-    /// Whether the agent's configuration permits [`FromManager::OpenStream`]. `None`: the agent does not know that message.
+    /// Whether the agent's configuration permits [`FromManager::OpenStream`]. `None`: the agent
+    /// does not know that message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_access: Option<bool>,
-    /// Whether the agent accepts [`FromManager::FindImage`], [`FromManager::ListImages`], and stream calls for images.
+    /// Whether the agent accepts [`FromManager::FindImage`], [`FromManager::ListImages`], and
+    /// stream calls for images.
     #[serde(default)]
     pub has_images: bool,
-    /// Whether the agent accepts frames up to [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX).
+    /// Whether the agent accepts frames up to
+    /// [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX).
     #[serde(default)]
     pub accepts_large_frames: bool,
 }
@@ -167,8 +183,8 @@ pub enum FromManager {
         run_checks: bool,
     },
     HeartbeatPeriod(Nanos),
-    /// The manager's clock, as in `Welcome`. Follows each message of an agent that reports a wrong clock, because the manager's own clock
-    /// may have been corrected since.
+    /// The manager's clock, as in `Welcome`. Follows each message of an agent that reports a wrong
+    /// clock, because the manager's own clock may have been corrected since.
     Clock(Option<Timestamp>),
     /// Repeated until the node connects. The agent ignores duplicates.
     ReadLogs(crate::LogSubscription),
@@ -197,7 +213,8 @@ pub enum CloseReason {
     TryAnotherManager(String),
     /// The node was removed from the cluster. Final.
     Removed,
-    /// The protocol versions are incompatible, or the Hello is invalid. Retrying fails until the operator intervenes.
+    /// The protocol versions are incompatible, or the Hello is invalid. Retrying fails until the
+    /// operator intervenes.
     Refused(String),
     /// A newer session of the same node replaced this one.
     Replaced,
@@ -208,9 +225,11 @@ pub enum CloseReason {
 /// The default port of sessions (TCP) and of [`ManagerHint`] (UDP).
 pub const CLUSTER_PORT: u16 = 2377;
 
-/// A UDP datagram in JSON that points a node to a manager at an address which the node may not know.
+/// A UDP datagram in JSON that points a node to a manager at an address which the node may not
+/// know.
 ///
-/// The hint is not authenticated. The agent verifies the manager with TLS, and follows it only when the known managers fail.
+/// The hint is not authenticated. The agent verifies the manager with TLS, and follows it only when
+/// the known managers fail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerHint {
     /// The receiver. Other nodes ignore the hint.
@@ -226,21 +245,25 @@ pub struct NodeConfig {
     pub role: Role,
     /// Replaces the agent's list of managers.
     pub managers: Vec<RemoteManager>,
-    /// `host:port` of up to sixteen other nodes. An agent that reaches no manager tries them, because they may have been promoted.
+    /// `host:port` of up to sixteen other nodes. An agent that reaches no manager tries them,
+    /// because they may have been promoted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fallback_addrs: Vec<String>,
     /// Root certificates, PEM.
     pub root_ca: String,
-    /// The desired issuer key, as `CertIssuerPublicKey`. The agent renews its certificate if the issuer differs. Empty accepts any issuer.
+    /// The desired issuer key, as `CertIssuerPublicKey`. The agent renews its certificate if the
+    /// issuer differs. Empty accepts any issuer.
     #[serde(default)]
     pub issuer: String,
     pub task_defaults: swarm_types::TaskDefaults,
 }
 
-/// The tasks of a node and their dependencies: either complete, or the changes since an earlier generation.
+/// The tasks of a node and their dependencies: either complete, or the changes since an earlier
+/// generation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The generation that the changes apply to. `None` marks a complete assignment, which replaces everything.
+    /// The generation that the changes apply to. `None` marks a complete assignment, which replaces
+    /// everything.
     pub from: Option<Generation>,
     pub generation: Generation,
     /// The templates of `tasks` that the agent may not have yet.
@@ -264,12 +287,22 @@ impl Assignment {
     pub fn empty(from: Option<Generation>, generation: Generation) -> Self {
         let networks = crate::NetworkDelta::default();
         let payloads = PayloadDelta::default();
-        Self { from, generation, specs: vec![], tasks: vec![], removed: vec![], specs_removed: vec![], networks, payloads, claims: None }
+        Self {
+            from,
+            generation,
+            specs: vec![],
+            tasks: vec![],
+            removed: vec![],
+            specs_removed: vec![],
+            networks,
+            payloads,
+            claims: None,
+        }
     }
 }
 
-/// Changes to the secrets, configs and registry credentials of a node. Each arrives with the first task that needs it, and is removed with
-/// the last.
+/// Changes to the secrets, configs and registry credentials of a node. Each arrives with the first
+/// task that needs it, and is removed with the last.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PayloadDelta {
@@ -298,7 +331,8 @@ impl PayloadDelta {
 pub struct AssignedTask {
     pub id: TaskId,
     pub spec: SpecId,
-    /// 1…N for replicated services. Zero for global services, whose container names use the node id.
+    /// 1…N for replicated services. Zero for global services, whose container names use the node
+    /// id.
     pub slot: u64,
     /// The task of this node in whose network namespace a sidecar runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -311,17 +345,20 @@ pub struct AssignedTask {
     pub attachments: Vec<crate::TaskAttachment>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
-    /// Whether the template's labels for devices and privileges apply. A manager that does not know the labels has not checked them.
+    /// Whether the template's labels for devices and privileges apply. A manager that does not know
+    /// the labels has not checked them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_host_access: bool,
     /// Set if the task's stack is restricted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restriction: Option<Arc<crate::restriction::Restriction>>,
-    /// The volumes that hold data on this node, each with the time of its record. The agent rejects the task if one is missing, because
-    /// the engine would create it empty. It also does so if a later move has copied one, which a restored state does not know.
+    /// The volumes that hold data on this node, each with the time of its record. The agent rejects
+    /// the task if one is missing, because the engine would create it empty. It also does so if a
+    /// later move has copied one, which a restored state does not know.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub existing_volumes: BTreeMap<String, Timestamp>,
-    /// Whether a move has yet to bring volumes of the task. The agent pulls the image, and creates no container.
+    /// Whether a move has yet to bring volumes of the task. The agent pulls the image, and creates
+    /// no container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_volumes: bool,
     /// The task does not start while a stopping task writes one of these volumes or paths.

@@ -1,9 +1,11 @@
-//! The agent's secrets, configs and registry credentials. They stay in memory only. A restarted agent receives them again in the complete
-//! assignment that starts each session.
+//! The agent's secrets, configs and registry credentials. They stay in memory only. A restarted
+//! agent receives them again in the complete assignment that starts each session.
 
 use crate::PayloadDelta;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_types::{Config, ConfigId, PayloadSpec, PayloadVersionId, RegistryAuth, Secret, SecretId, SpecId};
+use swarm_types::{
+    Config, ConfigId, PayloadSpec, PayloadVersionId, RegistryAuth, Secret, SecretId, SpecId,
+};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PayloadCache {
@@ -12,7 +14,8 @@ pub struct PayloadCache {
     /// The versions after the first.
     pub versions: BTreeMap<PayloadVersionId, Arc<PayloadSpec>>,
     pub registry_auths: BTreeMap<SpecId, Arc<RegistryAuth>>,
-    /// Whether a complete assignment has arrived. From then on, a template that is missing from `registry_auths` has no credentials.
+    /// Whether a complete assignment has arrived. From then on, a template that is missing from
+    /// `registry_auths` has no credentials.
     pub complete: bool,
 }
 
@@ -53,8 +56,8 @@ impl PayloadCache {
 }
 
 impl PayloadDelta {
-    /// Splits the secrets and configs into parts of up to `bytes`, with at least one object each. Keeps the first part and returns the
-    /// rest.
+    /// Splits the secrets and configs into parts of up to `bytes`, with at least one object each.
+    /// Keeps the first part and returns the rest.
     pub fn split_off(&mut self, bytes: usize) -> Vec<Self> {
         let secrets = std::mem::take(&mut self.secrets);
         let configs = std::mem::take(&mut self.configs);
@@ -96,17 +99,34 @@ mod tests {
         let created_at = Timestamp::default();
         let updated_at = Timestamp::default();
         let spec = PayloadSpec { data: vec![n].into(), ..PayloadSpec::default() };
-        Arc::new(PayloadObject { id: SecretId::from_random([n; 16]), version: Version::default(), created_at, updated_at, spec })
+        Arc::new(PayloadObject {
+            id: SecretId::from_random([n; 16]),
+            version: Version::default(),
+            created_at,
+            updated_at,
+            spec,
+        })
     }
 
     #[test]
     fn a_large_delta_is_split() {
         let id = secret(9).id;
-        let all = PayloadDelta { secrets: (1..=5).map(secret).collect(), secrets_removed: vec![id], ..PayloadDelta::default() };
+        let all = PayloadDelta {
+            secrets: (1..=5).map(secret).collect(),
+            secrets_removed: vec![id],
+            ..PayloadDelta::default()
+        };
         let mut first = all.clone();
         let rest = first.split_off(2);
-        assert_eq!(std::iter::once(&first).chain(&rest).map(|part| part.secrets.len()).collect::<Vec<_>>(), [2, 2, 1]);
-        assert_eq!((first.secrets_removed.len(), rest[0].secrets_removed.len()), (1, 0), "removals stay in the first part");
+        assert_eq!(
+            std::iter::once(&first).chain(&rest).map(|part| part.secrets.len()).collect::<Vec<_>>(),
+            [2, 2, 1]
+        );
+        assert_eq!(
+            (first.secrets_removed.len(), rest[0].secrets_removed.len()),
+            (1, 0),
+            "removals stay in the first part"
+        );
         let mut cache = PayloadCache::default();
         let mut whole = PayloadCache::default();
         cache.apply(true, first);
@@ -123,9 +143,16 @@ mod tests {
     #[test]
     fn deltas_add_and_remove_payloads() {
         let mut cache = PayloadCache::default();
-        assert!(cache.apply(true, PayloadDelta { secrets: vec![secret(1), secret(2)], ..PayloadDelta::default() }));
+        assert!(cache.apply(
+            true,
+            PayloadDelta { secrets: vec![secret(1), secret(2)], ..PayloadDelta::default() }
+        ));
         assert!(!cache.apply(false, PayloadDelta::default()));
-        let change = PayloadDelta { secrets: vec![secret(3)], secrets_removed: vec![secret(1).id], ..PayloadDelta::default() };
+        let change = PayloadDelta {
+            secrets: vec![secret(3)],
+            secrets_removed: vec![secret(1).id],
+            ..PayloadDelta::default()
+        };
         assert!(cache.apply(false, change));
         assert_eq!(cache.secrets.keys().copied().collect::<Vec<_>>(), [secret(2).id, secret(3).id]);
         assert!(cache.apply(true, PayloadDelta::default()));

@@ -1,7 +1,9 @@
-//! The reports of nodes about their resource usage and their volumes. They never enter the Raft log.
+//! The reports of nodes about their resource usage and their volumes. They never enter the Raft
+//! log.
 //!
-//! While the API port is on or a canary has a route, each manager requests a report through each of its sessions. It then fetches the
-//! reports of the other managers. A list of volumes travels only to a receiver that lacks its revision.
+//! While the API port is on or a canary has a route, each manager requests a report through each of
+//! its sessions. It then fetches the reports of the other managers. A list of volumes travels only
+//! to a receiver that lacks its revision.
 //!
 //! For autoscaling, the leader also requests a selection of tasks and routes, about once a second.
 
@@ -82,7 +84,8 @@ pub struct RequestRates {
 pub struct UsageRequest {
     /// The lists that the caller has.
     pub volume_revisions: BTreeMap<NodeId, u64>,
-    /// Asks for the reports on the previous selection. The receiver then requests this one from its nodes.
+    /// Asks for the reports on the previous selection. The receiver then requests this one from its
+    /// nodes.
     #[serde(default)]
     pub selection: Option<ClusterSelection>,
 }
@@ -100,9 +103,11 @@ impl ClusterSelection {
     /// Returns `None` if the node has nothing to report.
     #[must_use]
     pub fn of_node(&self, node: NodeId) -> Option<UsageSelection> {
-        let routes_of = if self.proxies.contains(&node) { self.routes_of.clone() } else { BTreeSet::new() };
+        let routes_of =
+            if self.proxies.contains(&node) { self.routes_of.clone() } else { BTreeSet::new() };
         let tasks_of = self.tasks_of.get(&node).cloned().unwrap_or_default();
-        Some(UsageSelection { tasks_of, routes_of }).filter(|selection| *selection != UsageSelection::default())
+        Some(UsageSelection { tasks_of, routes_of })
+            .filter(|selection| *selection != UsageSelection::default())
     }
 }
 
@@ -133,21 +138,39 @@ mod tests {
         let seeds = || (0..10_000_u128).map(|number| (number / 2).to_be_bytes());
         let usage = ResourceUsage { nano_cpus: u64::MAX, memory_bytes: u64::MAX };
         let rates = RequestRates { requests_per_minute: u32::MAX, errors_per_minute: u32::MAX };
-        let responses = swarm_types::canary::ResponseCounts { requests: u32::MAX, failed: u32::MAX, answered_within: [u32::MAX; 9] };
-        let counts = CanaryCounts { stable: responses, canary: responses, counted_for: Duration::MAX, ..CanaryCounts::default() };
+        let responses = swarm_types::canary::ResponseCounts {
+            requests: u32::MAX,
+            failed: u32::MAX,
+            answered_within: [u32::MAX; 9],
+        };
+        let counts = CanaryCounts {
+            stable: responses,
+            canary: responses,
+            counted_for: Duration::MAX,
+            ..CanaryCounts::default()
+        };
         let mut report = UsageReport {
             canaries: seeds().map(|seed| (ServiceId::from_random(seed), counts)).collect(),
             tasks: seeds().step_by(2).map(|seed| (TaskId::from_random(seed), usage)).collect(),
             requests: seeds().map(|seed| (ServiceId::from_random(seed), rates)).collect(),
             ..UsageReport::default()
         };
-        let volume = |number| NamedVolume { name: format!("{number:0VOLUME_BYTES_MAX$}"), ..NamedVolume::default() };
-        let mut list = VolumeList { volumes: (0..3000).map(volume).collect(), ..VolumeList::default() };
+        let volume = |number| NamedVolume {
+            name: format!("{number:0VOLUME_BYTES_MAX$}"),
+            ..NamedVolume::default()
+        };
+        let mut list =
+            VolumeList { volumes: (0..3000).map(volume).collect(), ..VolumeList::default() };
         report.enforce_limits();
         list.enforce_limits();
-        assert_eq!((report.tasks.len(), report.requests.len(), list.volumes.len()), (TASKS_MAX, SERVICES_MAX, VOLUMES_MAX));
+        assert_eq!(
+            (report.tasks.len(), report.requests.len(), list.volumes.len()),
+            (TASKS_MAX, SERVICES_MAX, VOLUMES_MAX)
+        );
         assert!(list.is_incomplete && report.requests[0].0 != report.requests[1].0);
-        let frame = encode(&FromAgent::Usage { report: Box::new(report), volumes: Some(Arc::new(list)) }).unwrap();
+        let frame =
+            encode(&FromAgent::Usage { report: Box::new(report), volumes: Some(Arc::new(list)) })
+                .unwrap();
         assert!(frame.len() < swarm_types::limits::NODE_MESSAGE_BYTES_MAX);
     }
 }

@@ -23,7 +23,9 @@ impl VolumeList {
         self.volumes.sort_unstable();
         self.volumes.dedup_by(|a, b| a.name == b.name);
         let count = self.volumes.len();
-        self.volumes.retain(|volume| volume.name.len() + volume.driver.len() + volume.stack.len() <= VOLUME_BYTES_MAX);
+        self.volumes.retain(|volume| {
+            volume.name.len() + volume.driver.len() + volume.stack.len() <= VOLUME_BYTES_MAX
+        });
         self.volumes.truncate(VOLUMES_MAX);
         self.volumes.shrink_to_fit();
         self.is_incomplete |= self.volumes.len() < count;

@@ -1,7 +1,8 @@
 //! Runs the middleware `basicauth`.
 //!
-//! Hashes are slow by design. Each stack computes one at a time, and its clients take turns, so guessing delays neither requests nor
-//! other logins for long. A user's last verified password needs no hash.
+//! Hashes are slow by design. Each stack computes one at a time, and its clients take turns, so
+//! guessing delays neither requests nor other logins for long. A user's last verified password
+//! needs no hash.
 
 use super::{
     headers::{header_text, is_same_variable, remove_headers},
@@ -29,7 +30,8 @@ use swarm_routing::middleware::{BasicAuth, PasswordHash};
 
 /// The cost of MD5-crypt grows with the password. Longer credentials are wrong.
 const CREDENTIALS_BYTES_MAX: usize = 1024;
-/// A request that waits longer for its hash gets 503. The limits on connections and streams bound the number of waiting requests.
+/// A request that waits longer for its hash gets 503. The limits on connections and streams bound
+/// the number of waiting requests.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct PasswordGuard {
@@ -55,23 +57,40 @@ impl PasswordGuard {
         }
         Ok(Self {
             users,
-            challenge: format!("Basic realm=\"{}\"", settings.realm.replace('\\', "\\\\").replace('"', "\\\"")).parse()?,
+            challenge: format!(
+                "Basic realm=\"{}\"",
+                settings.realm.replace('\\', "\\\\").replace('"', "\\\"")
+            )
+            .parse()?,
             user_header: settings.user_header.map(HeaderName::try_from).transpose()?,
             removes_authorization: settings.removes_authorization,
         })
     }
 
-    pub(super) async fn authenticate(&self, headers: &mut HeaderMap, client: IpAddr, queue: &WorkQueue) -> ControlFlow<Response<Body>> {
-        let Ok(user) = tokio::time::timeout(VERIFY_TIMEOUT, self.find_user(headers, client, queue)).await else {
-            return Break(plain_page(StatusCode::SERVICE_UNAVAILABLE, "Too many logins are in progress."));
+    pub(super) async fn authenticate(
+        &self,
+        headers: &mut HeaderMap,
+        client: IpAddr,
+        queue: &WorkQueue,
+    ) -> ControlFlow<Response<Body>> {
+        let Ok(user) =
+            tokio::time::timeout(VERIFY_TIMEOUT, self.find_user(headers, client, queue)).await
+        else {
+            return Break(plain_page(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "Too many logins are in progress.",
+            ));
         };
         let Some(user) = user else {
-            let mut response = plain_page(StatusCode::UNAUTHORIZED, "This page needs a user name and a password.");
+            let mut response =
+                plain_page(StatusCode::UNAUTHORIZED, "This page needs a user name and a password.");
             response.headers_mut().insert(WWW_AUTHENTICATE, self.challenge.clone());
             return Break(response);
         };
         // The task must not see a second header that was not verified.
-        if let Some(verified) = headers.remove(AUTHORIZATION).filter(|_| !self.removes_authorization) {
+        if let Some(verified) =
+            headers.remove(AUTHORIZATION).filter(|_| !self.removes_authorization)
+        {
             headers.insert(AUTHORIZATION, verified);
         }
         if let Some(user_header) = &self.user_header {
@@ -81,7 +100,12 @@ impl PasswordGuard {
         Continue(())
     }
 
-    async fn find_user(&self, headers: &HeaderMap, client: IpAddr, queue: &WorkQueue) -> Option<&User> {
+    async fn find_user(
+        &self,
+        headers: &HeaderMap,
+        client: IpAddr,
+        queue: &WorkQueue,
+    ) -> Option<&User> {
         let (scheme, encoded) = header_text(headers, AUTHORIZATION).split_once(' ')?;
         if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {
             return None;
@@ -91,7 +115,11 @@ impl PasswordGuard {
         // An unknown name costs a hash too, so the time does not tell which names exist.
         let user = self.users.get(&credentials[..colon]).or_else(|| self.users.values().next())?;
         let fingerprint = digest(&SHA256, &credentials);
-        let is_verified = || user.verified.lock().is_some_and(|verified| verified.as_ref().ct_eq(fingerprint.as_ref()).into());
+        let is_verified = || {
+            user.verified
+                .lock()
+                .is_some_and(|verified| verified.as_ref().ct_eq(fingerprint.as_ref()).into())
+        };
         if is_verified() {
             return Some(user);
         }
@@ -101,8 +129,12 @@ impl PasswordGuard {
             return Some(user);
         }
         let candidate = Arc::clone(user);
-        let is_valid =
-            queue.run(move || verify_password(&credentials[colon + 1..], &candidate.hash) && candidate.name == credentials[..colon]).await;
+        let is_valid = queue
+            .run(move || {
+                verify_password(&credentials[colon + 1..], &candidate.hash)
+                    && candidate.name == credentials[..colon]
+            })
+            .await;
         is_valid.then(|| {
             *user.verified.lock() = Some(fingerprint);
             &**user

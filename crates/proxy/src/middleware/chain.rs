@@ -44,16 +44,30 @@ pub(crate) struct Chain {
 enum Step {
     BasicAuth(PasswordGuard),
     ForwardAuth(Arc<AuthServer>),
-    IpAllowList { ranges: Vec<IpNet>, reject_status: StatusCode },
+    IpAllowList {
+        ranges: Vec<IpNet>,
+        reject_status: StatusCode,
+    },
     RateLimit(RateLimiter),
-    Headers { request: HeaderEdits, response: HeaderEdits, https_response: HeaderEdits, https_markers: Vec<(String, String)> },
+    Headers {
+        request: HeaderEdits,
+        response: HeaderEdits,
+        https_response: HeaderEdits,
+        https_markers: Vec<(String, String)>,
+    },
     Cors(Arc<CorsPolicy>),
     RedirectScheme(RedirectScheme),
-    RedirectRegex { pattern: Pattern, replacement: Arc<str>, is_permanent: bool },
+    RedirectRegex {
+        pattern: Pattern,
+        replacement: Arc<str>,
+        is_permanent: bool,
+    },
     RewritePath(Arc<PathRewrite>),
     Compress(Compress),
     ErrorPages(Arc<ErrorPages>),
-    BodyLimit { bytes_max: u64 },
+    BodyLimit {
+        bytes_max: u64,
+    },
 }
 
 /// The state of one request besides its head.
@@ -79,7 +93,10 @@ enum ResponseEdit<'a> {
 impl Chain {
     /// Fails if a header, a status or a URL of the route is invalid.
     pub(crate) fn new(route: &Route) -> http::Result<Self> {
-        let steps = route.middlewares.iter().map(|middleware| Ok((Step::new(middleware.clone())?, measure_middleware(middleware))));
+        let steps = route
+            .middlewares
+            .iter()
+            .map(|middleware| Ok((Step::new(middleware.clone())?, measure_middleware(middleware))));
         Ok(Self { steps: steps.collect::<http::Result<_>>()? })
     }
 
@@ -100,16 +117,26 @@ impl Chain {
         F: Future<Output = Response<Body>> + Send,
     {
         let (mut head, body) = request.into_parts();
-        let mut state =
-            RequestState { body, is_https: is_https(&head), has_passed_https_redirect: false, has_replaced_path: false, edits: Vec::new() };
+        let mut state = RequestState {
+            body,
+            is_https: is_https(&head),
+            has_passed_https_redirect: false,
+            has_replaced_path: false,
+            edits: Vec::new(),
+        };
         let own_response = 'response: {
             for (step, settings_bytes) in &self.steps {
                 let head_bytes = measure_head(&head);
                 if head_bytes > EDITED_HEAD_BYTES_MAX {
-                    break 'response Some(plain_page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "The headers are too large."));
+                    break 'response Some(plain_page(
+                        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                        "The headers are too large.",
+                    ));
                 }
                 work.charge((settings_bytes + head_bytes) / SCANNED_BYTES_PER_STEP).await;
-                if let Break(response) = step.apply(&mut head, client, upstream, &mut work, &mut state).await {
+                if let Break(response) =
+                    step.apply(&mut head, client, upstream, &mut work, &mut state).await
+                {
                     break 'response Some(response);
                 }
             }
@@ -117,7 +144,10 @@ impl Chain {
         };
         let RequestState { body, is_https, mut edits, .. } = state;
         // As in Traefik, the service of the error pages sees the request after all middlewares.
-        let kept_head = edits.iter().any(|edit| matches!(edit, ResponseEdit::ErrorPages(_))).then(|| Box::new(head.clone()));
+        let kept_head = edits
+            .iter()
+            .any(|edit| matches!(edit, ResponseEdit::ErrorPages(_)))
+            .then(|| Box::new(head.clone()));
         let mut response = match own_response {
             Some(response) => response,
             None => next(Request::from_parts(head, body)).await,
@@ -127,15 +157,22 @@ impl Chain {
             work.charge(head_bytes / SCANNED_BYTES_PER_STEP).await;
             match edit {
                 ResponseEdit::Headers(edits) => edits.apply(response.headers_mut()),
-                ResponseEdit::AddCookie(cookie) => _ = response.headers_mut().append(SET_COOKIE, cookie),
-                ResponseEdit::Cors { policy, allowed_origin } => policy.edit_response(response.headers_mut(), allowed_origin),
+                ResponseEdit::AddCookie(cookie) => {
+                    _ = response.headers_mut().append(SET_COOKIE, cookie)
+                }
+                ResponseEdit::Cors { policy, allowed_origin } => {
+                    policy.edit_response(response.headers_mut(), allowed_origin)
+                }
                 ResponseEdit::Compress { settings, accepts_gzip } => {
                     response = compress_response(settings, accepts_gzip, work.stack, response)
                 }
                 ResponseEdit::ErrorPages(pages) => {
                     let status = response.status();
                     if let Some(head) = kept_head.as_deref().filter(|_| has_page(pages, status)) {
-                        response = Box::pin(replace_with_page(pages, head, is_https, response, upstream, &mut work)).await;
+                        response = Box::pin(replace_with_page(
+                            pages, head, is_https, response, upstream, &mut work,
+                        ))
+                        .await;
                     }
                 }
             }
@@ -148,8 +185,12 @@ impl Step {
     fn new(middleware: Middleware) -> http::Result<Self> {
         Ok(match middleware {
             Middleware::BasicAuth(settings) => Self::BasicAuth(PasswordGuard::new(settings)?),
-            Middleware::ForwardAuth(settings) => Self::ForwardAuth(Arc::new(AuthServer::new(settings)?)),
-            Middleware::IpAllowList { ranges, reject_status } => Self::IpAllowList { ranges, reject_status: reject_status.try_into()? },
+            Middleware::ForwardAuth(settings) => {
+                Self::ForwardAuth(Arc::new(AuthServer::new(settings)?))
+            }
+            Middleware::IpAllowList { ranges, reject_status } => {
+                Self::IpAllowList { ranges, reject_status: reject_status.try_into()? }
+            }
             Middleware::RateLimit(settings) => Self::RateLimit(RateLimiter::new(settings)),
             Middleware::Headers(headers) => Self::Headers {
                 request: HeaderEdits::new(&headers.request)?,
@@ -179,27 +220,41 @@ impl Step {
     ) -> ControlFlow<Response<Body>> {
         let edits = &mut state.edits;
         match self {
-            Self::BasicAuth(guard) => guard.authenticate(&mut head.headers, client.origin, &work.stack.hashing).await?,
-            Self::ForwardAuth(server) => {
-                edits.extend(Box::pin(server.authorize(head, upstream, work)).await?.into_iter().rev().map(ResponseEdit::AddCookie))
+            Self::BasicAuth(guard) => {
+                guard.authenticate(&mut head.headers, client.origin, &work.stack.hashing).await?
             }
+            Self::ForwardAuth(server) => edits.extend(
+                Box::pin(server.authorize(head, upstream, work))
+                    .await?
+                    .into_iter()
+                    .rev()
+                    .map(ResponseEdit::AddCookie),
+            ),
             Self::IpAllowList { ranges, reject_status } => {
                 if !ranges.iter().any(|range| range.contains(&client.origin)) {
                     return Break(plain_page(*reject_status, "This page is not available."));
                 }
             }
-            Self::RateLimit(limiter) => limiter.admit(head, client.origin, work.stack.rate_limiter_count.load(Relaxed)).await?,
+            Self::RateLimit(limiter) => {
+                limiter
+                    .admit(head, client.origin, work.stack.rate_limiter_count.load(Relaxed))
+                    .await?
+            }
             Self::Headers { request, response, https_response, https_markers } => {
                 request.apply(&mut head.headers);
                 edits.push(ResponseEdit::Headers(response));
-                let is_marked = https_markers.iter().any(|(name, value)| head.headers.get(name).is_some_and(|own| own == value));
+                let is_marked = https_markers
+                    .iter()
+                    .any(|(name, value)| head.headers.get(name).is_some_and(|own| own == value));
                 edits.extend(
-                    (state.is_https || state.has_passed_https_redirect || is_marked).then_some(ResponseEdit::Headers(https_response)),
+                    (state.is_https || state.has_passed_https_redirect || is_marked)
+                        .then_some(ResponseEdit::Headers(https_response)),
                 );
             }
             Self::Cors(policy) => {
                 let shared = Arc::clone(policy);
-                let allowed_origin = work.run(head, move |head, meter| shared.check_request(head, meter)).await??;
+                let allowed_origin =
+                    work.run(head, move |head, meter| shared.check_request(head, meter)).await??;
                 edits.push(ResponseEdit::Cors { policy, allowed_origin });
             }
             Self::RedirectScheme(settings) => {
@@ -211,16 +266,23 @@ impl Step {
                 let replacement = Arc::clone(replacement);
                 let is_permanent = *is_permanent;
                 let is_https = state.is_https;
-                work.run(head, move |head, meter| redirect_by_pattern(&pattern, &replacement, is_permanent, is_https, head, meter))
-                    .await??;
+                work.run(head, move |head, meter| {
+                    redirect_by_pattern(&pattern, &replacement, is_permanent, is_https, head, meter)
+                })
+                .await??;
             }
             Self::RewritePath(rewrite) => {
                 let rewrite = Arc::clone(rewrite);
-                if let Some(target) = work.run(head, move |head, meter| rewrite_path(&rewrite, &head.uri, meter)).await?? {
+                if let Some(target) = work
+                    .run(head, move |head, meter| rewrite_path(&rewrite, &head.uri, meter))
+                    .await??
+                {
                     target.apply(head, &mut state.has_replaced_path);
                 }
             }
-            Self::Compress(settings) => edits.push(ResponseEdit::Compress { settings, accepts_gzip: accepts_gzip(head) }),
+            Self::Compress(settings) => {
+                edits.push(ResponseEdit::Compress { settings, accepts_gzip: accepts_gzip(head) })
+            }
             Self::ErrorPages(pages) => edits.push(ResponseEdit::ErrorPages(pages)),
             Self::BodyLimit { bytes_max } => limit_body(&mut state.body, *bytes_max)?,
         }
@@ -228,12 +290,18 @@ impl Step {
     }
 }
 
-/// A body of unknown length breaks off at the limit, so the task never receives it as a complete request.
+/// A body of unknown length breaks off at the limit, so the task never receives it as a complete
+/// request.
 fn limit_body(body: &mut Body, bytes_max: u64) -> ControlFlow<Response<Body>> {
     match body.size_hint().exact() {
         Some(bytes) if bytes > bytes_max => return Break(refuse_large_body()),
         Some(_) => {}
-        None => *body = Body::wrap(Limited::new(std::mem::replace(body, Body::empty()), bytes_max.try_into().unwrap_or(usize::MAX))),
+        None => {
+            *body = Body::wrap(Limited::new(
+                std::mem::replace(body, Body::empty()),
+                bytes_max.try_into().unwrap_or(usize::MAX),
+            ))
+        }
     }
     Continue(())
 }

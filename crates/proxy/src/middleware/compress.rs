@@ -1,4 +1,5 @@
-//! Runs the middleware `compress`. It sends what it has whenever the task pauses, so a streamed response stays live.
+//! Runs the middleware `compress`. It sends what it has whenever the task pauses, so a streamed
+//! response stays live.
 
 use super::headers::{add_vary, header_text, list_items};
 use crate::{
@@ -29,11 +30,13 @@ const SKIPPED_TYPES: &str = "text/event-stream application/grpc application/gzip
 
 pub(super) fn accepts_gzip(head: &Parts) -> bool {
     let quality_of = |coding: &str| {
-        let mut items = list_items(&head.headers, header::ACCEPT_ENCODING).map(|item| item.split_once(';').unwrap_or((item, "q=1")));
+        let mut items = list_items(&head.headers, header::ACCEPT_ENCODING)
+            .map(|item| item.split_once(';').unwrap_or((item, "q=1")));
         let (_, quality) = items.find(|(name, _)| name.trim().eq_ignore_ascii_case(coding))?;
         quality.split_once('=')?.1.parse::<f32>().ok()
     };
-    head.method != Method::HEAD && quality_of("gzip").or_else(|| quality_of("*")).is_some_and(|quality| quality > 0.0)
+    head.method != Method::HEAD
+        && quality_of("gzip").or_else(|| quality_of("*")).is_some_and(|quality| quality > 0.0)
 }
 
 pub(super) fn compress_response(
@@ -67,12 +70,22 @@ pub(super) fn compress_response(
 
 fn is_compressible(settings: &Compress, response: &Response<Body>) -> bool {
     let headers = response.headers();
-    let media_type = header_text(headers, header::CONTENT_TYPE).split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    let length = response.body().size_hint().exact().or_else(|| header_text(headers, header::CONTENT_LENGTH).parse().ok());
+    let media_type = header_text(headers, header::CONTENT_TYPE)
+        .split(';')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .to_ascii_lowercase();
+    let length = response
+        .body()
+        .size_hint()
+        .exact()
+        .or_else(|| header_text(headers, header::CONTENT_LENGTH).parse().ok());
     !matches!(response.status().as_u16(), ..200 | 204..=206 | 304)
         && length.is_none_or(|length| length >= settings.body_bytes_min.max(1))
         && !headers.contains_key(header::CONTENT_ENCODING)
-        && !list_items(headers, header::CACHE_CONTROL).any(|item| item.eq_ignore_ascii_case("no-transform"))
+        && !list_items(headers, header::CACHE_CONTROL)
+            .any(|item| item.eq_ignore_ascii_case("no-transform"))
         && !SKIPPED_TYPES.split(' ').any(|skipped| media_type.starts_with(skipped))
         && !settings.excluded_types.contains(&media_type)
         && (settings.included_types.is_empty() || settings.included_types.contains(&media_type))
@@ -93,7 +106,10 @@ struct GzipBody {
 }
 
 impl GzipBody {
-    fn start_encoding(&mut self, operation: impl FnOnce(&mut Encoder) -> io::Result<()> + Send + 'static) {
+    fn start_encoding(
+        &mut self,
+        operation: impl FnOnce(&mut Encoder) -> io::Result<()> + Send + 'static,
+    ) {
         let encoder = self.encoder.take();
         let stack = Arc::clone(&self.stack);
         let encode = move || {
@@ -101,7 +117,9 @@ impl GzipBody {
             operation(&mut encoder).map(|()| encoder)
         };
         // A body that its reader stops polling must not keep its turn in the queue.
-        self.encoding = Some(AbortOnDropHandle::new(tokio::spawn(async move { stack.compression.run(encode).await })));
+        self.encoding = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            stack.compression.run(encode).await
+        })));
     }
 }
 
@@ -109,7 +127,10 @@ impl HttpBody for GzipBody {
     type Data = Bytes;
     type Error = BoxError;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
         loop {
             if let Some(encoding) = &mut this.encoding {
@@ -120,9 +141,13 @@ impl HttpBody for GzipBody {
                     return Poll::Ready(Some(Ok(Frame::data(output.into()))));
                 }
             }
-            let Some(source) = &mut this.source else { return Poll::Ready(this.trailers.take().map(Ok)) };
+            let Some(source) = &mut this.source else {
+                return Poll::Ready(this.trailers.take().map(Ok));
+            };
             match Pin::new(source).poll_frame(context)?.map(|frame| frame.map(Frame::into_data)) {
-                Poll::Pending if std::mem::take(&mut this.needs_flush) => this.start_encoding(Encoder::flush),
+                Poll::Pending if std::mem::take(&mut this.needs_flush) => {
+                    this.start_encoding(Encoder::flush)
+                }
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(Ok(data))) => {
                     this.start_encoding(move |encoder| encoder.write_all(&data));
@@ -145,12 +170,18 @@ mod tests {
     use http_body_util::{BodyExt, StreamBody};
 
     fn compress(frames: Vec<Result<Frame<Bytes>, BoxError>>) -> Body {
-        let settings = Compress { included_types: Vec::new(), excluded_types: Vec::new(), body_bytes_min: 1024 };
+        let settings = Compress {
+            included_types: Vec::new(),
+            excluded_types: Vec::new(),
+            body_bytes_min: 1024,
+        };
         compress_response(
             &settings,
             true,
             &Arc::default(),
-            Response::new(Body::wrap(StreamBody::new(stream::iter(frames).chain(stream::pending())))),
+            Response::new(Body::wrap(StreamBody::new(
+                stream::iter(frames).chain(stream::pending()),
+            ))),
         )
         .into_body()
     }
@@ -160,7 +191,9 @@ mod tests {
         let mut body = compress(vec![Ok(Frame::data("first line".into()))]);
         let mut decoder = flate2::write::GzDecoder::new(Vec::new());
         while decoder.get_ref() != b"first line" {
-            let frame = tokio::time::timeout(std::time::Duration::from_secs(60), body.frame()).await.unwrap();
+            let frame = tokio::time::timeout(std::time::Duration::from_secs(60), body.frame())
+                .await
+                .unwrap();
             decoder.write_all(frame.unwrap().unwrap().data_ref().unwrap()).unwrap();
             decoder.flush().unwrap();
         }
@@ -170,7 +203,10 @@ mod tests {
     async fn trailers_and_errors_of_the_task_reach_the_client() {
         let end_with = |last| compress(vec![Ok(Frame::data("text".into())), last]).collect();
         let trailers = http::HeaderMap::from_iter([(header::ETAG, 1.into())]);
-        assert_eq!(end_with(Ok(Frame::trailers(trailers.clone()))).await.unwrap().trailers(), Some(&trailers));
+        assert_eq!(
+            end_with(Ok(Frame::trailers(trailers.clone()))).await.unwrap().trailers(),
+            Some(&trailers)
+        );
         assert!(end_with(Err("reset".into())).await.is_err());
     }
 }

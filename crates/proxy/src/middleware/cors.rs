@@ -18,27 +18,57 @@ pub(super) struct CorsPolicy {
 
 impl CorsPolicy {
     pub(super) fn new(settings: Cors) -> http::Result<Self> {
-        Ok(Self { preflight: HeaderEdits::new(&settings.preflight)?, response: HeaderEdits::new(&settings.response)?, settings })
+        Ok(Self {
+            preflight: HeaderEdits::new(&settings.preflight)?,
+            response: HeaderEdits::new(&settings.response)?,
+            settings,
+        })
     }
 
-    /// Responds to a preflight request. For other requests it returns the value of `Access-Control-Allow-Origin`.
-    pub(super) fn check_request(&self, head: &Parts, meter: &WorkMeter) -> ControlFlow<Response<Body>, Option<HeaderValue>> {
+    /// Responds to a preflight request. For other requests it returns the value of
+    /// `Access-Control-Allow-Origin`.
+    pub(super) fn check_request(
+        &self,
+        head: &Parts,
+        meter: &WorkMeter,
+    ) -> ControlFlow<Response<Body>, Option<HeaderValue>> {
         let origin = header_text(&head.headers, ORIGIN);
-        let allowed_origin = match self.settings.origins.iter().find(|allowed| *allowed == "*" || *allowed == origin) {
+        let allowed_origin = match self
+            .settings
+            .origins
+            .iter()
+            .find(|allowed| *allowed == "*" || *allowed == origin)
+        {
             Some(allowed) if allowed == "*" => Some(HeaderValue::from_static("*")),
-            None if !self.settings.origin_patterns.iter().any(|pattern| pattern.is_match(origin, meter)) => None,
+            None if !self
+                .settings
+                .origin_patterns
+                .iter()
+                .any(|pattern| pattern.is_match(origin, meter)) =>
+            {
+                None
+            }
             _ => head.headers.get(ORIGIN).cloned(),
         };
-        if head.method != Method::OPTIONS || origin.is_empty() || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
+        if head.method != Method::OPTIONS
+            || origin.is_empty()
+            || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        {
             return Continue(allowed_origin);
         }
         let mut response = Response::new(Body::empty());
         self.preflight.apply(response.headers_mut());
-        response.headers_mut().extend(allowed_origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
+        response
+            .headers_mut()
+            .extend(allowed_origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
         Break(response)
     }
 
-    pub(super) fn edit_response(&self, headers: &mut HeaderMap, allowed_origin: Option<HeaderValue>) {
+    pub(super) fn edit_response(
+        &self,
+        headers: &mut HeaderMap,
+        allowed_origin: Option<HeaderValue>,
+    ) {
         self.response.apply(headers);
         if let Some(origin) = allowed_origin {
             headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);

@@ -8,15 +8,28 @@ use http::{
 };
 
 /// These headers describe one connection or one body, so they never move to another message.
-pub(super) const MESSAGE_HEADERS: &[&str] =
-    &["connection", "keep-alive", "upgrade", "te", "trailer", "transfer-encoding", "content-length", "expect", "host"];
+pub(super) const MESSAGE_HEADERS: &[&str] = &[
+    "connection",
+    "keep-alive",
+    "upgrade",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "content-length",
+    "expect",
+    "host",
+];
 
 /// An empty value removes the header.
 pub(super) struct HeaderEdits(Vec<(HeaderName, HeaderValue)>);
 
 impl HeaderEdits {
     pub(super) fn new(edits: &[(String, String)]) -> http::Result<Self> {
-        edits.iter().map(|(name, value)| Ok((name.parse()?, value.parse()?))).collect::<Result<_, _>>().map(Self)
+        edits
+            .iter()
+            .map(|(name, value)| Ok((name.parse()?, value.parse()?)))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     pub(super) fn apply(&self, headers: &mut HeaderMap) {
@@ -36,12 +49,19 @@ pub(super) fn header_text(headers: &HeaderMap, name: impl AsHeaderName) -> &str 
 }
 
 pub(super) fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(',')).map(str::trim)
+    headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
 }
 
 /// Whether the client used HTTPS, to this proxy or to a trusted one in front of it.
 pub(super) fn is_https(head: &Parts) -> bool {
-    let scheme = list_items(&head.headers, HeaderName::from_static("x-forwarded-proto")).next().unwrap_or_default();
+    let scheme = list_items(&head.headers, HeaderName::from_static("x-forwarded-proto"))
+        .next()
+        .unwrap_or_default();
     scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("wss")
 }
 
@@ -55,19 +75,29 @@ pub(super) fn add_vary(headers: &mut HeaderMap, name: &'static str) {
     }
 }
 
-pub(super) fn copy_headers(from: &HeaderMap, to: &mut HeaderMap, should_copy: impl Fn(&str) -> bool) {
-    for (name, value) in from.iter().filter(|(name, _)| !MESSAGE_HEADERS.contains(&name.as_str()) && should_copy(name.as_str())) {
+pub(super) fn copy_headers(
+    from: &HeaderMap,
+    to: &mut HeaderMap,
+    should_copy: impl Fn(&str) -> bool,
+) {
+    for (name, value) in from
+        .iter()
+        .filter(|(name, _)| !MESSAGE_HEADERS.contains(&name.as_str()) && should_copy(name.as_str()))
+    {
         to.append(name, value.clone());
     }
 }
 
 pub(super) fn remove_headers(headers: &mut HeaderMap, should_remove: impl Fn(&str) -> bool) {
-    for name in headers.keys().filter(|name| should_remove(name.as_str())).cloned().collect::<Vec<_>>() {
+    for name in
+        headers.keys().filter(|name| should_remove(name.as_str())).cloned().collect::<Vec<_>>()
+    {
         headers.remove(name);
     }
 }
 
-/// Whether an application may take one lower-case name for the other. CGI turns all punctuation into `_`.
+/// Whether an application may take one lower-case name for the other. CGI turns all punctuation
+/// into `_`.
 pub(super) fn is_same_variable(left: &str, right: &str) -> bool {
     let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'_' };
     left.bytes().map(fold).eq(right.bytes().map(fold))

@@ -1,7 +1,7 @@
 //! Runs the middlewares of a route.
 //!
-//! A request passes them in order, until one of them responds. The response passes the same ones in reverse order. No middleware
-//! buffers a body. A guard that cannot decide refuses the request.
+//! A request passes them in order, until one of them responds. The response passes the same ones in
+//! reverse order. No middleware buffers a body. A guard that cannot decide refuses the request.
 
 mod headers;
 

@@ -13,7 +13,10 @@ use swarm_routing::{
     middleware::{RedirectPort, RedirectScheme},
 };
 
-pub(super) fn redirect_to_scheme(settings: &RedirectScheme, head: &Parts) -> ControlFlow<Response<Body>> {
+pub(super) fn redirect_to_scheme(
+    settings: &RedirectScheme,
+    head: &Parts,
+) -> ControlFlow<Response<Body>> {
     let is_https = is_https(head);
     let (host, port) = split_authority(head);
     let port = port.unwrap_or(default_port(is_https));
@@ -27,7 +30,11 @@ pub(super) fn redirect_to_scheme(settings: &RedirectScheme, head: &Parts) -> Con
         return Continue(());
     }
     let target_port = Some(target_port).filter(|port| *port != default_port(settings.to_https));
-    Break(redirect(head, &format_url(settings.to_https, host, target_port, head), settings.is_permanent))
+    Break(redirect(
+        head,
+        &format_url(settings.to_https, host, target_port, head),
+        settings.is_permanent,
+    ))
 }
 
 pub(super) fn redirect_by_pattern(
@@ -55,7 +62,10 @@ fn default_port(is_https: bool) -> u16 {
 /// An IPv6 address keeps its brackets.
 fn split_authority(head: &Parts) -> (&str, Option<u16>) {
     let authority = header_text(&head.headers, HOST);
-    authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or((authority, None), |(host, port)| (host, port.parse().ok()))
+    authority
+        .rsplit_once(':')
+        .filter(|(_, port)| !port.ends_with(']'))
+        .map_or((authority, None), |(host, port)| (host, port.parse().ok()))
 }
 
 fn format_url(is_https: bool, host: &str, port: Option<u16>, head: &Parts) -> String {
@@ -65,7 +75,9 @@ fn format_url(is_https: bool, host: &str, port: Option<u16>, head: &Parts) -> St
 }
 
 fn redirect(head: &Parts, target: &str, is_permanent: bool) -> Response<Body> {
-    let Ok(location) = target.parse() else { return plain_page(StatusCode::BAD_REQUEST, "The URL is invalid.") };
+    let Ok(location) = target.parse() else {
+        return plain_page(StatusCode::BAD_REQUEST, "The URL is invalid.");
+    };
     let status = match (is_permanent, head.method == Method::GET) {
         (true, true) => StatusCode::MOVED_PERMANENTLY,
         (true, false) => StatusCode::PERMANENT_REDIRECT,

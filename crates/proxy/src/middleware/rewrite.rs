@@ -1,4 +1,5 @@
-//! Runs the middlewares that change the path. They work on the encoded path, so they never turn `%2F` into a separator.
+//! Runs the middlewares that change the path. They work on the encoded path, so they never turn
+//! `%2F` into a separator.
 
 use crate::body::{Body, plain_page};
 use http::{HeaderValue, Response, StatusCode, Uri, request::Parts};
@@ -10,7 +11,8 @@ use std::{
 use swarm_routing::{WorkMeter, middleware::PathRewrite};
 
 const REPLACED_PATH: &str = "x-replaced-path";
-const INVALID_IN_PATH: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'`');
+const INVALID_IN_PATH: &AsciiSet =
+    &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'`');
 
 pub(super) struct RewrittenTarget {
     uri: Uri,
@@ -21,7 +23,8 @@ impl RewrittenTarget {
     pub(super) fn apply(self, head: &mut Parts, has_replaced_path: &mut bool) {
         head.uri = self.uri;
         if let Some((name, value)) = self.record {
-            // The first value is the original path, even if a load balancer passes on a value of its client.
+            // The first value is the original path, even if a load balancer passes on a value of
+            // its client.
             if name == REPLACED_PATH && !std::mem::replace(has_replaced_path, true) {
                 head.headers.remove(name);
             }
@@ -30,15 +33,24 @@ impl RewrittenTarget {
     }
 }
 
-pub(super) fn rewrite_path(rewrite: &PathRewrite, uri: &Uri, meter: &WorkMeter) -> ControlFlow<Response<Body>, Option<RewrittenTarget>> {
-    let change = plan_change(rewrite, uri.path(), meter).filter(|change| meter.charge(change.path.len()));
+pub(super) fn rewrite_path(
+    rewrite: &PathRewrite,
+    uri: &Uri,
+    meter: &WorkMeter,
+) -> ControlFlow<Response<Body>, Option<RewrittenTarget>> {
+    let change =
+        plan_change(rewrite, uri.path(), meter).filter(|change| meter.charge(change.path.len()));
     let Some(PathChange { path, record }) = change else { return Continue(None) };
     let slash = if path.starts_with('/') { "" } else { "/" };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     // A rewrite can create a dot segment, which would lead the task out of the route's paths.
     let has_dot_segment = path.split('/').any(|segment| matches!(segment, "." | ".."));
-    let record = record.map(|(name, value)| HeaderValue::try_from(value).map(|value| (name, value))).transpose();
-    let (Ok(new_uri), Ok(record), false) = (format!("{slash}{}{query}", encode(&path)).parse(), record, has_dot_segment) else {
+    let record = record
+        .map(|(name, value)| HeaderValue::try_from(value).map(|value| (name, value)))
+        .transpose();
+    let (Ok(new_uri), Ok(record), false) =
+        (format!("{slash}{}{query}", encode(&path)).parse(), record, has_dot_segment)
+    else {
         return Break(plain_page(StatusCode::BAD_REQUEST, "The path is invalid."));
     };
     Continue(Some(RewrittenTarget { uri: new_uri, record }))
@@ -50,14 +62,25 @@ struct PathChange<'a> {
     record: Option<(&'static str, &'a str)>,
 }
 
-fn plan_change<'a>(rewrite: &'a PathRewrite, path: &'a str, meter: &WorkMeter) -> Option<PathChange<'a>> {
-    let strip = |length: usize| PathChange { path: merge_slashes(&path[length..]), record: Some(("x-forwarded-prefix", &path[..length])) };
+fn plan_change<'a>(
+    rewrite: &'a PathRewrite,
+    path: &'a str,
+    meter: &WorkMeter,
+) -> Option<PathChange<'a>> {
+    let strip = |length: usize| PathChange {
+        path: merge_slashes(&path[length..]),
+        record: Some(("x-forwarded-prefix", &path[..length])),
+    };
     let replace = |new_path| PathChange { path: new_path, record: Some((REPLACED_PATH, path)) };
     match rewrite {
-        PathRewrite::AddPrefix(prefix) => Some(PathChange { path: format!("{prefix}{path}").into(), record: None }),
+        PathRewrite::AddPrefix(prefix) => {
+            Some(PathChange { path: format!("{prefix}{path}").into(), record: None })
+        }
         PathRewrite::StripPrefix(prefixes) => {
             let paid = prefixes.iter().take_while(|prefix| meter.charge(prefix.len()));
-            paid.map(|prefix| encode(prefix)).find(|prefix| path.starts_with(&**prefix)).map(|prefix| strip(prefix.len()))
+            paid.map(|prefix| encode(prefix))
+                .find(|prefix| path.starts_with(&**prefix))
+                .map(|prefix| strip(prefix.len()))
         }
         PathRewrite::StripPrefixRegex(patterns) => patterns
             .iter()

@@ -33,7 +33,11 @@ pub(super) async fn serve(proxy: &Proxy, listener: &UnixListener, launch_id: &st
     }
 }
 
-async fn serve_connection(proxy: &Proxy, mut frames: FrameStream, launch_id: &str) -> io::Result<()> {
+async fn serve_connection(
+    proxy: &Proxy,
+    mut frames: FrameStream,
+    launch_id: &str,
+) -> io::Result<()> {
     frames.send(&FromProxy::Hello { launch_id: launch_id.into() }).await?;
     let mut config = ProxyConfig::default();
     let mut acks = FuturesOrdered::new();

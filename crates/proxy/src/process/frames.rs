@@ -22,7 +22,11 @@ impl FrameStream {
     }
 
     pub(super) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
-        tokio::time::timeout(PEER_TIMEOUT, self.stream.write_all(&frame::encode(message).map_err(io::Error::other)?)).await?
+        tokio::time::timeout(
+            PEER_TIMEOUT,
+            self.stream.write_all(&frame::encode(message).map_err(io::Error::other)?),
+        )
+        .await?
     }
 
     /// Returns `None` when the peer has closed. Dropping the future loses no frame.

@@ -1,12 +1,16 @@
 //! Passes the listeners and the configuration from a running proxy to its successor.
 //!
-//! 1. The successor connects to the handover socket, and receives the listeners. It binds the ports that changed, and drops root.
-//! 2. The predecessor sends its configuration and `Ready`. The successor applies it and responds with `Ready`.
-//! 3. The predecessor stops accepting. It sends the changes since step 2, and `Ready`. The successor starts accepting.
-//! 4. The successor sends each later change back, because the predecessor still serves its open connections.
+//! 1. The successor connects to the handover socket, and receives the listeners. It binds the ports
+//!    that changed, and drops root.
+//! 2. The predecessor sends its configuration and `Ready`. The successor applies it and responds
+//!    with `Ready`.
+//! 3. The predecessor stops accepting. It sends the changes since step 2, and `Ready`. The
+//!    successor starts accepting.
+//! 4. The successor sends each later change back, because the predecessor still serves its open
+//!    connections.
 //!
-//! The listeners never close, so clients wait in their queues during step 3. A successor that fails earlier changes nothing.
-//! Consecutive releases must agree on these steps.
+//! The listeners never close, so clients wait in their queues during step 3. A successor that fails
+//! earlier changes nothing. Consecutive releases must agree on these steps.
 
 use super::frames::{FrameStream, PEER_TIMEOUT, accept};
 use crate::proxy::Proxy;
@@ -39,22 +43,36 @@ enum HandoverMessage {
 }
 
 /// Returns `None` if no proxy runs. The caller is root, so this reads only descriptors.
-pub(super) fn receive_listeners(path: &Path) -> io::Result<Option<(BlockingStream, ListenerFds<OwnedFd>)>> {
+pub(super) fn receive_listeners(
+    path: &Path,
+) -> io::Result<Option<(BlockingStream, ListenerFds<OwnedFd>)>> {
     let stream = match BlockingStream::connect(path) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => return Ok(None),
+        Err(error)
+            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) =>
+        {
+            return Ok(None);
+        }
         stream => stream?,
     };
     stream.set_read_timeout(Some(PEER_TIMEOUT))?;
     let mut byte = [0];
     let mut data = [IoSliceMut::new(&mut byte)];
     let mut space = nix::cmsg_space!(ListenerFds<RawFd>);
-    let message = match recvmsg::<()>(stream.as_raw_fd(), &mut data, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC) {
+    let message = match recvmsg::<()>(
+        stream.as_raw_fd(),
+        &mut data,
+        Some(&mut space),
+        MsgFlags::MSG_CMSG_CLOEXEC,
+    ) {
         Err(nix::Error::ECONNRESET) => return Ok(None),
         Err(nix::Error::EAGAIN) => return Err(ErrorKind::TimedOut.into()),
         message => message?,
     };
-    let Some(ControlMessageOwned::ScmRights(fds)) = message.cmsgs()?.next() else { return Ok(None) };
-    // SAFETY: the kernel has just created these descriptors for this process, so they have no other owner.
+    let Some(ControlMessageOwned::ScmRights(fds)) = message.cmsgs()?.next() else {
+        return Ok(None);
+    };
+    // SAFETY: the kernel has just created these descriptors for this process, so they have no other
+    // owner.
     let fds: Vec<_> = fds.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }).collect();
     Ok(Some((stream, fds.try_into().map_err(|_| io::Error::other("it sent too few listeners"))?)))
 }
@@ -73,7 +91,10 @@ impl Handover {
     }
 
     /// Runs the successor's steps 2 and 3.
-    pub(super) async fn take_over(proxy: &'static Proxy, stream: BlockingStream) -> io::Result<Self> {
+    pub(super) async fn take_over(
+        proxy: &'static Proxy,
+        stream: BlockingStream,
+    ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         let mut handover = Self::new(proxy, UnixStream::from_std(stream)?);
         handover.wait_for_ready().await?;
@@ -96,7 +117,11 @@ impl Handover {
     }
 
     /// Runs the predecessor's steps 1 and 2 with each candidate until one is ready.
-    pub(super) async fn wait_for_successor(proxy: &'static Proxy, listener: &UnixListener, fds: ListenerFds<RawFd>) -> Self {
+    pub(super) async fn wait_for_successor(
+        proxy: &'static Proxy,
+        listener: &UnixListener,
+        fds: ListenerFds<RawFd>,
+    ) -> Self {
         loop {
             match Self::offer(proxy, accept(listener).await, fds).await {
                 Ok(handover) => return handover,
@@ -106,8 +131,18 @@ impl Handover {
         }
     }
 
-    async fn offer(proxy: &'static Proxy, stream: UnixStream, fds: ListenerFds<RawFd>) -> io::Result<Self> {
-        sendmsg::<()>(stream.as_raw_fd(), &[IoSlice::new(&[0])], &[ControlMessage::ScmRights(&fds)], MsgFlags::MSG_NOSIGNAL, None)?;
+    async fn offer(
+        proxy: &'static Proxy,
+        stream: UnixStream,
+        fds: ListenerFds<RawFd>,
+    ) -> io::Result<Self> {
+        sendmsg::<()>(
+            stream.as_raw_fd(),
+            &[IoSlice::new(&[0])],
+            &[ControlMessage::ScmRights(&fds)],
+            MsgFlags::MSG_NOSIGNAL,
+            None,
+        )?;
         let mut handover = Self::new(proxy, stream);
         handover.send_changes_and_ready().await?;
         handover.wait_for_ready().await?;
@@ -123,7 +158,8 @@ impl Handover {
         if !*self.proxy.is_configured.borrow() {
             return Ok(());
         }
-        let previous = std::mem::replace(&mut self.shared, self.proxy.snapshot.load().config.clone());
+        let previous =
+            std::mem::replace(&mut self.shared, self.proxy.snapshot.load().config.clone());
         self.frames.send(&HandoverMessage::Update(self.shared.changes_since(&previous))).await
     }
 
@@ -134,7 +170,12 @@ impl Handover {
     /// Applies the messages of the other proxy up to its next `Ready`.
     pub(super) async fn follow(&mut self) -> io::Result<()> {
         loop {
-            match self.frames.receive().await?.ok_or_else(|| io::Error::other("the other proxy closed the connection"))? {
+            match self
+                .frames
+                .receive()
+                .await?
+                .ok_or_else(|| io::Error::other("the other proxy closed the connection"))?
+            {
                 HandoverMessage::Update(delta) => {
                     self.shared.apply(delta);
                     self.proxy.configure(&self.shared);

@@ -16,11 +16,13 @@ use std::{
 const BACKLOG: i32 = 8192;
 /// The kernel ends a connection whose client acknowledges or reads nothing for this long.
 const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(60);
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(10));
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(10));
 /// Bounds the kernel's memory for a client that reads slowly.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-/// Takes the listener of `port` out of `inherited`, or binds a new one. Accepted connections inherit its options.
+/// Takes the listener of `port` out of `inherited`, or binds a new one. Accepted connections
+/// inherit its options.
 pub(super) fn listen_on_port(port: u16, inherited: &mut Vec<OwnedFd>) -> io::Result<OwnedFd> {
     let port_of = |fd: &OwnedFd| Some(SockRef::from(fd).local_addr().ok()?.as_socket()?.port());
     let socket = match inherited.iter().position(|fd| port_of(fd) == Some(port)) {
@@ -41,9 +43,10 @@ fn bind_port(port: u16) -> io::Result<Socket> {
             socket.set_only_v6(false)?;
             (socket, SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))
         }
-        Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => {
-            (Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?, SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)))
-        }
+        Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => (
+            Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?,
+            SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
+        ),
         Err(error) => return Err(error),
     };
     socket.set_reuse_address(true)?;

@@ -1,6 +1,8 @@
-//! Runs the process: opens the sockets as root, serves without root, and drains after a handover or SIGTERM.
+//! Runs the process: opens the sockets as root, serves without root, and drains after a handover or
+//! SIGTERM.
 //!
-//! The main thread accepts connections and applies configurations, so a large update delays no open connection.
+//! The main thread accepts connections and applies configurations, so a large update delays no open
+//! connection.
 
 mod control;
 mod frames;
@@ -91,27 +93,47 @@ pub enum StartError {
 /// Only the start can fail. A proxy that already runs then continues.
 pub fn run(flags: &Flags) -> Result<(), StartError> {
     let open_files_max = privileges::set_limits().map_err(StartError::Privileges)?;
-    let upstream = Upstream::new(enter_namespace(flags.netns.as_deref())?, enter_namespace(flags.encrypted_netns.as_deref())?);
+    let upstream = Upstream::new(
+        enter_namespace(flags.netns.as_deref())?,
+        enter_namespace(flags.encrypted_netns.as_deref())?,
+    );
     let (predecessor, fds) = open_listeners(flags)?;
     privileges::drop_root(flags.uid.zip(flags.gid)).map_err(StartError::Privileges)?;
 
     // Static text needs no reference count, for which all requests would contend.
-    let name = nix::unistd::gethostname().map_err(io::Error::from)?.as_encoded_bytes().escape_ascii().to_string().leak();
+    let name = nix::unistd::gethostname()
+        .map_err(io::Error::from)?
+        .as_encoded_bytes()
+        .escape_ascii()
+        .to_string()
+        .leak();
     let host = HostInfo { name: HeaderValue::from_static(name), open_files_max };
-    let proxy = Box::leak(Box::new(Proxy::new(host, Certificates::new()?, upstream, AccessLog::start()?)));
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(serve(proxy, flags, fds, predecessor))
+    let proxy =
+        Box::leak(Box::new(Proxy::new(host, Certificates::new()?, upstream, AccessLog::start()?)));
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(serve(
+        proxy,
+        flags,
+        fds,
+        predecessor,
+    ))
 }
 
 fn enter_namespace(path: Option<&Path>) -> Result<SocketSource, StartError> {
-    path.map_or(Ok(SocketSource::OwnNamespace), |path| SocketSource::enter(path).map_err(|error| StartError::Namespace(path.into(), error)))
+    path.map_or(Ok(SocketSource::OwnNamespace), |path| {
+        SocketSource::enter(path).map_err(|error| StartError::Namespace(path.into(), error))
+    })
 }
 
 fn open_listeners(flags: &Flags) -> Result<(Option<UnixStream>, ListenerFds<OwnedFd>), StartError> {
     let handover_path = flags.control_socket.with_extension("next");
-    let on_path = |path: &Path| listeners::listen_on_path(path).map_err(|error| StartError::Socket(path.into(), error));
+    let on_path = |path: &Path| {
+        listeners::listen_on_path(path).map_err(|error| StartError::Socket(path.into(), error))
+    };
     let on_ports = |mut inherited| {
-        [flags.http_port, flags.https_port]
-            .map(|port| listeners::listen_on_port(port, &mut inherited).map_err(|error| StartError::Port(port, error)))
+        [flags.http_port, flags.https_port].map(|port| {
+            listeners::listen_on_port(port, &mut inherited)
+                .map_err(|error| StartError::Port(port, error))
+        })
     };
     if let Some((predecessor, [control, handover, ports @ ..])) =
         handover::receive_listeners(&handover_path).map_err(StartError::Handover)?
@@ -119,7 +141,8 @@ fn open_listeners(flags: &Flags) -> Result<(Option<UnixStream>, ListenerFds<Owne
         let [http, https] = on_ports(ports.into());
         return Ok((Some(predecessor), [control, handover, http?, https?]));
     }
-    // The ports come first: of two proxies that start together, only one gets them and replaces the socket files.
+    // The ports come first: of two proxies that start together, only one gets them and replaces the
+    // socket files.
     let [http, https] = on_ports(Vec::new());
     let http = http?;
     let https = https?;
@@ -127,7 +150,12 @@ fn open_listeners(flags: &Flags) -> Result<(Option<UnixStream>, ListenerFds<Owne
     Ok((None, [on_path(&flags.control_socket)?, handover, http, https]))
 }
 
-async fn serve(proxy: &'static Proxy, flags: &Flags, fds: ListenerFds<OwnedFd>, predecessor: Option<UnixStream>) -> Result<(), StartError> {
+async fn serve(
+    proxy: &'static Proxy,
+    flags: &Flags,
+    fds: ListenerFds<OwnedFd>,
+    predecessor: Option<UnixStream>,
+) -> Result<(), StartError> {
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::spawn(async move {
         terminate.recv().await;
@@ -138,7 +166,8 @@ async fn serve(proxy: &'static Proxy, flags: &Flags, fds: ListenerFds<OwnedFd>, 
     let listeners = Listeners::register(fds)?;
     if let Some(stream) = predecessor {
         let predecessor = Handover::take_over(proxy, stream).await.map_err(StartError::Handover)?;
-        // This proxy stays as long as its predecessor, which gets its updates from no other process.
+        // This proxy stays as long as its predecessor, which gets its updates from no other
+        // process.
         proxy.connection_loops.spawn(async move {
             if let Err(error) = predecessor.update_predecessor().await {
                 tracing::info!("the previous proxy accepts no more updates: {}", chain(&error));
@@ -146,7 +175,9 @@ async fn serve(proxy: &'static Proxy, flags: &Flags, fds: ListenerFds<OwnedFd>, 
         });
     }
     tracing::info!("listening on ports {} and {}", flags.http_port, flags.https_port);
-    if let Some(mut successor) = listeners.accept_until_replaced(proxy, &threads, &flags.launch_id).await {
+    if let Some(mut successor) =
+        listeners.accept_until_replaced(proxy, &threads, &flags.launch_id).await
+    {
         tracing::info!("a new proxy took over; finishing the open connections");
         tokio::spawn(async move {
             if let Err(error) = successor.follow().await {
@@ -177,8 +208,18 @@ impl Listeners {
     }
 
     /// Returns the successor, or `None` after SIGTERM.
-    async fn accept_until_replaced(self, proxy: &'static Proxy, threads: &ServerThreads, launch_id: &str) -> Option<Handover> {
-        let fds = [self.control.as_raw_fd(), self.handover.as_raw_fd(), self.http.as_raw_fd(), self.https.as_raw_fd()];
+    async fn accept_until_replaced(
+        self,
+        proxy: &'static Proxy,
+        threads: &ServerThreads,
+        launch_id: &str,
+    ) -> Option<Handover> {
+        let fds = [
+            self.control.as_raw_fd(),
+            self.handover.as_raw_fd(),
+            self.http.as_raw_fd(),
+            self.https.as_raw_fd(),
+        ];
         loop {
             let mut successor = tokio::select! {
                 never = accept_clients(proxy, threads, &self.http, false) => match never {},
@@ -189,7 +230,9 @@ impl Listeners {
             };
             match successor.send_changes_and_ready().await {
                 Ok(()) => return Some(successor),
-                Err(error) => tracing::warn!("a new proxy ended while it took over: {}", chain(&error)),
+                Err(error) => {
+                    tracing::warn!("a new proxy ended while it took over: {}", chain(&error))
+                }
             }
         }
     }

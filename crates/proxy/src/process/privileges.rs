@@ -7,15 +7,19 @@ use std::io;
 /// The default of `fs.nr_open`, which bounds the limit.
 const OPEN_FILES_MAX: u64 = 1 << 20;
 
-/// Returns the limit on open files. Must run before the first thread starts, because `no_new_privs` is a flag of each thread.
+/// Returns the limit on open files. Must run before the first thread starts, because `no_new_privs`
+/// is a flag of each thread.
 pub(super) fn set_limits() -> io::Result<usize> {
     prctl::set_no_new_privs()?;
-    let set = |resource, limit| setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) }).map(|()| limit);
+    let set = |resource, limit| {
+        setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) }).map(|()| limit)
+    };
     // A core dump would have the private keys.
     set(Resource::Core, 0)?;
     // Only a process with CAP_SYS_RESOURCE may exceed the hard limit.
     let hard_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(OPEN_FILES_MAX);
-    let limit = set(Resource::Nofile, OPEN_FILES_MAX).or_else(|_| set(Resource::Nofile, hard_limit))?;
+    let limit =
+        set(Resource::Nofile, OPEN_FILES_MAX).or_else(|_| set(Resource::Nofile, hard_limit))?;
     Ok(usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
@@ -27,6 +31,7 @@ pub(super) fn drop_root(ids: Option<(u32, u32)>) -> io::Result<()> {
         unistd::setresgid(gid.into(), gid.into(), gid.into())?;
         unistd::setresuid(uid.into(), uid.into(), uid.into())?;
     }
-    // Other processes of the same user must not read the keys. A change of the user resets this flag, so it comes last.
+    // Other processes of the same user must not read the keys. A change of the user resets this
+    // flag, so it comes last.
     Ok(prctl::set_dumpable(false)?)
 }

@@ -1,4 +1,5 @@
-//! Accepts the connections of clients, and runs their handshakes: the PROXY protocol, TLS, and the choice of the HTTP version.
+//! Accepts the connections of clients, and runs their handshakes: the PROXY protocol, TLS, and the
+//! choice of the HTTP version.
 
 mod connection;
 mod http2;
@@ -33,9 +34,20 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// `accept` fails at once for as long as files or memory are lacking.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(250);
 
-/// Clients wait in the listener's queue until the first configuration. Dropping the future leaves the accepted connections running.
-pub(crate) async fn accept_clients(proxy: &'static Proxy, threads: &ServerThreads, listener: &TcpListener, is_tls: bool) -> Infallible {
-    proxy.is_configured.subscribe().wait_for(|is_configured| *is_configured).await.expect("the proxy has the sender");
+/// Clients wait in the listener's queue until the first configuration. Dropping the future leaves
+/// the accepted connections running.
+pub(crate) async fn accept_clients(
+    proxy: &'static Proxy,
+    threads: &ServerThreads,
+    listener: &TcpListener,
+    is_tls: bool,
+) -> Infallible {
+    proxy
+        .is_configured
+        .subscribe()
+        .wait_for(|is_configured| *is_configured)
+        .await
+        .expect("the proxy has the sender");
     loop {
         match listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
             Ok((stream, peer)) => {
@@ -43,7 +55,10 @@ pub(crate) async fn accept_clients(proxy: &'static Proxy, threads: &ServerThread
                 if let Some(permit) = proxy.admit(peer) {
                     let connection = async move {
                         // The box frees the memory of the handshake when it ends.
-                        let handshake = Box::pin(timeout(HANDSHAKE_TIMEOUT, shake_hands(proxy, stream, peer, permit, is_tls)));
+                        let handshake = Box::pin(timeout(
+                            HANDSHAKE_TIMEOUT,
+                            shake_hands(proxy, stream, peer, permit, is_tls),
+                        ));
                         // Clients cause these errors at will, so they are not logged.
                         let Ok(Ok(serving)) = handshake.await else { return };
                         serving.await;
@@ -75,12 +90,15 @@ async fn shake_hands(
         let snapshot = proxy.snapshot.load();
         snapshot.config.spec.proxy_protocol && snapshot.trusts(peer)
     };
-    if allows_proxy_header && let Some(original) = unless_evicted(&permit, socket.read_proxy_header()).await? {
+    if allows_proxy_header
+        && let Some(original) = unless_evicted(&permit, socket.read_proxy_header()).await?
+    {
         addresses = original;
         drop(permit);
         permit = proxy.admit(addresses.source).ok_or(io::ErrorKind::ConnectionRefused)?;
     }
-    let client_ip = HeaderValue::try_from(addresses.source.to_string()).expect("an address is ASCII");
+    let client_ip =
+        HeaderValue::try_from(addresses.source.to_string()).expect("an address is ASCII");
     let client = Arc::new(ClientConnection {
         proxy,
         permit,
@@ -94,8 +112,13 @@ async fn shake_hands(
         let is_http2 = unless_evicted(&client.permit, socket.starts_with(HTTP2_PREFACE)).await?;
         return Ok(connection::serve(client, socket, is_http2));
     }
-    let start = unless_evicted(&client.permit, LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket)).await?;
-    let config = proxy.snapshot.load().certificates.choose(&start.client_hello(), addresses.destination);
+    let start = unless_evicted(
+        &client.permit,
+        LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket),
+    )
+    .await?;
+    let config =
+        proxy.snapshot.load().certificates.choose(&start.client_hello(), addresses.destination);
     let mut stream = unless_evicted(&client.permit, start.into_stream(config)).await?;
     let protocol = stream.get_ref().1.alpn_protocol();
     if protocol == Some(ACME_PROTOCOL) {
@@ -105,6 +128,9 @@ async fn shake_hands(
     Ok(connection::serve(client, stream, is_http2))
 }
 
-async fn unless_evicted<T>(permit: &ConnectionPermit, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn unless_evicted<T>(
+    permit: &ConnectionPermit,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     permit.evicted().run_until_cancelled(step).await.ok_or(io::ErrorKind::ConnectionAborted)?
 }

@@ -24,7 +24,10 @@ pub(super) struct Addresses {
 
 impl Addresses {
     fn new<A: Into<IpAddr>>(source: A, destination: A) -> Self {
-        Self { source: source.into().to_canonical(), destination: destination.into().to_canonical() }
+        Self {
+            source: source.into().to_canonical(),
+            destination: destination.into().to_canonical(),
+        }
     }
 }
 
@@ -47,7 +50,8 @@ impl ClientSocket {
         Ok(self.peeked.starts_with(prefix))
     }
 
-    /// Returns `None` without a header, and for a header without addresses, which a load balancer sends for its health checks.
+    /// Returns `None` without a header, and for a header without addresses, which a load balancer
+    /// sends for its health checks.
     pub(super) async fn read_proxy_header(&mut self) -> io::Result<Option<Addresses>> {
         if self.starts_with(b"PROXY ").await? {
             let mut length = 1;
@@ -55,22 +59,36 @@ impl ClientSocket {
                 length += 1;
             }
             self.peek(length).await?;
-            return Ok(match v1::Header::try_from(&self.peeked.split_to(length)[..]).map_err(io::Error::other)?.addresses {
-                v1::Addresses::Tcp4(pair) => Some(Addresses::new(pair.source_address, pair.destination_address)),
-                v1::Addresses::Tcp6(pair) => Some(Addresses::new(pair.source_address, pair.destination_address)),
-                v1::Addresses::Unknown => None,
-            });
+            return Ok(
+                match v1::Header::try_from(&self.peeked.split_to(length)[..])
+                    .map_err(io::Error::other)?
+                    .addresses
+                {
+                    v1::Addresses::Tcp4(pair) => {
+                        Some(Addresses::new(pair.source_address, pair.destination_address))
+                    }
+                    v1::Addresses::Tcp6(pair) => {
+                        Some(Addresses::new(pair.source_address, pair.destination_address))
+                    }
+                    v1::Addresses::Unknown => None,
+                },
+            );
         }
         if !self.starts_with(v2::PROTOCOL_PREFIX).await? {
             return Ok(None);
         }
-        let length = V2_FIXED_BYTES + usize::from((&self.peek(V2_FIXED_BYTES).await?[V2_FIXED_BYTES - 2..]).get_u16());
+        let length = V2_FIXED_BYTES
+            + usize::from((&self.peek(V2_FIXED_BYTES).await?[V2_FIXED_BYTES - 2..]).get_u16());
         self.peek(length).await?;
         let bytes = self.peeked.split_to(length);
         let header = v2::Header::try_from(&bytes[..]).map_err(io::Error::other)?;
         Ok(match (header.command, header.addresses) {
-            (v2::Command::Proxy, v2::Addresses::IPv4(pair)) => Some(Addresses::new(pair.source_address, pair.destination_address)),
-            (v2::Command::Proxy, v2::Addresses::IPv6(pair)) => Some(Addresses::new(pair.source_address, pair.destination_address)),
+            (v2::Command::Proxy, v2::Addresses::IPv4(pair)) => {
+                Some(Addresses::new(pair.source_address, pair.destination_address))
+            }
+            (v2::Command::Proxy, v2::Addresses::IPv6(pair)) => {
+                Some(Addresses::new(pair.source_address, pair.destination_address))
+            }
             _ => None,
         })
     }
@@ -86,7 +104,11 @@ impl ClientSocket {
 }
 
 impl AsyncRead for ClientSocket {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, output: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        output: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.peeked.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, output);
         }
@@ -97,11 +119,19 @@ impl AsyncRead for ClientSocket {
 }
 
 impl AsyncWrite for ClientSocket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, slices: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
     }
 

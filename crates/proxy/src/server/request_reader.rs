@@ -1,4 +1,5 @@
-//! Passes the input of an HTTP/1 connection through the scanner, limits the time of a head, and closes without losing a response.
+//! Passes the input of an HTTP/1 connection through the scanner, limits the time of a head, and
+//! closes without losing a response.
 
 use super::request_scanner::RequestScanner;
 use bytes::{Buf as _, Bytes};
@@ -15,7 +16,8 @@ use tokio::{
 
 /// Counts from the first byte of a head. hyper's own limit would also end idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// Closing a socket with unread input resets it, and the client may lose an early response such as 413.
+/// Closing a socket with unread input resets it, and the client may lose an early response such
+/// as 413.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct RequestReader<S> {
@@ -30,7 +32,14 @@ pub(super) struct RequestReader<S> {
 
 impl<S> RequestReader<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self { stream, unscanned: Bytes::new(), replacement: &[], scanner: RequestScanner::default(), head_timer: None, linger_timer: None }
+        Self {
+            stream,
+            unscanned: Bytes::new(),
+            replacement: &[],
+            scanner: RequestScanner::default(),
+            head_timer: None,
+            linger_timer: None,
+        }
     }
 
     /// Returns the number of bytes that pass unchanged, and the number of consumed bytes.
@@ -45,14 +54,23 @@ impl<S> RequestReader<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for RequestReader<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, output: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        output: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let start = output.filled().len();
         if self.unscanned.is_empty() && self.replacement.is_empty() {
             if Pin::new(&mut self.stream).poll_read(cx, output)?.is_pending() {
                 if !self.scanner.is_in_head() {
                     return Poll::Pending;
                 }
-                ready!(self.head_timer.get_or_insert_with(|| Box::pin(sleep(HEAD_TIMEOUT))).as_mut().poll(cx));
+                ready!(
+                    self.head_timer
+                        .get_or_insert_with(|| Box::pin(sleep(HEAD_TIMEOUT)))
+                        .as_mut()
+                        .poll(cx)
+                );
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             let (length, consumed) = self.scan(&output.filled()[start..]);
@@ -63,7 +81,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for RequestReader<S> {
             let length = self.replacement.len().min(output.remaining());
             output.put_slice(&self.replacement[..length]);
             self.replacement.advance(length);
-            let has_whole_request = output.filled().len() > start && self.scanner.is_between_requests();
+            let has_whole_request =
+                output.filled().len() > start && self.scanner.is_between_requests();
             if self.unscanned.is_empty() || output.remaining() == 0 || has_whole_request {
                 return Poll::Ready(Ok(()));
             }
@@ -76,11 +95,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for RequestReader<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for RequestReader<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, slices: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
     }
 
@@ -100,7 +127,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for RequestReader<S> {
             }
         }
         let mut discarded = [0; 8192];
-        while self.linger_timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT))).as_mut().poll(cx).is_pending() {
+        while self
+            .linger_timer
+            .get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)))
+            .as_mut()
+            .poll(cx)
+            .is_pending()
+        {
             let mut input = ReadBuf::new(&mut discarded);
             ready!(Pin::new(&mut self.stream).poll_read(cx, &mut input))?;
             if input.filled().is_empty() {
@@ -127,6 +160,9 @@ mod tests {
             }
         });
         let error = RequestReader::new(server).read_to_end(&mut Vec::new()).await.unwrap_err();
-        assert_eq!((error.kind(), started_at.elapsed()), (io::ErrorKind::TimedOut, HEAD_TIMEOUT * 3));
+        assert_eq!(
+            (error.kind(), started_at.elapsed()),
+            (io::ErrorKind::TimedOut, HEAD_TIMEOUT * 3)
+        );
     }
 }

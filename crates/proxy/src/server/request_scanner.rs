@@ -1,9 +1,13 @@
-//! Follows the requests of an HTTP/1 connection before hyper parses them, for the two cases that hyper decides differently.
+//! Follows the requests of an HTTP/1 connection before hyper parses them, for the two cases that
+//! hyper decides differently.
 //!
-//! - hyper drops a `Content-Length` beside a `Transfer-Encoding`. The scanner makes such a head invalid, so that hyper responds with 400.
-//! - hyper rejects `"`, `<` and `>` in a query, which some clients send. The scanner percent-encodes them.
+//! - hyper drops a `Content-Length` beside a `Transfer-Encoding`. The scanner makes such a head
+//!   invalid, so that hyper responds with 400.
+//! - hyper rejects `"`, `<` and `>` in a query, which some clients send. The scanner
+//!   percent-encodes them.
 //!
-//! Only hyper decides where a request ends, and the proxy frames each request anew. The safety of tasks does not depend on this file.
+//! Only hyper decides where a request ends, and the proxy frames each request anew. The safety of
+//! tasks does not depend on this file.
 
 /// Limits the request line and the headers together. A larger head gets status 431.
 pub(super) const HEAD_BYTES_MAX: u32 = 64 << 10;
@@ -45,15 +49,16 @@ pub(super) struct RequestScanner {
 
 impl RequestScanner {
     pub(super) fn is_in_head(&self) -> bool {
-        matches!(self.part, MessagePart::Header { .. }) || (self.part == MessagePart::RequestLine && !self.partial_line.is_empty())
+        matches!(self.part, MessagePart::Header { .. })
+            || (self.part == MessagePart::RequestLine && !self.partial_line.is_empty())
     }
 
     pub(super) fn is_between_requests(&self) -> bool {
         self.part == MessagePart::RequestLine && self.partial_line.is_empty()
     }
 
-    /// Scans up to the end of a head, or up to a byte that must be replaced. Returns the number of bytes that pass unchanged, and the
-    /// replacement of the byte after them.
+    /// Scans up to the end of a head, or up to a byte that must be replaced. Returns the number of
+    /// bytes that pass unchanged, and the replacement of the byte after them.
     pub(super) fn scan(&mut self, input: &[u8]) -> (usize, Option<&'static [u8]>) {
         let mut offset = 0;
         while offset < input.len() {
@@ -116,7 +121,8 @@ impl RequestScanner {
             self.part = self.part.after_line(bytes.trim_ascii_end());
         } else {
             self.partial_line.extend_from_slice(bytes);
-            self.part = self.part.after_line(std::mem::take(&mut self.partial_line).trim_ascii_end());
+            self.part =
+                self.part.after_line(std::mem::take(&mut self.partial_line).trim_ascii_end());
         }
     }
 }
@@ -131,17 +137,29 @@ impl MessagePart {
     }
 
     fn after_line(self, line: &[u8]) -> Self {
-        let value_of = |name: &[u8]| line.split_at_checked(name.len()).filter(|(start, _)| start.eq_ignore_ascii_case(name));
+        let value_of = |name: &[u8]| {
+            line.split_at_checked(name.len()).filter(|(start, _)| start.eq_ignore_ascii_case(name))
+        };
         match self {
-            Self::RequestLine if !line.is_empty() => Self::Header { length: None, is_chunked: false },
+            Self::RequestLine if !line.is_empty() => {
+                Self::Header { length: None, is_chunked: false }
+            }
             Self::Header { is_chunked: true, .. } if line.is_empty() => Self::ChunkSize,
-            Self::Header { length, .. } if line.is_empty() => Self::Body(length.unwrap_or(0)).skip_if_empty(),
+            Self::Header { length, .. } if line.is_empty() => {
+                Self::Body(length.unwrap_or(0)).skip_if_empty()
+            }
             Self::Header { length, is_chunked } => Self::Header {
                 // hyper rejects a length that is no number.
-                length: value_of(b"content-length:").map(|(_, value)| parse_number(value, 10).unwrap_or(u64::MAX)).or(length),
+                length: value_of(b"content-length:")
+                    .map(|(_, value)| parse_number(value, 10).unwrap_or(u64::MAX))
+                    .or(length),
                 is_chunked: is_chunked || value_of(b"transfer-encoding:").is_some(),
             },
-            Self::ChunkSize => match line.split(|byte| *byte == b';').next().and_then(|size| parse_number(size, 16)) {
+            Self::ChunkSize => match line
+                .split(|byte| *byte == b';')
+                .next()
+                .and_then(|size| parse_number(size, 16))
+            {
                 Some(0) => Self::Trailer,
                 Some(size) => Self::Chunk(size.saturating_add(2)),
                 None => Self::Invalid,
@@ -166,7 +184,9 @@ mod tests {
             PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n4;a\r\n\n\n?\"\r\n0\r\nA: ?\"\r\n\r\n";
         let ambiguous = "PUT / HTTP/1.1\r\ntransfer-encoding: chunked\r\nCONTENT-LENGTH: 0\r\n";
         let input = format!("{bodies}GET /\"?a=\"<>\" HTTP/1.1\n\n{ambiguous}");
-        let expected = format!("{bodies}GET /\"?a=%22%3C%3E%22 HTTP/1.1\n\n{ambiguous}ambiguous length\r\n\r\n");
+        let expected = format!(
+            "{bodies}GET /\"?a=%22%3C%3E%22 HTTP/1.1\n\n{ambiguous}ambiguous length\r\n\r\n"
+        );
         for size in 1..=input.len() {
             let mut scanner = RequestScanner::default();
             let mut output = Vec::new();

@@ -1,6 +1,7 @@
 //! Runs one single-threaded runtime per processor.
 //!
-//! A client's connection and its connections to tasks stay on one thread. Moving requests between threads costs processor time.
+//! A client's connection and its connections to tasks stay on one thread. Moving requests between
+//! threads costs processor time.
 
 use std::{
     io,
@@ -21,7 +22,9 @@ impl ServerThreads {
         for _ in 0..thread::available_parallelism()?.get() {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             runtimes.push(runtime.handle().clone());
-            thread::Builder::new().name("server".into()).spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+            thread::Builder::new()
+                .name("server".into())
+                .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
         }
         Ok(Self { runtimes, turn: AtomicUsize::new(0) })
     }

@@ -1,4 +1,5 @@
-//! Gives the canary tasks of a service their share of the requests, and counts the responses of both versions.
+//! Gives the canary tasks of a service their share of the requests, and counts the responses of
+//! both versions.
 
 use super::task::Task;
 use parking_lot::Mutex;
@@ -32,7 +33,13 @@ impl CanarySplit {
     pub(super) fn new(config: Arc<RoutedCanary>, previous: Option<Self>, now: Instant) -> Self {
         match previous.filter(|previous| previous.config.started == config.started) {
             Some(previous) => Self { config, ..previous },
-            None => Self { config, since: now, turn: AtomicUsize::new(0), stable: Arc::default(), canary: Arc::default() },
+            None => Self {
+                config,
+                since: now,
+                turn: AtomicUsize::new(0),
+                stable: Arc::default(),
+                canary: Arc::default(),
+            },
         }
     }
 
@@ -44,19 +51,33 @@ impl CanarySplit {
         if is_canary { &self.canary } else { &self.stable }
     }
 
-    /// Chooses among the tasks of the version whose turn it is. A repeated request goes to a stable task, and uses no turn.
-    pub(super) fn choose<'a>(&self, usable: impl Iterator<Item = &'a Arc<Task>> + Clone, is_repeated: bool) -> Option<&'a Arc<Task>> {
+    /// Chooses among the tasks of the version whose turn it is. A repeated request goes to a stable
+    /// task, and uses no turn.
+    pub(super) fn choose<'a>(
+        &self,
+        usable: impl Iterator<Item = &'a Arc<Task>> + Clone,
+        is_repeated: bool,
+    ) -> Option<&'a Arc<Task>> {
         let share = usize::from(self.config.share_percent);
         // This spreads the turns of the canary evenly over every hundred requests.
         let is_canary = !is_repeated && self.turn.fetch_add(1, Relaxed) % 100 * share % 100 < share;
         let mut members = usable.filter(|task| self.is_canary(task) == is_canary);
-        let index = self.group(is_canary).turn.fetch_add(1, Relaxed).checked_rem(members.clone().count())?;
+        let index = self
+            .group(is_canary)
+            .turn
+            .fetch_add(1, Relaxed)
+            .checked_rem(members.clone().count())?;
         members.nth(index)
     }
 
     pub(super) fn counts(&self) -> CanaryCounts {
         let stable = *self.stable.counts.lock();
-        CanaryCounts { started: self.config.started, counted_for: self.since.elapsed(), stable, canary: *self.canary.counts.lock() }
+        CanaryCounts {
+            started: self.config.started,
+            counted_for: self.since.elapsed(),
+            stable,
+            canary: *self.canary.counts.lock(),
+        }
     }
 }
 
@@ -79,8 +100,11 @@ impl CountedAttempt {
         let latency = self.started_at.elapsed();
         let mut counts = self.group.counts.lock();
         counts.failed = counts.failed.saturating_add(has_failed.into());
-        for (count, bound_ms) in counts.answered_within.iter_mut().zip(ResponseCounts::LATENCY_BOUNDS_MS) {
-            *count = count.saturating_add((latency <= Duration::from_millis(bound_ms.into())).into());
+        for (count, bound_ms) in
+            counts.answered_within.iter_mut().zip(ResponseCounts::LATENCY_BOUNDS_MS)
+        {
+            *count =
+                count.saturating_add((latency <= Duration::from_millis(bound_ms.into())).into());
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Sends requests on one HTTP connection to a task.
 //!
-//! A connection has one request at a time, also with HTTP/2. The slow or reset streams of one client therefore never affect another
-//! client, and a task's limit on streams never queues a request.
+//! A connection has one request at a time, also with HTTP/2. The slow or reset streams of one
+//! client therefore never affect another client, and a task's limit on streams never queues a
+//! request.
 
 use super::{
     sockets::SocketSource,
@@ -16,7 +17,9 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use std::{error::Error as _, io, net::SocketAddrV4, pin::pin, sync::Arc, thread::ThreadId, time::Duration};
+use std::{
+    error::Error as _, io, net::SocketAddrV4, pin::pin, sync::Arc, thread::ThreadId, time::Duration,
+};
 use swarm_routing::TaskTls;
 use tokio::time::timeout;
 use tokio_util::either::Either;
@@ -49,10 +52,17 @@ impl From<TrySendError<Request<Body>>> for SendError {
         let is_returned = error.take_message().is_some();
         let error = error.into_error();
         // RFC 9113, section 8.7: the task has not processed such a stream.
-        let is_refused = error.source().and_then(|source| source.downcast_ref::<h2::Error>()).is_some_and(|error| {
-            let refusal = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
-            error.is_remote() && error.reason() == Some(refusal)
-        });
+        let is_refused = error
+            .source()
+            .and_then(|source| source.downcast_ref::<h2::Error>())
+            .is_some_and(|error| {
+                let refusal = if error.is_go_away() {
+                    h2::Reason::NO_ERROR
+                } else {
+                    h2::Reason::REFUSED_STREAM
+                };
+                error.is_remote() && error.reason() == Some(refusal)
+            });
         if is_returned || is_refused {
             Self::Unsent
         } else if error.is_parse() {
@@ -80,7 +90,8 @@ pub(super) struct TaskConnection {
     sender: RequestSender,
     socket: TaskSocket,
     port: u16,
-    /// Only a route with equal settings reuses the connection, so no route skips its own verification.
+    /// Only a route with equal settings reuses the connection, so no route skips its own
+    /// verification.
     tls: Option<Arc<TaskTls>>,
     /// Runs the loop of the connection.
     thread: ThreadId,
@@ -88,18 +99,30 @@ pub(super) struct TaskConnection {
 
 impl TaskConnection {
     /// The errors of the connection's loop reach the request or its body.
-    pub(super) async fn open(source: &SocketSource, address: SocketAddrV4, Transport { is_http2, tls }: Transport<'_>) -> io::Result<Self> {
-        let socket = TaskSocket::new(timeout(CONNECT_TIMEOUT, source.create_socket().await?.connect(address.into())).await??)?;
+    pub(super) async fn open(
+        source: &SocketSource,
+        address: SocketAddrV4,
+        Transport { is_http2, tls }: Transport<'_>,
+    ) -> io::Result<Self> {
+        let socket = TaskSocket::new(
+            timeout(CONNECT_TIMEOUT, source.create_socket().await?.connect(address.into()))
+                .await??,
+        )?;
         let stream = TokioIo::new(match tls {
             None => Either::Left(socket.clone()),
             Some((settings, queue)) => {
-                let handshake = connect_tls(socket.clone(), *address.ip(), Arc::clone(settings), is_http2).map_ok(Box::new).boxed();
+                let handshake =
+                    connect_tls(socket.clone(), *address.ip(), Arc::clone(settings), is_http2)
+                        .map_ok(Box::new)
+                        .boxed();
                 Either::Right(timeout(CONNECT_TIMEOUT, queue.drive(handshake)).await??)
             }
         });
         let sender = if is_http2 {
             let mut builder = http2::Builder::new(TokioExecutor::new());
-            builder.initial_stream_window_size(STREAM_WINDOW_BYTES).max_header_list_size(BUFFER_BYTES_MAX);
+            builder
+                .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                .max_header_list_size(BUFFER_BYTES_MAX);
             builder.max_send_buf_size(BUFFER_BYTES_MAX as usize);
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection);
@@ -108,7 +131,9 @@ impl TaskConnection {
             let mut builder = http1::Builder::new();
             builder.preserve_header_case(true).title_case_headers(true);
             builder.max_headers(RESPONSE_HEADERS_MAX).max_buf_size(BUFFER_BYTES_MAX as usize);
-            builder.allow_obsolete_multiline_headers_in_responses(true).allow_spaces_after_header_name_in_responses(true);
+            builder
+                .allow_obsolete_multiline_headers_in_responses(true)
+                .allow_spaces_after_header_name_in_responses(true);
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection.with_upgrades());
             RequestSender::Http1(sender)
@@ -122,7 +147,12 @@ impl TaskConnection {
         })
     }
 
-    pub(super) fn is_ready_for(&self, thread: ThreadId, port: u16, Transport { is_http2, tls }: Transport<'_>) -> bool {
+    pub(super) fn is_ready_for(
+        &self,
+        thread: ThreadId,
+        port: u16,
+        Transport { is_http2, tls }: Transport<'_>,
+    ) -> bool {
         self.thread == thread
             && self.port == port
             && self.tls.as_ref() == tls.map(|(settings, _)| settings)
@@ -133,10 +163,16 @@ impl TaskConnection {
     }
 
     /// Waits for the response without a limit, unless the task's host is silent for `silence_max`.
-    pub(super) async fn send(&mut self, request: Request<Body>, silence_max: Duration) -> Result<Response<Incoming>, SendError> {
+    pub(super) async fn send(
+        &mut self,
+        request: Request<Body>,
+        silence_max: Duration,
+    ) -> Result<Response<Incoming>, SendError> {
         let mut response = pin!(match &mut self.sender {
-            RequestSender::Http1(sender) => sender.try_send_request(request).err_into().left_future(),
-            RequestSender::Http2(sender) => sender.try_send_request(request).err_into().right_future(),
+            RequestSender::Http1(sender) =>
+                sender.try_send_request(request).err_into().left_future(),
+            RequestSender::Http2(sender) =>
+                sender.try_send_request(request).err_into().right_future(),
         });
         if let Ok(result) = timeout(FAST_PROBE_INTERVAL, &mut response).await {
             return result;

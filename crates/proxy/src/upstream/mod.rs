@@ -1,6 +1,7 @@
 //! Sends a request to a task, and to another one if the first fails.
 //!
-//! Invariant: a request that a task may have received is repeated only if its method is idempotent and its whole body is available.
+//! Invariant: a request that a task may have received is repeated only if its method is idempotent
+//! and its whole body is available.
 
 mod canary;
 mod connection;
@@ -34,7 +35,9 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_metrics::Counter;
-use swarm_routing::{Backend, Route, StickyCookie, TaskTls, UpstreamProtocol, middleware::ErrorPages};
+use swarm_routing::{
+    Backend, Route, StickyCookie, TaskTls, UpstreamProtocol, middleware::ErrorPages,
+};
 use task::TaskLease;
 use task_table::{Selector, TaskTable};
 use tokio::time::{sleep, timeout};
@@ -42,7 +45,8 @@ use upload::Upload;
 
 /// A request that crashes its task must not crash all tasks.
 const SENDS_MAX: usize = 3;
-/// Bounds the connects of one request to a large service whose tasks all refuse. The next request begins with the other tasks.
+/// Bounds the connects of one request to a large service whose tasks all refuse. The next request
+/// begins with the other tasks.
 const TRIED_TASKS_MAX: usize = 64;
 /// A connect that takes longer is joined by one to the next task.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
@@ -103,32 +107,60 @@ impl Upstream {
         )
     }
 
-    /// Like [`Self::forward`], for a request of the proxy itself. The request has a path as its target, and a `Host` header.
+    /// Like [`Self::forward`], for a request of the proxy itself. The request has a path as its
+    /// target, and a `Host` header.
     pub(crate) async fn send_to(&self, backend: Backend, request: Request<Body>) -> Response<Body> {
         let protocol = UpstreamProtocol::Http;
         self.send(
-            Destination { backends: &[backend], protocol, tls: None, is_grpc: false, passes_host: true, sticky_cookie: None },
+            Destination {
+                backends: &[backend],
+                protocol,
+                tls: None,
+                is_grpc: false,
+                passes_host: true,
+                sticky_cookie: None,
+            },
             request,
         )
         .await
     }
 
     /// Like [`Self::send_to`], for the service of an `errors` middleware.
-    pub(crate) async fn fetch_page(&self, pages: &ErrorPages, stack: &StackShare, request: Request<Body>) -> Response<Body> {
+    pub(crate) async fn fetch_page(
+        &self,
+        pages: &ErrorPages,
+        stack: &StackShare,
+        request: Request<Body>,
+    ) -> Response<Body> {
         let &ErrorPages { protocol, passes_host, .. } = pages;
         let tls = pages.task_tls.as_ref().map(|settings| (settings, &stack.handshakes));
-        self.send(Destination { backends: &pages.backends, protocol, tls, is_grpc: false, passes_host, sticky_cookie: None }, request).await
+        self.send(
+            Destination {
+                backends: &pages.backends,
+                protocol,
+                tls,
+                is_grpc: false,
+                passes_host,
+                sticky_cookie: None,
+            },
+            request,
+        )
+        .await
     }
 
     async fn send(&self, destination: Destination<'_>, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let is_grpc = destination.is_grpc;
-        let is_http2 = (is_grpc || destination.protocol == UpstreamProtocol::H2c) && !head.headers.contains_key(header::UPGRADE);
+        let is_http2 = (is_grpc || destination.protocol == UpstreamProtocol::H2c)
+            && !head.headers.contains_key(header::UPGRADE);
         let transport = Transport { is_http2, tls: destination.tls };
         let is_idempotent = head.method.is_idempotent();
-        let silence_max = if is_idempotent { SILENCE_BEFORE_REPEAT } else { SILENCE_BEFORE_FAILURE };
+        let silence_max =
+            if is_idempotent { SILENCE_BEFORE_REPEAT } else { SILENCE_BEFORE_FAILURE };
         let upload = Upload::new(body, is_grpc);
-        let cookie = destination.sticky_cookie.and_then(|cookie| headers::find_cookie(&head.headers, &cookie.name));
+        let cookie = destination
+            .sticky_cookie
+            .and_then(|cookie| headers::find_cookie(&head.headers, &cookie.name));
         let mut selector = Selector { backends: destination.backends, cookie, failed: Vec::new() };
         for attempt in 0..SENDS_MAX {
             let Some(body) = upload.begin_attempt() else { break };
@@ -139,7 +171,9 @@ impl Upstream {
                 Ok(connected) => connected,
                 Err(status) => return error_page(status),
             };
-            let Ok(request) = build_request(&head, body, lease.address, destination.passes_host, transport) else {
+            let Ok(request) =
+                build_request(&head, body, lease.address, destination.passes_host, transport)
+            else {
                 return error_page(StatusCode::BAD_REQUEST);
             };
             let counted = lease.start_attempt();
@@ -149,8 +183,10 @@ impl Upstream {
             }
             let error = match result {
                 Ok(response) => {
-                    let new_cookie = destination.sticky_cookie.filter(|_| !selector.sticks_to(&lease.task));
-                    let reusable = (!headers::authenticates_connection(&head.headers)).then_some(connection);
+                    let new_cookie =
+                        destination.sticky_cookie.filter(|_| !selector.sticks_to(&lease.task));
+                    let reusable =
+                        (!headers::authenticates_connection(&head.headers)).then_some(connection);
                     return adapt_response(response, lease, reusable, new_cookie);
                 }
                 Err(error) => error,
@@ -170,14 +206,19 @@ impl Upstream {
             }
             match error {
                 SendError::Unsent => {}
-                SendError::Closed(_) | SendError::Silent | SendError::Probe(_) if is_idempotent => {}
+                SendError::Closed(_) | SendError::Silent | SendError::Probe(_) if is_idempotent => {
+                }
                 _ => break,
             }
         }
         error_page(StatusCode::BAD_GATEWAY)
     }
 
-    async fn connect(&self, selector: &Selector<'_>, transport: Transport<'_>) -> Result<(TaskLease, TaskConnection), StatusCode> {
+    async fn connect(
+        &self,
+        selector: &Selector<'_>,
+        transport: Transport<'_>,
+    ) -> Result<(TaskLease, TaskConnection), StatusCode> {
         let now = Instant::now();
         let mut first = self.tasks.choose(selector, &[], now);
         if let Some(connection) = first.as_ref().and_then(|lease| lease.take_pooled(transport, now))
@@ -186,10 +227,13 @@ impl Upstream {
             return Ok((lease, connection));
         }
         // The box keeps the future of a request small.
-        Box::pin(timeout(SEARCH_TIMEOUT, self.search(selector, first, transport))).await.unwrap_or(Err(StatusCode::GATEWAY_TIMEOUT))
+        Box::pin(timeout(SEARCH_TIMEOUT, self.search(selector, first, transport)))
+            .await
+            .unwrap_or(Err(StatusCode::GATEWAY_TIMEOUT))
     }
 
-    /// Connects to one task after the other until one accepts. Starts again while a task is about to serve.
+    /// Connects to one task after the other until one accepts. Starts again while a task is about
+    /// to serve.
     async fn search(
         &self,
         selector: &Selector<'_>,
@@ -198,13 +242,15 @@ impl Upstream {
     ) -> Result<(TaskLease, TaskConnection), StatusCode> {
         let mut tried = Vec::new();
         let mut connects = FuturesUnordered::new();
-        // Read before the connects, because another request may find the task listening after this one was refused.
+        // Read before the connects, because another request may find the task listening after this
+        // one was refused.
         let mut was_expected = self.tasks.expects_task(selector.backends, Instant::now());
         loop {
             let changed = self.tasks.changed.notified();
             let mut delay = HEDGE_DELAY;
             if tried.len() < TRIED_TASKS_MAX
-                && let Some(lease) = first.take().or_else(|| self.tasks.choose(selector, &tried, Instant::now()))
+                && let Some(lease) =
+                    first.take().or_else(|| self.tasks.choose(selector, &tried, Instant::now()))
             {
                 if selector.sticks_to(&lease.task) {
                     delay = STICKY_HEDGE_DELAY;
@@ -231,7 +277,11 @@ impl Upstream {
         }
     }
 
-    async fn open(&self, lease: TaskLease, transport: Transport<'_>) -> Option<(TaskLease, TaskConnection)> {
+    async fn open(
+        &self,
+        lease: TaskLease,
+        transport: Transport<'_>,
+    ) -> Option<(TaskLease, TaskConnection)> {
         let source = if lease.task.is_encrypted { &self.encrypted } else { &self.plain };
         let mut opening = pin!(TaskConnection::open(source, lease.address, transport));
         let mut counted = None;
@@ -239,7 +289,8 @@ impl Upstream {
             Ok(result) => (result, AVOIDANCE_AFTER_ERROR),
             Err(_) => {
                 lease.task.avoid(AVOIDANCE_AFTER_SILENCE);
-                // This future is dropped when another task accepts, so the attempt counts as slow now.
+                // This future is dropped when another task accepts, so the attempt counts as slow
+                // now.
                 counted = lease.start_connect_attempt();
                 (opening.await, AVOIDANCE_AFTER_SILENCE)
             }
@@ -281,7 +332,9 @@ fn error_page(status: StatusCode) -> Response<Body> {
     match status {
         StatusCode::SERVICE_UNAVAILABLE => plain_page(status, "The service has no healthy task."),
         StatusCode::PAYLOAD_TOO_LARGE => refuse_large_body(),
-        _ if status.is_client_error() => plain_page(status, "The request is incomplete or invalid."),
+        _ if status.is_client_error() => {
+            plain_page(status, "The request is incomplete or invalid.")
+        }
         _ => plain_page(status, "The service sent no valid response."),
     }
 }
@@ -302,16 +355,21 @@ fn build_request(
     let length = body.size_hint().exact();
     let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
     match length {
-        None if !is_http2 => head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked")),
+        None if !is_http2 => {
+            head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"))
+        }
         _ => head.headers.remove(header::TRANSFER_ENCODING),
     };
-    if let Some(length) = length.filter(|length| *length > 0 || had_length || matches!(head.method.as_str(), "POST" | "PUT" | "PATCH")) {
+    if let Some(length) = length.filter(|length| {
+        *length > 0 || had_length || matches!(head.method.as_str(), "POST" | "PUT" | "PATCH")
+    }) {
         head.headers.insert(header::CONTENT_LENGTH, length.into());
     }
     head.version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
     if is_http2 && let Some(host) = head.headers.remove(header::HOST) {
         let scheme = if transport.tls.is_some() { "https" } else { "http" };
-        head.uri = http::uri::Builder::from(head.uri).scheme(scheme).authority(host.as_bytes()).build()?;
+        head.uri =
+            http::uri::Builder::from(head.uri).scheme(scheme).authority(host.as_bytes()).build()?;
     }
     Ok(Request::from_parts(head, body))
 }
@@ -332,7 +390,8 @@ fn adapt_response(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return response.map(|_| Body::empty());
     }
-    let closes = response.version() == Version::HTTP_10 || response.headers().get(header::CONNECTION).is_some_and(|value| value == "close");
+    let closes = response.version() == Version::HTTP_10
+        || response.headers().get(header::CONNECTION).is_some_and(|value| value == "close");
     headers::remove_hop_by_hop(response.headers_mut());
     if headers::has_content_type(response.headers(), "text/event-stream") {
         return response.map(Body::wrap);

@@ -1,7 +1,7 @@
 //! Creates sockets in the network namespaces that reach the tasks.
 //!
-//! A socket belongs to the namespace of the thread that creates it. Entering a namespace needs root, so one thread per namespace enters
-//! it at the start and stays there.
+//! A socket belongs to the namespace of the thread that creates it. Entering a namespace needs
+//! root, so one thread per namespace enters it at the start and stays there.
 
 use nix::sched::{CloneFlags, setns};
 use std::{fs::File, io, path::Path};
@@ -22,7 +22,8 @@ impl SocketSource {
     pub(crate) fn enter(namespace: &Path) -> io::Result<Self> {
         let namespace = File::open(namespace)?;
         let (entered_tx, entered_rx) = oneshot::channel();
-        let (requests_tx, mut requests_rx) = mpsc::channel::<oneshot::Sender<_>>(QUEUED_REQUESTS_MAX);
+        let (requests_tx, mut requests_rx) =
+            mpsc::channel::<oneshot::Sender<_>>(QUEUED_REQUESTS_MAX);
         // A send fails only if the caller no longer waits.
         std::thread::Builder::new().name("sockets".into()).spawn(move || {
             entered_tx.send(setns(namespace, CloneFlags::CLONE_NEWNET)).ok();

@@ -1,4 +1,5 @@
-//! Holds what the proxy knows about one task in service: its requests, its idle connections and its recent failures.
+//! Holds what the proxy knows about one task in service: its requests, its idle connections and its
+//! recent failures.
 
 use super::{
     canary::{CountedAttempt, TaskGroup},
@@ -17,7 +18,8 @@ use swarm_protocol::proxy::RoutedTask;
 use swarm_types::{ServiceId, TaskId, error_chain::chain};
 use tokio::sync::Notify;
 
-/// Servers close idle connections after as little as two seconds. A request that meets that close may not be repeatable.
+/// Servers close idle connections after as little as two seconds. A request that meets that close
+/// may not be repeatable.
 pub(super) const POOL_IDLE_MAX: Duration = Duration::from_secs(1);
 /// Further connections are closed after their response.
 const POOLED_CONNECTIONS_MAX: usize = 1024;
@@ -46,7 +48,8 @@ struct TaskState {
     pool: Vec<(TaskConnection, Instant)>,
     starting_until: Option<Instant>,
     avoided_until: Option<Instant>,
-    /// The verdict of the agent. Unlike `avoided_until`, it moves sessions and outlasts a successful connect.
+    /// The verdict of the agent. Unlike `avoided_until`, it moves sessions and outlasts a
+    /// successful connect.
     unreachable_until: Option<Instant>,
     warned_at: Option<Instant>,
     /// The ports that refused their last connect.
@@ -57,7 +60,10 @@ impl Task {
     pub(super) fn new(id: TaskId, routed: &RoutedTask, now: Instant) -> Self {
         let hash = digest::digest(&digest::SHA256, id.as_str().as_bytes());
         let cookie = format!("{:016x}", bytes::Buf::get_u64(&mut hash.as_ref()));
-        let state = Mutex::new(TaskState { starting_until: Some(now + STARTUP_GRACE), ..TaskState::default() });
+        let state = Mutex::new(TaskState {
+            starting_until: Some(now + STARTUP_GRACE),
+            ..TaskState::default()
+        });
         Self {
             id,
             service: routed.service,
@@ -128,7 +134,12 @@ impl Task {
 
     pub(super) fn lease(self: &Arc<Self>, port: u16, group: Option<Arc<TaskGroup>>) -> TaskLease {
         self.state.lock().requests += 1;
-        TaskLease { task: Arc::clone(self), address: SocketAddrV4::new(self.address, port), reusable: None, group }
+        TaskLease {
+            task: Arc::clone(self),
+            address: SocketAddrV4::new(self.address, port),
+            reusable: None,
+            group,
+        }
     }
 }
 
@@ -149,13 +160,22 @@ impl TaskLease {
 
     /// A task that may not listen yet has not failed.
     pub(super) fn start_connect_attempt(&self) -> Option<CountedAttempt> {
-        self.group.as_ref().filter(|_| !self.task.is_starting(Instant::now())).map(TaskGroup::start_attempt)
+        self.group
+            .as_ref()
+            .filter(|_| !self.task.is_starting(Instant::now()))
+            .map(TaskGroup::start_attempt)
     }
 
-    pub(super) fn take_pooled(&self, transport: Transport<'_>, now: Instant) -> Option<TaskConnection> {
+    pub(super) fn take_pooled(
+        &self,
+        transport: Transport<'_>,
+        now: Instant,
+    ) -> Option<TaskConnection> {
         let thread = std::thread::current().id();
         let pool = &mut self.task.state.lock().pool;
-        let index = pool.iter().rposition(|(connection, _)| connection.is_ready_for(thread, self.address.port(), transport))?;
+        let index = pool.iter().rposition(|(connection, _)| {
+            connection.is_ready_for(thread, self.address.port(), transport)
+        })?;
         let (connection, used_at) = pool.remove(index);
         (now < used_at + POOL_IDLE_MAX).then_some(connection)
     }
@@ -166,7 +186,12 @@ impl TaskLease {
         if state.warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
             state.warned_at = Some(Instant::now());
             drop(state);
-            tracing::warn!("could not reach task {} at {}: {}", self.task.id, self.address, chain(error));
+            tracing::warn!(
+                "could not reach task {} at {}: {}",
+                self.task.id,
+                self.address,
+                chain(error)
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Lists the tasks of each service, and chooses one for a request.
 //!
-//! Invariant: a task is leased and retired under the table's lock, so a retired task gets no further request.
+//! Invariant: a task is leased and retired under the table's lock, so a retired task gets no
+//! further request.
 
 use super::{
     canary::CanarySplit,
@@ -22,11 +23,11 @@ use swarm_routing::Backend;
 use swarm_types::{ServiceId, TaskId, canary::CanaryCounts};
 use tokio::sync::Notify;
 
-/// Requests wait for an expected task until this long after the last task left. It covers 10 s each for the old task's open
-/// requests, for the default stop grace period and for a start.
+/// Requests wait for an expected task until this long after the last task left. It covers 10 s each
+/// for the old task's open requests, for the default stop grace period and for a start.
 const HOLD_MAX: Duration = Duration::from_secs(30);
-/// The time that a retired task gets for its requests before the update is acknowledged. The task's agent waits longer, but
-/// it cannot see a request that has not connected yet.
+/// The time that a retired task gets for its requests before the update is acknowledged. The task's
+/// agent waits longer, but it cannot see a request that has not connected yet.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -67,7 +68,8 @@ impl Selector<'_> {
 }
 
 impl TaskTable {
-    /// Calls `publish_routes` while no request can choose a task, so that a new route finds its tasks.
+    /// Calls `publish_routes` while no request can choose a task, so that a new route finds its
+    /// tasks.
     pub(crate) fn apply(
         &self,
         delta: MapDelta<TaskId, Arc<RoutedTask>>,
@@ -77,7 +79,9 @@ impl TaskTable {
         let now = Instant::now();
         let mut entries = self.entries.write();
         publish_routes();
-        let identity = |task: &Arc<RoutedTask>| (task.service, task.address, task.is_encrypted, task.readiness);
+        let identity = |task: &Arc<RoutedTask>| {
+            (task.service, task.address, task.is_encrypted, task.readiness)
+        };
         for (id, task) in delta {
             if entries.listed.get(&id).map(identity) != task.as_ref().map(identity) {
                 entries.remove(id, now);
@@ -88,7 +92,9 @@ impl TaskTable {
         }
         for (service, config) in canaries {
             let previous = entries.canaries.remove(&service);
-            entries.canaries.extend(config.map(|config| (service, CanarySplit::new(config, previous, now))));
+            entries
+                .canaries
+                .extend(config.map(|config| (service, CanarySplit::new(config, previous, now))));
         }
         drop(entries);
         self.changed.notify_waiters();
@@ -102,10 +108,16 @@ impl TaskTable {
     }
 
     pub(crate) fn canary_counts(&self) -> Vec<(ServiceId, CanaryCounts)> {
-        self.entries.read().canaries.iter().map(|(service, split)| (*service, split.counts())).collect()
+        self.entries
+            .read()
+            .canaries
+            .iter()
+            .map(|(service, split)| (*service, split.counts()))
+            .collect()
     }
 
-    /// The future ends when the tasks that are retired at the call have answered their requests, or have had their time.
+    /// The future ends when the tasks that are retired at the call have answered their requests, or
+    /// have had their time.
     pub(crate) fn wait_for_retired(&self) -> impl Future<Output = ()> + use<> {
         let draining = self.entries.read().draining.clone();
         async move {
@@ -122,38 +134,63 @@ impl TaskTable {
     pub(crate) async fn expire_periodically(&self) -> Infallible {
         loop {
             tokio::time::sleep(POOL_IDLE_MAX).await;
-            for task in self.entries.read().services.values().flat_map(|service| &service.in_service) {
+            for task in
+                self.entries.read().services.values().flat_map(|service| &service.in_service)
+            {
                 task.close_connections_idle_for(POOL_IDLE_MAX);
             }
             let now = Instant::now();
             let mut entries = self.entries.write();
             entries.draining.retain(|(_, deadline)| now < *deadline);
-            entries.services.retain(|_, service| service.listed_count > 0 || now < service.hold_until);
+            entries
+                .services
+                .retain(|_, service| service.listed_count > 0 || now < service.hold_until);
         }
     }
 
-    /// Chooses the task of the cookie, or else the next in turn. A task with a recent failure is chosen only if no other remains.
-    pub(super) fn choose(&self, selector: &Selector<'_>, excluded: &[SocketAddrV4], now: Instant) -> Option<TaskLease> {
+    /// Chooses the task of the cookie, or else the next in turn. A task with a recent failure is
+    /// chosen only if no other remains.
+    pub(super) fn choose(
+        &self,
+        selector: &Selector<'_>,
+        excluded: &[SocketAddrV4],
+        now: Instant,
+    ) -> Option<TaskLease> {
         let entries = self.entries.read();
         let services: smallvec::SmallVec<[_; 2]> = entries.services_of(selector.backends).collect();
         let count = services.iter().map(|(service, _)| service.in_service.len()).sum();
         let turn = &services.first()?.0.turn;
         let start = turn.fetch_add(1, Relaxed).checked_rem(count)?;
-        let tasks = services.iter().flat_map(|(service, port)| service.in_service.iter().map(|task| (task, *port)));
+        let tasks = services
+            .iter()
+            .flat_map(|(service, port)| service.in_service.iter().map(|task| (task, *port)));
         let in_turn = tasks.clone().skip(start).chain(tasks.take(start));
-        // Avoided tasks lose their turns. Otherwise the task after them would get all their requests.
-        turn.fetch_add(in_turn.clone().take_while(|(task, _)| task.is_avoided(now)).count(), Relaxed);
-        let allowed = in_turn.filter(|(task, port)| !excluded.contains(&SocketAddrV4::new(task.address, *port)));
+        // Avoided tasks lose their turns. Otherwise the task after them would get all their
+        // requests.
+        turn.fetch_add(
+            in_turn.clone().take_while(|(task, _)| task.is_avoided(now)).count(),
+            Relaxed,
+        );
+        let allowed = in_turn
+            .filter(|(task, port)| !excluded.contains(&SocketAddrV4::new(task.address, *port)));
         let untried = allowed.clone().filter(|(task, _)| !selector.failed.contains(&task.id));
-        let sticky = selector.cookie.and_then(|_| untried.clone().find(|(task, _)| selector.sticks_to(task) && !task.is_unreachable(now)));
+        let sticky = selector.cookie.and_then(|_| {
+            untried.clone().find(|(task, _)| selector.sticks_to(task) && !task.is_unreachable(now))
+        });
         let preferred = sticky.or_else(|| untried.clone().find(|(task, _)| !task.is_avoided(now)));
         let (task, port) = preferred.or_else(|| untried.chain(allowed).next())?;
-        let Some((split, siblings)) = entries.split_of(task.service) else { return Some(task.lease(port, None)) };
+        let Some((split, siblings)) = entries.split_of(task.service) else {
+            return Some(task.lease(port, None));
+        };
         // The turn has chosen the service, and the share chooses among its tasks.
-        let is_tried = |task: &Task| excluded.contains(&SocketAddrV4::new(task.address, port)) || selector.failed.contains(&task.id);
+        let is_tried = |task: &Task| {
+            excluded.contains(&SocketAddrV4::new(task.address, port))
+                || selector.failed.contains(&task.id)
+        };
         let usable = siblings.iter().filter(|task| !is_tried(task) && !task.is_avoided(now));
         let is_repeated = !excluded.is_empty() || !selector.failed.is_empty();
-        let task = if sticky.is_some() { task } else { split.choose(usable, is_repeated).unwrap_or(task) };
+        let task =
+            if sticky.is_some() { task } else { split.choose(usable, is_repeated).unwrap_or(task) };
         Some(task.lease(port, Some(Arc::clone(split.group(split.is_canary(task))))))
     }
 
@@ -161,19 +198,23 @@ impl TaskTable {
     pub(crate) fn is_refusing(&self, backend: Backend, now: Instant) -> bool {
         let entries = self.entries.read();
         let tasks = entries.services.get(&backend.service).map(|service| &service.in_service);
-        tasks.is_some_and(|tasks| !tasks.is_empty() && tasks.iter().all(|task| task.is_refusing(backend.port, now)))
+        tasks.is_some_and(|tasks| {
+            !tasks.is_empty() && tasks.iter().all(|task| task.is_refusing(backend.port, now))
+        })
     }
 
     /// Whether a task is about to serve, so that a request without a task should wait.
     pub(super) fn expects_task(&self, backends: &[Backend], now: Instant) -> bool {
         self.entries.read().services_of(backends).any(|(service, _)| {
-            (!service.expected.is_empty() && now < service.hold_until) || service.in_service.iter().any(|task| task.is_starting(now))
+            (!service.expected.is_empty() && now < service.hold_until)
+                || service.in_service.iter().any(|task| task.is_starting(now))
         })
     }
 }
 
 impl Entries {
-    /// Returns the split and the tasks in service, if one of them is a canary task. Both versions thus count over the same time.
+    /// Returns the split and the tasks in service, if one of them is a canary task. Both versions
+    /// thus count over the same time.
     fn split_of(&self, service: ServiceId) -> Option<(&CanarySplit, &[Arc<Task>])> {
         let split = self.canaries.get(&service)?;
         let tasks = &self.services.get(&service)?.in_service;
@@ -181,7 +222,9 @@ impl Entries {
     }
 
     fn services_of(&self, backends: &[Backend]) -> impl Iterator<Item = (&ServiceTasks, u16)> {
-        backends.iter().filter_map(|backend| Some((self.services.get(&backend.service)?, backend.port)))
+        backends
+            .iter()
+            .filter_map(|backend| Some((self.services.get(&backend.service)?, backend.port)))
     }
 
     fn insert(&mut self, id: TaskId, task: Arc<RoutedTask>, now: Instant) {
@@ -203,7 +246,11 @@ impl Entries {
     }
 
     fn remove(&mut self, id: TaskId, now: Instant) {
-        let Some(service) = self.listed.remove(&id).and_then(|task| self.services.get_mut(&task.service)) else { return };
+        let Some(service) =
+            self.listed.remove(&id).and_then(|task| self.services.get_mut(&task.service))
+        else {
+            return;
+        };
         service.listed_count -= 1;
         service.expected.remove(&id);
         if let Some(index) = service.in_service.iter().position(|task| task.id == id) {
@@ -242,7 +289,11 @@ mod tests {
 
     fn table_with_tasks(count: u8) -> TaskTable {
         let table = TaskTable::default();
-        table.apply((1..=count).map(|number| (id(number), Some(Arc::new(routed(number))))).collect(), Vec::new(), || ());
+        table.apply(
+            (1..=count).map(|number| (id(number), Some(Arc::new(routed(number))))).collect(),
+            Vec::new(),
+            || (),
+        );
         table
     }
 
@@ -263,8 +314,14 @@ mod tests {
         let table = table_with_tasks(2);
         let now = Instant::now();
         let cookie = Task::new(id(1), &routed(1), now).cookie;
-        let selector = Selector { backends: &[backend()], cookie: Some(cookie.as_bytes()), failed: Vec::new() };
-        let choose = |excluded: &[SocketAddrV4], now| table.choose(&selector, excluded, now).map(|lease| lease.task.id);
+        let selector = Selector {
+            backends: &[backend()],
+            cookie: Some(cookie.as_bytes()),
+            failed: Vec::new(),
+        };
+        let choose = |excluded: &[SocketAddrV4], now| {
+            table.choose(&selector, excluded, now).map(|lease| lease.task.id)
+        };
         table.mark_unreachable(&[id(1)].into());
         assert_eq!([choose(&[], now), choose(&[], now)], [Some(id(2)); 2]);
         assert_eq!(choose(&[SocketAddrV4::new(routed(2).address, 80)], now), Some(id(1)));

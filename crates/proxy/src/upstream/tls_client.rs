@@ -26,9 +26,12 @@ static NODE_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     collect_roots(loaded.certs)
 });
 
-/// Trusts the certificates in `roots`, which is PEM, or else those of the node. An invalid root verifies no server.
+/// Trusts the certificates in `roots`, which is PEM, or else those of the node. An invalid root
+/// verifies no server.
 pub(crate) fn build_client_config(roots: Option<&str>) -> ClientConfig {
-    let parse = |pem: &str| collect_roots(CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok));
+    let parse = |pem: &str| {
+        collect_roots(CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok))
+    };
     ClientConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()
         .expect("the default provider supports the default versions")
@@ -36,7 +39,9 @@ pub(crate) fn build_client_config(roots: Option<&str>) -> ClientConfig {
         .with_no_client_auth()
 }
 
-fn collect_roots(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Arc<RootCertStore> {
+fn collect_roots(
+    certificates: impl IntoIterator<Item = CertificateDer<'static>>,
+) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates);
     Arc::new(roots)
@@ -56,11 +61,13 @@ pub(super) async fn connect_tls(
         config.dangerous().set_certificate_verifier(Arc::new(SkippedVerification));
     }
     let name = settings.server_name.clone().unwrap_or_else(|| address.to_string());
-    let name = ServerName::try_from(name).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let name = ServerName::try_from(name)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     TlsConnector::from(Arc::new(config)).connect(name, socket).await
 }
 
-/// Also skips the signature. It proves nothing for an unverified key, and rustls cannot check it for a certificate of X.509 version 1.
+/// Also skips the signature. It proves nothing for an unverified key, and rustls cannot check it
+/// for a certificate of X.509 version 1.
 #[derive(Debug)]
 struct SkippedVerification;
 

@@ -35,20 +35,30 @@ struct UploadState {
 impl Upload {
     pub(super) fn new(source: Body, may_pause: bool) -> Self {
         let has_body = !source.is_end_stream();
-        Self(
-            has_body.then(|| {
-                Arc::new(Mutex::new(UploadState { source, recorded: Some(Vec::new()), may_pause, attempt: 0, client_error: None }))
-            }),
-        )
+        Self(has_body.then(|| {
+            Arc::new(Mutex::new(UploadState {
+                source,
+                recorded: Some(Vec::new()),
+                may_pause,
+                attempt: 0,
+                client_error: None,
+            }))
+        }))
     }
 
-    /// Returns the body from its start, unless too much was sent. The body of the previous attempt fails from now on.
+    /// Returns the body from its start, unless too much was sent. The body of the previous attempt
+    /// fails from now on.
     pub(super) fn begin_attempt(&self) -> Option<Body> {
         let Some(shared) = &self.0 else { return Some(Body::empty()) };
         let mut state = shared.lock();
         state.attempt += 1;
         let replayed = Bytes::copy_from_slice(state.recorded.as_ref()?);
-        let body = AttemptBody { shared: Arc::clone(shared), attempt: state.attempt, replayed, stall_timer: None };
+        let body = AttemptBody {
+            shared: Arc::clone(shared),
+            attempt: state.attempt,
+            replayed,
+            stall_timer: None,
+        };
         drop(state);
         Some(Body::wrap(body))
     }
@@ -91,20 +101,32 @@ impl HttpBody for AttemptBody {
             if state.may_pause {
                 return Poll::Pending;
             }
-            ready!(this.stall_timer.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT))).as_mut().poll(cx));
+            ready!(
+                this.stall_timer
+                    .get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)))
+                    .as_mut()
+                    .poll(cx)
+            );
             state.client_error = Some(StatusCode::REQUEST_TIMEOUT);
             return Poll::Ready(Some(Err("the client stopped sending".into())));
         };
         this.stall_timer = None;
         match &frame {
             Some(Ok(frame)) => match (frame.data_ref(), &mut state.recorded) {
-                (Some(data), Some(recorded)) if recorded.len() + data.len() <= RECORDED_BYTES_MAX => recorded.extend_from_slice(data),
+                (Some(data), Some(recorded))
+                    if recorded.len() + data.len() <= RECORDED_BYTES_MAX =>
+                {
+                    recorded.extend_from_slice(data)
+                }
                 _ => state.recorded = None,
             },
             Some(Err(error)) => {
                 state.recorded = None;
-                state.client_error =
-                    Some(if error.is::<LengthLimitError>() { StatusCode::PAYLOAD_TOO_LARGE } else { StatusCode::BAD_REQUEST });
+                state.client_error = Some(if error.is::<LengthLimitError>() {
+                    StatusCode::PAYLOAD_TOO_LARGE
+                } else {
+                    StatusCode::BAD_REQUEST
+                });
             }
             None => state.source = Body::empty(),
         }
@@ -130,9 +152,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_upload_ends_unless_it_may_pause() {
         for (may_pause, expected) in [(false, Some(StatusCode::REQUEST_TIMEOUT)), (true, None)] {
-            let source = StreamBody::new(futures_util::stream::pending::<Result<Frame<Bytes>, BoxError>>());
+            let source =
+                StreamBody::new(futures_util::stream::pending::<Result<Frame<Bytes>, BoxError>>());
             let upload = Upload::new(Body::wrap(source), may_pause);
-            let result = tokio::time::timeout(STALL_TIMEOUT * 2, upload.begin_attempt().unwrap().collect()).await;
+            let result =
+                tokio::time::timeout(STALL_TIMEOUT * 2, upload.begin_attempt().unwrap().collect())
+                    .await;
             assert_eq!((result.is_err(), upload.client_error()), (may_pause, expected));
         }
     }

@@ -7,7 +7,13 @@ use swarm_types::{ServiceId, Timestamp};
 
 /// Makes task 3 the canary.
 async fn set_canary(proxy: &mut TestProxy, started: i64, share_percent: u8) {
-    let tasks = proxy.config.tasks.iter().filter(|(_, task)| task.address.octets()[3] == 3).map(|(id, _)| *id).collect();
+    let tasks = proxy
+        .config
+        .tasks
+        .iter()
+        .filter(|(_, task)| task.address.octets()[3] == 3)
+        .map(|(id, _)| *id)
+        .collect();
     let canary = RoutedCanary { started: Timestamp::from_nanos(started), share_percent, tasks };
     proxy.config.canaries.insert(ServiceId::from_random([0; 16]), Arc::new(canary));
     proxy.apply().await;
@@ -16,7 +22,9 @@ async fn set_canary(proxy: &mut TestProxy, started: i64, share_percent: u8) {
 /// Returns the requests and the failures of the canary, and those of the stable tasks.
 async fn read_counts(proxy: &mut TestProxy) -> [(u32, u32); 2] {
     proxy.send(ToProxy::CanaryCounts).await;
-    let Some(FromProxy::CanaryCounts(counts)) = proxy.receive().await else { panic!("the proxy sent no counts") };
+    let Some(FromProxy::CanaryCounts(counts)) = proxy.receive().await else {
+        panic!("the proxy sent no counts")
+    };
     [counts[0].1.canary, counts[0].1.stable].map(|group| (group.requests, group.failed))
 }
 
@@ -31,8 +39,15 @@ async fn a_canary_gets_its_share_of_new_clients_and_keeps_its_sessions() {
     for _ in 0..20 {
         responses.push(fetch(&proxy, POST).await);
     }
-    assert_eq!(["task: 1", "task: 2", "task: 3"].map(|task| responses.iter().filter(|text| text.contains(task)).count()), [9, 9, 2]);
-    let cookie = responses[0].lines().find_map(|line| line.strip_prefix("Set-Cookie: ")?.split(';').next()).unwrap();
+    assert_eq!(
+        ["task: 1", "task: 2", "task: 3"]
+            .map(|task| responses.iter().filter(|text| text.contains(task)).count()),
+        [9, 9, 2]
+    );
+    let cookie = responses[0]
+        .lines()
+        .find_map(|line| line.strip_prefix("Set-Cookie: ")?.split(';').next())
+        .unwrap();
     set_canary(&mut proxy, 1, 1).await;
     assert_has(&fetch(&proxy, &get_with(&format!("Cookie: {cookie}"))).await, &["task: 3"]);
     assert_eq!(read_counts(&mut proxy).await, [(3, 0), (18, 0)]);

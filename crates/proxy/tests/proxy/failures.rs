@@ -26,8 +26,15 @@ async fn an_unsent_request_passes_refusing_and_silent_tasks() {
 
 #[tokio::test]
 async fn after_a_crash_only_an_idempotent_request_with_a_small_body_is_repeated() {
-    let large = format!("PUT / HTTP/1.1\r\nHost: app.test\r\nContent-Length: 66005\r\n\r\n{}hello", "x".repeat(66_000));
-    for (request, expected) in [(POST.replace("POST", "PUT"), "\r\n\r\nhello"), (POST.into(), "502 Bad"), (large, "502 Bad")] {
+    let large = format!(
+        "PUT / HTTP/1.1\r\nHost: app.test\r\nContent-Length: 66005\r\n\r\n{}hello",
+        "x".repeat(66_000)
+    );
+    for (request, expected) in [
+        (POST.replace("POST", "PUT"), "\r\n\r\nhello"),
+        (POST.into(), "502 Bad"),
+        (large, "502 Bad"),
+    ] {
         let mut proxy = start_app(&[1]).await;
         let listener = listen(&proxy, 1).await;
         let mut client = Peer::send(&proxy, &request).await;
@@ -48,7 +55,9 @@ async fn a_request_leaves_a_silent_host_but_waits_for_a_slow_task() {
     let listener = listen(&proxy, 1).await;
     let mut patient = Peer::send(&proxy, GET).await;
     let (mut slow, _) = Peer::accept(&listener).await;
-    let mut uploader = Peer::send(&proxy, "PUT / HTTP/1.1\r\nHost: app.test\r\nContent-Length: 4000000\r\n\r\n").await;
+    let mut uploader =
+        Peer::send(&proxy, "PUT / HTTP/1.1\r\nHost: app.test\r\nContent-Length: 4000000\r\n\r\n")
+            .await;
     let (mut paused, _) = Peer::accept(&listener).await;
     let upload = tokio::spawn(async move {
         uploader.0.write_all(&vec![0; 4_000_000]).await.unwrap();
@@ -78,7 +87,9 @@ async fn a_request_waits_only_for_an_expected_task_and_until_it_listens() {
     proxy.set_task(0, 2, Readiness::Expected);
     proxy.apply().await;
     let mut client = Peer::send(&proxy, POST).await;
-    let mut assert_is_held = async || assert!(tokio::time::timeout(Duration::from_millis(200), client.0.read_u8()).await.is_err());
+    let mut assert_is_held = async || {
+        assert!(tokio::time::timeout(Duration::from_millis(200), client.0.read_u8()).await.is_err())
+    };
     assert_is_held().await;
     proxy.set_task(0, 2, Readiness::InService);
     proxy.apply().await;
@@ -108,7 +119,9 @@ async fn a_cookie_keeps_its_task_until_the_task_leaves() {
     serve_echo(&proxy, 1).await;
     serve_echo(&proxy, 2).await;
     let response = fetch(&proxy, GET).await;
-    let request = get_with(response.lines().find_map(|line| line.strip_prefix("Set-")?.split(';').next()).unwrap());
+    let request = get_with(
+        response.lines().find_map(|line| line.strip_prefix("Set-")?.split(';').next()).unwrap(),
+    );
     proxy.set_task(0, 2, Readiness::InService);
     proxy.apply().await;
     for _ in 0..4 {
@@ -131,7 +144,13 @@ async fn a_port_on_which_no_task_listens_causes_503_and_a_report() {
     // Unlike a close, this also ends the copy in a child that another test is starting.
     SockRef::from(&listener).shutdown(std::net::Shutdown::Both).unwrap();
     assert_has(&fetch(&proxy, POST).await, &["503 Service Unavailable"]);
-    assert_eq!(proxy.apply().await, [format!("a route of service app leads to port {}, on which no task listens", proxy.task_port)]);
+    assert_eq!(
+        proxy.apply().await,
+        [format!(
+            "a route of service app leads to port {}, on which no task listens",
+            proxy.task_port
+        )]
+    );
     serve_echo(&proxy, 1).await;
     assert_has(&fetch(&proxy, GET).await, &["200 OK"]);
     assert!(proxy.apply().await.is_empty());

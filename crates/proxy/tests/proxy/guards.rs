@@ -18,7 +18,11 @@ async fn start_with_middleware(options: &[(&str, &str)]) -> TestProxy {
         ..ServiceSpec::default()
     });
     specs[0].labels.insert("swarm.route.middlewares".to_owned(), "only".to_owned());
-    specs[0].labels.extend(options.iter().map(|(key, value)| (format!("traefik.http.middlewares.only.{key}"), (*value).to_owned())));
+    specs[0].labels.extend(
+        options.iter().map(|(key, value)| {
+            (format!("traefik.http.middlewares.only.{key}"), (*value).to_owned())
+        }),
+    );
     let mut proxy = TestProxy::start().await;
     proxy.set_services(&specs);
     proxy.set_task(0, 1, Readiness::InService);
@@ -33,8 +37,13 @@ async fn curl(proxy: &TestProxy, arguments: &str) -> String {
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn forwardauth_asks_a_task_and_refuses_requests_while_there_is_none() {
-    let address = format!("http://sso:{}/verify", serve(|request| respond_as_task("sso", request)).await);
-    let mut proxy = start_with_middleware(&[("forwardauth.address", &address), ("forwardauth.authresponseheaders", "X-User")]).await;
+    let address =
+        format!("http://sso:{}/verify", serve(|request| respond_as_task("sso", request)).await);
+    let mut proxy = start_with_middleware(&[
+        ("forwardauth.address", &address),
+        ("forwardauth.authresponseheaders", "X-User"),
+    ])
+    .await;
     let approved = "https://app.test/ -H 'X-Token: good' -H 'X_User: bob'";
     assert_eq!(&curl(&proxy, approved).await[..3], "503");
     proxy.set_task(1, 1, Readiness::InService);
@@ -46,13 +55,20 @@ async fn forwardauth_asks_a_task_and_refuses_requests_while_there_is_none() {
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn behind_a_trusted_proxy_the_allow_list_judges_the_last_untrusted_address() {
-    let mut proxy = start_with_middleware(&[("ipallowlist.sourcerange", "192.0.2.1, 127.0.0.1")]).await;
-    let request = |hops| format!("http://app.test/ -H 'X-Forwarded-Proto: https' -H 'X-Forwarded-For: {hops}'");
+    let mut proxy =
+        start_with_middleware(&[("ipallowlist.sourcerange", "192.0.2.1, 127.0.0.1")]).await;
+    let request = |hops| {
+        format!("http://app.test/ -H 'X-Forwarded-Proto: https' -H 'X-Forwarded-For: {hops}'")
+    };
     assert_eq!(curl(&proxy, &request("192.0.2.1")).await, "301 < location: https://app.test/");
     Arc::make_mut(&mut proxy.config.spec).trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
     proxy.apply().await;
-    for (hops, status) in [("192.0.2.1", "200"), ("192.0.2.1:4711, 127.0.0.9", "200"), ("192.0.2.1, 192.0.2.2", "403"), ("unknown", "403")]
-    {
+    for (hops, status) in [
+        ("192.0.2.1", "200"),
+        ("192.0.2.1:4711, 127.0.0.9", "200"),
+        ("192.0.2.1, 192.0.2.2", "403"),
+        ("unknown", "403"),
+    ] {
         assert_eq!(&curl(&proxy, &request(hops)).await[..3], status, "{hops}");
     }
 }
@@ -77,7 +93,8 @@ async fn forwardauth_asks_by_http1_for_a_grpc_request() {
         assert_has(&head, &["GET /verify HTTP/1.1"]);
         server.write("HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await;
     };
-    let (response, ()) = tokio::join!(curl(&proxy, "https://app.test/ -H 'Content-Type: application/grpc'"), deny);
+    let (response, ()) =
+        tokio::join!(curl(&proxy, "https://app.test/ -H 'Content-Type: application/grpc'"), deny);
     assert_eq!(&response[..3], "403");
 }
 
@@ -96,13 +113,24 @@ async fn a_route_keeps_its_path_unless_that_could_skip_a_guard() {
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let mut proxy = TestProxy::start().await;
-    proxy.set_services(&[ServiceSpec { name: "app".to_owned(), labels: labels.into(), ..ServiceSpec::default() }]);
+    proxy.set_services(&[ServiceSpec {
+        name: "app".to_owned(),
+        labels: labels.into(),
+        ..ServiceSpec::default()
+    }]);
     proxy.set_task(0, 1, Readiness::InService);
     proxy.apply().await;
-    for (path, expected) in [("/bucket//lead%7e?a", "200 app /bucket//lead%7e?a"), ("/admin//x", "403"), ("/admin/../x", "400")] {
+    for (path, expected) in [
+        ("/bucket//lead%7e?a", "200 app /bucket//lead%7e?a"),
+        ("/admin//x", "403"),
+        ("/admin/../x", "400"),
+    ] {
         for version in ["--http1.1", "--http2"] {
             assert_eq!(curl(&proxy, &format!("https://app.test{path} {version}")).await, expected);
         }
     }
-    assert_eq!(curl(&proxy, "http://app.test//lead").await, "301 < location: https://app.test//lead");
+    assert_eq!(
+        curl(&proxy, "http://app.test//lead").await,
+        "301 < location: https://app.test//lead"
+    );
 }

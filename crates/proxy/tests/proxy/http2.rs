@@ -16,13 +16,18 @@ const MEBIBYTE: usize = 1 << 20;
 /// Connects from 127.0.0.`number`. Only the proxy's windows limit the capacity of a stream.
 async fn connect(proxy: &TestProxy, number: u8) -> SendRequest<Bytes> {
     let socket = Peer::send_from(number, proxy.http_port, "").await.0;
-    let (sender, connection) = h2::client::Builder::new().max_send_buffer_size(1 << 30).handshake(socket).await.unwrap();
+    let (sender, connection) =
+        h2::client::Builder::new().max_send_buffer_size(1 << 30).handshake(socket).await.unwrap();
     tokio::spawn(connection);
     sender.ready().await.unwrap()
 }
 
 fn put(host: &str, length: usize) -> Request<()> {
-    Request::put(format!("http://{host}/")).header("content-length", length).header("expect", "100-Continue").body(()).unwrap()
+    Request::put(format!("http://{host}/"))
+        .header("content-length", length)
+        .header("expect", "100-Continue")
+        .body(())
+        .unwrap()
 }
 
 #[tokio::test]
@@ -32,7 +37,10 @@ async fn only_a_request_that_reaches_a_task_gets_status_100() {
     let mut client = connect(&proxy, 1).await;
     let (mut response, _upload) = client.send_request(put("other.test", 5), false).unwrap();
     assert!(poll_fn(|cx| response.poll_informational(cx)).await.is_none());
-    assert_has(&format!("{:?}", response.await.unwrap()), &["status: 404", "\"date\"", "\"content-length\""]);
+    assert_has(
+        &format!("{:?}", response.await.unwrap()),
+        &["status: 404", "\"date\"", "\"content-length\""],
+    );
 
     let (mut response, mut upload) = client.send_request(put("app.test", 5), false).unwrap();
     let interim = timeout(TIMEOUT, poll_fn(|cx| response.poll_informational(cx))).await.unwrap();
@@ -78,13 +86,18 @@ async fn an_unescaped_quote_or_angle_bracket_in_a_query_passes_only_over_http1()
         assert_has(&escaped, &[&expected]);
     }
 
-    let other_characters = String::from_iter(('!'..='~').filter(|character| !"#\"<>".contains(*character)));
-    assert_has(&send_query("--http2", &other_characters, ports).await, &[&format!("uri: /?{other_characters},")]);
+    let other_characters =
+        String::from_iter(('!'..='~').filter(|character| !"#\"<>".contains(*character)));
+    assert_has(
+        &send_query("--http2", &other_characters, ports).await,
+        &[&format!("uri: /?{other_characters},")],
+    );
 }
 
 async fn send_query(version_flag: &str, query: &str, ports: ProxyPorts) -> String {
     let query = shlex::try_quote(query).unwrap();
-    send_request(&format!("https://app.test/ {version_flag} --request-target /?{query}"), ports).await
+    send_request(&format!("https://app.test/ {version_flag} --request-target /?{query}"), ports)
+        .await
 }
 
 #[tokio::test]
@@ -111,8 +124,13 @@ async fn a_reset_reaches_the_task_and_a_broken_response_reaches_the_client() {
     assert_eq!(body.data().await.unwrap().unwrap_err().reason(), Some(h2::Reason::INTERNAL_ERROR));
 }
 
-/// Completes an upload, and returns the bytes that a new stream may then send while its task reads nothing.
-async fn measure_window(client: &mut SendRequest<Bytes>, listener: &TcpListener, length: usize) -> usize {
+/// Completes an upload, and returns the bytes that a new stream may then send while its task reads
+/// nothing.
+async fn measure_window(
+    client: &mut SendRequest<Bytes>,
+    listener: &TcpListener,
+    length: usize,
+) -> usize {
     let (response, mut upload) = client.send_request(put("app.test", length), false).unwrap();
     upload.send_data(vec![0; length].into(), true).unwrap();
     let (mut task, _) = Peer::accept(listener).await;
@@ -141,13 +159,26 @@ async fn a_limited_number_of_uploading_connections_get_large_windows() {
     let small = MEBIBYTE / 4;
     let large = 4 * MEBIBYTE;
     let mut clients = Vec::new();
-    for (number, length, window) in [(1, 5, small), (1, MEBIBYTE, large), (1, MEBIBYTE, small), (2, MEBIBYTE, large), (3, MEBIBYTE, small)]
-    {
+    for (number, length, window) in [
+        (1, 5, small),
+        (1, MEBIBYTE, large),
+        (1, MEBIBYTE, small),
+        (2, MEBIBYTE, large),
+        (3, MEBIBYTE, small),
+    ] {
         let mut client = connect(&proxy, number).await;
-        assert_eq!(measure_window(&mut client, &listener, length).await, window, "connection {}", clients.len());
+        assert_eq!(
+            measure_window(&mut client, &listener, length).await,
+            window,
+            "connection {}",
+            clients.len()
+        );
         clients.push(client);
     }
     let mut last = clients.pop().unwrap();
     drop(clients);
-    until("a large window", async || (measure_window(&mut last, &listener, MEBIBYTE).await == large).then_some(())).await;
+    until("a large window", async || {
+        (measure_window(&mut last, &listener, MEBIBYTE).await == large).then_some(())
+    })
+    .await;
 }

@@ -54,7 +54,9 @@ async fn handovers_under_load_fail_no_request() {
 async fn a_websocket_outlives_a_handover_to_another_port() {
     let mut proxy = start_app(&[1]).await;
     let listener = listen(&proxy, 1).await;
-    let mut client = Peer::send(&proxy, &get_with("Connection: keep-alive, Upgrade\r\nUpgrade: websocket")).await;
+    let mut client =
+        Peer::send(&proxy, &get_with("Connection: keep-alive, Upgrade\r\nUpgrade: websocket"))
+            .await;
     let (mut task, head) = Peer::accept(&listener).await;
     assert_has(&head, &["Connection: Upgrade", "Upgrade: websocket"]);
     task.write("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\nfirst").await;
@@ -79,7 +81,10 @@ async fn a_successor_that_fails_says_why_and_changes_nothing() {
     proxy.https_port = proxy.task_port;
     let output = proxy.command().output().await.unwrap();
     assert!(!output.status.success());
-    assert_has(&String::from_utf8_lossy(&output.stderr), &[&format!("could not listen on port {}: Address", proxy.task_port)]);
+    assert_has(
+        &String::from_utf8_lossy(&output.stderr),
+        &[&format!("could not listen on port {}: Address", proxy.task_port)],
+    );
     proxy.apply().await;
     assert_has(&fetch(&proxy, GET).await, &["200 OK"]);
 }
@@ -90,7 +95,11 @@ async fn sigterm_closes_the_ports_and_finishes_the_requests() {
     let listener = listen(&proxy, 1).await;
     let mut client = Peer::send(&proxy, GET).await;
     let (mut task, _) = Peer::accept(&listener).await;
-    signal::kill(unistd::Pid::from_raw(proxy.processes[0].id().unwrap().try_into().unwrap()), signal::SIGTERM).unwrap();
+    signal::kill(
+        unistd::Pid::from_raw(proxy.processes[0].id().unwrap().try_into().unwrap()),
+        signal::SIGTERM,
+    )
+    .unwrap();
     wait_until_closed(proxy.http_port).await;
     task.write(OK).await;
     assert_has(&client.read_message().await, &["200 OK"]);
@@ -102,11 +111,25 @@ async fn sigterm_closes_the_ports_and_finishes_the_requests() {
 async fn no_thread_keeps_a_privilege() {
     let mut proxy = start_app(&[1]).await;
     serve_echo(&proxy, 1).await;
-    proxy.launch(&["--uid=65534", "--gid=65534", "--netns=/proc/self/ns/net", "--encrypted-netns=/proc/self/ns/net"]).await;
+    proxy
+        .launch(&[
+            "--uid=65534",
+            "--gid=65534",
+            "--netns=/proc/self/ns/net",
+            "--encrypted-netns=/proc/self/ns/net",
+        ])
+        .await;
     assert_has(&fetch(&proxy, GET).await, &["200 OK"]);
-    for thread in std::fs::read_dir(format!("/proc/{}/task", proxy.processes[1].id().unwrap())).unwrap() {
+    for thread in
+        std::fs::read_dir(format!("/proc/{}/task", proxy.processes[1].id().unwrap())).unwrap()
+    {
         let path = thread.unwrap().path().join("status");
-        let expected = ["Uid:\t65534\t65534\t65534", "Gid:\t65534\t65534\t65534", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"];
+        let expected = [
+            "Uid:\t65534\t65534\t65534",
+            "Gid:\t65534\t65534\t65534",
+            "CapPrm:\t0000000000000000",
+            "NoNewPrivs:\t1",
+        ];
         assert_has(&std::fs::read_to_string(&path).unwrap(), &expected);
         assert_eq!(path.metadata().unwrap().uid(), 0, "the process is dumpable");
     }

@@ -35,7 +35,10 @@ async fn a_client_at_its_limit_excludes_no_other_and_idle_connections_make_way()
     assert_eq!(fetch(&proxy, GET).await, "");
     let mut idle = Peer::send_from(2, proxy.http_port, GET).await;
     assert_has(&idle.read_message().await, &["200 OK"]);
-    until("an eviction", async || Peer::send_from(3, proxy.http_port, GET).await.read_message().await.find("200 OK")).await;
+    until("an eviction", async || {
+        Peer::send_from(3, proxy.http_port, GET).await.read_message().await.find("200 OK")
+    })
+    .await;
     assert_eq!(idle.read_message().await, "");
     busy.write("hello").await;
     assert_eq!(busy.read_until("hello").await, "hello");
@@ -49,7 +52,9 @@ async fn a_large_upload_and_download_take_constant_memory() {
     let peak_kib = || proxy.status_field("VmHWM").trim_end_matches(" kB").parse::<u64>().unwrap();
     let before = peak_kib();
     let blocks = (0..96).map(|_| Ok(hyper::body::Frame::data(bytes::Bytes::from_static(&BLOCK))));
-    let request = http::Request::put("http://app.test/").body(StreamBody::new(futures_util::stream::iter(blocks))).unwrap();
+    let request = http::Request::put("http://app.test/")
+        .body(StreamBody::new(futures_util::stream::iter(blocks)))
+        .unwrap();
     let mut response = connect_http2(&proxy).await.send_request(request).await.unwrap();
     let mut length = 0;
     while let Some(frame) = response.frame().await {

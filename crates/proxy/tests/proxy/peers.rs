@@ -22,7 +22,8 @@ pub(crate) const GET: &str = "GET / HTTP/1.1\r\nHost: app.test\r\n\r\n";
 pub(crate) const POST: &str = "POST / HTTP/1.1\r\nHost: app.test\r\nContent-Length: 5\r\n\r\nhello";
 pub(crate) const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
-/// Routes `app.test` by HTTP and HTTPS, with the sticky cookie `task`, to the tasks with these numbers.
+/// Routes `app.test` by HTTP and HTTPS, with the sticky cookie `task`, to the tasks with these
+/// numbers.
 pub(crate) async fn start_app(tasks: &[u8]) -> TestProxy {
     let mut proxy = TestProxy::start().await;
     let labels = [
@@ -33,9 +34,14 @@ pub(crate) async fn start_app(tasks: &[u8]) -> TestProxy {
         ("http.services.app.loadbalancer.sticky.cookie.name", "task"),
         ("http.services.app.loadbalancer.server.port", &proxy.task_port.to_string()),
     ];
-    let labels = labels.iter().map(|(name, value)| (format!("traefik.{name}"), (*value).to_owned())).collect();
+    let labels = labels
+        .iter()
+        .map(|(name, value)| (format!("traefik.{name}"), (*value).to_owned()))
+        .collect();
     let mut spec = ServiceSpec { name: "app".into(), labels, ..ServiceSpec::default() };
-    spec.task_template.networks.push(NetworkAttachmentConfig { target: "front".into(), ..Default::default() });
+    spec.task_template
+        .networks
+        .push(NetworkAttachmentConfig { target: "front".into(), ..Default::default() });
     proxy.set_services(&[spec]);
     tasks.iter().for_each(|number| proxy.set_task(0, *number, Readiness::InService));
     assert!(proxy.apply().await.is_empty());
@@ -46,17 +52,25 @@ pub(crate) async fn listen(proxy: &TestProxy, number: u8) -> TcpListener {
     TcpListener::bind((Ipv4Addr::new(127, 0, 0, number), proxy.task_port)).await.unwrap()
 }
 
-/// Serves HTTP/1.1 and HTTP/2. A response has the request's body and trailers, its head in `Request`, and the number in `Task`.
+/// Serves HTTP/1.1 and HTTP/2. A response has the request's body and trailers, its head in
+/// `Request`, and the number in `Task`.
 pub(crate) async fn serve_echo(proxy: &TestProxy, number: u8) {
     let listener = listen(proxy, number).await;
     let service = service_fn(move |request: Request<Incoming>| async move {
         let (head, body) = request.into_parts();
-        Response::builder().header("Task", u16::from(number)).header("Request", format!("{head:?}")).body(body)
+        Response::builder()
+            .header("Task", u16::from(number))
+            .header("Request", format!("{head:?}"))
+            .body(body)
     });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
-            tokio::spawn(async move { auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await });
+            tokio::spawn(async move {
+                auto::Builder::new(TokioExecutor::new())
+                    .serve_connection(TokioIo::new(stream), service)
+                    .await
+            });
         }
     });
 }
@@ -66,13 +80,21 @@ where
     B: hyper::body::Body<Data = Bytes, Error = std::convert::Infallible> + Send + Unpin + 'static,
 {
     let mut builder = http2::Builder::new(TokioExecutor::new());
-    let (sender, connection) = builder.max_header_list_size(1 << 20).handshake(TokioIo::new(Peer::send(proxy, "").await.0)).await.unwrap();
+    let (sender, connection) = builder
+        .max_header_list_size(1 << 20)
+        .handshake(TokioIo::new(Peer::send(proxy, "").await.0))
+        .await
+        .unwrap();
     tokio::spawn(connection);
     sender
 }
 
-pub(crate) async fn post_http2(sender: &mut http2::SendRequest<Full<Bytes>>) -> hyper::Result<Bytes> {
-    let response = sender.send_request(Request::post("http://app.test/").body("hello".into()).unwrap()).await?;
+pub(crate) async fn post_http2(
+    sender: &mut http2::SendRequest<Full<Bytes>>,
+) -> hyper::Result<Bytes> {
+    let response = sender
+        .send_request(Request::post("http://app.test/").body("hello".into()).unwrap())
+        .await?;
     Ok(response.collect().await?.to_bytes())
 }
 
@@ -134,7 +156,10 @@ impl Peer {
     /// Reads a head, and the body if it has a length. Returns nothing if the connection ends.
     pub(crate) async fn read_message(&mut self) -> String {
         let head = self.read_until("\r\n\r\n").await;
-        let length = head.to_lowercase().lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let length = head
+            .to_lowercase()
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
         timeout(TIMEOUT, self.0.read_exact(&mut body)).await.unwrap().unwrap();
         head + std::str::from_utf8(&body).unwrap()

@@ -31,7 +31,8 @@ pub(crate) async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<
     }
 }
 
-/// The kernel gives the port to no other test while the socket lives, but a listener with `SO_REUSEADDR` can bind it.
+/// The kernel gives the port to no other test while the socket lives, but a listener with
+/// `SO_REUSEADDR` can bind it.
 pub(crate) fn reserve_port() -> (TcpSocket, u16) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((Ipv4Addr::UNSPECIFIED, 0).into()).unwrap();
@@ -41,7 +42,8 @@ pub(crate) fn reserve_port() -> (TcpSocket, u16) {
 }
 
 pub(crate) fn self_signed(name: &str) -> KeyedCertificate {
-    let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+    let rcgen::CertifiedKey { cert, signing_key } =
+        rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     KeyedCertificate { chain: cert.pem(), key: signing_key.serialize_pem() }
 }
 
@@ -84,10 +86,22 @@ impl TestProxy {
 
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swarm-proxy"));
-        command.arg("--control-socket").arg(self.directory.path().join("proxy.sock")).kill_on_drop(true);
+        command
+            .arg("--control-socket")
+            .arg(self.directory.path().join("proxy.sock"))
+            .kill_on_drop(true);
         command.arg(format!("--launch-id={}", self.processes.len()));
-        command.args([format!("--http-port={}", self.http_port), format!("--https-port={}", self.https_port)]);
-        command.stdout(File::options().create(true).append(true).open(self.directory.path().join("access.log")).unwrap());
+        command.args([
+            format!("--http-port={}", self.http_port),
+            format!("--https-port={}", self.https_port),
+        ]);
+        command.stdout(
+            File::options()
+                .create(true)
+                .append(true)
+                .open(self.directory.path().join("access.log"))
+                .unwrap(),
+        );
         command
     }
 
@@ -97,7 +111,10 @@ impl TestProxy {
         self.processes.push(self.command().args(flags).spawn().unwrap());
         self.sent = ProxyConfig::default();
         until("the control socket", async || {
-            self.control = Some((UnixStream::connect(self.directory.path().join("proxy.sock")).await.ok()?, FrameDecoder::default()));
+            self.control = Some((
+                UnixStream::connect(self.directory.path().join("proxy.sock")).await.ok()?,
+                FrameDecoder::default(),
+            ));
             self.receive().await.filter(|message| *message == hello)
         })
         .await;
@@ -105,9 +122,11 @@ impl TestProxy {
 
     /// Replaces the routes. The services have the numbers 0, 1 and so on.
     pub(crate) fn set_services(&mut self, specs: &[ServiceSpec]) {
-        let services: Vec<_> = (0..).map(|number| ServiceId::from_random([number; 16])).zip(specs).collect();
+        let services: Vec<_> =
+            (0..).map(|number| ServiceId::from_random([number; 16])).zip(specs).collect();
         let routes = swarm_routing::compile(&services, &self.config.spec).routes;
-        self.config.routes = routes.into_iter().map(|route| (route.name.clone(), Arc::new(route))).collect();
+        self.config.routes =
+            routes.into_iter().map(|route| (route.name.clone(), Arc::new(route))).collect();
     }
 
     /// The task has the address 127.0.0.`number`.
@@ -121,7 +140,10 @@ impl TestProxy {
             ports: [self.task_port].into(),
             readiness,
         };
-        self.config.tasks.insert(TaskId::from_random([service, number].repeat(8).try_into().unwrap()), Arc::new(task));
+        self.config.tasks.insert(
+            TaskId::from_random([service, number].repeat(8).try_into().unwrap()),
+            Arc::new(task),
+        );
     }
 
     /// Returns the problems.
@@ -133,7 +155,8 @@ impl TestProxy {
     pub(crate) async fn send_update(&mut self) {
         self.seq += 1;
         let previous = std::mem::replace(&mut self.sent, self.config.clone());
-        self.send(ToProxy::Update { seq: self.seq, delta: self.config.changes_since(&previous) }).await;
+        self.send(ToProxy::Update { seq: self.seq, delta: self.config.changes_since(&previous) })
+            .await;
     }
 
     pub(crate) async fn wait_for_ack(&mut self) -> Vec<String> {
@@ -147,18 +170,35 @@ impl TestProxy {
 
     pub(crate) async fn metrics(&mut self) -> String {
         self.send(ToProxy::Metrics).await;
-        let Some(FromProxy::Metrics(text)) = self.receive().await else { panic!("the proxy sent no metrics") };
+        let Some(FromProxy::Metrics(text)) = self.receive().await else {
+            panic!("the proxy sent no metrics")
+        };
         text
     }
 
     /// Returns a field of `/proc/PID/status` of the newest process.
     pub(crate) fn status_field(&self, name: &str) -> String {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.processes.last().unwrap().id().unwrap())).unwrap();
-        status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().trim().to_owned()
+        let status = fs::read_to_string(format!(
+            "/proc/{}/status",
+            self.processes.last().unwrap().id().unwrap()
+        ))
+        .unwrap();
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+            .unwrap()
+            .trim()
+            .to_owned()
     }
 
     pub(crate) async fn send(&mut self, message: ToProxy) {
-        self.control.as_mut().unwrap().0.write_all(&frame::encode(&message).unwrap()).await.unwrap();
+        self.control
+            .as_mut()
+            .unwrap()
+            .0
+            .write_all(&frame::encode(&message).unwrap())
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn receive(&mut self) -> Option<FromProxy> {
@@ -168,7 +208,11 @@ impl TestProxy {
                 return Some(message);
             }
             let mut bytes = Vec::with_capacity(4096);
-            tokio::time::timeout(TIMEOUT, stream.read_buf(&mut bytes)).await.unwrap().ok().filter(|length| *length > 0)?;
+            tokio::time::timeout(TIMEOUT, stream.read_buf(&mut bytes))
+                .await
+                .unwrap()
+                .ok()
+                .filter(|length| *length > 0)?;
             decoder.extend(&bytes);
         }
     }

@@ -22,7 +22,8 @@ const LAYOUT: u8 = 1;
 const CHECK_BYTES: usize = 1024 * 1024;
 
 impl<C: LogTypes> RaftLog<C> {
-    /// Opens or creates the log in the state directory `dir`, and verifies every entry. `keys` must belong to the same directory.
+    /// Opens or creates the log in the state directory `dir`, and verifies every entry. `keys` must
+    /// belong to the same directory.
     ///
     /// Requires a tokio runtime. If the future is dropped, the database closes shortly afterwards.
     ///
@@ -44,8 +45,8 @@ impl<C: LogTypes> RaftLog<C> {
         })
     }
 
-    /// Opens a log that uses no threads, for deterministic simulation. Reads and writes run on the caller's runtime. `latency` returns the
-    /// time until the next write reaches the backend.
+    /// Opens a log that uses no threads, for deterministic simulation. Reads and writes run on the
+    /// caller's runtime. `latency` returns the time until the next write reaches the backend.
     pub fn open_in_place(
         backend: Box<dyn LogBackend>,
         keys: &Keys,
@@ -58,16 +59,24 @@ impl<C: LogTypes> RaftLog<C> {
 }
 
 /// Checks the log and starts its writer.
-fn start<C: LogTypes>(backend: Box<dyn LogBackend>, sealer: Sealer) -> Result<RaftLog<C>, LogError> {
+fn start<C: LogTypes>(
+    backend: Box<dyn LogBackend>,
+    sealer: Sealer,
+) -> Result<RaftLog<C>, LogError> {
     let path = backend.path().to_path_buf();
     let (log, writer) = prepare(backend, sealer, false)?;
-    let started = std::thread::Builder::new().name("raftlog-writer".to_owned()).spawn(move || writer.run());
+    let started =
+        std::thread::Builder::new().name("raftlog-writer".to_owned()).spawn(move || writer.run());
     started.map_err(files::failed("start the writer thread of", &path))?;
     Ok(log)
 }
 
 /// Verifies the log, and returns it with a writer that does not run yet.
-fn prepare<C: LogTypes>(backend: Box<dyn LogBackend>, sealer: Sealer, in_place: bool) -> Result<(RaftLog<C>, Writer), LogError> {
+fn prepare<C: LogTypes>(
+    backend: Box<dyn LogBackend>,
+    sealer: Sealer,
+    in_place: bool,
+) -> Result<(RaftLog<C>, Writer), LogError> {
     let path = backend.path().to_path_buf();
     let stored = LogVerifier { backend: backend.as_ref(), sealer: &sealer, path: &path };
     stored.check_layout()?;
@@ -96,7 +105,14 @@ fn prepare<C: LogTypes>(backend: Box<dyn LogBackend>, sealer: Sealer, in_place: 
     };
     let log = RaftLog {
         reader: LogReader {
-            shared: Arc::new(SharedLog { backend, sealer, path, view: Mutex::new(view), vote: Mutex::new(vote), in_place }),
+            shared: Arc::new(SharedLog {
+                backend,
+                sealer,
+                path,
+                view: Mutex::new(view),
+                vote: Mutex::new(vote),
+                in_place,
+            }),
         },
         requests,
         status,
@@ -132,7 +148,9 @@ impl LogVerifier<'_> {
         };
         match found.split_first() {
             Some((&LAYOUT, key_id)) if self.sealer.has_key(key_id) => Ok(()),
-            Some((&LAYOUT, key_id)) if key_id.len() == size_of::<KeyId>() => Err(LogError::WrongKey { path: path() }),
+            Some((&LAYOUT, key_id)) if key_id.len() == size_of::<KeyId>() => {
+                Err(LogError::WrongKey { path: path() })
+            }
             Some((&LAYOUT, _)) | None => Err(self.corrupt(MetaKey::Layout)),
             Some((&found, _)) => Err(LogError::Layout { found, known: LAYOUT, path: path() }),
         }
@@ -142,13 +160,23 @@ impl LogVerifier<'_> {
         let Some(sealed) = self.backend.get_meta(key)? else {
             return Ok(None);
         };
-        let plain = self.sealer.open(Label::single(kind_of(key)), &sealed).map_err(|_| self.corrupt(key))?;
-        let value = codec::decode(&plain).map_err(|source| LogError::DecodeMeta { record: key, path: self.path.to_path_buf(), source })?;
+        let plain = self
+            .sealer
+            .open(Label::single(kind_of(key)), &sealed)
+            .map_err(|_| self.corrupt(key))?;
+        let value = codec::decode(&plain).map_err(|source| LogError::DecodeMeta {
+            record: key,
+            path: self.path.to_path_buf(),
+            source,
+        })?;
         Ok(Some(value))
     }
 
     /// Checks that all entries after the purged ones are consecutive and authentic.
-    fn check_entries<C: LogTypes>(&self, purged: Option<LogId>) -> Result<LogView<C::Entry>, LogError> {
+    fn check_entries<C: LogTypes>(
+        &self,
+        purged: Option<LogId>,
+    ) -> Result<LogView<C::Entry>, LogError> {
         let mut view = LogView::new(purged);
         let mut expected = purged.map_or(0, |purged| purged.index + 1);
         let mut more = true;
@@ -160,8 +188,11 @@ impl LogVerifier<'_> {
                     return Err(hole(expected, Some(record.index), self.path));
                 }
                 expected += 1;
-                let stored =
-                    TailEntry { entry: open_entry::<C>(self.sealer, record, self.path)?, encoded_bytes: record.bytes.len(), write: 0 };
+                let stored = TailEntry {
+                    entry: open_entry::<C>(self.sealer, record, self.path)?,
+                    encoded_bytes: record.bytes.len(),
+                    write: 0,
+                };
                 view.append([stored], 0);
             }
         }

@@ -22,7 +22,10 @@ where
     C: LogTypes,
     C::Entry: Clone,
 {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(&mut self, range: RB) -> io::Result<Vec<C::Entry>> {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> io::Result<Vec<C::Entry>> {
         self.read(half_open(&range), usize::MAX).await.map_err(|error| io_error(&error))
     }
 
@@ -40,7 +43,10 @@ where
     C: LogTypes,
     C::Entry: Clone,
 {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(&mut self, range: RB) -> io::Result<Vec<C::Entry>> {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> io::Result<Vec<C::Entry>> {
         self.reader.try_get_log_entries(range).await
     }
 
@@ -75,8 +81,8 @@ where
         Ok(())
     }
 
-    /// Becomes durable with the next sync. After a crash an older id may be read back. The entries in between are then applied when the
-    /// leader sends its commit index.
+    /// Becomes durable with the next sync. After a crash an older id may be read back. The entries
+    /// in between are then applied when the leader sends its commit index.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         if let Some(log_id) = committed {
             let written = self.write_with_next_sync(MetaKey::Committed, &log_id).await;
@@ -97,7 +103,10 @@ where
     {
         // Purged entries are in a snapshot already, so they are ignored.
         let purged = self.reader.shared.view().purged();
-        let entries = entries.into_iter().filter(|entry| Some(entry.log_id().index) > purged.map(|purged| purged.index)).collect();
+        let entries = entries
+            .into_iter()
+            .filter(|entry| Some(entry.log_id().index) > purged.map(|purged| purged.index))
+            .collect();
         self.append_entries(entries, callback).await.map_err(|error| io_error(&error))
     }
 
@@ -109,9 +118,11 @@ where
         if self.reader.shared.view().purged() >= Some(log_id) {
             return Ok(());
         }
-        let write = Write::Purge { upto: log_id.index, sealed: self.seal_meta(MetaKey::Purged, &log_id) };
+        let write =
+            Write::Purge { upto: log_id.index, sealed: self.seal_meta(MetaKey::Purged, &log_id) };
         let permit = self.reserve().await.map_err(|error| io_error(&error))?;
-        // The entries are hidden before they are deleted. Waiting is unnecessary: the writer deletes only after the purge is durable.
+        // The entries are hidden before they are deleted. Waiting is unnecessary: the writer
+        // deletes only after the purge is durable.
         self.reader.shared.view().purge(log_id);
         permit.send(WriteRequest { write, durable: true, done: None });
         Ok(())
@@ -123,9 +134,11 @@ where
     C: LogTypes,
     C::Entry: Clone,
 {
-    /// Stores a vote with the next sync, before all later writes. After a crash the previous vote may be read back.
+    /// Stores a vote with the next sync, before all later writes. After a crash the previous vote
+    /// may be read back.
     ///
-    /// Syncs at once if entries wait for the disk, because openraft acknowledges all earlier entries when a vote is saved.
+    /// Syncs at once if entries wait for the disk, because openraft acknowledges all earlier
+    /// entries when a vote is saved.
     pub async fn save_vote_with_next_sync(&mut self, vote: &Vote) -> io::Result<()> {
         if self.written.load(Ordering::Acquire) < self.appends {
             return self.save_vote(vote).await;
@@ -135,25 +148,40 @@ where
         Ok(())
     }
 
-    async fn write_with_next_sync<T: serde::Serialize>(&self, key: MetaKey, value: &T) -> Result<(), LogError> {
+    async fn write_with_next_sync<T: serde::Serialize>(
+        &self,
+        key: MetaKey,
+        value: &T,
+    ) -> Result<(), LogError> {
         let write = Write::Meta { key, sealed: self.seal_meta(key, value) };
         self.reserve().await?.send(WriteRequest { write, durable: false, done: None });
         Ok(())
     }
 
     /// Makes the entries readable at once, and calls back when they are durable.
-    async fn append_entries(&mut self, entries: Vec<C::Entry>, callback: IOFlushed<C>) -> Result<(), LogError> {
+    async fn append_entries(
+        &mut self,
+        entries: Vec<C::Entry>,
+        callback: IOFlushed<C>,
+    ) -> Result<(), LogError> {
         let records = self.encode(&entries)?;
         if records.is_empty() {
             callback.io_completed(Ok(()));
             return Ok(());
         }
-        let bytes = records.iter().map(|record| record.bytes.len()).sum::<usize>().min(UNSYNCED_BYTES_MAX);
-        let unsynced = Arc::clone(&self.unsynced).acquire_many_owned(bytes as u32).await.expect("the semaphore is never closed");
+        let bytes =
+            records.iter().map(|record| record.bytes.len()).sum::<usize>().min(UNSYNCED_BYTES_MAX);
+        let unsynced = Arc::clone(&self.unsynced)
+            .acquire_many_owned(bytes as u32)
+            .await
+            .expect("the semaphore is never closed");
         let number = self.appends + 1;
         let permit = self.reserve().await?;
-        let tail =
-            entries.into_iter().zip(&records).map(|(entry, record)| TailEntry { entry, encoded_bytes: record.bytes.len(), write: number });
+        let tail = entries.into_iter().zip(&records).map(|(entry, record)| TailEntry {
+            entry,
+            encoded_bytes: record.bytes.len(),
+            write: number,
+        });
         let written = self.written.load(Ordering::Acquire);
         self.reader.shared.view().append(tail, written);
         permit.send(WriteRequest {
@@ -176,13 +204,22 @@ where
             let index = entry.log_id().index;
             match expected {
                 Some(expected) if expected != index => {
-                    return Err(LogError::NotConsecutive { expected, given: index, path: self.reader.shared.path.clone() });
+                    return Err(LogError::NotConsecutive {
+                        expected,
+                        given: index,
+                        path: self.reader.shared.path.clone(),
+                    });
                 }
                 _ => expected = Some(index + 1),
             }
-            let bytes = codec::encode(entry).map_err(|source| LogError::Encode { index, source })?;
+            let bytes =
+                codec::encode(entry).map_err(|source| LogError::Encode { index, source })?;
             if bytes.len() > ENTRY_BYTES_MAX {
-                return Err(LogError::TooLarge { index, bytes: bytes.len(), bytes_max: ENTRY_BYTES_MAX });
+                return Err(LogError::TooLarge {
+                    index,
+                    bytes: bytes.len(),
+                    bytes_max: ENTRY_BYTES_MAX,
+                });
             }
             records.push(StoredRecord { index, bytes });
         }
@@ -215,7 +252,10 @@ where
 }
 
 /// Queues a durable write. The receiver gets its result.
-fn send(permit: mpsc::Permit<'_, WriteRequest>, write: Write) -> oneshot::Receiver<Result<(), Arc<LogError>>> {
+fn send(
+    permit: mpsc::Permit<'_, WriteRequest>,
+    write: Write,
+) -> oneshot::Receiver<Result<(), Arc<LogError>>> {
     let (done, outcome) = oneshot::channel();
     permit.send(WriteRequest {
         write,

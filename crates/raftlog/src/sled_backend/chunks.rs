@@ -1,7 +1,7 @@
 //! Splits records into database rows of at most 16 KiB, and reassembles them.
 //!
-//! A record exists once its first chunk does. That chunk is written last and deleted first. A crash therefore leaves either a complete
-//! record or orphaned chunks of an unacknowledged one.
+//! A record exists once its first chunk does. That chunk is written last and deleted first. A crash
+//! therefore leaves either a complete record or orphaned chunks of an unacknowledged one.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,9 @@ const KEY_BYTES: usize = 8 + 4;
 const LENGTH_BYTES: usize = 8;
 
 /// The rows of a record, in the order in which they must be written.
-pub(super) fn split(record: &StoredRecord) -> impl Iterator<Item = ([u8; KEY_BYTES], Cow<'_, [u8]>)> {
+pub(super) fn split(
+    record: &StoredRecord,
+) -> impl Iterator<Item = ([u8; KEY_BYTES], Cow<'_, [u8]>)> {
     let first_bytes = record.bytes.len().min(CHUNK_BYTES - LENGTH_BYTES);
     let (first, rest) = record.bytes.split_at(first_bytes);
     let rest = (1_u32..).zip(rest.chunks(CHUNK_BYTES));
@@ -60,16 +62,28 @@ struct PartialRecord {
 }
 
 impl RecordReader {
-    /// Adds the next chunk, and returns the record that it completes. The error is the index of an incomplete record.
-    pub(super) fn push_chunk(&mut self, index: u64, chunk_index: u32, value: &[u8]) -> Result<Option<StoredRecord>, u64> {
+    /// Adds the next chunk, and returns the record that it completes. The error is the index of an
+    /// incomplete record.
+    pub(super) fn push_chunk(
+        &mut self,
+        index: u64,
+        chunk_index: u32,
+        value: &[u8],
+    ) -> Result<Option<StoredRecord>, u64> {
         if chunk_index == 0 {
             self.finish()?;
             let (length, first) = value.split_first_chunk::<LENGTH_BYTES>().ok_or(index)?;
             let length_bytes = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| index)?;
-            self.current = Some(PartialRecord { record: StoredRecord { index, bytes: first.to_vec() }, length_bytes, next_chunk_index: 1 });
+            self.current = Some(PartialRecord {
+                record: StoredRecord { index, bytes: first.to_vec() },
+                length_bytes,
+                next_chunk_index: 1,
+            });
         } else {
             match &mut self.current {
-                Some(partial) if partial.record.index == index && partial.next_chunk_index == chunk_index => {
+                Some(partial)
+                    if partial.record.index == index && partial.next_chunk_index == chunk_index =>
+                {
                     partial.record.bytes.extend_from_slice(value);
                     partial.next_chunk_index += 1;
                 }
@@ -80,9 +94,12 @@ impl RecordReader {
                 None => return Err(index),
             }
         }
-        let complete = |partial: &mut PartialRecord| partial.record.bytes.len() >= partial.length_bytes;
+        let complete =
+            |partial: &mut PartialRecord| partial.record.bytes.len() >= partial.length_bytes;
         match self.current.take_if(complete) {
-            Some(partial) if partial.record.bytes.len() == partial.length_bytes => Ok(Some(partial.record)),
+            Some(partial) if partial.record.bytes.len() == partial.length_bytes => {
+                Ok(Some(partial.record))
+            }
             Some(partial) => Err(partial.record.index),
             None => Ok(None),
         }
@@ -107,7 +124,8 @@ mod tests {
 
     /// Rows as the database would return them.
     fn rows(records: &[StoredRecord]) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
-        let mut rows: Vec<_> = records.iter().flat_map(split).map(|(key, value)| (key, value.into_owned())).collect();
+        let mut rows: Vec<_> =
+            records.iter().flat_map(split).map(|(key, value)| (key, value.into_owned())).collect();
         rows.sort();
         rows
     }

@@ -1,12 +1,15 @@
 //! A write-ahead journal that makes small changes durable without syncing sled.
 //!
-//! sled's file grows, so each sync costs several disk writes. The journal has a fixed size and is overwritten in place, so its `fdatasync`
-//! costs one. Each sync writes the new changes as one *frame*. After enough changes sled is synced and the journal rewinds.
+//! sled's file grows, so each sync costs several disk writes. The journal has a fixed size and is
+//! overwritten in place, so its `fdatasync` costs one. Each sync writes the new changes as one
+//! *frame*. After enough changes sled is synced and the journal rewinds.
 //!
-//! - sled stores the number of the last frame that it contains. Opening replays the later frames. Replay is idempotent, so sled may already
-//!   contain a part of the next frame.
-//! - Frame numbers have no gaps. A gap between sled's number and the first frame in the file means that sled lost synced data.
-//! - Only intact frames count. A torn frame was never acknowledged. The [`mark`](super::mark) detects a frame that was damaged later.
+//! - sled stores the number of the last frame that it contains. Opening replays the later frames.
+//!   Replay is idempotent, so sled may already contain a part of the next frame.
+//! - Frame numbers have no gaps. A gap between sled's number and the first frame in the file means
+//!   that sled lost synced data.
+//! - Only intact frames count. A torn frame was never acknowledged. The [`mark`](super::mark)
+//!   detects a frame that was damaged later.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -58,36 +61,55 @@ pub(super) struct Frame {
 }
 
 impl Journal {
-    /// Opens the journal and returns the frames after `last`, which is sled's last frame. Creates a missing file only if `last` is zero.
+    /// Opens the journal and returns the frames after `last`, which is sled's last frame. Creates a
+    /// missing file only if `last` is zero.
     pub(super) fn open(path: &Path, last: u64) -> Result<(Journal, Vec<Frame>), LogError> {
         let file = match File::options().read(true).write(true).open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound && last == 0 => create(path)?,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Err(damaged(path, "the file is missing")),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Err(damaged(path, "the file is missing"));
+            }
             Err(error) => return Err(files::failed("open", path)(error).into()),
         };
         let mut bytes = vec![0; FILE_BYTES];
         match file.read_exact_at(&mut bytes, 0) {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(damaged(path, "the file is truncated")),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                return Err(damaged(path, "the file is truncated"));
+            }
             Err(error) => return Err(files::failed("read", path)(error).into()),
         }
         let mut frames = Vec::new();
         let mut rest = bytes.as_slice();
         let mut expected = None;
-        while let Some((number, body, after)) = next_frame(rest).filter(|(number, ..)| expected.is_none_or(|e| e == *number)) {
+        while let Some((number, body, after)) =
+            next_frame(rest).filter(|(number, ..)| expected.is_none_or(|e| e == *number))
+        {
             let ops = decode(body).ok_or_else(|| damaged(path, "a frame cannot be decoded"))?;
             frames.push(Frame { number, ops });
             expected = Some(number + 1);
             rest = after;
         }
         if frames.first().is_some_and(|first| first.number > last + 1) {
-            return Err(LogError::Reverted { lost: format!("frame {} of the journal", last + 1), path: path.to_path_buf() });
+            return Err(LogError::Reverted {
+                lost: format!("frame {} of the journal", last + 1),
+                path: path.to_path_buf(),
+            });
         }
         frames.retain(|frame| frame.number > last);
         let last = frames.last().map_or(last, |frame| frame.number);
         // The journal counts as full until sled is synced with these frames.
-        Ok((Journal { file, path: path.to_path_buf(), last, position: FILE_BYTES, frame: Vec::new() }, frames))
+        Ok((
+            Journal {
+                file,
+                path: path.to_path_buf(),
+                last,
+                position: FILE_BYTES,
+                frame: Vec::new(),
+            },
+            frames,
+        ))
     }
 
     /// Adds an append to the next frame.
@@ -127,7 +149,8 @@ impl Journal {
         self.frame.len() <= FRAME_BYTES_MAX && self.position + self.frame.len() <= FILE_BYTES
     }
 
-    /// Allocates the number of the next frame. The caller must store it in sled after the frame's changes.
+    /// Allocates the number of the next frame. The caller must store it in sled after the frame's
+    /// changes.
     pub(super) fn next_number(&mut self) -> u64 {
         self.last += 1;
         self.last
@@ -136,12 +159,16 @@ impl Journal {
     /// Writes and syncs the pending changes under the last allocated frame number.
     pub(super) fn write(&mut self) -> Result<(), LogError> {
         let (head, body) = self.frame.split_at_mut(HEADER_BYTES);
-        let length = u32::try_from(body.len()).map_err(|_| damaged(&self.path, "a frame is too long"))?;
+        let length =
+            u32::try_from(body.len()).map_err(|_| damaged(&self.path, "a frame is too long"))?;
         head[..4].copy_from_slice(&length.to_be_bytes());
         head[4..12].copy_from_slice(&self.last.to_be_bytes());
         let checksum = checksum(length, self.last, body);
         head[12..].copy_from_slice(&checksum);
-        let written = self.file.write_all_at(&self.frame, self.position as u64).and_then(|()| self.file.sync_data());
+        let written = self
+            .file
+            .write_all_at(&self.frame, self.position as u64)
+            .and_then(|()| self.file.sync_data());
         written.map_err(files::failed("write", &self.path))?;
         self.position += self.frame.len();
         self.clear_pending();
@@ -163,12 +190,15 @@ impl Journal {
 fn create(path: &Path) -> Result<File, LogError> {
     let temporary = path.with_extension("tmp");
     let file = files::create_private(&temporary)?;
-    file.write_all_at(&vec![0; FILE_BYTES], 0).and_then(|()| file.sync_all()).map_err(files::failed("write", &temporary))?;
+    file.write_all_at(&vec![0; FILE_BYTES], 0)
+        .and_then(|()| file.sync_all())
+        .map_err(files::failed("write", &temporary))?;
     files::publish(&temporary, path)?;
     Ok(file)
 }
 
-/// Returns the number and body of the first frame, and the remaining bytes; `None` if the frame is not intact.
+/// Returns the number and body of the first frame, and the remaining bytes; `None` if the frame is
+/// not intact.
 fn next_frame(bytes: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (number, rest) = rest.split_first_chunk::<8>()?;
@@ -181,7 +211,10 @@ fn next_frame(bytes: &[u8]) -> Option<(u64, &[u8], &[u8])> {
 
 /// Detects torn writes and bit rot. The records are authenticated separately.
 fn checksum(length: u32, number: u64, body: &[u8]) -> [u8; CHECKSUM_BYTES] {
-    let digest = Sha256::new_with_prefix(length.to_be_bytes()).chain_update(number.to_be_bytes()).chain_update(body).finalize();
+    let digest = Sha256::new_with_prefix(length.to_be_bytes())
+        .chain_update(number.to_be_bytes())
+        .chain_update(body)
+        .finalize();
     let mut checksum = [0; CHECKSUM_BYTES];
     checksum.copy_from_slice(&digest[..CHECKSUM_BYTES]);
     checksum
@@ -193,11 +226,15 @@ fn decode(mut body: &[u8]) -> Option<Vec<Op>> {
         let (number, rest) = rest.split_first_chunk::<8>()?;
         let (length, rest) = rest.split_first_chunk::<4>()?;
         let number = u64::from_be_bytes(*number);
-        let (bytes, after) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+        let (bytes, after) =
+            rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
         ops.push(match *tag {
             TAG_APPEND => Op::Append(StoredRecord { index: number, bytes: bytes.to_vec() }),
             TAG_TRUNCATE => Op::Truncate { from: number },
-            TAG_META => Op::Meta { key: MetaKey::ALL.into_iter().find(|key| *key as u64 == number)?, value: bytes.to_vec() },
+            TAG_META => Op::Meta {
+                key: MetaKey::ALL.into_iter().find(|key| *key as u64 == number)?,
+                value: bytes.to_vec(),
+            },
             _ => return None,
         });
         body = after;
@@ -206,7 +243,11 @@ fn decode(mut body: &[u8]) -> Option<Vec<Op>> {
 }
 
 fn damaged(path: &Path, reason: &str) -> LogError {
-    LogError::Damaged { action: "read the journal of", path: path.to_path_buf(), reason: reason.to_owned() }
+    LogError::Damaged {
+        action: "read the journal of",
+        path: path.to_path_buf(),
+        reason: reason.to_owned(),
+    }
 }
 
 #[cfg(test)]

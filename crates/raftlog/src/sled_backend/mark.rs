@@ -1,9 +1,9 @@
 //! A small file beside the database that says what the database must hold at least.
 //!
-//! sled treats whatever it cannot read as the torn end of its log: one flipped bit in the wrong place
-//! and it opens, without a word, as it was some time ago (measured: 47 of 120 flips in a 20 MiB file
-//! took back entries and the vote). A Raft member must never forget what it acknowledged, so this
-//! file, which sled does not know, is written after each sync, and compared on open.
+//! sled treats whatever it cannot read as the torn end of its log: one flipped bit in the wrong
+//! place and it opens, without a word, as it was some time ago (measured: 47 of 120 flips in a 20
+//! MiB file took back entries and the vote). A Raft member must never forget what it acknowledged,
+//! so this file, which sled does not know, is written after each sync, and compared on open.
 //!
 //! The mark is a lower bound: it is written after the database was synced, and lowered before the
 //! database is cut. Ordinary writes of it are not synced, because an older mark is still true; it
@@ -22,7 +22,8 @@ use crate::backend::{MetaKey, StoredRecord};
 use crate::files;
 
 const META_COUNT: usize = MetaKey::ALL.len();
-/// Writes alternate between two slots in separate blocks, so that a torn write leaves one slot intact.
+/// Writes alternate between two slots in separate blocks, so that a torn write leaves one slot
+/// intact.
 const SLOTS: u64 = 2;
 const SLOT_DISTANCE: u64 = 4096;
 /// Sequence number, last entry (presence, index, fingerprint) and versions. The checksum follows.
@@ -50,7 +51,8 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// The versions of the records that a member must never lose, which excludes the committed log id.
+    /// The versions of the records that a member must never lose, which excludes the committed log
+    /// id.
     pub(super) fn without_committed(&self) -> [u64; META_COUNT] {
         let mut versions = self.versions;
         versions[MetaKey::Committed as usize] = 0;
@@ -78,7 +80,9 @@ impl MarkFile {
                 let file = File::options().read(true).write(true).open(path);
                 MarkFile::read(file.map_err(files::failed("open", path))?, path)
             }
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(damaged(path, "the file is missing")),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(damaged(path, "the file is missing"))
+            }
             Err(error) => Err(files::failed("open", path)(error).into()),
         }
     }
@@ -103,12 +107,15 @@ impl MarkFile {
         &self.written
     }
 
-    /// Writes a mark. Without `durable` the mark survives a process crash at once, but a power cut only after write-back.
+    /// Writes a mark. Without `durable` the mark survives a process crash at once, but a power cut
+    /// only after write-back.
     pub(super) fn write(&mut self, mark: &Mark, durable: bool) -> Result<(), LogError> {
         if *mark != self.written {
             let sequence = self.sequence + 1;
             let position = sequence % SLOTS * SLOT_DISTANCE;
-            self.file.write_all_at(&encode(sequence, mark), position).map_err(files::failed("write", &self.path))?;
+            self.file
+                .write_all_at(&encode(sequence, mark), position)
+                .map_err(files::failed("write", &self.path))?;
             self.sequence = sequence;
             self.written = *mark;
             self.synced = false;
@@ -153,7 +160,8 @@ fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Mark)> {
     Some((u64::from_be_bytes(*sequence), Mark { last, versions }))
 }
 
-/// Detects torn writes and bit rot, not forgery. An attacker with write access could restore an old copy of all files anyway.
+/// Detects torn writes and bit rot, not forgery. An attacker with write access could restore an old
+/// copy of all files anyway.
 fn checksum(body: &[u8]) -> [u8; 16] {
     let digest = Sha256::digest(body);
     let mut checksum = [0; 16];
@@ -162,7 +170,11 @@ fn checksum(body: &[u8]) -> [u8; 16] {
 }
 
 fn damaged(path: &Path, reason: &str) -> LogError {
-    LogError::Damaged { action: "read the mark of", path: path.to_path_buf(), reason: reason.to_owned() }
+    LogError::Damaged {
+        action: "read the mark of",
+        path: path.to_path_buf(),
+        reason: reason.to_owned(),
+    }
 }
 
 #[cfg(test)]

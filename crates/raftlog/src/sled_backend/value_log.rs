@@ -1,13 +1,15 @@
 //! Keeps large records in append-only files, so that sled stores only their [`Location`].
 //!
-//! sled rewrites each value about three times, keeps its pages in memory, and needs more disk space to delete them. A record here is
-//! written once, and a purge returns its space to the file system.
+//! sled rewrites each value about three times, keeps its pages in memory, and needs more disk space
+//! to delete them. A record here is written once, and a purge returns its space to the file system.
 //!
 //! Invariants:
 //! - A record is durable before its location exists.
-//! - Locations ascend with the log index, also after a truncation. So all files before that of a purged record are unused.
+//! - Locations ascend with the log index, also after a truncation. So all files before that of a
+//!   purged record are unused.
 //! - Each process starts a new file, so it never appends to a write that failed.
-//! - A file number is never used twice, because a crash can restore the location of a purged record.
+//! - A file number is never used twice, because a crash can restore the location of a purged
+//!   record.
 
 use std::cell::LazyCell;
 use std::fs::File;
@@ -42,7 +44,8 @@ impl Location {
     /// Returns `None` if the bytes are a record itself.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (&[file_number, offset, length_bytes], []) = bytes.as_chunks() else { return None };
-        let [file_number, offset, length_bytes] = [file_number, offset, length_bytes].map(u64::from_be_bytes);
+        let [file_number, offset, length_bytes] =
+            [file_number, offset, length_bytes].map(u64::from_be_bytes);
         Some(Self { file_number, offset, length_bytes })
     }
 
@@ -75,39 +78,58 @@ impl ValueLog {
         }
         let first = numbers.iter().copied().min().unwrap_or(0);
         let last = numbers.iter().copied().max().unwrap_or(0);
-        let log = Self { dir: dir.to_path_buf(), files: Mutex::new(FileRange { first, last, open: None }) };
+        let log = Self {
+            dir: dir.to_path_buf(),
+            files: Mutex::new(FileRange { first, last, open: None }),
+        };
         // The previous process may have exited after a failed sync.
         files::drop_page_cache(&log.path(last))?;
         Ok(log)
     }
 
-    /// Makes the large records durable with one sync. Returns for each record the one that replaces it in sled, or `None` for a small one.
-    pub(super) fn append(&self, records: &[StoredRecord]) -> Result<Vec<Option<StoredRecord>>, LogError> {
+    /// Makes the large records durable with one sync. Returns for each record the one that replaces
+    /// it in sled, or `None` for a small one.
+    pub(super) fn append(
+        &self,
+        records: &[StoredRecord],
+    ) -> Result<Vec<Option<StoredRecord>>, LogError> {
         // Only sled's file has a reserve for a full disk.
         let has_space = LazyCell::new(|| {
-            !statvfs(&self.dir).is_ok_and(|disk| disk.blocks() > 0 && disk.blocks_available() * disk.fragment_size() < FILE_BYTES_MAX)
+            !statvfs(&self.dir).is_ok_and(|disk| {
+                disk.blocks() > 0 && disk.blocks_available() * disk.fragment_size() < FILE_BYTES_MAX
+            })
         });
-        let is_stored_here =
-            |record: &StoredRecord| record.bytes.len() >= LARGE_BYTES_MIN && *has_space || record.bytes.len() == LOCATION_BYTES;
+        let is_stored_here = |record: &StoredRecord| {
+            record.bytes.len() >= LARGE_BYTES_MIN && *has_space
+                || record.bytes.len() == LOCATION_BYTES
+        };
         let mut replacements = vec![None; records.len()];
         if !records.iter().any(is_stored_here) {
             return Ok(replacements);
         }
         let range = &mut *self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut file, start) = match range.open.take().filter(|(_, length)| *length < FILE_BYTES_MAX) {
-            Some(open) => open,
-            None => {
-                range.last += 1;
-                let file = files::create_private(&self.path(range.last))?;
-                files::sync_dir(&self.dir)?;
-                (file, 0)
-            }
-        };
+        let (mut file, start) =
+            match range.open.take().filter(|(_, length)| *length < FILE_BYTES_MAX) {
+                Some(open) => open,
+                None => {
+                    range.last += 1;
+                    let file = files::create_private(&self.path(range.last))?;
+                    files::sync_dir(&self.dir)?;
+                    (file, 0)
+                }
+            };
         let path = self.path(range.last);
         let mut offset = start;
-        let written =
-            records.iter().zip(&mut replacements).filter(|(record, _)| is_stored_here(record)).try_for_each(|(record, replacement)| {
-                let location = Location { file_number: range.last, offset, length_bytes: record.bytes.len() as u64 };
+        let written = records
+            .iter()
+            .zip(&mut replacements)
+            .filter(|(record, _)| is_stored_here(record))
+            .try_for_each(|(record, replacement)| {
+                let location = Location {
+                    file_number: range.last,
+                    offset,
+                    length_bytes: record.bytes.len() as u64,
+                };
                 *replacement = Some(StoredRecord { index: record.index, bytes: location.encode() });
                 offset += location.length_bytes;
                 file.write_all(&record.bytes)
@@ -126,10 +148,21 @@ impl ValueLog {
     /// Returns `None` if the file is missing or too short.
     pub(super) fn read(&self, location: Location) -> Result<Option<Vec<u8>>, LogError> {
         let path = self.path(location.file_number);
-        let Some(file) = ignore_not_found(File::open(&path)).map_err(files::failed("open", &path))? else { return Ok(None) };
+        let Some(file) =
+            ignore_not_found(File::open(&path)).map_err(files::failed("open", &path))?
+        else {
+            return Ok(None);
+        };
         // A damaged length must not cause a huge allocation.
-        let available = file.metadata().map_err(files::failed("read", &path))?.len().saturating_sub(location.offset);
-        let Some(length) = usize::try_from(location.length_bytes).ok().filter(|_| location.length_bytes <= available) else {
+        let available = file
+            .metadata()
+            .map_err(files::failed("read", &path))?
+            .len()
+            .saturating_sub(location.offset);
+        let Some(length) = usize::try_from(location.length_bytes)
+            .ok()
+            .filter(|_| location.length_bytes <= available)
+        else {
             return Ok(None);
         };
         let mut bytes = vec![0; length];
@@ -137,8 +170,8 @@ impl ValueLog {
         Ok(Some(bytes))
     }
 
-    /// Deletes the files before that of a purged record, and empties its own file if it is the last record there. The empty file stays, so
-    /// that its number is not used again.
+    /// Deletes the files before that of a purged record, and empties its own file if it is the last
+    /// record there. The empty file stays, so that its number is not used again.
     pub(super) fn purge(&self, purged: Location) -> Result<(), LogError> {
         let mut range = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         while range.first < purged.file_number.min(range.last) {
@@ -147,10 +180,14 @@ impl ValueLog {
             range.first += 1;
         }
         let path = self.path(purged.file_number);
-        let Some(file) = ignore_not_found(File::options().write(true).open(&path)).map_err(files::failed("open", &path))? else {
+        let Some(file) = ignore_not_found(File::options().write(true).open(&path))
+            .map_err(files::failed("open", &path))?
+        else {
             return Ok(());
         };
-        if purged.offset.checked_add(purged.length_bytes) == Some(file.metadata().map_err(files::failed("read", &path))?.len()) {
+        if purged.offset.checked_add(purged.length_bytes)
+            == Some(file.metadata().map_err(files::failed("read", &path))?.len())
+        {
             if purged.file_number == range.last {
                 range.open = None;
             }

@@ -8,15 +8,18 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use super::{CHUNK_BYTES, FileId, MAGIC, META_BYTES_MAX, PREAMBLE_BYTES, SnapshotError, chunk_label, meta_label};
+use super::{
+    CHUNK_BYTES, FileId, MAGIC, META_BYTES_MAX, PREAMBLE_BYTES, SnapshotError, chunk_label,
+    meta_label,
+};
 use crate::codec;
 use crate::files;
 use crate::seal::{SEAL_OVERHEAD_BYTES, Sealer};
 
 /// Reads the content of a snapshot. Blocks on the disk; holds 2 MiB.
 ///
-/// The reader reports the end only after the chunk that is marked as last. It returns no byte of a damaged chunk, and repeats the error on
-/// every further read.
+/// The reader reports the end only after the chunk that is marked as last. It returns no byte of a
+/// damaged chunk, and repeats the error on every further read.
 #[derive(Debug)]
 pub struct SnapshotReader {
     records: RecordCursor,
@@ -30,7 +33,8 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Returns the unread rest of the current chunk, or the next chunk (up to 1 MiB, never empty); `None` at the end.
+    /// Returns the unread rest of the current chunk, or the next chunk (up to 1 MiB, never empty);
+    /// `None` at the end.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
         if self.position == self.chunk.len() && !self.advance()? {
             return Ok(None);
@@ -70,7 +74,10 @@ impl SnapshotReader {
         let opposite = chunk_label(&self.file_id, self.chunk_index, !last);
         match self.sealer.open(opposite, sealed) {
             Ok(_) => SnapshotError::WrongLength { path: self.records.path.clone() },
-            Err(_) => SnapshotError::Corrupt { chunk_index: self.chunk_index, path: self.records.path.clone() },
+            Err(_) => SnapshotError::Corrupt {
+                chunk_index: self.chunk_index,
+                path: self.records.path.clone(),
+            },
         }
     }
 }
@@ -100,10 +107,14 @@ pub(super) struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    pub(super) fn open<M: DeserializeOwned>(path: &Path, sealer: &Sealer) -> Result<(SnapshotFile, M), SnapshotError> {
+    pub(super) fn open<M: DeserializeOwned>(
+        path: &Path,
+        sealer: &Sealer,
+    ) -> Result<(SnapshotFile, M), SnapshotError> {
         let file = File::open(path).map_err(files::failed("open", path))?;
         let size = file.metadata().map_err(files::failed("read the size of", path))?.len();
-        let mut records = RecordCursor { file: Arc::new(file), path: path.to_path_buf(), position: 0, size };
+        let mut records =
+            RecordCursor { file: Arc::new(file), path: path.to_path_buf(), position: 0, size };
         let not_a_snapshot = || SnapshotError::NotASnapshot { path: path.to_path_buf() };
         let mut preamble = [0; PREAMBLE_BYTES];
         if size < PREAMBLE_BYTES as u64 {
@@ -120,17 +131,31 @@ impl SnapshotFile {
         }
         let file_id = FileId::try_from(file_id).map_err(|_| not_a_snapshot())?;
         let sealed = records.next(META_BYTES_MAX)?;
-        let plain = sealer.open(meta_label(&file_id), &sealed).map_err(|_| SnapshotError::CorruptMeta { path: path.to_path_buf() })?;
-        let meta = codec::decode(&plain).map_err(|source| SnapshotError::DecodeMeta { path: path.to_path_buf(), source })?;
-        let opened =
-            SnapshotFile { file: records.file, path: records.path, file_id, first_chunk: records.position, size, sealer: sealer.clone() };
+        let plain = sealer
+            .open(meta_label(&file_id), &sealed)
+            .map_err(|_| SnapshotError::CorruptMeta { path: path.to_path_buf() })?;
+        let meta = codec::decode(&plain)
+            .map_err(|source| SnapshotError::DecodeMeta { path: path.to_path_buf(), source })?;
+        let opened = SnapshotFile {
+            file: records.file,
+            path: records.path,
+            file_id,
+            first_chunk: records.position,
+            size,
+            sealer: sealer.clone(),
+        };
         Ok((opened, meta))
     }
 
     /// Reads from the first chunk on, independently of other readers.
     pub(super) fn reader(&self) -> SnapshotReader {
         SnapshotReader {
-            records: RecordCursor { file: Arc::clone(&self.file), path: self.path.clone(), position: self.first_chunk, size: self.size },
+            records: RecordCursor {
+                file: Arc::clone(&self.file),
+                path: self.path.clone(),
+                position: self.first_chunk,
+                size: self.size,
+            },
             file_id: self.file_id,
             sealer: self.sealer.clone(),
             chunk_index: 0,
@@ -141,7 +166,8 @@ impl SnapshotFile {
     }
 }
 
-/// Reads length-prefixed records with `pread`. Several readers can share the descriptor, even after the file was removed.
+/// Reads length-prefixed records with `pread`. Several readers can share the descriptor, even after
+/// the file was removed.
 #[derive(Debug)]
 struct RecordCursor {
     file: Arc<File>,

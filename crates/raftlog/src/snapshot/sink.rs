@@ -17,7 +17,8 @@ enum Message {
 
 type Outcome<C> = Result<Option<StoredSnapshot<C>>, SnapshotError>;
 
-/// A snapshot that a background thread writes. Dropping the sink before [`commit`](Self::commit) removes the file.
+/// A snapshot that a background thread writes. Dropping the sink before [`commit`](Self::commit)
+/// removes the file.
 #[derive(Debug)]
 pub struct SnapshotSink<C: LogTypes> {
     messages: mpsc::Sender<Message>,
@@ -34,8 +35,8 @@ impl<C: LogTypes> SnapshotSink<C> {
         SnapshotSink { messages, thread: Some(thread), dir }
     }
 
-    /// Adds a chunk of any size, ideally a few hundred kilobytes. Waits while the queue is full. Abandon the snapshot after an error, or
-    /// after dropping this future.
+    /// Adds a chunk of any size, ideally a few hundred kilobytes. Waits while the queue is full.
+    /// Abandon the snapshot after an error, or after dropping this future.
     pub async fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotError> {
         match self.messages.send(Message::Chunk(chunk)).await {
             Ok(()) => Ok(()),
@@ -70,7 +71,11 @@ impl<C: LogTypes> SnapshotSink<C> {
 }
 
 /// Runs on the background thread until the snapshot is committed or abandoned.
-fn write<C: LogTypes>(store: &SnapshotStore<C>, meta: SnapshotMetaOf<C>, mut messages: mpsc::Receiver<Message>) -> Outcome<C> {
+fn write<C: LogTypes>(
+    store: &SnapshotStore<C>,
+    meta: SnapshotMetaOf<C>,
+    mut messages: mpsc::Receiver<Message>,
+) -> Outcome<C> {
     let mut writer = store.create(meta)?;
     while let Some(message) = messages.blocking_recv() {
         match message {

@@ -26,7 +26,8 @@ const TEMPORARY_SUFFIX: &str = "tmp";
 
 /// The snapshots of one member; cheap to clone.
 ///
-/// Snapshots are ordered by log index, then by commit order. A slow local snapshot therefore cannot hide a newer one from the leader.
+/// Snapshots are ordered by log index, then by commit order. A slow local snapshot therefore cannot
+/// hide a newer one from the leader.
 #[derive(Debug)]
 pub struct SnapshotStore<C> {
     shared: Arc<SharedStore>,
@@ -63,16 +64,21 @@ pub struct StoredSnapshot<C: LogTypes> {
 }
 
 impl<C: LogTypes> SnapshotStore<C> {
-    /// Opens or creates the store in the state directory `dir`, and removes unfinished files. The store retains `keep` snapshots. Blocks on
-    /// the disk.
+    /// Opens or creates the store in the state directory `dir`, and removes unfinished files. The
+    /// store retains `keep` snapshots. Blocks on the disk.
     pub fn open(dir: &Path, keys: &Keys, keep: NonZeroUsize) -> Result<Self, SnapshotError> {
         let store = Self::open_without_cleanup(dir, keys, keep)?;
         store.remove_unfinished()?;
         Ok(store)
     }
 
-    /// Like [`open`](Self::open), but removes no file. Use it while another process may still hold the log and write a snapshot.
-    pub fn open_without_cleanup(dir: &Path, keys: &Keys, keep: NonZeroUsize) -> Result<Self, SnapshotError> {
+    /// Like [`open`](Self::open), but removes no file. Use it while another process may still hold
+    /// the log and write a snapshot.
+    pub fn open_without_cleanup(
+        dir: &Path,
+        keys: &Keys,
+        keep: NonZeroUsize,
+    ) -> Result<Self, SnapshotError> {
         let dir = dir.join(SNAPSHOT_DIR);
         files::ensure_dir(&dir)?;
         let numbers = list(&dir, SUFFIX)?;
@@ -82,13 +88,17 @@ impl<C: LogTypes> SnapshotStore<C> {
                 dir,
                 sealer: keys.sealer(),
                 keep: AtomicUsize::new(keep.get()),
-                state: Mutex::new(FileIndex { next_number: last_number.map_or(0, |number| number + 1), verified: BTreeSet::new() }),
+                state: Mutex::new(FileIndex {
+                    next_number: last_number.map_or(0, |number| number + 1),
+                    verified: BTreeSet::new(),
+                }),
             }),
             config: PhantomData,
         })
     }
 
-    /// Removes the files that an earlier process left unfinished. Call it before the first snapshot starts. Blocks on the disk.
+    /// Removes the files that an earlier process left unfinished. Call it before the first snapshot
+    /// starts. Blocks on the disk.
     pub fn remove_unfinished(&self) -> Result<(), SnapshotError> {
         let state_dir = self.shared.dir.parent().expect("the directory is in the state directory");
         wipe::remove_discarded(state_dir, SNAPSHOT_DIR)?;
@@ -110,10 +120,12 @@ impl<C: LogTypes> SnapshotStore<C> {
         SnapshotSink::start(self.clone(), meta)
     }
 
-    /// Returns the newest snapshot, and verifies it on first use. `log` is the index range of the log. Blocks on the disk.
+    /// Returns the newest snapshot, and verifies it on first use. `log` is the index range of the
+    /// log. Blocks on the disk.
     ///
-    /// A damaged snapshot is removed and skipped only if the log holds every entry between the previous snapshot (or index 0) and the end
-    /// of the damaged one. Otherwise the member would lose acknowledged entries, so the damage is an error.
+    /// A damaged snapshot is removed and skipped only if the log holds every entry between the
+    /// previous snapshot (or index 0) and the end of the damaged one. Otherwise the member would
+    /// lose acknowledged entries, so the damage is an error.
     pub fn newest(&self, log: &Range<u64>) -> Result<Option<StoredSnapshot<C>>, SnapshotError> {
         let mut damaged: Vec<PathBuf> = Vec::new();
         let mut first_error = None;
@@ -134,9 +146,15 @@ impl<C: LogTypes> SnapshotStore<C> {
             }
         }
         let Some(error) = first_error else { return Ok(whole) };
-        let begin = whole.as_ref().map_or(0, |stored| stored.meta.last_log_id.map_or(0, |last| last.index + 1));
+        let begin = whole
+            .as_ref()
+            .map_or(0, |stored| stored.meta.last_log_id.map_or(0, |last| last.index + 1));
         // A file with an unparsable name could cover any index.
-        let end = damaged.iter().map(|path| next_index_of(path).unwrap_or(u64::MAX)).max().unwrap_or(u64::MAX);
+        let end = damaged
+            .iter()
+            .map(|path| next_index_of(path).unwrap_or(u64::MAX))
+            .max()
+            .unwrap_or(u64::MAX);
         if log.start > begin || log.end < end {
             return Err(error);
         }
@@ -154,8 +172,12 @@ impl<C: LogTypes> SnapshotStore<C> {
 
     /// Passes the newest file to `decode` and verifies it in the same read. Blocks on the disk.
     ///
-    /// Returns `None` if there is no file, or after any error. [`newest`](Self::newest) then reports the error or skips the file.
-    pub fn decode_newest<T>(&self, decode: impl FnOnce(&mut SnapshotReader) -> Option<T>) -> Option<(T, SnapshotMetaOf<C>)> {
+    /// Returns `None` if there is no file, or after any error. [`newest`](Self::newest) then
+    /// reports the error or skips the file.
+    pub fn decode_newest<T>(
+        &self,
+        decode: impl FnOnce(&mut SnapshotReader) -> Option<T>,
+    ) -> Option<(T, SnapshotMetaOf<C>)> {
         let path = self.newest_first().ok()?.into_iter().next()?;
         let stored = self.open_file(&path).ok()?;
         let mut reader = stored.reader();
@@ -178,8 +200,8 @@ impl<C: LogTypes> SnapshotStore<C> {
         }
     }
 
-    /// The index after the last entry of the newest snapshot that this process wrote or verified. The log must keep all entries from there
-    /// on.
+    /// The index after the last entry of the newest snapshot that this process wrote or verified.
+    /// The log must keep all entries from there on.
     pub fn covered_end(&self) -> u64 {
         // The names begin with that index.
         self.state().verified.last().and_then(|path| next_index_of(path)).unwrap_or(0)
@@ -193,7 +215,8 @@ impl<C: LogTypes> SnapshotStore<C> {
     /// The file size of the newest snapshot; zero if there is none. Blocks on the disk.
     pub fn newest_bytes(&self) -> Result<u64, SnapshotError> {
         let Some(path) = self.newest_first()?.into_iter().next() else { return Ok(0) };
-        let metadata = swarm_files::ignore_not_found(std::fs::metadata(&path)).map_err(files::failed("read the size of", &path))?;
+        let metadata = swarm_files::ignore_not_found(std::fs::metadata(&path))
+            .map_err(files::failed("read the size of", &path))?;
         Ok(metadata.map_or(0, |metadata| metadata.len()))
     }
 
@@ -206,13 +229,18 @@ impl<C: LogTypes> SnapshotStore<C> {
     }
 
     /// Gives a finished and synced file its final name, and drops the oldest ones.
-    pub(super) fn publish(&self, temporary: &Path, meta: &SnapshotMetaOf<C>) -> Result<StoredSnapshot<C>, SnapshotError> {
+    pub(super) fn publish(
+        &self,
+        temporary: &Path,
+        meta: &SnapshotMetaOf<C>,
+    ) -> Result<StoredSnapshot<C>, SnapshotError> {
         // The index after the last one it covers, so that an empty snapshot sorts first.
         let next_index = meta.last_log_id.map_or(0, |last| last.index + 1);
         let number = self.take_number();
         let name = format!("{next_index:020}-{number:010}.{SUFFIX}");
         let path = self.shared.dir.join(name);
-        // The file is opened before the rename, because a concurrent newer snapshot may remove it right afterwards.
+        // The file is opened before the rename, because a concurrent newer snapshot may remove it
+        // right afterwards.
         let mut stored = self.open_file(temporary)?;
         files::publish(temporary, &path)?;
         stored.file.path.clone_from(&path);
@@ -285,8 +313,9 @@ impl<C: LogTypes> StoredSnapshot<C> {
         self.file.reader()
     }
 
-    /// Reads the content on a background thread, in chunks of up to 1 MiB. The stream ends after the last chunk or an error. Dropping the
-    /// receiver stops the thread. Requires a tokio runtime.
+    /// Reads the content on a background thread, in chunks of up to 1 MiB. The stream ends after
+    /// the last chunk or an error. Dropping the receiver stops the thread. Requires a tokio
+    /// runtime.
     pub fn stream(&self) -> mpsc::Receiver<Result<Bytes, SnapshotError>> {
         let (chunks, received) = mpsc::channel(CHUNKS_QUEUED_MAX);
         let mut reader = self.reader();

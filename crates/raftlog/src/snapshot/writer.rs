@@ -6,16 +6,21 @@ use std::path::PathBuf;
 
 use openraft::type_config::alias::SnapshotMetaOf;
 
-use super::{CHUNK_BYTES, FileId, MAGIC, SnapshotError, SnapshotStore, StoredSnapshot, chunk_label, meta_label};
+use super::{
+    CHUNK_BYTES, FileId, MAGIC, SnapshotError, SnapshotStore, StoredSnapshot, chunk_label,
+    meta_label,
+};
 use crate::seal::Label;
 use crate::{LogTypes, codec, files};
 
-/// Bytes written between two syncs. One large sync at the end would delay the syncs of the log on the same disk, and thus heartbeats.
+/// Bytes written between two syncs. One large sync at the end would delay the syncs of the log on
+/// the same disk, and thus heartbeats.
 const UNSYNCED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Writes a snapshot under a temporary name. Blocks on the disk; holds 2 MiB.
 ///
-/// Dropping the writer before [`commit`](Self::commit) removes the file. Abandon the snapshot after any error.
+/// Dropping the writer before [`commit`](Self::commit) removes the file. Abandon the snapshot after
+/// any error.
 #[derive(Debug)]
 pub struct SnapshotWriter<C: LogTypes> {
     store: SnapshotStore<C>,
@@ -36,7 +41,11 @@ struct TemporaryFile {
 }
 
 impl<C: LogTypes> SnapshotWriter<C> {
-    pub(super) fn create(store: SnapshotStore<C>, meta: SnapshotMetaOf<C>, path: PathBuf) -> Result<Self, SnapshotError> {
+    pub(super) fn create(
+        store: SnapshotStore<C>,
+        meta: SnapshotMetaOf<C>,
+        path: PathBuf,
+    ) -> Result<Self, SnapshotError> {
         let file = files::create_private(&path)?;
         let mut file_id = FileId::default();
         rand::fill(&mut file_id[..]);
@@ -60,7 +69,8 @@ impl<C: LogTypes> SnapshotWriter<C> {
         preamble.extend_from_slice(&self.store.sealer().key_id());
         self.put(&preamble)?;
         let path = || self.temporary.path.clone();
-        let meta = codec::encode(&self.meta).map_err(|source| SnapshotError::EncodeMeta { path: path(), source })?;
+        let meta = codec::encode(&self.meta)
+            .map_err(|source| SnapshotError::EncodeMeta { path: path(), source })?;
         let file_id = self.file_id;
         self.put_sealed(meta_label(&file_id), &meta)
     }
@@ -73,7 +83,8 @@ impl<C: LogTypes> SnapshotWriter<C> {
         Ok(())
     }
 
-    /// Syncs the snapshot, gives it its final name, and removes the snapshots that the store no longer retains.
+    /// Syncs the snapshot, gives it its final name, and removes the snapshots that the store no
+    /// longer retains.
     pub fn commit(mut self) -> Result<StoredSnapshot<C>, SnapshotError> {
         self.put_chunk(true)?;
         let path = &self.temporary.path;
@@ -84,7 +95,8 @@ impl<C: LogTypes> SnapshotWriter<C> {
     }
 
     fn take(&mut self, bytes: &[u8]) -> Result<usize, SnapshotError> {
-        // A full chunk is written only when more data follows, because the last chunk has a different label.
+        // A full chunk is written only when more data follows, because the last chunk has a
+        // different label.
         if self.chunk.len() == CHUNK_BYTES && !bytes.is_empty() {
             self.put_chunk(false)?;
         }

@@ -21,7 +21,11 @@ impl Recorder {
         let fails = self.fails_at == Some(operation.as_str());
         self.done.lock().unwrap().push(operation);
         if fails {
-            return Err(LogError::Damaged { action: "test", path: PathBuf::new(), reason: "injected".to_owned() });
+            return Err(LogError::Damaged {
+                action: "test",
+                path: PathBuf::new(),
+                reason: "injected".to_owned(),
+            });
         }
         Ok(())
     }
@@ -146,7 +150,10 @@ fn queued_writes_keep_their_order_and_share_a_sync() {
             (meta(MetaKey::Vote), true),
         ],
     );
-    assert_eq!(outcome.operations, "append [1], put committed, append [2], truncate 2, append [3], put vote, sync, sync");
+    assert_eq!(
+        outcome.operations,
+        "append [1], put committed, append [2], truncate 2, append [3], put vote, sync, sync"
+    );
     assert_eq!(outcome.results, ["done"; 6]);
     assert_eq!(outcome.written, 3);
 }
@@ -190,7 +197,10 @@ fn purged_entries_are_deleted_after_the_purge_is_durable() {
     writer.perform(vec![request]);
     writer.purge_step(7);
     assert_eq!(writer.purge_upto, None);
-    assert_eq!(recorder.done.lock().unwrap().join(", "), "purge 7, purge 7, append [9], sync, purge 7");
+    assert_eq!(
+        recorder.done.lock().unwrap().join(", "),
+        "purge 7, purge 7, append [9], sync, purge 7"
+    );
 }
 
 #[test]

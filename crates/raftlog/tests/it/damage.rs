@@ -5,7 +5,9 @@ use std::path::Path;
 use crate::common::*;
 use openraft::storage::RaftLogStorage;
 use openraft::{RaftLogReader, Vote};
-use swarm_raftlog::{Keys, LogBackend, LogError, MetaKey, PurgeStep, SledBackend, StoredRecord, set_aside, wipe};
+use swarm_raftlog::{
+    Keys, LogBackend, LogError, MetaKey, PurgeStep, SledBackend, StoredRecord, set_aside, wipe,
+};
 
 /// Modifies the database directly.
 fn tamper(dir: &Path, change: impl FnOnce(&SledBackend)) {
@@ -59,7 +61,10 @@ async fn a_damaged_file_of_large_entries_is_reported() {
         let file = dir.path().join("log/values/1");
         damage(&file, std::fs::read(&file).unwrap());
         let error = open_error(dir.path()).await;
-        assert!(matches!(error, LogError::Corrupt { index: 1, .. }) && error.needs_rebuild(), "{error}");
+        assert!(
+            matches!(error, LogError::Corrupt { index: 1, .. }) && error.needs_rebuild(),
+            "{error}"
+        );
     }
 }
 
@@ -146,7 +151,8 @@ async fn set_aside_keeps_the_data_and_the_member_starts_empty() {
     std::fs::rename(dir.path().join("log"), dir.path().join("old/log")).unwrap();
     set_aside(dir.path(), "old").unwrap();
     set_aside(dir.path(), "old").unwrap();
-    let mut names: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
+    let mut names: Vec<_> =
+        std::fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
     names.sort();
     assert_eq!(names, ["dek.json", "old"]);
     let mut log = open(dir.path()).await;

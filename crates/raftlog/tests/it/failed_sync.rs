@@ -1,4 +1,5 @@
-//! Tests that the log stops when write-back fails, and that the next open reads the disk instead of the page cache.
+//! Tests that the log stops when write-back fails, and that the next open reads the disk instead of
+//! the page cache.
 
 use crate::common::disk::Disk;
 use crate::common::workload::{SizeMix, Workload};
@@ -26,8 +27,8 @@ async fn fail_and_cut(disk: &Disk) {
         // The error comes from the device. The file system has free space.
         assert!(stderr_text.contains("No space left on device"), "{stderr_text}");
         disk.accept_new_blocks();
-        // After a restart the log is complete or reports damage. A loop device treats a short write to its backing file as complete, so
-        // even synced data is sometimes missing.
+        // After a restart the log is complete or reports damage. A loop device treats a short write
+        // to its backing file as complete, so even synced data is sometimes missing.
         match try_open(&dir).await {
             Ok(log) => close(log).await,
             Err(error) => {

@@ -1,4 +1,5 @@
-//! Tests that a full disk stops the log, loses no acknowledged write, and is not reported as damage.
+//! Tests that a full disk stops the log, loses no acknowledged write, and is not reported as
+//! damage.
 
 use std::fs::File;
 use std::io::Write;
@@ -30,7 +31,10 @@ async fn fill_and_write(disk: &Disk) {
         workload.read_reports(10);
         fill(&filler, 3 << 20);
         let (expected, stderr_text) = workload.wait_for_exit();
-        assert!(stderr_text.contains("No space left on device") || stderr_text.contains("StorageFull"), "{stderr_text}");
+        assert!(
+            stderr_text.contains("No space left on device") || stderr_text.contains("StorageFull"),
+            "{stderr_text}"
+        );
         // On a completely full disk the open fails without reporting damage.
         fill(&filler, 0);
         let error = open_error(&dir).await;

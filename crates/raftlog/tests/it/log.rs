@@ -43,7 +43,8 @@ async fn entries_of_any_size_are_kept_whole() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
     let sizes = [0, 1, 16_000, 16_384, 16_385, 1_040_000, 7_000_000, 300];
-    let entries: Vec<_> = (0..).zip(sizes).map(|(index, size)| entry(1, index, vec![index as u8; size])).collect();
+    let entries: Vec<_> =
+        (0..).zip(sizes).map(|(index, size)| entry(1, index, vec![index as u8; size])).collect();
     append(&mut log, entries.clone()).await;
     assert_eq!(read_all(&mut log).await, entries);
     let mut log = reopen(log, dir.path()).await;
@@ -167,7 +168,9 @@ async fn readers_are_not_disturbed_by_deletions() {
     });
     let mut next = 0;
     for term in 1..60 {
-        let entries = (next..next + 100).map(|index| entry(term, index, vec![0; if index % 40 == 0 { 100_000 } else { 100 }])).collect();
+        let entries = (next..next + 100)
+            .map(|index| entry(term, index, vec![0; if index % 40 == 0 { 100_000 } else { 100 }]))
+            .collect();
         append(&mut log, entries).await;
         next += 90;
         log.truncate_from(next).await.unwrap();
@@ -195,7 +198,10 @@ async fn a_purge_of_large_entries_only_frees_disk_space() {
     const ENTRY_BYTES: u64 = 1_000_000;
     let dir = tempfile::tempdir().unwrap();
     let used_entries = || {
-        let files = ["log", "log/values"].into_iter().filter_map(|name| std::fs::read_dir(dir.path().join(name)).ok()).flatten();
+        let files = ["log", "log/values"]
+            .into_iter()
+            .filter_map(|name| std::fs::read_dir(dir.path().join(name)).ok())
+            .flatten();
         files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() / ENTRY_BYTES
     };
     let large = |term, index| entry(term, index, vec![(term + index) as u8; ENTRY_BYTES as usize]);
@@ -205,7 +211,8 @@ async fn a_purge_of_large_entries_only_frees_disk_space() {
     }
     assert!(used_entries() <= 32, "{}", used_entries());
 
-    // The new entries come after the truncated ones in the files, and a restart begins another file.
+    // The new entries come after the truncated ones in the files, and a restart begins another
+    // file.
     log.truncate_from(20).await.unwrap();
     let mut log = reopen(log, dir.path()).await;
     append(&mut log, (20..24).map(|index| large(2, index)).collect()).await;
@@ -229,14 +236,18 @@ fn a_purge_of_the_last_large_record_frees_its_file() {
         assert_eq!(backend.read(index..9, 0).unwrap().records, [large(index)]);
         while backend.purge(index).unwrap() == PurgeStep::More {}
         let files = std::fs::read_dir(dir.path().join("log/values")).unwrap();
-        assert_eq!(files.map(|file| file.unwrap().metadata().unwrap().len()).collect::<Vec<_>>(), [0]);
+        assert_eq!(
+            files.map(|file| file.unwrap().metadata().unwrap().len()).collect::<Vec<_>>(),
+            [0]
+        );
     }
 }
 
 #[test]
 fn a_record_of_any_length_is_never_taken_for_a_location() {
     let dir = tempfile::tempdir().unwrap();
-    let records: Vec<_> = (0..64).map(|index| StoredRecord { index, bytes: vec![1; index as usize] }).collect();
+    let records: Vec<_> =
+        (0..64).map(|index| StoredRecord { index, bytes: vec![1; index as usize] }).collect();
     let backend = SledBackend::open(&dir.path().join("log")).unwrap();
     backend.append(&records).unwrap();
     assert_eq!(backend.read(0..64, usize::MAX).unwrap().records, records);
@@ -250,7 +261,8 @@ async fn appends_wait_when_a_mebibyte_is_not_synced() {
     // The writer runs only while this test waits.
     let mut log = Log::open_in_place(backend, &keys, || std::time::Duration::ZERO).unwrap();
     let entries = |index| vec![entry(1, index, vec![0; 400_000])];
-    let accepted = [0, 1, 2].map(|index| log.append(entries(index), IOFlushed::noop()).now_or_never().is_some());
+    let accepted = [0, 1, 2]
+        .map(|index| log.append(entries(index), IOFlushed::noop()).now_or_never().is_some());
     assert_eq!(accepted, [true, true, false]);
     append(&mut log, entries(2)).await;
     assert_eq!(bounds(&mut log).await, "0..=2");

@@ -1,4 +1,5 @@
-//! Emulates power cuts: shuts down an ext4 file system without flushing its journal, which discards unsynced data.
+//! Emulates power cuts: shuts down an ext4 file system without flushing its journal, which discards
+//! unsynced data.
 
 use swarm_raftlog::{LogBackend, MetaKey, PurgeStep, SledBackend, StoredRecord};
 
@@ -20,7 +21,9 @@ fn acknowledged_writes_survive_a_power_cut() {
 #[test]
 #[ignore = "needs root and a loop device"]
 fn acknowledged_megabytes_survive_a_power_cut() {
-    on_a_disk(|disk| async move { write_and_cut(&disk, SizeMix::Megabytes, CUTS_OF_MEGABYTES, 30).await });
+    on_a_disk(|disk| async move {
+        write_and_cut(&disk, SizeMix::Megabytes, CUTS_OF_MEGABYTES, 30).await
+    });
 }
 
 #[test]
@@ -44,7 +47,10 @@ fn a_power_cut_after_a_purge_is_not_reported_as_damage() {
         drop(backend);
         disk.unmount();
         disk.mount();
-        assert!(SledBackend::open(&path).unwrap().read(10..12, usize::MAX).unwrap().records == [large(10), large(11)]);
+        assert!(
+            SledBackend::open(&path).unwrap().read(10..12, usize::MAX).unwrap().records
+                == [large(10), large(11)]
+        );
         disk.unmount();
     });
 }

@@ -40,8 +40,10 @@ fn content(stored: &StoredSnapshot<Types>) -> Result<Vec<u8>, std::io::Error> {
 }
 
 fn files(dir: &Path) -> Vec<String> {
-    let mut names: Vec<_> =
-        std::fs::read_dir(dir.join("snapshots")).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let mut names: Vec<_> = std::fs::read_dir(dir.join("snapshots"))
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
     names.sort();
     names
 }
@@ -169,7 +171,8 @@ fn a_damaged_snapshot_is_skipped_only_if_the_log_covers_it() {
     let mut bytes = std::fs::read(newest.path()).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(newest.path(), bytes).unwrap();
-    // Each log lacks entry 11 or entry 20, so falling back to the snapshot at 10 would lose entries.
+    // Each log lacks entry 11 or entry 20, so falling back to the snapshot at 10 would lose
+    // entries.
     for log in [12..30, 11..20, 0..0] {
         let error = store(dir.path()).newest(&log).unwrap_err();
         assert!(matches!(error, SnapshotError::Corrupt { chunk_index: 0, .. }), "{error}");
@@ -183,7 +186,10 @@ fn a_damaged_snapshot_is_skipped_only_if_the_log_covers_it() {
     let old = dir.path().join("snapshots").join(&files(dir.path())[0]);
     std::fs::write(&old, b"").unwrap();
     assert!(store(dir.path()).newest(&(1..21)).is_err());
-    assert!(store(dir.path()).newest(&(0..11)).unwrap().is_none(), "the log alone holds everything");
+    assert!(
+        store(dir.path()).newest(&(0..11)).unwrap().is_none(),
+        "the log alone holds everything"
+    );
 }
 
 #[test]

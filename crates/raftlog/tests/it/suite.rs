@@ -10,13 +10,15 @@ use crate::common::{Command, Log, Types, open};
 use futures_util::{Stream, TryStreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
+};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{
-    BasicNode, Config, EntryPayload, OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2, RaftSnapshotBuilder, SnapshotMeta,
-    StorageError, StoredMembership,
+    BasicNode, Config, EntryPayload, OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2,
+    RaftSnapshotBuilder, SnapshotMeta, StorageError, StoredMembership,
 };
 use swarm_raftlog::{LogId, LogStatus, Vote};
 use tempfile::TempDir;
@@ -39,7 +41,8 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
     type SnapshotData = ();
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
+        let meta =
+            SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         *self.snapshot.lock().unwrap() = Some(meta.clone());
         Ok(snapshot(meta))
     }
@@ -73,7 +76,11 @@ impl RaftStateMachine<Types> for StateMachine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, _snapshot: ()) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMetaOf<Types>,
+        _snapshot: (),
+    ) -> io::Result<()> {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         *self.snapshot.lock().unwrap() = Some(meta.clone());
@@ -125,7 +132,11 @@ impl RaftNetworkV2<Types> for NoNetwork {
         Err(unreachable_error())
     }
 
-    async fn vote(&mut self, _request: VoteRequest<Types>, _option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn vote(
+        &mut self,
+        _request: VoteRequest<Types>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         Err(unreachable_error())
     }
 

@@ -6,7 +6,8 @@ use swarm_types::ServiceId;
 
 /// Enough for about 600 hosts with their certificates.
 pub const STACK_BYTES_MAX: usize = 4 << 20;
-/// The last quarter of the table is for stacks up to this size, so a few large stacks cannot keep out all others.
+/// The last quarter of the table is for stacks up to this size, so a few large stacks cannot keep
+/// out all others.
 const SMALL_STACK_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,19 +40,32 @@ impl Limit {
     }
 
     fn describe(self, amount: usize, maximum: usize) -> String {
-        let sizes = format!("{} KiB, and the limit is {} KiB", amount.div_ceil(1024), maximum / 1024);
+        let sizes =
+            format!("{} KiB, and the limit is {} KiB", amount.div_ceil(1024), maximum / 1024);
         match self {
             Self::Bytes if maximum < STACK_BYTES_MAX => {
-                format!("the routes of the stack expand to {sizes} while the proxy's table is this full; remove routes in any stack")
+                format!(
+                    "the routes of the stack expand to {sizes} while the proxy's table is this full; remove routes in any stack"
+                )
             }
-            Self::Bytes => format!("the routes of the stack expand to {sizes}; use fewer routes, or fewer and smaller middlewares"),
-            Self::Expressions => format!("a route has {amount} regular expressions, and the limit is {maximum}"),
+            Self::Bytes => format!(
+                "the routes of the stack expand to {sizes}; use fewer routes, or fewer and smaller middlewares"
+            ),
+            Self::Expressions => {
+                format!("a route has {amount} regular expressions, and the limit is {maximum}")
+            }
             Self::HeaderBytes => format!("the headers that a route sets take {sizes}"),
-            Self::GroupReferences => format!("a replacement has {amount} references to groups, and the limit is {maximum}"),
+            Self::GroupReferences => format!(
+                "a replacement has {amount} references to groups, and the limit is {maximum}"
+            ),
             Self::BcryptCost => {
-                format!("a bcrypt hash has the cost {amount}, and the limit is {maximum}; create it with `htpasswd -nB -C {maximum} USER`")
+                format!(
+                    "a bcrypt hash has the cost {amount}, and the limit is {maximum}; create it with `htpasswd -nB -C {maximum} USER`"
+                )
             }
-            Self::Ports => format!("the routes lead to {amount} ports of one service, and the limit is {maximum}"),
+            Self::Ports => format!(
+                "the routes lead to {amount} ports of one service, and the limit is {maximum}"
+            ),
         }
     }
 }
@@ -91,11 +105,21 @@ impl StackUsage {
         self.largest.get(&limit).map_or(0, |(amount, _)| *amount)
     }
 
-    pub(crate) fn list_excesses(&self, owner: &BudgetOwner, table_bytes: usize) -> impl Iterator<Item = Excess> {
+    pub(crate) fn list_excesses(
+        &self,
+        owner: &BudgetOwner,
+        table_bytes: usize,
+    ) -> impl Iterator<Item = Excess> {
         self.largest.iter().filter_map(move |(&limit, &(_, service))| {
             let amount = self.amount(limit);
             let maximum = limit.maximum(table_bytes);
-            (amount > maximum).then(|| Excess { service, message: limit.describe(amount, maximum), owner: owner.clone(), limit, amount })
+            (amount > maximum).then(|| Excess {
+                service,
+                message: limit.describe(amount, maximum),
+                owner: owner.clone(),
+                limit,
+                amount,
+            })
         })
     }
 }

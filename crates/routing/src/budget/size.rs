@@ -1,4 +1,5 @@
-//! Measures the parts of a route. A size is at least the encoded size, and about the memory of one copy.
+//! Measures the parts of a route. A size is at least the encoded size, and about the memory of one
+//! copy.
 
 use crate::{
     middleware::{Middleware, PasswordHash, PathRewrite, RateSource},
@@ -61,7 +62,10 @@ impl Footprint {
     }
 
     pub(crate) fn of_pool(backend_count: usize, tls: Option<&TaskTls>) -> Self {
-        let of_tls = |tls: &TaskTls| Self::of_bytes(MIDDLEWARE_BYTES) + Self::of_texts(tls.server_name.iter().chain(&tls.roots));
+        let of_tls = |tls: &TaskTls| {
+            Self::of_bytes(MIDDLEWARE_BYTES)
+                + Self::of_texts(tls.server_name.iter().chain(&tls.roots))
+        };
         Self::of_bytes(backend_count * ITEM_BYTES) + tls.map(of_tls).unwrap_or_default()
     }
 
@@ -71,13 +75,20 @@ impl Footprint {
             TextMatcher::Regexp(pattern) => Self::of_patterns([pattern]),
         };
         match rule {
-            Rule::Host(text) | Rule::PathPrefix(text) | Rule::PathSegments(text) | Rule::Method(text) => Self::of_texts([text]),
+            Rule::Host(text)
+            | Rule::PathPrefix(text)
+            | Rule::PathSegments(text)
+            | Rule::Method(text) => Self::of_texts([text]),
             Rule::HostRegexp(pattern) => Self::of_patterns([pattern]),
             Rule::Path(matcher) => of_matcher(matcher),
-            Rule::Header(name, matcher) | Rule::Query(name, matcher) => Self::of_texts([name]) + of_matcher(matcher),
+            Rule::Header(name, matcher) | Rule::Query(name, matcher) => {
+                Self::of_texts([name]) + of_matcher(matcher)
+            }
             Rule::ClientIp(_) => Self::of_bytes(2 * ITEM_BYTES),
             Rule::Not(rule) => Self::of_bytes(ITEM_BYTES) + Self::of_rule(rule),
-            Rule::All(rules) | Rule::Any(rules) => Self::of_bytes(ITEM_BYTES) + rules.iter().map(Self::of_rule).sum(),
+            Rule::All(rules) | Rule::Any(rules) => {
+                Self::of_bytes(ITEM_BYTES) + rules.iter().map(Self::of_rule).sum()
+            }
         }
     }
 
@@ -90,7 +101,12 @@ impl Footprint {
             }
             Middleware::ForwardAuth(auth) => {
                 Self::of_header_texts(auth.sign_in_url.iter().chain([&auth.address]))
-                    + Self::of_texts(auth.request_headers.iter().chain(&auth.response_headers).chain(&auth.response_cookies))
+                    + Self::of_texts(
+                        auth.request_headers
+                            .iter()
+                            .chain(&auth.response_headers)
+                            .chain(&auth.response_cookies),
+                    )
                     + Self::of_patterns(&auth.response_header_pattern)
             }
             Middleware::IpAllowList { ranges, .. } => Self::of_bytes(ranges.len() * ITEM_BYTES),
@@ -98,9 +114,12 @@ impl Footprint {
                 RateSource::Header(name) => Self::of_bytes(RATE_LIMIT_BYTES + name.len()),
                 RateSource::Client | RateSource::Host => Self::of_bytes(RATE_LIMIT_BYTES),
             },
-            Middleware::Headers(headers) => {
-                Self::of_headers(&[&headers.request, &headers.response, &headers.https_response, &headers.https_markers])
-            }
+            Middleware::Headers(headers) => Self::of_headers(&[
+                &headers.request,
+                &headers.response,
+                &headers.https_response,
+                &headers.https_markers,
+            ]),
             Middleware::Cors(cors) => {
                 Self::of_texts(&cors.origins)
                     + Self::of_patterns(&cors.origin_patterns)
@@ -108,31 +127,55 @@ impl Footprint {
             }
             Middleware::ErrorPages(pages) => {
                 Self::of_bytes((pages.statuses.len() + pages.status_rewrites.len()) * ITEM_BYTES)
-                    + Self::of_texts(pages.request_headers.iter().flatten().chain([&pages.target, &pages.service]))
+                    + Self::of_texts(
+                        pages
+                            .request_headers
+                            .iter()
+                            .flatten()
+                            .chain([&pages.target, &pages.service]),
+                    )
             }
             Middleware::RedirectScheme(_) | Middleware::BodyLimit { .. } => Self::default(),
             Middleware::RedirectRegex { pattern, replacement, .. }
             | Middleware::RewritePath(PathRewrite::ReplaceRegex { pattern, replacement }) => {
-                Self { group_references: replacement.matches('$').count(), ..Self::of_texts([replacement]) } + Self::of_patterns([pattern])
+                Self {
+                    group_references: replacement.matches('$').count(),
+                    ..Self::of_texts([replacement])
+                } + Self::of_patterns([pattern])
             }
-            Middleware::RewritePath(PathRewrite::AddPrefix(text) | PathRewrite::Replace(text)) => Self::of_texts([text]),
+            Middleware::RewritePath(PathRewrite::AddPrefix(text) | PathRewrite::Replace(text)) => {
+                Self::of_texts([text])
+            }
             Middleware::RewritePath(PathRewrite::StripPrefix(prefixes)) => Self::of_texts(prefixes),
-            Middleware::RewritePath(PathRewrite::StripPrefixRegex(patterns)) => Self::of_patterns(patterns),
-            Middleware::Compress(compress) => Self::of_texts(compress.included_types.iter().chain(&compress.excluded_types)),
+            Middleware::RewritePath(PathRewrite::StripPrefixRegex(patterns)) => {
+                Self::of_patterns(patterns)
+            }
+            Middleware::Compress(compress) => {
+                Self::of_texts(compress.included_types.iter().chain(&compress.excluded_types))
+            }
         };
         Self::of_bytes(MIDDLEWARE_BYTES) + settings
     }
 
     fn of_headers(lists: &[&[(String, String)]]) -> Self {
-        Self::of_header_texts(lists.iter().copied().flatten().flat_map(|(name, value)| [name, value]))
+        Self::of_header_texts(
+            lists.iter().copied().flatten().flat_map(|(name, value)| [name, value]),
+        )
     }
 
     fn of_patterns<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Self {
-        patterns.into_iter().map(|pattern| Self { expressions: 1, ..Self::of_bytes(pattern.memory_bytes()) }).sum()
+        patterns
+            .into_iter()
+            .map(|pattern| Self { expressions: 1, ..Self::of_bytes(pattern.memory_bytes()) })
+            .sum()
     }
 
     fn of_hash(hash: &PasswordHash) -> Self {
-        let cost = if let PasswordHash::Bcrypt(text) = hash { text.split('$').nth(2).and_then(|cost| cost.parse().ok()) } else { None };
+        let cost = if let PasswordHash::Bcrypt(text) = hash {
+            text.split('$').nth(2).and_then(|cost| cost.parse().ok())
+        } else {
+            None
+        };
         Self { bcrypt_cost: cost.unwrap_or(0), ..Self::of_bytes(HASH_BYTES) }
     }
 }

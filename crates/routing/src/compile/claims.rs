@@ -34,7 +34,8 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// Adds a route without the requests that an older service has. A copy of an older route is dropped.
+    /// Adds a route without the requests that an older service has. A copy of an older route is
+    /// dropped.
     pub(super) fn insert(&mut self, mut new: Claimant, report: &mut Report) {
         let alternatives = list_alternatives(&new.route.rule);
         let mut lost = Vec::new();
@@ -43,8 +44,17 @@ impl Claims {
         let mut overlaps = 0;
         for (index, conditions) in alternatives.into_iter().enumerate() {
             let key = (new.route.is_tls(), canonical_rule(&conditions));
-            let holders = self.holders.get(&key).into_iter().flatten().map(|&position| &self.claimants[position]);
-            if index == 0 && holders.clone().any(|old| old.shares_target(&new) && is_copy(&old.route, &new.route)) {
+            let holders = self
+                .holders
+                .get(&key)
+                .into_iter()
+                .flatten()
+                .map(|&position| &self.claimants[position]);
+            if index == 0
+                && holders
+                    .clone()
+                    .any(|old| old.shares_target(&new) && is_copy(&old.route, &new.route))
+            {
                 return;
             }
             let describe = |old: &Claimant| {
@@ -58,9 +68,13 @@ impl Claims {
                 lost.push(Rule::All(conditions.into_iter().cloned().collect()));
                 continue;
             }
-            if let Some(old) = holders.clone().next().filter(|_| overlaps < DESCRIBED_OVERLAPS_MAX) {
+            if let Some(old) = holders.clone().next().filter(|_| overlaps < DESCRIBED_OVERLAPS_MAX)
+            {
                 overlaps += 1;
-                report.warn(format!("{}; only the route with the higher priority gets requests", describe(old)));
+                report.warn(format!(
+                    "{}; only the route with the higher priority gets requests",
+                    describe(old)
+                ));
             }
             held.push(key);
         }
@@ -90,16 +104,19 @@ impl Claims {
 
 impl Claimant {
     fn excludes(&self, new: &Self) -> bool {
-        (new.is_implied && !self.is_implied) || (!self.shares_target(new) && !self.is_ranked_against(new))
+        (new.is_implied && !self.is_implied)
+            || (!self.shares_target(new) && !self.is_ranked_against(new))
     }
 
     fn shares_target(&self, other: &Self) -> bool {
-        self.route.service == other.route.service || (self.pool.is_some() && self.pool == other.pool)
+        self.route.service == other.route.service
+            || (self.pool.is_some() && self.pool == other.pool)
     }
 
     /// Whether the operator has chosen an order for the two routes.
     fn is_ranked_against(&self, other: &Self) -> bool {
-        (self.has_explicit_priority || other.has_explicit_priority) && self.route.priority != other.route.priority
+        (self.has_explicit_priority || other.has_explicit_priority)
+            && self.route.priority != other.route.priority
     }
 }
 
@@ -123,12 +140,18 @@ pub(super) fn measure_alternatives(rule: &Rule) -> usize {
 /// Returns the number of the alternatives, and the size of their conditions.
 fn count_alternatives(rule: &Rule) -> (usize, usize) {
     let expanded = match rule {
-        Rule::Any(rules) => {
-            rules.iter().map(count_alternatives).reduce(|left, right| (left.0 + right.0, left.1 + right.1)).or(Some((0, 0)))
-        }
-        Rule::All(rules) => rules.iter().map(count_alternatives).try_fold((1, 0), |(count, bytes), (factor_count, factor_bytes)| {
-            (count * factor_count <= ALTERNATIVES_MAX).then_some((count * factor_count, bytes * factor_count + factor_bytes * count))
-        }),
+        Rule::Any(rules) => rules
+            .iter()
+            .map(count_alternatives)
+            .reduce(|left, right| (left.0 + right.0, left.1 + right.1))
+            .or(Some((0, 0))),
+        Rule::All(rules) => rules.iter().map(count_alternatives).try_fold(
+            (1, 0),
+            |(count, bytes), (factor_count, factor_bytes)| {
+                (count * factor_count <= ALTERNATIVES_MAX)
+                    .then_some((count * factor_count, bytes * factor_count + factor_bytes * count))
+            },
+        ),
         _ => None,
     };
     expanded.unwrap_or_else(|| (1, Footprint::of_rule(rule).bytes))
@@ -148,7 +171,12 @@ fn list_alternatives(rule: &Rule) -> Vec<Vec<&Rule>> {
                     product.iter_mut().for_each(|conditions| conditions.extend_from_slice(only));
                     continue;
                 }
-                product = product.iter().flat_map(|left| factor.iter().map(move |right| [left.as_slice(), right].concat())).collect();
+                product = product
+                    .iter()
+                    .flat_map(|left| {
+                        factor.iter().map(move |right| [left.as_slice(), right].concat())
+                    })
+                    .collect();
             }
             product
         }

@@ -8,22 +8,38 @@ use crate::{
 };
 use swarm_types::{EntryPoints, HttpsRedirect, ProxySpec};
 
-/// A redirect lets a request pass that a trusted load balancer has received by HTTPS, so its route needs the middlewares of HTTPS.
+/// A redirect lets a request pass that a trusted load balancer has received by HTTPS, so its route
+/// needs the middlewares of HTTPS.
 pub(super) fn list_default_middlewares(settings: &EntryPoints, kind: RouteKind) -> Vec<&str> {
     let serves_https = kind != RouteKind::Http || settings.redirect != HttpsRedirect::Off;
     let of_https = if serves_https { &settings.https.middlewares[..] } else { &[] };
-    let of_http = settings.http.middlewares.iter().filter(|name| kind != RouteKind::Https && !of_https.contains(name));
+    let of_http = settings
+        .http
+        .middlewares
+        .iter()
+        .filter(|name| kind != RouteKind::Https && !of_https.contains(name));
     of_http.chain(of_https).map(String::as_str).collect()
 }
 
-pub(super) fn find_redirect(proxy: &ProxySpec, router: &Router<'_>, kind: RouteKind) -> Option<Middleware> {
-    let redirect = if matches!(router.target, Target::Port(..)) { HttpsRedirect::Permanent } else { proxy.entry_points().redirect };
-    (kind != RouteKind::Https && redirect != HttpsRedirect::Off).then(|| redirect_to_https(proxy, redirect == HttpsRedirect::Permanent))
+pub(super) fn find_redirect(
+    proxy: &ProxySpec,
+    router: &Router<'_>,
+    kind: RouteKind,
+) -> Option<Middleware> {
+    let redirect = if matches!(router.target, Target::Port(..)) {
+        HttpsRedirect::Permanent
+    } else {
+        proxy.entry_points().redirect
+    };
+    (kind != RouteKind::Https && redirect != HttpsRedirect::Off)
+        .then(|| redirect_to_https(proxy, redirect == HttpsRedirect::Permanent))
 }
 
-/// A router that sends its clients to HTTPS relies on the guards of the routers there. Its own copy on HTTPS must not precede them.
+/// A router that sends its clients to HTTPS relies on the guards of the routers there. Its own copy
+/// on HTTPS must not precede them.
 ///
-/// `own_steps` excludes the middlewares of the entry point. A copy with its own guard keeps its rank, so no open route takes its requests.
+/// `own_steps` excludes the middlewares of the entry point. A copy with its own guard keeps its
+/// rank, so no open route takes its requests.
 pub(super) fn rank_implied_route(mut route: Route, own_steps: &[&Middleware]) -> Option<Route> {
     let leaves_http = own_steps.iter().any(|middleware| match middleware {
         Middleware::RedirectScheme(redirect) => redirect.to_https,
@@ -40,12 +56,18 @@ pub(super) fn rank_implied_route(mut route: Route, own_steps: &[&Middleware]) ->
 }
 
 /// Warns while the settings are those of 0.1, unless the service has its own router for HTTPS.
-pub(super) fn check_default_entry_points(service: &LabeledService<'_>, settings: &EntryPoints, report: &mut Report) {
+pub(super) fn check_default_entry_points(
+    service: &LabeledService<'_>,
+    settings: &EntryPoints,
+    report: &mut Report,
+) {
     let routers = &service.definitions.routers;
     if settings.default.is_none()
         && !routers.iter().any(|router| router.kinds.contains(&RouteKind::Https))
-        && let Some(router) =
-            routers.iter().find(|router| !router.names_entry_point && !matches!(router.target, Target::LoadBalancer(Some(NO_TARGET))))
+        && let Some(router) = routers.iter().find(|router| {
+            !router.names_entry_point
+                && !matches!(router.target, Target::LoadBalancer(Some(NO_TARGET)))
+        })
     {
         report.warn(format!(
             "the router {} names no entry point, so HTTPS answers 404; `swarm update --proxy-default-entrypoint both` serves it there too",

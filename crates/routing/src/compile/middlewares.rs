@@ -1,9 +1,12 @@
-//! Resolves the names of middlewares, which are valid in the whole cluster or in one restricted stack.
+//! Resolves the names of middlewares, which are valid in the whole cluster or in one restricted
+//! stack.
 //!
-//! A service uses its own definition of a name. A stack can therefore change a middleware that several of its services define, one service
-//! at a time. Other services cannot use the name while its definitions differ and one of them may guard.
+//! A service uses its own definition of a name. A stack can therefore change a middleware that
+//! several of its services define, one service at a time. Other services cannot use the name while
+//! its definitions differ and one of them may guard.
 //!
-//! A middleware in the proxy's settings precedes those of other services. No label replaces its `NAME@file`, or one that the settings name.
+//! A middleware in the proxy's settings precedes those of other services. No label replaces its
+//! `NAME@file`, or one that the settings name.
 
 use super::{
     auth_servers::AuthServers,
@@ -12,7 +15,9 @@ use super::{
 };
 use crate::{
     budget::size::Footprint,
-    grants::{advise_grant, defined_name, find_proxy_middleware, name_in_labels, qualify_middleware},
+    grants::{
+        advise_grant, defined_name, find_proxy_middleware, name_in_labels, qualify_middleware,
+    },
     labels::{MiddlewareDefinition, Report},
     middleware::{ErrorPages, Middleware},
     spelling::suggestion,
@@ -31,7 +36,8 @@ const ERROR_PAGES_MAX: usize = 8;
 pub(super) struct MiddlewareIndex<'a> {
     settings: &'a LabeledService<'a>,
     by_name: BTreeMap<String, SharedMiddleware<'a>>,
-    /// By the defining service and the name. Each definition is measured once, however many routes name it.
+    /// By the defining service and the name. Each definition is measured once, however many routes
+    /// name it.
     footprints: BTreeMap<(ServiceId, String), Footprint>,
 }
 
@@ -40,7 +46,8 @@ pub(super) struct MiddlewareIndex<'a> {
 pub(super) struct ResolvedMiddlewares<'a> {
     pub(super) steps: Vec<&'a Middleware>,
     pub(super) footprint: Footprint,
-    /// For each `errors` middleware in `steps`, the reference to its load balancer and the service that defines the middleware.
+    /// For each `errors` middleware in `steps`, the reference to its load balancer and the service
+    /// that defines the middleware.
     page_references: Vec<(&'a str, &'a LabeledService<'a>)>,
     /// In the same order. A middleware without a pool is left out of the route.
     page_pools: Vec<Option<Pool>>,
@@ -48,14 +55,27 @@ pub(super) struct ResolvedMiddlewares<'a> {
 
 impl ResolvedMiddlewares<'_> {
     /// A route works without its error pages, so a missing load balancer causes only a warning.
-    pub(super) fn resolve_page_pools(&mut self, find: impl Fn(&str, &LabeledService<'_>) -> Result<Pool, String>, report: &mut Report) {
+    pub(super) fn resolve_page_pools(
+        &mut self,
+        find: impl Fn(&str, &LabeledService<'_>) -> Result<Pool, String>,
+        report: &mut Report,
+    ) {
         for (index, (reference, owner)) in self.page_references.iter().enumerate() {
             let pool = match defined_name(reference) {
-                _ if index >= ERROR_PAGES_MAX => Err(format!("a route can have {ERROR_PAGES_MAX} of them")),
+                _ if index >= ERROR_PAGES_MAX => {
+                    Err(format!("a route can have {ERROR_PAGES_MAX} of them"))
+                }
                 Some(name) => find(&name, owner),
                 None => Err(format!("its service {reference} is not supported")),
             };
-            let pool = pool.map_err(|reason| report.warn(format!("an errors middleware has no effect: {}", owner.disclose(reason)))).ok();
+            let pool = pool
+                .map_err(|reason| {
+                    report.warn(format!(
+                        "an errors middleware has no effect: {}",
+                        owner.disclose(reason)
+                    ))
+                })
+                .ok();
             self.footprint = self.footprint + pool.iter().map(Pool::footprint).sum();
             self.page_pools.push(pool);
         }
@@ -108,7 +128,10 @@ impl<'a> MiddlewareIndex<'a> {
     fn measure(&mut self, service: &LabeledService<'_>) {
         for (name, definition) in &service.definitions.middlewares {
             if let MiddlewareDefinition::Steps(steps) = definition {
-                self.footprints.insert((service.id, name.clone()), steps.iter().map(Footprint::of_middleware).sum());
+                self.footprints.insert(
+                    (service.id, name.clone()),
+                    steps.iter().map(Footprint::of_middleware).sum(),
+                );
             }
         }
     }
@@ -119,34 +142,50 @@ impl<'a> MiddlewareIndex<'a> {
             if let (MiddlewareDefinition::Unusable(reason), None) = (definition, &service.error) {
                 report.warn(format!("the middleware {name} closes its routes: {reason}"));
             }
-            let shared =
-                self.by_name.entry(service.qualify(name)).or_insert(SharedMiddleware { owner: service, definition, conflict: None });
+            let shared = self.by_name.entry(service.qualify(name)).or_insert(SharedMiddleware {
+                owner: service,
+                definition,
+                conflict: None,
+            });
             if shared.definition != definition {
-                let conflict =
-                    format!("the services {} and {} define the middleware {name} differently", shared.owner.shown_name, service.shown_name);
+                let conflict = format!(
+                    "the services {} and {} define the middleware {name} differently",
+                    shared.owner.shown_name, service.shown_name
+                );
                 if may_guard(definition) || may_guard(shared.definition) {
-                    report.warn(format!("{conflict}; each uses its own, and it closes the routes of other services"));
+                    report.warn(format!(
+                        "{conflict}; each uses its own, and it closes the routes of other services"
+                    ));
                     shared.conflict = Some(conflict);
                 } else {
-                    report.warn(format!("{conflict}; each uses its own, and other services use the older one"));
+                    report.warn(format!(
+                        "{conflict}; each uses its own, and other services use the older one"
+                    ));
                 }
             }
         }
     }
 
-    /// The `defaults` of the entry point come first. The error is the reason why the route is closed.
+    /// The `defaults` of the entry point come first. The error is the reason why the route is
+    /// closed.
     pub(super) fn resolve(
         &self,
         defaults: &[&'a str],
         references: &[&'a str],
         service: &'a LabeledService<'a>,
     ) -> Result<ResolvedMiddlewares<'a>, String> {
-        let mut pending: Vec<_> = references.iter().take(REFERENCES_MAX + 1).rev().map(|reference| (*reference, service)).collect();
+        let mut pending: Vec<_> = references
+            .iter()
+            .take(REFERENCES_MAX + 1)
+            .rev()
+            .map(|reference| (*reference, service))
+            .collect();
         pending.extend(defaults.iter().rev().map(|reference| (*reference, self.settings)));
         let mut resolved = ResolvedMiddlewares::default();
         for _ in 0..=REFERENCES_MAX {
             let Some((reference, referrer)) = pending.pop() else { return Ok(resolved) };
-            let (owner, name) = self.find(reference, referrer).map_err(|reason| referrer.disclose(reason))?;
+            let (owner, name) =
+                self.find(reference, referrer).map_err(|reason| referrer.disclose(reason))?;
             match &owner.definitions.middlewares[&name] {
                 MiddlewareDefinition::Steps(steps) => {
                     resolved.steps.extend(steps);
@@ -154,21 +193,34 @@ impl<'a> MiddlewareIndex<'a> {
                         resolved.page_references.push((&pages.service, owner));
                     }
                     // Resolving a reference takes time for each router, even if it adds no step.
-                    resolved.footprint = resolved.footprint + Footprint::of_texts([&name]) + self.footprints[&(owner.id, name)];
+                    resolved.footprint = resolved.footprint
+                        + Footprint::of_texts([&name])
+                        + self.footprints[&(owner.id, name)];
                 }
-                MiddlewareDefinition::Chain(members) => {
-                    pending.extend(members.iter().take(REFERENCES_MAX).rev().map(|member| (*member, owner)))
+                MiddlewareDefinition::Chain(members) => pending.extend(
+                    members.iter().take(REFERENCES_MAX).rev().map(|member| (*member, owner)),
+                ),
+                MiddlewareDefinition::Unusable(reason) => {
+                    return Err(owner.disclose(reason.clone()));
                 }
-                MiddlewareDefinition::Unusable(reason) => return Err(owner.disclose(reason.clone())),
             }
         }
-        Err(format!("it has more than {REFERENCES_MAX} middlewares, or a chain that contains itself"))
+        Err(format!(
+            "it has more than {REFERENCES_MAX} middlewares, or a chain that contains itself"
+        ))
     }
 
     /// Returns the owner of a definition, and the name that it has there.
-    fn find(&self, reference: &str, referrer: &'a LabeledService<'a>) -> Result<(&'a LabeledService<'a>, String), String> {
-        let name = name_in_labels(reference)
-            .ok_or_else(|| format!("the provider of the middleware {reference} is not supported; use @swarm or @file"))?;
+    fn find(
+        &self,
+        reference: &str,
+        referrer: &'a LabeledService<'a>,
+    ) -> Result<(&'a LabeledService<'a>, String), String> {
+        let name = name_in_labels(reference).ok_or_else(|| {
+            format!(
+                "the provider of the middleware {reference} is not supported; use @swarm or @file"
+            )
+        })?;
         let is_of_file = defined_name(reference).is_none();
         let is_configured = |name: &str| self.settings.definitions.middlewares.contains_key(name);
         let configured = match is_settings(referrer.spec) {
@@ -191,7 +243,9 @@ impl<'a> MiddlewareIndex<'a> {
             let granted = if is_of_file { format!("{name}@file") } else { name.clone() };
             if !policy.grants.has(GrantKind::Middleware, &granted) {
                 let advice = advise_grant(policy, Grant::new(GrantKind::Middleware, granted));
-                return Err(format!("the stack does not define the middleware {reference} yet; if it is outside, {advice}"));
+                return Err(format!(
+                    "the stack does not define the middleware {reference} yet; if it is outside, {advice}"
+                ));
             }
         }
         configured.map(|name| Ok((self.settings, name))).or_else(|| find_shared(&name)).unwrap_or_else(|| {

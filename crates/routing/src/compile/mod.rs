@@ -1,6 +1,7 @@
 //! Builds the routes of a cluster from the labels of all its services.
 //!
-//! A stack is deployed one service at a time, in any order. A problem that another service can cure is therefore a warning, not an error.
+//! A stack is deployed one service at a time, in any order. A problem that another service can cure
+//! is therefore a warning, not an error.
 
 mod restriction;
 mod service;
@@ -21,7 +22,9 @@ use crate::{
 use allocation::{Allocation, allocate_table};
 use auth_servers::AuthServers;
 use claims::{Claimant, Claims};
-use entry_points::{check_default_entry_points, find_redirect, list_default_middlewares, rank_implied_route};
+use entry_points::{
+    check_default_entry_points, find_redirect, list_default_middlewares, rank_implied_route,
+};
 use middlewares::{MiddlewareIndex, ResolvedMiddlewares, resolve_auth_servers};
 use pools::{Pool, PoolIndex, pool_name};
 pub use restriction::{HIDDEN_NAME, StackBoundaries};
@@ -40,21 +43,30 @@ pub struct RouteSet {
 }
 
 impl RouteSet {
-    /// Returns the reasons why admission refuses a change to these routes. A stack that is beyond a limit may stay there, or use less.
+    /// Returns the reasons why admission refuses a change to these routes. A stack that is beyond a
+    /// limit may stay there, or use less.
     ///
     /// `compile_former` returns the routes before the change. It runs only if a limit is exceeded.
     pub fn list_new_excesses(&self, compile_former: impl FnOnce() -> Self) -> Vec<Excess> {
-        let table_bytes = self.usage.values().map(|usage| usage.amount(Limit::Bytes).min(STACK_BYTES_MAX)).sum();
-        let mut excesses = Vec::from_iter(self.usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, table_bytes)));
+        let table_bytes =
+            self.usage.values().map(|usage| usage.amount(Limit::Bytes).min(STACK_BYTES_MAX)).sum();
+        let mut excesses = Vec::from_iter(
+            self.usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, table_bytes)),
+        );
         if !excesses.is_empty() {
             let former = compile_former().usage;
-            excesses.retain(|excess| former.get(&excess.owner).is_none_or(|usage| usage.amount(excess.limit) < excess.amount));
+            excesses.retain(|excess| {
+                former
+                    .get(&excess.owner)
+                    .is_none_or(|usage| usage.amount(excess.limit) < excess.amount)
+            });
         }
         excesses
     }
 }
 
-/// Takes all services of the cluster, because `forwardauth` may name one without labels. An earlier service wins a conflict.
+/// Takes all services of the cluster, because `forwardauth` may name one without labels. An earlier
+/// service wins a conflict.
 #[must_use]
 pub fn compile(services: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec) -> RouteSet {
     compile_within(services, proxy, StackBoundaries { restriction: &|_| None, shows: &|_| true })
@@ -62,7 +74,11 @@ pub fn compile(services: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec) -> Rou
 
 /// Like [`compile`], for a cluster with users.
 #[must_use]
-pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &ProxySpec, boundaries: StackBoundaries<'a>) -> RouteSet {
+pub fn compile_within<'a>(
+    services: &'a [(ServiceId, &'a ServiceSpec)],
+    proxy: &ProxySpec,
+    boundaries: StackBoundaries<'a>,
+) -> RouteSet {
     let (mut labeled, mut reports) = LabeledService::read_all(services, proxy, boundaries);
     let auth_servers = AuthServers::new(services, boundaries);
     let mut settings = LabeledService::of_settings(proxy);
@@ -70,8 +86,12 @@ pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &
     for service in &mut labeled {
         resolve_auth_servers(service, &auth_servers);
     }
-    let mut resolver =
-        Resolver { proxy, middlewares: MiddlewareIndex::new(&settings), pools: PoolIndex::default(), unguarded: BTreeSet::new() };
+    let mut resolver = Resolver {
+        proxy,
+        middlewares: MiddlewareIndex::new(&settings),
+        pools: PoolIndex::default(),
+        unguarded: BTreeSet::new(),
+    };
     for (service, report) in labeled.iter().zip(&mut reports) {
         resolver.middlewares.insert(service, report);
         resolver.pools.insert(service, report);
@@ -95,10 +115,15 @@ pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &
         } else if service.definitions.routers.is_empty() && service.error.is_none() {
             resolver.pools.check_unrouted(service, &mut report);
         }
-        for (router, fits) in service.definitions.routers.iter().zip(open_routers.unwrap_or_default()) {
+        for (router, fits) in
+            service.definitions.routers.iter().zip(open_routers.unwrap_or_default())
+        {
             report.for_router(router.name.as_str().into(), |report| {
                 for &kind in &router.kinds {
-                    let Some(route) = resolver.build_route(router, kind, service, fits, report) else { continue };
+                    let Some(route) = resolver.build_route(router, kind, service, fits, report)
+                    else {
+                        continue;
+                    };
                     let claimant = Claimant {
                         route,
                         shown_name: service.shown_name.to_owned(),
@@ -141,14 +166,22 @@ impl<'a> Resolver<'a> {
         fits: bool,
         report: &mut Report,
     ) -> Option<Route> {
-        let resolved = if fits { self.resolve_references(router, kind, service, report) } else { Err(TABLE_FULL.to_owned()) };
+        let resolved = if fits {
+            self.resolve_references(router, kind, service, report)
+        } else {
+            Err(TABLE_FULL.to_owned())
+        };
         let closed = resolved.as_ref().err().cloned();
         if let Some(reason) = closed.as_ref().filter(|_| closed != report.first_error()) {
-            report.warn(format!("the route {} is closed and answers 503: {reason}", router.rule_text));
+            report.warn(format!(
+                "the route {} is closed and answers 503: {reason}",
+                router.rule_text
+            ));
         }
         let (pool, middlewares) = resolved.unwrap_or_default();
         // The routes cannot tell how an auth server or a pattern treats another spelling of a path.
-        let keeps_path = service.keeps_path && !middlewares.steps.iter().any(|step| step.reads_path());
+        let keeps_path =
+            service.keeps_path && !middlewares.steps.iter().any(|step| step.reads_path());
         if service.keeps_path && !keeps_path {
             report.warn(format!(
                 "swarm.route.keep-path has no effect on the route {}, because a middleware reads its path",
@@ -189,7 +222,11 @@ impl<'a> Resolver<'a> {
         }
         rank_implied_route(
             route,
-            &self.middlewares.resolve(&[], &router.middlewares, service).expect("an open route has its middlewares").steps,
+            &self
+                .middlewares
+                .resolve(&[], &router.middlewares, service)
+                .expect("an open route has its middlewares")
+                .steps,
         )
     }
 
@@ -207,7 +244,10 @@ impl<'a> Resolver<'a> {
         let pool = self.check_guarded(self.pools.resolve(router, service, report)?)?;
         let defaults = list_default_middlewares(self.proxy.entry_points(), kind);
         let mut middlewares = self.middlewares.resolve(&defaults, &router.middlewares, service)?;
-        middlewares.resolve_page_pools(|name, owner| self.check_guarded(self.pools.collect_pool(name, owner)?), report);
+        middlewares.resolve_page_pools(
+            |name, owner| self.check_guarded(self.pools.collect_pool(name, owner)?),
+            report,
+        );
         Ok((pool, middlewares))
     }
 

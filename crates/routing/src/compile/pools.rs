@@ -1,4 +1,5 @@
-//! Resolves the target of a router to backends. Services that define a load balancer of the same name pool their tasks.
+//! Resolves the target of a router to backends. Services that define a load balancer of the same
+//! name pool their tasks.
 
 use super::service::{LabeledService, check_reachable, exclusive_network, stack_of};
 use crate::{
@@ -51,13 +52,31 @@ pub(super) fn pool_name(router: &Router<'_>, service: &LabeledService<'_>) -> Op
 
 impl<'a> PoolIndex<'a> {
     pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
-        self.targeted.extend(service.definitions.routers.iter().filter_map(|router| Some(service.qualify(&pool_name(router, service)?))));
-        self.targeted.extend(service.definitions.error_page_services().filter_map(defined_name).map(|name| service.qualify(&name)));
+        self.targeted.extend(
+            service
+                .definitions
+                .routers
+                .iter()
+                .filter_map(|router| Some(service.qualify(&pool_name(router, service)?))),
+        );
+        self.targeted.extend(
+            service
+                .definitions
+                .error_page_services()
+                .filter_map(defined_name)
+                .map(|name| service.qualify(&name)),
+        );
         for (name, definition) in &service.definitions.load_balancers {
-            let load_balancer = check_usable(service).and_then(|()| definition.as_ref().map_err(String::clone));
+            let load_balancer =
+                check_usable(service).and_then(|()| definition.as_ref().map_err(String::clone));
             let members = self.members.entry(service.qualify(name)).or_default();
-            if let (Some(PoolMember { service: oldest, load_balancer: Ok(other) }), Ok(own)) = (members.first(), &load_balancer) {
-                let both = format!("the services {} and {} define traefik.http.services.{name}", oldest.shown_name, service.shown_name);
+            if let (Some(PoolMember { service: oldest, load_balancer: Ok(other) }), Ok(own)) =
+                (members.first(), &load_balancer)
+            {
+                let both = format!(
+                    "the services {} and {} define traefik.http.services.{name}",
+                    oldest.shown_name, service.shown_name
+                );
                 if own.options != other.options {
                     report.warn(format!("{both} differently, so they do not share requests"));
                 } else if stack_of(oldest.spec) != stack_of(service.spec) {
@@ -71,11 +90,16 @@ impl<'a> PoolIndex<'a> {
     /// Warns if a service without routers asks for requests and gets none.
     pub(super) fn check_unrouted(&self, service: &LabeledService<'_>, report: &mut Report) {
         let own = &service.definitions.load_balancers;
-        let is_enabled = !own.is_empty() || service.spec.labels.get("traefik.enable").is_some_and(|value| value == "true");
+        let is_enabled = !own.is_empty()
+            || service.spec.labels.get("traefik.enable").is_some_and(|value| value == "true");
         match own.iter().find(|(name, _)| self.targeted.contains(&service.qualify(name))) {
             Some((name, definition)) => {
-                if let Some(reason) = check_reachable(service.spec).as_ref().err().or(definition.as_ref().err()) {
-                    report.warn(format!("traefik.http.services.{name} sends no requests to this service: {reason}"));
+                if let Some(reason) =
+                    check_reachable(service.spec).as_ref().err().or(definition.as_ref().err())
+                {
+                    report.warn(format!(
+                        "traefik.http.services.{name} sends no requests to this service: {reason}"
+                    ));
                 }
             }
             None if is_enabled && service.definitions.middlewares.is_empty() => {
@@ -85,57 +109,114 @@ impl<'a> PoolIndex<'a> {
         }
     }
 
-    /// The error is the reason why the route is closed. It is also reported as an error if no other service can cure it.
-    pub(super) fn resolve(&self, router: &Router<'_>, service: &LabeledService<'_>, report: &mut Report) -> Result<Pool, String> {
+    /// The error is the reason why the route is closed. It is also reported as an error if no other
+    /// service can cure it.
+    pub(super) fn resolve(
+        &self,
+        router: &Router<'_>,
+        service: &LabeledService<'_>,
+        report: &mut Report,
+    ) -> Result<Pool, String> {
         let own = &service.definitions.load_balancers;
         let result = match (&router.target, pool_name(router, service)) {
-            (Target::Port(port, options), _) => check_reachable(service.spec)
-                .map(|()| Pool { backends: vec![Backend { service: service.id, port: *port }], options: options.clone() }),
-            (_, Some(name)) if own.contains_key(&name) && exclusive_network(service.spec).is_some() => self.collect_pool(&name, service),
+            (Target::Port(port, options), _) => check_reachable(service.spec).map(|()| Pool {
+                backends: vec![Backend { service: service.id, port: *port }],
+                options: options.clone(),
+            }),
+            (_, Some(name))
+                if own.contains_key(&name) && exclusive_network(service.spec).is_some() =>
+            {
+                self.collect_pool(&name, service)
+            }
             (_, Some(name)) => return self.collect_pool(&name, service),
             (Target::LoadBalancer(Some(NO_TARGET)), None) => Ok(Pool::default()),
-            (Target::LoadBalancer(Some(reference)), None) => return Err(format!("its target {reference} is not supported")),
-            (Target::LoadBalancer(None), None) if own.is_empty() => {
-                Err(format!("the router {0} has no port; add the label traefik.http.services.{0}.loadbalancer.server.port", router.name))
+            (Target::LoadBalancer(Some(reference)), None) => {
+                return Err(format!("its target {reference} is not supported"));
             }
-            (Target::LoadBalancer(None), None) => {
-                Err(format!("the router {0} has several possible targets; add the label traefik.http.routers.{0}.service", router.name))
-            }
+            (Target::LoadBalancer(None), None) if own.is_empty() => Err(format!(
+                "the router {0} has no port; add the label traefik.http.services.{0}.loadbalancer.server.port",
+                router.name
+            )),
+            (Target::LoadBalancer(None), None) => Err(format!(
+                "the router {0} has several possible targets; add the label traefik.http.routers.{0}.service",
+                router.name
+            )),
         };
         result.inspect_err(|reason| report.error(reason.clone()))
     }
 
-    /// Returns the services that the routers of `service` may guard. It needs only the text of the labels.
-    pub(super) fn list_guarded_backends(&self, service: &LabeledService<'_>) -> BTreeSet<ServiceId> {
+    /// Returns the services that the routers of `service` may guard. It needs only the text of the
+    /// labels.
+    pub(super) fn list_guarded_backends(
+        &self,
+        service: &LabeledService<'_>,
+    ) -> BTreeSet<ServiceId> {
         let labels = &service.spec.labels;
-        let with_suffix = |suffix: &'static str| labels.iter().filter(move |(label, _)| label.to_ascii_lowercase().ends_with(suffix));
+        let with_suffix = |suffix: &'static str| {
+            labels.iter().filter(move |(label, _)| label.to_ascii_lowercase().ends_with(suffix))
+        };
         if with_suffix(".middlewares").next().is_none() {
             return BTreeSet::new();
         }
-        let own = defined_objects(labels).filter_map(|object| object.strip_prefix("traefik.http.services.").map(str::to_owned));
-        let names = BTreeSet::from_iter(own.chain(with_suffix(".service").filter_map(|(_, reference)| defined_name(reference.trim()))));
+        let own = defined_objects(labels)
+            .filter_map(|object| object.strip_prefix("traefik.http.services.").map(str::to_owned));
+        let names = BTreeSet::from_iter(own.chain(
+            with_suffix(".service").filter_map(|(_, reference)| defined_name(reference.trim())),
+        ));
         // A name that does not resolve has no backend.
         let pools = names.iter().filter_map(|name| self.collect_pool(name, service).ok());
-        pools.flat_map(|pool| pool.backends).map(|backend| backend.service).chain([service.id]).collect()
+        pools
+            .flat_map(|pool| pool.backends)
+            .map(|backend| backend.service)
+            .chain([service.id])
+            .collect()
     }
 
-    /// The referrer's own definition sets the options. Without one, the oldest usable definition does.
-    pub(super) fn collect_pool(&self, name: &str, referrer: &LabeledService<'_>) -> Result<Pool, String> {
+    /// The referrer's own definition sets the options. Without one, the oldest usable definition
+    /// does.
+    pub(super) fn collect_pool(
+        &self,
+        name: &str,
+        referrer: &LabeledService<'_>,
+    ) -> Result<Pool, String> {
         let inside = self.members.get(&referrer.qualify(name));
-        if let Some(policy) =
-            referrer.policy.filter(|policy| inside.is_none() && !is_label_granted(&policy.grants, &pool_grant(name).value))
-        {
+        if let Some(policy) = referrer.policy.filter(|policy| {
+            inside.is_none() && !is_label_granted(&policy.grants, &pool_grant(name).value)
+        }) {
             let advice = advise_grant(policy, pool_grant(name));
-            return Err(format!("the stack does not define traefik.http.services.{name} yet; if it is outside, {advice}"));
+            return Err(format!(
+                "the stack does not define traefik.http.services.{name} yet; if it is outside, {advice}"
+            ));
         }
-        let members = inside.or_else(|| self.members.get(name)).map(Vec::as_slice).unwrap_or_default();
-        let Some(leading) = members.iter().min_by_key(|member| (member.service.id != referrer.id, member.load_balancer.is_err())) else {
-            let own_names = referrer.definitions.load_balancers.keys().map(String::as_str).take(SUGGESTIONS_MAX);
-            return Err(format!("no service defines traefik.http.services.{name} yet{}", suggestion(name, own_names)));
+        let members =
+            inside.or_else(|| self.members.get(name)).map(Vec::as_slice).unwrap_or_default();
+        let Some(leading) = members
+            .iter()
+            .min_by_key(|member| (member.service.id != referrer.id, member.load_balancer.is_err()))
+        else {
+            let own_names = referrer
+                .definitions
+                .load_balancers
+                .keys()
+                .map(String::as_str)
+                .take(SUGGESTIONS_MAX);
+            return Err(format!(
+                "no service defines traefik.http.services.{name} yet{}",
+                suggestion(name, own_names)
+            ));
         };
-        let options = leading.load_balancer.clone().map_err(|reason| leading.service.disclose(reason))?.options.clone();
+        let options = leading
+            .load_balancer
+            .clone()
+            .map_err(|reason| leading.service.disclose(reason))?
+            .options
+            .clone();
         let backend_of = |member: &PoolMember<'_>| {
-            let load_balancer = member.load_balancer.as_ref().ok().filter(|load_balancer| load_balancer.options == options)?;
+            let load_balancer = member
+                .load_balancer
+                .as_ref()
+                .ok()
+                .filter(|load_balancer| load_balancer.options == options)?;
             Some(Backend { service: member.service.id, port: load_balancer.port })
         };
         Ok(Pool { backends: members.iter().filter_map(backend_of).collect(), options })

@@ -1,4 +1,5 @@
-//! Confines the definitions of a restricted stack to its grants. Stored labels may be older than the restriction or than a revocation.
+//! Confines the definitions of a restricted stack to its grants. Stored labels may be older than
+//! the restriction or than a revocation.
 
 use crate::{
     grants::{advise_grant, is_host_granted},
@@ -29,36 +30,51 @@ impl StackBoundaries<'_> {
     }
 }
 
-pub(super) fn confine(definitions: &mut Definitions<'_>, policy: &StackPolicy, report: &mut Report) {
+pub(super) fn confine(
+    definitions: &mut Definitions<'_>,
+    policy: &StackPolicy,
+    report: &mut Report,
+) {
     let grants = &policy.grants;
-    definitions
-        .routers
-        .retain_mut(|router| report.for_router(router.name.as_str().into(), |report| confine_router(router, policy, report)));
+    definitions.routers.retain_mut(|router| {
+        report.for_router(router.name.as_str().into(), |report| {
+            confine_router(router, policy, report)
+        })
+    });
     for definition in definitions.middlewares.values_mut() {
         if let MiddlewareDefinition::Steps(steps) = definition
             && let [Middleware::ForwardAuth(auth)] = steps.as_slice()
             && !grants.has(GrantKind::ForwardAuth, &auth.address)
         {
             let advice = advise_grant(policy, Grant::new(GrantKind::ForwardAuth, &auth.address));
-            *definition = MiddlewareDefinition::Unusable(format!("the forwardauth address is not granted; {advice}"));
+            *definition = MiddlewareDefinition::Unusable(format!(
+                "the forwardauth address is not granted; {advice}"
+            ));
         }
     }
 }
 
-/// A rule keeps its granted hosts. Dropping it as a whole would pass their requests to a route with fewer guards.
+/// A rule keeps its granted hosts. Dropping it as a whole would pass their requests to a route with
+/// fewer guards.
 ///
 /// Returns whether a host remains.
 fn confine_router(router: &mut Router<'_>, policy: &StackPolicy, report: &mut Report) -> bool {
     let grants = &policy.grants;
     if !router.rule.requires_host() {
-        report.error(format!("the rule of the router {} must require a host that is granted to the stack", router.name));
+        report.error(format!(
+            "the rule of the router {} must require a host that is granted to the stack",
+            router.name
+        ));
         let granted = grants.values(GrantKind::Host).map(|host| Rule::Host(host.to_owned()));
         router.rule = Rule::All(vec![Rule::Any(granted.collect()), router.rule.clone()]);
     }
     let mut check_host = |host: &str| {
         let is_granted = is_host_granted(grants, host);
         if !is_granted {
-            report.error(format!("the host {host} is not granted; {}", advise_grant(policy, Grant::new(GrantKind::Host, host))));
+            report.error(format!(
+                "the host {host} is not granted; {}",
+                advise_grant(policy, Grant::new(GrantKind::Host, host))
+            ));
         }
         is_granted
     };
@@ -71,7 +87,9 @@ fn confine_router(router: &mut Router<'_>, policy: &StackPolicy, report: &mut Re
 fn retain_hosts(rule: &mut Rule, should_keep: &mut impl FnMut(&str) -> bool) {
     match rule {
         Rule::Host(host) if !should_keep(host) => *rule = Rule::Any(Vec::new()),
-        Rule::All(rules) | Rule::Any(rules) => rules.iter_mut().for_each(|rule| retain_hosts(rule, should_keep)),
+        Rule::All(rules) | Rule::Any(rules) => {
+            rules.iter_mut().for_each(|rule| retain_hosts(rule, should_keep))
+        }
         _ => {}
     }
 }

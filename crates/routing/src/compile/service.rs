@@ -3,15 +3,20 @@
 use super::restriction::{HIDDEN_NAME, StackBoundaries, confine};
 use crate::budget::{BudgetOwner, STACK_BYTES_MAX, select_fitting};
 use crate::labels::{
-    Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, measure_labels, read_proxy_middlewares, read_route_labels,
-    read_traefik_labels,
+    Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, measure_labels,
+    read_proxy_middlewares, read_route_labels, read_traefik_labels,
 };
 use std::sync::LazyLock;
-use swarm_types::{ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec, access::StackPolicy};
+use swarm_types::{
+    ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec,
+    access::StackPolicy,
+};
 
-/// Each compilation reads all labels. The largest services of a stack with more are not read, and have no routes.
+/// Each compilation reads all labels. The largest services of a stack with more are not read, and
+/// have no routes.
 const READ_BYTES_MAX: usize = 2 * STACK_BYTES_MAX;
-/// More ports close the routes of a service, because the table and the firewalls list them for each task.
+/// More ports close the routes of a service, because the table and the firewalls list them for each
+/// task.
 const STORED_PORTS_MAX: usize = 256;
 
 /// Stands for the proxy's settings where a definition needs an owner.
@@ -30,7 +35,8 @@ pub(super) struct LabeledService<'a> {
     pub(super) is_read: bool,
     pub(super) definitions: Definitions<'a>,
     pub(super) keeps_path: bool,
-    /// An error in the labels closes all routes of the service, because the label may be meant to guard any of them.
+    /// An error in the labels closes all routes of the service, because the label may be meant to
+    /// guard any of them.
     pub(super) error: Option<String>,
 }
 
@@ -41,16 +47,22 @@ impl<'a> LabeledService<'a> {
         proxy: &ProxySpec,
         boundaries: StackBoundaries<'a>,
     ) -> (Vec<Self>, Vec<Report>) {
-        let (mut services, mut reports): (Vec<_>, Vec<_>) = specs.iter().filter_map(|&(id, spec)| Self::new(id, spec, boundaries)).unzip();
-        let fits =
-            select_fitting(&Vec::from_iter(services.iter().map(|service| (&service.owner, service.label_bytes))), |_| READ_BYTES_MAX);
-        for ((service, report), _) in services.iter_mut().zip(&mut reports).zip(fits).filter(|(_, fits)| *fits) {
+        let (mut services, mut reports): (Vec<_>, Vec<_>) =
+            specs.iter().filter_map(|&(id, spec)| Self::new(id, spec, boundaries)).unzip();
+        let fits = select_fitting(
+            &Vec::from_iter(services.iter().map(|service| (&service.owner, service.label_bytes))),
+            |_| READ_BYTES_MAX,
+        );
+        for ((service, report), _) in
+            services.iter_mut().zip(&mut reports).zip(fits).filter(|(_, fits)| *fits)
+        {
             service.read_labels(proxy, report);
         }
         (services, reports)
     }
 
-    /// Returns the owner of the middlewares in the proxy's settings. The routes that use an unusable one report it.
+    /// Returns the owner of the middlewares in the proxy's settings. The routes that use an
+    /// unusable one report it.
     pub(super) fn of_settings(proxy: &'a ProxySpec) -> Self {
         let id = ServiceId::from_random(*b"proxy's settings");
         Self {
@@ -61,15 +73,23 @@ impl<'a> LabeledService<'a> {
             owner: BudgetOwner::new(None, id),
             label_bytes: 0,
             is_read: true,
-            definitions: Definitions { middlewares: read_proxy_middlewares(proxy, &mut Report::default()), ..Definitions::default() },
+            definitions: Definitions {
+                middlewares: read_proxy_middlewares(proxy, &mut Report::default()),
+                ..Definitions::default()
+            },
             keeps_path: false,
             error: None,
         }
     }
 
-    fn new(id: ServiceId, spec: &'a ServiceSpec, boundaries: StackBoundaries<'a>) -> Option<(Self, Report)> {
+    fn new(
+        id: ServiceId,
+        spec: &'a ServiceSpec,
+        boundaries: StackBoundaries<'a>,
+    ) -> Option<(Self, Report)> {
         let mut report = Report::default();
-        let mut container_labels = spec.task_template.container_spec.iter().flat_map(|container| container.labels.keys());
+        let mut container_labels =
+            spec.task_template.container_spec.iter().flat_map(|container| container.labels.keys());
         if container_labels.any(|name| is_traefik_label(name) && !spec.labels.contains_key(name)) {
             report.warn(
                 "the traefik.* labels of the container have no effect; set them on the service, in a stack file under deploy.labels"
@@ -100,7 +120,9 @@ impl<'a> LabeledService<'a> {
         self.definitions.routers.extend(routers);
         self.keeps_path = keeps_path;
         if self.definitions.count_ports() > STORED_PORTS_MAX {
-            report.error(format!("the routes lead to more than {STORED_PORTS_MAX} ports of the service"));
+            report.error(format!(
+                "the routes lead to more than {STORED_PORTS_MAX} ports of the service"
+            ));
         }
         self.error = report.first_error();
         if let Some(policy) = self.policy {
@@ -108,14 +130,20 @@ impl<'a> LabeledService<'a> {
         }
     }
 
-    /// Returns the key of a middleware or a load balancer in the whole cluster. A name in a label has no `@`.
+    /// Returns the key of a middleware or a load balancer in the whole cluster. A name in a label
+    /// has no `@`.
     pub(super) fn qualify(&self, name: &str) -> String {
         self.policy.map_or_else(|| name.to_owned(), |policy| format!("{name}@{}", policy.name))
     }
 
-    /// Returns the reason why a definition of this service is unusable, unless the reader must not see the service.
+    /// Returns the reason why a definition of this service is unusable, unless the reader must not
+    /// see the service.
     pub(super) fn disclose(&self, reason: String) -> String {
-        if self.shown_name == HIDDEN_NAME { "it depends on an unusable definition of another stack".to_owned() } else { reason }
+        if self.shown_name == HIDDEN_NAME {
+            "it depends on an unusable definition of another stack".to_owned()
+        } else {
+            reason
+        }
     }
 }
 
@@ -128,19 +156,38 @@ pub(super) fn stack_of(spec: &ServiceSpec) -> Option<&String> {
 }
 
 pub(super) fn cluster_networks(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    spec.task_template.networks.iter().map(|network| network.target.as_str()).filter(|target| !ENGINE_NETWORKS.contains(target))
+    spec.task_template
+        .networks
+        .iter()
+        .map(|network| network.target.as_str())
+        .filter(|target| !ENGINE_NETWORKS.contains(target))
 }
 
 /// Returns the engine network that keeps the tasks off all other networks.
 pub(super) fn exclusive_network(spec: &ServiceSpec) -> Option<&str> {
-    spec.task_template.networks.iter().map(|network| network.target.as_str()).find(|target| matches!(*target, "host" | "none"))
+    spec.task_template
+        .networks
+        .iter()
+        .map(|network| network.target.as_str())
+        .find(|target| matches!(*target, "host" | "none"))
 }
 
-/// The error says why the proxy cannot connect to the tasks. A service with `swarm.route` gets the ingress network if it has no other.
+/// The error says why the proxy cannot connect to the tasks. A service with `swarm.route` gets the
+/// ingress network if it has no other.
 pub(super) fn check_reachable(spec: &ServiceSpec) -> Result<(), String> {
     match exclusive_network(spec) {
-        Some(network) => Err(format!("the proxy cannot reach the service {} on the network {network}; use an overlay network", spec.name)),
-        None if cluster_networks(spec).next().is_some() || spec.labels.contains_key(ROUTE_LABEL) => Ok(()),
-        None => Err(format!("the service {} has no overlay network on which the proxy can reach it; add any one", spec.name)),
+        Some(network) => Err(format!(
+            "the proxy cannot reach the service {} on the network {network}; use an overlay network",
+            spec.name
+        )),
+        None if cluster_networks(spec).next().is_some()
+            || spec.labels.contains_key(ROUTE_LABEL) =>
+        {
+            Ok(())
+        }
+        None => Err(format!(
+            "the service {} has no overlay network on which the proxy can reach it; add any one",
+            spec.name
+        )),
     }
 }

@@ -16,7 +16,10 @@ impl RouteSet {
     /// Gives all requests for `host` to the managers. A service that names the host gets an error.
     pub fn add_web_ui(&mut self, host: &str, managers: &ManagerPorts, proxy: &ProxySpec) {
         for service in self.services_of_host(host) {
-            let naming = self.routes.iter().filter(|route| route.service == service && route.rule.hosts().contains(host));
+            let naming = self
+                .routes
+                .iter()
+                .filter(|route| route.service == service && route.rule.hosts().contains(host));
             let routers = naming.map(|route| route.router_name().into()).collect();
             self.problems.push(Problem {
                 service,
@@ -47,7 +50,12 @@ impl RouteSet {
             extension: None,
         };
         let middlewares = vec![redirect_to_https(proxy, true)];
-        let twin = Route { name: format!("http/{NAME}"), kind: RouteKind::RedirectTwin, middlewares, ..route.clone() };
+        let twin = Route {
+            name: format!("http/{NAME}"),
+            kind: RouteKind::RedirectTwin,
+            middlewares,
+            ..route.clone()
+        };
         self.routes.extend([route, twin]);
     }
 

@@ -1,8 +1,12 @@
 //! Lists the grants that a routing label of a deployer needs.
 //!
-//! The check reads each label alone, and also those that the proxy ignores, because Traefik itself may run in the cluster.
+//! The check reads each label alone, and also those that the proxy ignores, because Traefik itself
+//! may run in the cluster.
 
-use super::{fields::split_list, guards::parse_address, swarm_route::is_route_label, traefik::is_traefik_label, transport::parse_roots};
+use super::{
+    fields::split_list, guards::parse_address, swarm_route::is_route_label,
+    traefik::is_traefik_label, transport::parse_roots,
+};
 use crate::{
     grants::{defined_name, is_host_granted, is_label_granted},
     normalize::parse_host,
@@ -15,7 +19,8 @@ use swarm_types::{
     access::{Grant, GrantKind, StackPolicy},
 };
 
-/// The settings that name no file, no server and no other object, by section. Each includes the keys below it.
+/// The settings that name no file, no server and no other object, by section. Each includes the
+/// keys below it.
 const FREE_SETTINGS: [(&str, &str); 4] = [
     ("serverstransports", "insecureskipverify servername disablehttp2"),
     ("routers", "entrypoints priority rulesyntax observability tls.certresolver tls.options"),
@@ -44,7 +49,8 @@ pub struct RouteAdmission<'a> {
     pub policy: &'a StackPolicy,
     /// Whether only Traefik would read the labels. It has one namespace for all stacks.
     pub shares_names: bool,
-    /// The [`defined_objects`] of the whole stack. `None` during a deployment, when a later service may define any name.
+    /// The [`defined_objects`] of the whole stack. `None` during a deployment, when a later service
+    /// may define any name.
     pub stack_objects: Option<&'a BTreeSet<String>>,
 }
 
@@ -60,7 +66,11 @@ impl RouteAdmission<'_> {
     pub fn check_label(&self, label: &str, value: &str) -> Option<Vec<MissingGrant>> {
         if label == ROUTE_LABEL {
             // `check_route_labels` rejects an invalid route.
-            Some(split_list(value).filter_map(|text| self.check_host(&text.parse::<RouteSpec>().ok()?.host)).collect())
+            Some(
+                split_list(value)
+                    .filter_map(|text| self.check_host(&text.parse::<RouteSpec>().ok()?.host))
+                    .collect(),
+            )
         } else if label == "swarm.route.middlewares" {
             Some(Self { shares_names: false, ..*self }.check_references("middlewares", value))
         } else if is_traefik_label(label) {
@@ -71,9 +81,13 @@ impl RouteAdmission<'_> {
     }
 
     fn check_traefik_label(&self, label: &str, value: &str) -> Vec<MissingGrant> {
-        let require_label = |reason: &str| Vec::from_iter(self.require_label(label, format!("the label {label} {reason}")));
+        let require_label = |reason: &str| {
+            Vec::from_iter(self.require_label(label, format!("the label {label} {reason}")))
+        };
         let (section, name, key) = match label.splitn(5, '.').collect::<Vec<_>>()[1..] {
-            ["enable" | "constraint-label"] | ["docker" | "swarm", "network" | "lbswarm"] => return Vec::new(),
+            ["enable" | "constraint-label"] | ["docker" | "swarm", "network" | "lbswarm"] => {
+                return Vec::new();
+            }
             ["http", section, name, key] => (section, name, key),
             // A grant of exactly this text allows the name of an object, and no label.
             ["http", _, _] => return vec![(format!("the label {label} names no setting"), None)],
@@ -81,15 +95,22 @@ impl RouteAdmission<'_> {
         };
         let mut missing = match (section, key) {
             ("routers", "rule") => match parse_rule(value) {
-                Ok(rule) if rule.requires_host() => rule.hosts().into_iter().filter_map(|host| self.check_host(host)).collect(),
+                Ok(rule) if rule.requires_host() => {
+                    rule.hosts().into_iter().filter_map(|host| self.check_host(host)).collect()
+                }
                 _ if is_label_granted(&self.policy.grants, label) => Vec::new(),
-                Ok(_) => vec![(format!("each alternative in the label {label} must require a Host(`…`)"), None)],
+                Ok(_) => vec![(
+                    format!("each alternative in the label {label} must require a Host(`…`)"),
+                    None,
+                )],
                 Err(error) => vec![(format!("invalid label {label}: {error}"), None)],
             },
-            ("routers", _) if key.starts_with("tls.domains") => match split_list(value).map(parse_host).collect::<Option<Vec<_>>>() {
-                Some(hosts) => hosts.iter().filter_map(|host| self.check_host(host)).collect(),
-                None => vec![(format!("invalid label {label}: expected host names"), None)],
-            },
+            ("routers", _) if key.starts_with("tls.domains") => {
+                match split_list(value).map(parse_host).collect::<Option<Vec<_>>>() {
+                    Some(hosts) => hosts.iter().filter_map(|host| self.check_host(host)).collect(),
+                    None => vec![(format!("invalid label {label}: expected host names"), None)],
+                }
+            }
             ("middlewares", "errors.service") | ("services", "loadbalancer.serverstransport")
                 if is_label_granted(&self.policy.grants, label) =>
             {
@@ -97,16 +118,37 @@ impl RouteAdmission<'_> {
             }
             ("routers", "tls") => Vec::new(),
             ("routers", "service") if value == "noop@internal" => Vec::new(),
-            ("routers", "service") | ("middlewares", "errors.service") => self.check_references("services", value),
-            ("services", "loadbalancer.serverstransport") => self.check_references("serverstransports", value),
+            ("routers", "service") | ("middlewares", "errors.service") => {
+                self.check_references("services", value)
+            }
+            ("services", "loadbalancer.serverstransport") => {
+                self.check_references("serverstransports", value)
+            }
             ("serverstransports", "rootcas") if parse_roots(value).is_ok() => Vec::new(),
-            ("routers", "middlewares") | ("middlewares", "chain.middlewares") => self.check_references("middlewares", value),
-            ("services", "loadbalancer.healthcheck.path") if value.starts_with('/') && !value.starts_with("//") => Vec::new(),
-            ("services", "loadbalancer.server.port") if value.parse::<u16>().is_err() => require_label("is not a port"),
-            ("services", "loadbalancer.server.scheme") if !value.chars().all(char::is_alphanumeric) => require_label("is not a scheme"),
+            ("routers", "middlewares") | ("middlewares", "chain.middlewares") => {
+                self.check_references("middlewares", value)
+            }
+            ("services", "loadbalancer.healthcheck.path")
+                if value.starts_with('/') && !value.starts_with("//") =>
+            {
+                Vec::new()
+            }
+            ("services", "loadbalancer.server.port") if value.parse::<u16>().is_err() => {
+                require_label("is not a port")
+            }
+            ("services", "loadbalancer.server.scheme")
+                if !value.chars().all(char::is_alphanumeric) =>
+            {
+                require_label("is not a scheme")
+            }
             ("middlewares", "forwardauth.address") => match parse_address(value) {
-                Ok(address) if self.policy.grants.has(GrantKind::ForwardAuth, &address) => Vec::new(),
-                Ok(address) => vec![(format!("the address in {label} is not granted"), Some(Grant::new(GrantKind::ForwardAuth, address)))],
+                Ok(address) if self.policy.grants.has(GrantKind::ForwardAuth, &address) => {
+                    Vec::new()
+                }
+                Ok(address) => vec![(
+                    format!("the address in {label} is not granted"),
+                    Some(Grant::new(GrantKind::ForwardAuth, address)),
+                )],
                 Err(reason) => vec![(format!("invalid label {label}: {reason}"), None)],
             },
             _ if is_free_setting(section, key) => Vec::new(),
@@ -114,7 +156,10 @@ impl RouteAdmission<'_> {
         };
         if self.shares_names && !self.has_stack_prefix(name) {
             let object = format!("traefik.http.{section}.{name}");
-            let reason = format!("the name in {object} must start with {}_, because Traefik shares it among all stacks", self.policy.name);
+            let reason = format!(
+                "the name in {object} must start with {}_, because Traefik shares it among all stacks",
+                self.policy.name
+            );
             missing.extend(self.require_label(&object, reason));
         }
         missing
@@ -125,30 +170,43 @@ impl RouteAdmission<'_> {
             let name = defined_name(reference).unwrap_or_else(|| reference.to_ascii_lowercase());
             let object = format!("traefik.http.{section}.{name}");
             let is_own = match self.stack_objects {
-                // The proxy gives the stack its own definition, or asks for the grant. Traefik would take the one in its file.
-                objects if section == "middlewares" && !self.shares_names && name.ends_with("@file") => {
-                    objects.is_none_or(|objects| objects.contains(&object) || objects.contains(object.trim_end_matches("@file")))
+                // The proxy gives the stack its own definition, or asks for the grant. Traefik
+                // would take the one in its file.
+                objects
+                    if section == "middlewares"
+                        && !self.shares_names
+                        && name.ends_with("@file") =>
+                {
+                    objects.is_none_or(|objects| {
+                        objects.contains(&object)
+                            || objects.contains(object.trim_end_matches("@file"))
+                    })
                 }
                 _ if name.contains('@') => false,
                 Some(objects) => objects.contains(&object),
                 None => !self.shares_names || self.has_stack_prefix(&name),
             };
-            let (reason, grant) = self.require_label(&object, format!("{object} is not one of the stack")).filter(|_| !is_own)?;
+            let (reason, grant) = self
+                .require_label(&object, format!("{object} is not one of the stack"))
+                .filter(|_| !is_own)?;
             if section != "middlewares" {
                 return Some((reason, grant));
             }
-            (!self.policy.grants.has(GrantKind::Middleware, &name)).then(|| (reason, Some(Grant::new(GrantKind::Middleware, name))))
+            (!self.policy.grants.has(GrantKind::Middleware, &name))
+                .then(|| (reason, Some(Grant::new(GrantKind::Middleware, name))))
         };
         split_list(references).filter_map(check).collect()
     }
 
     fn check_host(&self, host: &str) -> Option<MissingGrant> {
-        (!is_host_granted(&self.policy.grants, host))
-            .then(|| (format!("the host {host} is not granted"), Some(Grant::new(GrantKind::Host, host))))
+        (!is_host_granted(&self.policy.grants, host)).then(|| {
+            (format!("the host {host} is not granted"), Some(Grant::new(GrantKind::Host, host)))
+        })
     }
 
     fn require_label(&self, label: &str, reason: String) -> Option<MissingGrant> {
-        (!is_label_granted(&self.policy.grants, label)).then(|| (reason, Some(Grant::new(GrantKind::Label, label))))
+        (!is_label_granted(&self.policy.grants, label))
+            .then(|| (reason, Some(Grant::new(GrantKind::Label, label))))
     }
 
     fn has_stack_prefix(&self, name: &str) -> bool {
@@ -157,6 +215,11 @@ impl RouteAdmission<'_> {
 }
 
 fn is_free_setting(section: &str, key: &str) -> bool {
-    let mut free = FREE_SETTINGS.iter().filter(|(own, _)| *own == section).flat_map(|(_, keys)| keys.split(' '));
-    free.any(|start| key.strip_prefix(start).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
+    let mut free = FREE_SETTINGS
+        .iter()
+        .filter(|(own, _)| *own == section)
+        .flat_map(|(_, keys)| keys.split(' '));
+    free.any(|start| {
+        key.strip_prefix(start).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    })
 }

@@ -10,7 +10,9 @@ use std::ops::RangeInclusive;
 pub(super) fn read_error_pages(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     let mut status_rewrites = Vec::new();
     for field in fields.take_section("statusrewrites") {
-        match parse_status_range(field.descend().1.key).and_then(|range| Ok((range, parse_status(field.value)?))) {
+        match parse_status_range(field.descend().1.key)
+            .and_then(|range| Ok((range, parse_status(field.value)?)))
+        {
             Ok(rewrite) => status_rewrites.push(rewrite),
             Err(reason) => fields.reject(field, reason),
         }
@@ -19,7 +21,9 @@ pub(super) fn read_error_pages(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
         statuses: fields.required_list("status", parse_status_range),
         status_rewrites,
         target: fields.optional("query", parse_target).unwrap_or_else(|| "/".to_owned()),
-        request_headers: fields.optional("errorrequestheaders", |names| split_list(names).map(parse_header_name).collect()),
+        request_headers: fields.optional("errorrequestheaders", |names| {
+            split_list(names).map(parse_header_name).collect()
+        }),
         service: fields.required("service", parse_header_value).unwrap_or_default(),
         backends: Vec::new(),
         protocol: UpstreamProtocol::Http,
@@ -30,11 +34,17 @@ pub(super) fn read_error_pages(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
 
 fn parse_status_range(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let range = first.parse().ok().zip(last.parse().ok()).map(|(first, last): (u16, u16)| first..=last);
-    range.filter(|range| !range.is_empty()).ok_or("expected a status code, or a range such as 500-599")
+    let range =
+        first.parse().ok().zip(last.parse().ok()).map(|(first, last): (u16, u16)| first..=last);
+    range
+        .filter(|range| !range.is_empty())
+        .ok_or("expected a status code, or a range such as 500-599")
 }
 
 fn parse_target(value: &str) -> Result<String, &'static str> {
     let target = format!("/{}", value.strip_prefix('/').unwrap_or(value));
-    target.parse::<http::Uri>().map(|_| target).map_err(|_| "expected a path such as /{status}.html")
+    target
+        .parse::<http::Uri>()
+        .map(|_| target)
+        .map_err(|_| "expected a path such as /{status}.html")
 }

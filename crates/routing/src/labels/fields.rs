@@ -22,7 +22,9 @@ impl<'a> Field<'a> {
 
     fn is_in_section(&self, section: &str) -> bool {
         let split = self.key.split_at_checked(section.len());
-        split.is_some_and(|(start, rest)| start.eq_ignore_ascii_case(section) && (rest.is_empty() || rest.starts_with(['.', '['])))
+        split.is_some_and(|(start, rest)| {
+            start.eq_ignore_ascii_case(section) && (rest.is_empty() || rest.starts_with(['.', '[']))
+        })
     }
 }
 
@@ -38,7 +40,11 @@ pub(super) struct Fields<'a, 'r> {
 
 impl<'a, 'r> Fields<'a, 'r> {
     pub(super) fn new(unread: Vec<Field<'a>>, report: &'r mut Report) -> Self {
-        let prefix = unread.first().and_then(|field| field.label.strip_suffix(field.key)).unwrap_or_default().trim_end_matches('.');
+        let prefix = unread
+            .first()
+            .and_then(|field| field.label.strip_suffix(field.key))
+            .unwrap_or_default()
+            .trim_end_matches('.');
         Self { prefix, unread, known_keys: Vec::new(), defect: None, report }
     }
 
@@ -54,7 +60,8 @@ impl<'a, 'r> Fields<'a, 'r> {
 
     pub(super) fn take(&mut self, key: &'static str) -> Option<Field<'a>> {
         self.known_keys.push(key);
-        let spellings: Vec<_> = self.unread.extract_if(.., |field| field.key.eq_ignore_ascii_case(key)).collect();
+        let spellings: Vec<_> =
+            self.unread.extract_if(.., |field| field.key.eq_ignore_ascii_case(key)).collect();
         let first = *spellings.first()?;
         if let Some(other) = spellings.iter().find(|other| other.value != first.value) {
             self.reject(first, format_args!("the label {} has another value", other.label));
@@ -63,15 +70,24 @@ impl<'a, 'r> Fields<'a, 'r> {
     }
 
     /// Returns `None` if the field is absent or invalid. An invalid field is an error.
-    pub(super) fn optional<T, E: Display>(&mut self, key: &'static str, parse: impl FnOnce(&'a str) -> Result<T, E>) -> Option<T> {
+    pub(super) fn optional<T, E: Display>(
+        &mut self,
+        key: &'static str,
+        parse: impl FnOnce(&'a str) -> Result<T, E>,
+    ) -> Option<T> {
         let field = self.take(key)?;
         parse(field.value).map_err(|reason| self.reject(field, reason)).ok()
     }
 
-    pub(super) fn required<T, E: Display>(&mut self, key: &'static str, parse: impl FnOnce(&'a str) -> Result<T, E>) -> Option<T> {
+    pub(super) fn required<T, E: Display>(
+        &mut self,
+        key: &'static str,
+        parse: impl FnOnce(&'a str) -> Result<T, E>,
+    ) -> Option<T> {
         let value = self.optional(key, parse);
         if value.is_none() && self.defect.is_none() {
-            let misspelled = self.unread.iter().position(|field| !suggestion(field.key, [key]).is_empty());
+            let misspelled =
+                self.unread.iter().position(|field| !suggestion(field.key, [key]).is_empty());
             match misspelled.map(|position| self.unread.remove(position)) {
                 Some(field) => self.reject_unknown(field),
                 None => self.fail(format!("the label {}.{key} is missing", self.prefix)),
@@ -84,11 +100,19 @@ impl<'a, 'r> Fields<'a, 'r> {
         self.optional(key, parse_bool).unwrap_or(false)
     }
 
-    pub(super) fn list<T, E: Display>(&mut self, key: &'static str, parse: impl Fn(&'a str) -> Result<T, E>) -> Vec<T> {
+    pub(super) fn list<T, E: Display>(
+        &mut self,
+        key: &'static str,
+        parse: impl Fn(&'a str) -> Result<T, E>,
+    ) -> Vec<T> {
         self.optional(key, |value| split_list(value).map(parse).collect()).unwrap_or_default()
     }
 
-    pub(super) fn required_list<T, E: Display>(&mut self, key: &'static str, parse: impl Fn(&'a str) -> Result<T, E>) -> Vec<T> {
+    pub(super) fn required_list<T, E: Display>(
+        &mut self,
+        key: &'static str,
+        parse: impl Fn(&'a str) -> Result<T, E>,
+    ) -> Vec<T> {
         let parse_all = |value| match split_list(value).map(parse).collect::<Result<Vec<T>, E>>() {
             Ok(items) if items.is_empty() => Err("the list is empty".to_owned()),
             result => result.map_err(|reason| reason.to_string()),
@@ -100,11 +124,15 @@ impl<'a, 'r> Fields<'a, 'r> {
         self.take(key).into_iter().flat_map(|field| split_list(field.value)).collect()
     }
 
-    /// Warns about unsupported sections that the object can work without. `advice` is empty or starts with a semicolon.
+    /// Warns about unsupported sections that the object can work without. `advice` is empty or
+    /// starts with a semicolon.
     pub(super) fn ignore(&mut self, sections: &[&'static str], advice: &str) {
         for section in sections {
             for field in self.take_section(section) {
-                self.report.warn(format!("the label {} is not supported and has no effect{advice}", field.label));
+                self.report.warn(format!(
+                    "the label {} is not supported and has no effect{advice}",
+                    field.label
+                ));
             }
         }
     }
@@ -112,14 +140,19 @@ impl<'a, 'r> Fields<'a, 'r> {
     /// Closes the object if it has an unsupported section that it cannot safely work without.
     pub(super) fn close_on(&mut self, sections: &[&'static str], advice: &str) {
         for section in sections {
-            for field in self.take_section(section).into_iter().filter(|field| parse_bool(field.value) != Ok(false)) {
+            for field in self
+                .take_section(section)
+                .into_iter()
+                .filter(|field| parse_bool(field.value) != Ok(false))
+            {
                 self.close(field, advice);
             }
         }
     }
 
     pub(super) fn close(&mut self, field: Field<'_>, advice: &str) {
-        self.defect.get_or_insert_with(|| format!("the label {} is not supported{advice}", field.label));
+        self.defect
+            .get_or_insert_with(|| format!("the label {} is not supported{advice}", field.label));
     }
 
     pub(super) fn close_because(&mut self, reason: String) {
@@ -131,7 +164,11 @@ impl<'a, 'r> Fields<'a, 'r> {
     }
 
     fn reject_unknown(&mut self, field: Field<'_>) {
-        self.fail(format!("unknown label {}{}", field.label, suggestion(field.key, self.known_keys.iter().copied())));
+        self.fail(format!(
+            "unknown label {}{}",
+            field.label,
+            suggestion(field.key, self.known_keys.iter().copied())
+        ));
     }
 
     fn fail(&mut self, message: String) {
@@ -139,7 +176,8 @@ impl<'a, 'r> Fields<'a, 'r> {
         self.report.error(message);
     }
 
-    /// Rejects the unread fields. Returns the reason why the object cannot be used, if there is one.
+    /// Rejects the unread fields. Returns the reason why the object cannot be used, if there is
+    /// one.
     pub(super) fn finish(mut self) -> Option<String> {
         for field in std::mem::take(&mut self.unread) {
             self.reject_unknown(field);
@@ -149,9 +187,21 @@ impl<'a, 'r> Fields<'a, 'r> {
 }
 
 /// Returns the fields of each middleware or transport in the proxy's settings.
-pub(super) fn group_fields(options: Option<&Labels>) -> impl Iterator<Item = (&str, Vec<Field<'_>>)> {
+pub(super) fn group_fields(
+    options: Option<&Labels>,
+) -> impl Iterator<Item = (&str, Vec<Field<'_>>)> {
     ProxySpec::group_definitions(options).into_iter().map(|(name, options)| {
-        (name, options.into_iter().map(|DefinitionOption { label, key, value }| Field { label, key, value: value.trim() }).collect())
+        (
+            name,
+            options
+                .into_iter()
+                .map(|DefinitionOption { label, key, value }| Field {
+                    label,
+                    key,
+                    value: value.trim(),
+                })
+                .collect(),
+        )
     })
 }
 
@@ -186,11 +236,15 @@ pub(super) fn parse_status(value: &str) -> Result<u16, &'static str> {
 
 /// Returns the name in lower case.
 pub(super) fn parse_header_name(name: &str) -> Result<String, String> {
-    http::HeaderName::try_from(name).map(|name| name.to_string()).map_err(|_| format!("{name:?} is not a header name"))
+    http::HeaderName::try_from(name)
+        .map(|name| name.to_string())
+        .map_err(|_| format!("{name:?} is not a header name"))
 }
 
 /// Line breaks become spaces, because long values in YAML have them.
 pub(super) fn parse_header_value(value: &str) -> Result<String, &'static str> {
     let value = value.replace(['\r', '\n'], " ");
-    http::HeaderValue::try_from(&value).map(|_| value).map_err(|_| "the value has a control character")
+    http::HeaderValue::try_from(&value)
+        .map(|_| value)
+        .map_err(|_| "the value has a control character")
 }

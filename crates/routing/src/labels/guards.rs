@@ -8,7 +8,8 @@ use crate::{
 };
 use std::ops::RangeInclusive;
 
-pub(super) const TRUSTED_IPS_ADVICE: &str = "; name the load balancers with swarm update --proxy-trusted-ips";
+pub(super) const TRUSTED_IPS_ADVICE: &str =
+    "; name the load balancers with swarm update --proxy-trusted-ips";
 
 /// The costs that `htpasswd` offers. The highest takes seconds for one password.
 const BCRYPT_COSTS: RangeInclusive<u8> = 4..=17;
@@ -32,17 +33,27 @@ fn parse_user(text: &str) -> Result<(String, PasswordHash), &'static str> {
 }
 
 fn parse_hash(hash: &str) -> Option<PasswordHash> {
-    let is_encoded =
-        |text: &str, length| text.len() == length && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./+=".contains(&byte));
+    let is_encoded = |text: &str, length| {
+        text.len() == length
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./+=".contains(&byte))
+    };
     if let Some(digest) = hash.strip_prefix("{SHA}") {
         return is_encoded(digest, 28).then(|| PasswordHash::Sha1(digest.to_owned()));
     }
     match hash.split('$').collect::<Vec<_>>()[..] {
-        ["", "2a" | "2b" | "2x" | "2y", cost, digest] if cost.len() == 2 && is_encoded(digest, 53) => {
-            BCRYPT_COSTS.contains(&cost.parse().ok()?).then(|| PasswordHash::Bcrypt(hash.to_owned()))
+        ["", "2a" | "2b" | "2x" | "2y", cost, digest]
+            if cost.len() == 2 && is_encoded(digest, 53) =>
+        {
+            BCRYPT_COSTS
+                .contains(&cost.parse().ok()?)
+                .then(|| PasswordHash::Bcrypt(hash.to_owned()))
         }
         ["", id @ ("apr1" | "1"), salt, digest] if salt.len() <= 8 && is_encoded(digest, 22) => {
-            Some(PasswordHash::Md5Crypt { magic: format!("${id}$"), salt: salt.to_owned(), digest: digest.to_owned() })
+            Some(PasswordHash::Md5Crypt {
+                magic: format!("${id}$"),
+                salt: salt.to_owned(),
+                digest: digest.to_owned(),
+            })
         }
         _ => None,
     }
@@ -60,12 +71,16 @@ pub(super) fn read_forward_auth(fields: &mut Fields<'_, '_>) -> Vec<Middleware> 
         request_headers: fields.list("authrequestheaders", parse_header_name),
         response_headers: fields.list("authresponseheaders", parse_header_name),
         response_header_pattern: fields
-            .optional("authresponseheadersregex", |source| (!source.is_empty()).then(|| Pattern::new(&format!("(?i){source}"))).transpose())
+            .optional("authresponseheadersregex", |source| {
+                (!source.is_empty()).then(|| Pattern::new(&format!("(?i){source}"))).transpose()
+            })
             .flatten(),
         response_cookies: fields.list("addauthcookiestoresponse", parse_header_value),
         preserves_method: fields.flag("preserverequestmethod"),
         preserves_location: fields.flag("preservelocationheader"),
-        sign_in_url: fields.optional("authsigninurl", parse_header_value).filter(|url| !url.is_empty()),
+        sign_in_url: fields
+            .optional("authsigninurl", parse_header_value)
+            .filter(|url| !url.is_empty()),
     })]
 }
 
@@ -74,18 +89,26 @@ pub fn parse_address(value: &str) -> Result<String, &'static str> {
     let is_valid = |uri: &http::Uri| {
         let is_host_and_port = |authority: &http::uri::Authority| {
             !authority.as_str().contains('@')
-                && (authority.as_str() == authority.host() || authority.port_u16().is_some_and(|port| port != 0))
+                && (authority.as_str() == authority.host()
+                    || authority.port_u16().is_some_and(|port| port != 0))
         };
-        matches!(uri.scheme_str(), Some("http" | "https")) && uri.authority().is_some_and(is_host_and_port)
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.authority().is_some_and(is_host_and_port)
     };
-    value.parse().ok().filter(is_valid).map(|uri| uri.to_string()).ok_or("expected a URL such as http://auth:9091/verify")
+    value
+        .parse()
+        .ok()
+        .filter(is_valid)
+        .map(|uri| uri.to_string())
+        .ok_or("expected a URL such as http://auth:9091/verify")
 }
 
 pub(super) fn read_ip_allow_list(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.close_on(&["ipstrategy"], TRUSTED_IPS_ADVICE);
     vec![Middleware::IpAllowList {
-        ranges: fields
-            .required_list("sourcerange", |range| parse_ip_range(range).ok_or_else(|| format!("{range:?} is not an IP address or range"))),
+        ranges: fields.required_list("sourcerange", |range| {
+            parse_ip_range(range).ok_or_else(|| format!("{range:?} is not an IP address or range"))
+        }),
         reject_status: fields.optional("rejectstatuscode", parse_status).unwrap_or(403),
     }]
 }

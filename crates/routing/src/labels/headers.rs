@@ -25,11 +25,15 @@ const TEXT_OPTIONS: &[(&str, &str)] = &[
 ];
 
 /// These headers delimit messages and manage connections, so only the proxy sets them.
-const CONNECTION_HEADERS: &[&str] = &["content-length", "transfer-encoding", "connection", "upgrade"];
+const CONNECTION_HEADERS: &[&str] =
+    &["content-length", "transfer-encoding", "connection", "upgrade"];
 
 pub(super) fn read_headers(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.close_on(&["allowedhosts"], "; name the hosts in the rule");
-    fields.ignore(&["hostsproxyheaders", "sslhost", "sslforcehost", "publickey", "isdevelopment"], "");
+    fields.ignore(
+        &["hostsproxyheaders", "sslhost", "sslforcehost", "publickey", "isdevelopment"],
+        "",
+    );
     let mut headers = Headers {
         request: read_custom_headers(fields, "customrequestheaders"),
         response: Vec::new(),
@@ -40,28 +44,45 @@ pub(super) fn read_headers(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
         headers.response.extend(fields.flag(option).then(|| (name.to_owned(), value.to_owned())));
     }
     for &(option, name) in TEXT_OPTIONS {
-        headers.response.extend(fields.optional(option, parse_header_value).and_then(|value| header(name, value)));
+        headers.response.extend(
+            fields.optional(option, parse_header_value).and_then(|value| header(name, value)),
+        );
     }
     let subdomains = if fields.flag("stsincludesubdomains") { "; includeSubDomains" } else { "" };
     let preload = if fields.flag("stspreload") { "; preload" } else { "" };
     let seconds = fields.optional("stsseconds", parse_number::<u64>).filter(|seconds| *seconds > 0);
-    let hsts = seconds.and_then(|seconds| header("strict-transport-security", format!("max-age={seconds}{subdomains}{preload}")));
-    if fields.flag("forcestsheader") { &mut headers.response } else { &mut headers.https_response }.extend(hsts);
+    let hsts = seconds.and_then(|seconds| {
+        header("strict-transport-security", format!("max-age={seconds}{subdomains}{preload}"))
+    });
+    if fields.flag("forcestsheader") { &mut headers.response } else { &mut headers.https_response }
+        .extend(hsts);
     // A later header replaces an earlier one.
     headers.response.extend(read_custom_headers(fields, "customresponseheaders"));
-    read_cors(fields).map(Middleware::Cors).into_iter().chain([Middleware::Headers(headers)]).collect()
+    read_cors(fields)
+        .map(Middleware::Cors)
+        .into_iter()
+        .chain([Middleware::Headers(headers)])
+        .collect()
 }
 
 fn header(name: &str, value: String) -> Option<(String, String)> {
     (!value.is_empty()).then(|| (name.to_owned(), value))
 }
 
-fn read_custom_headers(fields: &mut Fields<'_, '_>, section: &'static str) -> Vec<(String, String)> {
+fn read_custom_headers(
+    fields: &mut Fields<'_, '_>,
+    section: &'static str,
+) -> Vec<(String, String)> {
     let mut headers = Vec::new();
     for field in fields.take_section(section) {
-        match parse_header_name(field.descend().1.key).and_then(|name| Ok((name, parse_header_value(field.value)?))) {
+        match parse_header_name(field.descend().1.key)
+            .and_then(|name| Ok((name, parse_header_value(field.value)?)))
+        {
             Ok((name, _)) if CONNECTION_HEADERS.contains(&name.as_str()) => {
-                fields.report.warn(format!("the label {} has no effect, because the proxy sets this header", field.label));
+                fields.report.warn(format!(
+                    "the label {} has no effect, because the proxy sets this header",
+                    field.label
+                ));
             }
             Ok(header) => headers.push(header),
             Err(reason) => fields.reject(field, reason),
@@ -76,20 +97,25 @@ fn read_https_markers(fields: &mut Fields<'_, '_>) -> Vec<(String, String)> {
     for field in fields.take_section("sslproxyheaders") {
         match parse_header_name(field.descend().1.key) {
             Ok(name) => markers.push((name, field.value.to_owned())),
-            Err(reason) => fields.report.warn(format!("the label {} has no effect: {reason}", field.label)),
+            Err(reason) => {
+                fields.report.warn(format!("the label {} has no effect: {reason}", field.label))
+            }
         }
     }
     markers
 }
 
 fn read_cors(fields: &mut Fields<'_, '_>) -> Option<Cors> {
-    let mut list_header = |option, name| header(name, fields.list(option, parse_header_value).join(","));
+    let mut list_header =
+        |option, name| header(name, fields.list(option, parse_header_value).join(","));
     let methods = list_header("accesscontrolallowmethods", "access-control-allow-methods");
     let allowed = list_header("accesscontrolallowheaders", "access-control-allow-headers");
     let exposed = list_header("accesscontrolexposeheaders", "access-control-expose-headers");
-    let credentials =
-        header("access-control-allow-credentials", "true".to_owned()).filter(|_| fields.flag("accesscontrolallowcredentials"));
-    let age = fields.optional("accesscontrolmaxage", parse_number::<i64>).and_then(|age| header("access-control-max-age", age.to_string()));
+    let credentials = header("access-control-allow-credentials", "true".to_owned())
+        .filter(|_| fields.flag("accesscontrolallowcredentials"));
+    let age = fields
+        .optional("accesscontrolmaxage", parse_number::<i64>)
+        .and_then(|age| header("access-control-max-age", age.to_string()));
     let default_age = header("access-control-max-age", "0".to_owned()).filter(|_| age.is_none());
     let mut cors = Cors {
         origins: ["accesscontrolalloworiginlist", "accesscontrolalloworigin"]
@@ -100,7 +126,10 @@ fn read_cors(fields: &mut Fields<'_, '_>) -> Option<Cors> {
         response: [credentials, exposed].into_iter().flatten().collect(),
         adds_vary: fields.flag("addvaryheader"),
     };
-    let is_empty = cors.origins.is_empty() && cors.origin_patterns.is_empty() && cors.preflight.is_empty() && cors.response.is_empty();
+    let is_empty = cors.origins.is_empty()
+        && cors.origin_patterns.is_empty()
+        && cors.preflight.is_empty()
+        && cors.response.is_empty();
     cors.preflight.extend(default_age);
     (!is_empty || cors.adds_vary).then_some(cors)
 }

@@ -1,4 +1,5 @@
-//! Reads the labels `traefik.http.services.NAME.*`. This crate calls Traefik's service a load balancer.
+//! Reads the labels `traefik.http.services.NAME.*`. This crate calls Traefik's service a load
+//! balancer.
 
 use super::fields::{Fields, parse_bool, parse_number, parse_port, parse_switch};
 use super::transport::Transports;
@@ -21,15 +22,44 @@ pub(crate) struct PoolOptions {
 
 impl Default for PoolOptions {
     fn default() -> Self {
-        Self { protocol: UpstreamProtocol::Http, task_tls: None, passes_host: true, sticky_cookie: None }
+        Self {
+            protocol: UpstreamProtocol::Http,
+            task_tls: None,
+            passes_host: true,
+            sticky_cookie: None,
+        }
     }
 }
 
 /// The error is the reason why the routes to the load balancer are closed.
-pub(super) fn read_load_balancer(name: &str, transports: &Transports, mut fields: Fields<'_, '_>) -> Result<LoadBalancer, String> {
-    fields.close_on(&["weighted", "mirroring", "failover", "highestrandomweight", "middlewares", "loadbalancer.server.url"], "");
-    fields.ignore(&["loadbalancer.healthcheck", "loadbalancer.passivehealthcheck"], "; the proxy follows the health check of the service");
-    fields.ignore(&["loadbalancer.strategy", "loadbalancer.server.weight", "loadbalancer.server.preservepath"], "");
+pub(super) fn read_load_balancer(
+    name: &str,
+    transports: &Transports,
+    mut fields: Fields<'_, '_>,
+) -> Result<LoadBalancer, String> {
+    fields.close_on(
+        &[
+            "weighted",
+            "mirroring",
+            "failover",
+            "highestrandomweight",
+            "middlewares",
+            "loadbalancer.server.url",
+        ],
+        "",
+    );
+    fields.ignore(
+        &["loadbalancer.healthcheck", "loadbalancer.passivehealthcheck"],
+        "; the proxy follows the health check of the service",
+    );
+    fields.ignore(
+        &[
+            "loadbalancer.strategy",
+            "loadbalancer.server.weight",
+            "loadbalancer.server.preservepath",
+        ],
+        "",
+    );
     // The proxy sends each part of a response at once.
     fields.take("loadbalancer.responseforwarding.flushinterval");
     let mut options = PoolOptions {
@@ -51,7 +81,11 @@ pub(super) fn read_load_balancer(name: &str, transports: &Transports, mut fields
     fields.finish().map_or(Ok(LoadBalancer { port, options }), Err)
 }
 
-fn read_task_tls(name: &str, transports: &Transports, fields: &mut Fields<'_, '_>) -> Option<Arc<TaskTls>> {
+fn read_task_tls(
+    name: &str,
+    transports: &Transports,
+    fields: &mut Fields<'_, '_>,
+) -> Option<Arc<TaskTls>> {
     let reference = fields.take("loadbalancer.serverstransport").map(|field| field.value);
     let tls = transports.resolve(reference).map_err(|reason| fields.close_because(reason)).ok()?;
     if *tls == TaskTls::default() {
@@ -71,25 +105,38 @@ pub(super) fn parse_protocol(value: &str) -> Result<UpstreamProtocol, &'static s
     }
 }
 
-/// Two pools on one host need different cookies. A hash (FNV-1a) keeps the name of the pool out of responses.
+/// Two pools on one host need different cookies. A hash (FNV-1a) keeps the name of the pool out of
+/// responses.
 pub(super) fn default_cookie_name(pool: &str) -> String {
-    format!("_{:08x}", pool.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
+    format!(
+        "_{:08x}",
+        pool.bytes()
+            .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+    )
 }
 
 fn read_sticky_cookie(pool: &str, fields: &mut Fields<'_, '_>) -> Option<StickyCookie> {
     let has_section = fields.has_section("loadbalancer.sticky");
-    let switches = ["loadbalancer.sticky", "loadbalancer.sticky.cookie"].map(|key| fields.optional(key, parse_switch));
+    let switches = ["loadbalancer.sticky", "loadbalancer.sticky.cookie"]
+        .map(|key| fields.optional(key, parse_switch));
     let name = fields.optional("loadbalancer.sticky.cookie.name", parse_cookie_text);
     let attributes = [
-        Some(format!("; Path={}", fields.optional("loadbalancer.sticky.cookie.path", parse_cookie_text).unwrap_or("/"))),
-        fields.optional("loadbalancer.sticky.cookie.domain", parse_cookie_text).map(|domain| format!("; Domain={domain}")),
+        Some(format!(
+            "; Path={}",
+            fields.optional("loadbalancer.sticky.cookie.path", parse_cookie_text).unwrap_or("/")
+        )),
+        fields
+            .optional("loadbalancer.sticky.cookie.domain", parse_cookie_text)
+            .map(|domain| format!("; Domain={domain}")),
         fields
             .optional("loadbalancer.sticky.cookie.maxage", parse_number::<i64>)
             .filter(|age| *age != 0)
             .map(|age| format!("; Max-Age={}", age.max(0))),
         fields.flag("loadbalancer.sticky.cookie.httponly").then(|| "; HttpOnly".to_owned()),
         fields.flag("loadbalancer.sticky.cookie.secure").then(|| "; Secure".to_owned()),
-        fields.optional("loadbalancer.sticky.cookie.samesite", parse_same_site).map(|policy| format!("; SameSite={policy}")),
+        fields
+            .optional("loadbalancer.sticky.cookie.samesite", parse_same_site)
+            .map(|policy| format!("; SameSite={policy}")),
     ];
     (has_section && !switches.contains(&Some(false))).then(|| StickyCookie {
         name: name.map_or_else(|| default_cookie_name(pool), str::to_owned),
@@ -98,10 +145,16 @@ fn read_sticky_cookie(pool: &str, fields: &mut Fields<'_, '_>) -> Option<StickyC
 }
 
 fn parse_cookie_text(value: &str) -> Result<&str, &'static str> {
-    let is_valid = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b";=,\"".contains(&byte));
-    is_valid.then_some(value).ok_or("expected a text without spaces, quotes, commas, semicolons and equals signs")
+    let is_valid = !value.is_empty()
+        && value.bytes().all(|byte| byte.is_ascii_graphic() && !b";=,\"".contains(&byte));
+    is_valid
+        .then_some(value)
+        .ok_or("expected a text without spaces, quotes, commas, semicolons and equals signs")
 }
 
 fn parse_same_site(value: &str) -> Result<&'static str, &'static str> {
-    ["None", "Lax", "Strict"].into_iter().find(|policy| policy.eq_ignore_ascii_case(value)).ok_or("expected none, lax or strict")
+    ["None", "Lax", "Strict"]
+        .into_iter()
+        .find(|policy| policy.eq_ignore_ascii_case(value))
+        .ok_or("expected none, lax or strict")
 }

@@ -2,13 +2,18 @@
 
 use super::{
     error_pages::read_error_pages,
-    fields::{Field, Fields, parse_header_name, parse_header_value, parse_number, parse_port, parse_switch},
+    fields::{
+        Field, Fields, parse_header_name, parse_header_value, parse_number, parse_port,
+        parse_switch,
+    },
     guards::{TRUSTED_IPS_ADVICE, read_basic_auth, read_forward_auth, read_ip_allow_list},
     headers::read_headers,
     report::Report,
 };
 use crate::{
-    middleware::{Compress, Middleware, PathRewrite, RateLimit, RateSource, RedirectPort, RedirectScheme},
+    middleware::{
+        Compress, Middleware, PathRewrite, RateLimit, RateSource, RedirectPort, RedirectScheme,
+    },
     pattern::Pattern,
     spelling::suggestion,
 };
@@ -26,31 +31,43 @@ const READERS: &[(&str, Reader)] = &[
     ("compress", |fields, _| read_compress(fields)),
     ("errors", |fields, _| read_error_pages(fields)),
     ("buffering", |fields, _| read_buffering(fields)),
-    ("headers", |fields, proxy| read_ssl_redirect(fields, proxy).into_iter().chain(read_headers(fields)).collect()),
+    ("headers", |fields, proxy| {
+        read_ssl_redirect(fields, proxy).into_iter().chain(read_headers(fields)).collect()
+    }),
     ("redirectscheme", read_redirect_scheme),
     ("redirectregex", |fields, _| {
         let is_permanent = fields.flag("permanent");
-        Vec::from_iter(read_replacement(fields).map(|(pattern, replacement)| Middleware::RedirectRegex {
-            pattern,
-            replacement,
-            is_permanent,
+        Vec::from_iter(read_replacement(fields).map(|(pattern, replacement)| {
+            Middleware::RedirectRegex { pattern, replacement, is_permanent }
         }))
     }),
-    ("addprefix", |fields, _| rewrite(fields.required("prefix", parse_header_value).map(PathRewrite::AddPrefix))),
+    ("addprefix", |fields, _| {
+        rewrite(fields.required("prefix", parse_header_value).map(PathRewrite::AddPrefix))
+    }),
     ("stripprefix", |fields, _| {
         // A path always starts with a slash.
         fields.flag("forceslash");
-        rewrite(Some(PathRewrite::StripPrefix(fields.required_list("prefixes", parse_header_value))))
+        rewrite(Some(PathRewrite::StripPrefix(
+            fields.required_list("prefixes", parse_header_value),
+        )))
     }),
-    ("stripprefixregex", |fields, _| rewrite(Some(PathRewrite::StripPrefixRegex(fields.required_list("regex", Pattern::new))))),
-    ("replacepath", |fields, _| rewrite(fields.required("path", parse_header_value).map(PathRewrite::Replace))),
+    ("stripprefixregex", |fields, _| {
+        rewrite(Some(PathRewrite::StripPrefixRegex(fields.required_list("regex", Pattern::new))))
+    }),
+    ("replacepath", |fields, _| {
+        rewrite(fields.required("path", parse_header_value).map(PathRewrite::Replace))
+    }),
     ("replacepathregex", |fields, _| {
-        rewrite(read_replacement(fields).map(|(pattern, replacement)| PathRewrite::ReplaceRegex { pattern, replacement }))
+        rewrite(
+            read_replacement(fields)
+                .map(|(pattern, replacement)| PathRewrite::ReplaceRegex { pattern, replacement }),
+        )
     }),
 ];
 
 /// Unsupported types that a route can work without.
-const SKIPPED_TYPES: &[&str] = &["retry", "circuitbreaker", "inflightreq", "contenttype", "grpcweb"];
+const SKIPPED_TYPES: &[&str] =
+    &["retry", "circuitbreaker", "inflightreq", "contenttype", "grpcweb"];
 /// Release 0.1 skips these types, so a mistake in them must not close a stored route.
 const OPTIONAL_TYPES: &[&str] = &["errors", "buffering"];
 /// Unsupported types that may guard a route.
@@ -68,7 +85,12 @@ pub(crate) enum MiddlewareDefinition<'a> {
     Unusable(String),
 }
 
-pub(super) fn read_middleware<'a>(name: &str, labels: &[Field<'a>], proxy: &ProxySpec, report: &mut Report) -> MiddlewareDefinition<'a> {
+pub(super) fn read_middleware<'a>(
+    name: &str,
+    labels: &[Field<'a>],
+    proxy: &ProxySpec,
+    report: &mut Report,
+) -> MiddlewareDefinition<'a> {
     let kind = match read_type(name, labels) {
         Ok(kind) => kind,
         Err(message) => {
@@ -77,10 +99,14 @@ pub(super) fn read_middleware<'a>(name: &str, labels: &[Field<'a>], proxy: &Prox
         }
     };
     if CLOSING_TYPES.contains(&kind) {
-        return MiddlewareDefinition::Unusable(format!("the type {kind} of the middleware {name} is not supported"));
+        return MiddlewareDefinition::Unusable(format!(
+            "the type {kind} of the middleware {name} is not supported"
+        ));
     }
     if SKIPPED_TYPES.contains(&kind) {
-        report.warn(format!("the type {kind} of the middleware {name} is not supported and has no effect"));
+        report.warn(format!(
+            "the type {kind} of the middleware {name} is not supported and has no effect"
+        ));
         return MiddlewareDefinition::Steps(Vec::new());
     }
     if !OPTIONAL_TYPES.contains(&kind) {
@@ -88,24 +114,41 @@ pub(super) fn read_middleware<'a>(name: &str, labels: &[Field<'a>], proxy: &Prox
     }
     match report.demote_errors(|report| read_options(kind, labels, proxy, report)) {
         MiddlewareDefinition::Unusable(_) => {
-            report.warn(format!("the middleware {name} has no effect, because its labels are invalid"));
+            report.warn(format!(
+                "the middleware {name} has no effect, because its labels are invalid"
+            ));
             MiddlewareDefinition::Steps(Vec::new())
         }
         definition => definition,
     }
 }
 
-fn read_options<'a>(kind: &str, labels: &[Field<'a>], proxy: &ProxySpec, report: &mut Report) -> MiddlewareDefinition<'a> {
+fn read_options<'a>(
+    kind: &str,
+    labels: &[Field<'a>],
+    proxy: &ProxySpec,
+    report: &mut Report,
+) -> MiddlewareDefinition<'a> {
     let mut fields = Fields::new(labels.iter().map(|field| field.descend().1).collect(), report);
     let definition = match READERS.iter().find(|(known, _)| *known == kind) {
         Some((_, read)) => MiddlewareDefinition::Steps(read(&mut fields, proxy)),
-        None => MiddlewareDefinition::Chain(fields.required_list("middlewares", Ok::<_, Infallible>)),
+        None => {
+            MiddlewareDefinition::Chain(fields.required_list("middlewares", Ok::<_, Infallible>))
+        }
     };
     fields.finish().map_or(definition, MiddlewareDefinition::Unusable)
 }
 
 fn read_type(name: &str, labels: &[Field<'_>]) -> Result<&'static str, String> {
-    let known = || READERS.iter().map(|(kind, _)| kind).chain(SKIPPED_TYPES).chain(CLOSING_TYPES).copied().chain(["chain"]);
+    let known = || {
+        READERS
+            .iter()
+            .map(|(kind, _)| kind)
+            .chain(SKIPPED_TYPES)
+            .chain(CLOSING_TYPES)
+            .copied()
+            .chain(["chain"])
+    };
     let type_of = |field: &Field<'_>| {
         let (text, _) = field.descend();
         known()
@@ -116,7 +159,10 @@ fn read_type(name: &str, labels: &[Field<'_>]) -> Result<&'static str, String> {
     kinds.dedup();
     match kinds[..] {
         [kind] => Ok(kind),
-        _ => Err(format!("the middleware {name} has the types {}; give each type a name of its own", kinds.join(" and "))),
+        _ => Err(format!(
+            "the middleware {name} has the types {}; give each type a name of its own",
+            kinds.join(" and ")
+        )),
     }
 }
 
@@ -140,13 +186,24 @@ fn read_ssl_redirect(fields: &mut Fields<'_, '_>, proxy: &ProxySpec) -> Option<M
 }
 
 fn read_redirect_scheme(fields: &mut Fields<'_, '_>, proxy: &ProxySpec) -> Vec<Middleware> {
-    let parse_scheme =
-        |value: &str| ["http", "https"].into_iter().find(|scheme| scheme.eq_ignore_ascii_case(value)).ok_or("expected http or https");
+    let parse_scheme = |value: &str| {
+        ["http", "https"]
+            .into_iter()
+            .find(|scheme| scheme.eq_ignore_ascii_case(value))
+            .ok_or("expected http or https")
+    };
     let to_https = fields.required("scheme", parse_scheme) == Some("https");
     let is_permanent = fields.flag("permanent");
-    vec![match fields.optional("port", |port| (!port.is_empty()).then(|| parse_port(port)).transpose()).flatten() {
+    vec![match fields
+        .optional("port", |port| (!port.is_empty()).then(|| parse_port(port)).transpose())
+        .flatten()
+    {
         None if to_https => redirect_to_https(proxy, is_permanent),
-        port => Middleware::RedirectScheme(RedirectScheme { to_https, port: RedirectPort::Fixed(port.unwrap_or(80)), is_permanent }),
+        port => Middleware::RedirectScheme(RedirectScheme {
+            to_https,
+            port: RedirectPort::Fixed(port.unwrap_or(80)),
+            is_permanent,
+        }),
     }]
 }
 
@@ -155,15 +212,28 @@ fn read_rate_limit(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.ignore(&["redis"], "; each node counts by itself");
     let period = fields.optional("period", parse_period).unwrap_or(Duration::from_secs(1));
     let burst = fields.optional("burst", parse_number::<u32>).unwrap_or(1).max(1);
-    let default_source = if fields.flag("sourcecriterion.requesthost") { RateSource::Host } else { RateSource::Client };
-    let source = fields.optional("sourcecriterion.requestheadername", parse_header_name).map_or(default_source, RateSource::Header);
+    let default_source = if fields.flag("sourcecriterion.requesthost") {
+        RateSource::Host
+    } else {
+        RateSource::Client
+    };
+    let source = fields
+        .optional("sourcecriterion.requestheadername", parse_header_name)
+        .map_or(default_source, RateSource::Header);
     // An average of zero sets no limit.
-    let interval = fields.optional("average", parse_number).and_then(|average| period.checked_div(average));
-    Vec::from_iter(interval.map(|interval| Middleware::RateLimit(RateLimit { interval, burst, source })))
+    let interval =
+        fields.optional("average", parse_number).and_then(|average| period.checked_div(average));
+    Vec::from_iter(
+        interval.map(|interval| Middleware::RateLimit(RateLimit { interval, burst, source })),
+    )
 }
 
 fn parse_period(value: &str) -> Result<Duration, &'static str> {
-    let period = value.parse().ok().map(Duration::from_secs).or_else(|| value.parse::<jiff::SignedDuration>().ok()?.try_into().ok());
+    let period = value
+        .parse()
+        .ok()
+        .map(Duration::from_secs)
+        .or_else(|| value.parse::<jiff::SignedDuration>().ok()?.try_into().ok());
     period.filter(|period| !period.is_zero()).ok_or("expected a duration such as 10s or 1m")
 }
 
@@ -172,16 +242,29 @@ fn read_buffering(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     // The proxy keeps no body in memory.
     fields.take("memrequestbodybytes");
     fields.take("memresponsebodybytes");
-    let bytes_max = fields.optional("maxrequestbodybytes", parse_number::<u64>).filter(|bytes| *bytes > 0);
+    let bytes_max =
+        fields.optional("maxrequestbodybytes", parse_number::<u64>).filter(|bytes| *bytes > 0);
     Vec::from_iter(bytes_max.map(|bytes_max| Middleware::BodyLimit { bytes_max }))
 }
 
 fn read_compress(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.ignore(&["encodings", "defaultencoding"], "; the proxy uses gzip");
     let compress = Compress {
-        included_types: fields.words("includedcontenttypes").into_iter().map(str::to_ascii_lowercase).collect(),
-        excluded_types: fields.words("excludedcontenttypes").into_iter().map(str::to_ascii_lowercase).collect(),
-        body_bytes_min: fields.optional("minresponsebodybytes", parse_number).unwrap_or(COMPRESSED_BYTES_MIN),
+        included_types: fields
+            .words("includedcontenttypes")
+            .into_iter()
+            .map(str::to_ascii_lowercase)
+            .collect(),
+        excluded_types: fields
+            .words("excludedcontenttypes")
+            .into_iter()
+            .map(str::to_ascii_lowercase)
+            .collect(),
+        body_bytes_min: fields
+            .optional("minresponsebodybytes", parse_number)
+            .unwrap_or(COMPRESSED_BYTES_MIN),
     };
-    Vec::from_iter(fields.optional("", parse_switch).unwrap_or(true).then_some(Middleware::Compress(compress)))
+    Vec::from_iter(
+        fields.optional("", parse_switch).unwrap_or(true).then_some(Middleware::Compress(compress)),
+    )
 }

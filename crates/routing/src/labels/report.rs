@@ -12,7 +12,8 @@ pub struct Problem {
     pub service: ServiceId,
     pub severity: Severity,
     pub message: String,
-    /// The [`crate::Route::router_name`] of the routes that have the problem. Empty for a problem of the whole service.
+    /// The [`crate::Route::router_name`] of the routes that have the problem. Empty for a problem
+    /// of the whole service.
     pub routers: BTreeSet<Arc<str>>,
 }
 
@@ -30,14 +31,19 @@ struct Message {
 
 impl Report {
     /// Assigns the problems that `check` reports to one router.
-    pub(crate) fn for_router<T>(&mut self, name: Arc<str>, check: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn for_router<T>(
+        &mut self,
+        name: Arc<str>,
+        check: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         self.router = Some(name);
         let result = check(self);
         self.router = None;
         result
     }
 
-    /// Turns the errors of `read` into warnings. Release 0.1 has stored such labels unchecked, and an error would close their routes.
+    /// Turns the errors of `read` into warnings. Release 0.1 has stored such labels unchecked, and
+    /// an error would close their routes.
     pub(crate) fn demote_errors<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let mut own = Self::default();
         let result = read(&mut own);
@@ -58,8 +64,13 @@ impl Report {
     }
 
     pub(crate) fn into_problems(self, service: ServiceId) -> impl Iterator<Item = Problem> {
-        let with = |severity| move |Message { text, routers }| Problem { service, severity, message: text, routers };
-        self.errors.into_iter().map(with(Severity::Error)).chain(self.warnings.into_iter().map(with(Severity::Warning)))
+        let with = |severity| {
+            move |Message { text, routers }| Problem { service, severity, message: text, routers }
+        };
+        self.errors
+            .into_iter()
+            .map(with(Severity::Error))
+            .chain(self.warnings.into_iter().map(with(Severity::Warning)))
     }
 }
 

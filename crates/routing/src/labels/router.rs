@@ -18,14 +18,16 @@ use swarm_types::EntryPoints;
 pub(crate) struct Router<'a> {
     pub(crate) name: String,
     pub(crate) kinds: Vec<RouteKind>,
-    /// The one of `kinds` that only the proxy's settings ask for. Its route yields to one that labels ask for.
+    /// The one of `kinds` that only the proxy's settings ask for. Its route yields to one that
+    /// labels ask for.
     pub(crate) implied_kind: Option<RouteKind>,
     pub(crate) names_entry_point: bool,
     pub(crate) rule: Rule,
     pub(crate) rule_text: String,
     pub(crate) priority: i64,
     pub(crate) has_explicit_priority: bool,
-    /// False if the rule is a guess or is meant for another port. Such a router conflicts with no other.
+    /// False if the rule is a guess or is meant for another port. Such a router conflicts with no
+    /// other.
     pub(crate) claims_requests: bool,
     pub(crate) tls_domains: Vec<String>,
     pub(crate) middlewares: Rc<[&'a str]>,
@@ -41,12 +43,21 @@ pub(crate) enum Target<'a> {
 }
 
 /// Returns `None` for a router without a rule.
-pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>, entry_points: &EntryPoints) -> Option<Router<'a>> {
+pub(super) fn read_router<'a>(
+    name: &str,
+    mut fields: Fields<'a, '_>,
+    entry_points: &EntryPoints,
+) -> Option<Router<'a>> {
     let rule_field = fields.take("rule");
-    let parsed_rule = rule_field.and_then(|field| parse_rule(field.value).map_err(|error| fields.reject(field, error)).ok());
-    let explicit_priority = fields.optional("priority", parse_number::<i64>).filter(|priority| *priority != 0);
+    let parsed_rule = rule_field.and_then(|field| {
+        parse_rule(field.value).map_err(|error| fields.reject(field, error)).ok()
+    });
+    let explicit_priority =
+        fields.optional("priority", parse_number::<i64>).filter(|priority| *priority != 0);
     let middlewares = fields.words("middlewares");
-    let target = Target::LoadBalancer(fields.take("service").map(|field| field.value).filter(|name| !name.is_empty()));
+    let target = Target::LoadBalancer(
+        fields.take("service").map(|field| field.value).filter(|name| !name.is_empty()),
+    );
     let has_tls_section = fields.has_section("tls");
     let has_tls = fields.optional("tls", parse_switch).unwrap_or(has_tls_section);
     let tls_domains = read_tls_domains(&mut fields);
@@ -56,7 +67,9 @@ pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>, entry_poin
     kinds.extend(implied_kind);
     fields.take("tls.certresolver");
     fields.take("rulesyntax");
-    if let Some(field) = fields.take("tls.options").filter(|field| !matches!(field.value, "" | "default" | "default@file"))
+    if let Some(field) = fields
+        .take("tls.options")
+        .filter(|field| !matches!(field.value, "" | "default" | "default@file"))
         && !entry_points.tls_options.contains(&field.value.to_ascii_lowercase())
     {
         fields.close(field, ", and the options may require client certificates; `swarm route import` reads them from Traefik's file");
@@ -66,17 +79,25 @@ pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>, entry_poin
     let defect = fields.finish();
 
     let text = rule_field?.value;
-    // The hosts of an invalid rule are closed if it may guard a part of them. Otherwise such a router only replaces a 404.
+    // The hosts of an invalid rule are closed if it may guard a part of them. Otherwise such a
+    // router only replaces a 404.
     let is_last_resort = kinds.is_empty() || (parsed_rule.is_none() && middlewares.is_empty());
     Some(Router {
         name: name.to_owned(),
-        priority: if is_last_resort { i64::MIN } else { explicit_priority.unwrap_or(default_priority(text)) },
+        priority: if is_last_resort {
+            i64::MIN
+        } else {
+            explicit_priority.unwrap_or(default_priority(text))
+        },
         has_explicit_priority: explicit_priority.is_some(),
         claims_requests: parsed_rule.is_some() && !kinds.is_empty(),
         kinds: if kinds.is_empty() { vec![default_kind(has_tls)] } else { kinds },
         implied_kind,
         names_entry_point: named.is_some(),
-        rule_text: parsed_rule.as_ref().and_then(Rule::host_and_path).unwrap_or_else(|| text.replace(char::is_control, " ")),
+        rule_text: parsed_rule
+            .as_ref()
+            .and_then(Rule::host_and_path)
+            .unwrap_or_else(|| text.replace(char::is_control, " ")),
         rule: parsed_rule.unwrap_or_else(|| salvage_hosts(text)),
         tls_domains,
         middlewares: middlewares.into(),

@@ -19,7 +19,8 @@ use std::{
 use swarm_types::{Labels, PortProtocol, ROUTE_LABEL, ServiceSpec};
 
 const DEFAULT_PORT: u16 = 80;
-/// Above the priority 1 that catch-all routers usually have, and below the length of a rule with an exact host.
+/// Above the priority 1 that catch-all routers usually have, and below the length of a rule with an
+/// exact host.
 const WILDCARD_PRIORITY: i64 = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,9 +43,15 @@ pub fn check_route_labels(labels: &Labels) -> Result<(), InvalidRouteLabel> {
 }
 
 pub(crate) fn read_route_labels<'a>(spec: &'a ServiceSpec, report: &mut Report) -> RouteLabels<'a> {
-    let published = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| port.protocol == PortProtocol::Tcp);
-    let targets: BTreeSet<u16> = published.filter_map(|port| port.target_port.try_into().ok()).collect();
-    let default_port = targets.first().copied().filter(|_| targets.len() == 1).unwrap_or(DEFAULT_PORT);
+    let published = spec
+        .endpoint_spec
+        .iter()
+        .flat_map(|endpoint| &endpoint.ports)
+        .filter(|port| port.protocol == PortProtocol::Tcp);
+    let targets: BTreeSet<u16> =
+        published.filter_map(|port| port.target_port.try_into().ok()).collect();
+    let default_port =
+        targets.first().copied().filter(|_| targets.len() == 1).unwrap_or(DEFAULT_PORT);
     read_routers(&spec.labels, &spec.name, default_port, report)
 }
 
@@ -53,25 +60,43 @@ pub(super) fn is_route_label(name: &str) -> bool {
 }
 
 fn option_key(label: &str) -> Option<&str> {
-    if label == ROUTE_LABEL { Some("") } else { label.strip_prefix(ROUTE_LABEL)?.strip_prefix('.').filter(|key| !key.is_empty()) }
+    if label == ROUTE_LABEL {
+        Some("")
+    } else {
+        label.strip_prefix(ROUTE_LABEL)?.strip_prefix('.').filter(|key| !key.is_empty())
+    }
 }
 
-fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, report: &mut Report) -> RouteLabels<'a> {
-    let own: Vec<_> =
-        labels.iter().filter_map(|(label, value)| Some(Field { label, key: option_key(label)?, value: value.trim() })).collect();
+fn read_routers<'a>(
+    labels: &'a Labels,
+    service_name: &str,
+    default_port: u16,
+    report: &mut Report,
+) -> RouteLabels<'a> {
+    let own: Vec<_> = labels
+        .iter()
+        .filter_map(|(label, value)| {
+            Some(Field { label, key: option_key(label)?, value: value.trim() })
+        })
+        .collect();
     if own.is_empty() {
         return RouteLabels { routers: Vec::new(), keeps_path: false };
     }
     if !labels.contains_key(ROUTE_LABEL)
         && let Some(first) = own.iter().find(|field| field.key != "keep-path")
     {
-        report.warn(format!("the label {} has no effect without the label {ROUTE_LABEL}", first.label));
+        report.warn(format!(
+            "the label {} has no effect without the label {ROUTE_LABEL}",
+            first.label
+        ));
     }
     let mut fields = Fields::new(own, report);
     let routes = read_routes(&mut fields);
     let middlewares: Rc<[_]> = fields.words("middlewares").into();
-    let cookie =
-        || StickyCookie { name: default_cookie_name(service_name), attributes: "; Path=/; HttpOnly; Secure; SameSite=Lax".to_owned() };
+    let cookie = || StickyCookie {
+        name: default_cookie_name(service_name),
+        attributes: "; Path=/; HttpOnly; Secure; SameSite=Lax".to_owned(),
+    };
     let options = PoolOptions {
         protocol: fields.optional("protocol", parse_protocol).unwrap_or(UpstreamProtocol::Http),
         task_tls: None,
@@ -96,7 +121,10 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
         defect: None,
         rule: match route.path.as_str() {
             "" => Rule::Host(route.host),
-            path => Rule::All(vec![Rule::Host(route.host), Rule::PathSegments(comparable_path(path).into_owned())]),
+            path => Rule::All(vec![
+                Rule::Host(route.host),
+                Rule::PathSegments(comparable_path(path).into_owned()),
+            ]),
         },
     };
     RouteLabels { routers: routes.into_iter().map(to_router).collect(), keeps_path }
@@ -120,7 +148,8 @@ fn read_routes(fields: &mut Fields<'_, '_>) -> BTreeMap<String, RouteSpec> {
     routes
 }
 
-/// An exact host has the priority of the same rule in Traefik's labels, so both kinds of labels can share a host.
+/// An exact host has the priority of the same rule in Traefik's labels, so both kinds of labels can
+/// share a host.
 fn priority_of(RouteSpec { host, path, .. }: &RouteSpec) -> i64 {
     if host.starts_with('*') {
         path.matches('/').fold(WILDCARD_PRIORITY, |priority, _| priority + 1)

@@ -16,7 +16,8 @@ use swarm_types::{Labels, ProxySpec, ServiceId};
 const PREFIX: &str = "traefik.";
 /// The parts of a name that only labels of Traefik 1 have.
 const TRAEFIK_1_PARTS: &[&str] = &["frontend", "backend", "port", "protocol", "weight", "domain"];
-/// Each check compares a name with all routers. Further routers without a rule cause only a warning.
+/// Each check compares a name with all routers. Further routers without a rule cause only a
+/// warning.
 const SPELL_CHECKS_MAX: usize = 16;
 
 /// The names of the objects are in lower case.
@@ -32,14 +33,25 @@ impl Definitions<'_> {
     pub(crate) fn error_page_services(&self) -> impl Iterator<Item = &str> {
         self.middlewares.values().filter_map(|definition| {
             let MiddlewareDefinition::Steps(steps) = definition else { return None };
-            if let [Middleware::ErrorPages(pages)] = steps.as_slice() { Some(pages.service.as_str()) } else { None }
+            if let [Middleware::ErrorPages(pages)] = steps.as_slice() {
+                Some(pages.service.as_str())
+            } else {
+                None
+            }
         })
     }
 
     /// Counts the ports of the service's own tasks.
     pub(crate) fn count_ports(&self) -> usize {
-        let direct = self.routers.iter().filter_map(|router| if let Target::Port(port, _) = router.target { Some(port) } else { None });
-        BTreeSet::from_iter(direct.chain(self.load_balancers.values().flatten().map(|load_balancer| load_balancer.port))).len()
+        let direct = self.routers.iter().filter_map(|router| {
+            if let Target::Port(port, _) = router.target { Some(port) } else { None }
+        });
+        BTreeSet::from_iter(
+            direct.chain(
+                self.load_balancers.values().flatten().map(|load_balancer| load_balancer.port),
+            ),
+        )
+        .len()
     }
 }
 
@@ -47,9 +59,15 @@ pub(crate) fn is_traefik_label(name: &str) -> bool {
     name.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))
 }
 
-pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, report: &mut Report) -> Definitions<'a> {
+pub(crate) fn read_traefik_labels<'a>(
+    labels: &'a Labels,
+    proxy: &ProxySpec,
+    report: &mut Report,
+) -> Definitions<'a> {
     let mut definitions = Definitions::default();
-    if labels.iter().any(|(name, value)| name.eq_ignore_ascii_case("traefik.enable") && parse_bool(value.trim()) == Ok(false)) {
+    if labels.iter().any(|(name, value)| {
+        name.eq_ignore_ascii_case("traefik.enable") && parse_bool(value.trim()) == Ok(false)
+    }) {
         return definitions;
     }
     let mut groups = LabelGroups::default();
@@ -58,7 +76,10 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
         if is_traefik_label(label) {
             groups.insert(field, report);
         } else if field.key.starts_with("http.") && similar_word(root, ["traefik"]).is_some() {
-            report.warn(format!("the label {label} has no effect; did you mean {PREFIX}{}?", field.key));
+            report.warn(format!(
+                "the label {label} has no effect; did you mean {PREFIX}{}?",
+                field.key
+            ));
         }
     }
     for (reason, names) in groups.ineffective {
@@ -78,13 +99,17 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
 }
 
 /// Reads the middlewares in the settings. Their names include the provider.
-pub(crate) fn read_proxy_middlewares<'a>(proxy: &'a ProxySpec, report: &mut Report) -> BTreeMap<String, MiddlewareDefinition<'a>> {
+pub(crate) fn read_proxy_middlewares<'a>(
+    proxy: &'a ProxySpec,
+    report: &mut Report,
+) -> BTreeMap<String, MiddlewareDefinition<'a>> {
     group_fields(proxy.middlewares.as_ref())
         .map(|(name, fields)| (name.to_owned(), read_middleware(name, &fields, proxy, report)))
         .collect()
 }
 
-/// Names the middlewares and transports in the settings that close their routes, and the options without effect.
+/// Names the middlewares and transports in the settings that close their routes, and the options
+/// without effect.
 #[must_use]
 pub fn check_proxy_definitions(proxy: &ProxySpec) -> Vec<String> {
     let mut report = Report::default();
@@ -95,8 +120,11 @@ pub fn check_proxy_definitions(proxy: &ProxySpec) -> Vec<String> {
         }
     }
     for (name, fields) in group_fields(proxy.transports.as_ref()) {
-        messages
-            .extend(read_transport(fields, &mut report).err().map(|reason| format!("the transport {name} closes its routes: {reason}")));
+        messages.extend(
+            read_transport(fields, &mut report)
+                .err()
+                .map(|reason| format!("the transport {name} closes its routes: {reason}")),
+        );
     }
     for problem in report.into_problems(ServiceId::from_random([0; 16])) {
         if !messages.iter().any(|message| message.ends_with(&problem.message)) {
@@ -112,7 +140,11 @@ pub fn is_traefik_image(image: &str) -> bool {
     image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()) == Some("traefik")
 }
 
-fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, proxy: &ProxySpec, report: &mut Report) -> Vec<Router<'a>> {
+fn read_routers<'a>(
+    groups: BTreeMap<String, Vec<Field<'a>>>,
+    proxy: &ProxySpec,
+    report: &mut Report,
+) -> Vec<Router<'a>> {
     let mut routers = Vec::new();
     let mut unattached_middlewares = Vec::new();
     for (name, fields) in groups {
@@ -122,14 +154,18 @@ fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, proxy: &ProxySpec,
         });
         match router {
             Some(router) => routers.push(router),
-            None if has_middlewares && unattached_middlewares.len() < SPELL_CHECKS_MAX => unattached_middlewares.push(name),
+            None if has_middlewares && unattached_middlewares.len() < SPELL_CHECKS_MAX => {
+                unattached_middlewares.push(name)
+            }
             None => report.warn(describe_missing_rule(&name)),
         }
     }
     // A typing error in the name of a router would leave the intended router without its guards.
     for name in unattached_middlewares {
         match similar_word(&name, routers.iter().map(|router| router.name.as_str())) {
-            Some(similar) => report.error(format!("the router {name} has no rule; did you mean {similar}?")),
+            Some(similar) => {
+                report.error(format!("the router {name} has no rule; did you mean {similar}?"))
+            }
             None => report.warn(describe_missing_rule(&name)),
         }
     }
@@ -137,7 +173,9 @@ fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, proxy: &ProxySpec,
 }
 
 fn describe_missing_rule(router: &str) -> String {
-    format!("the router {router} has no effect without the label traefik.http.routers.{router}.rule")
+    format!(
+        "the router {router} has no effect without the label traefik.http.routers.{router}.rule"
+    )
 }
 
 #[derive(Default)]
@@ -157,21 +195,32 @@ impl<'a> LabelGroups<'a> {
         let reason = match key.split_once('.').unwrap_or((&key, "")) {
             ("http", _) => return self.insert_http(field.descend().1, report),
             ("enable", "") => {
-                return parse_bool(field.value).map_or_else(|reason| report.error(format!("invalid label {label}: {reason}")), drop);
+                return parse_bool(field.value).map_or_else(
+                    |reason| report.error(format!("invalid label {label}: {reason}")),
+                    drop,
+                );
             }
             // The proxy reaches the tasks on any of their networks.
             ("docker" | "swarm", "network" | "lbswarm") => return,
             ("tcp" | "udp", _) => "the proxy routes only HTTP (publish a port instead)",
             ("tls", _) => "the proxy has no TLS options or stores",
             ("routers" | "services" | "middlewares", _) => {
-                return report.error(format!("unknown label {label}; did you mean {PREFIX}http.{key}?"));
+                return report
+                    .error(format!("unknown label {label}; did you mean {PREFIX}http.{key}?"));
             }
             (section, rest) => {
-                let similar_section =
-                    similar_word(section, ["http"]).filter(|_| rest.matches('.').count() >= 2 && !rest.starts_with("frontend"));
-                match similar_word(&key, ["enable", "docker.network", "swarm.network"]).or(similar_section) {
-                    Some(similar) => return report.error(format!("unknown label {label}; did you mean {similar}?")),
-                    None if key.split('.').any(|part| TRAEFIK_1_PARTS.contains(&part)) => "they are for Traefik 1",
+                let similar_section = similar_word(section, ["http"])
+                    .filter(|_| rest.matches('.').count() >= 2 && !rest.starts_with("frontend"));
+                match similar_word(&key, ["enable", "docker.network", "swarm.network"])
+                    .or(similar_section)
+                {
+                    Some(similar) => {
+                        return report
+                            .error(format!("unknown label {label}; did you mean {similar}?"));
+                    }
+                    None if key.split('.').any(|part| TRAEFIK_1_PARTS.contains(&part)) => {
+                        "they are for Traefik 1"
+                    }
                     None => "the proxy does not know them",
                 }
             }
@@ -187,11 +236,23 @@ impl<'a> LabelGroups<'a> {
             "routers" => &mut self.routers,
             "services" => &mut self.load_balancers,
             "middlewares" => &mut self.middlewares,
-            "serverstransports" => return self.transports.entry(name.to_ascii_lowercase()).or_default().push(field),
-            _ => return report.error(format!("unknown label {label}{}", suggestion(section, ["routers", "services", "middlewares"]))),
+            "serverstransports" => {
+                return self.transports.entry(name.to_ascii_lowercase()).or_default().push(field);
+            }
+            _ => {
+                return report.error(format!(
+                    "unknown label {label}{}",
+                    suggestion(section, ["routers", "services", "middlewares"])
+                ));
+            }
         };
-        let name = name.strip_suffix("@file").filter(|_| section.eq_ignore_ascii_case("middlewares")).unwrap_or(name);
-        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic() && !b"@\"\\".contains(&byte)) {
+        let name = name
+            .strip_suffix("@file")
+            .filter(|_| section.eq_ignore_ascii_case("middlewares"))
+            .unwrap_or(name);
+        if name.is_empty()
+            || !name.bytes().all(|byte| byte.is_ascii_graphic() && !b"@\"\\".contains(&byte))
+        {
             return report.error(format!("invalid label {label}: {name:?} is not a name"));
         }
         objects.entry(name.to_ascii_lowercase()).or_default().push(field);

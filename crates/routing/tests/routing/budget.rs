@@ -39,16 +39,25 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-/// Asserts the budget of one stack if admission accepts the specs, and otherwise that of the table. Returns whether it accepts them.
+/// Asserts the budget of one stack if admission accepts the specs, and otherwise that of the table.
+/// Returns whether it accepts them.
 fn check_budget(specs: &[ServiceSpec]) -> bool {
-    let services = Vec::from_iter(specs.iter().enumerate().map(|(position, spec)| (id(position), spec)));
+    let services =
+        Vec::from_iter(specs.iter().enumerate().map(|(position, spec)| (id(position), spec)));
     ALLOCATED.set((0, 0));
     let set = compile(&services, &ProxySpec::default());
     let (_, memory) = ALLOCATED.get();
-    let sent: usize = set.routes.iter().map(|route| rmp_serde::to_vec_named(&(&route.name, route)).unwrap().len()).sum();
+    let sent: usize = set
+        .routes
+        .iter()
+        .map(|route| rmp_serde::to_vec_named(&(&route.name, route)).unwrap().len())
+        .sum();
     let is_accepted = set.list_new_excesses(RouteSet::default).is_empty();
     let budget = if is_accepted { STACK_BYTES_MAX } else { TABLE_BYTES_MAX };
-    assert!(sent <= budget && memory <= MEMORY_FACTOR * budget, "{sent} bytes sent and {memory} in memory, for a budget of {budget}");
+    assert!(
+        sent <= budget && memory <= MEMORY_FACTOR * budget,
+        "{sent} bytes sent and {memory} in memory, for a budget of {budget}"
+    );
     is_accepted
 }
 
@@ -60,20 +69,36 @@ fn list(count: usize, item: impl Fn(usize) -> String) -> String {
 fn with_headers(name: &str, stack: &str, paths: usize, references: usize) -> ServiceSpec {
     let routes = list(paths, |n| format!("{name}.test/{n}"));
     let header = format!("m.h.headers.customresponseheaders.x={}", "x".repeat(20_000));
-    service(name, &format!("{STACK_LABEL}={stack}; swarm.route={routes}; swarm.route.middlewares={}; {header}", "h,".repeat(references)))
+    service(
+        name,
+        &format!(
+            "{STACK_LABEL}={stack}; swarm.route={routes}; swarm.route.middlewares={}; {header}",
+            "h,".repeat(references)
+        ),
+    )
 }
 
 fn refusals(before: &[ServiceSpec], after: &[ServiceSpec]) -> String {
-    Cluster::new(after).set.list_new_excesses(|| Cluster::new(before).set).into_iter().map(|excess| excess.message).collect()
+    Cluster::new(after)
+        .set
+        .list_new_excesses(|| Cluster::new(before).set)
+        .into_iter()
+        .map(|excess| excess.message)
+        .collect()
 }
 
 #[test]
 fn only_the_routes_that_overflow_the_table_close() {
-    let specs = [with_headers("huge", "shop", 1000, 60), with_headers("small", "shop", 1, 1), with_headers("other", "bank", 50, 1)];
+    let specs = [
+        with_headers("huge", "shop", 1000, 60),
+        with_headers("small", "shop", 1, 1),
+        with_headers("other", "bank", 50, 1),
+    ];
     assert!(!check_budget(&specs));
     let cluster = Cluster::new(&specs);
     assert_eq!(
-        ["huge.test/0", "huge.test/999", "small.test/0", "other.test/9"].map(|url| cluster.outcome(url)),
+        ["huge.test/0", "huge.test/999", "small.test/0", "other.test/9"]
+            .map(|url| cluster.outcome(url)),
         ["huge", "503", "small", "other"]
     );
     assert!(cluster.set.problems.iter().all(|problem| problem.service == id(0)));
@@ -81,7 +106,9 @@ fn only_the_routes_that_overflow_the_table_close() {
 
 #[test]
 fn many_stacks_fit_the_table_and_leave_space_for_small_ones() {
-    let stacks = |count| Vec::from_iter((0..count).map(|n| with_headers(&format!("s{n}"), &format!("s{n}"), 90, 1)));
+    let stacks = |count| {
+        Vec::from_iter((0..count).map(|n| with_headers(&format!("s{n}"), &format!("s{n}"), 90, 1)))
+    };
     let with_small = |count| [stacks(count), vec![with_headers("small", "small", 1, 1)]].concat();
     assert!(refusals(&stacks(8), &stacks(9)).contains("while the proxy's table is this full"));
     assert_eq!(refusals(&stacks(9), &with_small(9)), "");
@@ -91,21 +118,38 @@ fn many_stacks_fit_the_table_and_leave_space_for_small_ones() {
 
 #[test]
 fn a_stored_route_beyond_a_limit_works_with_a_warning_and_cannot_grow() {
-    let with_middleware = |options: String| routed("a", "Host(`a.test`)", &format!("r.a.middlewares=m; {options}"));
+    let with_middleware =
+        |options: String| routed("a", "Host(`a.test`)", &format!("r.a.middlewares=m; {options}"));
     let cases: [(&str, &dyn Fn(usize) -> ServiceSpec); 6] = [
         ("the limit is 4096 KiB", &|more| with_headers("a", "shop", 120 + more, 1)),
         ("the headers that a route sets", &|more| with_headers("a", "shop", 1, 2 + more)),
-        ("regular expressions", &|more| routed("a", &format!("PathRegexp({})", list(300 + more, |n| format!("`{n}`"))), "")),
-        ("bcrypt", &|more| with_middleware(format!("m.m.basicauth.users=ann:$2y${}${}", 16 + more, ".".repeat(53)))),
-        ("references to groups", &|more| {
-            with_middleware(format!("m.m.replacepathregex.regex=(.*); m.m.replacepathregex.replacement={}", "$1".repeat(3000 + more)))
+        ("regular expressions", &|more| {
+            routed("a", &format!("PathRegexp({})", list(300 + more, |n| format!("`{n}`"))), "")
         }),
-        ("ports", &|more| service("a", &format!("swarm.route={}", list(33 + more, |n| format!("a.test/{n}:{}", n + 1))))),
+        ("bcrypt", &|more| {
+            with_middleware(format!("m.m.basicauth.users=ann:$2y${}${}", 16 + more, ".".repeat(53)))
+        }),
+        ("references to groups", &|more| {
+            with_middleware(format!(
+                "m.m.replacepathregex.regex=(.*); m.m.replacepathregex.replacement={}",
+                "$1".repeat(3000 + more)
+            ))
+        }),
+        ("ports", &|more| {
+            service(
+                "a",
+                &format!("swarm.route={}", list(33 + more, |n| format!("a.test/{n}:{}", n + 1))),
+            )
+        }),
     ];
     for (text, build) in cases {
         let [smaller, larger] = [0, 1].map(|more| [build(more)]);
         let cluster = Cluster::new(&larger);
-        assert!(cluster.problems().starts_with("warning") && cluster.problems().contains(text), "{}", cluster.problems());
+        assert!(
+            cluster.problems().starts_with("warning") && cluster.problems().contains(text),
+            "{}",
+            cluster.problems()
+        );
         assert_eq!(cluster.outcome("a.test/0"), "a");
         assert!(refusals(&smaller, &larger).contains(text), "{text}");
         assert_eq!(refusals(&larger, &larger) + &refusals(&larger, &smaller), "");
@@ -123,7 +167,9 @@ fn unused_and_invalid_expressions_count_but_close_no_stored_route() {
     ];
     for (label, value, outcome) in cases {
         let build_label = |n: usize| format!("{}={value};", label.replace('N', &n.to_string()));
-        let [few, many] = [1, 28].map(|count| [routed("a", "Host(`a.test`)", &String::from_iter((0..count).map(build_label)))]);
+        let [few, many] = [1, 28].map(|count| {
+            [routed("a", "Host(`a.test`)", &String::from_iter((0..count).map(build_label)))]
+        });
         assert_eq!(refusals(&[], &few), "");
         assert!(refusals(&few, &many).contains("the limit is 4096 KiB"), "{label}={value}");
         assert_eq!(Cluster::new(&many).outcome("a.test"), outcome);
@@ -132,9 +178,15 @@ fn unused_and_invalid_expressions_count_but_close_no_stored_route() {
 
 #[test]
 fn a_service_that_is_too_large_to_read_leaves_no_task_unguarded() {
-    let labels =
-        format!("r.g.rule=Path(`/admin`); r.g.service=app; r.g.middlewares=m; m.m.ipallowlist.sourcerange={}", "::1,".repeat(70_000));
-    let cluster = Cluster::new(&[routed("app", "Host(`a.test`)", ""), routed("other", "Host(`b.test`)", ""), service("guard", &labels)]);
+    let labels = format!(
+        "r.g.rule=Path(`/admin`); r.g.service=app; r.g.middlewares=m; m.m.ipallowlist.sourcerange={}",
+        "::1,".repeat(70_000)
+    );
+    let cluster = Cluster::new(&[
+        routed("app", "Host(`a.test`)", ""),
+        routed("other", "Host(`b.test`)", ""),
+        service("guard", &labels),
+    ]);
     assert_eq!(["a.test/admin", "b.test"].map(|url| cluster.outcome(url)), ["503", "other"]);
     assert!(cluster.problems().contains("error: the service has no routes"));
 }

@@ -1,26 +1,41 @@
 //! Builds services from text.
 
 use std::sync::Arc;
-use swarm_routing::{RequestHead, Route, RouteSet, RouteTable, WorkMeter, compile, normalize_host, normalize_path};
+use swarm_routing::{
+    RequestHead, Route, RouteSet, RouteTable, WorkMeter, compile, normalize_host, normalize_path,
+};
 use swarm_types::{NetworkAttachmentConfig, ProxySpec, ServiceId, ServiceSpec};
 
-/// Semicolons separate the labels. `r.`, `s.` and `m.` stand for the prefixes of Traefik's routers, services and middlewares.
+/// Semicolons separate the labels. `r.`, `s.` and `m.` stand for the prefixes of Traefik's routers,
+/// services and middlewares.
 pub(crate) fn service(name: &str, labels: &str) -> ServiceSpec {
     let expand = |key: &str| match key.split_once('.') {
         Some(("r", rest)) => format!("traefik.http.routers.{rest}"),
-        Some(("s", rest)) => format!("traefik.http.services.{}", rest.replacen('.', ".loadbalancer.", 1)),
+        Some(("s", rest)) => {
+            format!("traefik.http.services.{}", rest.replacen('.', ".loadbalancer.", 1))
+        }
         Some(("m", rest)) => format!("traefik.http.middlewares.{rest}"),
         _ => key.to_owned(),
     };
-    let labels = labels.split(';').filter_map(|label| label.trim().split_once('=')).map(|(key, value)| (expand(key), value.to_owned()));
-    let mut spec = ServiceSpec { name: name.to_owned(), labels: labels.collect(), ..ServiceSpec::default() };
-    spec.task_template.networks.push(NetworkAttachmentConfig { target: format!("network-of-{name}"), ..Default::default() });
+    let labels = labels
+        .split(';')
+        .filter_map(|label| label.trim().split_once('='))
+        .map(|(key, value)| (expand(key), value.to_owned()));
+    let mut spec =
+        ServiceSpec { name: name.to_owned(), labels: labels.collect(), ..ServiceSpec::default() };
+    spec.task_template.networks.push(NetworkAttachmentConfig {
+        target: format!("network-of-{name}"),
+        ..Default::default()
+    });
     spec
 }
 
 /// Returns a service with a TLS router and a load balancer of its own name.
 pub(crate) fn routed(name: &str, rule: &str, labels: &str) -> ServiceSpec {
-    service(name, &format!("r.{name}.rule={rule}; r.{name}.tls=true; s.{name}.server.port=80; {labels}"))
+    service(
+        name,
+        &format!("r.{name}.rule={rule}; r.{name}.tls=true; s.{name}.server.port=80; {labels}"),
+    )
 }
 
 pub(crate) fn id(position: usize) -> ServiceId {
@@ -38,13 +53,24 @@ impl Cluster {
     }
 
     pub(crate) fn with_settings(specs: &[ServiceSpec], proxy: &ProxySpec) -> Self {
-        let services: Vec<_> = specs.iter().enumerate().map(|(position, spec)| (id(position), spec)).collect();
+        let services: Vec<_> =
+            specs.iter().enumerate().map(|(position, spec)| (id(position), spec)).collect();
         let set = compile(&services, proxy);
-        Self { table: RouteTable::new(set.routes.iter().map(|route| (Arc::new(route.clone()), route.clone()))), set }
+        Self {
+            table: RouteTable::new(
+                set.routes.iter().map(|route| (Arc::new(route.clone()), route.clone())),
+            ),
+            set,
+        }
     }
 
     pub(crate) fn problems(&self) -> String {
-        self.set.problems.iter().map(|problem| format!("{}: {}", problem.severity, problem.message)).collect::<Vec<_>>().join("\n")
+        self.set
+            .problems
+            .iter()
+            .map(|problem| format!("{}: {}", problem.severity, problem.message))
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 
     pub(crate) fn route(&self, url: &str) -> Option<&Route> {
@@ -53,7 +79,8 @@ impl Cluster {
 
     /// Returns the name of the service, `404` or `503`.
     pub(crate) fn outcome(&self, url: &str) -> &str {
-        self.route(url).map_or("404", |route| if route.closed.is_some() { "503" } else { &route.service_name })
+        self.route(url)
+            .map_or("404", |route| if route.closed.is_some() { "503" } else { &route.service_name })
     }
 }
 
@@ -63,5 +90,11 @@ pub(crate) fn with_request<T>(url: &str, read: impl FnOnce(&RequestHead<'_>) -> 
     let (host, path) = location.split_at(location.find('/').unwrap_or(location.len()));
     let (parts, ()) = http::Request::get(&*normalize_path(path)).body(()).unwrap().into_parts();
     let meter = &WorkMeter::new(usize::MAX);
-    read(&RequestHead { is_tls: location == url, host: &normalize_host(host), client: [192, 0, 2, 1].into(), parts: &parts, meter })
+    read(&RequestHead {
+        is_tls: location == url,
+        host: &normalize_host(host),
+        client: [192, 0, 2, 1].into(),
+        parts: &parts,
+        meter,
+    })
 }

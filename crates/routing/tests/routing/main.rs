@@ -1,4 +1,5 @@
-//! Tests the crate from labels to the route of a request. `crates/proxy/tests` compares the results with those of Traefik.
+//! Tests the crate from labels to the route of a request. `crates/proxy/tests` compares the results
+//! with those of Traefik.
 
 #[cfg(test)]
 mod budget;

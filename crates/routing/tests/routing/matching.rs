@@ -6,8 +6,15 @@ use swarm_routing::{normalize_host, normalize_path};
 
 #[test]
 fn swarm_route_prefers_the_exact_host_and_then_the_longest_path() {
-    let routes = [("any", "*.a.test"), ("docs", "*.a.test/docs"), ("site", "w.a.test"), ("api", "w.a.test/api"), ("ip", "[::1]")];
-    let cluster = Cluster::new(&routes.map(|(name, route)| service(name, &format!("swarm.route={route}"))));
+    let routes = [
+        ("any", "*.a.test"),
+        ("docs", "*.a.test/docs"),
+        ("site", "w.a.test"),
+        ("api", "w.a.test/api"),
+        ("ip", "[::1]"),
+    ];
+    let cluster =
+        Cluster::new(&routes.map(|(name, route)| service(name, &format!("swarm.route={route}"))));
     assert_eq!(cluster.problems(), "");
     for (url, expected) in [
         ("W.a.test.:443/api", "api"),
@@ -28,10 +35,29 @@ fn swarm_route_prefers_the_exact_host_and_then_the_longest_path() {
 #[test]
 fn each_spelling_of_a_guarded_path_meets_the_guard() {
     let guarded = |name, range| {
-        service(name, &format!("swarm.route=a.test/{name}; swarm.route.middlewares={name}; m.{name}.ipallowlist.sourcerange={range}"))
+        service(
+            name,
+            &format!(
+                "swarm.route=a.test/{name}; swarm.route.middlewares={name}; m.{name}.ipallowlist.sourcerange={range}"
+            ),
+        )
     };
-    let cluster = Cluster::new(&[service("open", "swarm.route=a.test"), guarded("one", "::1"), guarded("two", "::2")]);
-    for path in ["/%6Fne", "//one", "/x/../one", "/x/%2e%2E/one", "/one%2fx", "/%2Fone", "/one;v=1", "/one%5Cx", "/x%2F..%2Fone"] {
+    let cluster = Cluster::new(&[
+        service("open", "swarm.route=a.test"),
+        guarded("one", "::1"),
+        guarded("two", "::2"),
+    ]);
+    for path in [
+        "/%6Fne",
+        "//one",
+        "/x/../one",
+        "/x/%2e%2E/one",
+        "/one%2fx",
+        "/%2Fone",
+        "/one;v=1",
+        "/one%5Cx",
+        "/x%2F..%2Fone",
+    ] {
         assert_eq!(cluster.outcome(&format!("a.test{path}")), "one", "{path}");
     }
     assert_eq!(cluster.outcome("a.test/%2Fx/one"), "one");
@@ -42,7 +68,9 @@ fn each_spelling_of_a_guarded_path_meets_the_guard() {
 #[test]
 fn no_dot_segment_leads_out_of_the_routed_paths() {
     let cluster = Cluster::new(&[service("app", "swarm.route=a.test/one")]);
-    for (path, expected) in [("/one/..%2Ftwo", "404"), ("/one/x%2F..%2Fy", "app"), ("/one/x%2F%2Fy", "app")] {
+    for (path, expected) in
+        [("/one/..%2Ftwo", "404"), ("/one/x%2F..%2Fy", "app"), ("/one/x%2F%2Fy", "app")]
+    {
         assert_eq!(cluster.outcome(&format!("a.test{path}")), expected, "{path}");
     }
 }
@@ -51,19 +79,28 @@ fn no_dot_segment_leads_out_of_the_routed_paths() {
 fn a_raw_path_is_unambiguous_only_if_all_its_readings_have_one_route() {
     let cluster = Cluster::new(&[
         service("open", "swarm.route=whole.test, a.test, part.test/one"),
-        service("guarded", "swarm.route=a.test/one/two; swarm.route.middlewares=m; m.m.ipallowlist.sourcerange=::1"),
+        service(
+            "guarded",
+            "swarm.route=a.test/one/two; swarm.route.middlewares=m; m.m.ipallowlist.sourcerange=::1",
+        ),
         routed("fallback", "PathPrefix(`/`)", "r.fallback.priority=1"),
     ]);
     for (host, paths, expected) in [
         ("whole.test", "//lead /x/../y /./x /%7e%2f%", true),
         ("a.test", "//lead /x//lead /one/two//x /x/%7e%2f%20;v=1 /x//..y", true),
-        ("a.test", "/one//two //one/two /%6Fne/two /one/two/../x /one/two/%2e%2e /one/./two //x/one/two /one/%2ftwo /one;v//two", false),
+        (
+            "a.test",
+            "/one//two //one/two /%6Fne/two /one/two/../x /one/two/%2e%2e /one/./two //x/one/two /one/%2ftwo /one;v//two",
+            false,
+        ),
         ("part.test", "/one//lead", true),
         ("part.test", "//one /two/../one /one//..%5Ctwo /one//..;/two", false),
     ] {
         for path in paths.split(' ') {
             assert_eq!(
-                with_request(&format!("{host}{path}"), |request| cluster.table.is_unambiguous(request, path)),
+                with_request(&format!("{host}{path}"), |request| cluster
+                    .table
+                    .is_unambiguous(request, path)),
                 expected,
                 "{host}{path}"
             );
@@ -79,19 +116,27 @@ fn a_middleware_that_reads_the_path_gets_it_normalized() {
         ("stripprefix.prefixes=/x", false),
         ("redirectregex.regex=x; m.m.redirectregex.replacement=y", false),
     ] {
-        let cluster =
-            Cluster::new(&[routed("a", "Host(`a.test`)", &format!("swarm.route.keep-path=true; r.a.middlewares=m; m.m.{option}"))]);
+        let cluster = Cluster::new(&[routed(
+            "a",
+            "Host(`a.test`)",
+            &format!("swarm.route.keep-path=true; r.a.middlewares=m; m.m.{option}"),
+        )]);
         assert_eq!(cluster.route("a.test").unwrap().keeps_path, keeps_path, "{option}");
         assert_eq!(cluster.problems().contains("keep-path has no effect"), !keeps_path, "{option}");
     }
 }
 
 fn rule() -> impl Strategy<Value = String> {
-    let matcher = prop_oneof!["Host\\(`([ab*]\\.)?[ab]`\\)", "Path(Prefix)?\\(`/[xy]{0,2}`\\)", "HostRegexp\\(`\\^[ab]`\\)"];
+    let matcher = prop_oneof![
+        "Host\\(`([ab*]\\.)?[ab]`\\)",
+        "Path(Prefix)?\\(`/[xy]{0,2}`\\)",
+        "HostRegexp\\(`\\^[ab]`\\)"
+    ];
     matcher.prop_recursive(3, 8, 2, |inner| {
         prop_oneof![
             inner.clone().prop_map(|rule| format!("!{rule}")),
-            (inner.clone(), "&&|\\|\\|", inner).prop_map(|(left, operator, right)| format!("({left} {operator} {right})")),
+            (inner.clone(), "&&|\\|\\|", inner)
+                .prop_map(|(left, operator, right)| format!("({left} {operator} {right})")),
         ]
     })
 }
@@ -131,9 +176,20 @@ fn the_web_ui_precedes_a_guarded_route_with_the_highest_priority() {
     let mut set = Cluster::new(&[routed("all", "PathPrefix(`/`)", "")]).set;
     set.routes[0].priority = i64::MAX;
     set.routes[0].closed = Some("a guard is missing".to_owned());
-    let managers = swarm_routing::ManagerPorts { hosts: Vec::new(), port: 2376, ca_certificate: String::new() };
+    let managers = swarm_routing::ManagerPorts {
+        hosts: Vec::new(),
+        port: 2376,
+        ca_certificate: String::new(),
+    };
     set.add_web_ui("ui.test", &managers, &Default::default());
-    let cluster =
-        Cluster { table: swarm_routing::RouteTable::new(set.routes.iter().map(|route| (route.clone().into(), route.clone()))), set };
-    assert_eq!(["ui.test/", "ui.test/a%2Fb", "other.test/"].map(|url| cluster.outcome(url)), ["(web-ui)", "(web-ui)", "503"]);
+    let cluster = Cluster {
+        table: swarm_routing::RouteTable::new(
+            set.routes.iter().map(|route| (route.clone().into(), route.clone())),
+        ),
+        set,
+    };
+    assert_eq!(
+        ["ui.test/", "ui.test/a%2Fb", "other.test/"].map(|url| cluster.outcome(url)),
+        ["(web-ui)", "(web-ui)", "503"]
+    );
 }

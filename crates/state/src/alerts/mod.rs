@@ -1,4 +1,5 @@
-//! Stores the channels and silences of alerts, and what the channels have received. Clients write the settings, and the leader the log.
+//! Stores the channels and silences of alerts, and what the channels have received. Clients write
+//! the settings, and the leader the log.
 
 mod log;
 
@@ -52,10 +53,16 @@ impl AlertTables {
     /// Returns the shortest wait of the channels that get alerts, or `None` if alerts are off.
     #[must_use]
     pub fn shortest_wait(&self) -> Option<std::time::Duration> {
-        self.channels().filter(|channel| channel.api.kind != ChannelKind::Heartbeat).map(|channel| channel.api.wait()).min()
+        self.channels()
+            .filter(|channel| channel.api.kind != ChannelKind::Heartbeat)
+            .map(|channel| channel.api.wait())
+            .min()
     }
 
     pub fn silences(&self, now: swarm_types::Timestamp) -> impl Iterator<Item = &Silence> {
-        self.settings.iter().flat_map(|settings| &settings.silences).filter(move |silence| now < silence.until)
+        self.settings
+            .iter()
+            .flat_map(|settings| &settings.silences)
+            .filter(move |silence| now < silence.until)
     }
 }

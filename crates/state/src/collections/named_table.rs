@@ -1,4 +1,5 @@
-//! Stores the objects of one kind in id order, and finds them by name. It is the table for a new kind of object.
+//! Stores the objects of one kind in id order, and finds them by name. It is the table for a new
+//! kind of object.
 
 use super::name::NameKey;
 use imbl::OrdMap;
@@ -38,7 +39,10 @@ impl<T: Named> NamedTable<T> {
 
     /// Returns the other object that has the name of `object`.
     pub(crate) fn name_holder(&self, object: &T) -> Option<T::Id> {
-        self.by_name.get(&NameKey::of(object.name()?)).copied().filter(|holder| *holder != object.id())
+        self.by_name
+            .get(&NameKey::of(object.name()?))
+            .copied()
+            .filter(|holder| *holder != object.id())
     }
 
     pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &Arc<T>> {

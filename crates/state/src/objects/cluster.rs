@@ -5,12 +5,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{ClusterId, NodeId, Release, RemoteManager, Swarm, Timestamp, Version};
 
-/// The single cluster object. `api.join_tokens` is always set here, even though some API responses omit it.
+/// The single cluster object. `api.join_tokens` is always set here, even though some API responses
+/// omit it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
     pub api: Swarm,
-    /// The log index of the last change that clients see. An operator's update is checked against it, so the managers' bookkeeping causes no
-    /// conflict. A writer that changes `api` sets it to zero, and applying fills it in.
+    /// The log index of the last change that clients see. An operator's update is checked against
+    /// it, so the managers' bookkeeping causes no conflict. A writer that changes `api` sets it to
+    /// zero, and applying fills it in.
     #[serde(default)]
     pub spec_version: Version,
     /// Private key of the root CA, PEM. Never leaves the managers.
@@ -18,7 +20,8 @@ pub struct Cluster {
     /// The removed nodes, each with the time until which its certificates may be valid.
     #[serde(default)]
     pub removed_nodes: BTreeMap<NodeId, Timestamp>,
-    /// The latest expiry of any renewed certificate. It determines how long a removed node stays listed.
+    /// The latest expiry of any renewed certificate. It determines how long a removed node stays
+    /// listed.
     #[serde(default)]
     pub certificates_until: Timestamp,
     #[serde(default)]
@@ -28,14 +31,16 @@ pub struct Cluster {
     /// The replaced root CAs, newest last.
     #[serde(default)]
     pub former_roots: Vec<FormerRoot>,
-    /// At least the Unix time in microseconds of the last `--force-new-cluster` or restore, or zero. Nodes may hold log indexes of an
-    /// earlier epoch that exceed the current log.
+    /// At least the Unix time in microseconds of the last `--force-new-cluster` or restore, or
+    /// zero. Nodes may hold log indexes of an earlier epoch that exceed the current log.
     #[serde(default)]
     pub epoch: u64,
-    /// The managers of earlier epochs, newest last. They may return with their disks at any time, even after their nodes were removed.
+    /// The managers of earlier epochs, newest last. They may return with their disks at any time,
+    /// even after their nodes were removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_managers: Vec<RemoteManager>,
-    /// Set once a manager has proved a newer epoch. The cluster then accepts no writes of clients and plans nothing.
+    /// Set once a manager has proved a newer epoch. The cluster then accepts no writes of clients
+    /// and plans nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded_by: Option<Successor>,
     /// The time of the last `swarm restore`.
@@ -43,13 +48,16 @@ pub struct Cluster {
     pub restored_at: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<Rehearsal>,
-    /// The time at which a client last reported a saved backup. Only the metrics use it, so an older manager may drop it.
+    /// The time at which a client last reported a saved backup. Only the metrics use it, so an
+    /// older manager may drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up_at: Option<Timestamp>,
-    /// The newest release whose features the version gate has admitted. `None` stands for [`Release::FIRST`].
+    /// The newest release whose features the version gate has admitted. `None` stands for
+    /// [`Release::FIRST`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_release: Option<Release>,
-    /// The CA for the certificates of routes. It is apart from the root CA, so that no route can name a node's identity.
+    /// The CA for the certificates of routes. It is apart from the root CA, so that no route can
+    /// name a node's identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route_ca: Option<KeyedChain>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,7 +65,8 @@ pub struct Cluster {
     /// The zones for DNS-01, by name. Their credentials never leave the managers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dns_zones: BTreeMap<String, swarm_types::DnsZoneSpec>,
-    /// The CA for users and for the API port. It is apart from the root CA, so that no user can pose as a node.
+    /// The CA for users and for the API port. It is apart from the root CA, so that no user can
+    /// pose as a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_ca: Option<KeyedChain>,
     /// `None` until the first login link.
@@ -65,7 +74,8 @@ pub struct Cluster {
     pub api_certificate: Option<ApiCertificate>,
 }
 
-/// The certificate that all managers serve on the API port. It is stored because a browser asks its user again about each new one.
+/// The certificate that all managers serve on the API port. It is stored because a browser asks its
+/// user again about each new one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiCertificate {
     pub names: BTreeSet<String>,
@@ -81,7 +91,8 @@ pub struct Successor {
     pub manager: RemoteManager,
 }
 
-/// The key that protects the managers' data keys at rest. It leaves the managers only at an operator's request.
+/// The key that protects the managers' data keys at rest. It leaves the managers only at an
+/// operator's request.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Autolock {
     /// The unlock key in its text form. `None` while autolock is off.
@@ -90,8 +101,9 @@ pub struct Autolock {
     pub version: u64,
 }
 
-/// A root CA rotation in progress. Nodes get certificates from the new key, which the current root cross-signs. The new root takes over
-/// when every node has one. `api.tls_info` names the new root as issuer from the start.
+/// A root CA rotation in progress. Nodes get certificates from the new key, which the current root
+/// cross-signs. The new root takes over when every node has one. `api.tls_info` names the new root
+/// as issuer from the start.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct RootRotation {
     /// The new root, PEM.
@@ -102,7 +114,8 @@ pub struct RootRotation {
     pub cross_signed: String,
 }
 
-/// A replaced root CA. A node that missed the end of the rotation trusts only this root, and needs the cross-signed certificate.
+/// A replaced root CA. A node that missed the end of the rotation trusts only this root, and needs
+/// the cross-signed certificate.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct FormerRoot {
     /// The next root's subject and public key, signed by this root, PEM.
@@ -113,7 +126,10 @@ pub struct FormerRoot {
 
 impl std::fmt::Debug for Cluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Cluster").field("api", &self.api).field("removed_nodes", &self.removed_nodes).finish_non_exhaustive()
+        f.debug_struct("Cluster")
+            .field("api", &self.api)
+            .field("removed_nodes", &self.removed_nodes)
+            .finish_non_exhaustive()
     }
 }
 

@@ -1,4 +1,5 @@
-//! Defines the stored objects: their API fields, and the internal fields that managers keep in addition.
+//! Defines the stored objects: their API fields, and the internal fields that managers keep in
+//! addition.
 
 mod cluster;
 mod network;

@@ -7,9 +7,9 @@ use swarm_types::{NetworkId, NetworkSpec, Subnet, Timestamp, Version};
 
 /// A cluster network. Only `cursors`, `quarantined` and `removed_at` ever change.
 ///
-/// A removed network is hidden from the API, and an operator may request its name and subnets again. It stays stored until no task has an
-/// address on it and a retention time has passed. The allocator therefore does not reuse its VNI or subnets while a node may still carry
-/// it.
+/// A removed network is hidden from the API, and an operator may request its name and subnets
+/// again. It stays stored until no task has an address on it and a retention time has passed. The
+/// allocator therefore does not reuse its VNI or subnets while a node may still carry it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Network {
     pub id: NetworkId,
@@ -17,12 +17,15 @@ pub struct Network {
     pub created_at: Timestamp,
     pub spec: NetworkSpec,
     pub subnets: Vec<Subnet>,
-    /// The VXLAN network identifier, unique among the overlay networks. A node-local network has zero, and no subnets.
+    /// The VXLAN network identifier, unique among the overlay networks. A node-local network has
+    /// zero, and no subnets.
     pub vni: u32,
-    /// The last allocated address of each subnet. The search for a free address starts after it, so released addresses are reused late.
+    /// The last allocated address of each subnet. The search for a free address starts after it, so
+    /// released addresses are reused late.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cursors: Vec<std::net::IpAddr>,
-    /// The addresses that a lost node may still use, each with the end of its quarantine. The allocator uses them last.
+    /// The addresses that a lost node may still use, each with the end of its quarantine. The
+    /// allocator uses them last.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub quarantined: BTreeMap<std::net::IpAddr, Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -41,9 +44,12 @@ impl Network {
         self.removed_at.is_some()
     }
 
-    /// Whether at most the cursors and the quarantine differ. They are hints for the allocator and do not raise the version.
+    /// Whether at most the cursors and the quarantine differ. They are hints for the allocator and
+    /// do not raise the version.
     pub(crate) fn differs_in_hints_only(&self, other: &Self) -> bool {
-        self.has_same_config(other) && self.created_at == other.created_at && self.removed_at == other.removed_at
+        self.has_same_config(other)
+            && self.created_at == other.created_at
+            && self.removed_at == other.removed_at
     }
 }
 

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use swarm_types::{Node as ApiNode, NodeId, Role, ServiceId, Timestamp, Version};
 
-/// A stored node. `api.manager_status` is never stored, because leadership and reachability are determined per request.
+/// A stored node. `api.manager_status` is never stored, because leadership and reachability are
+/// determined per request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     /// `api.spec.role` is the desired role.
@@ -15,20 +16,25 @@ pub struct Node {
     pub manager_addr: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_id: Option<u64>,
-    /// The expiry of the node's first certificate. It determines how long the node stays listed after its removal.
+    /// The expiry of the node's first certificate. It determines how long the node stays listed
+    /// after its removal.
     #[serde(default)]
     pub certificate_until: Timestamp,
-    /// The SHA-256 of the public key in the node's newest certificate, in hexadecimal. Only this key can renew an expired certificate.
+    /// The SHA-256 of the public key in the node's newest certificate, in hexadecimal. Only this
+    /// key can renew an expired certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_digest: Option<String>,
-    /// The time of the last change of `api.status.state`. The orphan and join timeouts count from here.
+    /// The time of the last change of `api.status.state`. The orphan and join timeouts count from
+    /// here.
     #[serde(default)]
     pub state_since: Timestamp,
-    /// The log index of the last change of `api.spec`. An operator's update is checked against it, so status changes cause no conflict. A
-    /// writer that changes the spec sets it to zero, and applying fills it in.
+    /// The log index of the last change of `api.spec`. An operator's update is checked against it,
+    /// so status changes cause no conflict. A writer that changes the spec sets it to zero, and
+    /// applying fills it in.
     #[serde(default)]
     pub spec_version: Version,
-    /// A unique number from 1, from which the node's VXLAN MAC address and link addresses derive. Zero until the planner allocates it.
+    /// A unique number from 1, from which the node's VXLAN MAC address and link addresses derive.
+    /// Zero until the planner allocates it.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub data_path_index: u32,
     /// The address for VXLAN traffic. `None` means the address in `api.status`.
@@ -37,7 +43,8 @@ pub struct Node {
     /// The WireGuard endpoint for encrypted networks. `None` until the agent reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<swarm_types::TunnelEndpoint>,
-    /// The addresses that the agent reports for its host. The tasks of restricted stacks do not reach them.
+    /// The addresses that the agent reports for its host. The tasks of restricted stacks do not
+    /// reach them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_addresses: Vec<std::net::IpAddr>,
     /// The subnets that the host routes. New networks avoid them.
@@ -49,7 +56,8 @@ pub struct Node {
     /// Set from a refused session until the next accepted one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch_claim: Option<swarm_types::EpochClaim>,
-    /// The replicas that the node had when its drain began. A crash loop soon removes their old tasks from the history.
+    /// The replicas that the node had when its drain began. A crash loop soon removes their old
+    /// tasks from the history.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drained_slots: Vec<(ServiceId, u64)>,
 }

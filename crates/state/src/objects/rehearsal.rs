@@ -1,4 +1,5 @@
-//! Marks a cluster as the copy of another one that still runs. `manager/src/recovery/rehearsal.rs` separates the two.
+//! Marks a cluster as the copy of another one that still runs. `manager/src/recovery/rehearsal.rs`
+//! separates the two.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -8,20 +8,26 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_types::{Endpoint, JobStatus, NetworkId, ServiceId, ServiceSpec, SpecId, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
+use swarm_types::{
+    Endpoint, JobStatus, NetworkId, ServiceId, ServiceSpec, SpecId, TaskId, Timestamp, UpdateState,
+    UpdateStatus, Version,
+};
 
 /// A service spec and the id of its task template.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredSpec {
     pub spec: Arc<ServiceSpec>,
-    /// Changes only with the task template, the endpoint, the versions of secrets and configs, or the service's name or labels.
+    /// Changes only with the task template, the endpoint, the versions of secrets and configs, or
+    /// the service's name or labels.
     pub template: SpecId,
-    /// The credentials for the image pull. Nodes receive them with their tasks. The API never returns them.
+    /// The credentials for the image pull. Nodes receive them with their tasks. The API never
+    /// returns them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry_auth: Option<Arc<swarm_types::RegistryAuth>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub payload_versions: swarm_types::deploy::PayloadVersions,
-    /// The client that wrote the spec, if it was no admin of the cluster. Each later use then passes admission.
+    /// The client that wrote the spec, if it was no admin of the cluster. Each later use then
+    /// passes admission.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited_author: Option<String>,
 }
@@ -30,8 +36,9 @@ pub struct StoredSpec {
 pub struct Service {
     pub id: ServiceId,
     pub version: Version,
-    /// The log index of the last change of `current`. An operator's update is checked against it, so the updater's bookkeeping causes no
-    /// conflict. A writer that changes `current` sets it to zero, and applying fills it in.
+    /// The log index of the last change of `current`. An operator's update is checked against it,
+    /// so the updater's bookkeeping causes no conflict. A writer that changes `current` sets it to
+    /// zero, and applying fills it in.
     #[serde(default)]
     pub spec_version: Version,
     pub created_at: Timestamp,
@@ -51,13 +58,15 @@ pub struct Service {
     /// Present only while an update waits for its promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,
-    /// The last decisions of the autoscaler, oldest first. They change the count in `current` and keep `spec_version`.
+    /// The last decisions of the autoscaler, oldest first. They change the count in `current` and
+    /// keep `spec_version`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scaling_decisions: Vec<swarm_types::autoscale::ScalingDecision>,
     /// Present only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobStatus>,
-    /// An iteration of the job that starts no further container, because its deployment has failed or was rolled back.
+    /// An iteration of the job that starts no further container, because its deployment has failed
+    /// or was rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancelled_iteration: Option<Version>,
     /// Present only for a job on a schedule.
@@ -68,11 +77,12 @@ pub struct Service {
     pub updated_by: String,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub revision: RevisionOrigin,
-    /// The highest version of each secret and config that the service has had. It follows only a higher one, so a rollback lasts.
+    /// The highest version of each secret and config that the service has had. It follows only a
+    /// higher one, so a rollback lasts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newest_payload_versions: swarm_types::deploy::PayloadVersions,
-    /// The digests of the configs that a registry's digest stands for, as the leader has read them from its manifests. Covers the images
-    /// of the current and the previous spec.
+    /// The digests of the configs that a registry's digest stands for, as the leader has read them
+    /// from its manifests. Covers the images of the current and the previous spec.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub image_configs: BTreeMap<String, BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
@@ -89,20 +99,29 @@ impl Service {
     /// Includes a running rollback, and a canary that waits.
     #[must_use]
     pub fn is_updating(&self) -> bool {
-        self.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
+        self.update.as_ref().is_some_and(|update| {
+            matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted)
+        })
     }
 
     /// Whether its update or its rollback is paused.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused))
+        self.update.as_ref().is_some_and(|update| {
+            matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused)
+        })
     }
 
     /// The rollback need not be complete.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
         self.update.as_ref().is_some_and(|update| {
-            matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
+            matches!(
+                update.state,
+                UpdateState::RollbackStarted
+                    | UpdateState::RollbackPaused
+                    | UpdateState::RollbackCompleted
+            )
         })
     }
 
@@ -126,7 +145,9 @@ impl Service {
     /// Whether the current or the previous spec has the label with this value.
     #[must_use]
     pub fn has_stored_label(&self, name: &str, value: &str) -> bool {
-        std::iter::once(&self.current).chain(&self.previous).any(|stored| stored.spec.labels.get(name).is_some_and(|own| own == value))
+        std::iter::once(&self.current)
+            .chain(&self.previous)
+            .any(|stored| stored.spec.labels.get(name).is_some_and(|own| own == value))
     }
 
     /// Returns the parsed VIPs.
@@ -151,10 +172,12 @@ impl Named for Service {
     }
 }
 
-/// An update whose spec runs only in extra tasks. The service's previous spec is the stable one, with the current count.
+/// An update whose spec runs only in extra tasks. The service's previous spec is the stable one,
+/// with the current count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Canary {
-    /// Identifies the canary in the counts of the proxies. An update that replaces the extra tasks changes it.
+    /// Identifies the canary in the counts of the proxies. An update that replaces the extra tasks
+    /// changes it.
     pub started: Timestamp,
 }
 
@@ -185,13 +208,14 @@ pub struct Rollout {
     pub last_slot_done: Timestamp,
 }
 
-/// Tells whether one stack file lists two services that write the same data. `docker stack deploy` never sends its file, but it writes
-/// all services of the file over one connection.
+/// Tells whether one stack file lists two services that write the same data. `docker stack deploy`
+/// never sends its file, but it writes all services of the file over one connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WriterOrigin {
     /// The connection over which a client last wrote the service. Zero if it is unknown.
     pub connection: u64,
-    /// The services that wrote its sticky data before its creation, and that no file has listed beside it.
+    /// The services that wrote its sticky data before its creation, and that no file has listed
+    /// beside it.
     pub unlisted_writers: BTreeSet<ServiceId>,
 }

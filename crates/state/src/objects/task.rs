@@ -2,7 +2,10 @@
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use swarm_types::{GenericResource, NetworkId, NodeId, PortConfig, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp, Version};
+use swarm_types::{
+    GenericResource, NetworkId, NodeId, PortConfig, ServiceId, SpecId, TaskId, TaskState,
+    TaskStatus, Timestamp, Version,
+};
 use thin_vec::ThinVec;
 
 /// A stored task. To stay small it refers to its template by id, and an empty list takes one word.
@@ -31,24 +34,27 @@ pub struct Task {
     /// The desired state stays `ready` until the predecessor has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<Box<Predecessor>>,
-    /// The task in whose network namespace a sidecar runs. Both have the same slot and the same node.
+    /// The task in whose network namespace a sidecar runs. Both have the same slot and the same
+    /// node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<Box<TaskId>>,
-    /// Set on the old task and its successors during a drain or a relocation of the slot. Until this time the old task may keep running, and
-    /// the move counts against the parallelism.
+    /// Set on the old task and its successors during a drain or a relocation of the slot. Until
+    /// this time the old task may keep running, and the move counts against the parallelism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_deadline: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relocation: Option<Box<crate::Relocation>>,
-    /// The slot's restarts with this template, oldest first, including the one that created this task. Holds at most `max_attempts`
-    /// entries.
+    /// The slot's restarts with this template, oldest first, including the one that created this
+    /// task. Holds at most `max_attempts` entries.
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub restarts: ThinVec<Timestamp>,
-    /// The slot's recent failures with this template, oldest first. The scheduler ranks nodes with many failures last.
+    /// The slot's recent failures with this template, oldest first. The scheduler ranks nodes with
+    /// many failures last.
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub failures: ThinVec<NodeFailure>,
-    /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An ended task without this flag keeps its
-    /// slot, because the restart policy allows no replacement.
+    /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An
+    /// ended task without this flag keeps its slot, because the restart policy allows no
+    /// replacement.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
     /// Whether an update created the task and therefore monitors it.
@@ -63,14 +69,16 @@ pub struct Task {
     /// Read it with [`Task::deferred_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_stop: Option<DeferredStop>,
-    /// The leader's time of the first `running` report. An update's monitor period counts from here.
+    /// The leader's time of the first `running` report. An update's monitor period counts from
+    /// here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_since: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub generic_resources: ThinVec<GenericResource>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
-    /// One entry per network. The task releases the addresses when it ends, and the entries remain for display.
+    /// One entry per network. The task releases the addresses when it ends, and the entries remain
+    /// for display.
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub attachments: ThinVec<Attachment>,
 }
@@ -79,7 +87,8 @@ pub struct Task {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     pub network: NetworkId,
-    /// One address per address family, with the prefix length of its subnet. Empty on a node-local network.
+    /// One address per address family, with the prefix length of its subnet. Empty on a node-local
+    /// network.
     pub addresses: Vec<IpNet>,
 }
 
@@ -91,7 +100,8 @@ pub struct NodeFailure {
     pub at: Timestamp,
 }
 
-/// Keeps the desired state `shutdown` from the agent of a task that was replaced because its node was down, until the successor runs.
+/// Keeps the desired state `shutdown` from the agent of a task that was replaced because its node
+/// was down, until the successor runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeferredStop {
     /// The task gets no connections.
@@ -104,7 +114,8 @@ pub enum DeferredStop {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
     pub task: TaskId,
-    /// The deadline of the wait. Unset while the predecessor is still desired: it stops when the new task is ready.
+    /// The deadline of the wait. Unset while the predecessor is still desired: it stops when the
+    /// new task is ready.
     pub until: Timestamp,
 }
 
@@ -155,7 +166,9 @@ impl Task {
     /// Returns `None` once the task has ended or is being removed.
     #[must_use]
     pub fn deferred_stop(&self) -> Option<DeferredStop> {
-        self.deferred_stop.filter(|_| self.status.state == TaskState::Running && self.desired_state == TaskState::Shutdown)
+        self.deferred_stop.filter(|_| {
+            self.status.state == TaskState::Running && self.desired_state == TaskState::Shutdown
+        })
     }
 
     /// Whether DNS, the load balancers and the proxies send new connections to the task.
@@ -169,10 +182,12 @@ impl Task {
     pub fn can_serve(&self) -> bool {
         self.status.state == TaskState::Running
             && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
-            && (self.desired_state <= TaskState::Complete || self.deferred_stop() == Some(DeferredStop::Serving))
+            && (self.desired_state <= TaskState::Complete
+                || self.deferred_stop() == Some(DeferredStop::Serving))
     }
 
-    /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of the template apply.
+    /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of
+    /// the template apply.
     #[must_use]
     pub fn open_ports(&self) -> &[PortConfig] {
         &self.status.port_status.ports

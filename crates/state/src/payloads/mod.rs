@@ -1,7 +1,8 @@
 //! Stores secrets and configs, which together are called payloads.
 //!
-//! A payload holds the data of its current version. It has no [`PayloadVersion`] until its data first changes or comes from a deployer,
-//! so versions cost nothing where they are not used. From then on exactly one of its versions is [`VersionContent::Current`].
+//! A payload holds the data of its current version. It has no [`PayloadVersion`] until its data
+//! first changes or comes from a deployer, so versions cost nothing where they are not used. From
+//! then on exactly one of its versions is [`VersionContent::Current`].
 
 mod table;
 
@@ -32,9 +33,11 @@ pub enum VersionContent {
 pub struct CurrentVersion {
     /// The highest number that the payload has had. A number never names other data.
     pub number_max: u64,
-    /// Set if the client may go on to update the services of the payload's stack, as `docker stack deploy` does.
+    /// Set if the client may go on to update the services of the payload's stack, as
+    /// `docker stack deploy` does.
     pub held_since: Option<Timestamp>,
-    /// The newest version of a secret that `secret update` has stored, or zero. The versions below it count as revoked.
+    /// The newest version of a secret that `secret update` has stored, or zero. The versions below
+    /// it count as revoked.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub last_rotation: u64,
 }

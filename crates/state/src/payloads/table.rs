@@ -19,7 +19,10 @@ impl<Id> Default for PayloadTable<Id> {
 impl<Id: Hash + Eq + Copy> PayloadTable<Id> {
     pub(crate) fn named(&self, name: &str) -> Option<&Arc<PayloadObject<Id>>> {
         let key = NameKey::of(name);
-        self.by_name.candidates(key.hash()).filter_map(|row| self.rows.at(row)).find(|object| NameKey::of(&object.spec.name) == key)
+        self.by_name
+            .candidates(key.hash())
+            .filter_map(|row| self.rows.at(row))
+            .find(|object| NameKey::of(&object.spec.name) == key)
     }
 
     /// Returns the other object that has the name of `object`.
@@ -46,6 +49,10 @@ impl<Id: Hash + Eq + Copy> PayloadTable<Id> {
 
 impl<Id: Hash + Eq + Copy> PartialEq for PayloadTable<Id> {
     fn eq(&self, other: &Self) -> bool {
-        self.rows == other.rows && self.rows.values().all(|object| self.named(&object.spec.name) == other.named(&object.spec.name))
+        self.rows == other.rows
+            && self
+                .rows
+                .values()
+                .all(|object| self.named(&object.spec.name) == other.named(&object.spec.name))
     }
 }

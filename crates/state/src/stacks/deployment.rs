@@ -28,7 +28,8 @@ pub struct StackDeployment {
     pub failed_steps: Vec<DeploymentStep>,
     /// The services to remove after the last step, by name.
     pub prune: BTreeMap<String, ServiceBaseline>,
-    /// The versions that were current at the start. A version that another client has made current since then stays current.
+    /// The versions that were current at the start. A version that another client has made current
+    /// since then stays current.
     pub payload_baseline: PayloadVersions,
 }
 
@@ -48,9 +49,11 @@ pub struct DeploymentStep {
     /// `None` until the service exists.
     pub baseline: Option<ServiceBaseline>,
     pub started_at: Timestamp,
-    /// Whether this deployment has written the service, or has taken over its update. Otherwise the update status is an earlier one.
+    /// Whether this deployment has written the service, or has taken over its update. Otherwise the
+    /// update status is an earlier one.
     pub owns_update: bool,
-    /// The count that this step, or a failed deployment before it, has overwritten. A rollback returns to it.
+    /// The count that this step, or a failed deployment before it, has overwritten. A rollback
+    /// returns to it.
     #[serde(skip_serializing_if = "is_default")]
     pub former_replicas: Option<u64>,
     /// The reason of a failure.
@@ -60,7 +63,8 @@ pub struct DeploymentStep {
     pub failed_task: Option<TaskId>,
 }
 
-/// A service as the deployment has found or written it. A difference reveals the change of another client.
+/// A service as the deployment has found or written it. A difference reveals the change of another
+/// client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceBaseline {
     pub id: ServiceId,

@@ -1,4 +1,5 @@
-//! Stores the stacks that the leader deploys. A [`Stack`] is small and changes with each step. Its specs are in [`StackRevision`]s.
+//! Stores the stacks that the leader deploys. A [`Stack`] is small and changes with each step. Its
+//! specs are in [`StackRevision`]s.
 
 mod deployment;
 mod revision;
@@ -12,7 +13,8 @@ use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use swarm_types::{StackId, StackRevisionId, Version, deploy::Deployment};
 
-/// Invariant: every revision that the stack names is stored, and is deleted in the batch that drops it.
+/// Invariant: every revision that the stack names is stored, and is deleted in the batch that drops
+/// it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Stack {
     pub id: StackId,
@@ -21,12 +23,14 @@ pub struct Stack {
     /// Oldest first. The last one belongs to `deployment`.
     pub revisions: Vec<RevisionEntry>,
     pub deployment: StackDeployment,
-    /// The verdicts of the last deployments before this one, for the clients that still wait for them. They list no services.
+    /// The verdicts of the last deployments before this one, for the clients that still wait for
+    /// them. They list no services.
     pub former_deployments: Vec<Deployment>,
 }
 
 impl Stack {
-    /// The name determines the id, so that two first deployments conflict. Its case counts, as it does in the label of an object.
+    /// The name determines the id, so that two first deployments conflict. Its case counts, as it
+    /// does in the label of an object.
     #[must_use]
     pub fn id_of(name: &str) -> StackId {
         StackId::from_random(*Sha256::digest(name).first_chunk().expect("a digest has 32 bytes"))

@@ -23,7 +23,8 @@ pub struct StackRevision {
     pub version: Version,
     /// Sorted by name.
     pub services: Vec<RevisionService>,
-    /// The versions of the stack's own secrets and configs, including each version 1. They become current when the deployment succeeds.
+    /// The versions of the stack's own secrets and configs, including each version 1. They become
+    /// current when the deployment succeeds.
     pub payload_versions: PayloadVersions,
     pub source: Option<StackSource>,
 }
@@ -31,7 +32,10 @@ pub struct StackRevision {
 impl StackRevision {
     #[must_use]
     pub fn service(&self, name: &str) -> Option<&RevisionService> {
-        self.services.binary_search_by_key(&name, |service| &service.spec.name).ok().map(|index| &self.services[index])
+        self.services
+            .binary_search_by_key(&name, |service| &service.spec.name)
+            .ok()
+            .map(|index| &self.services[index])
     }
 }
 

@@ -26,11 +26,20 @@ pub(crate) fn version_of(state: &State, key: Key) -> Version {
 }
 
 pub(crate) fn node(number: u8) -> Node {
-    swarm_fixtures::node(id(number), &format!("n{number}"), NodeState::Unknown, Timestamp::from_nanos(1))
+    swarm_fixtures::node(
+        id(number),
+        &format!("n{number}"),
+        NodeState::Unknown,
+        Timestamp::from_nanos(1),
+    )
 }
 
 pub(crate) fn spec(number: u8, service_name: &str) -> SharedSpec {
-    SharedSpec { service_id: Some(id(1)), service_name: service_name.to_owned(), ..swarm_fixtures::spec(id(number)) }
+    SharedSpec {
+        service_id: Some(id(1)),
+        service_name: service_name.to_owned(),
+        ..swarm_fixtures::spec(id(number))
+    }
 }
 
 pub(crate) fn payload<Id: Numbered>(number: u8, name: &str) -> PayloadObject<Id> {
@@ -39,7 +48,11 @@ pub(crate) fn payload<Id: Numbered>(number: u8, name: &str) -> PayloadObject<Id>
         version: Version::default(),
         created_at: Timestamp::from_nanos(1),
         updated_at: Timestamp::from_nanos(1),
-        spec: PayloadSpec { name: name.to_owned(), data: vec![number; 3].into(), ..PayloadSpec::default() },
+        spec: PayloadSpec {
+            name: name.to_owned(),
+            data: vec![number; 3].into(),
+            ..PayloadSpec::default()
+        },
     }
 }
 
@@ -48,7 +61,11 @@ pub(crate) fn service(number: u8, name: &str, template: SpecId) -> Service {
 }
 
 pub(crate) fn task(number: u8, service: ServiceId, spec: SpecId) -> Task {
-    Task { service_id: Some(service), slot: u64::from(number), ..swarm_fixtures::task(id(number), spec, Timestamp::from_nanos(1)) }
+    Task {
+        service_id: Some(service),
+        slot: u64::from(number),
+        ..swarm_fixtures::task(id(number), spec, Timestamp::from_nanos(1))
+    }
 }
 
 pub(crate) fn cluster() -> Cluster {
@@ -56,10 +73,14 @@ pub(crate) fn cluster() -> Cluster {
         join_tokens: Some(JoinTokens { worker: "worker".into(), manager: "manager".into() }),
         ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), Timestamp::from_nanos(1))
     };
-    Cluster { removed_nodes: BTreeMap::from([(id(9), Timestamp::from_nanos(5))]), ..Cluster::new(api, "key".into()) }
+    Cluster {
+        removed_nodes: BTreeMap::from([(id(9), Timestamp::from_nanos(5))]),
+        ..Cluster::new(api, "key".into())
+    }
 }
 
-/// A state with a node, a service `web` and its template, and a task of it on the node, all at index 1.
+/// A state with a node, a service `web` and its template, and a task of it on the node, all at
+/// index 1.
 pub(crate) struct Fixture {
     pub(crate) state: State,
     pub(crate) node: NodeId,
@@ -78,7 +99,10 @@ impl Fixture {
             Change::create(Object::Node(Arc::new(node(1)))),
             Change::create(Object::Spec(Arc::new(spec(1, "web")))),
             Change::create(Object::Service(Arc::new(service(1, "web", first)))),
-            Change::create(Object::Task(Arc::new(Task { node_id: Some(node_id), ..task(1, web, first) }))),
+            Change::create(Object::Task(Arc::new(Task {
+                node_id: Some(node_id),
+                ..task(1, web, first)
+            }))),
         ];
         let applied = state.apply(1, vec![batch(Actor::Operator, changes)]);
         assert_eq!(applied.results, [Ok(Version { index: 1 })]);

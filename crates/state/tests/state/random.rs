@@ -1,4 +1,5 @@
-//! Applies random entries and checks that indexes match tables, conflicts change nothing, and snapshots are complete.
+//! Applies random entries and checks that indexes match tables, conflicts change nothing, and
+//! snapshots are complete.
 
 use crate::objects::{batch, cluster, id, node, payload, service, spec, task, version_of};
 use proptest::prelude::*;
@@ -7,11 +8,16 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{
-    Certificate, Change, Key, Network, Object, Stack, StackDeployment, StackRevision, State, StoredSpec, Task, Volume, VolumeMove,
+    Certificate, Change, Key, Network, Object, Stack, StackDeployment, StackRevision, State,
+    StoredSpec, Task, Volume, VolumeMove,
 };
-use swarm_types::{Actor, Config, NetworkSpec, NodeId, Secret, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version};
+use swarm_types::{
+    Actor, Config, NetworkSpec, NodeId, Secret, ServiceId, SpecId, TaskId, TaskState, Timestamp,
+    Version,
+};
 
-/// Describes one change. There are few objects, so changes often collide. Some values of `fault` produce an invalid change.
+/// Describes one change. There are few objects, so changes often collide. Some values of `fault`
+/// produce an invalid change.
 #[derive(Debug, Clone, Copy)]
 struct ChangeSeed {
     kind: u8,
@@ -21,7 +27,12 @@ struct ChangeSeed {
 }
 
 fn seed() -> impl Strategy<Value = ChangeSeed> {
-    (0_u8..20, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
+    (0_u8..20, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed {
+        kind,
+        which,
+        detail,
+        fault,
+    })
 }
 
 const NAMES: [&str; 4] = ["web", "Web", "db", "api"];
@@ -34,19 +45,24 @@ fn key_of(ChangeSeed { kind, which, detail, .. }: ChangeSeed) -> Key {
         7 => Key::Spec(id(which)),
         8 => Key::Network(id(which)),
         9 | 10 => Key::Secret(id(which)),
-        11 if detail % 2 == 0 => {
-            Key::PayloadVersion(swarm_types::PayloadVersionId { payload: id::<swarm_types::ConfigId>(1).into(), number: which.into() })
-        }
+        11 if detail % 2 == 0 => Key::PayloadVersion(swarm_types::PayloadVersionId {
+            payload: id::<swarm_types::ConfigId>(1).into(),
+            number: which.into(),
+        }),
         11 => Key::Config(id(which)),
         12 if detail % 3 == 0 => [Key::AlertSettings, Key::AlertLog][usize::from(which % 2)],
         12 => Key::Certificate(swarm_types::CertificateId::from_random([which; 16])),
-        13 if detail % 2 == 0 => Key::RegistryLogin(swarm_types::RegistryLoginId::from_random([which; 16])),
+        13 if detail % 2 == 0 => {
+            Key::RegistryLogin(swarm_types::RegistryLoginId::from_random([which; 16]))
+        }
         13 => Key::StackPolicy(swarm_types::StackPolicyId::from_random([which; 16])),
         14 => Key::AuditRecord,
         16 => Key::Stack(Stack::id_of(NAMES[usize::from(which % 4)])),
         17 => Key::StackRevision(swarm_types::StackRevisionId::from_random([which; 16])),
         18 => Key::Volume(Volume::id_of(NAMES[usize::from(which % 4)])),
-        19 if detail % 2 == 0 => Key::BackupSource(swarm_types::BackupSourceId::from_random([which; 16])),
+        19 if detail % 2 == 0 => {
+            Key::BackupSource(swarm_types::BackupSourceId::from_random([which; 16]))
+        }
         19 => Key::VolumeMove(swarm_types::VolumeMoveId::from_random([which; 16])),
         _ => Key::Cluster,
     }
@@ -55,7 +71,8 @@ fn key_of(ChangeSeed { kind, which, detail, .. }: ChangeSeed) -> Key {
 fn change(state: &State, seed: ChangeSeed) -> Change {
     let ChangeSeed { which, detail, fault, .. } = seed;
     let key = key_of(seed);
-    let version = if fault == 0 { Version { index: u64::from(detail) } } else { version_of(state, key) };
+    let version =
+        if fault == 0 { Version { index: u64::from(detail) } } else { version_of(state, key) };
     if detail % 5 == 0 {
         return Change::Delete { replaces: version, key };
     }
@@ -65,7 +82,10 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             id: network,
             version,
             created_at: Timestamp::default(),
-            spec: NetworkSpec { name: NAMES[usize::from(detail % 4)].to_owned(), ..NetworkSpec::default() },
+            spec: NetworkSpec {
+                name: NAMES[usize::from(detail % 4)].to_owned(),
+                ..NetworkSpec::default()
+            },
             subnets: vec![],
             vni: 4096 + u32::from(which),
             cursors: vec![],
@@ -81,17 +101,27 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         Key::Service(_) => {
             let mut service = service(which, NAMES[usize::from(detail % 4)], template);
             service.version = version;
-            Arc::make_mut(&mut service.current.spec).labels.insert(swarm_types::STACK_LABEL.into(), NAMES[usize::from(detail % 3)].into());
+            Arc::make_mut(&mut service.current.spec)
+                .labels
+                .insert(swarm_types::STACK_LABEL.into(), NAMES[usize::from(detail % 3)].into());
             if detail % 3 == 0 {
-                service.previous = Some(StoredSpec { template: id(detail % 3 + 1), ..service.current.clone() });
+                service.previous =
+                    Some(StoredSpec { template: id(detail % 3 + 1), ..service.current.clone() });
             }
             Object::Service(Arc::new(service))
         }
-        Key::Task(task_id) => Object::Task(Arc::new(changed_task(state, task_id, seed, template, version))),
+        Key::Task(task_id) => {
+            Object::Task(Arc::new(changed_task(state, task_id, seed, template, version)))
+        }
         Key::Spec(_) => Object::Spec(Arc::new(spec(which, "web"))),
         Key::PayloadVersion(id) => {
             let content = swarm_state::VersionContent::Stored(vec![detail].into());
-            Object::PayloadVersion(Arc::new(swarm_state::PayloadVersion { id, version, content, limited_author: None }))
+            Object::PayloadVersion(Arc::new(swarm_state::PayloadVersion {
+                id,
+                version,
+                content,
+                limited_author: None,
+            }))
         }
         Key::Secret(_) => {
             let secret = payload(which, NAMES[usize::from(detail % 4)]);
@@ -106,12 +136,19 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             Object::Certificate(Arc::new(Certificate { version, ..certificate }))
         }
         Key::RegistryLogin(id) => {
-            let login = swarm_state::RegistryLogin::new("a.example", None, swarm_types::RegistryAuth::of_helper("a"), Timestamp::default());
+            let login = swarm_state::RegistryLogin::new(
+                "a.example",
+                None,
+                swarm_types::RegistryAuth::of_helper("a"),
+                Timestamp::default(),
+            );
             Object::RegistryLogin(Arc::new(swarm_state::RegistryLogin { id, ..login }))
         }
         Key::AlertSettings => Object::AlertSettings(Arc::default()),
         Key::AlertLog => Object::AlertLog(Arc::default()),
-        Key::StackPolicy(id) => Object::StackPolicy(Arc::new(swarm_types::access::StackPolicy::new(id, NAMES[usize::from(detail % 4)]))),
+        Key::StackPolicy(id) => Object::StackPolicy(Arc::new(
+            swarm_types::access::StackPolicy::new(id, NAMES[usize::from(detail % 4)]),
+        )),
         Key::Stack(_) => Object::Stack(Arc::new(stack(NAMES[usize::from(which % 4)], detail))),
         Key::StackRevision(id) => Object::StackRevision(Arc::new(StackRevision {
             id,
@@ -122,19 +159,27 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         })),
         Key::Volume(_) => Object::Volume(Arc::new(Volume::new(NAMES[usize::from(which % 4)]))),
         Key::VolumeMove(id) => Object::VolumeMove(Arc::new(volume_move(id, detail))),
-        Key::BackupSource(id) => {
-            Object::BackupSource(Arc::new(swarm_state::BackupSource::new(id, swarm_state::BackupSubject::State, Timestamp::default())))
-        }
-        Key::AuditRecord | Key::BackupSettings | Key::BackupRun(_) | Key::User(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) => {
-            Object::AuditRecord(Arc::default())
-        }
+        Key::BackupSource(id) => Object::BackupSource(Arc::new(swarm_state::BackupSource::new(
+            id,
+            swarm_state::BackupSubject::State,
+            Timestamp::default(),
+        ))),
+        Key::AuditRecord
+        | Key::BackupSettings
+        | Key::BackupRun(_)
+        | Key::User(_)
+        | Key::ServiceHistory(_)
+        | Key::BrowserSession(_) => Object::AuditRecord(Arc::default()),
         Key::Cluster => {
             let mut cluster = cluster();
             cluster.api.version = version;
             Object::Cluster(Arc::new(cluster))
         }
     };
-    Change::Put { replaces: if matches!(key, Key::Spec(_)) { Version::default() } else { version }, object }
+    Change::Put {
+        replaces: if matches!(key, Key::Spec(_)) { Version::default() } else { version },
+        object,
+    }
 }
 
 fn volume_move(move_id: swarm_types::VolumeMoveId, detail: u8) -> VolumeMove {
@@ -179,7 +224,13 @@ fn stack(name: &str, detail: u8) -> Stack {
     }
 }
 
-fn changed_task(state: &State, id_: TaskId, seed: ChangeSeed, template: SpecId, version: Version) -> Task {
+fn changed_task(
+    state: &State,
+    id_: TaskId,
+    seed: ChangeSeed,
+    template: SpecId,
+    version: Version,
+) -> Task {
     let made = task(seed.which, id(seed.detail % 3 + 1), template);
     let mut task = state.task(id_).map_or(made, |t| (**t).clone());
     task.version = version;
@@ -217,9 +268,11 @@ fn check_indexes(state: &State) -> Result<(), TestCaseError> {
         prop_assert_eq!(named, Some(service.id));
     }
     for name in NAMES {
-        let holder = state.services().find(|s| s.current.spec.name.eq_ignore_ascii_case(name)).map(|s| s.id);
+        let holder =
+            state.services().find(|s| s.current.spec.name.eq_ignore_ascii_case(name)).map(|s| s.id);
         prop_assert_eq!(state.service_named(name).map(|s| s.id), holder);
-        let holder = state.live_networks().find(|n| n.spec.name.eq_ignore_ascii_case(name)).map(|n| n.id);
+        let holder =
+            state.live_networks().find(|n| n.spec.name.eq_ignore_ascii_case(name)).map(|n| n.id);
         prop_assert_eq!(state.network_named(name).map(|n| n.id), holder);
         let holder = state.secrets().find(|s| s.spec.name.eq_ignore_ascii_case(name)).map(|s| s.id);
         prop_assert_eq!(state.secret_named(name).map(|s| s.id), holder);
@@ -227,20 +280,32 @@ fn check_indexes(state: &State) -> Result<(), TestCaseError> {
         prop_assert_eq!(state.config_named(name).map(|c| c.id), holder);
     }
     for number in 0..6 {
-        let of_service: BTreeSet<TaskId> = state.tasks_of_service(id(number)).map(|t| t.id).collect();
+        let of_service: BTreeSet<TaskId> =
+            state.tasks_of_service(id(number)).map(|t| t.id).collect();
         prop_assert_eq!(of_service, by_service.get(&id(number)).cloned().unwrap_or_default());
         let mut counts: BTreeMap<swarm_state::TaskClass, u64> = BTreeMap::new();
-        state.tasks_of_service(id(number)).for_each(|task| *counts.entry(swarm_state::TaskClass::of(task)).or_default() += 1);
+        state
+            .tasks_of_service(id(number))
+            .for_each(|task| *counts.entry(swarm_state::TaskClass::of(task)).or_default() += 1);
         prop_assert_eq!(state.task_counts(id(number)).collect::<BTreeMap<_, _>>(), counts);
         let of_node: BTreeSet<TaskId> = state.tasks_of_node(id(number)).map(|t| t.id).collect();
         prop_assert_eq!(of_node, by_node.get(&id(number)).cloned().unwrap_or_default());
         let spec: SpecId = id(number);
         let expected = uses.get(&spec).copied().unwrap_or(0);
         prop_assert_eq!(state.spec_uses(spec), expected);
-        prop_assert_eq!(state.unused_specs().any(|s| s == spec), expected == 0 && state.spec(spec).is_some());
-        prop_assert!(expected == 0 || state.spec(spec).is_some(), "a template that is named is stored");
+        prop_assert_eq!(
+            state.unused_specs().any(|s| s == spec),
+            expected == 0 && state.spec(spec).is_some()
+        );
+        prop_assert!(
+            expected == 0 || state.spec(spec).is_some(),
+            "a template that is named is stored"
+        );
     }
-    prop_assert_eq!(state.services_with_tasks().collect::<BTreeSet<_>>(), by_service.keys().copied().collect::<BTreeSet<_>>());
+    prop_assert_eq!(
+        state.services_with_tasks().collect::<BTreeSet<_>>(),
+        by_service.keys().copied().collect::<BTreeSet<_>>()
+    );
     Ok(())
 }
 
@@ -282,7 +347,8 @@ proptest! {
                 prop_assert!(undone == before, "a conflict leaves no trace");
             }
             check_indexes(&state)?;
-            // Replaying the events reproduces the tables. Audit records are appended, and have no key of their own.
+            // Replaying the events reproduces the tables. Audit records are appended, and have no
+            // key of their own.
             let (records, events): (Vec<_>, Vec<_>) = applied.events.iter().partition(|event| event.key == Key::AuditRecord);
             let appended = state.access().audit_log().after(before.access().audit_log().last_sequence());
             prop_assert_eq!(appended.len(), records.len());

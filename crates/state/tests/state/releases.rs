@@ -2,7 +2,9 @@
 
 use crate::objects::{Fixture, batch, cluster};
 use std::sync::Arc;
-use swarm_state::{Batch, Change, Cluster, Feature, Object, Requirement, State, snapshot::SnapshotError};
+use swarm_state::{
+    Batch, Change, Cluster, Feature, Object, Requirement, State, snapshot::SnapshotError,
+};
 use swarm_types::{Actor, Release};
 
 const LABEL: &str = "swarm.min-release";
@@ -28,8 +30,13 @@ fn require(state: &mut State, release: Release) {
 #[test]
 fn only_a_label_beyond_the_minimum_release_is_a_requirement() {
     let mut fixture = Fixture::new();
-    let unmet = |fixture: &Fixture, name, value| Requirement::unmet(&fixture.state, &label(fixture, name, value));
-    assert_eq!(unmet(&fixture, LABEL, "99.0"), Some(Requirement { release: FUTURE, feature: Feature::Label(LABEL.into()) }));
+    let unmet = |fixture: &Fixture, name, value| {
+        Requirement::unmet(&fixture.state, &label(fixture, name, value))
+    };
+    assert_eq!(
+        unmet(&fixture, LABEL, "99.0"),
+        Some(Requirement { release: FUTURE, feature: Feature::Label(LABEL.into()) })
+    );
     for (name, value) in [(LABEL, "0.1"), (LABEL, "soon"), ("swarm.cronjob.enable", "99.0")] {
         assert_eq!(unmet(&fixture, name, value), None, "{name}={value}");
     }
@@ -44,7 +51,11 @@ fn a_label_of_the_current_or_the_previous_spec_is_no_requirement() {
     for (name, is_required) in [(LABEL, false), ("other", false), ("third", true)] {
         let update = label(&fixture, name, "99.0");
         apply(&mut fixture.state, update);
-        assert_eq!(Requirement::unmet(&fixture.state, &label(&fixture, LABEL, "99.0")).is_some(), is_required, "after {name}");
+        assert_eq!(
+            Requirement::unmet(&fixture.state, &label(&fixture, LABEL, "99.0")).is_some(),
+            is_required,
+            "after {name}"
+        );
     }
 }
 
@@ -57,7 +68,9 @@ fn a_snapshot_keeps_the_minimum_release_and_an_older_build_rejects_it() {
         state.write_to(&mut bytes).expect("written");
         State::read_from(&mut bytes.as_slice())
     };
-    assert!(reload(Release::CURRENT).is_ok_and(|state| state.cluster().is_some_and(|c| c.min_release == Some(Release::CURRENT))));
+    assert!(reload(Release::CURRENT).is_ok_and(|state| {
+        state.cluster().is_some_and(|c| c.min_release == Some(Release::CURRENT))
+    }));
     assert!(matches!(reload(FUTURE), Err(SnapshotError::Newer(_))));
 }
 
@@ -69,7 +82,11 @@ fn encryption_needs_the_second_release_and_a_new_cluster_records_that() {
         let mut cluster = cluster();
         cluster.api.spec.encrypt_data_path = Some(is_on);
         assert_eq!(Cluster::new(cluster.api.clone(), String::new()).min_release, expected);
-        let update = batch(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
-        assert_eq!(Requirement::unmet(&fixture.state, &update).map(|requirement| requirement.release), expected);
+        let update =
+            batch(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+        assert_eq!(
+            Requirement::unmet(&fixture.state, &update).map(|requirement| requirement.release),
+            expected
+        );
     }
 }

@@ -1,6 +1,8 @@
-//! Keeps the samples of the last hour in a table with one row per step, and one column per node, service and stack.
+//! Keeps the samples of the last hour in a table with one row per step, and one column per node,
+//! service and stack.
 //!
-//! A column takes 360 × 16 bytes, so 1,000 nodes and 3,000 services take 23 MB. A new object reuses the column of a removed one.
+//! A column takes 360 × 16 bytes, so 1,000 nodes and 3,000 services take 23 MB. A new object reuses
+//! the column of a removed one.
 
 use super::USAGE_STEP;
 use crate::{Parameters, SummaryError, Usage};
@@ -58,7 +60,12 @@ impl From<Usage> for Sample {
 
 impl From<RequestRates> for Sample {
     fn from(RequestRates { requests_per_minute, errors_per_minute }: RequestRates) -> Self {
-        Self([0.0, 0.0, requests_per_minute as f32 / 60.0, errors_per_minute.min(requests_per_minute) as f32 / 60.0])
+        Self([
+            0.0,
+            0.0,
+            requests_per_minute as f32 / 60.0,
+            errors_per_minute.min(requests_per_minute) as f32 / 60.0,
+        ])
     }
 }
 
@@ -88,15 +95,22 @@ pub struct UsageSummary {
 
 impl UsageHistory {
     /// Computes the summary `usage`.
-    pub fn summarize(&self, view: &View, parameters: &Parameters) -> Result<UsageSummary, SummaryError> {
+    pub fn summarize(
+        &self,
+        view: &View,
+        parameters: &Parameters,
+    ) -> Result<UsageSummary, SummaryError> {
         let rights = &view.principal.rights;
-        let selected = match (parameters.service(view)?, parameters.get("stack"), parameters.node(view)?) {
-            (Some(service), ..) => vec![Series::Service(service.id)],
-            (_, Some(stack), _) => Vec::from_iter(rights.covers(Some(stack)).then(|| Series::Stack(stack.to_owned()))),
-            (.., Some(node)) => Vec::from_iter(rights.cluster.then(|| Series::Node(node.id()))),
-            _ if rights.cluster => vec![Series::Total],
-            _ => rights.stacks.iter().cloned().map(Series::Stack).collect(),
-        };
+        let selected =
+            match (parameters.service(view)?, parameters.get("stack"), parameters.node(view)?) {
+                (Some(service), ..) => vec![Series::Service(service.id)],
+                (_, Some(stack), _) => Vec::from_iter(
+                    rights.covers(Some(stack)).then(|| Series::Stack(stack.to_owned())),
+                ),
+                (.., Some(node)) => Vec::from_iter(rights.cluster.then(|| Series::Node(node.id()))),
+                _ if rights.cluster => vec![Series::Total],
+                _ => rights.stacks.iter().cloned().map(Series::Stack).collect(),
+            };
         let mut samples = BTreeMap::<u64, Sample>::new();
         for column in selected.iter().filter_map(|series| self.columns.get(series)) {
             for (time, row) in self.rows.range(column.since..) {
@@ -108,13 +122,20 @@ impl UsageHistory {
         Ok(UsageSummary { step: USAGE_STEP.as_secs(), samples })
     }
 
-    /// Replaces the row of this step, and drops later rows, which exist after a backward step of the clock.
-    pub(super) fn record(&mut self, state: &State, now: Timestamp, samples: BTreeMap<Series, Sample>) {
+    /// Replaces the row of this step, and drops later rows, which exist after a backward step of
+    /// the clock.
+    pub(super) fn record(
+        &mut self,
+        state: &State,
+        now: Timestamp,
+        samples: BTreeMap<Series, Sample>,
+    ) {
         let seconds = now.since(Timestamp::default()).as_secs();
         let time = seconds - seconds % USAGE_STEP.as_secs();
         self.rows.retain(|earlier, _| *earlier < time && time - earlier < HISTORY_SECONDS);
         self.columns.values_mut().for_each(|column| column.since = column.since.min(time));
-        let stacks: BTreeSet<_> = state.services().filter_map(|service| stack_of(&service.current.spec.labels)).collect();
+        let stacks: BTreeSet<_> =
+            state.services().filter_map(|service| stack_of(&service.current.spec.labels)).collect();
         self.columns.retain(|series, _| match series {
             Series::Total => true,
             Series::Stack(name) => stacks.contains(name.as_str()),
@@ -122,10 +143,15 @@ impl UsageHistory {
             Series::Node(id) => state.node(*id).is_some(),
         });
         let used: BTreeSet<_> = self.columns.values().map(|column| column.index).collect();
-        let mut free = (0..).filter(|index| !used.contains(index)).map(|index| Column { index, since: time });
+        let mut free =
+            (0..).filter(|index| !used.contains(index)).map(|index| Column { index, since: time });
         let mut row = Vec::new();
         for (series, sample) in samples {
-            let index = self.columns.entry(series).or_insert_with(|| free.next().expect("the range has no end")).index;
+            let index = self
+                .columns
+                .entry(series)
+                .or_insert_with(|| free.next().expect("the range has no end"))
+                .index;
             row.resize(row.len().max(index + 1), Sample::ABSENT);
             row[index] = sample;
         }

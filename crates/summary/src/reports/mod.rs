@@ -1,8 +1,10 @@
 //! Combines the reports of the nodes into the usage and the volumes of the cluster.
 //!
 //! Invariants:
-//! - Each step sums the newest report of every node, so the sums do not depend on when the reports arrive.
-//! - A report counts only for the unfinished tasks of its own node, and no value exceeds the resources of that node.
+//! - Each step sums the newest report of every node, so the sums do not depend on when the reports
+//!   arrive.
+//! - A report counts only for the unfinished tasks of its own node, and no value exceeds the
+//!   resources of that node.
 //! - An object without a recent report has no sample.
 
 mod history;
@@ -37,17 +39,28 @@ pub struct ClusterUsage {
 }
 
 impl ClusterUsage {
-    /// Records the step that contains `now`. Only the nodes that pass `runs_proxy` may report requests.
-    pub fn record(&mut self, state: &State, now: Timestamp, reports: Vec<NodeReport>, runs_proxy: impl Fn(&Node) -> bool) {
+    /// Records the step that contains `now`. Only the nodes that pass `runs_proxy` may report
+    /// requests.
+    pub fn record(
+        &mut self,
+        state: &State,
+        now: Timestamp,
+        reports: Vec<NodeReport>,
+        runs_proxy: impl Fn(&Node) -> bool,
+    ) {
         self.merge_reports(state, now, reports);
         let mut latest = LatestUsage::default();
         let mut services = IdMap::<ServiceId, Sample>::default();
         let mut samples = BTreeMap::<Series, Sample>::new();
-        for (node, report) in self.reports.iter().filter_map(|(id, (_, report))| Some((state.node(*id)?, report))) {
+        for (node, report) in
+            self.reports.iter().filter_map(|(id, (_, report))| Some((state.node(*id)?, report)))
+        {
             add_report(&mut latest, state, node, report);
             let mut traffic = Sample::default();
             if !report.requests.is_empty() && runs_proxy(node) {
-                for (service, rates) in report.requests.iter().filter(|(service, _)| state.service(*service).is_some()) {
+                for (service, rates) in
+                    report.requests.iter().filter(|(service, _)| state.service(*service).is_some())
+                {
                     traffic.add(*rates);
                     services.entry(*service).or_default().add(*rates);
                 }
@@ -57,8 +70,11 @@ impl ClusterUsage {
             }
         }
         latest.services.iter().for_each(|(id, usage)| services.entry(*id).or_default().add(*usage));
-        for (service, sample) in state.services().filter_map(|service| Some((service, services.get(&service.id)?))) {
-            let stack = stack_of(&service.current.spec.labels).map(|stack| Series::Stack(stack.to_owned()));
+        for (service, sample) in
+            state.services().filter_map(|service| Some((service, services.get(&service.id)?)))
+        {
+            let stack =
+                stack_of(&service.current.spec.labels).map(|stack| Series::Stack(stack.to_owned()));
             for series in [Series::Service(service.id), Series::Total].into_iter().chain(stack) {
                 samples.entry(series).or_default().add(*sample);
             }
@@ -69,16 +85,22 @@ impl ClusterUsage {
 
     fn merge_reports(&mut self, state: &State, now: Timestamp, reports: Vec<NodeReport>) {
         // A report from the future precedes a backward step of the clock.
-        self.reports.retain(|_, (arrival, _)| *arrival <= now && now.since(*arrival) <= REPORT_AGE_MAX);
-        for NodeReport { node, age, usage, volumes } in reports.into_iter().filter(|report| report.age <= REPORT_AGE_MAX) {
+        self.reports
+            .retain(|_, (arrival, _)| *arrival <= now && now.since(*arrival) <= REPORT_AGE_MAX);
+        for NodeReport { node, age, usage, volumes } in
+            reports.into_iter().filter(|report| report.age <= REPORT_AGE_MAX)
+        {
             // Two managers have a report of a node that has just moved.
             if self.reports.get(&node).is_none_or(|(arrival, _)| age <= now.since(*arrival)) {
-                let arrival = Timestamp::default().after(now.since(Timestamp::default()).saturating_sub(age));
+                let arrival =
+                    Timestamp::default().after(now.since(Timestamp::default()).saturating_sub(age));
                 self.reports.insert(node, (arrival, usage));
                 self.volumes.lists.extend(volumes.map(|list| (node, list)));
             }
         }
-        self.reports.retain(|id, _| state.node(*id).is_some_and(|node| node.api.status.state != NodeState::Down));
+        self.reports.retain(|id, _| {
+            state.node(*id).is_some_and(|node| node.api.status.state != NodeState::Down)
+        });
         self.volumes.lists.retain(|id, _| self.reports.contains_key(id));
     }
 }
@@ -91,11 +113,16 @@ fn add_report(latest: &mut LatestUsage, state: &State, node: &Node, report: &Usa
     };
     if let Some(host) = report.host.map(clamp) {
         let disk = report.disk.filter(|disk| disk.total_bytes > 0);
-        let disk = disk.map(|disk| Disk { total: disk.total_bytes, used: disk.used_bytes.min(disk.total_bytes) });
+        let disk = disk.map(|disk| Disk {
+            total: disk.total_bytes,
+            used: disk.used_bytes.min(disk.total_bytes),
+        });
         latest.nodes.insert(node.id(), NodeUsage { host, disk });
     }
     for (id, usage) in &report.tasks {
-        let task = state.task(*id).filter(|task| task.node_id == Some(node.id()) && !task.status.state.is_terminal());
+        let task = state
+            .task(*id)
+            .filter(|task| task.node_id == Some(node.id()) && !task.status.state.is_terminal());
         if let Some(service) = task.and_then(|task| task.service_id) {
             latest.tasks.insert(*id, clamp(*usage));
             let sum = latest.services.entry(service).or_default();

@@ -19,22 +19,41 @@ struct World {
 fn state_with(services: &[(u8, &str)]) -> State {
     let now = Timestamp::from_nanos(1);
     let mut spec = swarm_fixtures::spec(SpecId::from_random([1; 16]));
-    let mount = Mount { kind: MountType::Volume, source: "data{{ .Task.Slot }}".into(), ..Mount::default() };
+    let mount = Mount {
+        kind: MountType::Volume,
+        source: "data{{ .Task.Slot }}".into(),
+        ..Mount::default()
+    };
     spec.template.container_spec.get_or_insert_default().mounts.push(mount);
     let mut objects = vec![Object::Spec(Arc::new(spec.clone()))];
-    objects.extend([1, 2].map(|n| Object::Node(Arc::new(swarm_fixtures::ready_node(node(n), &format!("n{n}"), now)))));
+    objects.extend([1, 2].map(|n| {
+        Object::Node(Arc::new(swarm_fixtures::ready_node(node(n), &format!("n{n}"), now)))
+    }));
     for &(number, name) in services {
         let id = ServiceId::from_random([number; 16]);
         let mut service = swarm_fixtures::service(id, name, spec.id, now);
         Arc::make_mut(&mut service.current.spec).labels.insert(STACK_LABEL.into(), name.into());
         objects.push(Object::Service(Arc::new(service)));
         objects.extend([1, 2].map(|n| {
-            let new = swarm_fixtures::task(TaskId::from_random([number * 10 + n; 16]), spec.id, now);
-            Object::Task(Arc::new(Task { service_id: Some(id), node_id: Some(node(n)), slot: n.into(), ..new }))
+            let new =
+                swarm_fixtures::task(TaskId::from_random([number * 10 + n; 16]), spec.id, now);
+            Object::Task(Arc::new(Task {
+                service_id: Some(id),
+                node_id: Some(node(n)),
+                slot: n.into(),
+                ..new
+            }))
         }));
     }
     let mut state = State::default();
-    state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes: objects.into_iter().map(Change::update).collect() }]);
+    state.apply(
+        1,
+        vec![Batch {
+            by: Actor::Operator,
+            guards: vec![],
+            changes: objects.into_iter().map(Change::update).collect(),
+        }],
+    );
     state
 }
 
@@ -51,8 +70,14 @@ fn report(number: u8, tasks: &[(u8, u64)]) -> NodeReport {
         host: Some(usage(900)),
         disk: None,
         canaries: Vec::new(),
-        tasks: tasks.iter().map(|&(task, value)| (TaskId::from_random([task; 16]), usage(value))).collect(),
-        requests: vec![(ServiceId::from_random([1; 16]), RequestRates { requests_per_minute: 120, errors_per_minute: 60 })],
+        tasks: tasks
+            .iter()
+            .map(|&(task, value)| (TaskId::from_random([task; 16]), usage(value)))
+            .collect(),
+        requests: vec![(
+            ServiceId::from_random([1; 16]),
+            RequestRates { requests_per_minute: 120, errors_per_minute: 60 },
+        )],
     };
     NodeReport { node: node(number), age: Duration::ZERO, usage: Arc::new(report), volumes: None }
 }
@@ -63,7 +88,12 @@ impl World {
     }
 
     fn record(&mut self, seconds: i64, reports: &[NodeReport]) {
-        self.usage.record(&self.state, Timestamp::from_nanos(seconds * 1_000_000_000), reports.to_vec(), |n| n.id() == node(1));
+        self.usage.record(
+            &self.state,
+            Timestamp::from_nanos(seconds * 1_000_000_000),
+            reports.to_vec(),
+            |n| n.id() == node(1),
+        );
     }
 
     fn view(&self, stack: Option<&str>) -> View {
@@ -75,11 +105,15 @@ impl World {
 
     fn samples(&self, stack: Option<&str>, query: &str) -> Value {
         let summary = self.usage.history.summarize(&self.view(stack), &parameters(query));
-        summary.map_or_else(|error| json!(error.to_string()), |summary| json!(summary)["Samples"].take())
+        summary.map_or_else(
+            |error| json!(error.to_string()),
+            |summary| json!(summary)["Samples"].take(),
+        )
     }
 
     fn cpu(&self, query: &str) -> Vec<(u64, u64)> {
-        let samples: BTreeMap<u64, Value> = serde_json::from_value(self.samples(None, query)).unwrap();
+        let samples: BTreeMap<u64, Value> =
+            serde_json::from_value(self.samples(None, query)).unwrap();
         samples.into_iter().map(|(time, sample)| (time, sample[0].as_u64().unwrap())).collect()
     }
 
@@ -98,7 +132,10 @@ fn late_reports_cause_no_dips_and_missing_reports_cause_gaps() {
     let reports = [report(1, &[(11, 1)]), report(2, &[(12, 2)])];
     world.record(102, &reports);
     world.record(112, &reports[..1]);
-    world.record(123, &[reports[1].clone(), NodeReport { age: Duration::from_secs(9), ..report(2, &[(12, 50)]) }]);
+    world.record(
+        123,
+        &[reports[1].clone(), NodeReport { age: Duration::from_secs(9), ..report(2, &[(12, 50)]) }],
+    );
     world.record(162, &[NodeReport { age: Duration::from_secs(50), ..reports[0].clone() }]);
     assert_eq!(*world.usage.latest, LatestUsage::default());
     world.record(172, &reports);
@@ -119,8 +156,12 @@ fn a_client_sees_only_the_usage_of_its_stacks() {
     world.record(100, &[report(1, &[(11, 1), (21, 4)])]);
     assert_eq!(world.samples(None, ""), json!({"100": [5, 5, 2.0, 1.0]}));
     assert_eq!(world.samples(None, "node=n1"), json!({"100": [900, 900, 2.0, 1.0]}));
-    let samples = ["", "stack=shop", "node=n1", "service=shop"].map(|query| world.samples(Some("blog"), query));
-    assert_eq!(json!(samples), json!([{"100": [4, 4, 0.0, 0.0]}, {}, {}, "service shop not found"]));
+    let samples = ["", "stack=shop", "node=n1", "service=shop"]
+        .map(|query| world.samples(Some("blog"), query));
+    assert_eq!(
+        json!(samples),
+        json!([{"100": [4, 4, 0.0, 0.0]}, {}, {}, "service shop not found"])
+    );
 }
 
 #[test]
@@ -145,7 +186,11 @@ fn the_history_covers_one_hour_and_follows_a_step_of_the_clock() {
 #[test]
 fn volumes_are_listed_by_stack_while_their_node_reports() {
     let mut world = World::new();
-    let volume = |(name, stack): (&str, &str)| NamedVolume { name: name.into(), driver: "local".into(), stack: stack.into() };
+    let volume = |(name, stack): (&str, &str)| NamedVolume {
+        name: name.into(),
+        driver: "local".into(),
+        stack: stack.into(),
+    };
     let volumes = [("data1", "shop"), ("data10", "blog"), ("data2", "")].map(volume).to_vec();
     let list = Arc::new(VolumeList { revision: 7, volumes, is_incomplete: false });
     world.record(100, &[NodeReport { volumes: Some(list), ..report(1, &[]) }]);
@@ -153,11 +198,18 @@ fn volumes_are_listed_by_stack_while_their_node_reports() {
     assert_eq!(world.usage.volumes.next_request().volume_revisions, [(node(1), 7)].into());
     let on_node = json!({"Kind": "node", "ID": node(1), "Name": "n1"});
     let row = json!({"Name": "data1", "Stack": "shop", "Driver": "local", "State": null, "Node": on_node, "UsedBy": {"Total": 1, "Rows": ["shop"]}});
-    assert_eq!(world.volumes(Some("shop"), ""), json!({"Total": 1, "Rows": [row], "SilentNodes": 1}));
+    assert_eq!(
+        world.volumes(Some("shop"), ""),
+        json!({"Total": 1, "Rows": [row], "SilentNodes": 1})
+    );
     assert!(world.usage.volumes.visible_names(&world.view(Some("blog"))).eq(["data10"]));
     let last = &world.volumes(None, "sort=-name")["Rows"][0];
     assert_eq!(json!([last["Name"], last["UsedBy"]["Total"]]), json!(["data10", 0]));
-    assert_eq!(["", "search=A1", "stack=blog", "node=n2"].map(|query| world.volumes(None, query)["Total"].take()), [3, 2, 1, 0]);
+    assert_eq!(
+        ["", "search=A1", "stack=blog", "node=n2"]
+            .map(|query| world.volumes(None, query)["Total"].take()),
+        [3, 2, 1, 0]
+    );
     world.record(300, &[]);
     assert_eq!(world.volumes(None, ""), json!({"Total": 0, "Rows": [], "SilentNodes": 2}));
 }

@@ -45,14 +45,26 @@ impl Leader {
     fn edit_settings(&mut self, edit: impl FnOnce(&mut AlertSettings)) {
         let mut settings = self.world.view.state.alerts().settings().cloned().unwrap_or_default();
         edit(&mut settings);
-        self.world.commit(Actor::Operator, vec![Change::update(Object::AlertSettings(Arc::new(settings)))]);
+        self.world.commit(
+            Actor::Operator,
+            vec![Change::update(Object::AlertSettings(Arc::new(settings)))],
+        );
     }
 
     fn add_channel(&mut self, name: &str, kind: ChannelKind, stacks: &[&str]) {
         let id = AlertChannelId::from_random([name.as_bytes()[0]; 16]);
         let stacks = stacks.iter().map(ToString::to_string).collect();
-        let api = api::AlertChannel { id, name: name.into(), kind, host: "example.com".into(), stacks, after: 60_000_000_000 };
-        self.edit_settings(|settings| settings.channels.push(AlertChannel { api, url: Default::default() }));
+        let api = api::AlertChannel {
+            id,
+            name: name.into(),
+            kind,
+            host: "example.com".into(),
+            stacks,
+            after: 60_000_000_000,
+        };
+        self.edit_settings(|settings| {
+            settings.channels.push(AlertChannel { api, url: Default::default() })
+        });
     }
 
     fn elect(&mut self) {
@@ -65,7 +77,10 @@ impl Leader {
     }
 
     fn report(&mut self, findings: &[Finding]) {
-        self.world.findings = findings.iter().map(|finding| finding.clone().on_node(Some(self.world.node_id("n1")), "")).collect();
+        self.world.findings = findings
+            .iter()
+            .map(|finding| finding.clone().on_node(Some(self.world.node_id("n1")), ""))
+            .collect();
     }
 
     /// Returns the channel and the title of each delivered message.
@@ -81,16 +96,28 @@ impl Leader {
         let checks = NodeChecks { has_results: self.has_results, pause: Duration::ZERO };
         let mut titles = Vec::new();
         for delivery in self.tracker.plan(&state, self.world.find_problems(), checks, clock) {
-            let channel = &state.alerts().channels().find(|channel| channel.api.id == delivery.channel).unwrap().api;
-            let result = if channel.name == self.failing { Err("refused".to_owned()) } else { Ok(()) };
-            titles.extend(result.is_ok().then(|| format!("{} < {}", channel.name, Message::new(None, None, delivery.alerts).title)));
+            let channel = &state
+                .alerts()
+                .channels()
+                .find(|channel| channel.api.id == delivery.channel)
+                .unwrap()
+                .api;
+            let result =
+                if channel.name == self.failing { Err("refused".to_owned()) } else { Ok(()) };
+            titles.extend(result.is_ok().then(|| {
+                format!("{} < {}", channel.name, Message::new(None, None, delivery.alerts).title)
+            }));
             if !self.loses_responses {
                 self.tracker.record_result(channel, result, clock);
             }
         }
         if let Some(log) = self.tracker.unsaved_log() {
-            let log = AlertLog { version: state.version(Key::AlertLog).unwrap_or_default(), ..log.clone() };
-            self.world.commit(Actor::Planner, vec![Change::update(Object::AlertLog(Arc::new(log)))]);
+            let log = AlertLog {
+                version: state.version(Key::AlertLog).unwrap_or_default(),
+                ..log.clone()
+            };
+            self.world
+                .commit(Actor::Planner, vec![Change::update(Object::AlertLog(Arc::new(log)))]);
             self.tracker.mark_saved();
             self.writes += 1;
         }
@@ -115,7 +142,11 @@ fn a_healthy_deployment_drain_and_reboot_send_and_write_nothing() {
     leader.set_node_state("n1", NodeState::Down);
     leader.world.findings = vec![Finding::error("quorum", "2 of 3 managers are reachable", "")];
     assert_eq!((leader.run(600).len(), leader.writes), (0, 0));
-    assert_eq!(leader.run(400), ["ops < Error: The quorum is at risk (and 1 more)"], "the host does not return");
+    assert_eq!(
+        leader.run(400),
+        ["ops < Error: The quorum is at risk (and 1 more)"],
+        "the host does not return"
+    );
 }
 
 #[test]
@@ -139,7 +170,11 @@ fn a_paused_update_hides_neither_an_outage_nor_its_end() {
 #[test]
 fn a_dead_host_is_one_message_and_one_all_clear() {
     let mut leader = Leader::with_nodes(2);
-    leader.world.deploy("db", "app", json!({"TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n1"]}}}));
+    leader.world.deploy(
+        "db",
+        "app",
+        json!({"TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n1"]}}}),
+    );
     leader.world.deploy("web", "app", replicas(4));
     assert_eq!(leader.run(20), NOTHING);
     leader.world.findings = vec![Finding::error("quorum", "2 of 3 managers are reachable", "")];
@@ -153,7 +188,12 @@ fn a_dead_host_is_one_message_and_one_all_clear() {
     leader.set_node_state("n1", NodeState::Ready);
     assert_eq!(leader.run(300), ["ops < Resolved: n1 is down (and 2 more)"]);
     let alerts = describe_alerts(&leader.world.view.state, leader.world.now).alerts;
-    assert!(alerts.len() == 3 && alerts.iter().all(|alert| alert.ended_at.is_some()) && !leader.tracker.has_open_alerts(), "{alerts:?}");
+    assert!(
+        alerts.len() == 3
+            && alerts.iter().all(|alert| alert.ended_at.is_some())
+            && !leader.tracker.has_open_alerts(),
+        "{alerts:?}"
+    );
 }
 
 #[test]
@@ -173,7 +213,10 @@ fn a_crash_loop_is_one_message_through_elections() {
 
 #[test]
 fn an_election_during_a_delivery_loses_neither_the_message_nor_its_all_clear() {
-    for (state, expected) in [(NodeState::Down, "ops < Error: n1 is down"), (NodeState::Ready, "ops < Resolved: n1 is down")] {
+    for (state, expected) in [
+        (NodeState::Down, "ops < Error: n1 is down"),
+        (NodeState::Ready, "ops < Resolved: n1 is down"),
+    ] {
         let mut leader = Leader { loses_responses: true, ..Leader::with_nodes(2) };
         leader.set_node_state("n1", NodeState::Down);
         assert_eq!(leader.run(100), ["ops < Error: n1 is down"]);
@@ -211,7 +254,10 @@ fn a_finding_keeps_its_start_and_ends_only_by_a_new_result() {
     leader.has_results = true;
     leader.report(&[low, Finding::error("disk", "/b is full", "Free space")]);
     let [both] = <[_; 1]>::try_from(leader.world.find_problems()).unwrap();
-    assert_eq!((&both.key, &*both.cause, &*both.advice), (&first.key, "/b is full. /a is low.", "Free space."));
+    assert_eq!(
+        (&both.key, &*both.cause, &*both.advice),
+        (&first.key, "/b is full. /a is low.", "Free space.")
+    );
     assert_eq!(both.into_findings().len(), 2, "the doctor has a line for each");
     assert_eq!(leader.run(200), ["ops < Error: n1 is short of disk space"]);
     leader.world.now = leader.world.now.after(Duration::from_secs(6 * 3600));
@@ -234,11 +280,16 @@ fn a_channel_gets_its_stacks_and_a_silence_delays_its_subject() {
     let mut leader = Leader::with_nodes(2);
     leader.add_channel("shop", ChannelKind::Webhook, &["shop"]);
     let until = leader.world.now.after(Duration::from_secs(300));
-    leader.edit_settings(|settings| settings.silences.push(Silence { subject: "shop".into(), until }));
+    leader.edit_settings(|settings| {
+        settings.silences.push(Silence { subject: "shop".into(), until })
+    });
     leader.world.deploy("shop_web", "missing", replicas(1));
     leader.world.deploy("blog_web", "missing", replicas(1));
     assert_eq!(leader.run(290), ["ops < Error: blog_web runs 0 of 1 task"]);
-    assert_eq!(leader.run(100), ["ops < Error: shop_web runs 0 of 1 task", "shop < Error: shop_web runs 0 of 1 task"]);
+    assert_eq!(
+        leader.run(100),
+        ["ops < Error: shop_web runs 0 of 1 task", "shop < Error: shop_web runs 0 of 1 task"]
+    );
 }
 
 #[test]
@@ -257,10 +308,17 @@ fn a_failing_channel_is_a_problem_and_catches_up() {
     leader.add_channel("shop", ChannelKind::Webhook, &["shop"]);
     leader.failing = "shop";
     leader.world.deploy("shop_web", "missing", replicas(1));
-    assert_eq!(leader.run(300), ["ops < Error: shop_web runs 0 of 1 task", "ops < Warning: The alert channel shop fails"]);
+    assert_eq!(
+        leader.run(300),
+        ["ops < Error: shop_web runs 0 of 1 task", "ops < Warning: The alert channel shop fails"]
+    );
     leader.failing = "";
-    let [ops, shop] = ["ops", "shop"].map(|name| format!("{name} < Resolved: The alert channel shop fails"));
-    assert_eq!(leader.run(300), ["shop < Error: shop_web runs 0 of 1 task (and 1 more)", &ops, &shop]);
+    let [ops, shop] =
+        ["ops", "shop"].map(|name| format!("{name} < Resolved: The alert channel shop fails"));
+    assert_eq!(
+        leader.run(300),
+        ["shop < Error: shop_web runs 0 of 1 task (and 1 more)", &ops, &shop]
+    );
 }
 
 #[test]

@@ -53,9 +53,17 @@ fn one_failure_after_a_long_run_ends_with_the_restart() {
 fn each_cause_has_plain_words_and_a_fix_ends_it() {
     for (image, error, cause) in [
         ("crash", "task: non-zero exit (137)", "code 137: it was killed (SIGKILL)."),
-        ("crash", "task: non-zero exit (137): dockerexec: unhealthy container", "The container failed its health check."),
+        (
+            "crash",
+            "task: non-zero exit (137): dockerexec: unhealthy container",
+            "The container failed its health check.",
+        ),
         ("crash", "task: non-zero exit (127)", "code 127: a command was not found."),
-        ("crash", "invalid environment variable: KEY=hunter2", "Invalid environment variable <redacted>."),
+        (
+            "crash",
+            "invalid environment variable: KEY=hunter2",
+            "Invalid environment variable <redacted>.",
+        ),
         ("missing", "", "The image missing is not available: manifest unknown."),
         ("exit", "", "exited with code 0, but a service must keep running."),
         ("huge", "", "has waited more than 60 seconds for its image."),
@@ -63,9 +71,16 @@ fn each_cause_has_plain_words_and_a_fix_ends_it() {
         let mut world = World::with_nodes(1);
         world.view.principal.rights.role = UserRole::Viewer;
         world.error = Some(error);
-        world.deploy("web", image, json!({"TaskTemplate": {"Resources": {"Limits": {"MemoryBytes": 64 << 20}}}}));
+        world.deploy(
+            "web",
+            image,
+            json!({"TaskTemplate": {"Resources": {"Limits": {"MemoryBytes": 64 << 20}}}}),
+        );
         let texts = world.run(65);
-        assert!(texts.len() > 1 && texts[1..].iter().all(|text| text.contains(cause)), "{texts:#?}");
+        assert!(
+            texts.len() > 1 && texts[1..].iter().all(|text| text.contains(cause)),
+            "{texts:#?}"
+        );
         world.deploy("web", "app", replicas(1));
         world.run(8);
         assert_eq!(world.problem_text(""), "");
@@ -79,9 +94,18 @@ fn an_unusable_image_keeps_the_remedy_of_its_task() {
             "denied: No such image: a; an admin can allow it: swarm stack grant blog --image a (pull failed: denied)",
             "denied; an admin can allow it: swarm stack grant blog --image a.",
         ),
-        ("wrong architecture: only for arm64; constrain the service: No such image: a (pull failed: denied)", "; constrain the service."),
-        ("--image-sharing is not on; load it on a manager: No such image: a (pull failed: denied)", "; load it on a manager."),
-        ("denied; log in: No such image: a (pull failed: denied; no other node offers the image)", "the login to its registry."),
+        (
+            "wrong architecture: only for arm64; constrain the service: No such image: a (pull failed: denied)",
+            "; constrain the service.",
+        ),
+        (
+            "--image-sharing is not on; load it on a manager: No such image: a (pull failed: denied)",
+            "; load it on a manager.",
+        ),
+        (
+            "denied; log in: No such image: a (pull failed: denied; no other node offers the image)",
+            "the login to its registry.",
+        ),
     ] {
         let mut world = World::with_nodes(1);
         world.error = Some(error);
@@ -89,14 +113,19 @@ fn an_unusable_image_keeps_the_remedy_of_its_task() {
         world.run(60);
         let problem = world.find_problems().remove(0);
         let text = format!("{} {}", problem.cause, problem.advice);
-        assert!(text.contains(end) && text.contains("registry") == end.contains("registry"), "{text}");
+        assert!(
+            text.contains(end) && text.contains("registry") == end.contains("registry"),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn an_exit_with_0_is_an_error_for_a_server_and_after_a_stop() {
     let port = json!([{"PublishMode": "host", "TargetPort": 80}]);
-    for (ports, client_stopped, errors) in [(json!([]), false, 0), (json!([]), true, 1), (port, false, 1)] {
+    for (ports, client_stopped, errors) in
+        [(json!([]), false, 0), (json!([]), true, 1), (port, false, 1)]
+    {
         let mut world = World::with_nodes(1);
         world.cause.client_stopped = client_stopped;
         world.deploy(
@@ -105,8 +134,13 @@ fn an_exit_with_0_is_an_error_for_a_server_and_after_a_stop() {
             json!({"TaskTemplate": {"RestartPolicy": {"Condition": "on-failure"}}, "EndpointSpec": {"Ports": ports}}),
         );
         world.run(20);
-        let problems = Vec::from_iter(world.find_problems().into_iter().map(|problem| (problem.severity, problem.title)));
-        assert_eq!(problems, vec![(swarm_types::Severity::Error, "db runs 0 of 1 task".to_owned()); errors]);
+        let problems = Vec::from_iter(
+            world.find_problems().into_iter().map(|problem| (problem.severity, problem.title)),
+        );
+        assert_eq!(
+            problems,
+            vec![(swarm_types::Severity::Error, "db runs 0 of 1 task".to_owned()); errors]
+        );
     }
 }
 
@@ -115,11 +149,20 @@ fn a_problem_names_what_dockers_text_omits() {
     let oom_killed = TaskCause { oom_killed: true, ..TaskCause::default() };
     let engine_stopped = TaskCause { engine_stopped: true, ..TaskCause::default() };
     let limited = json!({"Limits": {"MemoryBytes": 64 << 20}});
-    let large = json!({"Reservations": {"NanoCPUs": 4_500_000_000_u64, "MemoryBytes": 9_u64 << 30}});
+    let large =
+        json!({"Reservations": {"NanoCPUs": 4_500_000_000_u64, "MemoryBytes": 9_u64 << 30}});
     for (cause, resources, expected) in [
-        (oom_killed, limited, "code 137: the kernel killed it for lack of memory, with a limit of 64MiB."),
+        (
+            oom_killed,
+            limited,
+            "code 137: the kernel killed it for lack of memory, with a limit of 64MiB.",
+        ),
         (engine_stopped, json!({}), "The container ended because its engine or its host stopped."),
-        (TaskCause::default(), large, "(insufficient resources on 1 node): the best node lacks 0.5 CPUs and 1GiB of memory."),
+        (
+            TaskCause::default(),
+            large,
+            "(insufficient resources on 1 node): the best node lacks 0.5 CPUs and 1GiB of memory.",
+        ),
     ] {
         let mut world = World::with_nodes(1);
         world.error = Some("task: non-zero exit (137)");
@@ -141,11 +184,21 @@ fn the_output_of_a_health_check_needs_the_right_to_logs_and_is_no_part_of_the_ca
         world.view.principal.rights.role = role;
         let problem = world.find_problems().remove(0);
         let task = world.view.state.task(problem.task_id.unwrap()).unwrap();
-        assert_eq!(world.get(tasks::detail, &format!("task={}", task.id))["HealthOutput"], expected);
-        assert!(problem.health_output == expected && !problem.cause.contains("password"), "{problem:?}");
+        assert_eq!(
+            world.get(tasks::detail, &format!("task={}", task.id))["HealthOutput"],
+            expected
+        );
+        assert!(
+            problem.health_output == expected && !problem.cause.contains("password"),
+            "{problem:?}"
+        );
         let mut status = task.status.clone();
         world.view.redact_status(&mut status);
-        for text in [problem.into_finding().message, swarm_health::explain_cause(&world.view, task), json!(status).to_string()] {
+        for text in [
+            problem.into_finding().message,
+            swarm_health::explain_cause(&world.view, task),
+            json!(status).to_string(),
+        ] {
             assert_eq!(text.contains("password"), !expected.is_empty(), "{text}");
         }
     }
@@ -158,7 +211,11 @@ fn only_a_failure_of_a_job_is_a_problem() {
     world.deploy("a", "exit", json!({"Mode": {"ReplicatedJob": {"TotalCompletions": 3}}}));
     world.deploy("b", "exit", json!({"Mode": {"GlobalJob": {}}}));
     world.deploy("c", "exit", json!({"TaskTemplate": once}));
-    world.deploy("d", "exit", json!({"TaskTemplate": {"RestartPolicy": {"Delay": 40_000_000_000_u64}}}));
+    world.deploy(
+        "d",
+        "exit",
+        json!({"TaskTemplate": {"RestartPolicy": {"Delay": 40_000_000_000_u64}}}),
+    );
     assert_eq!(world.run(50), [""]);
     assert_eq!(health(&world)[..3], ["complete | 3 | 3", "complete | 2 | 2", "complete | 0 | 1"]);
     world.deploy("a", "crash", json!({"Mode": {"ReplicatedJob": {}}, "TaskTemplate": once}));
@@ -174,7 +231,11 @@ fn a_global_service_without_a_node_is_a_problem() {
     let mut world = World::with_nodes(1);
     for (node, titles) in [("n2", &["web runs on no node"][..]), ("n1", &[])] {
         let placement = json!({"Constraints": [format!("node.hostname=={node}")]});
-        world.deploy("web", "app", json!({"Mode": {"Global": {}}, "TaskTemplate": {"Placement": placement}}));
+        world.deploy(
+            "web",
+            "app",
+            json!({"Mode": {"Global": {}}, "TaskTemplate": {"Placement": placement}}),
+        );
         world.run(10);
         assert_eq!(columns(&world.problems(""), "Title"), titles);
     }
@@ -187,7 +248,10 @@ fn a_paused_update_suggests_a_rollback() {
         world.deploy("web", image, replicas(3));
         world.run(10);
     }
-    assert_eq!(columns(&world.problems(""), "Title SuggestsRollback"), ["The update of web is paused | true"]);
+    assert_eq!(
+        columns(&world.problems(""), "Title SuggestsRollback"),
+        ["The update of web is paused | true"]
+    );
     assert!(world.problem_text("").contains("The image missing is not available"));
 }
 
@@ -198,7 +262,10 @@ fn an_automatic_rollback_is_reported_for_a_while() {
         world.deploy("web", image, json!({"UpdateConfig": {"FailureAction": "rollback"}}));
         world.run(15);
     }
-    assert_eq!(world.problem_text(""), "The update of web was rolled back | The container exited with code 3.");
+    assert_eq!(
+        world.problem_text(""),
+        "The update of web was rolled back | The container exited with code 3."
+    );
     world.now = world.now.after(std::time::Duration::from_secs(900));
     assert_eq!(world.problem_text(""), "");
 }
@@ -207,7 +274,11 @@ fn an_automatic_rollback_is_reported_for_a_while() {
 fn a_node_that_is_down_explains_its_services() {
     let mut world = World::with_nodes(2);
     world.deploy("web", "app", replicas(2));
-    world.deploy("db", "app", json!({"TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n2"]}}}));
+    world.deploy(
+        "db",
+        "app",
+        json!({"TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n2"]}}}),
+    );
     world.run(2);
     world.edit_node("n2", |node| node.status.state = NodeState::Down);
     world.run(2);
@@ -220,7 +291,8 @@ fn a_node_that_is_down_explains_its_services() {
 fn equal_findings_merge_and_only_an_admin_sees_them() {
     let mut world = World::with_nodes(12);
     let finding = Finding::warning("disk", "/data has 9 MiB free", "Remove files");
-    world.findings = world.view.state.nodes().map(|node| finding.clone().on_node(Some(node.id()), "")).collect();
+    world.findings =
+        world.view.state.nodes().map(|node| finding.clone().on_node(Some(node.id()), "")).collect();
     assert_eq!(
         world.problem_text(""),
         "12 nodes are short of disk space | /data has 9 MiB free. This affects n1, n2, n3, n4, n5 and 7 more."
@@ -240,7 +312,10 @@ fn a_clean_exit_without_attempts_left_and_a_global_job_without_a_node_are_proble
     }
     world.deploy("job", "exit", json!({"Mode": {"GlobalJob": {}}, "TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n2"]}}}));
     world.run(30);
-    assert_eq!(columns(&world.problems(""), "Title"), ["any runs 0 of 1 task", "job runs on no node"]);
+    assert_eq!(
+        columns(&world.problems(""), "Title"),
+        ["any runs 0 of 1 task", "job runs on no node"]
+    );
 }
 
 #[test]
@@ -253,12 +328,17 @@ fn a_problem_keeps_its_key_and_its_start_until_it_ends() {
         starts.backdate(&mut problems, world.now);
         Vec::from_iter(problems.into_iter().map(|problem| (problem.key, problem.since)))
     };
-    let disk = |world: &World, text| Finding::warning("disk", text, "").on_node(Some(world.node_id("n1")), "");
+    let disk = |world: &World, text| {
+        Finding::warning("disk", text, "").on_node(Some(world.node_id("n1")), "")
+    };
     world.deploy("web", "crash", replicas(1));
     world.findings = vec![disk(&world, "9 MiB are free")];
     let first = list_after(&mut world, 20);
     assert_eq!(first[1], (format!("disk/{}", world.node_id("n1")), world.now));
-    assert!(world.now.since(first[0].1).as_secs() > 15, "the state has the time of the first crash");
+    assert!(
+        world.now.since(first[0].1).as_secs() > 15,
+        "the state has the time of the first crash"
+    );
     world.findings = vec![disk(&world, "3 MiB are free")];
     for _ in 0..8 {
         assert_eq!(list_after(&mut world, 60), first);
@@ -276,7 +356,10 @@ fn the_reason_for_a_deployment_can_still_be_redacted() {
     world.error = Some("invalid environment variable: SCRIPT=exec: \"hunter2\"");
     world.deploy("web", "crash", replicas(1));
     world.run(5);
-    assert_eq!(world.problem_text(""), "web runs 0 of 1 task | Invalid environment variable <redacted>.");
+    assert_eq!(
+        world.problem_text(""),
+        "web runs 0 of 1 task | Invalid environment variable <redacted>."
+    );
 }
 
 #[test]
@@ -290,7 +373,11 @@ fn a_full_disk_is_an_error_and_explains_a_waiting_task() {
         (problems[0].severity, &*problems[0].cause),
         (swarm_types::Severity::Error, "The disk is full, so the node gets no new tasks.")
     );
-    assert!(problems[1].cause.contains("disk full on 1 node") && problems[1].advice.starts_with("Free some disk space"), "{problems:?}");
+    assert!(
+        problems[1].cause.contains("disk full on 1 node")
+            && problems[1].advice.starts_with("Free some disk space"),
+        "{problems:?}"
+    );
     world.edit_node("n1", |node| node.description.engine.disk_full = false);
     assert_eq!(world.run(10).last().map(String::as_str), Some(""));
 }

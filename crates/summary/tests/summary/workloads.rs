@@ -23,7 +23,10 @@ fn a_scheduled_job_is_a_problem_only_from_a_failed_run_to_a_good_one() {
 
         world.deploy("shop_backup", "crash", every_minute(mode));
         world.run(60);
-        assert_eq!(world.problem_text(""), "The last run of shop_backup failed | The container exited with code 3.");
+        assert_eq!(
+            world.problem_text(""),
+            "The last run of shop_backup failed | The container exited with code 3."
+        );
         assert_eq!(world.find_problems()[0].check, "schedule");
 
         world.deploy("shop_backup", "exit", every_minute(mode));
@@ -47,10 +50,12 @@ fn a_sidecar_counts_the_tasks_of_its_primary() {
 fn the_volume_of_a_node_that_is_down_stays_in_the_list() {
     let mut world = World::with_nodes(1);
     let mut spec = replicas(1);
-    spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([{"Type": "volume", "Source": "shop_data", "Target": "/data"}]);
+    spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+        json!([{"Type": "volume", "Source": "shop_data", "Target": "/data"}]);
     world.deploy("shop_db", "db", spec);
     world.run(3);
     world.edit_node("n1", |node| node.status.state = NodeState::Down);
-    let page = world.get(|inputs, parameters| ClusterVolumes::default().summarize(inputs.view, parameters), "");
+    let page = world
+        .get(|inputs, parameters| ClusterVolumes::default().summarize(inputs.view, parameters), "");
     assert_eq!(columns(&page, "Name Node/Name State"), ["shop_data | n1 | unreachable"]);
 }

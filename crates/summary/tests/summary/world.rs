@@ -5,7 +5,10 @@ use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use swarm_access::{Principal, View, resolve};
 use swarm_engine_api::Query;
-use swarm_planner::{Planner, is_desired, is_on_node, new_service, record_search, record_statuses, update_service, volumes_to_search};
+use swarm_planner::{
+    Planner, is_desired, is_on_node, new_service, record_search, record_statuses, update_service,
+    volumes_to_search,
+};
 use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_summary::{Inputs, LatestUsage, Parameters, SummaryError, Tally, problems};
 use swarm_types::{routes::RouteList, *};
@@ -42,7 +45,11 @@ impl World {
             ids,
         };
         for number in 1..=count {
-            let node = swarm_fixtures::ready_node(NodeId::from_random(world.ids.random()), &format!("n{number}"), now);
+            let node = swarm_fixtures::ready_node(
+                NodeId::from_random(world.ids.random()),
+                &format!("n{number}"),
+                now,
+            );
             world.commit(Actor::Operator, vec![Change::create(Object::Node(Arc::new(node)))]);
         }
         world
@@ -76,13 +83,23 @@ impl World {
         let mut texts = Vec::new();
         for _ in 0..seconds * 2 {
             self.now = self.now.after(Duration::from_millis(500));
-            let plan = Planner::new(&self.view.state).plan(&self.view.state, self.now, &mut *self.ids);
+            let plan =
+                Planner::new(&self.view.state).plan(&self.view.state, self.now, &mut *self.ids);
             self.commit(Actor::Planner, plan.changes);
-            let records = record_search(&self.view.state, &volumes_to_search(&self.view.state), &[].into());
+            let records =
+                record_search(&self.view.state, &volumes_to_search(&self.view.state), &[].into());
             self.commit(Actor::Planner, records);
             texts.push(self.problem_text(""));
-            let reports = self.view.state.tasks().filter_map(|task| Some((task.node_id?, [(task.id, self.next_status(task)?)])));
-            let changes = reports.flat_map(|(node, report)| record_statuses(&self.view.state, node, &report, self.now).changes).collect();
+            let reports = self
+                .view
+                .state
+                .tasks()
+                .filter_map(|task| Some((task.node_id?, [(task.id, self.next_status(task)?)])));
+            let changes = reports
+                .flat_map(|(node, report)| {
+                    record_statuses(&self.view.state, node, &report, self.now).changes
+                })
+                .collect();
             self.commit(Actor::Agent, changes);
             texts.push(self.problem_text(""));
         }
@@ -91,40 +108,67 @@ impl World {
     }
 
     fn next_status(&self, task: &Task) -> Option<TaskStatus> {
-        self.view.state.node(task.node_id?).filter(|node| node.api.status.state == NodeState::Ready && is_on_node(task))?;
+        self.view
+            .state
+            .node(task.node_id?)
+            .filter(|node| node.api.status.state == NodeState::Ready && is_on_node(task))?;
         let has_run = task.running_since.is_some_and(|since| self.now.since(since).as_secs() >= 2);
-        let (state, err) = match &*self.view.state.spec(task.spec)?.template.container_spec.as_ref()?.image {
-            _ if !is_desired(task) => (TaskState::Shutdown, ""),
-            "missing" => (TaskState::Rejected, "manifest unknown: No such image: missing (pull failed: manifest unknown)"),
-            "huge" => (TaskState::Preparing, ""),
-            "crash" if has_run => (TaskState::Failed, self.error?),
-            "exit" if has_run => (TaskState::Complete, ""),
-            _ => (task.desired_state.min(TaskState::Running), ""),
-        };
-        let container_status = Some(ContainerStatus { container_id: "c0ffee".into(), ..ContainerStatus::default() });
+        let (state, err) =
+            match &*self.view.state.spec(task.spec)?.template.container_spec.as_ref()?.image {
+                _ if !is_desired(task) => (TaskState::Shutdown, ""),
+                "missing" => (
+                    TaskState::Rejected,
+                    "manifest unknown: No such image: missing (pull failed: manifest unknown)",
+                ),
+                "huge" => (TaskState::Preparing, ""),
+                "crash" if has_run => (TaskState::Failed, self.error?),
+                "exit" if has_run => (TaskState::Complete, ""),
+                _ => (task.desired_state.min(TaskState::Running), ""),
+            };
+        let container_status =
+            Some(ContainerStatus { container_id: "c0ffee".into(), ..ContainerStatus::default() });
         (state > task.status.state).then(|| TaskStatus {
             state,
             err: err.into(),
             container_status,
-            cause: self.cause.clone().into_field().filter(|_| matches!(state, TaskState::Failed | TaskState::Complete)),
+            cause: self
+                .cause
+                .clone()
+                .into_field()
+                .filter(|_| matches!(state, TaskState::Failed | TaskState::Complete)),
             timestamp: self.now,
             ..TaskStatus::default()
         })
     }
 
     pub(crate) fn commit(&mut self, by: Actor, changes: Vec<Change>) {
-        let outcome = self.view.state.apply(self.view.state.applied() + 1, vec![Batch { by, guards: Vec::new(), changes }]);
+        let outcome = self
+            .view
+            .state
+            .apply(self.view.state.applied() + 1, vec![Batch { by, guards: Vec::new(), changes }]);
         assert!(outcome.results[0].is_ok(), "{:?}", outcome.results);
     }
 
-    pub(crate) fn get<T: Serialize>(&self, summary: impl Fn(&Inputs<'_>, &Parameters) -> Result<T, SummaryError>, query: &str) -> Value {
-        let inputs =
-            Inputs { view: &self.view, now: self.now, usage: &self.usage, tally: &Tally::new(&self.view, self.now), managers: &[] };
+    pub(crate) fn get<T: Serialize>(
+        &self,
+        summary: impl Fn(&Inputs<'_>, &Parameters) -> Result<T, SummaryError>,
+        query: &str,
+    ) -> Value {
+        let inputs = Inputs {
+            view: &self.view,
+            now: self.now,
+            usage: &self.usage,
+            tally: &Tally::new(&self.view, self.now),
+            managers: &[],
+        };
         json!(summary(&inputs, &Parameters::parse(Query::parse(query)).unwrap()).unwrap())
     }
 
     pub(crate) fn problems(&self, query: &str) -> Value {
-        self.get(|inputs, parameters| problems::list(inputs.view, parameters, self.find_problems()), query)
+        self.get(
+            |inputs, parameters| problems::list(inputs.view, parameters, self.find_problems()),
+            query,
+        )
     }
 
     pub(crate) fn find_problems(&self) -> Vec<swarm_health::Problem> {
@@ -154,7 +198,12 @@ pub(crate) fn replicas(count: u64) -> Value {
 /// Returns the named fields of each row.
 pub(crate) fn columns(page: &Value, fields: &str) -> Vec<String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let line =
-        |row: &Value| fields.split(' ').map(|field| text(row.pointer(&format!("/{field}")).unwrap())).collect::<Vec<_>>().join(" | ");
+    let line = |row: &Value| {
+        fields
+            .split(' ')
+            .map(|field| text(row.pointer(&format!("/{field}")).unwrap()))
+            .collect::<Vec<_>>()
+            .join(" | ")
+    };
     page["Rows"].as_array().unwrap().iter().map(line).collect()
 }

@@ -10,7 +10,12 @@ use crate::value::Value;
 pub fn client_functions() -> Functions {
     Functions::new()
         .with("json", Function::new(&[Param::Any], |args| Ok(Value::from(to_json(&args[0])))))
-        .with("split", Function::new(&[Param::String, Param::String], |args| Ok(Value::strings(split(text(&args[0]), text(&args[1]))))))
+        .with(
+            "split",
+            Function::new(&[Param::String, Param::String], |args| {
+                Ok(Value::strings(split(text(&args[0]), text(&args[1]))))
+            }),
+        )
         .with("join", Function::new(&[Param::Strings, Param::String], join_list))
         .with("title", Function::of_string(title))
         .with("lower", Function::of_string(lower))
@@ -19,7 +24,8 @@ pub fn client_functions() -> Functions {
         .with("truncate", Function::new(&[Param::String, Param::Int], truncate))
 }
 
-/// Replaces [`client_functions`] in a table header. These functions return their input, so `{{upper .Name}}` keeps the heading `NAME`.
+/// Replaces [`client_functions`] in a table header. These functions return their input, so
+/// `{{upper .Name}}` keeps the heading `NAME`.
 pub fn header_functions() -> Functions {
     let same = || Function::of_string(str::to_string);
     let same_of = |second| Function::new(&[Param::String, second], |args| Ok(args[0].clone()));
@@ -120,7 +126,8 @@ fn pad(args: &[Value]) -> Result<Value, FunctionError> {
 
 fn repeat_count(value: &Value) -> Result<usize, FunctionError> {
     let count = int(value);
-    let count = usize::try_from(count).map_err(|_| FunctionError::new("strings: negative Repeat count"))?;
+    let count =
+        usize::try_from(count).map_err(|_| FunctionError::new("strings: negative Repeat count"))?;
     check_len(count)?;
     Ok(count)
 }
@@ -140,7 +147,9 @@ fn truncate(args: &[Value]) -> Result<Value, FunctionError> {
     let source = text(&args[0]);
     let length = int(&args[1]);
     let Ok(length) = usize::try_from(length) else {
-        return Err(FunctionError::new(format!("runtime error: slice bounds out of range [:{length}]")));
+        return Err(FunctionError::new(format!(
+            "runtime error: slice bounds out of range [:{length}]"
+        )));
     };
     let kept = &source.as_bytes()[..length.min(source.len())];
     Ok(Value::from(String::from_utf8_lossy(kept).into_owned()))

@@ -21,15 +21,16 @@ pub struct Inspector {
 }
 
 impl Inspector {
-    /// Parses the template. The docker CLI prints an error as `template parsing error: <error>` and exits with 64.
+    /// Parses the template. The docker CLI prints an error as `template parsing error: <error>` and
+    /// exits with 64.
     pub fn parse(template: &str) -> Result<Inspector, ParseError> {
         Ok(Inspector { template: Template::parse(template, &client_functions())? })
     }
 
     /// Renders one object without a trailing newline.
     ///
-    /// Tries `typed` first, because it has the fields that the JSON omits. If that fails, renders the raw JSON with missing keys as errors,
-    /// and returns that result.
+    /// Tries `typed` first, because it has the fields that the JSON omits. If that fails, renders
+    /// the raw JSON with missing keys as errors, and returns that result.
     pub fn render(&self, typed: Option<&Value>, json: &str) -> Result<String, InspectError> {
         if let Some(typed) = typed
             && let Ok(text) = self.template.render(typed)

@@ -67,7 +67,8 @@ impl Row {
     {
         let labels: std::collections::BTreeMap<String, String> =
             labels.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-        let joined: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let joined: Vec<String> =
+            labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let label = Function::of_string(move |key| labels.get(key).cloned().unwrap_or_default());
         Row(self.column("Labels", joined.join(",")).0.method("Label", label))
     }
@@ -103,7 +104,11 @@ fn label_heading(key: &str) -> String {
 /// Renders `rows` with `format`: `table TEMPLATE`, `json`, or a template for each row.
 ///
 /// Non-empty output ends with a newline. A table has a header even without rows.
-pub fn render_rows(format: &str, header: &Header, rows: impl IntoIterator<Item = Row>) -> Result<String, FormatError> {
+pub fn render_rows(
+    format: &str,
+    header: &Header,
+    rows: impl IntoIterator<Item = Row>,
+) -> Result<String, FormatError> {
     let is_table = format.starts_with("table");
     let text = match format {
         "json" => "{{json .}}",
@@ -121,6 +126,7 @@ pub fn render_rows(format: &str, header: &Header, rows: impl IntoIterator<Item =
         return Ok(body);
     }
     // Like Docker, ignore errors in the header, because the template already worked for the rows.
-    let (headings, _) = template.functions(&header_functions()).render_partial(&Value::from(header.0.clone()));
+    let (headings, _) =
+        template.functions(&header_functions()).render_partial(&Value::from(header.0.clone()));
     Ok(align_tabs(&format!("{headings}\n{body}")))
 }

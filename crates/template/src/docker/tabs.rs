@@ -7,9 +7,11 @@ const WIDTH_MIN: usize = 10;
 /// The space between columns.
 const PADDING: usize = 3;
 
-/// Replaces tabs with spaces that align the columns. Columns are at least ten cells wide and three cells apart.
+/// Replaces tabs with spaces that align the columns. Columns are at least ten cells wide and three
+/// cells apart.
 ///
-/// A column spans adjacent lines, so a line without tabs starts new columns. The last cell of a line is not padded.
+/// A column spans adjacent lines, so a line without tabs starts new columns. The last cell of a
+/// line is not padded.
 pub fn align_tabs(text: &str) -> String {
     let lines: Vec<Vec<&str>> = text.split('\n').map(|line| line.split('\t').collect()).collect();
     let mut out = String::with_capacity(text.len() * 2);

@@ -1,7 +1,7 @@
 //! Gives API objects the Go types that the docker CLI uses, for `inspect --format`.
 //!
-//! Typed objects have the fields that JSON omits, so `{{if .UpdateStatus}}` works on a service that was never updated. They also print
-//! times and durations like Go.
+//! Typed objects have the fields that JSON omits, so `{{if .UpdateStatus}}` works on a service that
+//! was never updated. They also print times and durations like Go.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -30,7 +30,8 @@ pub enum ObjectKind {
 }
 
 impl ObjectKind {
-    /// Decodes `json` with Go types, for [`crate::Inspector::render`]. Returns `None` if the JSON does not match the types.
+    /// Decodes `json` with Go types, for [`crate::Inspector::render`]. Returns `None` if the JSON
+    /// does not match the types.
     pub fn typed(self, json: &str) -> Option<Value> {
         let name = match self {
             ObjectKind::Service => "swarm.Service",
@@ -63,7 +64,8 @@ enum Definition {
 
 type Definitions = BTreeMap<&'static str, Definition>;
 
-static DEFINITIONS: LazyLock<Definitions> = LazyLock::new(|| read_definitions(include_str!("go_types.txt")));
+static DEFINITIONS: LazyLock<Definitions> =
+    LazyLock::new(|| read_definitions(include_str!("go_types.txt")));
 
 fn read_definitions(text: &'static str) -> Definitions {
     let mut definitions = Definitions::new();
@@ -214,7 +216,9 @@ fn basic(go_type: &str, json: &Value) -> Option<Value> {
         ("time.Time", Value::Nil) => Struct::time("0001-01-01T00:00:00Z").into(),
         ("time.Time", Value::String(text)) => Struct::time(text).into(),
         ("float32" | "float64", Value::Nil) => Value::named(go_type, Value::Float(0.0)),
-        ("float32" | "float64", Value::Number(text)) => Value::named(go_type, Value::Float(text.parse().ok()?)),
+        ("float32" | "float64", Value::Number(text)) => {
+            Value::named(go_type, Value::Float(text.parse().ok()?))
+        }
         (_, Value::Nil | Value::Number(_)) => integer(go_type, json)?,
         _ => return None,
     })

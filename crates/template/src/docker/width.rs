@@ -10,7 +10,8 @@ pub fn text_width(text: &str) -> usize {
 
 /// Truncates `text` to `width_max` terminal cells. Truncated text ends with `…`.
 ///
-/// As in Docker, every character counts as one or two cells, and a limit of one keeps the first character.
+/// As in Docker, every character counts as one or two cells, and a limit of one keeps the first
+/// character.
 pub fn ellipsis(text: &str, width_max: usize) -> String {
     match width_max {
         0 => return String::new(),

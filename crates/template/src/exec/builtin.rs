@@ -62,11 +62,20 @@ impl Builtin {
 
     pub(super) fn signature(self) -> Signature<'static> {
         let (fixed, rest): (&[ParamType], _) = match self {
-            Builtin::And | Builtin::Or | Builtin::Index | Builtin::Slice | Builtin::Call | Builtin::Eq => (&[REFLECTED], Some(REFLECTED)),
+            Builtin::And
+            | Builtin::Or
+            | Builtin::Index
+            | Builtin::Slice
+            | Builtin::Call
+            | Builtin::Eq => (&[REFLECTED], Some(REFLECTED)),
             Builtin::Not | Builtin::Len => (&[REFLECTED], None),
-            Builtin::Print | Builtin::Println | Builtin::Html | Builtin::Js | Builtin::UrlQuery => (&[], Some(ANY)),
+            Builtin::Print | Builtin::Println | Builtin::Html | Builtin::Js | Builtin::UrlQuery => {
+                (&[], Some(ANY))
+            }
             Builtin::Printf => (&[STRING], Some(ANY)),
-            Builtin::Ne | Builtin::Lt | Builtin::Le | Builtin::Gt | Builtin::Ge => (&[REFLECTED, REFLECTED], None),
+            Builtin::Ne | Builtin::Lt | Builtin::Le | Builtin::Gt | Builtin::Ge => {
+                (&[REFLECTED, REFLECTED], None)
+            }
         };
         Signature { fixed, rest }
     }
@@ -80,8 +89,14 @@ impl Builtin {
         }
     }
 
-    /// Runs the function. `items` must match its signature. `callee` is the source text of the first argument.
-    pub(super) fn run(self, items: &[Item], callee: &str, bytes_max: usize) -> Result<Item, FunctionError> {
+    /// Runs the function. `items` must match its signature. `callee` is the source text of the
+    /// first argument.
+    pub(super) fn run(
+        self,
+        items: &[Item],
+        callee: &str,
+        bytes_max: usize,
+    ) -> Result<Item, FunctionError> {
         let values = || items.iter().map(|item| item.value.clone()).collect::<Vec<Value>>();
         Ok(match self {
             // Evaluated argument by argument, never as a call.
@@ -132,7 +147,10 @@ fn call(items: &[Item], callee: &str) -> Result<Item, FunctionError> {
         Value::Function(function) => function,
         Value::Nil => return Err(FunctionError::new("call of nil")),
         other => {
-            return Err(FunctionError::new(format!("non-function {callee} of type {}", other.type_name())));
+            return Err(FunctionError::new(format!(
+                "non-function {callee} of type {}",
+                other.type_name()
+            )));
         }
     };
     let arguments = &items[1..];
@@ -140,16 +158,23 @@ fn call(items: &[Item], callee: &str) -> Result<Item, FunctionError> {
     let given = arguments.len();
     if function.variadic.is_some() {
         if given < required {
-            return Err(FunctionError::new(format!("wrong number of args for {callee}: got {given} want at least {required}")));
+            return Err(FunctionError::new(format!(
+                "wrong number of args for {callee}: got {given} want at least {required}"
+            )));
         }
     } else if given != required {
-        return Err(FunctionError::new(format!("wrong number of args for {callee}: got {given} want {required}")));
+        return Err(FunctionError::new(format!(
+            "wrong number of args for {callee}: got {given} want {required}"
+        )));
     }
     let mut values = Vec::with_capacity(given);
     for (i, item) in arguments.iter().enumerate() {
         let param = function.params.get(i).copied().or(function.variadic).unwrap_or(Param::Any);
         let reason = match (&item.value, param) {
-            (_, Param::Any) | (Value::String(_), Param::String) | (Value::Int(_), Param::Int) | (Value::Nil, Param::Strings) => None,
+            (_, Param::Any)
+            | (Value::String(_), Param::String)
+            | (Value::Int(_), Param::Int)
+            | (Value::Nil, Param::Strings) => None,
             (Value::List(list), Param::Strings) if &*list.type_name == "[]string" => None,
             (Value::Nil, _) => Some("value is nil; should be of type".to_string()),
             (value, _) => Some(format!("value has type {}; should be", value.type_name())),

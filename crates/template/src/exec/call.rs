@@ -72,7 +72,12 @@ impl<'t> Renderer<'t> {
         self.check_result(result, name, at)
     }
 
-    fn check_result(&mut self, result: Result<Item, FunctionError>, name: &str, at: Location<'t>) -> ExecResult<Item> {
+    fn check_result(
+        &mut self,
+        result: Result<Item, FunctionError>,
+        name: &str,
+        at: Location<'t>,
+    ) -> ExecResult<Item> {
         match result {
             Ok(item) => {
                 let bytes = item.value.as_text().map_or(0, |text| text.len());
@@ -87,7 +92,13 @@ impl<'t> Renderer<'t> {
     }
 
     /// `and` and `or` stop at the first argument whose truth is `decisive`.
-    fn short_circuit(&mut self, dot: &Item, decisive: bool, arguments: &'t [Operand], last: PipedValue) -> ExecResult<Item> {
+    fn short_circuit(
+        &mut self,
+        dot: &Item,
+        decisive: bool,
+        arguments: &'t [Operand],
+        last: PipedValue,
+    ) -> ExecResult<Item> {
         let mut item = Item::invalid();
         for operand in arguments {
             item = self.argument(dot, ParamType::Reflected, operand)?;
@@ -98,12 +109,22 @@ impl<'t> Renderer<'t> {
         Ok(last.unwrap_or(item))
     }
 
-    fn check_arity(&self, signature: &Signature<'_>, name: &str, given: usize, last: bool) -> ExecResult<()> {
+    fn check_arity(
+        &self,
+        signature: &Signature<'_>,
+        name: &str,
+        given: usize,
+        last: bool,
+    ) -> ExecResult<()> {
         let total = given + usize::from(last);
         let required = signature.fixed.len();
         match signature.rest {
-            Some(_) if total < required => self.fail(format!("wrong number of args for {name}: want at least {required} got {given}")),
-            None if total != required => self.fail(format!("wrong number of args for {name}: want {required} got {total}")),
+            Some(_) if total < required => self.fail(format!(
+                "wrong number of args for {name}: want at least {required} got {given}"
+            )),
+            None if total != required => {
+                self.fail(format!("wrong number of args for {name}: want {required} got {total}"))
+            }
             _ => Ok(()),
         }
     }
@@ -129,7 +150,12 @@ impl<'t> Renderer<'t> {
         Ok(items)
     }
 
-    fn argument(&mut self, dot: &Item, expected: ParamType, operand: &'t Operand) -> ExecResult<Item> {
+    fn argument(
+        &mut self,
+        dot: &Item,
+        expected: ParamType,
+        operand: &'t Operand,
+    ) -> ExecResult<Item> {
         self.at(Location::Operand(operand));
         let item = match operand {
             Operand::Dot { .. } => dot.clone(),
@@ -139,9 +165,13 @@ impl<'t> Renderer<'t> {
                 }
                 return Ok(Item::invalid());
             }
-            Operand::Field { .. } | Operand::Variable { .. } | Operand::Chain { .. } => self.chain(dot, operand, &[], None)?,
+            Operand::Field { .. } | Operand::Variable { .. } | Operand::Chain { .. } => {
+                self.chain(dot, operand, &[], None)?
+            }
             Operand::Pipe(pipe) => self.nested(|s| s.pipeline(dot, pipe))?,
-            Operand::Identifier { name, .. } => self.call_named(dot, name, operand, Location::Operand(operand), &[], None)?,
+            Operand::Identifier { name, .. } => {
+                self.call_named(dot, name, operand, Location::Operand(operand), &[], None)?
+            }
             _ => return self.literal(expected, operand),
         };
         self.validate(item, expected)
@@ -151,8 +181,12 @@ impl<'t> Renderer<'t> {
     fn literal(&mut self, expected: ParamType, operand: &'t Operand) -> ExecResult<Item> {
         let wrong = |what: &str| format!("expected {what}; found {operand}");
         match (expected, operand) {
-            (ParamType::Param(Param::Strings), _) => self.fail(format!("can't handle {operand} for arg of type []string")),
-            (ParamType::Param(Param::String), Operand::Text { text, .. }) => Ok(Item::new(text.as_str())),
+            (ParamType::Param(Param::Strings), _) => {
+                self.fail(format!("can't handle {operand} for arg of type []string"))
+            }
+            (ParamType::Param(Param::String), Operand::Text { text, .. }) => {
+                Ok(Item::new(text.as_str()))
+            }
             (ParamType::Param(Param::String), _) => self.fail(wrong("string")),
             (ParamType::Param(Param::Int), Operand::Number { number, .. }) => match number.int {
                 Some(int) => Ok(Item::new(int)),

@@ -115,9 +115,11 @@ pub(super) fn slice(item: &Item, indexes: &[Item]) -> Result<Item> {
         return fail(format!("invalid slice index: {high} > {capacity}"));
     }
     Ok(Item::new(match item.value.basic() {
-        Value::List(list) => {
-            Value::List(Arc::new(List { type_name: Arc::clone(&list.type_name), items: list.items[low..high].to_vec(), nil: list.nil }))
-        }
+        Value::List(list) => Value::List(Arc::new(List {
+            type_name: Arc::clone(&list.type_name),
+            items: list.items[low..high].to_vec(),
+            nil: list.nil,
+        })),
         Value::Number(text) => Value::Number(cut(text, low, high).into()),
         other => Value::from(cut(other.as_text().map_or("", |text| text), low, high)),
     }))

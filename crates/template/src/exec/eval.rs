@@ -38,7 +38,14 @@ impl<'t> Renderer<'t> {
         let first = &words[0];
         match first {
             Operand::Identifier { name, .. } => {
-                return self.call_named(dot, name, first, Location::Command(command), &words[1..], last);
+                return self.call_named(
+                    dot,
+                    name,
+                    first,
+                    Location::Command(command),
+                    &words[1..],
+                    last,
+                );
             }
             Operand::Pipe(pipe) => {
                 self.reject_arguments(first, words, &last)?;
@@ -61,8 +68,15 @@ impl<'t> Renderer<'t> {
         }
     }
 
-    /// Evaluates a field, variable or chain operand. `words` and `last` are the arguments of its last name.
-    pub(super) fn chain(&mut self, dot: &Item, operand: &'t Operand, words: &'t [Operand], last: PipedValue) -> ExecResult<Item> {
+    /// Evaluates a field, variable or chain operand. `words` and `last` are the arguments of its
+    /// last name.
+    pub(super) fn chain(
+        &mut self,
+        dot: &Item,
+        operand: &'t Operand,
+        words: &'t [Operand],
+        last: PipedValue,
+    ) -> ExecResult<Item> {
         self.at(Location::Operand(operand));
         let (mut receiver, names) = match operand {
             Operand::Field { names, .. } => (dot.clone(), names.as_slice()),
@@ -77,7 +91,9 @@ impl<'t> Renderer<'t> {
             Operand::Chain { inner, names, .. } => {
                 let receiver = match &**inner {
                     Operand::Pipe(pipe) => self.nested(|s| s.pipeline(dot, pipe))?,
-                    Operand::Identifier { name, .. } => self.call_named(dot, name, inner, Location::Operand(inner), &[], None)?,
+                    Operand::Identifier { name, .. } => {
+                        self.call_named(dot, name, inner, Location::Operand(inner), &[], None)?
+                    }
                     inner => {
                         return self.fail(format!("indirection through {inner} in {operand}"));
                     }
@@ -93,7 +109,12 @@ impl<'t> Renderer<'t> {
         self.field(dot, last_name, operand, words, last, &receiver)
     }
 
-    fn reject_arguments(&self, operand: &Operand, words: &[Operand], last: &PipedValue) -> ExecResult<()> {
+    fn reject_arguments(
+        &self,
+        operand: &Operand,
+        words: &[Operand],
+        last: &PipedValue,
+    ) -> ExecResult<()> {
         if words.len() > 1 || last.is_some() {
             return self.fail(format!("can't give argument to non-function {operand}"));
         }
@@ -113,7 +134,8 @@ impl<'t> Renderer<'t> {
         self.step()?;
         if receiver.is_invalid() {
             if self.template.missing_key == MissingKey::Error {
-                return self.fail(format!("nil data; no entry for key {}", crate::gofmt::quote(name)));
+                return self
+                    .fail(format!("nil data; no entry for key {}", crate::gofmt::quote(name)));
             }
             return Ok(Item::invalid());
         }
@@ -127,7 +149,9 @@ impl<'t> Renderer<'t> {
             Value::Struct(object) => {
                 if let Some(value) = object.get(name) {
                     if has_arguments {
-                        return self.fail(format!("{name} has arguments but cannot be invoked as function"));
+                        return self.fail(format!(
+                            "{name} has arguments but cannot be invoked as function"
+                        ));
                     }
                     // A nil in a struct is a nil interface field, not an absent one.
                     return Ok(Item::element(value, matches!(value, Value::Nil)));
@@ -143,7 +167,9 @@ impl<'t> Renderer<'t> {
                 }
                 return match self.template.missing_key {
                     MissingKey::Default => Ok(Item::invalid()),
-                    MissingKey::Error => self.fail(format!("map has no entry for key {}", crate::gofmt::quote(name))),
+                    MissingKey::Error => {
+                        self.fail(format!("map has no entry for key {}", crate::gofmt::quote(name)))
+                    }
                 };
             }
             Value::NilPointer(nil) if nil.fields.iter().any(|field| &**field == name) => {
@@ -158,15 +184,21 @@ impl<'t> Renderer<'t> {
     }
 
     /// Gives an untyped numeric constant its default type.
-    pub(super) fn ideal_constant(&mut self, operand: &'t Operand, number: &NumberLiteral) -> ExecResult<Item> {
+    pub(super) fn ideal_constant(
+        &mut self,
+        operand: &'t Operand,
+        number: &NumberLiteral,
+    ) -> ExecResult<Item> {
         self.at(Location::Operand(operand));
         if let Some((re, im)) = number.complex {
             return Ok(Item::new(Value::Complex(re, im)));
         }
         let text = &number.text;
-        let is_hex_int =
-            text.len() > 2 && text.get(..2).is_some_and(|prefix| prefix.eq_ignore_ascii_case("0x")) && !text.contains(['p', 'P']);
-        let looks_like_float = !is_hex_int && !text.starts_with('\'') && text.contains(['.', 'e', 'E', 'p', 'P']);
+        let is_hex_int = text.len() > 2
+            && text.get(..2).is_some_and(|prefix| prefix.eq_ignore_ascii_case("0x"))
+            && !text.contains(['p', 'P']);
+        let looks_like_float =
+            !is_hex_int && !text.starts_with('\'') && text.contains(['.', 'e', 'E', 'p', 'P']);
         match (number.float, number.int) {
             (Some(float), _) if looks_like_float => Ok(Item::new(float)),
             (_, Some(int)) => Ok(Item::new(int)),
@@ -178,12 +210,15 @@ impl<'t> Renderer<'t> {
 /// The method `name` of a value, if its type has one.
 fn method(value: &Value, name: &str) -> Option<Function> {
     match value {
-        Value::Struct(object) => {
-            object.find_method(name).cloned().or_else(|| object.text().filter(|_| name == "String").map(Function::constant))
-        }
+        Value::Struct(object) => object
+            .find_method(name)
+            .cloned()
+            .or_else(|| object.text().filter(|_| name == "String").map(Function::constant)),
         Value::Map(map) => map.methods.get(name).cloned(),
         Value::Named(named) => {
-            named.methods.get(name).cloned().or_else(|| named.text.as_deref().filter(|_| name == "String").map(Function::constant))
+            named.methods.get(name).cloned().or_else(|| {
+                named.text.as_deref().filter(|_| name == "String").map(Function::constant)
+            })
         }
         Value::Number(text) => number_method(text, name),
         _ => None,
@@ -194,12 +229,19 @@ fn method(value: &Value, name: &str) -> Option<Function> {
 fn number_method(text: &str, name: &str) -> Option<Function> {
     let text = text.to_string();
     let syntax = |what: &str, text: &str| {
-        crate::function::FunctionError::new(format!("strconv.{what}: parsing {}: invalid syntax", crate::gofmt::quote(text)))
+        crate::function::FunctionError::new(format!(
+            "strconv.{what}: parsing {}: invalid syntax",
+            crate::gofmt::quote(text)
+        ))
     };
     Some(match name {
         "String" => Function::constant(text),
-        "Int64" => Function::new(&[], move |_| text.parse().map(Value::int64).map_err(|_| syntax("ParseInt", &text))),
-        "Float64" => Function::new(&[], move |_| text.parse().map(Value::Float).map_err(|_| syntax("ParseFloat", &text))),
+        "Int64" => Function::new(&[], move |_| {
+            text.parse().map(Value::int64).map_err(|_| syntax("ParseInt", &text))
+        }),
+        "Float64" => Function::new(&[], move |_| {
+            text.parse().map(Value::Float).map_err(|_| syntax("ParseFloat", &text))
+        }),
         _ => return None,
     })
 }

@@ -2,7 +2,8 @@
 
 use crate::value::Value;
 
-/// Go distinguishes a value from an interface that holds it. The difference affects only error messages and `nil`.
+/// Go distinguishes a value from an interface that holds it. The difference affects only error
+/// messages and `nil`.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub(super) value: Value,

@@ -30,7 +30,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// The defaults are far above the needs of real templates, but stop a hostile template within seconds.
+    /// The defaults are far above the needs of real templates, but stop a hostile template within
+    /// seconds.
     fn default() -> Limits {
         Limits { steps_max: 5_000_000, bytes_max: 64 << 20, depth_max: 500 }
     }
@@ -68,8 +69,13 @@ impl Template {
     }
 
     /// Parses a template whose `name` appears in error messages.
-    pub fn parse_named(name: &str, text: &str, functions: &Functions) -> Result<Template, ParseError> {
-        let is_function = |word: &str| functions.get(word).is_some() || Builtin::named(word).is_some();
+    pub fn parse_named(
+        name: &str,
+        text: &str,
+        functions: &Functions,
+    ) -> Result<Template, ParseError> {
+        let is_function =
+            |word: &str| functions.get(word).is_some() || Builtin::named(word).is_some();
         let trees = parse(name, text, &is_function)?;
         Ok(Template {
             name: name.into(),

@@ -111,11 +111,18 @@ impl<'t> Renderer<'t> {
     pub(super) fn step(&mut self) -> ExecResult<()> {
         self.steps += 1;
         let max = self.template.limits.steps_max;
-        if self.steps > max { self.fail(format!("exceeded maximum of {max} steps")) } else { Ok(()) }
+        if self.steps > max {
+            self.fail(format!("exceeded maximum of {max} steps"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs `work` one level deeper, so that no template exhausts the stack.
-    pub(super) fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> ExecResult<T>) -> ExecResult<T> {
+    pub(super) fn nested<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> ExecResult<T>,
+    ) -> ExecResult<T> {
         let max = self.template.limits.depth_max;
         if self.depth == max {
             return self.fail(format!("exceeded maximum template depth ({max})"));
@@ -277,7 +284,8 @@ impl<'t> Renderer<'t> {
         Ok(Flow::Next)
     }
 
-    /// Runs the body once. A single variable receives the element; two receive the index and the element.
+    /// Runs the body once. A single variable receives the element; two receive the index and the
+    /// element.
     fn iteration(&mut self, branch: &'t Branch, index: Item, element: Item) -> ExecResult<Flow> {
         self.step()?;
         let mark = self.variables.len();
@@ -295,7 +303,14 @@ impl<'t> Renderer<'t> {
     }
 
     /// Sets a variable of a `range`: the one declared `from_top` below `mark`, or an outer one.
-    fn set(&mut self, branch: &Branch, name: &str, mark: usize, from_top: usize, item: Item) -> ExecResult<()> {
+    fn set(
+        &mut self,
+        branch: &Branch,
+        name: &str,
+        mark: usize,
+        from_top: usize,
+        item: Item,
+    ) -> ExecResult<()> {
         if branch.pipe.assigns {
             return self.assign(name, item);
         }

@@ -56,8 +56,8 @@ fn general(value: f64, precision: Option<usize>) -> String {
     digits.truncate(digits.trim_end_matches('0').len().max(1));
     let count = i32::try_from(digits.len()).unwrap_or(i32::MAX);
     let point = exp + 1;
-    // Go switches to exponent form when the exponent reaches the precision, which defaults to six. The threshold drops to the digit count
-    // if those digits cover the integer part.
+    // Go switches to exponent form when the exponent reaches the precision, which defaults to six.
+    // The threshold drops to the digit count if those digits cover the integer part.
     let threshold = match digits_max {
         Some(limit) => {
             let limit = i32::try_from(limit).unwrap_or(i32::MAX);

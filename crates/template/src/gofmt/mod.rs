@@ -24,7 +24,9 @@ pub(crate) fn printable(value: &Value) -> String {
 /// Dereferences a pointer to a struct without a `String()` method. Returns other values unchanged.
 pub(crate) fn pointee(value: &Value) -> Value {
     match value {
-        Value::Struct(object) if object.is_pointer() && object.text().is_none() => Value::from(object.dereferenced()),
+        Value::Struct(object) if object.is_pointer() && object.text().is_none() => {
+            Value::from(object.dereferenced())
+        }
         value => value.clone(),
     }
 }

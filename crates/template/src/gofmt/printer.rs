@@ -108,7 +108,9 @@ impl Printer {
             Value::NilPointer(_) if matches!(verb, 'b' | 'o' | 'd' | 'x' | 'X') => {
                 self.print_int(value, 0, false, false, verb);
             }
-            Value::Bool(_) | Value::Named(_) | Value::NilPointer(_) | Value::Function(_) => self.bad_verb_shallow(value, verb),
+            Value::Bool(_) | Value::Named(_) | Value::NilPointer(_) | Value::Function(_) => {
+                self.bad_verb_shallow(value, verb)
+            }
         }
     }
 
@@ -239,12 +241,26 @@ impl Printer {
         self.padded(&hex);
     }
 
-    fn print_int(&mut self, value: &Value, magnitude: u64, negative: bool, signed: bool, verb: char) {
+    fn print_int(
+        &mut self,
+        value: &Value,
+        magnitude: u64,
+        negative: bool,
+        signed: bool,
+        verb: char,
+    ) {
         let flags = self.flags;
         let text = match verb {
-            'v' if flags.sharp_v && !signed => integer(flags, &format!("{magnitude:x}"), negative, "0x"),
+            'v' if flags.sharp_v && !signed => {
+                integer(flags, &format!("{magnitude:x}"), negative, "0x")
+            }
             'v' | 'd' => integer(flags, &magnitude.to_string(), negative, ""),
-            'b' => integer(flags, &format!("{magnitude:b}"), negative, if flags.sharp { "0b" } else { "" }),
+            'b' => integer(
+                flags,
+                &format!("{magnitude:b}"),
+                negative,
+                if flags.sharp { "0b" } else { "" },
+            ),
             'o' => {
                 let digits = format!("{magnitude:o}");
                 let prefix = if flags.sharp && !digits.starts_with('0') { "0" } else { "" };
@@ -255,8 +271,18 @@ impl Printer {
                 let prefix = if flags.sharp && !digits.starts_with('0') { "0o0" } else { "0o" };
                 integer(flags, &digits, negative, prefix)
             }
-            'x' => integer(flags, &format!("{magnitude:x}"), negative, if flags.sharp { "0x" } else { "" }),
-            'X' => integer(flags, &format!("{magnitude:X}"), negative, if flags.sharp { "0X" } else { "" }),
+            'x' => integer(
+                flags,
+                &format!("{magnitude:x}"),
+                negative,
+                if flags.sharp { "0x" } else { "" },
+            ),
+            'X' => integer(
+                flags,
+                &format!("{magnitude:X}"),
+                negative,
+                if flags.sharp { "0X" } else { "" },
+            ),
             'c' => flags.pad(&rune(magnitude, negative).to_string()),
             'q' => flags.pad(&quote_char(rune(magnitude, negative), flags.plus)),
             'U' => unicode(flags, magnitude, negative),
@@ -305,7 +331,11 @@ fn integer(flags: Flags, digits: &str, negative: bool, prefix: &str) -> String {
 
 /// Converts a number to a character. An invalid code point becomes U+FFFD.
 fn rune(magnitude: u64, negative: bool) -> char {
-    u32::try_from(magnitude).ok().filter(|_| !negative || magnitude == 0).and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER)
+    u32::try_from(magnitude)
+        .ok()
+        .filter(|_| !negative || magnitude == 0)
+        .and_then(char::from_u32)
+        .unwrap_or(char::REPLACEMENT_CHARACTER)
 }
 
 fn unicode(flags: Flags, magnitude: u64, negative: bool) -> String {
@@ -340,11 +370,19 @@ fn float_text(flags: Flags, number: f64, verb: char) -> Option<String> {
         Some(rest) => (text.starts_with('-'), rest),
         None => (false, text.as_str()),
     };
-    let sign = if number.is_infinite() && flags.sign(negative).is_empty() { "+" } else { flags.sign(negative) };
+    let sign = if number.is_infinite() && flags.sign(negative).is_empty() {
+        "+"
+    } else {
+        flags.sign(negative)
+    };
     if !number.is_finite() {
         return Some(Flags { zero: false, ..flags }.pad(&format!("{sign}{digits}")));
     }
-    let digits = if flags.sharp && verb != 'b' { with_point(digits, verb, precision) } else { digits.to_string() };
+    let digits = if flags.sharp && verb != 'b' {
+        with_point(digits, verb, precision)
+    } else {
+        digits.to_string()
+    };
     if flags.zero && !flags.minus {
         // The sign goes before the zeros.
         let rest = flags.width.map(|width| width.saturating_sub(sign.len()));

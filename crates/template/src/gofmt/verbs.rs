@@ -9,7 +9,14 @@ const NUMBER_MAX: i64 = 1_000_000;
 
 /// Like Go's `Sprintf`; `None` when the text would be longer than `bytes_max`.
 pub(crate) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Option<String> {
-    let mut state = FormatParser { rest: format, values, next: 0, reordered: false, good_index: true, printer: Printer::default() };
+    let mut state = FormatParser {
+        rest: format,
+        values,
+        next: 0,
+        reordered: false,
+        good_index: true,
+        printer: Printer::default(),
+    };
     let mut any_reordered = false;
     while let Some(at) = state.rest.find('%') {
         state.printer.push_str(&state.rest[..at]);

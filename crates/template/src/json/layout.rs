@@ -2,7 +2,8 @@
 
 use super::read::{JsonError, parse};
 
-/// Indents like Go's `json.Indent`: one member per line, a space after colons, and empty arrays and objects on one line.
+/// Indents like Go's `json.Indent`: one member per line, a space after colons, and empty arrays and
+/// objects on one line.
 pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
     parse(json)?;
     let mut out = String::with_capacity(json.len() * 2);
@@ -64,7 +65,10 @@ impl<'t> Iterator for Tokens<'t> {
         let len = match first {
             b'{' | b'}' | b'[' | b']' | b',' | b':' => 1,
             b'"' => string_len(self.rest),
-            _ => self.rest.find(['{', '}', '[', ']', ',', ':', ' ', '\t', '\r', '\n']).unwrap_or(self.rest.len()),
+            _ => self
+                .rest
+                .find(['{', '}', '[', ']', ',', ':', ' ', '\t', '\r', '\n'])
+                .unwrap_or(self.rest.len()),
         };
         let (token, rest) = self.rest.split_at(len);
         self.rest = rest;

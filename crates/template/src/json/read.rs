@@ -31,7 +31,11 @@ struct Reader<'t> {
 
 impl Reader<'_> {
     fn error(&self) -> JsonError {
-        if self.at >= self.text.len() { JsonError::Truncated } else { JsonError::Invalid { at: self.at } }
+        if self.at >= self.text.len() {
+            JsonError::Truncated
+        } else {
+            JsonError::Invalid { at: self.at }
+        }
     }
 
     fn peek(&self) -> Option<u8> {
@@ -195,7 +199,8 @@ impl Reader<'_> {
         Ok(c)
     }
 
-    /// Parses four hexadecimal digits, and the second escape of a surrogate pair. As in Go, a lone surrogate becomes U+FFFD.
+    /// Parses four hexadecimal digits, and the second escape of a surrogate pair. As in Go, a lone
+    /// surrogate becomes U+FFFD.
     fn unicode_escape(&mut self) -> Result<char, JsonError> {
         let high = self.hex4()?;
         if let Some(c) = char::from_u32(high) {

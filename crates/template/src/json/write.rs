@@ -38,7 +38,12 @@ pub(crate) fn write_value(out: &mut String, value: &Value) {
     }
 }
 
-fn write_members<I: IntoIterator>(out: &mut String, [open, close]: [char; 2], members: I, mut write: impl FnMut(&mut String, I::Item)) {
+fn write_members<I: IntoIterator>(
+    out: &mut String,
+    [open, close]: [char; 2],
+    members: I,
+    mut write: impl FnMut(&mut String, I::Item),
+) {
     out.push(open);
     for (i, member) in members.into_iter().enumerate() {
         if i > 0 {
@@ -62,7 +67,10 @@ fn write_struct(out: &mut String, object: &Struct) {
             });
         }
         JsonForm::Getters => {
-            let getters = object.methods().iter().filter(|(_, function)| function.params.is_empty() && function.variadic.is_none());
+            let getters = object
+                .methods()
+                .iter()
+                .filter(|(_, function)| function.params.is_empty() && function.variadic.is_none());
             write_members(out, ['{', '}'], getters, |out, (name, function)| {
                 write_string(out, name, true);
                 out.push(':');

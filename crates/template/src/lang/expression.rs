@@ -45,7 +45,8 @@ impl Parser<'_> {
             let variable = self.next();
             // A space is a token of its own and must be put back too if this is an argument.
             let after = self.next();
-            let next = if after.kind == Kind::Space { self.next_non_space() } else { after.clone() };
+            let next =
+                if after.kind == Kind::Space { self.next_non_space() } else { after.clone() };
             match next.kind {
                 Kind::Assign | Kind::Declare => {
                     pipe.assigns = next.kind == Kind::Assign;
@@ -85,8 +86,11 @@ impl Parser<'_> {
             return self.error(format!("missing value for {context}"));
         }
         for (i, command) in pipe.commands.iter().enumerate().skip(1) {
-            if let Operand::Bool { .. } | Operand::Dot { .. } | Operand::Nil { .. } | Operand::Number { .. } | Operand::Text { .. } =
-                command.words[0]
+            if let Operand::Bool { .. }
+            | Operand::Dot { .. }
+            | Operand::Nil { .. }
+            | Operand::Number { .. }
+            | Operand::Text { .. } = command.words[0]
             {
                 return self.error(format!("non executable command in pipeline stage {}", i + 1));
             }
@@ -94,7 +98,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses the operands of one command. Consumes a following `|`, but not the end of the pipeline.
+    /// Parses the operands of one command. Consumes a following `|`, but not the end of the
+    /// pipeline.
     fn command(&mut self) -> ParseResult<Command> {
         let pos = self.peek_non_space().pos;
         let mut words = Vec::new();
@@ -140,7 +145,11 @@ impl Parser<'_> {
                 names.append(&mut chain);
                 Operand::Variable { pos, names }
             }
-            Operand::Bool { .. } | Operand::Text { .. } | Operand::Number { .. } | Operand::Nil { .. } | Operand::Dot { .. } => {
+            Operand::Bool { .. }
+            | Operand::Text { .. }
+            | Operand::Number { .. }
+            | Operand::Nil { .. }
+            | Operand::Dot { .. } => {
                 let shown = quote(&term.to_string());
                 return self.error(format!("unexpected . after term {shown}"));
             }
@@ -168,9 +177,12 @@ impl Parser<'_> {
             }
             Kind::Field => Operand::Field { pos, names: vec![token.text[1..].to_string()] },
             Kind::Bool => Operand::Bool { pos, value: token.text == "true" },
-            Kind::CharConstant | Kind::Complex | Kind::Number => Operand::Number { pos, number: self.number(&token)? },
+            Kind::CharConstant | Kind::Complex | Kind::Number => {
+                Operand::Number { pos, number: self.number(&token)? }
+            }
             Kind::LeftParen => {
-                let pipe = self.nested(|p| p.pipeline("parenthesized pipeline", Kind::RightParen))?;
+                let pipe =
+                    self.nested(|p| p.pipeline("parenthesized pipeline", Kind::RightParen))?;
                 Operand::Pipe(Box::new(pipe))
             }
             Kind::String | Kind::RawString => {

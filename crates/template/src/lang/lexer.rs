@@ -128,7 +128,16 @@ pub(crate) struct Lexer<'t> {
 
 impl<'t> Lexer<'t> {
     pub(crate) fn new(input: &'t str) -> Lexer<'t> {
-        Lexer { input, pos: 0, start: 0, start_line: 1, line: 1, inside_action: false, paren_depth: 0, failed: false }
+        Lexer {
+            input,
+            pos: 0,
+            start: 0,
+            start_line: 1,
+            line: 1,
+            inside_action: false,
+            paren_depth: 0,
+            failed: false,
+        }
     }
 
     pub(crate) fn next_token(&mut self) -> Token {
@@ -168,14 +177,24 @@ impl<'t> Lexer<'t> {
     }
 
     fn token(&mut self, kind: Kind) -> Token {
-        let token = Token { kind, pos: self.start, text: self.input[self.start..self.pos].to_string(), line: self.start_line };
+        let token = Token {
+            kind,
+            pos: self.start,
+            text: self.input[self.start..self.pos].to_string(),
+            line: self.start_line,
+        };
         self.ignore();
         token
     }
 
     fn fail(&mut self, message: impl Into<String>) -> Token {
         self.failed = true;
-        let token = Token { kind: Kind::Error, pos: self.start, text: message.into(), line: self.start_line };
+        let token = Token {
+            kind: Kind::Error,
+            pos: self.start,
+            text: message.into(),
+            line: self.start_line,
+        };
         self.pos = self.input.len();
         self.ignore();
         token
@@ -191,7 +210,11 @@ impl<'t> Lexer<'t> {
             };
             if len > 0 {
                 let text = &self.rest()[..len];
-                let trimmed = if has_left_marker(&self.rest()[len + LEFT.len()..]) { text.trim_end_matches(is_space).len() } else { len };
+                let trimmed = if has_left_marker(&self.rest()[len + LEFT.len()..]) {
+                    text.trim_end_matches(is_space).len()
+                } else {
+                    len
+                };
                 self.skip(trimmed);
                 let token = self.token(Kind::Text);
                 self.skip(len - trimmed);
@@ -287,14 +310,22 @@ impl<'t> Lexer<'t> {
             '=' => self.single(Kind::Assign),
             ':' => {
                 self.bump();
-                if self.bump() == Some('=') { self.token(Kind::Declare) } else { self.fail("expected :=") }
+                if self.bump() == Some('=') {
+                    self.token(Kind::Declare)
+                } else {
+                    self.fail("expected :=")
+                }
             }
             '|' => self.single(Kind::Pipe),
             '"' => self.quoted('"', Kind::String, "unterminated quoted string"),
             '\'' => self.quoted('\'', Kind::CharConstant, "unterminated character constant"),
             '`' => self.raw_string(),
             '$' => self.word(Kind::Variable),
-            '.' if !self.rest()[1..].starts_with(|d: char| d.is_ascii_digit()) && self.rest().len() > 1 => self.word(Kind::Field),
+            '.' if !self.rest()[1..].starts_with(|d: char| d.is_ascii_digit())
+                && self.rest().len() > 1 =>
+            {
+                self.word(Kind::Field)
+            }
             '+' | '-' | '.' | '0'..='9' => self.number(),
             _ if is_alphanumeric(c) => self.identifier(),
             '(' => {

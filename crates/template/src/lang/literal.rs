@@ -51,7 +51,10 @@ pub(super) fn string(text: &str) -> Result<String, String> {
     if let Some(raw) = text.strip_prefix('`').and_then(|t| t.strip_suffix('`')) {
         return Ok(raw.replace('\r', ""));
     }
-    let mut rest = text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).ok_or_else(|| "invalid syntax".to_string())?;
+    let mut rest = text
+        .strip_prefix('"')
+        .and_then(|t| t.strip_suffix('"'))
+        .ok_or_else(|| "invalid syntax".to_string())?;
     let mut bytes = Vec::with_capacity(rest.len());
     while !rest.is_empty() {
         let (unit, tail) = unquote_char(rest, '"').ok_or_else(|| "invalid syntax".to_string())?;
@@ -65,7 +68,8 @@ pub(super) fn string(text: &str) -> Result<String, String> {
 }
 
 fn char_constant(text: &str) -> Result<u32, String> {
-    let (unit, tail) = unquote_char(&text[1..], '\'').ok_or_else(|| "invalid syntax".to_string())?;
+    let (unit, tail) =
+        unquote_char(&text[1..], '\'').ok_or_else(|| "invalid syntax".to_string())?;
     if tail != "'" {
         return Err(format!("malformed character constant: {text}"));
     }
@@ -221,5 +225,8 @@ fn underscores_ok(lower: &str) -> bool {
     };
     let is_digit = |c: char| c.is_ascii_digit() || (hex && c.is_ascii_hexdigit());
     let chars: Vec<char> = body.chars().collect();
-    chars.iter().enumerate().all(|(i, c)| *c != '_' || (i > 0 && is_digit(chars[i - 1]) && chars.get(i + 1).copied().is_some_and(is_digit)))
+    chars.iter().enumerate().all(|(i, c)| {
+        *c != '_'
+            || (i > 0 && is_digit(chars[i - 1]) && chars.get(i + 1).copied().is_some_and(is_digit))
+    })
 }

@@ -8,15 +8,19 @@ use super::lexer::{Kind, Lexer, Token};
 use super::literal;
 use crate::gofmt::quote;
 
-/// Limits the nesting of control structures, blocks and parentheses. Parsing and execution are recursive, so this bounds the stack use of a
-/// hostile template.
+/// Limits the nesting of control structures, blocks and parentheses. Parsing and execution are
+/// recursive, so this bounds the stack use of a hostile template.
 const NESTING_MAX: usize = 200;
 
 /// The bodies of a template and of those defined in it, by name.
 pub(crate) type Trees = BTreeMap<String, Vec<Node>>;
 
 /// Parses `text` as the template `name`. `is_function` decides which names are callable.
-pub(crate) fn parse(name: &str, text: &str, is_function: &dyn Fn(&str) -> bool) -> Result<Trees, ParseError> {
+pub(crate) fn parse(
+    name: &str,
+    text: &str,
+    is_function: &dyn Fn(&str) -> bool,
+) -> Result<Trees, ParseError> {
     let mut parser = Parser {
         name,
         lexer: Lexer::new(text),
@@ -119,7 +123,11 @@ impl Parser<'_> {
     }
 
     pub(super) fn error<T>(&self, message: impl Into<String>) -> ParseResult<T> {
-        Err(ParseError { name: self.name.to_string(), line: self.last_line, message: message.into() })
+        Err(ParseError {
+            name: self.name.to_string(),
+            line: self.last_line,
+            message: message.into(),
+        })
     }
 
     pub(super) fn unexpected<T>(&self, token: &Token, context: &str) -> ParseResult<T> {
@@ -130,7 +138,8 @@ impl Parser<'_> {
         let started = self.scope.action_line;
         if started != 0 && started != token.line {
             // Avoids the message "unclosed action in action started at".
-            let place = if message.ends_with(" action") { " started at" } else { " in action started at" };
+            let place =
+                if message.ends_with(" action") { " started at" } else { " in action started at" };
             message = format!("{message}{place} {}:{started}", self.name);
         }
         self.error(message)
@@ -142,7 +151,10 @@ impl Parser<'_> {
     }
 
     /// Runs `parse` one level deeper.
-    pub(super) fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
+    pub(super) fn nested<T>(
+        &mut self,
+        parse: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         if self.nesting == NESTING_MAX {
             return self.error(format!("exceeded maximum nesting depth ({NESTING_MAX})"));
         }
@@ -152,7 +164,10 @@ impl Parser<'_> {
         result
     }
 
-    fn in_new_scope<T>(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
+    fn in_new_scope<T>(
+        &mut self,
+        parse: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         let outer = std::mem::replace(&mut self.scope, Scope::new());
         let result = self.nested(parse);
         self.scope = outer;
@@ -356,7 +371,9 @@ impl Parser<'_> {
 
     fn template_name(&self, token: &Token, context: &str) -> ParseResult<String> {
         match token.kind {
-            Kind::String | Kind::RawString => literal::string(&token.text).or_else(|reason| self.error(reason)),
+            Kind::String | Kind::RawString => {
+                literal::string(&token.text).or_else(|reason| self.error(reason))
+            }
             _ => self.unexpected(token, context),
         }
     }

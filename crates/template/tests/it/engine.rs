@@ -1,18 +1,34 @@
-//! Tests the features that the golden files do not cover: registered functions, service templates and limits.
+//! Tests the features that the golden files do not cover: registered functions, service templates
+//! and limits.
 
-use swarm_template::{Function, FunctionError, Functions, Limits, Map, Param, Struct, Template, Value, client_functions, service_template};
+use swarm_template::{
+    Function, FunctionError, Functions, Limits, Map, Param, Struct, Template, Value,
+    client_functions, service_template,
+};
 
 fn render(template: &str, data: &Value) -> Result<String, String> {
-    let template = Template::parse(template, &client_functions()).map_err(|error| error.to_string())?;
+    let template =
+        Template::parse(template, &client_functions()).map_err(|error| error.to_string())?;
     template.render(data).map_err(|error| error.to_string())
 }
 
 fn task() -> Value {
-    let service = Struct::new("struct").field("ID", "svc").field("Name", "web").field("Labels", Value::string_map([("tier", "front")]));
-    let platform = Struct::new("template.Platform").field("Architecture", "x86_64").field("OS", "linux");
-    let node = Struct::new("struct").field("ID", "node").field("Hostname", "host-1").field("Platform", platform);
+    let service = Struct::new("struct")
+        .field("ID", "svc")
+        .field("Name", "web")
+        .field("Labels", Value::string_map([("tier", "front")]));
+    let platform =
+        Struct::new("template.Platform").field("Architecture", "x86_64").field("OS", "linux");
+    let node = Struct::new("struct")
+        .field("ID", "node")
+        .field("Hostname", "host-1")
+        .field("Platform", platform);
     let task = Struct::new("struct").field("ID", "t").field("Name", "web.1.t").field("Slot", "1");
-    Struct::pointer("template.Context").field("Service", service).field("Node", node).field("Task", task).into()
+    Struct::pointer("template.Context")
+        .field("Service", service)
+        .field("Node", node)
+        .field("Task", task)
+        .into()
 }
 
 fn expand(template: &str) -> Result<String, String> {
@@ -45,15 +61,24 @@ fn service_templates_see_service_node_and_task() {
 #[test]
 fn service_templates_reject_unknown_names() {
     for (template, error) in [
-        ("{{.Nope}}", "template: expansion:1:2: executing \"expansion\" at <.Nope>: can't evaluate field Nope in type *template.Context"),
+        (
+            "{{.Nope}}",
+            "template: expansion:1:2: executing \"expansion\" at <.Nope>: can't evaluate field Nope in type *template.Context",
+        ),
         (
             "{{.Service.Labels.nope}}",
             "template: expansion:1:10: executing \"expansion\" at <.Service.Labels.nope>: map has no entry for key \"nope\"",
         ),
         ("{{CONTAINER_IP}}", "template: expansion:1: function \"CONTAINER_IP\" not defined"),
         ("{{.Service.ID", "template: expansion:1: unclosed action"),
-        (r#"{{env "X"}}"#, "template: expansion:1:2: executing \"expansion\" at <env \"X\">: error calling env: no such variable"),
-        ("{{join 1}}", "template: expansion:1:7: executing \"expansion\" at <1>: expected string; found 1"),
+        (
+            r#"{{env "X"}}"#,
+            "template: expansion:1:2: executing \"expansion\" at <env \"X\">: error calling env: no such variable",
+        ),
+        (
+            "{{join 1}}",
+            "template: expansion:1:7: executing \"expansion\" at <1>: expected string; found 1",
+        ),
         // Service templates lack the `--format` functions.
         ("{{json .}}", "template: expansion:1: function \"json\" not defined"),
     ] {
@@ -76,10 +101,14 @@ fn methods_and_functions_as_values_can_be_called() {
     });
     let inner = Struct::new("T").method("Double", double.clone()).field("F", double);
     let data = Struct::pointer("Outer").embed("T", inner).into();
-    assert_eq!(render("{{.Double 4}} {{4 | .Double}} {{call .F 3}} {{.T.Double 1}}", &data).unwrap(), "8 8 6 2");
+    assert_eq!(
+        render("{{.Double 4}} {{4 | .Double}} {{call .F 3}} {{.T.Double 1}}", &data).unwrap(),
+        "8 8 6 2"
+    );
     assert_eq!(
         render("{{.F}}", &data).unwrap_err(),
-        "template: :1:2: executing \"\" at <.F>: can't print {{.F}} of type func(int) interface {}".replace("at <.F>", "at <{{.F}}>")
+        "template: :1:2: executing \"\" at <.F>: can't print {{.F}} of type func(int) interface {}"
+            .replace("at <.F>", "at <{{.F}}>")
     );
     assert_eq!(
         render("{{call .F \"x\"}}", &data).unwrap_err(),
@@ -132,7 +161,9 @@ fn hostile_templates_hit_a_limit() {
 
 #[test]
 fn nesting_is_bounded() {
-    for open_close in [("{{if 1}}", "{{end}}"), ("{{range 1}}", "{{end}}"), ("{{block \"x\" 1}}", "{{end}}")] {
+    for open_close in
+        [("{{if 1}}", "{{end}}"), ("{{range 1}}", "{{end}}"), ("{{block \"x\" 1}}", "{{end}}")]
+    {
         let deep = |n: usize| format!("{}x{}", open_close.0.repeat(n), open_close.1.repeat(n));
         assert!(render(&deep(20_000), &Value::Nil).unwrap_err().contains("maximum nesting depth"));
         if open_close.0 != "{{block \"x\" 1}}" {

@@ -27,16 +27,21 @@ fn status() -> serde_json::Value {
 fn with_floats(json: &serde_json::Value) -> Value {
     match json {
         serde_json::Value::Number(n) => Value::Float(n.as_f64().unwrap()),
-        serde_json::Value::Array(items) => List::any(items.iter().map(with_floats).collect()).into(),
-        serde_json::Value::Object(entries) => {
-            entries.iter().fold(Map::any(), |map, (key, value)| map.entry(key, with_floats(value))).into()
+        serde_json::Value::Array(items) => {
+            List::any(items.iter().map(with_floats).collect()).into()
         }
+        serde_json::Value::Object(entries) => entries
+            .iter()
+            .fold(Map::any(), |map, (key, value)| map.entry(key, with_floats(value)))
+            .into(),
         other => Value::from(other),
     }
 }
 
 fn volume() -> Value {
-    let version = Struct::new("swarm.Version").optional_field("Index", Value::named("uint64", Value::Uint(7))).string_text("7");
+    let version = Struct::new("swarm.Version")
+        .optional_field("Index", Value::named("uint64", Value::Uint(7)))
+        .string_text("7");
     let meta = Struct::new("swarm.Meta")
         .optional_field("Version", version)
         .optional_field("CreatedAt", Struct::time("2024-01-02T03:04:05.000000006Z"))
@@ -59,7 +64,9 @@ fn volume() -> Value {
         .field("Spec", spec)
         .optional_field("PublishStatus", List::nil("[]*volume.PublishStatus"))
         .optional_field("Info", Struct::nil_pointer("volume.Info", &["VolumeID"]));
-    let usage = Struct::pointer("volume.UsageData").field("RefCount", Value::int64(3)).field("Size", Value::int64(-1));
+    let usage = Struct::pointer("volume.UsageData")
+        .field("RefCount", Value::int64(3))
+        .field("Size", Value::int64(-1));
     let labels = [("com.example.a-b", "x"), ("z", "26"), ("a", "1")];
     Struct::new("volume.Volume")
         .optional_field("ClusterVolume", cluster)
@@ -86,11 +93,14 @@ fn config_json() -> String {
 }
 
 pub(crate) fn render(data: &str, template: &str) -> Result<String, String> {
-    let inspector = Inspector::parse(template).map_err(|error| format!("template parsing error: {error}"))?;
+    let inspector =
+        Inspector::parse(template).map_err(|error| format!("template parsing error: {error}"))?;
     match data {
         "volume" => {
             // Volumes have no raw form, so the error is that of the typed attempt.
-            let template = swarm_template::Template::parse(template, &swarm_template::client_functions()).unwrap();
+            let template =
+                swarm_template::Template::parse(template, &swarm_template::client_functions())
+                    .unwrap();
             template.render(&volume()).map_err(|error| format!("template parsing error: {error}"))
         }
         _ => inspector.render(None, &config_json()).map_err(|error| error.to_string()),

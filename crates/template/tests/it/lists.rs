@@ -1,6 +1,8 @@
 //! Lists as `docker volume ls` (28.2) prints them.
 
-use swarm_template::{Formats, Header, Row, Value, align_tabs, json_array, json_array_compact, render_rows};
+use swarm_template::{
+    Formats, Header, Row, Value, align_tabs, json_array, json_array_compact, render_rows,
+};
 
 const FORMATS: Formats = Formats {
     table: "table {{.Driver}}\t{{.Name}}",
@@ -10,7 +12,12 @@ const FORMATS: Formats = Formats {
 };
 
 fn list(format: &str) -> Result<String, String> {
-    let header = Header::new([("Name", "VOLUME NAME"), ("Driver", "DRIVER"), ("Labels", "LABELS"), ("Size", "SIZE")]);
+    let header = Header::new([
+        ("Name", "VOLUME NAME"),
+        ("Driver", "DRIVER"),
+        ("Labels", "LABELS"),
+        ("Size", "SIZE"),
+    ]);
     let rows = ["a-very-long-name", "vol2", "vol10", "wöld", "漢字"].map(|name| {
         Row::new("formatter.volumeContext")
             .column("Name", name)
@@ -49,7 +56,10 @@ fn headings_go_through_functions_unchanged() {
     let lines: Vec<String> = list(format).unwrap().lines().map(String::from).collect();
     assert_eq!(lines[0], "VOLUME NAME          VOLUME NAME        VOLUME NAME    VOLUME NAME ");
     // `pad` has no header form, so the heading is padded on both sides.
-    assert_eq!(lines[1], "\"a-very-long-name\"   --very-long-n-me   a-v            a-very-long-name ");
+    assert_eq!(
+        lines[1],
+        "\"a-very-long-name\"   --very-long-n-me   a-v            a-very-long-name "
+    );
 }
 
 #[test]
@@ -65,7 +75,9 @@ fn header_that_fails_is_cut_short() {
 
 #[test]
 fn other_formats() {
-    assert!(list("raw").unwrap().starts_with("name: a-very-long-name\ndriver: local\n\nname: vol2\n"));
+    assert!(
+        list("raw").unwrap().starts_with("name: a-very-long-name\ndriver: local\n\nname: vol2\n")
+    );
     assert_eq!(list("{{.Name}}").unwrap(), "a-very-long-name\nvol2\nvol10\nwöld\n漢字\n");
     assert_eq!(list("  {{.Name}} ").unwrap().lines().next(), Some("a-very-long-name"));
     assert_eq!(list("pretty").unwrap(), "pretty\n".repeat(5));
@@ -74,7 +86,9 @@ fn other_formats() {
     assert_eq!(list(r#"{{.Label "z"}}{{.Label "none"}}"#).unwrap(), "26\n".repeat(5));
     assert_eq!(
         list("json").unwrap().lines().next(),
-        Some(r#"{"Driver":"local","Labels":"com.example.a-b=x,z=26","Name":"a-very-long-name","Size":"N/A"}"#)
+        Some(
+            r#"{"Driver":"local","Labels":"com.example.a-b=x,z=26","Name":"a-very-long-name","Size":"N/A"}"#
+        )
     );
     assert_eq!(
         list(r"table {{.Name}}\n{{.Driver}}").unwrap().lines().take(4).collect::<Vec<_>>(),
@@ -98,10 +112,12 @@ fn quiet_replaces_the_keywords_only() {
 
 #[test]
 fn invalid_formats_are_errors() {
-    let unknown =
-        "template parsing error: template: :1:12: executing \"\" at <.Foo>: can't evaluate field Foo in type *formatter.volumeContext";
+    let unknown = "template parsing error: template: :1:12: executing \"\" at <.Foo>: can't evaluate field Foo in type *formatter.volumeContext";
     assert_eq!(list(r"table {{.Name}}\t{{.Foo}}").unwrap_err(), unknown);
-    assert_eq!(list("{{.Name").unwrap_err(), "template parsing error: template: :1: unclosed action");
+    assert_eq!(
+        list("{{.Name").unwrap_err(),
+        "template parsing error: template: :1: unclosed action"
+    );
     assert_eq!(
         list(r#"{{.Name "a"}}"#).unwrap_err(),
         "template parsing error: template: :1:2: executing \"\" at <.Name>: wrong number of args for Name: want 0 got 1"
@@ -120,8 +136,14 @@ fn invalid_formats_are_errors() {
 fn columns_span_adjacent_lines() {
     assert_eq!(align_tabs("a\tb\tc"), "a         b         c");
     assert_eq!(align_tabs("a\tb\n"), "a         b\n");
-    assert_eq!(align_tabs("long-long-long\tb\nplain\nx\ty"), "long-long-long   b\nplain\nx         y");
-    assert_eq!(align_tabs("a\t\nb\tccccccccccccc\td\n\te\tf\n"), "a         \nb         ccccccccccccc   d\n          e               f\n");
+    assert_eq!(
+        align_tabs("long-long-long\tb\nplain\nx\ty"),
+        "long-long-long   b\nplain\nx         y"
+    );
+    assert_eq!(
+        align_tabs("a\t\nb\tccccccccccccc\td\n\te\tf\n"),
+        "a         \nb         ccccccccccccc   d\n          e               f\n"
+    );
     assert_eq!(align_tabs(""), "");
 }
 

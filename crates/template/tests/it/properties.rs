@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 use swarm_template::{
-    Inspector, Limits, Template, Value, align_tabs, client_functions, duration, ellipsis, json, natural, service_functions, size,
+    Inspector, Limits, Template, Value, align_tabs, client_functions, duration, ellipsis, json,
+    natural, service_functions, size,
 };
 
 /// Fragments from which random templates are built.
@@ -78,7 +79,8 @@ const FRAGMENTS: &[&str] = &[
 ];
 
 fn template_like() -> impl Strategy<Value = String> {
-    prop::collection::vec(prop::sample::select(FRAGMENTS), 0..24).prop_map(|fragments| fragments.concat())
+    prop::collection::vec(prop::sample::select(FRAGMENTS), 0..24)
+        .prop_map(|fragments| fragments.concat())
 }
 
 fn data() -> Value {
@@ -184,7 +186,8 @@ fn json_value() -> impl Strategy<Value = serde_json::Value> {
     leaf.prop_recursive(4, 32, 5, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..5).prop_map(serde_json::Value::from),
-            prop::collection::btree_map(any::<String>(), inner, 0..5).prop_map(|map| serde_json::Value::Object(map.into_iter().collect())),
+            prop::collection::btree_map(any::<String>(), inner, 0..5)
+                .prop_map(|map| serde_json::Value::Object(map.into_iter().collect())),
         ]
     })
 }

@@ -1,7 +1,7 @@
 //! Compares typed API objects with the output of the docker CLI (28.2, Go 1.24).
 //!
-//! `golden/objects.json` has a full, a skeletal and an empty object of each kind. `golden/typed.json` has the recorded output of `docker
-//! inspect --format …`.
+//! `golden/objects.json` has a full, a skeletal and an empty object of each kind.
+//! `golden/typed.json` has the recorded output of `docker inspect --format …`.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic like tests")]
 
@@ -20,7 +20,8 @@ fn render(objects: &Json, case: &Json) -> Result<String, String> {
     };
     let json = objects[name][case["object"].as_str().unwrap()].to_string();
     let typed = kind.typed(&json).unwrap();
-    let inspector = Inspector::parse(case["template"].as_str().unwrap()).map_err(|error| format!("template parsing error: {error}"))?;
+    let inspector = Inspector::parse(case["template"].as_str().unwrap())
+        .map_err(|error| format!("template parsing error: {error}"))?;
     inspector.render(Some(&typed), &json).map_err(|error| error.to_string())
 }
 
@@ -39,7 +40,10 @@ fn objects_print_as_docker_prints_them() {
         if got != want {
             let kind = &case["kind"];
             let object = &case["object"];
-            wrong.push(format!("{kind} {object} {}\n   want {want:?}\n   got  {got:?}", case["template"]));
+            wrong.push(format!(
+                "{kind} {object} {}\n   want {want:?}\n   got  {got:?}",
+                case["template"]
+            ));
         }
     }
     assert!(wrong.is_empty(), "{} of {} differ:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
@@ -47,7 +51,8 @@ fn objects_print_as_docker_prints_them() {
 
 #[test]
 fn objects_of_other_shapes_have_no_types() {
-    for json in ["", "[]", "{", r#"{"ID":5}"#, r#"{"Spec":{"Labels":["a"]}}"#, r#"{"CreatedAt":1}"#] {
+    for json in ["", "[]", "{", r#"{"ID":5}"#, r#"{"Spec":{"Labels":["a"]}}"#, r#"{"CreatedAt":1}"#]
+    {
         assert!(ObjectKind::Service.typed(json).is_none(), "{json}");
     }
     assert!(ObjectKind::Config.typed(r#"{"Spec":{"Data":"?"}}"#).is_none());

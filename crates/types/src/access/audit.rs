@@ -3,7 +3,8 @@
 use crate::{Timestamp, is_default, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
-/// One write, exec, copy or login. It has no data of a secret or a config, and no value of an environment variable.
+/// One write, exec, copy or login. It has no data of a secret or a config, and no value of an
+/// environment variable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AuditRecord {
@@ -11,9 +12,11 @@ pub struct AuditRecord {
     #[serde(skip_serializing_if = "is_default")]
     pub sequence: u64,
     pub time: Timestamp,
-    /// A user, `service:NAME` for a service account, `(local)` for the sockets of an agent, `(local-ui)` for their login links, or `(unknown)`.
+    /// A user, `service:NAME` for a service account, `(local)` for the sockets of an agent,
+    /// `(local-ui)` for their login links, or `(unknown)`.
     pub user: String,
-    /// The clients with which the user shares its space in the log, such as `admins` or `users:shop`. Release 0.1 wrote none.
+    /// The clients with which the user shares its space in the log, such as `admins` or
+    /// `users:shop`. Release 0.1 wrote none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub group: String,
     /// The client's IP address, its uid on a local socket, or its task.
@@ -33,8 +36,8 @@ impl AuditRecord {
     /// The group of the admins of the cluster.
     pub const ADMINS: &str = "admins";
 
-    /// Returns the name under which the limits of the log count the record within its group. The service accounts of a stack share one.
-    /// The name of a user has no `_`.
+    /// Returns the name under which the limits of the log count the record within its group. The
+    /// service accounts of a stack share one. The name of a user has no `_`.
     #[must_use]
     pub fn author(&self) -> &str {
         self.user.split_once('_').map_or(&self.user, |(author, _)| author)

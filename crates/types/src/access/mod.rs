@@ -1,4 +1,5 @@
-//! Defines the objects of access control: users, the policies of stacks, and audit records. Docker's API has none of them.
+//! Defines the objects of access control: users, the policies of stacks, and audit records.
+//! Docker's API has none of them.
 
 mod audit;
 mod policy;

@@ -1,6 +1,8 @@
 //! Defines the grants and the quota of a stack.
 
-use crate::{NetworkCreate, PayloadSpec, ServiceSpec, StackPolicyId, Version, text_enum::text_enum};
+use crate::{
+    NetworkCreate, PayloadSpec, ServiceSpec, StackPolicyId, Version, text_enum::text_enum,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +14,14 @@ pub struct StackPolicy {
     pub id: StackPolicyId,
     pub version: Version,
     pub name: String,
-    /// Set once the stack has a deployer who is no admin of the cluster. The nodes and the proxy then isolate all its services.
+    /// Set once the stack has a deployer who is no admin of the cluster. The nodes and the proxy
+    /// then isolate all its services.
     pub restricted: bool,
     pub grants: Grants,
     /// The limits. A resource without an entry is unlimited.
     pub quota: Amounts,
-    /// The limit for the backups of the stack. Absent for the built-in default. The largest value stands for no limit.
+    /// The limit for the backups of the stack. Absent for the built-in default. The largest value
+    /// stands for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_bytes: Option<u64>,
     pub default_limits: DefaultLimits,
@@ -44,7 +48,8 @@ impl StackPolicy {
 }
 
 text_enum!(
-    /// Each word is also a flag of `swarm stack grant`. `docs/reference/admission.md` describes the values.
+    /// Each word is also a flag of `swarm stack grant`. `docs/reference/admission.md` describes the
+    /// values.
     #[derive(Default)]
     GrantKind as "kind of grant" {
         #[default]
@@ -83,7 +88,18 @@ impl GrantKind {
 }
 
 /// One exception from admission.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    schemars::JsonSchema,
+)]
 #[serde(rename_all = "PascalCase")]
 pub struct Grant {
     /// A flag of `swarm stack grant`.
@@ -99,15 +115,21 @@ impl Grant {
     }
 }
 
-/// Writes the flag, quoted for a shell: a deployer chooses the value, and an admin copies the command.
+/// Writes the flag, quoted for a shell: a deployer chooses the value, and an admin copies the
+/// command.
 impl std::fmt::Display for Grant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { kind, value } = self;
-        let is_plain = value.starts_with(|c| c != '-') && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@".contains(c));
+        let is_plain = value.starts_with(|c| c != '-')
+            && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@".contains(c));
         match kind.has_value() {
             false => write!(f, "--{kind}"),
             true if is_plain => write!(f, "--{kind} {value}"),
-            true => write!(f, "--{kind}='{}'", value.replace(char::is_control, "?").replace('\'', r"'\''")),
+            true => write!(
+                f,
+                "--{kind}='{}'",
+                value.replace(char::is_control, "?").replace('\'', r"'\''")
+            ),
         }
     }
 }
@@ -118,7 +140,10 @@ pub struct Grants(pub BTreeSet<Grant>);
 
 impl Grants {
     pub fn values(&self, kind: GrantKind) -> impl Iterator<Item = &str> {
-        self.0.range(Grant::new(kind, "")..).take_while(move |grant| grant.kind == kind).map(|grant| grant.value.as_str())
+        self.0
+            .range(Grant::new(kind, "")..)
+            .take_while(move |grant| grant.kind == kind)
+            .map(|grant| grant.value.as_str())
     }
 
     /// Compares the value literally. It is empty for a kind without a value.
@@ -130,7 +155,9 @@ impl Grants {
     /// Returns the command with which an admin grants all of these.
     #[must_use]
     pub fn command(&self, stack: &str) -> String {
-        self.0.iter().fold(format!("swarm stack grant {stack}"), |command, grant| format!("{command} {grant}"))
+        self.0.iter().fold(format!("swarm stack grant {stack}"), |command, grant| {
+            format!("{command} {grant}")
+        })
     }
 }
 
@@ -149,19 +176,30 @@ text_enum!(
         Networks = "networks",
         SecretBytes = "secret-bytes",
         ConfigBytes = "config-bytes",
-        /// Only a [`StackPolicyUpdate`] names it, because release 0.2.0 cannot read a policy or a status with this word.
+        /// Only a [`StackPolicyUpdate`] names it, because release 0.2.0 cannot read a policy or a
+        /// status with this word.
         BackupBytes = "backup-bytes",
     }
 );
 
 impl QuotaResource {
-    /// The resources that specs take. They are the keys of [`StackPolicy::quota`] and [`StackStatus::usage`].
-    pub const OF_SPECS: &[Self] =
-        &[Self::Replicas, Self::Cpu, Self::Memory, Self::Ports, Self::Networks, Self::SecretBytes, Self::ConfigBytes];
+    /// The resources that specs take. They are the keys of [`StackPolicy::quota`] and
+    /// [`StackStatus::usage`].
+    pub const OF_SPECS: &[Self] = &[
+        Self::Replicas,
+        Self::Cpu,
+        Self::Memory,
+        Self::Ports,
+        Self::Networks,
+        Self::SecretBytes,
+        Self::ConfigBytes,
+    ];
 }
 
 /// What the backups of a stack take in the target.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
+)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupShare {
     /// Includes retired data, and what failed backups have left.
@@ -173,7 +211,9 @@ pub struct BackupShare {
 pub type Amounts = BTreeMap<QuotaResource, u64>;
 
 /// The limits of a task whose service sets none. `None` stands for the built-in default.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
+)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DefaultLimits {
     #[serde(rename = "NanoCPUs")]
@@ -213,7 +253,8 @@ pub struct StackStatus {
     pub compose: bool,
 }
 
-/// The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the others by name.
+/// The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the
+/// others by name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackCheck {
@@ -246,10 +287,17 @@ pub fn format_violations(mut violations: Vec<Violation>, stack: &str) -> String 
     for of_object in violations.chunk_by(|one, other| one.object == other.object) {
         lines.push(format!("  {}", of_object[0].object));
         for Violation { field, message, grant, .. } in of_object {
-            lines.push(format!("    {field}: {message}{}", if grant.is_some() { "" } else { " (change the file)" }));
+            lines.push(format!(
+                "    {field}: {message}{}",
+                if grant.is_some() { "" } else { " (change the file)" }
+            ));
         }
     }
-    let extent = if violations.iter().all(|violation| violation.grant.is_some()) { "this" } else { "the rest" };
+    let extent = if violations.iter().all(|violation| violation.grant.is_some()) {
+        "this"
+    } else {
+        "the rest"
+    };
     let grants = Grants(violations.into_iter().filter_map(|violation| violation.grant).collect());
     if !grants.0.is_empty() {
         lines.push(format!("\nAn admin grants {extent} with:\n  {}", grants.command(stack)));

@@ -1,6 +1,9 @@
 //! Defines users and service accounts, with their rights and credentials.
 
-use crate::{CredentialId, Labels, Nanos, STACK_LABEL, Timestamp, UserId, Version, is_default, text_enum::text_enum};
+use crate::{
+    CredentialId, Labels, Nanos, STACK_LABEL, Timestamp, UserId, Version, is_default,
+    text_enum::text_enum,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
 
@@ -96,8 +99,14 @@ impl Rights {
         let role = self.role.min(other.role);
         let cluster = self.cluster && other.cluster;
         let is_shared = |stack: &&String| self.covers(Some(stack)) && other.covers(Some(stack));
-        let stacks: BTreeSet<_> = self.stacks.union(&other.stacks).filter(is_shared).cloned().collect();
-        let allow = self.allow.union(&other.allow).copied().filter(|right| self.has(*right) && other.has(*right)).collect();
+        let stacks: BTreeSet<_> =
+            self.stacks.union(&other.stacks).filter(is_shared).cloned().collect();
+        let allow = self
+            .allow
+            .union(&other.allow)
+            .copied()
+            .filter(|right| self.has(*right) && other.has(*right))
+            .collect();
         (cluster || !stacks.is_empty()).then_some(Self { role, stacks, cluster, allow })
     }
 }
@@ -108,7 +117,8 @@ pub fn stack_of(labels: &Labels) -> Option<&str> {
     labels.get(STACK_LABEL).map(String::as_str)
 }
 
-/// The value of [`API_LABEL`]: `ROLE` for the service's stack, or `ROLE:cluster`. The role is never `admin`.
+/// The value of [`API_LABEL`]: `ROLE` for the service's stack, or `ROLE:cluster`. The role is never
+/// `admin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServiceAccount {
     pub role: UserRole,
@@ -123,11 +133,13 @@ impl ServiceAccount {
         (account.role < UserRole::Admin).then_some(account)
     }
 
-    /// Returns the rights that the labels of a service give its tasks, or `None` without a valid label.
+    /// Returns the rights that the labels of a service give its tasks, or `None` without a valid
+    /// label.
     #[must_use]
     pub fn rights(service_labels: &Labels) -> Option<Rights> {
         let Self { role, cluster } = Self::parse(service_labels.get(API_LABEL)?)?;
-        let stacks = stack_of(service_labels).filter(|_| !cluster).map(str::to_owned).into_iter().collect();
+        let stacks =
+            stack_of(service_labels).filter(|_| !cluster).map(str::to_owned).into_iter().collect();
         Some(Rights { role, stacks, cluster, allow: BTreeSet::new() })
     }
 }
@@ -152,10 +164,19 @@ pub struct User {
 }
 
 impl User {
-    /// Returns a warning that names those of `users` who have a credential from this one, and the `effect` of a change on it.
-    pub fn describe_dependents<'a>(&self, users: impl IntoIterator<Item = &'a Self>, effect: &str, now: Timestamp) -> Option<String> {
-        let is_issued = |credential: &Credential| credential.origin.issuers.iter().any(|issuer| issuer.id == self.id);
-        let dependents = users.into_iter().filter(|user| user.unexpired_credentials(now).any(is_issued));
+    /// Returns a warning that names those of `users` who have a credential from this one, and the
+    /// `effect` of a change on it.
+    pub fn describe_dependents<'a>(
+        &self,
+        users: impl IntoIterator<Item = &'a Self>,
+        effect: &str,
+        now: Timestamp,
+    ) -> Option<String> {
+        let is_issued = |credential: &Credential| {
+            credential.origin.issuers.iter().any(|issuer| issuer.id == self.id)
+        };
+        let dependents =
+            users.into_iter().filter(|user| user.unexpired_credentials(now).any(is_issued));
         let mut names: Vec<_> = dependents.map(|user| user.name.as_str()).collect();
         names.sort_unstable();
         (!names.is_empty()).then(|| {
@@ -197,7 +218,8 @@ pub struct Credential {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CredentialOrigin {
-    /// The issuer, and the issuers of its credential. The credential has only the rights that all of them have now.
+    /// The issuer, and the issuers of its credential. The credential has only the rights that all
+    /// of them have now.
     pub issuers: Vec<Issuer>,
     /// False if the chain starts at a credential of release 0.1, which recorded no issuer.
     pub complete: bool,

@@ -1,7 +1,8 @@
 //! Defines the build of an image on a manager.
 //!
-//! The query of [`BUILD_PATH`] has the tags in `images`, with commas. The body is a [`BuildRequest`] on one line, followed by the context as
-//! a tar archive. Each line of the response is a [`BuildEvent`]. A request without tags only checks that the client may build.
+//! The query of [`BUILD_PATH`] has the tags in `images`, with commas. The body is a
+//! [`BuildRequest`] on one line, followed by the context as a tar archive. Each line of the
+//! response is a [`BuildEvent`]. A request without tags only checks that the client may build.
 
 use crate::{Labels, Payload, Platform};
 use serde::{Deserialize, Serialize};

@@ -2,12 +2,14 @@
 
 use crate::{Labels, Release};
 
-/// The revisions of a stack hold the label, so a plan shows a change of the mode, and a rollback restores it.
+/// The revisions of a stack hold the label, so a plan shows a change of the mode, and a rollback
+/// restores it.
 pub const COMPOSE_LABEL: &str = "swarm.compose";
 /// Sets [`Extensions::min_release`](crate::Extensions::min_release).
 pub const MIN_RELEASE_LABEL: &str = "swarm.min-release";
 
-/// The minimum makes a leader of release 0.1 reject the service. It would ignore the labels that keep data in place and ports closed.
+/// The minimum makes a leader of release 0.1 reject the service. It would ignore the labels that
+/// keep data in place and ports closed.
 pub fn add_compose_labels(labels: &mut Labels) {
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
     labels.entry(MIN_RELEASE_LABEL.to_owned()).or_insert_with(|| Release::V0_2.to_string());

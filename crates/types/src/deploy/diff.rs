@@ -15,13 +15,15 @@ pub struct FieldChange {
     pub new: Option<String>,
 }
 
-/// Returns the fields that differ. A missing field equals `null`, an empty list and an empty object.
+/// Returns the fields that differ. A missing field equals `null`, an empty list and an empty
+/// object.
 ///
 /// # Panics
 /// If a value has no JSON form.
 #[must_use]
 pub fn diff_fields<T: Serialize>(old: &T, new: &T) -> Vec<FieldChange> {
-    let [old, new] = [old, new].map(|value| serde_json::to_value(value).expect("API objects are plain JSON"));
+    let [old, new] =
+        [old, new].map(|value| serde_json::to_value(value).expect("API objects are plain JSON"));
     let mut changes = Vec::new();
     diff_values("", &old, &new, &mut changes);
     changes
@@ -31,22 +33,33 @@ fn diff_values(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChan
     match (old, new) {
         _ if old == new => {}
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
-            let keys: BTreeSet<_> = [old, new].into_iter().filter_map(Value::as_object).flat_map(serde_json::Map::keys).collect();
+            let keys: BTreeSet<_> = [old, new]
+                .into_iter()
+                .filter_map(Value::as_object)
+                .flat_map(serde_json::Map::keys)
+                .collect();
             for key in keys {
                 let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
                 diff_values(&path, &old[key], &new[key], changes);
             }
         }
-        (Value::Array(_) | Value::Null, Value::Array(_) | Value::Null) => changes.extend(diff_lists(path, old, new)),
+        (Value::Array(_) | Value::Null, Value::Array(_) | Value::Null) => {
+            changes.extend(diff_lists(path, old, new))
+        }
         _ => changes.push(field_change(path, old, new)),
     }
 }
 
-/// Lists the removed and the added items. If the other items have moved, one change shows both lists.
+/// Lists the removed and the added items. If the other items have moved, one change shows both
+/// lists.
 fn diff_lists(path: &str, old: &Value, new: &Value) -> Vec<FieldChange> {
     let [(kept_old, removed), (kept_new, added)] = [(old, new), (new, old)].map(|(list, other)| {
-        let other: BTreeSet<_> = other.as_array().into_iter().flatten().map(Value::to_string).collect();
-        list.as_array().into_iter().flatten().partition::<Vec<_>, _>(|item| other.contains(&item.to_string()))
+        let other: BTreeSet<_> =
+            other.as_array().into_iter().flatten().map(Value::to_string).collect();
+        list.as_array()
+            .into_iter()
+            .flatten()
+            .partition::<Vec<_>, _>(|item| other.contains(&item.to_string()))
     });
     if kept_old != kept_new {
         return vec![field_change(path, old, new)];
@@ -56,7 +69,9 @@ fn diff_lists(path: &str, old: &Value, new: &Value) -> Vec<FieldChange> {
 }
 
 fn field_change(path: &str, old: &Value, new: &Value) -> FieldChange {
-    let [old, new] = [old, new].map(|value| (!value.is_null()).then(|| value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+    let [old, new] = [old, new].map(|value| {
+        (!value.is_null()).then(|| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    });
     FieldChange { path: path.to_owned(), old, new }
 }
 
@@ -69,8 +84,19 @@ mod tests {
     fn a_diff_lists_leaves_and_items() {
         let old = json!({"A": {"Count": 1, "Same": "x"}, "Args": ["a", "b"], "Empty": {}, "Env": ["A=1", "B=1"]});
         let new = json!({"A": {"Count": 2, "Same": "x"}, "Args": ["b", "a"], "Env": ["A=1", "B=2"], "List": [], "New": {"Key": "v"}});
-        let text = |FieldChange { path, old, new }| format!("{path}: {} > {}", old.unwrap_or_default(), new.unwrap_or_default());
+        let text = |FieldChange { path, old, new }| {
+            format!("{path}: {} > {}", old.unwrap_or_default(), new.unwrap_or_default())
+        };
         let lines = Vec::from_iter(diff_fields(&old, &new).into_iter().map(text));
-        assert_eq!(lines, ["A.Count: 1 > 2", r#"Args: ["a","b"] > ["b","a"]"#, "Env: B=1 > ", "Env:  > B=2", "New.Key:  > v"]);
+        assert_eq!(
+            lines,
+            [
+                "A.Count: 1 > 2",
+                r#"Args: ["a","b"] > ["b","a"]"#,
+                "Env: B=1 > ",
+                "Env:  > B=2",
+                "New.Key:  > v"
+            ]
+        );
     }
 }

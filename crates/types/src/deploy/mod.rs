@@ -1,4 +1,5 @@
-//! Defines the requests and responses of deployments: stacks, plans, revisions, canaries, and the versions of secrets and configs.
+//! Defines the requests and responses of deployments: stacks, plans, revisions, canaries, and the
+//! versions of secrets and configs.
 
 mod build;
 mod compose;

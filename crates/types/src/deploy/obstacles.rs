@@ -1,4 +1,5 @@
-//! Defines what keeps a command on one service from succeeding, beyond what the list of its tasks shows.
+//! Defines what keeps a command on one service from succeeding, beyond what the list of its tasks
+//! shows.
 
 use crate::TaskId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! Defines what a deployment would change. Nothing here holds the data of a secret or a digest of it.
+//! Defines what a deployment would change. Nothing here holds the data of a secret or a digest of
+//! it.
 
 use super::FieldChange;
 use crate::text_enum::text_enum;
@@ -31,7 +32,8 @@ pub struct ObjectChange {
     pub action: ObjectAction,
     /// `Old` is null for an added field, and `New` for a removed one.
     pub fields: Vec<FieldChange>,
-    /// Says what happens to the tasks and why, such as "replaces 3 tasks, because the image changes". May be empty.
+    /// Says what happens to the tasks and why, such as "replaces 3 tasks, because the image
+    /// changes". May be empty.
     pub effect: String,
 }
 

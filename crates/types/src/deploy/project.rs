@@ -1,4 +1,5 @@
-//! Describes the data of a Compose project: what the client has in its folder, and what the leader asks the nodes about it.
+//! Describes the data of a Compose project: what the client has in its folder, and what the leader
+//! asks the nodes about it.
 
 use crate::Payload;
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,9 @@ pub struct ProjectFile {
 /// Whether a folder with only such entries counts as empty.
 #[must_use]
 pub fn is_placeholder(name: &OsStr) -> bool {
-    [".gitkeep", ".keep", ".gitignore", ".DS_Store", "lost+found"].iter().any(|placeholder| name == *placeholder)
+    [".gitkeep", ".keep", ".gitignore", ".DS_Store", "lost+found"]
+        .iter()
+        .any(|placeholder| name == *placeholder)
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +65,8 @@ pub struct SurveyRequest {
     pub folder: String,
     /// Names of volumes, and paths.
     pub sources: BTreeSet<String>,
-    /// Otherwise a path through a symbolic link counts as filled, because a task of the client may have chosen its target.
+    /// Otherwise a path through a symbolic link counts as filled, because a task of the client may
+    /// have chosen its target.
     pub follows_links: bool,
 }
 
@@ -70,7 +74,8 @@ pub struct SurveyRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSurvey {
     pub folder_inode: Option<u64>,
-    /// Covers the sources of the request, of `mounts` and of `unused_volumes`, and omits the missing ones.
+    /// Covers the sources of the request, of `mounts` and of `unused_volumes`, and omits the
+    /// missing ones.
     pub sources: BTreeMap<String, SourceContent>,
     pub mounts: Vec<ComposeMount>,
     /// The volumes of any Compose project that no container mounts, each with its key in the file.

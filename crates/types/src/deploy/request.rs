@@ -55,7 +55,8 @@ pub struct DeployRequest {
     pub rollback: RollbackScope,
     /// The deployment fails after this many seconds without progress. Zero selects the default.
     pub timeout_seconds: u64,
-    /// The [`StackPlan::base`](super::StackPlan::base) of a plan. The manager refuses the deployment if the stack has changed since.
+    /// The [`StackPlan::base`](super::StackPlan::base) of a plan. The manager refuses the
+    /// deployment if the stack has changed since.
     pub base: Option<String>,
     /// A value of `X-Registry-Auth` by the name of a service.
     pub registry_auth: BTreeMap<String, String>,
@@ -70,7 +71,8 @@ impl std::fmt::Debug for DeployRequest {
 }
 
 text_enum! {
-    /// What a failed update takes back. With `service`, only the update policy of the failed service applies.
+    /// What a failed update takes back. With `service`, only the update policy of the failed
+    /// service applies.
     #[derive(Default)]
     RollbackScope as "RollbackScope" {
         #[default] Service = "service",
@@ -85,7 +87,8 @@ pub struct StackSource {
     pub text: String,
     /// The client that has sent the text. The manager sets it. Empty for a text from release 0.1.0.
     pub author: String,
-    /// False if a deployer other than the reader may have chosen the text, which need not match the deployed services. The manager sets it.
+    /// False if a deployer other than the reader may have chosen the text, which need not match the
+    /// deployed services. The manager sets it.
     pub is_trusted: bool,
 }
 

@@ -28,7 +28,8 @@ pub struct Deployment {
 }
 
 text_enum! {
-    /// How the deployment of a revision ended. `superseded` means that a newer one began before the end.
+    /// How the deployment of a revision ended. `superseded` means that a newer one began before the
+    /// end.
     #[derive(Default)]
     Outcome as "Outcome" {
         #[default] Deploying = "deploying",
@@ -133,6 +134,7 @@ pub struct PayloadUsage {
     pub id: String,
     /// The version that a new service gets.
     pub current: u64,
-    /// The versions by the name of a service, in ascending order. A service has several during an update.
+    /// The versions by the name of a service, in ascending order. A service has several during an
+    /// update.
     pub services: BTreeMap<String, Vec<u64>>,
 }

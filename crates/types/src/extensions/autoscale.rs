@@ -45,7 +45,9 @@ pub struct AutoscalePolicy {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AutoscaleError {
-    #[error("unknown option {0:?}: expected min, max, cpu, memory, requests, tolerance, down-after or warmup")]
+    #[error(
+        "unknown option {0:?}: expected min, max, cpu, memory, requests, tolerance, down-after or warmup"
+    )]
     UnknownOption(String),
     #[error("{0} is set twice")]
     Duplicate(String),
@@ -57,9 +59,13 @@ pub enum AutoscaleError {
     Bounds,
     #[error("only a replicated service can be autoscaled")]
     Mode,
-    #[error("a percentage of {0} needs a reservation or a limit: set --reserve-{0} or --limit-{0}, or write an amount")]
+    #[error(
+        "a percentage of {0} needs a reservation or a limit: set --reserve-{0} or --limit-{0}, or write an amount"
+    )]
     NoBase(Metric),
-    #[error("the target for {0} plus the tolerance must be below the limit, because no task can use more")]
+    #[error(
+        "the target for {0} plus the tolerance must be below the limit, because no task can use more"
+    )]
     AboveLimit(Metric),
     #[error("requests are counted at the proxy, so the service needs a route")]
     NoRoute,
@@ -91,8 +97,11 @@ impl AutoscalePolicy {
                 return Err(AutoscaleError::Duplicate(key.to_owned()));
             }
         }
-        let is_unreachable =
-            |metric: &Metric| metric.limit(spec).is_some_and(|limit| policy.targets[metric] * (1.0 + policy.tolerance) >= limit);
+        let is_unreachable = |metric: &Metric| {
+            metric
+                .limit(spec)
+                .is_some_and(|limit| policy.targets[metric] * (1.0 + policy.tolerance) >= limit)
+        };
         match policy.targets.keys().copied().find(is_unreachable) {
             _ if policy.max == 0 || policy.targets.is_empty() => Err(AutoscaleError::Incomplete),
             _ if policy.min > policy.max => Err(AutoscaleError::Bounds),
@@ -102,13 +111,32 @@ impl AutoscalePolicy {
         }
     }
 
-    fn set_option(&mut self, key: &str, value: &str, spec: &ServiceSpec) -> Result<(), AutoscaleError> {
-        let invalid = |expected| AutoscaleError::Value { option: format!("{key}={value}"), expected };
-        let count = || value.parse().ok().filter(|count| (1..=100_000).contains(count)).ok_or_else(|| invalid("a count from 1 to 100000"));
-        let fraction = value.strip_suffix('%').and_then(parse_amount).map(|percent| percent / 100.0);
+    fn set_option(
+        &mut self,
+        key: &str,
+        value: &str,
+        spec: &ServiceSpec,
+    ) -> Result<(), AutoscaleError> {
+        let invalid =
+            |expected| AutoscaleError::Value { option: format!("{key}={value}"), expected };
+        let count = || {
+            value
+                .parse()
+                .ok()
+                .filter(|count| (1..=100_000).contains(count))
+                .ok_or_else(|| invalid("a count from 1 to 100000"))
+        };
+        let fraction =
+            value.strip_suffix('%').and_then(parse_amount).map(|percent| percent / 100.0);
         let mut set_target = |metric: Metric, amount: Option<f64>, expected| {
             let target = match fraction.filter(|_| metric != Metric::Requests) {
-                Some(fraction) => fraction * metric.reservation(spec).or(metric.limit(spec)).ok_or(AutoscaleError::NoBase(metric))?,
+                Some(fraction) => {
+                    fraction
+                        * metric
+                            .reservation(spec)
+                            .or(metric.limit(spec))
+                            .ok_or(AutoscaleError::NoBase(metric))?
+                }
                 None => amount.ok_or_else(|| invalid(expected))?,
             };
             self.targets.insert(metric, target);
@@ -117,17 +145,35 @@ impl AutoscalePolicy {
         match key {
             "min" => self.min = count()?,
             "max" => self.max = count()?,
-            "cpu" => set_target(Metric::Cpu, parse_amount(value), "a percentage or cores, such as 70% or 0.5")?,
-            "memory" => set_target(Metric::Memory, parse_size(value), "a percentage or a size, such as 80% or 256M")?,
-            "requests" => set_target(Metric::Requests, parse_amount(value), "the requests per second of one replica, such as 50")?,
+            "cpu" => set_target(
+                Metric::Cpu,
+                parse_amount(value),
+                "a percentage or cores, such as 70% or 0.5",
+            )?,
+            "memory" => set_target(
+                Metric::Memory,
+                parse_size(value),
+                "a percentage or a size, such as 80% or 256M",
+            )?,
+            "requests" => set_target(
+                Metric::Requests,
+                parse_amount(value),
+                "the requests per second of one replica, such as 50",
+            )?,
             "tolerance" => {
-                self.tolerance = fraction.filter(|part| (0.01..=0.5).contains(part)).ok_or_else(|| invalid("a value from 1% to 50%"))?;
+                self.tolerance = fraction
+                    .filter(|part| (0.01..=0.5).contains(part))
+                    .ok_or_else(|| invalid("a value from 1% to 50%"))?;
             }
             "down-after" => {
-                self.down_after =
-                    parse_period(value).filter(|time| time.as_secs() > 0).ok_or_else(|| invalid("a duration from 1s to 24h"))?;
+                self.down_after = parse_period(value)
+                    .filter(|time| time.as_secs() > 0)
+                    .ok_or_else(|| invalid("a duration from 1s to 24h"))?;
             }
-            "warmup" => self.warmup = parse_period(value).ok_or_else(|| invalid("a duration from 0s to 24h"))?,
+            "warmup" => {
+                self.warmup =
+                    parse_period(value).ok_or_else(|| invalid("a duration from 0s to 24h"))?
+            }
             _ => return Err(AutoscaleError::UnknownOption(key.to_owned())),
         }
         Ok(())
@@ -142,7 +188,9 @@ fn parse_amount(text: &str) -> Option<f64> {
 fn parse_size(text: &str) -> Option<f64> {
     let text = text.to_ascii_lowercase();
     let text = text.strip_suffix("ib").or(text.strip_suffix('b')).unwrap_or(&text);
-    ['k', 'm', 'g', 't'].into_iter().zip(1..).find_map(|(unit, power)| Some(parse_amount(text.strip_suffix(unit)?)? * 1024_f64.powi(power)))
+    ['k', 'm', 'g', 't'].into_iter().zip(1..).find_map(|(unit, power)| {
+        Some(parse_amount(text.strip_suffix(unit)?)? * 1024_f64.powi(power))
+    })
 }
 
 impl Metric {
@@ -187,7 +235,10 @@ pub struct MetricFigures {
 
 impl fmt::Display for MetricFigures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let usage = self.usage.map_or_else(|| "not measured".to_owned(), |usage| format!("{} per replica", self.metric.format(usage)));
+        let usage = self.usage.map_or_else(
+            || "not measured".to_owned(),
+            |usage| format!("{} per replica", self.metric.format(usage)),
+        );
         write!(f, "{} {usage}, target {}", self.metric, self.metric.format(self.target))
     }
 }
@@ -220,7 +271,8 @@ pub struct AutoscaleStatus {
     pub decisions: Vec<ScalingDecision>,
 }
 
-/// Whether this value of [`AUTOSCALE_LABEL`] is the switch of an autoscaler for Docker Swarm, which uses the same name.
+/// Whether this value of [`AUTOSCALE_LABEL`] is the switch of an autoscaler for Docker Swarm, which
+/// uses the same name.
 #[must_use]
 pub fn is_external_switch(value: &str) -> bool {
     ["true", "false"].iter().any(|switch| value.eq_ignore_ascii_case(switch))

@@ -12,11 +12,13 @@ pub const INCLUDE_LABEL: &str = "swarm.backup.include";
 pub const SCHEDULE_LABEL: &str = "swarm.backup.schedule";
 /// A [`Retention`].
 pub const KEEP_LABEL: &str = "swarm.backup.keep";
-/// `TARGET:COMMAND`. The backup holds the output of the shell command instead of the files of that mount.
+/// `TARGET:COMMAND`. The backup holds the output of the shell command instead of the files of that
+/// mount.
 pub const DUMP_LABEL: &str = "swarm.backup.dump";
 /// The longest time for which a backup may freeze the tasks.
 pub const FREEZE_LABEL: &str = "swarm.backup.max-freeze";
-pub const BACKUP_LABELS: &[&str] = &[EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, KEEP_LABEL, DUMP_LABEL, FREEZE_LABEL];
+pub const BACKUP_LABELS: &[&str] =
+    &[EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, KEEP_LABEL, DUMP_LABEL, FREEZE_LABEL];
 
 pub const DEFAULT_SCHEDULE: &str = "0 3 * * *";
 pub const DEFAULT_TIMEZONE: &str = "UTC";
@@ -28,8 +30,7 @@ pub const DEFAULT_MIN_AGE: Duration = Duration::from_secs(3 * 24 * 3600);
 pub const RETENTION_GRANT: &str = "BackupRetention";
 /// Bounds the sum of a retention, because the state lists each snapshot.
 pub const KEPT_SNAPSHOTS_MAX: usize = 400;
-pub(super) const EXPECTED_RETENTION: &str =
-    "counts of last, hourly, daily, weekly, monthly or yearly with a sum from 1 to 400, such as daily=7,weekly=4";
+pub(super) const EXPECTED_RETENTION: &str = "counts of last, hourly, daily, weekly, monthly or yearly with a sum from 1 to 400, such as daily=7,weekly=4";
 
 /// Returns the target of the mount and the command in [`DUMP_LABEL`].
 #[must_use]
@@ -39,7 +40,8 @@ pub fn dump_label(labels: &Labels) -> Option<(&Path, &str)> {
 
 pub(super) fn parse_dump(value: &str) -> Option<(&Path, &str)> {
     let (target, command) = value.split_once(':')?;
-    (target.starts_with('/') && !command.trim().is_empty()).then(|| (Path::new(target.trim()), command.trim()))
+    (target.starts_with('/') && !command.trim().is_empty())
+        .then(|| (Path::new(target.trim()), command.trim()))
 }
 
 /// Returns the value of [`FREEZE_LABEL`].
@@ -49,10 +51,12 @@ pub fn freeze_label(labels: &Labels) -> Option<Duration> {
 }
 
 pub(super) fn parse_freeze_limit(value: &str) -> Option<Duration> {
-    super::period::parse_period(value).filter(|limit| !limit.is_zero() && *limit <= Duration::from_secs(10 * 60))
+    super::period::parse_period(value)
+        .filter(|limit| !limit.is_zero() && *limit <= Duration::from_secs(10 * 60))
 }
 
-/// How many snapshots of a source stay. As in restic, `daily=7` keeps the newest snapshot of each of the last 7 days that have one.
+/// How many snapshots of a source stay. As in restic, `daily=7` keeps the newest snapshot of each
+/// of the last 7 days that have one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Retention([u16; 6]);
@@ -86,7 +90,8 @@ impl Retention {
         PERIODS.into_iter().zip(self.0).map(|((_, period), count)| (period, count.into()))
     }
 
-    /// Returns the retention that keeps what either keeps. Its sum may exceed [`KEPT_SNAPSHOTS_MAX`], so it must not be stored.
+    /// Returns the retention that keeps what either keeps. Its sum may exceed
+    /// [`KEPT_SNAPSHOTS_MAX`], so it must not be stored.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
         Self(std::array::from_fn(|index| self.0[index].max(other.0[index])))
@@ -117,13 +122,21 @@ impl FromStr for Retention {
         });
         let retention = Self(counts.map(Option::unwrap_or_default));
         let sum: usize = retention.counts().map(|(_, count)| count).sum();
-        if parsed.is_some() && (1..=KEPT_SNAPSHOTS_MAX).contains(&sum) { Ok(retention) } else { Err(InvalidRetention(text.to_owned())) }
+        if parsed.is_some() && (1..=KEPT_SNAPSHOTS_MAX).contains(&sum) {
+            Ok(retention)
+        } else {
+            Err(InvalidRetention(text.to_owned()))
+        }
     }
 }
 
 impl fmt::Display for Retention {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let terms = PERIODS.iter().zip(self.0).filter(|(_, count)| *count > 0).map(|((word, _), count)| format!("{word}={count}"));
+        let terms = PERIODS
+            .iter()
+            .zip(self.0)
+            .filter(|(_, count)| *count > 0)
+            .map(|((word, _), count)| format!("{word}={count}"));
         f.pad(&Vec::from_iter(terms).join(","))
     }
 }
@@ -152,7 +165,9 @@ mod tests {
     fn a_retention_keeps_something_and_is_bounded() {
         assert_eq!("monthly=6, last=7,daily=7,weekly=4".parse(), Ok(Retention::default()));
         assert_eq!(Retention::default().to_string(), "last=7,daily=7,weekly=4,monthly=6");
-        for text in ["", "7", "daily=0", "daily=-1", "days=7", "daily=7,daily=1", "daily=400,last=1"] {
+        for text in
+            ["", "7", "daily=0", "daily=-1", "days=7", "daily=7,daily=1", "daily=400,last=1"]
+        {
             assert!(text.parse::<Retention>().is_err(), "{text}");
         }
     }

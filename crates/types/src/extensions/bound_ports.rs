@@ -1,7 +1,9 @@
-//! Parses the *bound ports* of a service. The engine of each task's node publishes them on one address.
+//! Parses the *bound ports* of a service. The engine of each task's node publishes them on one
+//! address.
 //!
-//! Invariant: a bound port is only in the label, and never in the endpoint spec. A client or a release that drops or ignores the label
-//! therefore closes the port, and does not open it on all addresses.
+//! Invariant: a bound port is only in the label, and never in the endpoint spec. A client or a
+//! release that drops or ignores the label therefore closes the port, and does not open it on all
+//! addresses.
 
 use crate::{EndpointSpec, Labels, PortConfig, PortProtocol, PublishMode, ServiceSpec, SharedSpec};
 use std::{collections::BTreeSet, fmt, net::SocketAddr, num::NonZeroU16};
@@ -34,14 +36,25 @@ impl BoundPort {
     }
 
     pub(super) fn parse_list(value: &str) -> Option<BTreeSet<Self>> {
-        value.split(',').enumerate().map(|(index, text)| Self::parse(text.trim()).filter(|_| index < PORTS_MAX)).collect()
+        value
+            .split(',')
+            .enumerate()
+            .map(|(index, text)| Self::parse(text.trim()).filter(|_| index < PORTS_MAX))
+            .collect()
     }
 
     fn parse(text: &str) -> Option<Self> {
         let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let (published, target) = ports.rsplit_once(':')?;
-        let published = published.parse().ok().filter(|address: &SocketAddr| !address.ip().to_canonical().is_unspecified())?;
-        Some(Self { published, target_port: target.parse::<NonZeroU16>().ok()?.get(), protocol: protocol.parse().ok()? })
+        let published = published
+            .parse()
+            .ok()
+            .filter(|address: &SocketAddr| !address.ip().to_canonical().is_unspecified())?;
+        Some(Self {
+            published,
+            target_port: target.parse::<NonZeroU16>().ok()?.get(),
+            protocol: protocol.parse().ok()?,
+        })
     }
 
     /// Drops the address.
@@ -64,7 +77,8 @@ impl fmt::Display for BoundPort {
 }
 
 impl ServiceSpec {
-    /// Returns the ports that count for conflicts, grants and quotas. A bound port counts as one in host mode. Never publish the result.
+    /// Returns the ports that count for conflicts, grants and quotas. A bound port counts as one in
+    /// host mode. Never publish the result.
     pub fn claimed_ports(&self) -> impl Iterator<Item = PortConfig> {
         claimed_ports(self.endpoint_spec.as_ref(), &self.labels)
     }
@@ -75,11 +89,19 @@ impl SharedSpec {
     #[must_use]
     pub fn claimed_host_ports(&self) -> Vec<(PortProtocol, u32)> {
         let ports = claimed_ports(self.endpoint.as_ref(), &self.service_labels);
-        let fixed = ports.filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
+        let fixed =
+            ports.filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
         fixed.map(|port| (port.protocol, port.published_port)).collect()
     }
 }
 
-fn claimed_ports(endpoint: Option<&EndpointSpec>, labels: &Labels) -> impl Iterator<Item = PortConfig> {
-    endpoint.into_iter().flat_map(|endpoint| &endpoint.ports).cloned().chain(BoundPort::of(labels).into_iter().map(BoundPort::to_host_port))
+fn claimed_ports(
+    endpoint: Option<&EndpointSpec>,
+    labels: &Labels,
+) -> impl Iterator<Item = PortConfig> {
+    endpoint
+        .into_iter()
+        .flat_map(|endpoint| &endpoint.ports)
+        .cloned()
+        .chain(BoundPort::of(labels).into_iter().map(BoundPort::to_host_port))
 }

@@ -1,4 +1,5 @@
-//! Defines the labels of a canary, and the counts by which the managers compare it with the stable tasks.
+//! Defines the labels of a canary, and the counts by which the managers compare it with the stable
+//! tasks.
 
 use crate::{Extensions, ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};

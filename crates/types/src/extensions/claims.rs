@@ -1,19 +1,23 @@
-//! Decides which mounts claim data, and defines what the managers and a node exchange about that data.
+//! Decides which mounts claim data, and defines what the managers and a node exchange about that
+//! data.
 //!
-//! Invariant: no other code decides from a mount whether a task may move, run twice or lose its files.
+//! Invariant: no other code decides from a mount whether a task may move, run twice or lose its
+//! files.
 
 use crate::{Labels, Mount, MountType, ServiceSpec, TaskSpec, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// Lists the targets of the mounts that have the same files on each node of the service, and that allow several writers.
+/// Lists the targets of the mounts that have the same files on each node of the service, and that
+/// allow several writers.
 pub const SHARED_LABEL: &str = "swarm.volume.shared";
 /// Lists the targets of the mounts whose files may be lost.
 pub const DISPOSABLE_LABEL: &str = "swarm.volume.disposable";
 /// The types of the local driver that keep no data on their node.
 const NETWORK_TYPES: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
 /// A bind below these paths holds sockets or settings that each host has.
-const SYSTEM_PATHS: [&str; 6] = ["/run", "/var/run", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
+const SYSTEM_PATHS: [&str; 6] =
+    ["/run", "/var/run", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
 
 /// Where the files of a mount are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,16 +40,34 @@ impl Storage {
     pub fn of(mount: &Mount) -> Option<Self> {
         let Mount { kind, source, .. } = mount;
         let is_below = |parent: &str| Path::new(source).starts_with(parent);
-        let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-        let file_system = driver.and_then(|driver| driver.options.get("type")).map_or("", String::as_str);
+        let driver =
+            mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+        let file_system =
+            driver.and_then(|driver| driver.options.get("type")).map_or("", String::as_str);
         match kind {
-            _ if source.contains(".Task.ID") || source.contains(".Task.Name") || file_system == "tmpfs" => None,
-            MountType::Bind if source.ends_with(".sock") || SYSTEM_PATHS.into_iter().any(is_below) && !is_below("/run/media") => None,
+            _ if source.contains(".Task.ID")
+                || source.contains(".Task.Name")
+                || file_system == "tmpfs" =>
+            {
+                None
+            }
+            MountType::Bind
+                if source.ends_with(".sock")
+                    || SYSTEM_PATHS.into_iter().any(is_below) && !is_below("/run/media") =>
+            {
+                None
+            }
             MountType::Bind if is_below("/dev") => Some(Self::Device),
             MountType::Bind => Some(Self::Bind),
-            MountType::Volume if driver.is_some_and(|driver| !matches!(&*driver.name, "" | "local")) => Some(Self::Network),
+            MountType::Volume
+                if driver.is_some_and(|driver| !matches!(&*driver.name, "" | "local")) =>
+            {
+                Some(Self::Network)
+            }
             MountType::Volume if NETWORK_TYPES.contains(&file_system) => Some(Self::Network),
-            MountType::Volume => Some(if source.is_empty() { Self::Anonymous } else { Self::Volume }),
+            MountType::Volume => {
+                Some(if source.is_empty() { Self::Anonymous } else { Self::Volume })
+            }
             _ => None,
         }
     }
@@ -62,9 +84,14 @@ impl<'a> DataClaim<'a> {
     /// `labels` are those of the service.
     pub fn of_template(template: &'a TaskSpec, labels: &'a Labels) -> impl Iterator<Item = Self> {
         template.container_spec.iter().flat_map(|container| &container.mounts).filter_map(|mount| {
-            let is_declared = |label| declared_targets(labels, label).any(|target| target == Path::new(&mount.target));
+            let is_declared = |label| {
+                declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
+            };
             let storage = Storage::of(mount).filter(|_| !is_declared(DISPOSABLE_LABEL))?;
-            Some(Self { storage: if is_declared(SHARED_LABEL) { Storage::Network } else { storage }, mount })
+            Some(Self {
+                storage: if is_declared(SHARED_LABEL) { Storage::Network } else { storage },
+                mount,
+            })
         })
     }
 
@@ -83,25 +110,40 @@ impl<'a> DataClaim<'a> {
         self.storage == Storage::Volume || self.storage == Storage::Bind && self.writes()
     }
 
-    /// Returns the name of the data's record: that of a volume, or the path of a bind. It may be a template.
+    /// Returns the name of the data's record: that of a volume, or the path of a bind. It may be a
+    /// template.
     #[must_use]
     pub fn source(self) -> &'a str {
-        Some(self.mount.source.trim_end_matches('/')).filter(|source| !source.is_empty()).unwrap_or(&self.mount.source)
+        Some(self.mount.source.trim_end_matches('/'))
+            .filter(|source| !source.is_empty())
+            .unwrap_or(&self.mount.source)
     }
 
-    /// Whether no other slot writes the same files. A second task could then corrupt them, also on network storage.
+    /// Whether no other slot writes the same files. A second task could then corrupt them, also on
+    /// network storage.
     #[must_use]
     pub fn has_single_writer(self, replicas: u64) -> bool {
-        let driver = self.mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
-        let mut locations = driver.flat_map(|driver| driver.options.values()).chain([&self.mount.source]);
+        let driver =
+            self.mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
+        let mut locations =
+            driver.flat_map(|driver| driver.options.values()).chain([&self.mount.source]);
         // A template such as `{{.Task.Slot}}` gives each slot its own location.
-        self.writes() && locations.any(|location| location.contains("{{") || replicas == 1 && !location.is_empty())
+        self.writes()
+            && locations
+                .any(|location| location.contains("{{") || replicas == 1 && !location.is_empty())
     }
 }
 
 /// Returns the paths in [`SHARED_LABEL`] or [`DISPOSABLE_LABEL`].
-pub fn declared_targets<'a>(labels: &'a Labels, label: &str) -> impl Iterator<Item = &'a Path> + use<'a> {
-    labels.get(label).into_iter().flat_map(|value| value.split(',')).map(|target| Path::new(target.trim()))
+pub fn declared_targets<'a>(
+    labels: &'a Labels,
+    label: &str,
+) -> impl Iterator<Item = &'a Path> + use<'a> {
+    labels
+        .get(label)
+        .into_iter()
+        .flat_map(|value| value.split(','))
+        .map(|target| Path::new(target.trim()))
 }
 
 /// Whether the name of a record is the path of a bind. No volume has such a name.
@@ -113,7 +155,8 @@ pub fn is_bind_path(name: &str) -> bool {
 /// What a node has last reported about its copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyCondition {
-    /// The node accepts the volume that has the name, and marks it. In every other condition only a marked volume counts.
+    /// The node accepts the volume that has the name, and marks it. In every other condition only a
+    /// marked volume counts.
     #[default]
     Unchecked,
     Present,
@@ -168,7 +211,8 @@ pub enum CopyRole {
     Current,
     /// No service needs it. The node reports only its loss.
     Released,
-    /// The node notes beside the volume that it is superseded one millisecond after `recorded_at`, and reports nothing.
+    /// The node notes beside the volume that it is superseded one millisecond after `recorded_at`,
+    /// and reports nothing.
     Outdated,
 }
 

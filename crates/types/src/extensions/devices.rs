@@ -4,8 +4,10 @@ use crate::{GenericResource, NodeDevice};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The starts of the paths of USB serial adapters. Two readers of one adapter would each get a part of its bytes.
-const COUNTED_PATHS: [&str; 4] = ["/dev/ttyUSB", "/dev/ttyACM", "/dev/serial/by-id/", "/dev/serial/by-path/"];
+/// The starts of the paths of USB serial adapters. Two readers of one adapter would each get a part
+/// of its bytes.
+const COUNTED_PATHS: [&str; 4] =
+    ["/dev/ttyUSB", "/dev/ttyACM", "/dev/serial/by-id/", "/dev/serial/by-path/"];
 /// The engine skips the links in a folder, and these have nothing else.
 const LINK_FOLDERS: [&str; 3] = ["/dev/serial", "/dev/serial/by-id", "/dev/serial/by-path"];
 
@@ -28,7 +30,8 @@ pub fn held_devices(resources: &[GenericResource]) -> impl Iterator<Item = &Stri
     })
 }
 
-/// Whether agents report the device at this path, and one task at a time gets it. Tasks share all other paths.
+/// Whether agents report the device at this path, and one task at a time gets it. Tasks share all
+/// other paths.
 #[must_use]
 pub fn is_counted_path(path: &str) -> bool {
     COUNTED_PATHS.iter().any(|start| path.starts_with(start))
@@ -39,7 +42,8 @@ pub fn is_counted_path(path: &str) -> bool {
 pub fn split_cdi_name(text: &str) -> Option<(&str, &str)> {
     let (kind, name) = text.split_once('=')?;
     let (vendor, class) = kind.split_once('/')?;
-    (is_word(vendor, "-_.") && is_word(class, "-_.") && is_word(name, "-_.:")).then_some((kind, name))
+    (is_word(vendor, "-_.") && is_word(class, "-_.") && is_word(name, "-_.:"))
+        .then_some((kind, name))
 }
 
 pub(super) fn is_word(text: &str, punctuation: &str) -> bool {
@@ -56,14 +60,23 @@ pub struct PathDevice {
 
 impl PathDevice {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (paths, permissions) = text.rsplit_once(':').filter(|(_, end)| Self::is_permissions(end)).unwrap_or((text, "rwm"));
+        let (paths, permissions) = text
+            .rsplit_once(':')
+            .filter(|(_, end)| Self::is_permissions(end))
+            .unwrap_or((text, "rwm"));
         let paths = paths.find(":/").map_or([paths; 2], |at| [&paths[..at], &paths[at + 1..]]);
         let [source, target] = paths.map(|path| path.trim_end_matches('/'));
         // A second spelling of a path would not be counted.
-        let is_normal =
-            |path: &str| path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(|part| !["", ".", ".."].contains(&part)));
+        let is_normal = |path: &str| {
+            path.strip_prefix('/')
+                .is_some_and(|rest| rest.split('/').all(|part| !["", ".", ".."].contains(&part)))
+        };
         let is_valid = is_normal(source) && is_normal(target) && !LINK_FOLDERS.contains(&source);
-        is_valid.then(|| Self { source: source.to_owned(), target: target.to_owned(), permissions: permissions.to_owned() })
+        is_valid.then(|| Self {
+            source: source.to_owned(),
+            target: target.to_owned(),
+            permissions: permissions.to_owned(),
+        })
     }
 
     pub(super) fn is_permissions(text: &str) -> bool {
@@ -97,9 +110,15 @@ impl GpuRequest {
             (key, value) = item.split_once('=').unwrap_or((key, item));
             match key {
                 "count" if count.is_none() => count = Some(value),
-                "device" if is_word(value, "-_.:") && names.len() < NodeDevice::PER_NODE_MAX => names.extend([value.to_owned()]),
+                "device" if is_word(value, "-_.:") && names.len() < NodeDevice::PER_NODE_MAX => {
+                    names.extend([value.to_owned()])
+                }
                 "driver" if kind.is_none() && is_word(value, "-_.") => {
-                    kind = Some(if value.contains('.') { format!("{value}/gpu") } else { format!("{value}.com/gpu") });
+                    kind = Some(if value.contains('.') {
+                        format!("{value}/gpu")
+                    } else {
+                        format!("{value}.com/gpu")
+                    });
                 }
                 // A CDI device has all its capabilities.
                 "capabilities" => {}
@@ -110,7 +129,9 @@ impl GpuRequest {
             (None, true) => GpuSelection::Count(1),
             (None, false) => GpuSelection::Names(names),
             (Some("all" | "-1"), true) => GpuSelection::Names([NodeDevice::ALL.to_owned()].into()),
-            (Some(count), true) => GpuSelection::Count(count.parse().ok().filter(|count| *count <= NodeDevice::PER_NODE_MAX)?),
+            (Some(count), true) => GpuSelection::Count(
+                count.parse().ok().filter(|count| *count <= NodeDevice::PER_NODE_MAX)?,
+            ),
             (Some(_), false) => return None,
         };
         Some(Self { kind, selection })

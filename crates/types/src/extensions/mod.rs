@@ -1,6 +1,8 @@
-//! Parses the `swarm.*` labels of a service. They hold the settings that go beyond Docker's spec, because every client keeps labels.
+//! Parses the `swarm.*` labels of a service. They hold the settings that go beyond Docker's spec,
+//! because every client keeps labels.
 //!
-//! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
+//! A name without a row in `LABELS` is only a label. Other tools use such names, for example
+//! `swarm.cronjob.schedule`.
 
 pub mod backup_policy;
 pub mod bound_ports;
@@ -29,12 +31,14 @@ pub const RELOAD_LABEL: &str = "swarm.reload";
 /// Keeps the versions of a service's secrets and configs until its value changes.
 pub const PIN_LABEL: &str = "swarm.pin";
 /// Omits the signals whose purpose is to end or to suspend a process.
-const RELOAD_SIGNALS: [&str; 9] = ["HUP", "USR1", "USR2", "INT", "QUIT", "ALRM", "CONT", "URG", "WINCH"];
+const RELOAD_SIGNALS: [&str; 9] =
+    ["HUP", "USR1", "USR2", "INT", "QUIT", "ALRM", "CONT", "URG", "WINCH"];
 
 /// The settings in the labels of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extensions {
-    /// The oldest release that may manage the service. An older release would keep the newer labels of a stack file and ignore them.
+    /// The oldest release that may manage the service. An older release would keep the newer labels
+    /// of a stack file and ignore them.
     pub min_release: Option<Release>,
     pub affinity: placement::Affinity,
     /// The rights of the socket that each task gets.
@@ -68,19 +72,33 @@ macro_rules! host_label {
 }
 
 const LABELS: &[Label] = &[
-    Label { name: crate::deploy::BUILT_LABEL, since: Release::FIRST, expected: "true", parse: |_, value| (value == "true").then_some(()) },
-    Label { name: crate::deploy::COMPOSE_LABEL, since: Release::V0_2, expected: "true", parse: |_, value| (value == "true").then_some(()) },
+    Label {
+        name: crate::deploy::BUILT_LABEL,
+        since: Release::FIRST,
+        expected: "true",
+        parse: |_, value| (value == "true").then_some(()),
+    },
+    Label {
+        name: crate::deploy::COMPOSE_LABEL,
+        since: Release::V0_2,
+        expected: "true",
+        parse: |_, value| (value == "true").then_some(()),
+    },
     Label {
         name: crate::deploy::MIN_RELEASE_LABEL,
         since: Release::FIRST,
         expected: "a release such as 0.1",
-        parse: |extensions, value| Release::parse(value).map(|release| extensions.min_release = Some(release)),
+        parse: |extensions, value| {
+            Release::parse(value).map(|release| extensions.min_release = Some(release))
+        },
     },
     Label {
         name: API_LABEL,
         since: Release::FIRST,
         expected: "viewer, operator or deployer, optionally followed by :cluster",
-        parse: |extensions, value| ServiceAccount::parse(value).map(|account| extensions.service_account = Some(account)),
+        parse: |extensions, value| {
+            ServiceAccount::parse(value).map(|account| extensions.service_account = Some(account))
+        },
     },
     Label {
         name: sidecar::SIDECAR_LABEL,
@@ -104,39 +122,61 @@ const LABELS: &[Label] = &[
         name: placement::WITH_LABEL,
         since: Release::FIRST,
         expected: placement::EXPECTED_NAMES,
-        parse: |extensions, value| placement::parse_names(value).map(|names| extensions.affinity.with = names),
+        parse: |extensions, value| {
+            placement::parse_names(value).map(|names| extensions.affinity.with = names)
+        },
     },
     Label {
         name: placement::NEVER_WITH_LABEL,
         since: Release::FIRST,
         expected: placement::EXPECTED_NAMES,
-        parse: |extensions, value| placement::parse_names(value).map(|names| extensions.affinity.never_with = names),
+        parse: |extensions, value| {
+            placement::parse_names(value).map(|names| extensions.affinity.never_with = names)
+        },
     },
-    Label { name: schedule::SCHEDULE_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
-    Label { name: schedule::TIMEZONE_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: schedule::SCHEDULE_LABEL,
+        since: Release::FIRST,
+        expected: "any text",
+        parse: |_, _| Some(()),
+    },
+    Label {
+        name: schedule::TIMEZONE_LABEL,
+        since: Release::FIRST,
+        expected: "any text",
+        parse: |_, _| Some(()),
+    },
     Label {
         name: schedule::OVERLAP_LABEL,
         since: Release::FIRST,
         expected: "forbid, replace or allow",
-        parse: |extensions, value| value.parse().ok().map(|overlap| extensions.schedule.overlap = overlap),
+        parse: |extensions, value| {
+            value.parse().ok().map(|overlap| extensions.schedule.overlap = overlap)
+        },
     },
     Label {
         name: schedule::TIMEOUT_LABEL,
         since: Release::FIRST,
         expected: "a duration such as 1h, or 0",
-        parse: |extensions, value| schedule::parse_duration(value).map(|timeout| extensions.schedule.timeout = timeout),
+        parse: |extensions, value| {
+            schedule::parse_duration(value).map(|timeout| extensions.schedule.timeout = timeout)
+        },
     },
     Label {
         name: schedule::CATCH_UP_LABEL,
         since: Release::FIRST,
         expected: "a duration such as 1h, or 0",
-        parse: |extensions, value| schedule::parse_duration(value).map(|age| extensions.schedule.catch_up = age),
+        parse: |extensions, value| {
+            schedule::parse_duration(value).map(|age| extensions.schedule.catch_up = age)
+        },
     },
     Label {
         name: schedule::SUSPENDED_LABEL,
         since: Release::FIRST,
         expected: "true or false",
-        parse: |extensions, value| value.parse().ok().map(|is_suspended| extensions.schedule.is_suspended = is_suspended),
+        parse: |extensions, value| {
+            value.parse().ok().map(|is_suspended| extensions.schedule.is_suspended = is_suspended)
+        },
     },
     Label { name: PIN_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
     Label {
@@ -152,7 +192,10 @@ const LABELS: &[Label] = &[
         parse: |extensions, value| {
             let value = value.to_ascii_uppercase();
             let name = value.strip_prefix("SIG").unwrap_or(&value);
-            RELOAD_SIGNALS.into_iter().find(|signal| *signal == name).map(|signal| extensions.reload_signal = Some(signal))
+            RELOAD_SIGNALS
+                .into_iter()
+                .find(|signal| *signal == name)
+                .map(|signal| extensions.reload_signal = Some(signal))
         },
     },
     Label {
@@ -160,7 +203,11 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "a number of tasks from 0 to 100",
         parse: |extensions, value| {
-            value.parse().ok().filter(|count| *count <= canary::COUNT_MAX).map(|count| extensions.canary.count = count)
+            value
+                .parse()
+                .ok()
+                .filter(|count| *count <= canary::COUNT_MAX)
+                .map(|count| extensions.canary.count = count)
         },
     },
     Label {
@@ -168,17 +215,26 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "a duration of up to 24h, such as 2m",
         parse: |extensions, value| {
-            period::parse_period(value).map(|period| extensions.canary.auto_after = (!period.is_zero()).then_some(period))
+            period::parse_period(value)
+                .map(|period| extensions.canary.auto_after = (!period.is_zero()).then_some(period))
         },
     },
     Label {
         name: CANARY_SHARE_LABEL,
         since: Release::FIRST,
         expected: "a percentage from 1 to 99",
-        parse: |extensions, value| canary::parse_share(value).map(|percent| extensions.canary.share_percent = Some(percent)),
+        parse: |extensions, value| {
+            canary::parse_share(value)
+                .map(|percent| extensions.canary.share_percent = Some(percent))
+        },
     },
     // `AutoscalePolicy` parses the value, because it refers to the resources of the spec.
-    Label { name: autoscale::AUTOSCALE_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: autoscale::AUTOSCALE_LABEL,
+        since: Release::FIRST,
+        expected: "any text",
+        parse: |_, _| Some(()),
+    },
     Label {
         name: autoscale::AUTOSCALE_PAUSED_LABEL,
         since: Release::FIRST,
@@ -195,7 +251,12 @@ const LABELS: &[Label] = &[
     targets_label(claims::DISPOSABLE_LABEL),
     targets_label(backup_policy::EXCLUDE_LABEL),
     targets_label(backup_policy::INCLUDE_LABEL),
-    Label { name: backup_policy::SCHEDULE_LABEL, since: Release::V0_2, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: backup_policy::SCHEDULE_LABEL,
+        since: Release::V0_2,
+        expected: "any text",
+        parse: |_, _| Some(()),
+    },
     Label {
         name: backup_policy::KEEP_LABEL,
         since: Release::V0_2,
@@ -242,7 +303,9 @@ const fn targets_label(name: &'static str) -> Label {
         name,
         since: Release::V0_2,
         expected: "the targets of mounts, such as /cache,/tmp",
-        parse: |_, value| value.split(',').all(|target| target.trim().starts_with('/')).then_some(()),
+        parse: |_, value| {
+            value.split(',').all(|target| target.trim().starts_with('/')).then_some(())
+        },
     }
 }
 
@@ -262,7 +325,8 @@ pub struct MalformedLabel {
 impl Extensions {
     /// Returns the settings, and the malformed labels, which have no effect on them.
     ///
-    /// Only admission may fail on a malformed label. A stored service can have one from a release that did not know its name.
+    /// Only admission may fail on a malformed label. A stored service can have one from a release
+    /// that did not know its name.
     #[must_use]
     pub fn parse(labels: &Labels) -> (Self, Vec<MalformedLabel>) {
         let mut extensions = Self::default();
@@ -282,7 +346,8 @@ impl Extensions {
         LABELS.iter().map(|label| label.name)
     }
 
-    /// Returns the release that all managers need before a label is stored, or `None` if the name is not ours.
+    /// Returns the release that all managers need before a label is stored, or `None` if the name
+    /// is not ours.
     #[must_use]
     pub fn required_release(name: &str, value: &str) -> Option<Release> {
         let label = LABELS.iter().find(|label| label.name == name)?;
@@ -297,17 +362,32 @@ mod tests {
 
     #[test]
     fn every_label_is_in_the_namespace_and_usable_in_this_release() {
-        assert!(LABELS.iter().all(|label| label.name.starts_with("swarm.") && label.since <= Release::CURRENT));
+        assert!(
+            LABELS
+                .iter()
+                .all(|label| label.name.starts_with("swarm.") && label.since <= Release::CURRENT)
+        );
     }
 
     #[test]
     fn a_malformed_label_is_reported_and_sets_nothing() {
-        for (value, expected) in
-            [("0.10", Some(Release::new(0, 10))), ("", None), ("1", None), ("0.2.1", None), ("v0.2", None), ("+0.2", None), ("0.02", None)]
-        {
-            let labels = [("swarm.min-release", value), ("swarm.cronjob.enable", "?")].map(|(name, value)| (name.into(), value.into()));
+        for (value, expected) in [
+            ("0.10", Some(Release::new(0, 10))),
+            ("", None),
+            ("1", None),
+            ("0.2.1", None),
+            ("v0.2", None),
+            ("+0.2", None),
+            ("0.02", None),
+        ] {
+            let labels = [("swarm.min-release", value), ("swarm.cronjob.enable", "?")]
+                .map(|(name, value)| (name.into(), value.into()));
             let (extensions, malformed) = Extensions::parse(&labels.into());
-            assert_eq!((extensions.min_release, malformed.len()), (expected, usize::from(expected.is_none())), "{value}");
+            assert_eq!(
+                (extensions.min_release, malformed.len()),
+                (expected, usize::from(expected.is_none())),
+                "{value}"
+            );
         }
     }
 }

@@ -1,6 +1,10 @@
-//! Defines the labels that place a service relative to others, and the API's description of a rebalance.
+//! Defines the labels that place a service relative to others, and the API's description of a
+//! rebalance.
 
-use crate::{Labels, ServiceId, ServiceSpec, access::stack_of, text_enum::text_enum, validate::check_service_name};
+use crate::{
+    Labels, ServiceId, ServiceSpec, access::stack_of, text_enum::text_enum,
+    validate::check_service_name,
+};
 use serde::{Deserialize, Serialize};
 
 /// Names the services of which each node of this service needs a task.
@@ -23,7 +27,9 @@ pub struct Affinity {
 pub enum AffinityError {
     #[error("the label {WITH_LABEL} names the service itself")]
     WithItself,
-    #[error("the label {NEVER_WITH_LABEL} names the service itself; --replicas-max-per-node 1 keeps its tasks apart")]
+    #[error(
+        "the label {NEVER_WITH_LABEL} names the service itself; --replicas-max-per-node 1 keeps its tasks apart"
+    )]
     NeverWithItself,
     #[error("the labels {WITH_LABEL} and {NEVER_WITH_LABEL} both name the service {0}")]
     Contradiction(String),
@@ -33,7 +39,8 @@ impl Affinity {
     /// A malformed label names no service.
     #[must_use]
     pub fn of(labels: &Labels) -> Self {
-        let names = |label| labels.get(label).and_then(|value| parse_names(value)).unwrap_or_default();
+        let names =
+            |label| labels.get(label).and_then(|value| parse_names(value)).unwrap_or_default();
         Self { with: names(WITH_LABEL), never_with: names(NEVER_WITH_LABEL) }
     }
 
@@ -48,19 +55,25 @@ pub fn check_affinity(spec: &ServiceSpec) -> Result<(), AffinityError> {
     let Affinity { with, never_with } = Affinity::of(&spec.labels);
     let prefix = stack_of(&spec.labels).map(|stack| format!("{stack}_")).unwrap_or_default();
     let shorten = |name: &str| name.strip_prefix(&prefix).unwrap_or(name).to_ascii_lowercase();
-    let contains = |names: &[String], name: &str| names.iter().any(|other| shorten(other) == shorten(name));
+    let contains =
+        |names: &[String], name: &str| names.iter().any(|other| shorten(other) == shorten(name));
     if contains(&with, &spec.name) {
         return Err(AffinityError::WithItself);
     }
     if contains(&never_with, &spec.name) {
         return Err(AffinityError::NeverWithItself);
     }
-    with.into_iter().find(|name| contains(&never_with, name)).map_or(Ok(()), |name| Err(AffinityError::Contradiction(name)))
+    with.into_iter()
+        .find(|name| contains(&never_with, name))
+        .map_or(Ok(()), |name| Err(AffinityError::Contradiction(name)))
 }
 
 pub(super) fn parse_names(value: &str) -> Option<Vec<String>> {
-    let names: Vec<String> = value.split(',').take(NAMES_MAX + 1).map(|name| name.trim().to_owned()).collect();
-    (names.len() <= NAMES_MAX && names.iter().all(|name| !name.is_empty() && check_service_name(name).is_ok())).then_some(names)
+    let names: Vec<String> =
+        value.split(',').take(NAMES_MAX + 1).map(|name| name.trim().to_owned()).collect();
+    (names.len() <= NAMES_MAX
+        && names.iter().all(|name| !name.is_empty() && check_service_name(name).is_ok()))
+    .then_some(names)
 }
 
 /// The response of the endpoints under `/swarm/rebalance`.
@@ -96,7 +109,9 @@ pub struct TaskMove {
     pub error: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
+)]
 #[serde(rename_all = "PascalCase")]
 pub struct SkippedService {
     pub service: String,

@@ -1,7 +1,7 @@
 //! Defines the labels of a job on a schedule, and its runs as the API shows them.
 //!
-//! An *occurrence* is a point in time that the schedule names. The planner parses the expression and the time zone, so that only the
-//! manager contains the database of time zones.
+//! An *occurrence* is a point in time that the schedule names. The planner parses the expression
+//! and the time zone, so that only the manager contains the database of time zones.
 
 use crate::{Extensions, NodeId, ServiceSpec, TaskId, TaskState, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,8 @@ pub const OVERLAP_LABEL: &str = "swarm.schedule.overlap";
 pub const TIMEOUT_LABEL: &str = "swarm.schedule.timeout";
 pub const CATCH_UP_LABEL: &str = "swarm.schedule.catch-up";
 pub const SUSPENDED_LABEL: &str = "swarm.schedule.suspended";
-pub const SCHEDULE_LABELS: [&str; 6] = [SCHEDULE_LABEL, TIMEZONE_LABEL, OVERLAP_LABEL, TIMEOUT_LABEL, CATCH_UP_LABEL, SUSPENDED_LABEL];
+pub const SCHEDULE_LABELS: [&str; 6] =
+    [SCHEDULE_LABEL, TIMEZONE_LABEL, OVERLAP_LABEL, TIMEOUT_LABEL, CATCH_UP_LABEL, SUSPENDED_LABEL];
 
 /// Bounds the runs of a job that is slower than its schedule. Further occurrences are skipped.
 const OVERLAPPING_RUNS_MAX: u64 = 5;
@@ -62,7 +63,11 @@ impl SchedulePolicy {
 }
 
 pub(super) fn parse_duration(text: &str) -> Option<Duration> {
-    if text == "0" { Some(Duration::ZERO) } else { text.parse::<jiff::SignedDuration>().ok()?.try_into().ok() }
+    if text == "0" {
+        Some(Duration::ZERO)
+    } else {
+        text.parse::<jiff::SignedDuration>().ok()?.try_into().ok()
+    }
 }
 
 /// Returns a text such as `1h 30m`.

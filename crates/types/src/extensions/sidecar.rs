@@ -1,4 +1,5 @@
-//! Parses the labels of a sidecar: a service that runs one task in the network namespace of each task of another service, its *primary*.
+//! Parses the labels of a sidecar: a service that runs one task in the network namespace of each
+//! task of another service, its *primary*.
 
 use crate::{Labels, access::stack_of};
 
@@ -27,8 +28,16 @@ pub enum VolumeAccess {
 impl SidecarSharing {
     #[must_use]
     pub fn of(labels: &Labels) -> Self {
-        let joins = |name| labels.get(SIDECAR_NAMESPACES_LABEL).is_some_and(|value| are_namespaces(value) && value.contains(name));
-        Self { volumes: labels.get(SIDECAR_VOLUMES_LABEL).and_then(|value| parse_volumes(value)), pid: joins("pid"), ipc: joins("ipc") }
+        let joins = |name| {
+            labels
+                .get(SIDECAR_NAMESPACES_LABEL)
+                .is_some_and(|value| are_namespaces(value) && value.contains(name))
+        };
+        Self {
+            volumes: labels.get(SIDECAR_VOLUMES_LABEL).and_then(|value| parse_volumes(value)),
+            pid: joins("pid"),
+            ipc: joins("ipc"),
+        }
     }
 }
 
@@ -41,7 +50,9 @@ pub fn is_sidecar(labels: &Labels) -> bool {
 #[must_use]
 pub fn primary_name(labels: &Labels) -> Option<String> {
     let name = labels.get(SIDECAR_LABEL)?;
-    let prefix = stack_of(labels).map(|stack| format!("{stack}_")).filter(|prefix| !name.starts_with(prefix));
+    let prefix = stack_of(labels)
+        .map(|stack| format!("{stack}_"))
+        .filter(|prefix| !name.starts_with(prefix));
     Some(prefix.unwrap_or_default() + name)
 }
 

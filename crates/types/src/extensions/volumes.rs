@@ -4,10 +4,12 @@ use super::claims::{Storage, is_bind_path};
 use crate::{Labels, Mount, ServiceId, TaskSpec, Timestamp, VolumeMoveId, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
-/// Keeps each slot of a service on the node that has its local volumes. Overrides the default of the cluster.
+/// Keeps each slot of a service on the node that has its local volumes. Overrides the default of
+/// the cluster.
 pub const STICKY_LABEL: &str = "swarm.volume.sticky";
 
-/// Keeps all slots of a sticky service on one copy of its data. Its value says whether more than one of them may write.
+/// Keeps all slots of a sticky service on one copy of its data. Its value says whether more than
+/// one of them may write.
 pub const WRITERS_LABEL: &str = "swarm.volume.writers";
 
 text_enum! {
@@ -48,12 +50,17 @@ pub fn local_volume_sources(template: &TaskSpec) -> impl Iterator<Item = &str> {
     mounts.filter(|mount| is_local_volume(mount)).map(|mount| mount.source.as_str())
 }
 
-/// Expands plain fields such as `{{.Task.Slot}}`. Returns `None` for any other template, whose cost its author controls, and for a name
-/// that no file system accepts.
-pub fn expand_source(mut source: &str, value_of: impl Fn(&str) -> Option<String>) -> Option<String> {
+/// Expands plain fields such as `{{.Task.Slot}}`. Returns `None` for any other template, whose cost
+/// its author controls, and for a name that no file system accepts.
+pub fn expand_source(
+    mut source: &str,
+    value_of: impl Fn(&str) -> Option<String>,
+) -> Option<String> {
     const NAME_BYTES_MAX: usize = 255;
     let mut name = String::new();
-    while let Some((literal, rest)) = source.split_once("{{").filter(|_| name.len() <= NAME_BYTES_MAX) {
+    while let Some((literal, rest)) =
+        source.split_once("{{").filter(|_| name.len() <= NAME_BYTES_MAX)
+    {
         let (field, rest) = rest.split_once("}}")?;
         name.extend([literal, &value_of(field.trim())?]);
         source = rest;
@@ -61,9 +68,15 @@ pub fn expand_source(mut source: &str, value_of: impl Fn(&str) -> Option<String>
     (name.len() + source.len() <= NAME_BYTES_MAX).then(|| name + source)
 }
 
-/// Returns the name of a slot's data in the records. `None` if it depends on the task's id or on its node.
+/// Returns the name of a slot's data in the records. `None` if it depends on the task's id or on
+/// its node.
 #[must_use]
-pub fn resolve_name(source: &str, service: Option<ServiceId>, service_name: &str, slot: u64) -> Option<String> {
+pub fn resolve_name(
+    source: &str,
+    service: Option<ServiceId>,
+    service_name: &str,
+    slot: u64,
+) -> Option<String> {
     expand_source(source, |field| match field {
         ".Service.ID" => Some(service.map(|id| id.to_string()).unwrap_or_default()),
         ".Service.Name" => Some(service_name.to_owned()),
@@ -177,7 +190,8 @@ pub struct VolumeUse {
 }
 
 impl VolumeUse {
-    /// Says what a drain of its node does to the slot. `moves` is `None` if the slot has no task on the node.
+    /// Says what a drain of its node does to the slot. `moves` is `None` if the slot has no task on
+    /// the node.
     #[must_use]
     pub fn describe_drain(&self, tasks: Vec<String>, moves: Option<bool>) -> DrainWarning {
         let effect = match moves {
@@ -186,14 +200,23 @@ impl VolumeUse {
             None if self.sticky => "cannot run on another node",
             None => "may start on another node without that data",
         };
-        let (kind, noun) = if is_bind_path(&self.volume) { (DrainWarningKind::Bind, "path") } else { (DrainWarningKind::Volume, "volume") };
-        let text = format!("{noun} {} stays on {}: {} {effect}", self.volume, self.node, self.slot_name());
+        let (kind, noun) = if is_bind_path(&self.volume) {
+            (DrainWarningKind::Bind, "path")
+        } else {
+            (DrainWarningKind::Volume, "volume")
+        };
+        let text =
+            format!("{noun} {} stays on {}: {} {effect}", self.volume, self.node, self.slot_name());
         DrainWarning { kind, name: self.volume.clone(), tasks, text }
     }
 
     /// Returns a name such as `db.1`.
     #[must_use]
     pub fn slot_name(&self) -> String {
-        if self.slot == 0 { self.service.clone() } else { format!("{}.{}", self.service, self.slot) }
+        if self.slot == 0 {
+            self.service.clone()
+        } else {
+            format!("{}.{}", self.service, self.slot)
+        }
     }
 }

@@ -59,19 +59,33 @@ impl BackupTarget {
     /// Validates all fields.
     pub fn location(&self) -> Result<BackupLocation<'_>, InvalidBackupTarget> {
         let url = self.url.trim_end_matches('/');
-        if let Some(directory) = url.strip_prefix("file://").filter(|path| path.strip_prefix('/').is_some_and(is_plain_path)) {
+        if let Some(directory) = url
+            .strip_prefix("file://")
+            .filter(|path| path.strip_prefix('/').is_some_and(is_plain_path))
+        {
             return Ok(BackupLocation::Directory(directory));
         }
-        let path = url.strip_prefix("s3://").filter(|path| is_plain_path(path)).ok_or(InvalidBackupTarget::Url)?;
+        let path = url
+            .strip_prefix("s3://")
+            .filter(|path| is_plain_path(path))
+            .ok_or(InvalidBackupTarget::Url)?;
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
-        let host = self.endpoint.strip_prefix("https://").or_else(|| self.endpoint.strip_prefix("http://"));
+        let host = self
+            .endpoint
+            .strip_prefix("https://")
+            .or_else(|| self.endpoint.strip_prefix("http://"));
         if !has_only(name, b"-._") {
             Err(InvalidBackupTarget::Url)
-        } else if !self.endpoint.is_empty() && !host.is_some_and(|host| !host.is_empty() && has_only(host, b"-._:/[]")) {
+        } else if !self.endpoint.is_empty()
+            && !host.is_some_and(|host| !host.is_empty() && has_only(host, b"-._:/[]"))
+        {
             Err(InvalidBackupTarget::Endpoint)
         } else if self.access_key_id.is_empty() != self.secret_access_key.is_empty() {
             Err(InvalidBackupTarget::IncompleteCredentials)
-        } else if has_only(&self.region, b"-._") && is_graphic(&self.access_key_id) && is_graphic(&self.session_token) {
+        } else if has_only(&self.region, b"-._")
+            && is_graphic(&self.access_key_id)
+            && is_graphic(&self.session_token)
+        {
             Ok(BackupLocation::Bucket { name, prefix })
         } else {
             Err(InvalidBackupTarget::Characters)
@@ -82,7 +96,11 @@ impl BackupTarget {
     #[must_use]
     pub fn restic_url(&self, repository: &str) -> String {
         let url = self.url.trim_end_matches('/');
-        let endpoint = if self.endpoint.is_empty() { "s3.amazonaws.com" } else { self.endpoint.trim_end_matches('/') };
+        let endpoint = if self.endpoint.is_empty() {
+            "s3.amazonaws.com"
+        } else {
+            self.endpoint.trim_end_matches('/')
+        };
         match url.strip_prefix("s3://") {
             Some(path) => format!("s3:{endpoint}/{path}/{repository}"),
             None => format!("{}/{repository}", url.trim_start_matches("file://")),
@@ -117,7 +135,11 @@ impl BackupKey {
     /// Ignores surrounding white space, as restic does in a password file.
     pub fn parse(text: &str) -> Result<Self, InvalidBackupKey> {
         let line = text.trim();
-        if KEY_CHARACTERS.contains(&line.len()) && is_graphic(line) { Ok(Self(line.to_owned())) } else { Err(InvalidBackupKey) }
+        if KEY_CHARACTERS.contains(&line.len()) && is_graphic(line) {
+            Ok(Self(line.to_owned()))
+        } else {
+            Err(InvalidBackupKey)
+        }
     }
 
     #[must_use]

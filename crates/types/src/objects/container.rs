@@ -132,7 +132,10 @@ impl SeccompOpts {
     #[must_use]
     pub fn custom(profile: &[u8]) -> Option<Self> {
         let compact = serde_json::from_slice::<serde_json::Value>(profile).ok()?.to_string();
-        Some(Self { mode: "custom".to_owned(), profile: base64::Engine::encode(&base64::engine::general_purpose::STANDARD, compact) })
+        Some(Self {
+            mode: "custom".to_owned(),
+            profile: base64::Engine::encode(&base64::engine::general_purpose::STANDARD, compact),
+        })
     }
 }
 
@@ -144,7 +147,8 @@ pub struct AppArmorOpts {
     pub mode: String,
 }
 
-/// A health check. An empty or zero field inherits the image's value. The test `["NONE"]` disables the check.
+/// A health check. An empty or zero field inherits the image's value. The test `["NONE"]` disables
+/// the check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthConfig {

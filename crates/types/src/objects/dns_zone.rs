@@ -1,4 +1,5 @@
-//! Defines the DNS zones in which the leader answers the ACME challenge DNS-01. Docker has no such objects.
+//! Defines the DNS zones in which the leader answers the ACME challenge DNS-01. Docker has no such
+//! objects.
 //!
 //! A zone is no part of the cluster's spec, because every client and every proxy can read that.
 
@@ -20,13 +21,16 @@ const VALUE_BYTES_MAX: usize = 1024;
 pub struct DnsZoneSpec {
     pub provider: DnsProvider,
     pub variables: DnsVariables,
-    /// Names and wildcards that get a certificate without a route. One outside of the zone needs a CNAME into it at `_acme-challenge`.
+    /// Names and wildcards that get a certificate without a route. One outside of the zone needs a
+    /// CNAME into it at `_acme-challenge`.
     pub domains: BTreeSet<String>,
-    /// The servers that look up CNAMEs and the zone's name servers, as `IP:PORT`. Empty uses those of the leader's host.
+    /// The servers that look up CNAMEs and the zone's name servers, as `IP:PORT`. Empty uses those
+    /// of the leader's host.
     pub resolvers: Vec<SocketAddr>,
 }
 
-/// The credentials of a provider, by the names of Traefik's environment variables. No response has them.
+/// The credentials of a provider, by the names of Traefik's environment variables. No response has
+/// them.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(transparent)]
 pub struct DnsVariables(pub BTreeMap<String, String>);
@@ -64,7 +68,15 @@ impl DnsProvider {
             Self::Gandi => (&["GANDIV5_PERSONAL_ACCESS_TOKEN"], &[]),
             Self::GoDaddy => (&["GODADDY_API_KEY", "GODADDY_API_SECRET"], &[]),
             Self::Hetzner => (&["HETZNER_API_TOKEN"], &[]),
-            Self::Ovh => (&["OVH_APPLICATION_KEY", "OVH_APPLICATION_SECRET", "OVH_CONSUMER_KEY", "OVH_ENDPOINT"], &[]),
+            Self::Ovh => (
+                &[
+                    "OVH_APPLICATION_KEY",
+                    "OVH_APPLICATION_SECRET",
+                    "OVH_CONSUMER_KEY",
+                    "OVH_ENDPOINT",
+                ],
+                &[],
+            ),
             Self::Porkbun => (&["PORKBUN_API_KEY", "PORKBUN_SECRET_API_KEY"], &[]),
             Self::Rfc2136 => (
                 &[
@@ -74,7 +86,9 @@ impl DnsProvider {
                 ],
                 &["RFC2136_TSIG_ALGORITHM or DNSUPDATE_TSIG_ALGORITHM"],
             ),
-            Self::Route53 => (&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"], &["AWS_HOSTED_ZONE_ID"]),
+            Self::Route53 => {
+                (&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"], &["AWS_HOSTED_ZONE_ID"])
+            }
         }
     }
 
@@ -103,8 +117,12 @@ pub enum InvalidDnsZone {
 impl DnsZoneSpec {
     /// Checks the settings of the zone `name`.
     pub fn check(&self, name: &str) -> Result<(), InvalidDnsZone> {
-        let is_name =
-            |name: &str| is_api_host(name) && name.contains('.') && name.parse::<IpAddr>().is_err() && !name.contains(char::is_uppercase);
+        let is_name = |name: &str| {
+            is_api_host(name)
+                && name.contains('.')
+                && name.parse::<IpAddr>().is_err()
+                && !name.contains(char::is_uppercase)
+        };
         let domains = self.domains.iter().map(|domain| domain.strip_prefix("*.").unwrap_or(domain));
         if let Some(invalid) = domains.chain([name]).find(|name| !is_name(name)) {
             return Err(InvalidDnsZone::Name(invalid.to_owned()));
@@ -112,14 +130,18 @@ impl DnsZoneSpec {
         if self.domains.len() > DOMAINS_MAX || self.resolvers.len() > RESOLVERS_MAX {
             return Err(InvalidDnsZone::TooLarge);
         }
-        if let Some(missing) = self.provider.variables().0.iter().find(|names| self.first_value(names).is_none()) {
+        if let Some(missing) =
+            self.provider.variables().0.iter().find(|names| self.first_value(names).is_none())
+        {
             return Err(InvalidDnsZone::MissingVariable(self.provider, missing));
         }
         for (name, value) in &self.variables.0 {
             if self.provider.variable_names().all(|known| known != name) {
                 return Err(InvalidDnsZone::UnknownVariable { provider: self.provider });
             }
-            if !(1..=VALUE_BYTES_MAX).contains(&value.len()) || !value.bytes().all(|byte| byte.is_ascii_graphic()) {
+            if !(1..=VALUE_BYTES_MAX).contains(&value.len())
+                || !value.bytes().all(|byte| byte.is_ascii_graphic())
+            {
                 return Err(InvalidDnsZone::Value(name.clone()));
             }
         }
@@ -130,7 +152,12 @@ impl DnsZoneSpec {
     #[must_use]
     pub fn variable(&self, name: &str) -> Option<&str> {
         let (required, optional) = self.provider.variables();
-        self.first_value(required.iter().chain(optional).find(|names| names.split(" or ").any(|known| known == name))?)
+        self.first_value(
+            required
+                .iter()
+                .chain(optional)
+                .find(|names| names.split(" or ").any(|known| known == name))?,
+        )
     }
 
     fn first_value(&self, names: &str) -> Option<&str> {

@@ -1,4 +1,5 @@
-//! Defines cluster networks in both API forms: that of `/networks`, and that of a task's attachments.
+//! Defines cluster networks in both API forms: that of `/networks`, and that of a task's
+//! attachments.
 
 use crate::{Labels, NetworkId, Timestamp, Version, is_default};
 use serde::{Deserialize, Serialize};
@@ -10,9 +11,11 @@ pub const OPTION_ENCRYPTED: &str = "encrypted";
 pub const OPTION_MTU: &str = "com.docker.network.driver.mtu";
 /// The network option that fixes the VNIs, as a comma-separated list.
 pub const OPTION_VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
-/// The largest VNI of a network. The next two are reserved for the reverse proxy and for the routing mesh.
+/// The largest VNI of a network. The next two are reserved for the reverse proxy and for the
+/// routing mesh.
 pub const VXLAN_ID_MAX: u32 = (1 << 24) - 3;
-/// An option of the ingress network. With `false`, tasks see the address of the entry node instead of the client's, as in Docker.
+/// An option of the ingress network. With `false`, tasks see the address of the entry node instead
+/// of the client's, as in Docker.
 pub const OPTION_PRESERVE_CLIENT_IP: &str = "preserve-client-ip";
 /// The networks that every engine has. A task can use them without a cluster network.
 pub const ENGINE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
@@ -21,11 +24,16 @@ pub const LABEL_PREDEFINED: &str = "com.docker.swarm.predefined";
 pub const DRIVER_OVERLAY: &str = "overlay";
 pub const SCOPE_SWARM: &str = "swarm";
 
-/// Whether the address of a host is outside the ranges for private networks. Those include 100.64.0.0/10, which carriers and VPNs use.
+/// Whether the address of a host is outside the ranges for private networks. Those include
+/// 100.64.0.0/10, which carriers and VPNs use.
 #[must_use]
 pub fn is_public_address(address: IpAddr) -> bool {
     let is_private = match address {
-        IpAddr::V4(address) => address.is_private() || address.is_link_local() || matches!(address.octets(), [100, 64..128, ..]),
+        IpAddr::V4(address) => {
+            address.is_private()
+                || address.is_link_local()
+                || matches!(address.octets(), [100, 64..128, ..])
+        }
         IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
     };
     !is_private && !address.is_loopback()
@@ -180,7 +188,8 @@ pub struct NetworkSpec {
 }
 
 impl NetworkSpec {
-    /// Whether each engine implements the network with a driver of its own, such as macvlan. The managers then allocate nothing.
+    /// Whether each engine implements the network with a driver of its own, such as macvlan. The
+    /// managers then allocate nothing.
     #[must_use]
     pub fn is_node_local(&self) -> bool {
         !matches!(self.driver_configuration.name.as_str(), "" | DRIVER_OVERLAY)
@@ -225,12 +234,18 @@ impl Subnet {
             subnet: self.subnet.to_string(),
             ip_range: self.range.map(|r| r.to_string()).unwrap_or_default(),
             gateway: self.gateway.to_string(),
-            auxiliary_addresses: self.reserved.iter().map(|(name, ip)| (name.clone(), ip.to_string())).collect(),
+            auxiliary_addresses: self
+                .reserved
+                .iter()
+                .map(|(name, ip)| (name.clone(), ip.to_string()))
+                .collect(),
         }
     }
 }
 
-fn null_is_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+fn null_is_empty<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 

@@ -1,4 +1,5 @@
-//! Defines nodes: the operator's spec, the agent's description of its host, and the status that managers observe.
+//! Defines nodes: the operator's spec, the agent's description of its host, and the status that
+//! managers observe.
 
 use crate::{Labels, NodeId, Timestamp, Version, is_default, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
@@ -98,10 +99,12 @@ pub struct NodeDescription {
     pub engine: EngineDescription,
     #[serde(rename = "TLSInfo")]
     pub tls_info: TlsInfo,
-    /// The addresses of the host's interfaces. Only agents send them; the managers store them outside the description.
+    /// The addresses of the host's interfaces. Only agents send them; the managers store them
+    /// outside the description.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<std::net::IpAddr>,
-    /// The subnets that the host routes. Only agents send them; the managers store them outside the description.
+    /// The subnets that the host routes. Only agents send them; the managers store them outside the
+    /// description.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub subnets: Vec<ipnet::IpNet>,
     /// Only agents send them; the managers store them outside the description.
@@ -115,19 +118,46 @@ impl NodeDescription {
     /// A router may have thousands of routes. Further ones are dropped.
     pub const SUBNETS_MAX: usize = 64;
 
-    /// Returns every text that describes the host, each with the name of its field. Certificates come line by line.
+    /// Returns every text that describes the host, each with the name of its field. Certificates
+    /// come line by line.
     pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let platform = [&self.platform.os, &self.platform.architecture].map(|text| ("platform", text.as_str()));
-        let labels = self.engine.labels.iter().flat_map(|(key, value)| [("label", key.as_str()), ("label", value.as_str())]);
-        let plugins = self.engine.plugins.iter().flat_map(|plugin| [("plugin", plugin.kind.as_str()), ("plugin", plugin.name.as_str())]);
-        let resources = self.resources.generic_resources.iter().flat_map(|resource| match resource {
-            GenericResource::Named { kind, value } => vec![("generic resource", kind.as_str()), ("generic resource", value.as_str())],
-            GenericResource::Discrete { kind, .. } => vec![("generic resource", kind.as_str())],
+        let platform = [&self.platform.os, &self.platform.architecture]
+            .map(|text| ("platform", text.as_str()));
+        let labels = self
+            .engine
+            .labels
+            .iter()
+            .flat_map(|(key, value)| [("label", key.as_str()), ("label", value.as_str())]);
+        let plugins = self.engine.plugins.iter().flat_map(|plugin| {
+            [("plugin", plugin.kind.as_str()), ("plugin", plugin.name.as_str())]
         });
-        let names = [("host name", self.hostname.as_str()), ("engine version", self.engine.engine_version.as_str())];
-        let tls = [&self.tls_info.trust_root, &self.tls_info.cert_issuer_subject, &self.tls_info.cert_issuer_public_key];
-        let certificates = tls.into_iter().flat_map(|text| text.split(['\n', '\r', '\t'])).map(|line| ("certificate", line));
-        names.into_iter().chain(platform).chain(labels).chain(plugins).chain(resources).chain(certificates)
+        let resources =
+            self.resources.generic_resources.iter().flat_map(|resource| match resource {
+                GenericResource::Named { kind, value } => {
+                    vec![("generic resource", kind.as_str()), ("generic resource", value.as_str())]
+                }
+                GenericResource::Discrete { kind, .. } => vec![("generic resource", kind.as_str())],
+            });
+        let names = [
+            ("host name", self.hostname.as_str()),
+            ("engine version", self.engine.engine_version.as_str()),
+        ];
+        let tls = [
+            &self.tls_info.trust_root,
+            &self.tls_info.cert_issuer_subject,
+            &self.tls_info.cert_issuer_public_key,
+        ];
+        let certificates = tls
+            .into_iter()
+            .flat_map(|text| text.split(['\n', '\r', '\t']))
+            .map(|line| ("certificate", line));
+        names
+            .into_iter()
+            .chain(platform)
+            .chain(labels)
+            .chain(plugins)
+            .chain(resources)
+            .chain(certificates)
     }
 }
 
@@ -141,7 +171,8 @@ pub struct NodeDevice {
 }
 
 impl NodeDevice {
-    /// A task holds each device as a named generic resource of this kind. No service may reserve the kind itself.
+    /// A task holds each device as a named generic resource of this kind. No service may reserve
+    /// the kind itself.
     pub const KIND: &str = "swarm.device";
     /// The CDI name for all devices of a kind.
     pub const ALL: &str = "all";
@@ -154,11 +185,14 @@ impl NodeDevice {
         std::iter::once(&self.name).chain(&self.aliases)
     }
 
-    /// Drops the devices and aliases beyond the limits, and those with an unprintable or a repeated name.
+    /// Drops the devices and aliases beyond the limits, and those with an unprintable or a repeated
+    /// name.
     pub fn enforce_limits(devices: &mut Vec<Self>) {
         let mut names = std::collections::BTreeSet::new();
         let mut is_valid = |name: &String| {
-            (1..=Self::NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) && names.insert(name.clone())
+            (1..=Self::NAME_BYTES_MAX).contains(&name.len())
+                && !name.contains(char::is_control)
+                && names.insert(name.clone())
         };
         devices.truncate(Self::PER_NODE_MAX);
         devices.retain(|device| is_valid(&device.name));
@@ -170,7 +204,18 @@ impl NodeDevice {
 }
 
 /// An operating system and architecture, as the engine names them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    schemars::JsonSchema,
+)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Platform {
     /// Such as `x86_64`; empty matches all.
@@ -223,13 +268,16 @@ pub struct EngineDescription {
     pub labels: Labels,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub plugins: Vec<PluginDescription>,
-    /// The engine does not respond, but its containers keep running (`live-restore`). The node gets no new tasks. Docker has no such field.
+    /// The engine does not respond, but its containers keep running (`live-restore`). The node gets
+    /// no new tasks. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unresponsive: bool,
-    /// The disk of the engine's data directory is nearly full. The node gets no new tasks. Docker has no such field.
+    /// The disk of the engine's data directory is nearly full. The node gets no new tasks. Docker
+    /// has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
-    /// The agent is of release 0.1, and ignores the newer labels. The manager of its session sets this. Docker has no such field.
+    /// The agent is of release 0.1, and ignores the newer labels. The manager of its session sets
+    /// this. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outdated_agent: bool,
 }
@@ -238,7 +286,9 @@ impl EngineDescription {
     /// `name` may omit the tag `latest`.
     #[must_use]
     pub fn has_plugin(&self, kind: &str, name: &str) -> bool {
-        self.plugins.iter().any(|p| p.kind == kind && (p.name == name || p.name.strip_suffix(":latest") == Some(name)))
+        self.plugins.iter().any(|p| {
+            p.kind == kind && (p.name == name || p.name.strip_suffix(":latest") == Some(name))
+        })
     }
 }
 

@@ -1,11 +1,16 @@
-//! Defines secrets and configs: named data that containers get as files. They differ only in that the API hides a secret's data.
+//! Defines secrets and configs: named data that containers get as files. They differ only in that
+//! the API hides a secret's data.
 
-use crate::{ConfigId, Driver, Labels, PayloadId, SecretId, TaskSpec, Timestamp, Version, objects::metadata::PayloadVersions};
+use crate::{
+    ConfigId, Driver, Labels, PayloadId, SecretId, TaskSpec, Timestamp, Version,
+    objects::metadata::PayloadVersions,
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::fmt;
 
-/// Bytes of a secret or config: base64 in JSON, plain bytes in the log and in sessions. Never shown by `Debug`.
+/// Bytes of a secret or config: base64 in JSON, plain bytes in the log and in sessions. Never shown
+/// by `Debug`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Payload(Vec<u8>);
 
@@ -35,7 +40,11 @@ impl fmt::Debug for Payload {
 
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        if s.is_human_readable() { s.serialize_str(&STANDARD.encode(&self.0)) } else { s.serialize_bytes(&self.0) }
+        if s.is_human_readable() {
+            s.serialize_str(&STANDARD.encode(&self.0))
+        } else {
+            s.serialize_bytes(&self.0)
+        }
     }
 }
 
@@ -50,7 +59,9 @@ impl<'de> Deserialize<'de> for Payload {
             true => STANDARD.decode(text.replace(['\r', '\n'], "")),
             false => STANDARD.decode(text.as_bytes()),
         };
-        decoded.map(Self).map_err(|error| D::Error::custom(format!("illegal base64 data at input byte {}", offset(&error))))
+        decoded.map(Self).map_err(|error| {
+            D::Error::custom(format!("illegal base64 data at input byte {}", offset(&error)))
+        })
     }
 }
 
@@ -121,8 +132,16 @@ impl TaskSpec {
 
     /// Returns the id of each reference to a secret or config.
     pub fn payload_ids(&self) -> impl Iterator<Item = PayloadId> {
-        let secrets = self.container_spec.iter().flat_map(|container| &container.secrets).map(|secret| &secret.secret_id);
-        let configs = self.container_spec.iter().flat_map(|container| &container.configs).map(|config| &config.config_id);
+        let secrets = self
+            .container_spec
+            .iter()
+            .flat_map(|container| &container.secrets)
+            .map(|secret| &secret.secret_id);
+        let configs = self
+            .container_spec
+            .iter()
+            .flat_map(|container| &container.configs)
+            .map(|config| &config.config_id);
         secrets.chain(configs).filter_map(|id| PayloadId::parse(id).ok())
     }
 }
@@ -137,7 +156,11 @@ mod tests {
 
     #[test]
     fn data_is_base64_in_json_and_binary_in_message_pack() {
-        let spec = PayloadSpec { name: "a".into(), data: vec![0, 255, 10].into(), ..PayloadSpec::default() };
+        let spec = PayloadSpec {
+            name: "a".into(),
+            data: vec![0, 255, 10].into(),
+            ..PayloadSpec::default()
+        };
         let json = serde_json::to_string(&spec).expect("writes");
         assert_eq!(json, r#"{"Name":"a","Labels":{},"Data":"AP8K"}"#);
         assert_eq!(serde_json::from_str::<PayloadSpec>(&json).expect("reads"), spec);
@@ -154,6 +177,9 @@ mod tests {
     fn bytes_are_not_shown() {
         let spec = PayloadSpec { data: b"hunter2".to_vec().into(), ..PayloadSpec::default() };
         let shown = format!("{spec:?}");
-        assert!(shown.contains("<7 bytes>") && !shown.contains("hunter2") && !shown.contains("104"), "{shown}");
+        assert!(
+            shown.contains("<7 bytes>") && !shown.contains("hunter2") && !shown.contains("104"),
+            "{shown}"
+        );
     }
 }

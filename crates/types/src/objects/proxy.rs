@@ -5,10 +5,12 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A secret with this label holds a certificate chain and its private key in PEM, which the proxy serves.
+/// A secret with this label holds a certificate chain and its private key in PEM, which the proxy
+/// serves.
 pub const CERTIFICATE_LABEL: &str = "swarm.certificate";
 
-/// The label with a service's routes. The options of the routes are labels with this name, a dot and a suffix.
+/// The label with a service's routes. The options of the routes are labels with this name, a dot
+/// and a suffix.
 pub const ROUTE_LABEL: &str = "swarm.route";
 
 /// Whether the label decides on the requests of a task, in our form or in Traefik's.
@@ -25,11 +27,14 @@ pub struct ProxySpec {
     pub http_port: u16,
     #[serde(rename = "HTTPSPort")]
     pub https_port: u16,
-    /// Placement constraints, as for a service. The proxy runs on the nodes that satisfy all of them.
+    /// Placement constraints, as for a service. The proxy runs on the nodes that satisfy all of
+    /// them.
     pub constraints: Vec<String>,
-    /// The load balancers in front of the proxy. The proxy believes their `X-Forwarded-*` headers and no others.
+    /// The load balancers in front of the proxy. The proxy believes their `X-Forwarded-*` headers
+    /// and no others.
     pub trusted_proxies: Vec<IpNet>,
-    /// Whether a connection from one of `trusted_proxies` may start with a header of the PROXY protocol.
+    /// Whether a connection from one of `trusted_proxies` may start with a header of the PROXY
+    /// protocol.
     pub proxy_protocol: bool,
     pub access_log: bool,
     /// The open connections per node.
@@ -41,8 +46,8 @@ pub struct ProxySpec {
     /// An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entry_points: Option<EntryPoints>,
-    /// The options of the middlewares that belong to no service, as `NAME@file.TYPE.OPTION` or `NAME@swarm.TYPE.OPTION`. An update
-    /// without this field keeps the stored value.
+    /// The options of the middlewares that belong to no service, as `NAME@file.TYPE.OPTION` or
+    /// `NAME@swarm.TYPE.OPTION`. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub middlewares: Option<Labels>,
     /// The same for Traefik's `serversTransports`, as `NAME@file.OPTION`.
@@ -63,26 +68,33 @@ impl ProxySpec {
     /// The name in `transports` for the load balancers that name none.
     pub const DEFAULT_TRANSPORT: &str = "default@internal";
 
-    /// Keeps the `stored` settings that an older client omits. The first settings of a swarm get the defaults of this release.
+    /// Keeps the `stored` settings that an older client omits. The first settings of a swarm get
+    /// the defaults of this release.
     pub fn inherit(&mut self, stored: Option<&Self>) {
         if let Some(stored) = stored {
             self.entry_points = self.entry_points.take().or_else(|| stored.entry_points.clone());
             self.middlewares = self.middlewares.take().or_else(|| stored.middlewares.clone());
             self.transports = self.transports.take().or_else(|| stored.transports.clone());
         } else {
-            self.entry_points.get_or_insert_default().default.get_or_insert(DefaultEntryPoints::Both);
+            self.entry_points
+                .get_or_insert_default()
+                .default
+                .get_or_insert(DefaultEntryPoints::Both);
         }
     }
 
     #[must_use]
     pub fn entry_points(&self) -> &EntryPoints {
-        static UNSET: std::sync::LazyLock<EntryPoints> = std::sync::LazyLock::new(EntryPoints::default);
+        static UNSET: std::sync::LazyLock<EntryPoints> =
+            std::sync::LazyLock::new(EntryPoints::default);
         self.entry_points.as_ref().unwrap_or(&UNSET)
     }
 
     /// Groups `middlewares` or `transports` by `NAME@PROVIDER`.
     #[must_use]
-    pub fn group_definitions(options: Option<&Labels>) -> BTreeMap<&str, Vec<DefinitionOption<'_>>> {
+    pub fn group_definitions(
+        options: Option<&Labels>,
+    ) -> BTreeMap<&str, Vec<DefinitionOption<'_>>> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (label, value) in options.into_iter().flatten() {
             if let Some((name, key)) = Self::split_label(label) {
@@ -97,7 +109,8 @@ impl ProxySpec {
         let (name, rest) = label.split_once('@')?;
         let (provider, key) = rest.split_once('.')?;
         let is_name = !name.is_empty() && !name.contains(char::is_uppercase);
-        (is_name && matches!(provider, "file" | "swarm" | "internal")).then(|| (&label[..=name.len() + provider.len()], key))
+        (is_name && matches!(provider, "file" | "swarm" | "internal"))
+            .then(|| (&label[..=name.len() + provider.len()], key))
     }
 
     /// Returns the options of all middlewares and transports.
@@ -105,20 +118,24 @@ impl ProxySpec {
         self.middlewares.iter().chain(&self.transports).flatten()
     }
 
-    /// Removes the middleware, the transport and the TLS options with the name `NAME@PROVIDER`. Returns whether one existed.
+    /// Removes the middleware, the transport and the TLS options with the name `NAME@PROVIDER`.
+    /// Returns whether one existed.
     pub fn remove_definition(&mut self, name: &str) -> bool {
         let count = self.definition_options().count();
         for options in self.middlewares.iter_mut().chain(&mut self.transports) {
             options.retain(|label, _| Self::split_label(label).is_none_or(|(own, _)| own != name));
         }
-        self.entry_points.as_mut().is_some_and(|settings| settings.tls_options.remove(name)) || self.definition_options().count() < count
+        self.entry_points.as_mut().is_some_and(|settings| settings.tls_options.remove(name))
+            || self.definition_options().count() < count
     }
 
-    /// Whether a manager of 0.1 would drop a guard or a redirect. Without the default `both`, it only serves fewer requests.
+    /// Whether a manager of 0.1 would drop a guard or a redirect. Without the default `both`, it
+    /// only serves fewer requests.
     pub(crate) fn needs_release_0_2(&self) -> bool {
         let entry_points = self.entry_points();
         let default = entry_points.default.filter(|default| *default != DefaultEntryPoints::Https);
-        *entry_points != EntryPoints { default, ..EntryPoints::default() } || self.definition_options().next().is_some()
+        *entry_points != EntryPoints { default, ..EntryPoints::default() }
+            || self.definition_options().next().is_some()
     }
 
     /// Returns both ports in the type of published ports.
@@ -148,11 +165,13 @@ impl Default for ProxySpec {
     }
 }
 
-/// The settings that Traefik keeps in its static configuration. The proxy has one entry point for each of its two ports.
+/// The settings that Traefik keeps in its static configuration. The proxy has one entry point for
+/// each of its two ports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EntryPoints {
-    /// Serves the routers that name neither an entry point nor TLS. Settings from 0.1 have `None`, which is `http` with a warning.
+    /// Serves the routers that name neither an entry point nor TLS. Settings from 0.1 have `None`,
+    /// which is `http` with a warning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default: Option<DefaultEntryPoints>,
     pub redirect: HttpsRedirect,
@@ -160,7 +179,8 @@ pub struct EntryPoints {
     pub http: EntryPoint,
     #[serde(rename = "HTTPS")]
     pub https: EntryPoint,
-    /// The values of `tls.options` that require no client certificate, in lower case. Other values close a route.
+    /// The values of `tls.options` that require no client certificate, in lower case. Other values
+    /// close a route.
     #[serde(rename = "TLSOptions")]
     pub tls_options: BTreeSet<String>,
 }
@@ -168,7 +188,8 @@ pub struct EntryPoints {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EntryPoint {
-    /// The names by which routers select it. Empty accepts the usual ones, such as `web` or `websecure`.
+    /// The names by which routers select it. Empty accepts the usual ones, such as `web` or
+    /// `websecure`.
     pub names: Vec<String>,
     /// These precede the middlewares of each route.
     pub middlewares: Vec<String>,
@@ -184,7 +205,8 @@ text_enum! {
 }
 
 text_enum! {
-    /// Whether plain HTTP redirects to HTTPS for Traefik's routers. It always does for `swarm.route`.
+    /// Whether plain HTTP redirects to HTTPS for Traefik's routers. It always does for
+    /// `swarm.route`.
     #[derive(Default)]
     HttpsRedirect as "redirect" {
         #[default] Off = "off",

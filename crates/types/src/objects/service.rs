@@ -1,6 +1,8 @@
 //! Defines services: their modes, update settings and endpoints.
 
-use crate::{Labels, Nanos, ServiceId, TaskSpec, Timestamp, Version, is_default, text_enum::text_enum};
+use crate::{
+    Labels, Nanos, ServiceId, TaskSpec, Timestamp, Version, is_default, text_enum::text_enum,
+};
 use serde::{Deserialize, Serialize};
 
 /// A service as the API shows it.
@@ -148,7 +150,9 @@ pub struct UpdateConfig {
 fn ratio<S: serde::Serializer>(ratio: &f32, serializer: S) -> Result<S::Ok, S::Error> {
     #[expect(clippy::cast_possible_truncation, reason = "only small whole numbers get here")]
     match ratio {
-        whole if serializer.is_human_readable() && whole.fract() == 0.0 && whole.abs() < 1e6 => serializer.serialize_i32(*whole as i32),
+        whole if serializer.is_human_readable() && whole.fract() == 0.0 && whole.abs() < 1e6 => {
+            serializer.serialize_i32(*whole as i32)
+        }
         other => serializer.serialize_f32(*other),
     }
 }

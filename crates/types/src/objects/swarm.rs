@@ -1,6 +1,8 @@
 //! Defines the cluster object and the requests that create, join and update a cluster.
 
-use crate::{Availability, ClusterId, Driver, Labels, Nanos, NodeId, Timestamp, TlsInfo, Version, is_default};
+use crate::{
+    Availability, ClusterId, Driver, Labels, Nanos, NodeId, Timestamp, TlsInfo, Version, is_default,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -59,25 +61,27 @@ pub struct SwarmSpec {
     pub ca_config: CaConfig,
     pub task_defaults: TaskDefaults,
     pub encryption_config: EncryptionConfig,
-    /// Whether the clients of a manager reach the containers of other nodes; `None` is on. Docker's clients do not know this field, so an
-    /// update without it keeps the stored value.
+    /// Whether the clients of a manager reach the containers of other nodes; `None` is on. Docker's
+    /// clients do not know this field, so an update without it keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote_access: Option<bool>,
-    /// Whether services may have devices and privileges; `None` is off. An update without this field keeps the stored value.
+    /// Whether services may have devices and privileges; `None` is off. An update without this
+    /// field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_access: Option<bool>,
-    /// Whether all packets of cluster networks cross between hosts in WireGuard; `None` is off. An update without this field keeps the
-    /// stored value.
+    /// Whether all packets of cluster networks cross between hosts in WireGuard; `None` is off. An
+    /// update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encrypt_data_path: Option<bool>,
     /// `None` is `managers`. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_sharing: Option<ImageSharing>,
-    /// Whether a manager pulls an image with a registry's digest, and the others fetch it from that node; `None` is off. An update without
-    /// this field keeps the stored value.
+    /// Whether a manager pulls an image with a registry's digest, and the others fetch it from that
+    /// node; `None` is off. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share_pulled_images: Option<bool>,
-    /// The default of the label `swarm.volume.sticky`; `None` is off. An update without this field keeps the stored value.
+    /// The default of the label `swarm.volume.sticky`; `None` is off. An update without this field
+    /// keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sticky_volumes: Option<bool>,
     /// `None` is off. An update without this field keeps the stored value.
@@ -86,7 +90,8 @@ pub struct SwarmSpec {
     /// `None` is off. An update without this field keeps the stored value.
     #[serde(rename = "API", skip_serializing_if = "Option::is_none")]
     pub api: Option<Box<ApiSpec>>,
-    /// Whether the managers write the audit log. `None` is on once `api` is set. An update without this field keeps the stored value.
+    /// Whether the managers write the audit log. `None` is on once `api` is set. An update without
+    /// this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<bool>,
 }
@@ -95,8 +100,15 @@ impl SwarmSpec {
     /// Returns the flag and the release of the newest setting that an older manager must not drop.
     #[must_use]
     pub fn newest_setting(&self) -> Option<(&'static str, crate::Release)> {
-        let of_proxy = self.proxy.as_ref().filter(|proxy| proxy.needs_release_0_2()).map(|_| "of an entry point or a middleware");
-        (self.encrypt_data_path == Some(true)).then_some("--encrypt=on").or(of_proxy).map(|flag| (flag, crate::Release::V0_2))
+        let of_proxy = self
+            .proxy
+            .as_ref()
+            .filter(|proxy| proxy.needs_release_0_2())
+            .map(|_| "of an entry point or a middleware");
+        (self.encrypt_data_path == Some(true))
+            .then_some("--encrypt=on")
+            .or(of_proxy)
+            .map(|flag| (flag, crate::Release::V0_2))
     }
 }
 
@@ -107,7 +119,8 @@ pub struct ApiSpec {
     pub enabled: bool,
     /// The TCP port.
     pub port: u16,
-    /// The host names and addresses under which clients reach the managers, beside the managers' own.
+    /// The host names and addresses under which clients reach the managers, beside the managers'
+    /// own.
     pub hosts: Vec<String>,
     /// The DNS name under which the proxy serves the web UI. Empty for none.
     #[serde(rename = "UIHost", skip_serializing_if = "String::is_empty")]
@@ -124,7 +137,8 @@ crate::text_enum::text_enum! {
     /// Whether a node fetches a missing image from other nodes.
     #[derive(Default)]
     ImageSharing as "ImageSharing" {
-        /// The engines of workers also decide which image a tag names, unless the name has the host of a registry.
+        /// The engines of workers also decide which image a tag names, unless the name has the host
+        /// of a registry.
         On = "on",
         /// Only the engine of a manager decides which image a tag names.
         #[default] Managers = "managers",
@@ -140,7 +154,8 @@ pub struct OrchestrationConfig {
     pub task_history_retention_limit: Option<i64>,
 }
 
-/// Settings for the log and snapshots. The ticks are stored only for clients: elections use the manager's own timing.
+/// Settings for the log and snapshots. The ticks are stored only for clients: elections use the
+/// manager's own timing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RaftConfig {
@@ -162,8 +177,9 @@ pub struct DispatcherConfig {
     /// Zero is 5 s.
     #[serde(skip_serializing_if = "is_default")]
     pub heartbeat_period: Nanos,
-    /// The leader removes a node that has not registered within this time after its join; `None` is a day, zero keeps all. Docker's clients
-    /// do not know this field, so an update without it keeps the stored value.
+    /// The leader removes a node that has not registered within this time after its join; `None` is
+    /// a day, zero keeps all. Docker's clients do not know this field, so an update without it
+    /// keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub join_timeout: Option<Nanos>,
 }
@@ -256,7 +272,9 @@ pub struct JoinRequest {
 
 impl std::fmt::Debug for JoinRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("JoinRequest").field("remote_addrs", &self.remote_addrs).finish_non_exhaustive()
+        f.debug_struct("JoinRequest")
+            .field("remote_addrs", &self.remote_addrs)
+            .finish_non_exhaustive()
     }
 }
 
@@ -321,8 +339,12 @@ crate::schema::inline_schema!(JoinRequest: {"type": "object", "description": "Th
 #[must_use]
 pub fn is_api_host(host: &str) -> bool {
     let is_label = |label: &str| {
-        (1..=63).contains(&label.len()) && label.trim_matches('-') == label && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+        (1..=63).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
-    let ends_in_number = host.rsplit('.').next().is_some_and(|label| label.chars().all(|c| c.is_ascii_digit()));
-    host.parse::<std::net::IpAddr>().is_ok() || (host.len() <= 253 && host.split('.').all(is_label) && !ends_in_number)
+    let ends_in_number =
+        host.rsplit('.').next().is_some_and(|label| label.chars().all(|c| c.is_ascii_digit()));
+    host.parse::<std::net::IpAddr>().is_ok()
+        || (host.len() <= 253 && host.split('.').all(is_label) && !ends_in_number)
 }

@@ -1,8 +1,9 @@
-//! Defines tasks, which are single attempts to run a container, and the state transitions that each actor may perform.
+//! Defines tasks, which are single attempts to run a container, and the state transitions that each
+//! actor may perform.
 
 use crate::{
-    GenericResource, Labels, NodeId, PortConfig, Resources, ServiceId, TaskId, TaskSpec, Timestamp, Version, is_default,
-    limits::truncate_status_text, text_enum::text_enum,
+    GenericResource, Labels, NodeId, PortConfig, Resources, ServiceId, TaskId, TaskSpec, Timestamp,
+    Version, is_default, limits::truncate_status_text, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -57,11 +58,13 @@ impl TaskState {
     /// Whether `by` may move a task's observed state from `self` to `next`. States only go forward.
     #[must_use]
     pub fn allows(self, next: Self, by: Actor) -> bool {
-        use TaskState::{Assigned, Complete, New, Orphaned, Pending, Rejected, Remove, Running, Shutdown};
+        use TaskState::{
+            Assigned, Complete, New, Orphaned, Pending, Rejected, Remove, Running, Shutdown,
+        };
         let on_node = Assigned <= self && self <= Running;
         match by {
-            // The planner assigns tasks, shuts down those without a node, rejects those that no longer fit, and orphans those of lost
-            // nodes.
+            // The planner assigns tasks, shuts down those without a node, rejects those that no
+            // longer fit, and orphans those of lost nodes.
             Actor::Planner => match next {
                 Pending => self == New,
                 Assigned => self <= Pending,
@@ -137,7 +140,8 @@ pub struct TaskCause {
     /// The container ended because its engine or its host stopped.
     #[serde(skip_serializing_if = "is_default")]
     pub engine_stopped: bool,
-    /// The program exited with 0 after a client of the engine had sent it a signal, as `docker stop` does.
+    /// The program exited with 0 after a client of the engine had sent it a signal, as
+    /// `docker stop` does.
     #[serde(skip_serializing_if = "is_default")]
     pub client_stopped: bool,
     /// The kernel killed a process of the container for lack of memory.
@@ -190,7 +194,11 @@ impl TaskStatus {
     pub fn truncate_texts(&mut self) {
         let container = self.container_status.as_mut().map(|container| &mut container.container_id);
         let output = self.cause.as_mut().map(|cause| &mut cause.health_output);
-        [&mut self.message, &mut self.err].into_iter().chain(container).chain(output).for_each(truncate_status_text);
+        [&mut self.message, &mut self.err]
+            .into_iter()
+            .chain(container)
+            .chain(output)
+            .for_each(truncate_status_text);
     }
 }
 
@@ -203,13 +211,16 @@ pub struct ContainerStatus {
     pub pid: i64,
     #[serde(rename = "ExitCode")]
     pub exit_code: i64,
-    /// Whether the running container has passed a health check, from its spec or its image. Docker does not have this field.
+    /// Whether the running container has passed a health check, from its spec or its image. Docker
+    /// does not have this field.
     #[serde(rename = "Healthy", skip_serializing_if = "is_default")]
     pub healthy: bool,
-    /// Whether the running container has a volume that no successor gets, as for a `VOLUME` of its image. The API omits this field.
+    /// Whether the running container has a volume that no successor gets, as for a `VOLUME` of its
+    /// image. The API omits this field.
     #[serde(rename = "AnonymousVolume", skip_serializing_if = "is_default")]
     pub has_anonymous_volume: bool,
-    /// Whether the process of a running task is gone, and the engine has not reported its exit code yet. The API omits this field.
+    /// Whether the process of a running task is gone, and the engine has not reported its exit code
+    /// yet. The API omits this field.
     #[serde(rename = "Exited", skip_serializing_if = "is_default")]
     pub has_exited: bool,
 }

@@ -1,8 +1,8 @@
 //! Defines the task template of a service.
 
 use crate::{
-    ContainerSpec, Driver, EndpointSpec, GenericResource, Labels, Nanos, Platform, Resources, ServiceId, SpecId, is_default,
-    text_enum::text_enum,
+    ContainerSpec, Driver, EndpointSpec, GenericResource, Labels, Nanos, Platform, Resources,
+    ServiceId, SpecId, is_default, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

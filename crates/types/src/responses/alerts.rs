@@ -13,7 +13,8 @@ text_enum! {
         Telegram = "telegram",
         Ntfy = "ntfy",
         Mail = "mail",
-        /// Gets no alerts. The leader calls it regularly, so that an outside watcher notices a dead cluster.
+        /// Gets no alerts. The leader calls it regularly, so that an outside watcher notices a dead
+        /// cluster.
         Heartbeat = "heartbeat",
     }
 }
@@ -88,7 +89,8 @@ pub struct ChannelStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SilenceRequest {
-    /// The name of a stack, a service or a node, or the check or the key of a recorded problem. Empty for all problems.
+    /// The name of a stack, a service or a node, or the check or the key of a recorded problem.
+    /// Empty for all problems.
     pub subject: String,
     /// In nanoseconds, at most a year. Zero ends the silence.
     pub duration: Nanos,

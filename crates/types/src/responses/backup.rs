@@ -1,9 +1,11 @@
 //! Defines the backup stream that `POST /swarm/backup` returns and `POST /swarm/restore` takes.
 //!
-//! The stream is one line of JSON ([`BackupHeader`]), a snapshot of the state, and [`TRAILER`]. It contains secrets in clear text. The CLI
-//! compresses and encrypts it.
+//! The stream is one line of JSON ([`BackupHeader`]), a snapshot of the state, and [`TRAILER`]. It
+//! contains secrets in clear text. The CLI compresses and encrypts it.
 
-pub use crate::objects::backup_target::{BackupKey, BackupLocation, BackupTarget, InvalidBackupKey, InvalidBackupTarget};
+pub use crate::objects::backup_target::{
+    BackupKey, BackupLocation, BackupTarget, InvalidBackupKey, InvalidBackupTarget,
+};
 use crate::{ClusterId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, Read as _};
@@ -56,7 +58,9 @@ pub enum BackupHeaderError {
     #[error("the content is not a backup of a swarm")]
     NotBackup,
     /// This build would drop the fields that it does not know.
-    #[error("the backup was written by the newer version {version} (format {format}); this is version {VERSION}, upgrade it first")]
+    #[error(
+        "the backup was written by the newer version {version} (format {format}); this is version {VERSION}, upgrade it first"
+    )]
     Newer { version: String, format: u32 },
 }
 
@@ -64,14 +68,24 @@ impl BackupHeader {
     /// Consumes the first line of a stream that this build can restore.
     pub fn read(input: &mut impl BufRead) -> Result<Self, BackupHeaderError> {
         let header = Self::read_any_version(input)?;
-        let numbers = |version: &str| version.split(['.', '-', '+']).take(3).map(|part| part.parse().ok()).collect::<Vec<Option<u64>>>();
+        let numbers = |version: &str| {
+            version
+                .split(['.', '-', '+'])
+                .take(3)
+                .map(|part| part.parse().ok())
+                .collect::<Vec<Option<u64>>>()
+        };
         if numbers(&header.version) > numbers(VERSION) {
-            return Err(BackupHeaderError::Newer { version: header.version, format: header.format });
+            return Err(BackupHeaderError::Newer {
+                version: header.version,
+                format: header.format,
+            });
         }
         Ok(header)
     }
 
-    /// Like [`Self::read`], but accepts a newer version with the same format. A scheduled backup must survive an upgrade of the manager.
+    /// Like [`Self::read`], but accepts a newer version with the same format. A scheduled backup
+    /// must survive an upgrade of the manager.
     pub fn read_any_version(input: &mut impl BufRead) -> Result<Self, BackupHeaderError> {
         /// The fields that every future format keeps.
         #[derive(Deserialize)]
@@ -82,7 +96,8 @@ impl BackupHeader {
         }
         let mut line = Vec::new();
         input.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
-        let Origin { format, version } = serde_json::from_slice(&line).map_err(|_| BackupHeaderError::NotBackup)?;
+        let Origin { format, version } =
+            serde_json::from_slice(&line).map_err(|_| BackupHeaderError::NotBackup)?;
         if format > FORMAT {
             return Err(BackupHeaderError::Newer { version, format });
         }

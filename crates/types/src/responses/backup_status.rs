@@ -1,7 +1,9 @@
 //! Defines the requests and responses of the endpoints that manage the cluster's backups.
 
 use crate::backup::{BackupKey, BackupTarget};
-use crate::{BackupRunId, BackupSourceId, NodeId, Timestamp, backup_policy::Retention, text_enum::text_enum};
+use crate::{
+    BackupRunId, BackupSourceId, NodeId, Timestamp, backup_policy::Retention, text_enum::text_enum,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
@@ -84,7 +86,9 @@ text_enum! {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupSourceName {
     pub kind: BackupSourceKind,
@@ -177,6 +181,10 @@ pub struct BackupStepStatus {
 
 impl fmt::Display for BackupSourceName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.node_id.is_some() { write!(f, "{} on {}", self.name, self.node) } else { write!(f, "the {}", self.name) }
+        if self.node_id.is_some() {
+            write!(f, "{} on {}", self.name, self.node)
+        } else {
+            write!(f, "the {}", self.name)
+        }
     }
 }

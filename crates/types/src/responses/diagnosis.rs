@@ -1,5 +1,5 @@
-//! Defines the response of `GET /swarm/networks/diagnose`, which compares the observed and desired network state of each node. Docker has
-//! no such endpoint.
+//! Defines the response of `GET /swarm/networks/diagnose`, which compares the observed and desired
+//! network state of each node. Docker has no such endpoint.
 
 use crate::{Finding, NetworkId, NodeId, PortHandover};
 use serde::{Deserialize, Serialize};

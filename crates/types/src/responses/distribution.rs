@@ -1,4 +1,5 @@
-//! Reads the response of `GET /distribution/{name}/json`, with which a service is pinned to a digest.
+//! Reads the response of `GET /distribution/{name}/json`, with which a service is pinned to a
+//! digest.
 
 use crate::{Platform, STACK_IMAGE_LABEL, ServiceSpec, TaskSpec, validate::ImageReference};
 use serde::Deserialize;
@@ -26,7 +27,8 @@ struct ImagePlatform {
 }
 
 impl Distribution {
-    /// Returns each platform once. `arm` becomes a wildcard, because nodes report a specific variant. `unknown` marks an attestation.
+    /// Returns each platform once. `arm` becomes a wildcard, because nodes report a specific
+    /// variant. `unknown` marks an attestation.
     #[must_use]
     pub fn platforms(&self) -> Vec<Platform> {
         let mut platforms = Vec::new();
@@ -34,7 +36,11 @@ impl Distribution {
             if architecture == "unknown" || os == "unknown" {
                 continue;
             }
-            let architecture = if architecture.eq_ignore_ascii_case("arm") { String::new() } else { architecture.clone() };
+            let architecture = if architecture.eq_ignore_ascii_case("arm") {
+                String::new()
+            } else {
+                architecture.clone()
+            };
             let platform = Platform { architecture, os: os.clone() };
             if !platforms.contains(&platform) {
                 platforms.push(platform);
@@ -58,8 +64,8 @@ pub fn kept_digest_warning(image: &str) -> String {
     format!("image {image} could not be accessed on a registry, so the service keeps its digest")
 }
 
-/// Gives `new` the digest and the platforms that its failed look-up lacks, if `stored` has the same image. Returns a warning if the digest
-/// was missing.
+/// Gives `new` the digest and the platforms that its failed look-up lacks, if `stored` has the same
+/// image. Returns a warning if the digest was missing.
 pub fn keep_pin(stored: &TaskSpec, new: &mut TaskSpec) -> Option<String> {
     let stored_image = &stored.container_spec.as_ref()?.image;
     let pinned = ImageReference::parse(stored_image).ok().filter(|image| image.digest.is_some())?;
@@ -69,17 +75,23 @@ pub fn keep_pin(stored: &TaskSpec, new: &mut TaskSpec) -> Option<String> {
         return None;
     }
     container.image.clone_from(stored_image);
-    let platforms = stored.placement.as_ref().map(|placement| &placement.platforms).filter(|platforms| !platforms.is_empty());
+    let platforms = stored
+        .placement
+        .as_ref()
+        .map(|placement| &placement.platforms)
+        .filter(|platforms| !platforms.is_empty());
     if let Some(platforms) = platforms.filter(|_| !has_platforms(new)) {
         new.placement.get_or_insert_default().platforms.clone_from(platforms);
     }
     named.digest.is_none().then(|| kept_digest_warning(&named.familiar()))
 }
 
-/// Like [`keep_pin`], if both specs come from stack files that name the same image. Under every `--resolve-image`, such a spec lacks its
-/// digest only after a failed look-up.
+/// Like [`keep_pin`], if both specs come from stack files that name the same image. Under every
+/// `--resolve-image`, such a spec lacks its digest only after a failed look-up.
 pub fn keep_stack_pin(stored: &ServiceSpec, new: &mut ServiceSpec) -> Option<String> {
-    new.labels.get(STACK_IMAGE_LABEL).filter(|image| stored.labels.get(STACK_IMAGE_LABEL) == Some(*image))?;
+    new.labels
+        .get(STACK_IMAGE_LABEL)
+        .filter(|image| stored.labels.get(STACK_IMAGE_LABEL) == Some(*image))?;
     keep_pin(&stored.task_template, &mut new.task_template)
 }
 
@@ -94,21 +106,41 @@ mod tests {
 
     #[test]
     fn platforms_are_cleaned() {
-        let given = [("amd64", "linux"), ("arm", "linux"), ("arm", "linux"), ("unknown", "unknown"), ("amd64", "linux")]
-            .map(|(architecture, os)| ImagePlatform { architecture: architecture.into(), os: os.into() });
-        let distribution = Distribution { descriptor: Descriptor { digest: String::new() }, platforms: Some(given.into()) };
-        let shown: Vec<String> = distribution.platforms().into_iter().map(|p| format!("{}/{}", p.os, p.architecture)).collect();
+        let given = [
+            ("amd64", "linux"),
+            ("arm", "linux"),
+            ("arm", "linux"),
+            ("unknown", "unknown"),
+            ("amd64", "linux"),
+        ]
+        .map(|(architecture, os)| ImagePlatform {
+            architecture: architecture.into(),
+            os: os.into(),
+        });
+        let distribution = Distribution {
+            descriptor: Descriptor { digest: String::new() },
+            platforms: Some(given.into()),
+        };
+        let shown: Vec<String> = distribution
+            .platforms()
+            .into_iter()
+            .map(|p| format!("{}/{}", p.os, p.architecture))
+            .collect();
         assert_eq!(shown, ["linux/amd64", "linux/"]);
     }
 
     #[test]
     fn only_the_same_image_keeps_its_pin() {
         let task = |image: &str, architecture: &str| {
-            let image = image.split_once('@').map_or(image.to_owned(), |(tag, digit)| format!("{tag}@sha256:{}", digit.repeat(64)));
-            let platforms = vec![Platform { architecture: architecture.into(), os: "linux".into() }];
+            let image = image.split_once('@').map_or(image.to_owned(), |(tag, digit)| {
+                format!("{tag}@sha256:{}", digit.repeat(64))
+            });
+            let platforms =
+                vec![Platform { architecture: architecture.into(), os: "linux".into() }];
             TaskSpec {
                 container_spec: Some(crate::ContainerSpec { image, ..Default::default() }),
-                placement: (!architecture.is_empty()).then(|| crate::Placement { platforms, ..Default::default() }),
+                placement: (!architecture.is_empty())
+                    .then(|| crate::Placement { platforms, ..Default::default() }),
                 ..TaskSpec::default()
             }
         };
@@ -120,7 +152,11 @@ mod tests {
             (task("web:2", ""), task("web:2", ""), false),
             (task("a.example/web", ""), task("a.example/web", ""), false),
         ] {
-            assert_eq!(keep_pin(&task("web:latest@1", "amd64"), &mut new).is_some(), warns, "{expected:?}");
+            assert_eq!(
+                keep_pin(&task("web:latest@1", "amd64"), &mut new).is_some(),
+                warns,
+                "{expected:?}"
+            );
             assert_eq!(new, expected);
         }
     }

@@ -1,4 +1,5 @@
-//! Defines the response of `GET /swarm/doctor`, which is a list of findings. Docker has no such endpoint.
+//! Defines the response of `GET /swarm/doctor`, which is a list of findings. Docker has no such
+//! endpoint.
 
 use crate::{NodeId, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
@@ -28,9 +29,11 @@ pub struct Finding {
     pub check: String,
     /// What the check observed.
     pub message: String,
-    /// The action that the operator should take. A check that has passed has one only if it is a note.
+    /// The action that the operator should take. A check that has passed has one only if it is a
+    /// note.
     pub advice: String,
-    /// The key of the problem in the web UI and in the metrics. Only the leader sets it, like the start of the problem.
+    /// The key of the problem in the web UI and in the metrics. Only the leader sets it, like the
+    /// start of the problem.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,7 +46,8 @@ impl Finding {
     pub const ROUTE_CERTIFICATE: &str = "route-certificate";
     /// The leader merges the findings of this check into one.
     pub const ADOPTION: &str = "adoption";
-    /// The leader turns encryption on only if every node passes this check and [`Self::WIREGUARD_PATH`]. 0.1 lacks it.
+    /// The leader turns encryption on only if every node passes this check and
+    /// [`Self::WIREGUARD_PATH`]. 0.1 lacks it.
     pub const WIREGUARD: &str = "wireguard";
     pub const WIREGUARD_PATH: &str = "wireguard-path";
 
@@ -52,7 +56,8 @@ impl Finding {
         Self { check: check.to_owned(), message: message.into(), ..Self::default() }
     }
 
-    /// Returns a remark that the doctor prints by default. It changes no exit code and raises no alert.
+    /// Returns a remark that the doctor prints by default. It changes no exit code and raises no
+    /// alert.
     #[must_use]
     pub fn note(check: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { advice: advice.into(), ..Self::ok(check, message) }
@@ -75,8 +80,7 @@ impl Finding {
 
     #[must_use]
     pub fn unfinished_adoption(message: impl Into<String>) -> Self {
-        const ADVICE: &str =
-            "On a manager, run `swarm adopt` to move Docker's services, and then `swarm adopt finish` or `swarm adopt undo`";
+        const ADVICE: &str = "On a manager, run `swarm adopt` to move Docker's services, and then `swarm adopt finish` or `swarm adopt undo`";
         Self::warning(Self::ADOPTION, message, ADVICE)
     }
 

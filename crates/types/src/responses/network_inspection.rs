@@ -85,17 +85,32 @@ impl AddressUsage {
     /// `held` are the addresses of tasks, containers and services.
     #[must_use]
     pub fn count(subnets: &[Subnet], held: &[IpAddr]) -> Self {
-        Self { ipam: IpamStatus { subnets: subnets.iter().map(|subnet| (subnet.subnet, count_subnet(subnet, held))).collect() } }
+        Self {
+            ipam: IpamStatus {
+                subnets: subnets
+                    .iter()
+                    .map(|subnet| (subnet.subnet, count_subnet(subnet, held)))
+                    .collect(),
+            },
+        }
     }
 }
 
 fn count_subnet(subnet: &Subnet, held: &[IpAddr]) -> SubnetStatus {
     let all = subnet.subnet;
     let range = subnet.range.unwrap_or(subnet.subnet);
-    let mut used: BTreeSet<IpAddr> = held.iter().chain(subnet.reserved.values()).copied().filter(|address| all.contains(address)).collect();
+    let mut used: BTreeSet<IpAddr> = held
+        .iter()
+        .chain(subnet.reserved.values())
+        .copied()
+        .filter(|address| all.contains(address))
+        .collect();
     used.extend([all.network(), subnet.gateway]);
     used.extend(Some(all.broadcast()).filter(IpAddr::is_ipv4));
     let size = 2_u128.saturating_pow(u32::from(range.max_prefix_len() - range.prefix_len()));
     let available = size - used.iter().filter(|address| range.contains(*address)).count() as u128;
-    SubnetStatus { ips_in_use: used.len() as u64, dynamic_ips_available: u64::try_from(available).unwrap_or(u64::MAX) }
+    SubnetStatus {
+        ips_in_use: used.len() as u64,
+        dynamic_ips_available: u64::try_from(available).unwrap_or(u64::MAX),
+    }
 }

@@ -1,6 +1,8 @@
 //! Defines the bodies of `/swarm/routes` and `/swarm/routes/import`. Docker has no such endpoints.
 
-use crate::{DnsProvider, DnsZoneSpec, Finding, Payload, ProxySpec, Timestamp, text_enum::text_enum};
+use crate::{
+    DnsProvider, DnsZoneSpec, Finding, Payload, ProxySpec, Timestamp, text_enum::text_enum,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -66,7 +68,8 @@ pub struct RouteImport {
     #[schemars(with = "Option<serde_json::Value>")]
     pub proxy: Option<Box<ProxySpec>>,
     pub zones: BTreeMap<String, DnsZoneSpec>,
-    /// Chains with their keys, PEM in Base64, by a name for messages. The leader renews them by ACME.
+    /// Chains with their keys, PEM in Base64, by a name for messages. The leader renews them by
+    /// ACME.
     #[schemars(with = "BTreeMap<String, String>")]
     pub acme_certificates: BTreeMap<String, Payload>,
     /// Chains with their keys, PEM in Base64, by the name of the secret that stores each.
@@ -91,6 +94,7 @@ pub struct DnsZoneStatus {
     pub provider: DnsProvider,
     pub domains: BTreeSet<String>,
     pub resolvers: Vec<SocketAddr>,
-    /// The problems of the certificates of `Domains`, and the records that the leader could not remove.
+    /// The problems of the certificates of `Domains`, and the records that the leader could not
+    /// remove.
     pub problems: Vec<Finding>,
 }

@@ -40,7 +40,8 @@ fn check_privileges(privileges: &Privileges) -> Result<(), MalformedSpec> {
     }
 }
 
-/// Checks the image, mounts, health check and stop grace period. The caller has expanded the Go templates.
+/// Checks the image, mounts, health check and stop grace period. The caller has expanded the Go
+/// templates.
 pub fn check_container(container: &ContainerSpec) -> Result<(), InvalidSpec> {
     check_image(&container.image)?;
     check_mounts(&container.mounts)?;

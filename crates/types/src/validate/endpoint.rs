@@ -39,13 +39,18 @@ pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<(), InvalidSpec> {
     Ok(())
 }
 
-/// Checks that no other service holds a conflicting port. Two services may publish the same host-mode port, because the scheduler keeps
-/// them on different nodes.
-pub fn check_ports_free<'a>(requested: &[PortConfig], others: impl Iterator<Item = PortHolder<'a>>) -> Result<(), PortInUse> {
+/// Checks that no other service holds a conflicting port. Two services may publish the same
+/// host-mode port, because the scheduler keeps them on different nodes.
+pub fn check_ports_free<'a>(
+    requested: &[PortConfig],
+    others: impl Iterator<Item = PortHolder<'a>>,
+) -> Result<(), PortInUse> {
     let numbered = |mode| move |p: &&PortConfig| p.published_port != 0 && p.publish_mode == mode;
     let key = |p: &PortConfig| (p.published_port, p.protocol);
-    let ingress: BTreeSet<(u32, PortProtocol)> = requested.iter().filter(numbered(PublishMode::Ingress)).map(key).collect();
-    let host: BTreeSet<(u32, PortProtocol)> = requested.iter().filter(numbered(PublishMode::Host)).map(key).collect();
+    let ingress: BTreeSet<(u32, PortProtocol)> =
+        requested.iter().filter(numbered(PublishMode::Ingress)).map(key).collect();
+    let host: BTreeSet<(u32, PortProtocol)> =
+        requested.iter().filter(numbered(PublishMode::Host)).map(key).collect();
     if ingress.is_empty() && host.is_empty() {
         return Ok(());
     }
@@ -57,7 +62,12 @@ pub fn check_ports_free<'a>(requested: &[PortConfig], others: impl Iterator<Item
             };
             if taken && port.published_port != 0 {
                 let name = holder.name.to_owned();
-                return Err(PortInUse { port: port.published_port, mode: port.publish_mode, name, id: holder.id });
+                return Err(PortInUse {
+                    port: port.published_port,
+                    mode: port.publish_mode,
+                    name,
+                    id: holder.id,
+                });
             }
         }
     }
@@ -69,7 +79,13 @@ mod tests {
     use super::*;
 
     fn port(published: u32, protocol: PortProtocol, mode: PublishMode) -> PortConfig {
-        PortConfig { target_port: 80, published_port: published, protocol, publish_mode: mode, ..PortConfig::default() }
+        PortConfig {
+            target_port: 80,
+            published_port: published,
+            protocol,
+            publish_mode: mode,
+            ..PortConfig::default()
+        }
     }
 
     #[test]
@@ -77,12 +93,26 @@ mod tests {
         use {PortProtocol::*, PublishMode::*};
         let endpoint = |ports| EndpointSpec { mode: None, ports };
         assert_eq!(
-            check_endpoint(&endpoint(vec![port(80, Tcp, Host), port(80, Udp, Host), port(0, Tcp, Host), port(0, Tcp, Host)])),
+            check_endpoint(&endpoint(vec![
+                port(80, Tcp, Host),
+                port(80, Udp, Host),
+                port(0, Tcp, Host),
+                port(0, Tcp, Host)
+            ])),
             Ok(())
         );
-        assert_eq!(check_endpoint(&endpoint(vec![port(80, Tcp, Host), port(80, Tcp, Ingress)])), Err(InvalidSpec::DuplicatePort));
-        assert_eq!(check_endpoint(&endpoint(vec![port(70000, Tcp, Host)])), Err(InvalidSpec::Port { which: "published", port: 70000 }));
-        let dnsrr = |mode| EndpointSpec { mode: Some(EndpointMode::Dnsrr), ports: vec![port(80, Tcp, mode)] };
+        assert_eq!(
+            check_endpoint(&endpoint(vec![port(80, Tcp, Host), port(80, Tcp, Ingress)])),
+            Err(InvalidSpec::DuplicatePort)
+        );
+        assert_eq!(
+            check_endpoint(&endpoint(vec![port(70000, Tcp, Host)])),
+            Err(InvalidSpec::Port { which: "published", port: 70000 })
+        );
+        let dnsrr = |mode| EndpointSpec {
+            mode: Some(EndpointMode::Dnsrr),
+            ports: vec![port(80, Tcp, mode)],
+        };
         assert_eq!(check_endpoint(&dnsrr(Ingress)), Err(InvalidSpec::IngressWithDnsrr));
         assert_eq!(check_endpoint(&dnsrr(Host)), Ok(()));
     }
@@ -100,10 +130,13 @@ mod tests {
         assert_eq!(clash(port(80, Tcp, Host), port(80, Tcp, Host)), None);
         assert_eq!(clash(port(80, Udp, Ingress), port(80, Tcp, Ingress)), None);
         assert_eq!(clash(port(0, Tcp, Ingress), port(0, Tcp, Ingress)), None);
-        let ingress = format!("port '80' is already in use by service 'web' ({zeros}) as an ingress port");
+        let ingress =
+            format!("port '80' is already in use by service 'web' ({zeros}) as an ingress port");
         assert_eq!(clash(port(80, Tcp, Ingress), port(80, Tcp, Ingress)), Some(ingress.clone()));
         assert_eq!(clash(port(80, Tcp, Host), port(80, Tcp, Ingress)), Some(ingress));
-        let host = format!("port '80' is already in use by service 'web' ({zeros}) as a host-published port");
+        let host = format!(
+            "port '80' is already in use by service 'web' ({zeros}) as a host-published port"
+        );
         assert_eq!(clash(port(80, Tcp, Ingress), port(80, Tcp, Host)), Some(host));
     }
 }

@@ -92,7 +92,9 @@ pub enum InvalidSpec {
     },
     #[error("network {0} cannot be used together with other networks")]
     EngineNetworkCombined(String),
-    #[error("ports published with ingress mode can't be used with network {0}; publish with mode=host")]
+    #[error(
+        "ports published with ingress mode can't be used with network {0}; publish with mode=host"
+    )]
     EngineNetworkIngress(String),
     #[error(transparent)]
     PortInUse(#[from] PortInUse),

@@ -15,7 +15,9 @@ pub(super) fn quoted(text: &str) -> String {
             '\r' => out.push_str("\\r"),
             '\t' => out.push_str("\\t"),
             '\u{b}' => out.push_str("\\v"),
-            c if u32::from(c) < 0x80 && c.is_control() => out.push_str(&format!("\\x{:02x}", u32::from(c))),
+            c if u32::from(c) < 0x80 && c.is_control() => {
+                out.push_str(&format!("\\x{:02x}", u32::from(c)))
+            }
             c if c.is_control() => out.push_str(&format!("\\u{:04x}", u32::from(c))),
             c => out.push(c),
         }
@@ -24,16 +26,23 @@ pub(super) fn quoted(text: &str) -> String {
     out
 }
 
-/// Billionths as a decimal number, as Go's `%g` prints it: shortest digits, an exponent below 1e-4 and from 1e6 on.
+/// Billionths as a decimal number, as Go's `%g` prints it: shortest digits, an exponent below 1e-4
+/// and from 1e6 on.
 pub(super) fn float(nanos: i64) -> String {
-    #[expect(clippy::cast_precision_loss, reason = "only for display; Docker prints the same float")]
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "only for display; Docker prints the same float"
+    )]
     let value = nanos as f64 / 1e9;
     if value == 0.0 || (1e-4..1e6).contains(&value.abs()) {
         return value.to_string();
     }
     let text = format!("{value:e}");
     // Go writes at least two digits of the exponent, and its sign.
-    match text.split_once('e').map(|(digits, exponent)| (digits, exponent.strip_prefix('-').ok_or(exponent))) {
+    match text
+        .split_once('e')
+        .map(|(digits, exponent)| (digits, exponent.strip_prefix('-').ok_or(exponent)))
+    {
         Some((digits, Ok(exponent))) => format!("{digits}e-{exponent:0>2}"),
         Some((digits, Err(exponent))) => format!("{digits}e+{exponent:0>2}"),
         None => text,

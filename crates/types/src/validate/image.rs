@@ -44,7 +44,9 @@ pub struct ImageReference {
 impl ImageReference {
     /// Parses a reference. A missing domain means `docker.io`.
     pub fn parse(text: &str) -> Result<Self, InvalidImageReference> {
-        if text.len() == ID_CHARS && text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)) {
+        if text.len() == ID_CHARS
+            && text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
+        {
             return Err(InvalidImageReference::LooksLikeId(text.to_owned()));
         }
         let (domain, rest) = split_domain(text);
@@ -68,7 +70,12 @@ impl ImageReference {
         if path.len() > PATH_CHARS_MAX {
             return Err(InvalidImageReference::TooLong);
         }
-        Ok(Self { domain, path: path.to_owned(), tag: tag.map(str::to_owned), digest: digest.map(str::to_owned) })
+        Ok(Self {
+            domain,
+            path: path.to_owned(),
+            tag: tag.map(str::to_owned),
+            digest: digest.map(str::to_owned),
+        })
     }
 
     /// Adds the tag `latest` if the reference has neither a tag nor a digest.
@@ -113,7 +120,13 @@ fn split_domain(text: &str) -> (String, String) {
     let (domain, rest) = match text.split_once('/') {
         None => (DOMAIN_DEFAULT, text),
         Some((DOMAIN_LEGACY, rest)) => (DOMAIN_DEFAULT, rest),
-        Some((first, rest)) if first == "localhost" || first.contains(['.', ':']) || first.chars().any(char::is_uppercase) => (first, rest),
+        Some((first, rest))
+            if first == "localhost"
+                || first.contains(['.', ':'])
+                || first.chars().any(char::is_uppercase) =>
+        {
+            (first, rest)
+        }
         Some(_) => (DOMAIN_DEFAULT, text),
     };
     let official = domain == DOMAIN_DEFAULT && !rest.contains('/');
@@ -140,22 +153,25 @@ fn is_domain(text: &str) -> bool {
         ends.is_some_and(|(a, z)| a.is_ascii_alphanumeric() && z.is_ascii_alphanumeric())
             && bytes.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'-')
     };
-    host.is_none_or(|h| h.split('.').all(label)) && port.is_some_and(|p| !p.is_empty() && p.bytes().all(|b| b.is_ascii_digit()))
+    host.is_none_or(|h| h.split('.').all(label))
+        && port.is_some_and(|p| !p.is_empty() && p.bytes().all(|b| b.is_ascii_digit()))
 }
 
 fn is_path(text: &str) -> bool {
     text.split('/').all(is_path_component)
 }
 
-/// Lower-case letters and digits, with separators in between: one dot, one or two underscores, or dashes.
+/// Lower-case letters and digits, with separators in between: one dot, one or two underscores, or
+/// dashes.
 fn is_path_component(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     if !bytes.first().zip(bytes.last()).is_some_and(|(a, z)| is_word(*a) && is_word(*z)) {
         return false;
     }
-    text.split(|c: char| c.is_ascii() && is_word(c as u8))
-        .all(|separator| matches!(separator, "" | "." | "_" | "__") || separator.bytes().all(|b| b == b'-'))
+    text.split(|c: char| c.is_ascii() && is_word(c as u8)).all(|separator| {
+        matches!(separator, "" | "." | "_" | "__") || separator.bytes().all(|b| b == b'-')
+    })
 }
 
 fn is_tag(text: &str) -> bool {

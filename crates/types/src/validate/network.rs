@@ -2,8 +2,9 @@
 
 use super::{InvalidSpec, check_service_name};
 use crate::{
-    DRIVER_OVERLAY, Ipam, IpamConfig, IpamOptions, LABEL_PREDEFINED, NetworkCreate, NetworkDriver, NetworkSpec, OPTION_ENCRYPTED,
-    OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, SCOPE_SWARM, Subnet, VXLAN_ID_MAX,
+    DRIVER_OVERLAY, Ipam, IpamConfig, IpamOptions, LABEL_PREDEFINED, NetworkCreate, NetworkDriver,
+    NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS,
+    SCOPE_SWARM, Subnet, VXLAN_ID_MAX,
 };
 use ipnet::IpNet;
 use std::{collections::BTreeMap, net::IpAddr};
@@ -34,7 +35,9 @@ pub enum InvalidNetwork {
     AttachableIngress,
     #[error("ingress network cannot be internal")]
     InternalIngress,
-    #[error("label {LABEL_PREDEFINED} is for internally created predefined networks and cannot be applied by users")]
+    #[error(
+        "label {LABEL_PREDEFINED} is for internally created predefined networks and cannot be applied by users"
+    )]
     PredefinedLabel,
     #[error("{0} are not supported if the network depends on a configuration network")]
     ConfigFromConflict(&'static str),
@@ -80,7 +83,9 @@ pub enum InvalidNetwork {
     #[error("invalid value of {OPTION_PRESERVE_CLIENT_IP}: {0:?}: expected true or false")]
     PreserveClientIpValue(String),
     /// A network has one VNI, regardless of the number of its subnets.
-    #[error("invalid value of {OPTION_VXLAN_IDS}: {0:?}: expected one number between 1 and {VXLAN_ID_MAX}")]
+    #[error(
+        "invalid value of {OPTION_VXLAN_IDS}: {0:?}: expected one number between 1 and {VXLAN_ID_MAX}"
+    )]
     VxlanIds(String),
 }
 
@@ -115,7 +120,9 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
     if matches!(create.driver.as_str(), "host" | "null") {
         return Err(InvalidNetwork::Driver(create.driver));
     }
-    if create.enable_ipv4 == Some(false) || create.options.get(OPTION_ENABLE_IPV4).is_some_and(|value| value == "false") {
+    if create.enable_ipv4 == Some(false)
+        || create.options.get(OPTION_ENABLE_IPV4).is_some_and(|value| value == "false")
+    {
         return Err(InvalidNetwork::WithoutIpv4);
     }
     let ipam = create.ipam.unwrap_or_default();
@@ -155,10 +162,17 @@ fn check_config_from(create: &NetworkCreate) -> Result<(), InvalidNetwork> {
             || !ipam.config.is_empty()
             || ipam.options.as_ref().is_some_and(|options| !options.is_empty())
     };
-    if create.ipam.as_ref().is_some_and(is_set) || create.enable_ipv6 == Some(true) || !create.labels.is_empty() {
+    if create.ipam.as_ref().is_some_and(is_set)
+        || create.enable_ipv6 == Some(true)
+        || !create.labels.is_empty()
+    {
         return Err(InvalidNetwork::ConfigFromConflict("user specified configurations"));
     }
-    if create.options.is_empty() { Ok(()) } else { Err(InvalidNetwork::ConfigFromConflict("network driver options")) }
+    if create.options.is_empty() {
+        Ok(())
+    } else {
+        Err(InvalidNetwork::ConfigFromConflict("network driver options"))
+    }
 }
 
 fn options_of(ipam: Ipam) -> IpamOptions {
@@ -168,10 +182,18 @@ fn options_of(ipam: Ipam) -> IpamOptions {
 }
 
 /// Checks the MTU and returns the requested VNI.
-fn check_options(options: &BTreeMap<String, String>, ipv6: bool) -> Result<Option<u32>, InvalidNetwork> {
+fn check_options(
+    options: &BTreeMap<String, String>,
+    ipv6: bool,
+) -> Result<Option<u32>, InvalidNetwork> {
     if let Some(mtu) = options.get(OPTION_MTU) {
-        let given = mtu.parse().ok().filter(|mtu| MTUS.contains(mtu)).ok_or_else(|| InvalidNetwork::Mtu(mtu.clone()))?;
-        let minimum = if options.contains_key(OPTION_ENCRYPTED) { MTU_MIN_IPV6.1 } else { MTU_MIN_IPV6.0 };
+        let given = mtu
+            .parse()
+            .ok()
+            .filter(|mtu| MTUS.contains(mtu))
+            .ok_or_else(|| InvalidNetwork::Mtu(mtu.clone()))?;
+        let minimum =
+            if options.contains_key(OPTION_ENCRYPTED) { MTU_MIN_IPV6.1 } else { MTU_MIN_IPV6.0 };
         if ipv6 && given < minimum {
             return Err(InvalidNetwork::MtuOfIpv6 { given, minimum });
         }
@@ -202,21 +224,33 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
     let invalid = || InvalidNetwork::Subnet(config.subnet.clone());
     let subnet: IpNet = config.subnet.parse().map_err(|_| invalid())?;
     if subnet.addr() != subnet.network() {
-        return Err(InvalidNetwork::HostBits { given: config.subnet.clone(), expected: subnet.trunc() });
+        return Err(InvalidNetwork::HostBits {
+            given: config.subnet.clone(),
+            expected: subnet.trunc(),
+        });
     }
     // Link-local addresses are not routable.
     let is_link_local = matches!(subnet, IpNet::V6(net) if net.addr().is_unicast_link_local());
-    if subnet.addr().is_multicast() || subnet.addr().is_loopback() || is_link_local || subnet.prefix_len() == 0 {
+    if subnet.addr().is_multicast()
+        || subnet.addr().is_loopback()
+        || is_link_local
+        || subnet.prefix_len() == 0
+    {
         return Err(invalid());
     }
     if subnet.max_prefix_len() - subnet.prefix_len() < HOST_BITS_MIN {
         return Err(InvalidNetwork::SubnetTooSmall(config.subnet.clone()));
     }
-    let outside = |what, given: &str| InvalidNetwork::OutsideSubnet { subnet: config.subnet.clone(), what, given: given.to_owned() };
+    let outside = |what, given: &str| InvalidNetwork::OutsideSubnet {
+        subnet: config.subnet.clone(),
+        what,
+        given: given.to_owned(),
+    };
     let range = match config.ip_range.as_str() {
         "" => None,
         given => {
-            let range: IpNet = given.parse().map_err(|_| InvalidNetwork::Range(given.to_owned()))?;
+            let range: IpNet =
+                given.parse().map_err(|_| InvalidNetwork::Range(given.to_owned()))?;
             if !subnet.contains(&range.trunc()) {
                 return Err(outside("range", given));
             }
@@ -224,15 +258,24 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
         }
     };
     let address = |what, given: &str| {
-        let address: IpAddr = given.parse().map_err(|_| InvalidNetwork::Address { what, given: given.to_owned() })?;
+        let address: IpAddr =
+            given.parse().map_err(|_| InvalidNetwork::Address { what, given: given.to_owned() })?;
         if subnet.contains(&address) { Ok(address) } else { Err(outside(what, given)) }
     };
     let gateway = match config.gateway.as_str() {
         "" => default_gateway(&subnet),
         given => address("gateway", given)?,
     };
-    let reserved = config.auxiliary_addresses.iter().map(|(name, given)| Ok((name.clone(), address("auxiliary address", given)?)));
-    Ok(Subnet { subnet, gateway, range, reserved: reserved.collect::<Result<_, InvalidNetwork>>()? })
+    let reserved = config
+        .auxiliary_addresses
+        .iter()
+        .map(|(name, given)| Ok((name.clone(), address("auxiliary address", given)?)));
+    Ok(Subnet {
+        subnet,
+        gateway,
+        range,
+        reserved: reserved.collect::<Result<_, InvalidNetwork>>()?,
+    })
 }
 
 /// Returns the first host address of a subnet.
@@ -255,13 +298,22 @@ mod tests {
     use super::*;
 
     fn create(change: impl FnOnce(&mut NetworkCreate)) -> Result<CheckedNetwork, String> {
-        let mut create = NetworkCreate { name: "blue".into(), driver: DRIVER_OVERLAY.into(), ..NetworkCreate::default() };
+        let mut create = NetworkCreate {
+            name: "blue".into(),
+            driver: DRIVER_OVERLAY.into(),
+            ..NetworkCreate::default()
+        };
         change(&mut create);
         check_network(create).map_err(|e| e.to_string())
     }
 
     fn subnet(subnet: &str, range: &str, gateway: &str) -> Result<CheckedNetwork, String> {
-        let config = IpamConfig { subnet: subnet.into(), ip_range: range.into(), gateway: gateway.into(), ..IpamConfig::default() };
+        let config = IpamConfig {
+            subnet: subnet.into(),
+            ip_range: range.into(),
+            gateway: gateway.into(),
+            ..IpamConfig::default()
+        };
         create(|c| c.ipam = Some(Ipam { config: vec![config], ..Ipam::default() }))
     }
 
@@ -270,7 +322,10 @@ mod tests {
         let read = subnet("10.9.0.0/16", "10.9.128.0/17", "").map(|n| n.subnets).expect("is fine");
         assert_eq!(read[0].gateway.to_string(), "10.9.0.1");
         assert_eq!(read[0].range.map(|r| r.to_string()), Some("10.9.128.0/17".into()));
-        assert_eq!(subnet("10.9.0.0/16", "", "10.9.3.3").map(|n| n.subnets[0].gateway.to_string()), Ok("10.9.3.3".into()));
+        assert_eq!(
+            subnet("10.9.0.0/16", "", "10.9.3.3").map(|n| n.subnets[0].gateway.to_string()),
+            Ok("10.9.3.3".into())
+        );
         assert_eq!(create(|_| ()).map(|n| n.subnets), Ok(vec![]));
     }
 
@@ -280,18 +335,36 @@ mod tests {
             (("", "", ""), "invalid subnet "),
             (("x", "", ""), "invalid subnet x"),
             (("10.0.0.1/24", "", ""), "invalid subnet 10.0.0.1/24: it should be 10.0.0.0/24"),
-            (("10.0.0.0/31", "", ""), "invalid subnet 10.0.0.0/31: it is too small for a gateway and a task"),
+            (
+                ("10.0.0.0/31", "", ""),
+                "invalid subnet 10.0.0.0/31: it is too small for a gateway and a task",
+            ),
             (("224.0.0.0/24", "", ""), "invalid subnet 224.0.0.0/24"),
             (("fe80::/64", "", ""), "invalid subnet fe80::/64"),
-            (("fd00::/64", "", ""), "invalid subnet fd00::/64: IPv6 is not enabled for the network"),
+            (
+                ("fd00::/64", "", ""),
+                "invalid subnet fd00::/64: IPv6 is not enabled for the network",
+            ),
             (("10.0.0.0/24", "y", ""), "invalid range y"),
-            (("10.0.0.0/24", "10.0.1.0/25", ""), "subnet 10.0.0.0/24 does not contain range 10.0.1.0/25"),
-            (("10.0.0.0/24", "10.0.0.0/16", ""), "subnet 10.0.0.0/24 does not contain range 10.0.0.0/16"),
+            (
+                ("10.0.0.0/24", "10.0.1.0/25", ""),
+                "subnet 10.0.0.0/24 does not contain range 10.0.1.0/25",
+            ),
+            (
+                ("10.0.0.0/24", "10.0.0.0/16", ""),
+                "subnet 10.0.0.0/24 does not contain range 10.0.0.0/16",
+            ),
             (("10.0.0.0/24", "", "z"), "invalid gateway z"),
-            (("10.0.0.0/24", "", "10.0.1.1"), "subnet 10.0.0.0/24 does not contain gateway 10.0.1.1"),
+            (
+                ("10.0.0.0/24", "", "10.0.1.1"),
+                "subnet 10.0.0.0/24 does not contain gateway 10.0.1.1",
+            ),
         ];
         for ((net, range, gateway), text) in cases {
-            assert_eq!(subnet(net, range, gateway).map(|_| ()), Err(format!("ipam configuration: {text}")));
+            assert_eq!(
+                subnet(net, range, gateway).map(|_| ()),
+                Err(format!("ipam configuration: {text}"))
+            );
         }
     }
 
@@ -304,28 +377,51 @@ mod tests {
         assert_eq!(option(OPTION_VXLAN_IDS, "4711"), Ok(Some(4711)));
         assert_eq!(option(OPTION_MTU, "1400"), Ok(None));
         for bad in ["", "0", "16777215", "1,2", "x"] {
-            assert!(option(OPTION_VXLAN_IDS, bad).is_err_and(|e| e.contains("expected one number")), "{bad}");
+            assert!(
+                option(OPTION_VXLAN_IDS, bad).is_err_and(|e| e.contains("expected one number")),
+                "{bad}"
+            );
         }
         let keep = |ingress: bool, value: &str| {
             let options = [(OPTION_PRESERVE_CLIENT_IP.to_owned(), value.to_owned())].into();
             create(|c| (c.ingress, c.options) = (ingress, options)).map(|_| ())
         };
         assert_eq!((keep(true, "true"), keep(true, "false")), (Ok(()), Ok(())));
-        assert_eq!(keep(true, "no"), Err("invalid value of preserve-client-ip: \"no\": expected true or false".into()));
-        assert_eq!(keep(false, "false"), Err("preserve-client-ip is an option of the ingress network only".into()));
+        assert_eq!(
+            keep(true, "no"),
+            Err("invalid value of preserve-client-ip: \"no\": expected true or false".into())
+        );
+        assert_eq!(
+            keep(false, "false"),
+            Err("preserve-client-ip is an option of the ingress network only".into())
+        );
         assert_eq!(option(OPTION_MTU, "3"), Err("invalid MTU value: 3".into()));
-        let ipv6 = |mtu: &str| create(|c| (c.enable_ipv6, c.options) = (Some(true), [(OPTION_MTU.to_owned(), mtu.to_owned())].into()));
+        let ipv6 = |mtu: &str| {
+            create(|c| {
+                (c.enable_ipv6, c.options) =
+                    (Some(true), [(OPTION_MTU.to_owned(), mtu.to_owned())].into())
+            })
+        };
         assert_eq!(ipv6("1330").map(|_| ()), Ok(()));
-        assert_eq!(ipv6("1329").map(|_| ()), Err("invalid MTU value: 1329: this network needs at least 1330 for IPv6".into()));
+        assert_eq!(
+            ipv6("1329").map(|_| ()),
+            Err("invalid MTU value: 1329: this network needs at least 1330 for IPv6".into())
+        );
         type Change = fn(&mut NetworkCreate);
         let cases: [(Change, &str); 8] = [
             (|c| c.name = "host".into(), "host is a pre-defined network and cannot be created"),
             (|c| c.name = String::new(), "meta: name must be provided"),
             (|c| c.name = "a b".into(), "name must be valid as a DNS name component"),
             (|c| c.driver = "host".into(), "error during lookup of plugin host"),
-            (|c| (c.ingress, c.driver) = (true, "bridge".into()), "only overlay driver is currently supported for ingress network"),
+            (
+                |c| (c.ingress, c.driver) = (true, "bridge".into()),
+                "only overlay driver is currently supported for ingress network",
+            ),
             (|c| (c.ingress, c.attachable) = (true, true), "ingress network cannot be attachable"),
-            (|c| c.ipam = Some(Ipam { driver: "x".into(), ..Ipam::default() }), "error during lookup of plugin x"),
+            (
+                |c| c.ipam = Some(Ipam { driver: "x".into(), ..Ipam::default() }),
+                "error during lookup of plugin x",
+            ),
             (|c| c.enable_ipv4 = Some(false), "IPv4 cannot be disabled in a Swarm scoped network"),
         ];
         for (change, text) in cases {

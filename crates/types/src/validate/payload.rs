@@ -9,7 +9,9 @@ pub const PAYLOAD_NAME_CHARS_MAX: usize = 64;
 pub enum InvalidPayload {
     #[error("name must be provided")]
     NameMissing,
-    #[error("invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]")]
+    #[error(
+        "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]"
+    )]
     Name,
     #[error("secret driver must have a name")]
     Driver,
@@ -17,10 +19,17 @@ pub enum InvalidPayload {
     Size { kind: &'static str, bytes_end: usize },
 }
 
-/// Checks a secret or config. `kind` is `secret` or `config`. The data must be shorter than `bytes_end`.
-pub fn check_payload(spec: &PayloadSpec, kind: &'static str, bytes_end: usize) -> Result<(), InvalidPayload> {
+/// Checks a secret or config. `kind` is `secret` or `config`. The data must be shorter than
+/// `bytes_end`.
+pub fn check_payload(
+    spec: &PayloadSpec,
+    kind: &'static str,
+    bytes_end: usize,
+) -> Result<(), InvalidPayload> {
     let name = spec.name.as_bytes();
-    let (Some(first), Some(last)) = (name.first(), name.last()) else { return Err(InvalidPayload::NameMissing) };
+    let (Some(first), Some(last)) = (name.first(), name.last()) else {
+        return Err(InvalidPayload::NameMissing);
+    };
     let inner = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     let ends = first.is_ascii_alphanumeric() && last.is_ascii_alphanumeric();
     if name.len() > PAYLOAD_NAME_CHARS_MAX || !ends || !name.iter().all(inner) {
@@ -29,7 +38,11 @@ pub fn check_payload(spec: &PayloadSpec, kind: &'static str, bytes_end: usize) -
     if let Some(driver) = &spec.driver {
         return if driver.name.is_empty() { Err(InvalidPayload::Driver) } else { Ok(()) };
     }
-    if (1..bytes_end).contains(&spec.data.bytes().len()) { Ok(()) } else { Err(InvalidPayload::Size { kind, bytes_end }) }
+    if (1..bytes_end).contains(&spec.data.bytes().len()) {
+        Ok(())
+    } else {
+        Err(InvalidPayload::Size { kind, bytes_end })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,11 +58,17 @@ pub enum InvalidReference {
     Conflict { kind: &'static str, first: String, second: String, target: String },
 }
 
-/// Checks the form of the references and the uniqueness of their targets, but not that the objects exist.
+/// Checks the form of the references and the uniqueness of their targets, but not that the objects
+/// exist.
 pub fn check_references(container: &ContainerSpec) -> Result<(), InvalidReference> {
-    let secrets = container.secrets.iter().map(|r| (r.secret_id.as_str(), r.secret_name.as_str(), r.file.as_ref(), false));
+    let secrets = container
+        .secrets
+        .iter()
+        .map(|r| (r.secret_id.as_str(), r.secret_name.as_str(), r.file.as_ref(), false));
     check_kind("secret", secrets)?;
-    let configs = container.configs.iter().map(|r| (r.config_id.as_str(), r.config_name.as_str(), r.file.as_ref(), r.runtime.is_some()));
+    let configs = container.configs.iter().map(|r| {
+        (r.config_id.as_str(), r.config_name.as_str(), r.file.as_ref(), r.runtime.is_some())
+    });
     check_kind("config", configs)
 }
 
@@ -86,7 +105,11 @@ mod tests {
     use super::*;
 
     fn checked(name: &str, bytes: usize) -> Result<(), InvalidPayload> {
-        let spec = PayloadSpec { name: name.into(), data: vec![1; bytes].into(), ..PayloadSpec::default() };
+        let spec = PayloadSpec {
+            name: name.into(),
+            data: vec![1; bytes].into(),
+            ..PayloadSpec::default()
+        };
         check_payload(&spec, "secret", 100)
     }
 

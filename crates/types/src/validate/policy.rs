@@ -3,14 +3,23 @@
 use super::{InvalidSpec, MalformedSpec};
 use crate::{RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig};
 
-/// The planner is designed for a few hundred thousand tasks in total. A typing error in `--replicas` must not exhaust the memory of every
-/// manager.
+/// The planner is designed for a few hundred thousand tasks in total. A typing error in
+/// `--replicas` must not exhaust the memory of every manager.
 pub(super) const REPLICAS_MAX: u64 = 1_000_000;
 
 /// Checks that at most one mode is set.
 pub fn check_mode_form(mode: &ServiceMode) -> Result<(), MalformedSpec> {
-    let set = [mode.replicated.is_some(), mode.global.is_some(), mode.replicated_job.is_some(), mode.global_job.is_some()];
-    if set.iter().filter(|set| **set).count() > 1 { Err(MalformedSpec::SeveralModes) } else { Ok(()) }
+    let set = [
+        mode.replicated.is_some(),
+        mode.global.is_some(),
+        mode.replicated_job.is_some(),
+        mode.global_job.is_some(),
+    ];
+    if set.iter().filter(|set| **set).count() > 1 {
+        Err(MalformedSpec::SeveralModes)
+    } else {
+        Ok(())
+    }
 }
 
 /// Checks the counts of the mode, and that a job has no update settings.
@@ -50,11 +59,17 @@ pub fn check_restart(policy: &RestartPolicy) -> Result<(), InvalidSpec> {
 
 /// Checks update or rollback settings.
 pub fn check_update(config: &UpdateConfig) -> Result<(), InvalidSpec> {
-    for (name, span) in [("update-delay", config.delay), ("update-monitor", config.monitor.unwrap_or(0))] {
+    for (name, span) in
+        [("update-delay", config.delay), ("update-monitor", config.monitor.unwrap_or(0))]
+    {
         if span < 0 {
             return Err(InvalidSpec::Negative(name));
         }
     }
     // This form also rejects NaN.
-    if (0.0..=1.0).contains(&config.max_failure_ratio) { Ok(()) } else { Err(InvalidSpec::FailureRatio) }
+    if (0.0..=1.0).contains(&config.max_failure_ratio) {
+        Ok(())
+    } else {
+        Err(InvalidSpec::FailureRatio)
+    }
 }

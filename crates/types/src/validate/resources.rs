@@ -37,8 +37,10 @@ pub fn check_resources(resources: &ResourceRequirements) -> Result<(), InvalidSp
     check_amounts(reserved.nano_cpus, reserved.memory_bytes)?;
     for resource in &reserved.generic_resources {
         match resource {
-            GenericResource::Discrete { kind, value } if *value >= 0 && kind != NodeDevice::KIND => {}
-            GenericResource::Named { kind, value } if !value.is_empty() && kind != NodeDevice::KIND => {}
+            GenericResource::Discrete { kind, value }
+                if *value >= 0 && kind != NodeDevice::KIND => {}
+            GenericResource::Named { kind, value }
+                if !value.is_empty() && kind != NodeDevice::KIND => {}
             GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. } => {
                 return Err(InvalidSpec::GenericKind(kind.clone()));
             }

@@ -74,7 +74,9 @@ pub fn check_swarm(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
     if spec.dispatcher.join_timeout.is_some_and(|timeout| timeout < 0) {
         return Err(InvalidSwarmSpec::JoinTimeout);
     }
-    if spec.labels.iter().any(|(name, value)| name.starts_with(PortHandover::LABEL_PREFIX) && value.parse::<PortHandover>().is_err()) {
+    if spec.labels.iter().any(|(name, value)| {
+        name.starts_with(PortHandover::LABEL_PREFIX) && value.parse::<PortHandover>().is_err()
+    }) {
         return Err(InvalidSwarmSpec::PortHandover);
     }
     check_api(spec)?;
@@ -84,62 +86,112 @@ pub fn check_swarm(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
 /// Checks the settings of the API port, also against those of the proxy.
 pub fn check_api(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
     let Some(api) = &spec.api else { return Ok(()) };
-    let is_proxy_port = spec.proxy.as_ref().is_some_and(|proxy| proxy.enabled && proxy.ports().contains(&api.port.into()));
+    let is_proxy_port = spec
+        .proxy
+        .as_ref()
+        .is_some_and(|proxy| proxy.enabled && proxy.ports().contains(&api.port.into()));
     let rules = [
         (api.port != 0, "it needs a port from 1 to 65535"),
         (api.port != 2377, "port 2377 serves the nodes"),
-        (!(30_000..=32_767).contains(&api.port), "the ports 30000 to 32767 are assigned to services"),
+        (
+            !(30_000..=32_767).contains(&api.port),
+            "the ports 30000 to 32767 are assigned to services",
+        ),
         (!(api.enabled && is_proxy_port), "the proxy and the API need different ports"),
         (api.hosts.len() <= 64, "it can have at most 64 hosts"),
-        (api.hosts.iter().all(|host| is_api_host(host)), "a host must be a DNS name or an IP address, without a port"),
-        (api.ui_host.is_empty() || is_ui_host(&api.ui_host), "the host of the web UI must be a DNS name in lower case, without a port"),
+        (
+            api.hosts.iter().all(|host| is_api_host(host)),
+            "a host must be a DNS name or an IP address, without a port",
+        ),
+        (
+            api.ui_host.is_empty() || is_ui_host(&api.ui_host),
+            "the host of the web UI must be a DNS name in lower case, without a port",
+        ),
     ];
-    rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Api(rule)))
+    rules
+        .into_iter()
+        .find(|(holds, _)| !holds)
+        .map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Api(rule)))
 }
 
 fn is_ui_host(host: &str) -> bool {
-    is_api_host(host) && host.parse::<std::net::IpAddr>().is_err() && !host.contains(char::is_uppercase)
+    is_api_host(host)
+        && host.parse::<std::net::IpAddr>().is_err()
+        && !host.contains(char::is_uppercase)
 }
 
 /// Checks all settings of the proxy except its constraints.
 pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
     let acme = &proxy.acme;
-    let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"@,".contains(&byte));
-    let is_email = acme.email.split_once('@').is_some_and(|(user, domain)| is_word(user) && is_word(domain));
+    let is_word = |text: &str| {
+        !text.is_empty()
+            && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"@,".contains(&byte))
+    };
+    let is_email =
+        acme.email.split_once('@').is_some_and(|(user, domain)| is_word(user) && is_word(domain));
     let EntryPoints { http, https, tls_options, .. } = proxy.entry_points();
-    let names = [http, https].into_iter().flat_map(|entry_point| entry_point.names.iter().chain(&entry_point.middlewares));
+    let names = [http, https]
+        .into_iter()
+        .flat_map(|entry_point| entry_point.names.iter().chain(&entry_point.middlewares));
     let names = Vec::from_iter(names.chain(tls_options));
     let options = || proxy.definition_options();
     let rules = [
         (
-            names.len() <= 128 && names.iter().all(|name| name.len() <= 128 && name.splitn(2, '@').all(is_word)),
+            names.len() <= 128
+                && names.iter().all(|name| name.len() <= 128 && name.splitn(2, '@').all(is_word)),
             "the entry points take at most 128 names of 128 characters, without spaces",
         ),
         (
-            !http.names.iter().any(|name| https.names.iter().any(|other| other.eq_ignore_ascii_case(name))),
+            !http
+                .names
+                .iter()
+                .any(|name| https.names.iter().any(|other| other.eq_ignore_ascii_case(name))),
             "the two entry points need different names",
         ),
         (
             options().all(|(key, _)| ProxySpec::split_label(key).is_some()),
             "an option of a middleware must have the form name@file.TYPE.OPTION",
         ),
-        (options().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= MIDDLEWARE_BYTES_MAX, "its middlewares exceed 256 KiB"),
-        (!proxy.ports().contains(&0) && proxy.http_port != proxy.https_port, "it needs two different ports from 1 to 65535"),
+        (
+            options().map(|(key, value)| key.len() + value.len()).sum::<usize>()
+                <= MIDDLEWARE_BYTES_MAX,
+            "its middlewares exceed 256 KiB",
+        ),
+        (
+            !proxy.ports().contains(&0) && proxy.http_port != proxy.https_port,
+            "it needs two different ports from 1 to 65535",
+        ),
         // The proxy could bind the port while the manager restarts.
         (!proxy.ports().contains(&2377), "port 2377 belongs to the managers"),
-        (proxy.max_connections > 0 && proxy.max_connections_per_client > 0, "a limit of connections must be at least 1"),
+        (
+            proxy.max_connections > 0 && proxy.max_connections_per_client > 0,
+            "a limit of connections must be at least 1",
+        ),
         (
             !proxy.proxy_protocol || !proxy.trusted_proxies.is_empty(),
             "the PROXY protocol needs the trusted addresses of the load balancers",
         ),
-        (acme.email.is_empty() || is_email, "the ACME email must be one address such as ops@example.com"),
         (
-            acme.directory.is_empty() || acme.directory.strip_prefix("https://").is_some_and(is_word),
+            acme.email.is_empty() || is_email,
+            "the ACME email must be one address such as ops@example.com",
+        ),
+        (
+            acme.directory.is_empty()
+                || acme.directory.strip_prefix("https://").is_some_and(is_word),
             "the ACME directory must be an https:// URL",
         ),
-        (acme.ca_cert.is_empty() || acme.ca_cert.contains(PEM_CERTIFICATE), "the ACME CA certificate must be in PEM"),
+        (
+            acme.ca_cert.is_empty() || acme.ca_cert.contains(PEM_CERTIFICATE),
+            "the ACME CA certificate must be in PEM",
+        ),
         // Every client and every proxy can read the settings.
-        (!acme.ca_cert.contains(PEM_PRIVATE_KEY), "the ACME CA certificate must not include a private key"),
+        (
+            !acme.ca_cert.contains(PEM_PRIVATE_KEY),
+            "the ACME CA certificate must not include a private key",
+        ),
     ];
-    rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Proxy(rule)))
+    rules
+        .into_iter()
+        .find(|(holds, _)| !holds)
+        .map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Proxy(rule)))
 }

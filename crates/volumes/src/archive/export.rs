@@ -19,8 +19,13 @@ use tar::{EntryType, Header};
 const LINK_TABLE_BYTES_MAX: usize = 256 << 20;
 const LINK_OVERHEAD_BYTES: usize = 96;
 
-/// Writes the end of the archive only if `confirm` succeeds, so that an import refuses the output of a failed export.
-pub(crate) fn write_archive(root: &Directory, output: impl Write, confirm: impl FnOnce() -> Result) -> Result {
+/// Writes the end of the archive only if `confirm` succeeds, so that an import refuses the output
+/// of a failed export.
+pub(crate) fn write_archive(
+    root: &Directory,
+    output: impl Write,
+    confirm: impl FnOnce() -> Result,
+) -> Result {
     let mut output = BufWriter::with_capacity(CHUNK_BYTES, output);
     let mut first_paths = HashMap::<_, Vec<u8>>::new();
     let mut table_bytes = 0;
@@ -33,14 +38,23 @@ pub(crate) fn write_archive(root: &Directory, output: impl Write, confirm: impl 
             table_bytes += path.len() + LINK_OVERHEAD_BYTES;
             first_paths.insert(id, [b"./", path].concat());
         }
-        if table_bytes > LINK_TABLE_BYTES_MAX { Err(refused("the volume has too many hard links")) } else { Ok(()) }
+        if table_bytes > LINK_TABLE_BYTES_MAX {
+            Err(refused("the volume has too many hard links"))
+        } else {
+            Ok(())
+        }
     })?;
     confirm()?;
     output.write_all(&[0; 2 * BLOCK_BYTES])?;
     Ok(output.flush()?)
 }
 
-fn write_entry(output: &mut impl Write, path: &[u8], inode: &Inode, original: Option<&Vec<u8>>) -> Result {
+fn write_entry(
+    output: &mut impl Write,
+    path: &[u8],
+    inode: &Inode,
+    original: Option<&Vec<u8>>,
+) -> Result {
     let Entry { kind, attributes, .. } = Entry::read(path, inode)?;
     let (entry_type, link) = match &kind {
         Kind::File if original.is_some() => (EntryType::Link, original),
@@ -52,9 +66,14 @@ fn write_entry(output: &mut impl Write, path: &[u8], inode: &Inode, original: Op
         Kind::BlockDevice(_) => (EntryType::Block, None),
         Kind::Socket => return Ok(()),
     };
-    let mut records = pax::Records::from([("mtime".to_owned(), pax::format_time(attributes.modified))]);
+    let mut records =
+        pax::Records::from([("mtime".to_owned(), pax::format_time(attributes.modified))]);
     for (name, value) in attributes.xattrs {
-        records.insert(pax::xattr_key(&name).ok_or_else(|| refused("the name of an extended attribute is not UTF-8"))?, value.into_vec());
+        records.insert(
+            pax::xattr_key(&name)
+                .ok_or_else(|| refused("the name of an extended attribute is not UTF-8"))?,
+            value.into_vec(),
+        );
     }
 
     let contents = if entry_type == EntryType::Regular {
@@ -64,7 +83,8 @@ fn write_entry(output: &mut impl Write, path: &[u8], inode: &Inode, original: Op
     } else {
         None
     };
-    let sparse_layout = contents.as_ref().map(|(_, layout)| layout).filter(|layout| layout.has_holes());
+    let sparse_layout =
+        contents.as_ref().map(|(_, layout)| layout).filter(|layout| layout.has_holes());
     let directory: &[u8] = if sparse_layout.is_some() { b"./GNUSparseFile.0/" } else { b"./" };
 
     let mut header = Header::new_ustar();
@@ -105,14 +125,22 @@ fn write_file(output: &mut impl Write, header: Header, file: &File, layout: &Fil
 
     for extent in &layout.extents {
         for start in extent.clone().step_by(CHUNK_BYTES) {
-            output.write_all(&read_padded(file, &(start..extent.end.min(start + CHUNK_BYTES as u64)))?)?;
+            output.write_all(&read_padded(
+                file,
+                &(start..extent.end.min(start + CHUNK_BYTES as u64)),
+            )?)?;
         }
     }
 
     Ok(output.write_all(&[0; BLOCK_BYTES][..padding_after(bytes)])?)
 }
 
-fn write_header(output: &mut impl Write, mut header: Header, entry_type: EntryType, bytes: u64) -> Result {
+fn write_header(
+    output: &mut impl Write,
+    mut header: Header,
+    entry_type: EntryType,
+    bytes: u64,
+) -> Result {
     header.set_entry_type(entry_type);
     header.set_size(bytes);
     header.set_cksum();

@@ -1,6 +1,7 @@
 //! Reads an archive in the POSIX or GNU format. Long runs of zeros become holes.
 //!
-//! Invariant: each record of an extended header is applied, is listed in `IGNORED_KEYS`, or fails the import.
+//! Invariant: each record of an extended header is applied, is listed in `IGNORED_KEYS`, or fails
+//! the import.
 
 use super::{
     BLOCK_BYTES, acl, padding_after, pax,
@@ -23,7 +24,8 @@ use tar::{EntryType, Header};
 /// These records affect no contents and no permissions, or a move omits them too.
 const IGNORED_KEYS: &str = "atime ctime uname gname comment charset hdrcharset GNU.volume.label RHT.security.selinux \
     LIBARCHIVE.creationtime LIBARCHIVE.symlinktype SCHILY.fflags SCHILY.dev SCHILY.ino SCHILY.nlink SCHILY.archtype SCHILY.release";
-const SPARSE_REFUSAL: &str = "sparse entries of this old format are not supported; create the archive with --format=posix";
+const SPARSE_REFUSAL: &str =
+    "sparse entries of this old format are not supported; create the archive with --format=posix";
 const INCREMENTAL_REFUSAL: &str = "incremental archives are not supported";
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
@@ -33,7 +35,13 @@ pub fn read_archive(input: &mut impl Read, tree: Option<&TreeBuilder>) -> Result
     let mut extension_bytes = 0_u64;
     while let Some(header) = read_header(input)? {
         let entry_type = header.entry_type();
-        if !matches!(entry_type, EntryType::XHeader | EntryType::XGlobalHeader | EntryType::GNULongName | EntryType::GNULongLink) {
+        if !matches!(
+            entry_type,
+            EntryType::XHeader
+                | EntryType::XGlobalHeader
+                | EntryType::GNULongName
+                | EntryType::GNULongLink
+        ) {
             extension_bytes = 0;
             add_entry(input, tree, &header, &take(&mut records))?;
             continue;
@@ -45,14 +53,19 @@ pub fn read_archive(input: &mut impl Read, tree: Option<&TreeBuilder>) -> Result
         }
         let data = read_bytes(input, bytes as usize)?;
         read_bytes(input, padding_after(bytes))?;
-        let text_record = |key: &str| [(key.to_owned(), data.strip_suffix(b"\0").unwrap_or(&data).to_vec())];
+        let text_record =
+            |key: &str| [(key.to_owned(), data.strip_suffix(b"\0").unwrap_or(&data).to_vec())];
         match entry_type {
             EntryType::XHeader => records.extend(pax::decode(&data).ok_or_else(malformed)?),
             EntryType::GNULongName => records.extend(text_record("path")),
             EntryType::GNULongLink => records.extend(text_record("linkpath")),
             _ => {
-                if let Some(key) = pax::decode(&data).ok_or_else(malformed)?.keys().find(|key| !is_ignored(key)) {
-                    return Err(refused(format!("the record {key:?} is not supported in a global header of the archive")));
+                if let Some(key) =
+                    pax::decode(&data).ok_or_else(malformed)?.keys().find(|key| !is_ignored(key))
+                {
+                    return Err(refused(format!(
+                        "the record {key:?} is not supported in a global header of the archive"
+                    )));
                 }
             }
         }
@@ -78,10 +91,25 @@ fn read_header(input: &mut impl Read) -> Result<Option<Header>> {
     if checksum == header.cksum().ok() { Ok(Some(header)) } else { Err(malformed()) }
 }
 
-fn add_entry(input: &mut impl Read, tree: Option<&TreeBuilder>, header: &Header, records: &pax::Records) -> Result {
-    let path = records.get(sparse::NAME_KEY).or(records.get("path")).cloned().unwrap_or_else(|| header.path_bytes().into_owned());
-    let link = records.get("linkpath").cloned().unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
-    records.keys().try_for_each(|key| check_record(key, records)).map_err(|error| error.at(&path))?;
+fn add_entry(
+    input: &mut impl Read,
+    tree: Option<&TreeBuilder>,
+    header: &Header,
+    records: &pax::Records,
+) -> Result {
+    let path = records
+        .get(sparse::NAME_KEY)
+        .or(records.get("path"))
+        .cloned()
+        .unwrap_or_else(|| header.path_bytes().into_owned());
+    let link = records
+        .get("linkpath")
+        .cloned()
+        .unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
+    records
+        .keys()
+        .try_for_each(|key| check_record(key, records))
+        .map_err(|error| error.at(&path))?;
     let device = || parse_device(header, records).ok_or_else(malformed);
     let kind = match header.entry_type() {
         EntryType::Link => return tree.map_or(Ok(()), |tree| tree.add_hard_link(&path, &link)),
@@ -95,7 +123,13 @@ fn add_entry(input: &mut impl Read, tree: Option<&TreeBuilder>, header: &Header,
         EntryType::Block => Kind::BlockDevice(device()?),
         EntryType::GNUSparse => return Err(refused(SPARSE_REFUSAL).at(&path)),
         other if other.as_byte() == b'D' => return Err(refused(INCREMENTAL_REFUSAL)),
-        other => return Err(refused(format!("the entry type {:?} is not supported", char::from(other.as_byte()))).at(&path)),
+        other => {
+            return Err(refused(format!(
+                "the entry type {:?} is not supported",
+                char::from(other.as_byte())
+            ))
+            .at(&path));
+        }
     };
     let (mut attributes, bytes) = parse_fields(header, records).ok_or_else(malformed)?;
     acl::add_acls(records, &mut attributes).map_err(|error| error.at(&path))?;
@@ -110,7 +144,9 @@ fn add_entry(input: &mut impl Read, tree: Option<&TreeBuilder>, header: &Header,
     }
 
     let Some(tree) = tree else { return skip_file(input, layout.data_bytes()) };
-    tree.add(&Entry { path: path.into(), kind, attributes }, |file| write_file(input, file, &layout))
+    tree.add(&Entry { path: path.into(), kind, attributes }, |file| {
+        write_file(input, file, &layout)
+    })
 }
 
 fn is_ignored(key: &str) -> bool {
@@ -120,34 +156,54 @@ fn is_ignored(key: &str) -> bool {
 fn check_record(key: &str, records: &pax::Records) -> Result {
     let has_xattr = |name| records.contains_key(&format!("{}{name}", pax::XATTR_PREFIX));
     match key {
-        "path" | "linkpath" | "size" | "uid" | "gid" | "mtime" | "SCHILY.devmajor" | "SCHILY.devminor" => Ok(()),
+        "path" | "linkpath" | "size" | "uid" | "gid" | "mtime" | "SCHILY.devmajor"
+        | "SCHILY.devminor" => Ok(()),
         acl::ACCESS_KEY | acl::DEFAULT_KEY => Ok(()),
         _ if key.starts_with(pax::XATTR_PREFIX) || is_ignored(key) => Ok(()),
         _ if key.strip_prefix(pax::LIBARCHIVE_XATTR_PREFIX).is_some_and(has_xattr) => Ok(()),
-        "SCHILY.acl.ace" => Err(refused("NFSv4 ACLs are not supported; create the archive with --no-acls")),
+        "SCHILY.acl.ace" => {
+            Err(refused("NFSv4 ACLs are not supported; create the archive with --no-acls"))
+        }
         "GNU.dumpdir" => Err(refused(INCREMENTAL_REFUSAL)),
         _ if sparse::is_known_record(key, records) => Ok(()),
         _ if key.starts_with("GNU.sparse.") => Err(refused(SPARSE_REFUSAL)),
-        _ => Err(refused(format!("the record {key:?} is not supported; extract the archive, and pack it with GNU tar --xattrs"))),
+        _ => Err(refused(format!(
+            "the record {key:?} is not supported; extract the archive, and pack it with GNU tar --xattrs"
+        ))),
     }
 }
 
 fn parse_device(header: &Header, records: &pax::Records) -> Option<u64> {
-    let number = |key, field: std::io::Result<Option<u32>>| records.get(key).map_or(field.ok().flatten(), |text| pax::parse_number(text));
-    Some(rustix::fs::makedev(number("SCHILY.devmajor", header.device_major())?, number("SCHILY.devminor", header.device_minor())?))
+    let number = |key, field: std::io::Result<Option<u32>>| {
+        records.get(key).map_or(field.ok().flatten(), |text| pax::parse_number(text))
+    };
+    Some(rustix::fs::makedev(
+        number("SCHILY.devmajor", header.device_major())?,
+        number("SCHILY.devminor", header.device_minor())?,
+    ))
 }
 
 /// Also returns the size.
 fn parse_fields(header: &Header, records: &pax::Records) -> Option<(Attributes, u64)> {
-    let number = |key, field: std::io::Result<u64>| records.get(key).map_or(field.ok(), |text| pax::parse_number(text));
-    let modified = records.get("mtime").map_or_else(|| Some((header.mtime().ok()?.cast_signed(), 0)), |text| pax::parse_time(text))?;
+    let number = |key, field: std::io::Result<u64>| {
+        records.get(key).map_or(field.ok(), |text| pax::parse_number(text))
+    };
+    let modified = records.get("mtime").map_or_else(
+        || Some((header.mtime().ok()?.cast_signed(), 0)),
+        |text| pax::parse_time(text),
+    )?;
     let attributes = Attributes {
         uid: number("uid", header.uid())?.try_into().ok()?,
         gid: number("gid", header.gid())?.try_into().ok()?,
         mode: header.mode().ok()?,
         accessed: modified,
         modified,
-        xattrs: records.iter().filter_map(|(key, value)| Some((pax::xattr_name(key, records)?.into(), value.clone().into()))).collect(),
+        xattrs: records
+            .iter()
+            .filter_map(|(key, value)| {
+                Some((pax::xattr_name(key, records)?.into(), value.clone().into()))
+            })
+            .collect(),
     };
     Some((attributes, number("size", header.entry_size())?))
 }
@@ -179,7 +235,9 @@ fn read_bytes(input: &mut impl Read, count: usize) -> Result<Vec<u8>> {
     let mut data = vec![0; count];
     match input.read_exact(&mut data) {
         Ok(()) => Ok(data),
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(refused("the archive is truncated, or is not a plain tar archive")),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            Err(refused("the archive is truncated, or is not a plain tar archive"))
+        }
         Err(error) => Err(error.into()),
     }
 }

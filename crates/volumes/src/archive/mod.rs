@@ -1,7 +1,7 @@
 //! Writes and reads a volume as a tar archive.
 //!
-//! The `tar` crate supplies only the headers. Its reader accepts an archive without an end, buffers extended headers of any size, and
-//! rejects a value with a line feed, which an ACL may have.
+//! The `tar` crate supplies only the headers. Its reader accepts an archive without an end, buffers
+//! extended headers of any size, and rejects a value with a line feed, which an ACL may have.
 
 mod acl;
 mod export;
@@ -52,7 +52,10 @@ impl Read for ArchiveStream<'_> {
 
 impl Write for ArchiveStream<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.channel.send(Message::Archive(data.to_vec())).map(|()| data.len()).map_err(io::Error::other)
+        self.channel
+            .send(Message::Archive(data.to_vec()))
+            .map(|()| data.len())
+            .map_err(io::Error::other)
     }
 
     fn flush(&mut self) -> io::Result<()> {

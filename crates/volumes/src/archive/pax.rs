@@ -1,4 +1,5 @@
-//! The records of an extended header: `LENGTH KEY=VALUE\n`, where the length counts the whole record.
+//! The records of an extended header: `LENGTH KEY=VALUE\n`, where the length counts the whole
+//! record.
 
 use crate::tree::Time;
 use std::{collections::BTreeMap, str::FromStr};
@@ -25,7 +26,8 @@ pub(super) fn decode(mut data: &[u8]) -> Option<Records> {
     while !data.is_empty() {
         let space = data.iter().position(|byte| *byte == b' ')?;
         let (record, rest) = data.split_at_checked(parse_number(&data[..space])?)?;
-        let mut parts = record.get(space + 1..)?.strip_suffix(b"\n")?.splitn(2, |byte| *byte == b'=');
+        let mut parts =
+            record.get(space + 1..)?.strip_suffix(b"\n")?.splitn(2, |byte| *byte == b'=');
         records.insert(str::from_utf8(parts.next()?).ok()?.to_owned(), parts.next()?.to_vec());
         data = rest;
     }
@@ -38,19 +40,31 @@ pub(super) fn parse_number<T: FromStr>(text: &[u8]) -> Option<T> {
 
 pub(super) fn format_time((seconds, nanos): Time) -> Vec<u8> {
     let total = i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanos);
-    format!("{}{}.{:09}", if total < 0 { "-" } else { "" }, total.abs() / NANOS_PER_SECOND, total.abs() % NANOS_PER_SECOND).into_bytes()
+    format!(
+        "{}{}.{:09}",
+        if total < 0 { "-" } else { "" },
+        total.abs() / NANOS_PER_SECOND,
+        total.abs() % NANOS_PER_SECOND
+    )
+    .into_bytes()
 }
 
 pub(super) fn parse_time(text: &[u8]) -> Option<Time> {
     let text = str::from_utf8(text).ok()?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let total: i128 = format!("{seconds}{fraction:0<9.9}").parse().ok()?;
-    Some((total.div_euclid(NANOS_PER_SECOND).try_into().ok()?, total.rem_euclid(NANOS_PER_SECOND).try_into().ok()?))
+    Some((
+        total.div_euclid(NANOS_PER_SECOND).try_into().ok()?,
+        total.rem_euclid(NANOS_PER_SECOND).try_into().ok()?,
+    ))
 }
 
 /// Escapes the name as GNU tar does.
 pub(super) fn xattr_key(name: &[u8]) -> Option<String> {
-    Some(format!("{XATTR_PREFIX}{}", str::from_utf8(name).ok()?.replace('%', "%25").replace('=', "%3D")))
+    Some(format!(
+        "{XATTR_PREFIX}{}",
+        str::from_utf8(name).ok()?.replace('%', "%25").replace('=', "%3D")
+    ))
 }
 
 /// bsdtar escapes more characters than GNU tar.

@@ -1,6 +1,8 @@
-//! Writes and reads files with holes in GNU's sparse format 1.0, which `tar --sparse --format=posix` and bsdtar write.
+//! Writes and reads files with holes in GNU's sparse format 1.0, which
+//! `tar --sparse --format=posix` and bsdtar write.
 //!
-//! A file of 4 TB has one block of data at its start. Its entry holds the map `2\n0\n4096\n4000000000000\n0\n`, and then that block.
+//! A file of 4 TB has one block of data at its start. Its entry holds the map
+//! `2\n0\n4096\n4000000000000\n0\n`, and then that block.
 
 use super::{BLOCK_BYTES, padding_after, pax};
 use crate::{
@@ -14,7 +16,8 @@ const SIZE_KEY: &str = "GNU.sparse.realsize";
 const VERSION_RECORDS: [(&str, &str); 2] = [("GNU.sparse.major", "1"), ("GNU.sparse.minor", "0")];
 /// Smaller holes become zeros, so most archives suit a reader that lacks the format.
 const HOLE_BYTES_MIN: u64 = 1 << 20;
-/// Bounds the memory for a map to 16 MiB. An import refuses a longer one, and an export writes the further holes as zeros.
+/// Bounds the memory for a map to 16 MiB. An import refuses a longer one, and an export writes the
+/// further holes as zeros.
 const EXTENTS_MAX: usize = 1 << 20;
 /// The digits of the largest `u64`.
 const DIGITS_MAX: usize = 20;
@@ -45,7 +48,8 @@ impl FileLayout {
         self.data_bytes() < self.file_bytes
     }
 
-    /// `path` is the real one. The header has another, so that a reader without the format does not take the map for the file.
+    /// `path` is the real one. The header has another, so that a reader without the format does not
+    /// take the map for the file.
     pub(super) fn add_records(&self, records: &mut pax::Records, path: Vec<u8>) {
         records.extend(VERSION_RECORDS.map(|(key, value)| (key.to_owned(), value.into())));
         records.insert(SIZE_KEY.to_owned(), self.file_bytes.to_string().into());
@@ -65,12 +69,19 @@ impl FileLayout {
     }
 
     /// Reads the map of an entry with `entry_bytes`, if it has one. The data follows in `input`.
-    pub(super) fn read(input: &mut impl Read, records: &pax::Records, entry_bytes: u64) -> Result<Self> {
+    pub(super) fn read(
+        input: &mut impl Read,
+        records: &pax::Records,
+        entry_bytes: u64,
+    ) -> Result<Self> {
         if !is_sparse_entry(records) {
             return Ok(Self::without_holes(entry_bytes));
         }
 
-        let file_bytes: u64 = records.get(SIZE_KEY).and_then(|text| pax::parse_number(text)).ok_or_else(invalid_map)?;
+        let file_bytes: u64 = records
+            .get(SIZE_KEY)
+            .and_then(|text| pax::parse_number(text))
+            .ok_or_else(invalid_map)?;
         let mut entry = input.take(entry_bytes);
         let count = read_number(&mut entry)?;
         if count > EXTENTS_MAX as u64 {
@@ -104,7 +115,9 @@ pub(super) fn is_known_record(key: &str, records: &pax::Records) -> bool {
 }
 
 fn is_sparse_entry(records: &pax::Records) -> bool {
-    VERSION_RECORDS.iter().all(|(key, value)| records.get(*key).is_some_and(|found| found == value.as_bytes()))
+    VERSION_RECORDS
+        .iter()
+        .all(|(key, value)| records.get(*key).is_some_and(|found| found == value.as_bytes()))
 }
 
 /// Reads decimal digits and a line feed.

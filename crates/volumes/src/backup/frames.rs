@@ -3,7 +3,8 @@
 use serde::{Serialize, de::DeserializeOwned};
 use std::io::{self, ErrorKind, Read, Write};
 
-/// A frame carries a whole pack, and a pack has the whole listing of a directory. This suffices for two million entries.
+/// A frame carries a whole pack, and a pack has the whole listing of a directory. This suffices for
+/// two million entries.
 const FRAME_BYTES_MAX: usize = 128 << 20;
 
 pub fn write_frame(mut output: impl Write, message: &impl Serialize) -> io::Result<()> {
@@ -22,9 +23,14 @@ pub fn read_frame<T: DeserializeOwned>(mut input: impl Read) -> io::Result<T> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(&frame);
     decoder.set_max_depth(16);
     // The error of the decoder may quote a secret.
-    T::deserialize(&mut decoder).map_err(|_| io::Error::new(ErrorKind::InvalidData, "a message is invalid"))
+    T::deserialize(&mut decoder)
+        .map_err(|_| io::Error::new(ErrorKind::InvalidData, "a message is invalid"))
 }
 
 fn check_length(bytes: usize) -> io::Result<usize> {
-    if bytes <= FRAME_BYTES_MAX { Ok(bytes) } else { Err(io::Error::new(ErrorKind::InvalidData, "a message is too large")) }
+    if bytes <= FRAME_BYTES_MAX {
+        Ok(bytes)
+    } else {
+        Err(io::Error::new(ErrorKind::InvalidData, "a message is too large"))
+    }
 }

@@ -9,7 +9,8 @@ use swarm_types::{
     backup::{BackupKey, BackupTarget},
 };
 
-/// The repository of the cluster's state. It also marks the target, so that no backup goes to an empty mount point.
+/// The repository of the cluster's state. It also marks the target, so that no backup goes to an
+/// empty mount point.
 pub const STATE_REPOSITORY: &str = "state";
 /// Stands for the ID of the newest snapshot.
 pub const LATEST_SNAPSHOT: &str = "latest";
@@ -26,7 +27,8 @@ pub enum Job {
 pub struct Repository {
     pub target: BackupTarget,
     pub key: BackupKey,
-    /// Below the target, such as `volumes/shop_db-1f3a9c07`. The repository's own key derives from it, so it never changes.
+    /// Below the target, such as `volumes/shop_db-1f3a9c07`. The repository's own key derives from
+    /// it, so it never changes.
     pub path: String,
     /// Makes each write to the target fail.
     pub is_read_only: bool,
@@ -34,23 +36,25 @@ pub struct Repository {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Operation {
-    /// Proves that the target is writable and that the key opens the repository. Creates a missing repository. Backups fail until this
-    /// has run for [`STATE_REPOSITORY`].
+    /// Proves that the target is writable and that the key opens the repository. Creates a missing
+    /// repository. Backups fail until this has run for [`STATE_REPOSITORY`].
     Prepare,
-    /// Serves the peer for one transfer. Reports the peer's progress, and then the snapshot or the error of either side.
+    /// Serves the peer for one transfer. Reports the peer's progress, and then the snapshot or the
+    /// error of either side.
     Serve(Access),
     /// Is both sides of a transfer. Reports the snapshot.
     Local(Access, Transfer),
     /// Reports all snapshots.
     List,
-    /// Removes the snapshots with these IDs, if they exist. Their data is deleted by the first such operation a day later. Reports
-    /// whether such data remains.
+    /// Removes the snapshots with these IDs, if they exist. Their data is deleted by the first such
+    /// operation a day later. Reports whether such data remains.
     Forget(Vec<String>),
     /// Reports the size of the repository, which is zero for a missing one.
     Measure,
     /// Deletes the repository if it has neither a snapshot nor data.
     RemoveIfEmpty,
-    /// Checks that each snapshot is complete, and reads the data back. `(n, parts)` reads only part `n % parts` of the data.
+    /// Checks that each snapshot is complete, and reads the data back. `(n, parts)` reads only part
+    /// `n % parts` of the data.
     Verify(Option<(u32, u32)>),
 }
 
@@ -85,13 +89,16 @@ pub enum Transfer {
     SaveStream { name: String, labels: Labels },
     /// Only reports the snapshot.
     Describe,
-    /// Replaces the directory `root`, and does not sync it. A saved stream becomes the only file in it.
+    /// Replaces the directory `root`, and does not sync it. A saved stream becomes the only file in
+    /// it.
     ///
-    /// The agent names the parent by a descriptor of its own, as `/proc/PID/fd/NUMBER`, so no rename redirects the files.
+    /// The agent names the parent by a descriptor of its own, as `/proc/PID/fd/NUMBER`, so no
+    /// rename redirects the files.
     RestoreTree { root: PathBuf },
     /// Makes a saved stream the output of the process.
     RestoreStream,
-    /// Makes these bytes of a saved stream the output of the process. The output ends early if the stream does.
+    /// Makes these bytes of a saved stream the output of the process. The output ends early if the
+    /// stream does.
     RestoreRange(Range<u64>),
 }
 

@@ -1,7 +1,8 @@
 //! Runs `swarm-backup` as a child process.
 //!
-//! Its standard input is the control socket, which carries the job, a stream and the events. The process exits when that socket closes,
-//! so it never outlives its daemon. Its standard output is the peer socket.
+//! Its standard input is the control socket, which carries the job, a stream and the events. The
+//! process exits when that socket closes, so it never outlives its daemon. Its standard output is
+//! the peer socket.
 
 use super::{
     frames::{read_frame, write_frame},
@@ -22,8 +23,9 @@ const INPUT_BYTES_MAX: usize = 1 << 20;
 
 /// Dropping it kills the process, which damages no repository.
 ///
-/// Writes supply a stream to save. Only [`Self::wait`] ends the stream, so a drop leaves no snapshot of a partial stream. The error of a
-/// write converts to the [`VolumeError`] of the process.
+/// Writes supply a stream to save. Only [`Self::wait`] ends the stream, so a drop leaves no
+/// snapshot of a partial stream. The error of a write converts to the [`VolumeError`] of the
+/// process.
 #[derive(Debug)]
 pub struct BackupProcess {
     child: Child,
@@ -61,8 +63,13 @@ impl BackupProcess {
         Ok(CancelGuard(self.control.try_clone()?))
     }
 
-    /// Ends the input, and waits for the outcome. A restored stream goes to `output`, and is complete only after a success.
-    pub fn wait(mut self, output: &mut dyn Write, on_progress: &mut dyn FnMut(Progress)) -> Result<Report> {
+    /// Ends the input, and waits for the outcome. A restored stream goes to `output`, and is
+    /// complete only after a success.
+    pub fn wait(
+        mut self,
+        output: &mut dyn Write,
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<Report> {
         // The write fails if the process has already sent its outcome.
         _ = write_frame(&self.control, &Bytes::new(&[]));
         self.read_events(output, on_progress)
@@ -71,7 +78,8 @@ impl BackupProcess {
     /// Fails like a write if the process has ended or was cancelled.
     pub(crate) fn require_running(&mut self) -> io::Result<()> {
         // An empty write sends nothing, but still fails on a closed socket.
-        let written_bytes = self.control.write(&[]).map_err(|error| self.explain_failed_write(error))?;
+        let written_bytes =
+            self.control.write(&[]).map_err(|error| self.explain_failed_write(error))?;
         debug_assert_eq!(written_bytes, 0);
         Ok(())
     }
@@ -80,7 +88,11 @@ impl BackupProcess {
         self.read_events(&mut io::sink(), &mut |_| {}).err().map_or(error, io::Error::other)
     }
 
-    fn read_events(&mut self, output: &mut dyn Write, on_progress: &mut dyn FnMut(Progress)) -> Result<Report> {
+    fn read_events(
+        &mut self,
+        output: &mut dyn Write,
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<Report> {
         while let Ok(event) = read_frame(&self.control) {
             match event {
                 Event::Progress(progress) => on_progress(progress),
@@ -89,18 +101,31 @@ impl BackupProcess {
             }
         }
         self.child.kill()?;
-        Err(VolumeError::Interrupted(format!("swarm-backup ended without a result ({})", self.child.wait()?)))
+        Err(VolumeError::Interrupted(format!(
+            "swarm-backup ended without a result ({})",
+            self.child.wait()?
+        )))
     }
 }
 
-/// The units of the daemons have a high weight and protected memory, and niceness has no effect between control groups. The process
-/// therefore gets a scope beside the containers, with a tenth of the weight of one. `systemd-run` becomes the program.
+/// The units of the daemons have a high weight and protected memory, and niceness has no effect
+/// between control groups. The process therefore gets a scope beside the containers, with a tenth
+/// of the weight of one. `systemd-run` becomes the program.
 fn build_command(program: &Path) -> Command {
-    if !swarm_files::beneath::read_input_text("/proc/self/cgroup").is_ok_and(|groups| groups.contains("/swarm.slice/")) {
+    if !swarm_files::beneath::read_input_text("/proc/self/cgroup")
+        .is_ok_and(|groups| groups.contains("/swarm.slice/"))
+    {
         return Command::new(program);
     }
     let mut command = Command::new("systemd-run");
-    command.args(["--scope", "--quiet", "--collect", "--slice=system.slice", "--property=CPUWeight=10", "--property=IOWeight=10"]);
+    command.args([
+        "--scope",
+        "--quiet",
+        "--collect",
+        "--slice=system.slice",
+        "--property=CPUWeight=10",
+        "--property=IOWeight=10",
+    ]);
     command.arg(program);
     command
 }

@@ -19,7 +19,8 @@ use swarm_files::{beneath::Directory, ignore_not_found};
 const CONTENTS_NAME: &str = "contents";
 const STAMPS_NAME: &str = "stamps";
 
-/// Stores the files below the private directory `staging`. The final pass has a `tree`, and leaves them only there. The caller syncs.
+/// Stores the files below the private directory `staging`. The final pass has a `tree`, and leaves
+/// them only there. The caller syncs.
 pub(crate) fn receive_files(
     channel: &mut dyn Channel,
     staging: &Directory,
@@ -45,7 +46,8 @@ pub(crate) fn receive_files(
 
 struct FileStore {
     contents: Directory,
-    /// Has a symbolic link for each verified file, whose target is the stamp. A link is written atomically and takes no block.
+    /// Has a symbolic link for each verified file, whose target is the stamp. A link is written
+    /// atomically and takes no block.
     stamps: Directory,
     boot_id: String,
     /// The directory of the volume that this move replaces. The store only reads it.
@@ -53,7 +55,12 @@ struct FileStore {
 }
 
 impl FileStore {
-    fn receive_batch(&self, channel: &mut dyn Channel, entries: &[(Entry, Option<FileVersion>)], tree: Option<&TreeBuilder>) -> Result {
+    fn receive_batch(
+        &self,
+        channel: &mut dyn Channel,
+        entries: &[(Entry, Option<FileVersion>)],
+        tree: Option<&TreeBuilder>,
+    ) -> Result {
         let files = entries.iter().filter_map(|(entry, version)| Some((entry, version.as_ref()?)));
         let mut names = HashSet::new();
         let states = files.clone().map(|(entry, version)| match names.insert(name_of(version)) {
@@ -62,12 +69,17 @@ impl FileStore {
         });
         let states = states.collect::<Result<Vec<_>>>()?;
         channel.send_copy(CopyMessage::States(states.clone()))?;
-        for ((entry, version), _) in files.zip(states).filter(|(_, state)| *state != StagedState::Current) {
-            self.receive_file(channel, &entry.path, version).map_err(|error| error.at(&entry.path))?;
+        for ((entry, version), _) in
+            files.zip(states).filter(|(_, state)| *state != StagedState::Current)
+        {
+            self.receive_file(channel, &entry.path, version)
+                .map_err(|error| error.at(&entry.path))?;
         }
         let Some(tree) = tree else { return Ok(()) };
         entries.iter().try_for_each(|(entry, version)| match (&entry.kind, version) {
-            (Kind::File, Some(version)) => tree.add_stored_file(entry, &self.contents, &name_of(version)),
+            (Kind::File, Some(version)) => {
+                tree.add_stored_file(entry, &self.contents, &name_of(version))
+            }
             // A regular file must have a version.
             _ => tree.add(entry, |_| Err(VolumeError::unexpected_message())),
         })
@@ -93,8 +105,13 @@ impl FileStore {
     fn state_of(&self, version: &FileVersion) -> Result<StagedState> {
         let name = &name_of(version);
         let Some(staged) = self.contents.find(name)? else { return Ok(StagedState::Absent) };
-        let has_stamp = ignore_not_found(self.stamps.read_link(name))? == Some(self.stamp_of(version));
-        Ok(if has_stamp && staged.bytes == version.bytes { StagedState::Current } else { StagedState::Unverified })
+        let has_stamp =
+            ignore_not_found(self.stamps.read_link(name))? == Some(self.stamp_of(version));
+        Ok(if has_stamp && staged.bytes == version.bytes {
+            StagedState::Current
+        } else {
+            StagedState::Unverified
+        })
     }
 
     fn stamp_of(&self, version: &FileVersion) -> PathBuf {
@@ -107,18 +124,28 @@ impl FileStore {
 
     /// Returns `None` unless the kept copy has a readable regular file at `path`.
     fn open_kept_file(&self, path: &[u8]) -> Option<File> {
-        let inode = self.kept_copy.as_ref()?.pin_descendant(Path::new(OsStr::from_bytes(path))).ok()?;
+        let inode =
+            self.kept_copy.as_ref()?.pin_descendant(Path::new(OsStr::from_bytes(path))).ok()?;
         inode.open().ok()
     }
 
     /// Removes the stamp first, so that the file is unverified after a crash.
-    fn open_staged_file(&self, version: &FileVersion, kept_file: Option<File>) -> Result<StagedFile> {
+    fn open_staged_file(
+        &self,
+        version: &FileVersion,
+        kept_file: Option<File>,
+    ) -> Result<StagedFile> {
         require_space(&self.contents)?;
         ignore_not_found(self.stamps.remove_file(name_of(version)))?;
         StagedFile::new(self.contents.ensure_file(name_of(version))?, version.bytes, kept_file)
     }
 
-    fn receive_file(&self, channel: &mut dyn Channel, path: &[u8], version: &FileVersion) -> Result {
+    fn receive_file(
+        &self,
+        channel: &mut dyn Channel,
+        path: &[u8],
+        version: &FileVersion,
+    ) -> Result {
         let mut staged = self.open_staged_file(version, self.open_kept_file(path))?;
         loop {
             match channel.receive_copy()? {

@@ -24,21 +24,33 @@ struct Batch {
 }
 
 /// Returns the fingerprint of what it has sent. The caller sends `End`.
-pub(crate) fn send_files(channel: &mut dyn Channel, root: &Directory, pass: &Pass, now: SystemTime) -> Result<Fingerprint> {
+pub(crate) fn send_files(
+    channel: &mut dyn Channel,
+    root: &Directory,
+    pass: &Pass,
+    now: SystemTime,
+) -> Result<Fingerprint> {
     let boot_id = stamp::boot_id()?;
     let mut fingerprint = Fingerprint::default();
     let mut batch = Batch::default();
     walk(root, &mut |path, inode| {
         fingerprint.add(path, inode);
         let entry = Entry::read(path, inode).map_err(|error| error.at(path))?;
-        let mut version = inode.metadata.is_file().then(|| stamp::version_of(&inode.metadata, &boot_id));
+        let mut version =
+            inode.metadata.is_file().then(|| stamp::version_of(&inode.metadata, &boot_id));
         if let Some(version) = &mut version {
             if pass.replaces_kept_copy && !pass.is_final && version.bytes <= SMALL_FILE_BYTES_MAX {
                 version.digest = read_file_digest(inode, now).map_err(|error| error.at(path))?;
             }
             batch.files.push((path.to_vec(), inode.try_clone()?));
         }
-        batch.bytes += path.len() + entry.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        batch.bytes += path.len()
+            + entry
+                .attributes
+                .xattrs
+                .iter()
+                .map(|(name, value)| name.len() + value.len())
+                .sum::<usize>();
         batch.entries.push((entry, version));
         if batch.entries.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES_MAX {
             send_batch(channel, take(&mut batch), now)?;
@@ -53,7 +65,9 @@ pub(crate) fn send_files(channel: &mut dyn Channel, root: &Directory, pass: &Pas
 fn read_file_digest(inode: &Inode, now: SystemTime) -> Result<Option<Digest>> {
     let file = inode.open()?;
     let range = 0..inode.metadata.len();
-    if !stamp::is_reliable(&file, &inode.metadata, now)? || next_extent(&file, range.clone())? != range {
+    if !stamp::is_reliable(&file, &inode.metadata, now)?
+        || next_extent(&file, range.clone())? != range
+    {
         return Ok(None);
     }
     Ok(Some(digest(&read_padded(&file, &range)?)))
@@ -65,13 +79,20 @@ fn send_batch(channel: &mut dyn Channel, batch: Batch, now: SystemTime) -> Resul
         CopyMessage::States(states) if states.len() == batch.files.len() => states,
         _ => return Err(VolumeError::unexpected_message()),
     };
-    for ((path, inode), state) in batch.files.iter().zip(states).filter(|(_, state)| *state != StagedState::Current) {
+    for ((path, inode), state) in
+        batch.files.iter().zip(states).filter(|(_, state)| *state != StagedState::Current)
+    {
         send_file(channel, inode, state, now).map_err(|error| error.at(path))?;
     }
     Ok(())
 }
 
-fn send_file(channel: &mut dyn Channel, inode: &Inode, state: StagedState, now: SystemTime) -> Result {
+fn send_file(
+    channel: &mut dyn Channel,
+    inode: &Inode,
+    state: StagedState,
+    now: SystemTime,
+) -> Result {
     let file = inode.open()?;
     let is_stamp_reliable = stamp::is_reliable(&file, &inode.metadata, now)?;
     let mut window = Vec::new();
@@ -93,37 +114,67 @@ fn send_file(channel: &mut dyn Channel, inode: &Inode, state: StagedState, now: 
     channel.send_copy(CopyMessage::EndOfFile { is_stamp_reliable })
 }
 
-fn send_window(channel: &mut dyn Channel, file: &File, window: &[Range<u64>], state: StagedState) -> Result {
+fn send_window(
+    channel: &mut dyn Channel,
+    file: &File,
+    window: &[Range<u64>],
+    state: StagedState,
+) -> Result {
     if state == StagedState::Absent {
         return window.iter().try_for_each(|block| send_block(channel, file, block));
     }
     let split = |block: &Range<u64>| {
         let end = block.end;
-        block.clone().step_by(PAGE_BYTES).map(move |start| start..end.min(start + PAGE_BYTES as u64))
+        block
+            .clone()
+            .step_by(PAGE_BYTES)
+            .map(move |start| start..end.min(start + PAGE_BYTES as u64))
     };
     let blocks = find_changed_ranges(channel, file, window)?;
     let mut pages = Vec::from_iter(blocks.iter().flat_map(split));
     if pages != blocks {
         pages = find_changed_ranges(channel, file, &pages)?;
     }
-    let mut runs = pages.chunk_by(|left, right| left.end == right.start).flat_map(|run| run.chunks(CHUNK_BYTES / PAGE_BYTES));
+    let mut runs = pages
+        .chunk_by(|left, right| left.end == right.start)
+        .flat_map(|run| run.chunks(CHUNK_BYTES / PAGE_BYTES));
     runs.try_for_each(|run| send_block(channel, file, &(run[0].start..run[run.len() - 1].end)))
 }
 
-/// Takes one round trip. The digests for all pages of a window have 35 KB, which the stream buffers.
-fn find_changed_ranges(channel: &mut dyn Channel, file: &File, ranges: &[Range<u64>]) -> Result<Vec<Range<u64>>> {
-    ranges.chunks(WINDOW_BLOCKS).try_for_each(|part| channel.send_copy(CopyMessage::Compare(part.to_vec())))?;
+/// Takes one round trip. The digests for all pages of a window have 35 KB, which the stream
+/// buffers.
+fn find_changed_ranges(
+    channel: &mut dyn Channel,
+    file: &File,
+    ranges: &[Range<u64>],
+) -> Result<Vec<Range<u64>>> {
+    ranges
+        .chunks(WINDOW_BLOCKS)
+        .try_for_each(|part| channel.send_copy(CopyMessage::Compare(part.to_vec())))?;
     let mut changed = Vec::new();
     for part in ranges.chunks(WINDOW_BLOCKS) {
         // Both nodes read at the same time.
-        let digests = part.iter().map(|range| Ok(digest(&read_padded(file, range)?))).collect::<Result<Vec<_>>>()?;
-        let CopyMessage::Digests(staged) = channel.receive_copy()? else { return Err(VolumeError::unexpected_message()) };
-        changed.extend((0..part.len()).filter(|index| staged.get(*index) != digests.get(*index)).map(|index| part[index].clone()));
+        let digests = part
+            .iter()
+            .map(|range| Ok(digest(&read_padded(file, range)?)))
+            .collect::<Result<Vec<_>>>()?;
+        let CopyMessage::Digests(staged) = channel.receive_copy()? else {
+            return Err(VolumeError::unexpected_message());
+        };
+        changed.extend(
+            (0..part.len())
+                .filter(|index| staged.get(*index) != digests.get(*index))
+                .map(|index| part[index].clone()),
+        );
     }
     Ok(changed)
 }
 
 fn send_block(channel: &mut dyn Channel, file: &File, range: &Range<u64>) -> Result {
     let data = read_padded(file, range)?;
-    channel.send_copy(CopyMessage::Block { offset: range.start, digest: digest(&data), data: data.into() })
+    channel.send_copy(CopyMessage::Block {
+        offset: range.start,
+        digest: digest(&data),
+        data: data.into(),
+    })
 }

@@ -1,7 +1,7 @@
 //! Decides whether the metadata of a file reveals every later change of its contents.
 //!
-//! The change time alone does not. A write sets it before the data arrives, a store to a mapped page that is already dirty does not set it,
-//! and two writes within one tick get the same time.
+//! The change time alone does not. A write sets it before the data arrives, a store to a mapped
+//! page that is already dirty does not set it, and two writes within one tick get the same time.
 
 use crate::{messages::FileVersion, tree::digest};
 use std::{
@@ -14,12 +14,14 @@ use swarm_files::beneath::read_input_text;
 
 /// The coarsest of the file systems below stores whole seconds.
 const SETTLE_SECONDS: i64 = 2;
-/// ext4, XFS and Btrfs set the change time at the first store to a new mapping. tmpfs, for example, may not.
+/// ext4, XFS and Btrfs set the change time at the first store to a new mapping. tmpfs, for example,
+/// may not.
 const RELIABLE_FILE_SYSTEMS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
 /// The `libc` crate lacks it.
 const F_SETSIG: libc::c_int = 10;
 
-/// Both nodes add it to a stamp, because a power cut may keep the metadata of a file and lose its data.
+/// Both nodes add it to a stamp, because a power cut may keep the metadata of a file and lose its
+/// data.
 pub(super) fn boot_id() -> io::Result<String> {
     read_input_text("/proc/sys/kernel/random/boot_id")
 }
@@ -27,12 +29,23 @@ pub(super) fn boot_id() -> io::Result<String> {
 pub(super) fn version_of(metadata: &Metadata, boot_id: &str) -> FileVersion {
     let times = [metadata.ctime(), metadata.ctime_nsec(), metadata.mtime(), metadata.mtime_nsec()];
     let stamp = digest(format!("{boot_id} {} {times:?}", metadata.len()).as_bytes());
-    FileVersion { device: metadata.dev(), inode: metadata.ino(), bytes: metadata.len(), stamp, digest: None }
+    FileVersion {
+        device: metadata.dev(),
+        inode: metadata.ino(),
+        bytes: metadata.len(),
+        stamp,
+        digest: None,
+    }
 }
 
 /// The caller reads the contents afterwards.
-pub(crate) fn is_reliable(file: &File, metadata: &Metadata, pass_started_at: SystemTime) -> io::Result<bool> {
-    let started_at = pass_started_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
+pub(crate) fn is_reliable(
+    file: &File,
+    metadata: &Metadata,
+    pass_started_at: SystemTime,
+) -> io::Result<bool> {
+    let started_at =
+        pass_started_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
     Ok(metadata.ctime() <= started_at - SETTLE_SECONDS
         && RELIABLE_FILE_SYSTEMS.contains(&(rustix::fs::fstatfs(file)?.f_type as u32))
         && has_no_writer(file)?)
@@ -41,10 +54,16 @@ pub(crate) fn is_reliable(file: &File, metadata: &Metadata, pass_started_at: Sys
 /// The kernel grants a read lease only if no descriptor and no mapping can write to the file.
 fn has_no_writer(file: &File) -> io::Result<bool> {
     // SAFETY: the descriptor is open, and these commands take an integer.
-    let control = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
-    // A writer that opens the file during the lease causes a signal. SIGIO would end the agent, and SIGURG is ignored.
+    let control =
+        |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+    // A writer that opens the file during the lease causes a signal. SIGIO would end the agent, and
+    // SIGURG is ignored.
     if !control(F_SETSIG, libc::SIGURG) || !control(libc::F_SETLEASE, libc::F_RDLCK) {
         return Ok(false);
     }
-    if control(libc::F_SETLEASE, libc::F_UNLCK) { Ok(true) } else { Err(io::Error::last_os_error()) }
+    if control(libc::F_SETLEASE, libc::F_UNLCK) {
+        Ok(true)
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }

@@ -8,7 +8,8 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{fs::File, io, ops::Range, os::unix::fs::FileExt as _};
 
-/// A smaller file gets no reflink and no hole. A larger one starts at a multiple of this, which suits every block size.
+/// A smaller file gets no reflink and no hole. A larger one starts at a multiple of this, which
+/// suits every block size.
 pub(super) const LARGE_FILE_BYTES_MIN: u64 = CHUNK_BYTES as u64;
 /// The free space is checked after this much.
 const STEP_BYTES: u64 = 8 << 20;
@@ -33,10 +34,17 @@ pub(super) struct ContentStore {
 
 impl ContentStore {
     pub(super) fn new(file: File, has_reflinks: bool) -> Self {
-        Self { file, has_reflinks, allocated_bytes: 0, unchecked_bytes: 0, buffer: vec![0; 2 * CHUNK_BYTES] }
+        Self {
+            file,
+            has_reflinks,
+            allocated_bytes: 0,
+            unchecked_bytes: 0,
+            buffer: vec![0; 2 * CHUNK_BYTES],
+        }
     }
 
-    /// `previous` has an earlier version of the file. A file that shrinks meanwhile ends with zeros.
+    /// `previous` has an earlier version of the file. A file that shrinks meanwhile ends with
+    /// zeros.
     pub(super) fn store_file(
         &mut self,
         source: &File,
@@ -46,7 +54,8 @@ impl ContentStore {
     ) -> Result<Allocation> {
         let is_large = bytes >= LARGE_FILE_BYTES_MIN;
         // A new reflink is faster than a comparison.
-        let reused = previous.filter(|previous| bytes <= previous.capacity && !(is_large && self.has_reflinks));
+        let reused = previous
+            .filter(|previous| bytes <= previous.capacity && !(is_large && self.has_reflinks));
         let allocation = reused.unwrap_or_else(|| self.allocate(bytes));
         let base = allocation.offset;
         if !is_large {
@@ -64,7 +73,11 @@ impl ContentStore {
             for start in extent.step_by(STEP_BYTES as usize) {
                 check()?;
                 let step = start..position.min(start + STEP_BYTES);
-                if reused.is_some() { self.write_differences(source, base, step) } else { self.copy_range(source, base, step) }?;
+                if reused.is_some() {
+                    self.write_differences(source, base, step)
+                } else {
+                    self.copy_range(source, base, step)
+                }?;
             }
         }
         Ok(allocation)
@@ -78,19 +91,25 @@ impl ContentStore {
     /// A large file may grow by half before it needs a new copy. The unused part is a hole.
     fn allocate(&mut self, bytes: u64) -> Allocation {
         let allocation = match bytes >= LARGE_FILE_BYTES_MIN {
-            true => Allocation { offset: self.allocated_bytes.next_multiple_of(LARGE_FILE_BYTES_MIN), capacity: bytes + bytes / 2 },
+            true => Allocation {
+                offset: self.allocated_bytes.next_multiple_of(LARGE_FILE_BYTES_MIN),
+                capacity: bytes + bytes / 2,
+            },
             false => Allocation { offset: self.allocated_bytes, capacity: bytes },
         };
         self.allocated_bytes = allocation.offset + allocation.capacity;
         allocation
     }
 
-    /// `copy_file_range` makes a reflink where it can. It fails between file systems, and a real error then recurs in the plain copy.
+    /// `copy_file_range` makes a reflink where it can. It fails between file systems, and a real
+    /// error then recurs in the plain copy.
     fn copy_range(&mut self, source: &File, base: u64, range: Range<u64>) -> Result {
         let mut from = range.start;
         let mut to = base + range.start;
         let length = (range.end - range.start) as usize;
-        let copied = rustix::fs::copy_file_range(source, Some(&mut from), &self.file, Some(&mut to), length).unwrap_or(0) as u64;
+        let copied =
+            rustix::fs::copy_file_range(source, Some(&mut from), &self.file, Some(&mut to), length)
+                .unwrap_or(0) as u64;
         self.count_written(copied)?;
         self.write_differences(source, base, range.start + copied..range.end)
     }

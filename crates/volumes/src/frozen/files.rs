@@ -36,8 +36,10 @@ pub struct FrozenFiles {
 impl FrozenFiles {
     /// Copies a directory that has no writer.
     pub fn of_idle(directory: &Path) -> Result<Self> {
-        let mut files =
-            Self::create(SourceTree { path: real_path(directory, LinkPolicy::Protected)?, is_file: false }, &std::env::temp_dir())?;
+        let mut files = Self::create(
+            SourceTree { path: real_path(directory, LinkPolicy::Protected)?, is_file: false },
+            &std::env::temp_dir(),
+        )?;
         files.run_pass(SystemTime::now(), &|| Ok(())).map(|()| files)
     }
 
@@ -46,20 +48,34 @@ impl FrozenFiles {
     pub fn copy(&self) -> FrozenCopy {
         let manifest = descriptor_path(&self.manifest);
         let FileTotals { files, bytes, disk_bytes, .. } = self.totals;
-        FrozenCopy { manifest, contents: descriptor_path(&self.contents.file), files, bytes, disk_bytes }
+        FrozenCopy {
+            manifest,
+            contents: descriptor_path(&self.contents.file),
+            files,
+            bytes,
+            disk_bytes,
+        }
     }
 
-    /// Uses the file system of the source. If that is read-only or has no unnamed files, it uses that of `fallback`.
+    /// Uses the file system of the source. If that is read-only or has no unnamed files, it uses
+    /// that of `fallback`.
     pub(crate) fn create(source: SourceTree, fallback: &Path) -> Result<Self> {
         let nearby = open_nearby_directory(&source)?;
         let is_nearby = nearby.create_unnamed_file().is_ok();
-        let directory = if is_nearby { nearby } else { Directory::open(fallback, LinkPolicy::Protected)? };
+        let directory =
+            if is_nearby { nearby } else { Directory::open(fallback, LinkPolicy::Protected)? };
 
         let manifest = create_unnamed(&directory)?;
         let contents = create_unnamed(&directory)?;
         let has_reflinks = is_nearby && rustix::fs::ioctl_ficlone(&contents, &manifest).is_ok();
 
-        Ok(Self { directory, source, manifest, contents: ContentStore::new(contents, has_reflinks), totals: FileTotals::default() })
+        Ok(Self {
+            directory,
+            source,
+            manifest,
+            contents: ContentStore::new(contents, has_reflinks),
+            totals: FileTotals::default(),
+        })
     }
 
     /// Makes the copy equal to the source. The copy is useless after an error.
@@ -67,7 +83,14 @@ impl FrozenFiles {
         let previous = ManifestReader::open(&descriptor_path(&self.manifest))?;
         self.manifest = create_unnamed(&self.directory)?;
         let manifest = BufWriter::new(&self.manifest);
-        let mut pass = CopyPass { previous, manifest, contents: &mut self.contents, started_at, check, totals: FileTotals::default() };
+        let mut pass = CopyPass {
+            previous,
+            manifest,
+            contents: &mut self.contents,
+            started_at,
+            check,
+            totals: FileTotals::default(),
+        };
         pass.copy_tree(&self.source)?;
         pass.manifest.flush()?;
         self.totals = pass.totals;
@@ -75,7 +98,9 @@ impl FrozenFiles {
     }
 
     fn measure_needed_bytes(&self, check: CancelCheck<'_>) -> Result<u64> {
-        let needed_for = |file: &Metadata| match !file.is_file() || self.contents.has_reflinks && file.len() >= LARGE_FILE_BYTES_MIN {
+        let needed_for = |file: &Metadata| match !file.is_file()
+            || self.contents.has_reflinks && file.len() >= LARGE_FILE_BYTES_MIN
+        {
             true => RECORD_BYTES,
             false => RECORD_BYTES + file.len().min(file.blocks() * 512),
         };
@@ -109,7 +134,8 @@ pub(crate) fn check_space(copies: &[FrozenFiles], check: CancelCheck<'_>) -> Res
     Ok(())
 }
 
-/// Prefers the parent of the source, because a copy outside the source causes no inotify event there.
+/// Prefers the parent of the source, because a copy outside the source causes no inotify event
+/// there.
 fn open_nearby_directory(source: &SourceTree) -> Result<Directory> {
     let directory = source.open_directory()?;
     let Some(parent_path) = source.path.parent() else { return Ok(directory) };
@@ -120,5 +146,7 @@ fn open_nearby_directory(source: &SourceTree) -> Result<Directory> {
 }
 
 fn create_unnamed(directory: &Directory) -> Result<File> {
-    directory.create_unnamed_file().map_err(|error| refused(format!("could not create a file for the copy: {error}")))
+    directory
+        .create_unnamed_file()
+        .map_err(|error| refused(format!("could not create a file for the copy: {error}")))
 }

@@ -1,4 +1,5 @@
-//! Lists the entries of a copy, depth first and sorted by name. A pass merges the previous manifest with the tree.
+//! Lists the entries of a copy, depth first and sorted by name. A pass merges the previous manifest
+//! with the tree.
 
 use super::contents::Allocation;
 use crate::{error::Result, tree::Entry};
@@ -11,19 +12,28 @@ use std::{
 };
 use swarm_files::beneath::{EntryStatus, open_input};
 
-/// Far above a path of 200 levels and the extended attributes of a file. A longer field means that the manifest is damaged.
+/// Far above a path of 200 levels and the extended attributes of a file. A longer field means that
+/// the manifest is damaged.
 const FIELD_BYTES_MAX: u32 = 16 << 20;
 
 /// The inode, the size and the change time of a regular file.
 pub(super) type Stamp = [[u8; 8]; 5];
 
 pub(super) fn stamp_of_metadata(file: &Metadata) -> Stamp {
-    [file.dev(), file.ino(), file.len(), file.ctime().cast_unsigned(), file.ctime_nsec().cast_unsigned()].map(u64::to_ne_bytes)
+    [
+        file.dev(),
+        file.ino(),
+        file.len(),
+        file.ctime().cast_unsigned(),
+        file.ctime_nsec().cast_unsigned(),
+    ]
+    .map(u64::to_ne_bytes)
 }
 
 pub(super) fn stamp_of_status(file: &EntryStatus) -> Stamp {
     let (seconds, nanos) = file.changed;
-    [file.id.device, file.id.inode, file.bytes, seconds.cast_unsigned(), nanos.cast_unsigned()].map(u64::to_ne_bytes)
+    [file.id.device, file.id.inode, file.bytes, seconds.cast_unsigned(), nanos.cast_unsigned()]
+        .map(u64::to_ne_bytes)
 }
 
 #[derive(Serialize, Deserialize)]
@@ -84,7 +94,11 @@ impl ManifestReader {
         if self.unread.is_some() || self.input.fill_buf()?.is_empty() {
             return Ok(self.unread.take());
         }
-        Ok(Some(Record { path: self.read_field()?, stamp: self.read_field()?, description: self.read_field()? }))
+        Ok(Some(Record {
+            path: self.read_field()?,
+            stamp: self.read_field()?,
+            description: self.read_field()?,
+        }))
     }
 
     /// Skips the records before `path`, whose files are gone.
@@ -107,7 +121,9 @@ impl ManifestReader {
         self.input.read_exact(&mut length)?;
         let length = u32::from_ne_bytes(length);
         if length > FIELD_BYTES_MAX {
-            return Err(io::Error::other(format!("an entry of the frozen copy exceeds {FIELD_BYTES_MAX} bytes")));
+            return Err(io::Error::other(format!(
+                "an entry of the frozen copy exceeds {FIELD_BYTES_MAX} bytes"
+            )));
         }
 
         let mut field = vec![0; length as usize];
@@ -128,6 +144,9 @@ mod tests {
 
         let outcome = ManifestReader { input: BufReader::new(file), unread: None }.read_field();
 
-        assert_eq!(outcome.unwrap_err().to_string(), "an entry of the frozen copy exceeds 16777216 bytes");
+        assert_eq!(
+            outcome.unwrap_err().to_string(),
+            "an entry of the frozen copy exceeds 16777216 bytes"
+        );
     }
 }

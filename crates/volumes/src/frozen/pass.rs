@@ -24,7 +24,8 @@ use swarm_files::{
     ignore_not_found,
 };
 
-/// A snapshot lists 67 bytes for each 8 MiB of a hole, and each reader of the snapshot parses them. A copy with more holes fails.
+/// A snapshot lists 67 bytes for each 8 MiB of a hole, and each reader of the snapshot parses them.
+/// A copy with more holes fails.
 const HOLE_BYTES_MAX: u64 = 8 << 40;
 
 /// A directory, or a single file. The copy of a file is a directory with only that file.
@@ -43,8 +44,13 @@ impl SourceTree {
     pub(crate) fn open_directory(&self) -> Result<Directory> {
         match Directory::open(self.directory(), LinkPolicy::None) {
             Ok(directory) => Ok(directory),
-            Err(error) if is_refused_link(&error) => Err(refused(format!("{} was replaced during the backup", self.path.display()))),
-            Err(error) => Err(refused(format!("the agent cannot open {}: {error}", self.directory().display()))),
+            Err(error) if is_refused_link(&error) => {
+                Err(refused(format!("{} was replaced during the backup", self.path.display())))
+            }
+            Err(error) => Err(refused(format!(
+                "the agent cannot open {}: {error}",
+                self.directory().display()
+            ))),
         }
     }
 }
@@ -70,7 +76,9 @@ impl CopyPass<'_> {
     pub(super) fn copy_tree(&mut self, source: &SourceTree) -> Result {
         let root = source.open_directory()?;
         self.copy_entry(b"", &Inode::of_directory(&root)?, None)?;
-        let Some(name) = source.path.file_name().filter(|_| source.is_file) else { return self.copy_children(b"", &root, 1) };
+        let Some(name) = source.path.file_name().filter(|_| source.is_file) else {
+            return self.copy_children(b"", &root, 1);
+        };
         let previous = self.previous.find_record(name.as_bytes())?;
         self.copy_entry(name.as_bytes(), &root.pin(name)?, previous)
     }
@@ -81,7 +89,9 @@ impl CopyPass<'_> {
         for name in SortedNames::read(parent).map_err(failed)?.iter() {
             (self.check)()?;
             if depth > DEPTH_MAX {
-                return Err(refused(format!("the volume has more than {DEPTH_MAX} levels of directories")));
+                return Err(refused(format!(
+                    "the volume has more than {DEPTH_MAX} levels of directories"
+                )));
             }
             let path = [parent_path, separator, name].concat();
             let previous = self.previous.find_record(&path)?;
@@ -89,10 +99,11 @@ impl CopyPass<'_> {
                 && let Ok(status) = parent.status(OsStr::from_bytes(name))
                 && record.has_stamp(&stamp_of_status(&status))
             {
-                self.count_file(status.bytes, status.sectors, status.links).map_err(|error| error.at(&path))?;
+                self.count_file(status.bytes, status.sectors, status.links)
+                    .map_err(|error| error.at(&path))?;
                 record.write(&mut self.manifest)?;
-            } else if let Some(child) =
-                ignore_not_found(parent.pin(OsStr::from_bytes(name))).map_err(|error| VolumeError::from(error).at(&path))?
+            } else if let Some(child) = ignore_not_found(parent.pin(OsStr::from_bytes(name)))
+                .map_err(|error| VolumeError::from(error).at(&path))?
             {
                 self.copy_entry(&path, &child, previous).map_err(|error| error.at(&path))?;
                 if child.metadata.is_dir() {
@@ -117,10 +128,15 @@ impl CopyPass<'_> {
         if metadata.is_file() {
             self.count_file(metadata.len(), metadata.blocks(), metadata.nlink())?;
             let file = inode.open()?;
-            stamp = is_stamp_reliable(&file, metadata, self.started_at)?.then(|| stamp_of_metadata(metadata));
-            let previous = previous.map(|record| record.describe()).transpose()?.map(|previous| previous.allocation);
+            stamp = is_stamp_reliable(&file, metadata, self.started_at)?
+                .then(|| stamp_of_metadata(metadata));
+            let previous = previous
+                .map(|record| record.describe())
+                .transpose()?
+                .map(|previous| previous.allocation);
             description.bytes = metadata.len();
-            description.allocation = self.contents.store_file(&file, metadata.len(), previous, self.check)?;
+            description.allocation =
+                self.contents.store_file(&file, metadata.len(), previous, self.check)?;
         }
         Record::new(&description, stamp).write(&mut self.manifest)
     }

@@ -30,9 +30,13 @@ pub struct FrozenCopy {
 }
 
 impl FrozenCopy {
-    /// The root comes first. The entries follow depth first, and those of a directory in the order of their bytes.
+    /// The root comes first. The entries follow depth first, and those of a directory in the order
+    /// of their bytes.
     pub fn entries(&self) -> Result<FrozenEntries> {
-        Ok(FrozenEntries { manifest: ManifestReader::open(&self.manifest)?, contents: Arc::new(open_input(&self.contents)?) })
+        Ok(FrozenEntries {
+            manifest: ManifestReader::open(&self.manifest)?,
+            contents: Arc::new(open_input(&self.contents)?),
+        })
     }
 }
 
@@ -57,10 +61,15 @@ impl Iterator for FrozenEntries {
     type Item = Result<FrozenEntry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let description = self.manifest.read_record().transpose()?.and_then(|record| record.describe());
+        let description =
+            self.manifest.read_record().transpose()?.and_then(|record| record.describe());
         Some(description.map(|Description { entry, device, inode, links, bytes, allocation }| {
             let location = allocation.offset..allocation.offset + bytes;
-            let contents = FrozenContents { store: Arc::clone(&self.contents), unread: VecDeque::from([location.clone()]), location };
+            let contents = FrozenContents {
+                store: Arc::clone(&self.contents),
+                unread: VecDeque::from([location.clone()]),
+                location,
+            };
             FrozenEntry { entry, device, inode, links, bytes, contents }
         }))
     }
@@ -81,7 +90,8 @@ impl FrozenContents {
         Ok(find_holes(&self.store, self.location.clone(), block_bytes)?)
     }
 
-    /// Makes the reads return only these parts of the file, one after the other. They must lie within the file.
+    /// Makes the reads return only these parts of the file, one after the other. They must lie
+    /// within the file.
     pub fn select(&mut self, parts: &[Range<u64>]) {
         let base = self.location.start;
         self.unread = parts.iter().map(|part| base + part.start..base + part.end).collect();

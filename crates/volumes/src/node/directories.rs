@@ -1,7 +1,8 @@
 //! Opens the directories that the engine keeps for a volume.
 //!
-//! The mountpoint `/var/lib/docker/volumes/db/_data` has the files of the containers, and its parent has our marker and our receipt. The
-//! engine follows each link in that path itself, such as one to another disk, so these functions do too.
+//! The mountpoint `/var/lib/docker/volumes/db/_data` has the files of the containers, and its
+//! parent has our marker and our receipt. The engine follows each link in that path itself, such as
+//! one to another disk, so these functions do too.
 
 use std::{ffi::OsStr, io, path::Path};
 use swarm_files::{
@@ -14,12 +15,14 @@ const RECORD_BYTES_MAX: u64 = 16 << 20;
 
 /// Opens the directory with the files of a volume.
 pub(super) fn open_data(mountpoint: &Path) -> io::Result<Directory> {
-    Directory::open(mountpoint, LinkPolicy::All).map_err(|error| explain_failure(mountpoint, &error))
+    Directory::open(mountpoint, LinkPolicy::All)
+        .map_err(|error| explain_failure(mountpoint, &error))
 }
 
 /// Opens the parent of the mountpoint, and returns the name of the data in it.
 pub(super) fn open_parent(mountpoint: &Path) -> io::Result<(Directory, &OsStr)> {
-    Directory::open_parent(mountpoint, LinkPolicy::All).map_err(|error| explain_failure(mountpoint, &error))
+    Directory::open_parent(mountpoint, LinkPolicy::All)
+        .map_err(|error| explain_failure(mountpoint, &error))
 }
 
 /// Reads a file beside the data. Returns `None` if the file or the volume is missing.

@@ -27,9 +27,11 @@ pub trait Engine: Send + Sync {
     fn list_mounts(&self) -> Result<Vec<ContainerMounts>>;
     /// Returns the directory with the freezer of a running container.
     fn find_cgroup(&self, id: &str) -> Result<PathBuf>;
-    /// Returns the standard output of a shell command. A read fails in place of its end unless the command exits with 0.
+    /// Returns the standard output of a shell command. A read fails in place of its end unless the
+    /// command exits with 0.
     ///
-    /// A read fails with `WouldBlock` after a second without output, and may be repeated. Dropping the reader ends the command.
+    /// A read fails with `WouldBlock` after a second without output, and may be repeated. Dropping
+    /// the reader ends the command.
     fn run_in_task(&self, task: &str, command: &str) -> Result<Box<dyn Read + '_>>;
     /// Returns the command of a process that calls `run_freezer` with this engine.
     fn freezer_command(&self) -> Command;
@@ -73,13 +75,18 @@ pub enum ContainerState {
 }
 
 impl EngineVolume {
-    /// Whether the data is in the directory of the volume. With options, the engine mounts something there or sets a quota.
+    /// Whether the data is in the directory of the volume. With options, the engine mounts
+    /// something there or sets a quota.
     pub(super) fn is_plain(&self) -> bool {
         self.driver == "local" && self.options.as_ref().is_none_or(Labels::is_empty)
     }
 
     pub(super) fn require_plain(self) -> Result<Self> {
-        if self.is_plain() { Ok(self) } else { Err(refused(format!("volume {} has a driver or driver options", self.name))) }
+        if self.is_plain() {
+            Ok(self)
+        } else {
+            Err(refused(format!("volume {} has a driver or driver options", self.name)))
+        }
     }
 
     /// The directory is missing after a crash between the two renames that replace a kept copy.
@@ -103,8 +110,13 @@ pub(super) fn require_volume(engine: &dyn Engine, name: &str) -> Result<EngineVo
     find_plain(engine, name)?.ok_or_else(|| refused(format!("volume {name} does not exist")))
 }
 
-/// Returns the containers of tasks. A stopped standalone container counts as a user, because it may start again.
-pub(super) fn check_users(engine: &dyn Engine, volume: &str, may_tasks_run: bool) -> Result<Vec<Container>> {
+/// Returns the containers of tasks. A stopped standalone container counts as a user, because it may
+/// start again.
+pub(super) fn check_users(
+    engine: &dyn Engine,
+    volume: &str,
+    may_tasks_run: bool,
+) -> Result<Vec<Container>> {
     let users = engine.list_users(volume)?;
     match users.iter().find(|user| !user.is_task || (user.is_running && !may_tasks_run)) {
         Some(user) => Err(refused(format!("container {} uses volume {volume}", user.name))),
@@ -112,14 +124,19 @@ pub(super) fn check_users(engine: &dyn Engine, volume: &str, may_tasks_run: bool
     }
 }
 
-/// The history of a service keeps stopped containers, and the engine removes no volume that has one.
+/// The history of a service keeps stopped containers, and the engine removes no volume that has
+/// one.
 pub(super) fn remove_unused(engine: &dyn Engine, volume: &str) -> Result {
-    check_users(engine, volume, false)?.iter().try_for_each(|task| engine.remove_container(&task.id))?;
+    check_users(engine, volume, false)?
+        .iter()
+        .try_for_each(|task| engine.remove_container(&task.id))?;
     engine.remove_volume(volume)
 }
 
 /// A stopped container finds the files that the volume has at its next start.
 pub(super) fn require_stopped_users(engine: &dyn Engine, volume: &str) -> Result {
     let running = engine.list_users(volume)?.into_iter().find(|user| user.is_running);
-    running.map_or(Ok(()), |user| Err(refused(format!("container {} uses volume {volume}", user.name))))
+    running.map_or(Ok(()), |user| {
+        Err(refused(format!("container {} uses volume {volume}", user.name)))
+    })
 }

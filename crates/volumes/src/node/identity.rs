@@ -1,4 +1,5 @@
-//! Tells a recorded volume from a later one with its name. The marker is beside the data, so the engine removes it with the volume.
+//! Tells a recorded volume from a later one with its name. The marker is beside the data, so the
+//! engine removes it with the volume.
 
 use super::{
     directories::{open_parent, read_beside},
@@ -37,12 +38,17 @@ impl CopyMarker {
 impl FormerMarker {
     pub(super) fn read(mountpoint: &Path) -> Result<Self> {
         let marker = VolumeDirectory::read(mountpoint)?.and_then(|directory| directory.marker);
-        Ok(marker.map_or(Self::Absent, |CopyMarker { superseded_at_ms }| Self::Present { superseded_at_ms }))
+        Ok(marker.map_or(Self::Absent, |CopyMarker { superseded_at_ms }| Self::Present {
+            superseded_at_ms,
+        }))
     }
 
     pub(super) fn write(self, mountpoint: &Path) -> io::Result<()> {
         match self {
-            Self::Absent => ignore_not_found(open_parent(mountpoint).and_then(|(parent, _)| parent.remove_file(FILE_NAME))).map(drop),
+            Self::Absent => ignore_not_found(
+                open_parent(mountpoint).and_then(|(parent, _)| parent.remove_file(FILE_NAME)),
+            )
+            .map(drop),
             Self::Present { superseded_at_ms } => CopyMarker { superseded_at_ms }.write(mountpoint),
         }
     }
@@ -51,20 +57,26 @@ impl FormerMarker {
 /// What the directory of a local volume shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VolumeDirectory {
-    /// The receipt of a sent move counts as a marker. Its attempt is the start of the move in milliseconds.
+    /// The receipt of a sent move counts as a marker. Its attempt is the start of the move in
+    /// milliseconds.
     pub marker: Option<CopyMarker>,
     pub is_empty: bool,
 }
 
 impl VolumeDirectory {
-    /// Returns `None` if this process cannot see the engine's directory. A damaged marker still identifies its volume.
+    /// Returns `None` if this process cannot see the engine's directory. A damaged marker still
+    /// identifies its volume.
     pub fn read(mountpoint: &Path) -> Result<Option<Self>> {
         if open_parent(mountpoint).and_then(|(parent, _)| parent.open_handle()).is_err() {
             return Ok(None);
         }
         let bytes = read_beside(mountpoint, FILE_NAME)?;
-        let noted = bytes.map(|bytes| rmp_serde::from_slice::<CopyMarker>(&bytes).unwrap_or_default().superseded_at_ms);
-        let marker = noted.max(last_sent_attempt(mountpoint)?).map(|superseded_at_ms| CopyMarker { superseded_at_ms });
+        let noted = bytes.map(|bytes| {
+            rmp_serde::from_slice::<CopyMarker>(&bytes).unwrap_or_default().superseded_at_ms
+        });
+        let marker = noted
+            .max(last_sent_attempt(mountpoint)?)
+            .map(|superseded_at_ms| CopyMarker { superseded_at_ms });
         let volume = EngineVolume { mountpoint: mountpoint.into(), ..EngineVolume::default() };
         Ok(Some(Self { marker, is_empty: volume.is_empty().unwrap_or(false) }))
     }

@@ -1,4 +1,5 @@
-//! Lists the volumes of the node with their sizes. The engine's own measurement has no time limit, and in 20.10 includes all containers.
+//! Lists the volumes of the node with their sizes. The engine's own measurement has no time limit,
+//! and in 20.10 includes all containers.
 
 use super::{directories::open_data, engine::Engine, scope::had_driver_options, staging::Staging};
 use crate::{
@@ -14,21 +15,31 @@ use std::{
 
 /// The volumes that are not measured by then have no size.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
-/// The time for one volume in each round, so that one with many files does not keep the others from being measured.
+/// The time for one volume in each round, so that one with many files does not keep the others from
+/// being measured.
 const ROUNDS: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(400), TIME_LIMIT];
 
-pub(super) fn list_volumes(engine: &dyn Engine, filters: &str, with_sizes: bool) -> Result<Vec<ListedVolume>> {
+pub(super) fn list_volumes(
+    engine: &dyn Engine,
+    filters: &str,
+    with_sizes: bool,
+) -> Result<Vec<ListedVolume>> {
     let volumes = engine.list_volumes(filters)?;
     let deadline = Instant::now() + TIME_LIMIT;
     let mut sizes = vec![None; volumes.len()];
     for limit in ROUNDS {
-        for (volume, size) in volumes.iter().zip(&mut sizes).filter(|(volume, size)| with_sizes && volume.is_plain() && size.is_none()) {
+        for (volume, size) in volumes
+            .iter()
+            .zip(&mut sizes)
+            .filter(|(volume, size)| with_sizes && volume.is_plain() && size.is_none())
+        {
             *size = measure_volume(&volume.mountpoint, deadline.min(Instant::now() + limit)).ok();
         }
     }
     let listed = volumes.into_iter().zip(sizes).map(|(volume, bytes)| ListedVolume {
         is_staging: Staging::destination_of(&volume).is_some(),
-        has_options: volume.options.as_ref().is_some_and(|options| !options.is_empty()) || had_driver_options(&volume.labels()),
+        has_options: volume.options.as_ref().is_some_and(|options| !options.is_empty())
+            || had_driver_options(&volume.labels()),
         labels: volume.labels(),
         mountpoint: volume.mountpoint.display().to_string(),
         name: volume.name,
@@ -46,7 +57,11 @@ pub fn measure_volume(root: &Path, deadline: Instant) -> Result<u64> {
         if inode.metadata.is_file() {
             bytes = bytes.saturating_add(inode.metadata.len() / inode.metadata.nlink().max(1));
         }
-        if Instant::now() < deadline { Ok(()) } else { Err(refused("the volume has too many files")) }
+        if Instant::now() < deadline {
+            Ok(())
+        } else {
+            Err(refused("the volume has too many files"))
+        }
     })?;
     Ok(bytes)
 }

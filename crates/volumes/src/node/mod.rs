@@ -55,7 +55,12 @@ impl NodeVolumes {
     }
 
     /// Reads a request, runs it, and sends its outcome. The returned error is for the log.
-    pub fn serve(&self, mut input: impl Read + Send, mut output: impl Write + Send, now: SystemTime) -> Result {
+    pub fn serve(
+        &self,
+        mut input: impl Read + Send,
+        mut output: impl Write + Send,
+        now: SystemTime,
+    ) -> Result {
         let channel = &mut Duplex { input: &mut input, output: &mut output };
         let request = match channel.receive() {
             Ok(Message::Request(Request::Scoped(request))) => *request,
@@ -69,20 +74,28 @@ impl NodeVolumes {
         let outcome = self.run(channel, &request, now);
         let obsolete_staging = match (&request, &outcome) {
             (Request::Import { volume, .. }, _) => Some(Staging::name(volume, IMPORT_ATTEMPT)),
-            (Request::Receive(pass @ Pass { is_final: true, .. }), Ok(())) | (Request::Receive(pass), Err(VolumeError::Refused(_))) => {
+            (Request::Receive(pass @ Pass { is_final: true, .. }), Ok(()))
+            | (Request::Receive(pass), Err(VolumeError::Refused(_))) => {
                 Some(Staging::name(&pass.volume, pass.attempt))
             }
             _ => None,
         };
         // The stopped tasks of a move do not wait for the removal.
-        report(channel, outcome).and(obsolete_staging.map_or(Ok(()), |name| self.engine.remove_volume(&name)))
+        report(channel, outcome)
+            .and(obsolete_staging.map_or(Ok(()), |name| self.engine.remove_volume(&name)))
     }
 
     /// Removes the staging volumes that a crash has left.
     pub fn remove_abandoned_staging(&self, now: SystemTime) -> Result {
         let remove = |volume: &EngineVolume| {
-            let Some(Ok(_lock)) = Staging::destination_of(volume).map(|name| self.lock(name, Duration::ZERO)) else { return Ok(()) };
-            let age = now.duration_since(open_data(&volume.mountpoint)?.metadata()?.modified()?).unwrap_or_default();
+            let Some(Ok(_lock)) =
+                Staging::destination_of(volume).map(|name| self.lock(name, Duration::ZERO))
+            else {
+                return Ok(());
+            };
+            let age = now
+                .duration_since(open_data(&volume.mountpoint)?.metadata()?.modified()?)
+                .unwrap_or_default();
             if age > STAGING_LIFETIME { self.engine.remove_volume(&volume.name) } else { Ok(()) }
         };
         let outcomes: Vec<_> = self.engine.list_volumes("")?.iter().map(remove).collect();
@@ -94,25 +107,39 @@ impl NodeVolumes {
         scope::check_request(engine, request)?;
 
         match request {
-            Request::List { filters, with_sizes } => channel.send(Message::Volumes(list::list_volumes(engine, filters, *with_sizes)?)),
-            Request::Survey(request) => channel.send(Message::Survey(survey::survey_project(engine, request)?)),
+            Request::List { filters, with_sizes } => {
+                channel.send(Message::Volumes(list::list_volumes(engine, filters, *with_sizes)?))
+            }
+            Request::Survey(request) => {
+                channel.send(Message::Survey(survey::survey_project(engine, request)?))
+            }
             Request::Remove { volume } => remove_unused(engine, volume),
             Request::Export { volume } => export(engine, channel, volume),
             Request::Import { volume, labels } => import(engine, channel, volume, labels),
             Request::Send(pass) => moves::send(engine, channel, pass, now),
             Request::Receive(pass) => moves::receive(engine, channel, pass),
             Request::Abort { volume, attempt } => backups::abort(engine, volume, *attempt),
-            Request::BackUp { names, freeze_limit, pause, .. } => backups::back_up(engine, channel, names, *freeze_limit, pause),
+            Request::BackUp { names, freeze_limit, pause, .. } => {
+                backups::back_up(engine, channel, names, *freeze_limit, pause)
+            }
             Request::Dump(request) => backups::save_dump(engine, channel, request),
-            Request::Restore(request) => backups::restore(engine, request, &mut |staging| backups::download(channel, request, staging)),
+            Request::Restore(request) => backups::restore(engine, request, &mut |staging| {
+                backups::download(channel, request, staging)
+            }),
             Request::Scoped(_) => Err(VolumeError::unexpected_message()),
         }
     }
 
     fn lock_for<'a>(&'a self, request: &'a Request) -> Result<Option<VolumeLock<'a>>> {
         match request {
-            Request::List { .. } | Request::Survey(_) | Request::BackUp { .. } | Request::Dump(_) | Request::Scoped(_) => Ok(None),
-            Request::Restore(RestoreRequest { volume, .. }) | Request::Abort { volume, .. } if is_bind_path(volume) => {
+            Request::List { .. }
+            | Request::Survey(_)
+            | Request::BackUp { .. }
+            | Request::Dump(_)
+            | Request::Scoped(_) => Ok(None),
+            Request::Restore(RestoreRequest { volume, .. }) | Request::Abort { volume, .. }
+                if is_bind_path(volume) =>
+            {
                 self.lock(volume, LOCK_TIMEOUT).map(Some)
             }
             Request::Export { volume } => check_name(volume).map(|()| None),
@@ -121,16 +148,21 @@ impl NodeVolumes {
             | Request::Abort { volume, .. }
             | Request::Restore(RestoreRequest { volume, .. })
             | Request::Send(Pass { volume, .. })
-            | Request::Receive(Pass { volume, .. }) => check_name(volume).and_then(|()| self.lock(volume, LOCK_TIMEOUT)).map(Some),
+            | Request::Receive(Pass { volume, .. }) => {
+                check_name(volume).and_then(|()| self.lock(volume, LOCK_TIMEOUT)).map(Some)
+            }
         }
     }
 
     fn lock<'a>(&'a self, volume: &'a str, time_limit: Duration) -> Result<VolumeLock<'a>> {
         let locked = self.locked.lock().expect("the lock is not poisoned");
-        let waited = self.unlocked.wait_timeout_while(locked, time_limit, |locked| locked.contains(volume));
+        let waited =
+            self.unlocked.wait_timeout_while(locked, time_limit, |locked| locked.contains(volume));
         match waited.expect("the lock is not poisoned").0.insert(volume.to_owned()) {
             true => Ok(VolumeLock(self, volume)),
-            false => Err(VolumeError::Interrupted(format!("another operation uses volume {volume}"))),
+            false => {
+                Err(VolumeError::Interrupted(format!("another operation uses volume {volume}")))
+            }
         }
     }
 }
@@ -152,12 +184,16 @@ fn export(engine: &dyn Engine, channel: &mut dyn Channel, name: &str) -> Result 
     let volume = require_volume(engine, name)?;
     let is_in_use = engine.list_users(name)?.iter().any(|user| user.is_running);
     channel.send(Message::Accepted { is_in_use })?;
-    // The client was told that the archive is consistent, but a container may start or the volume may be removed.
-    let fingerprint = || (!is_in_use).then(|| Fingerprint::of(&open_data(&volume.mountpoint)?)).transpose();
+    // The client was told that the archive is consistent, but a container may start or the volume
+    // may be removed.
+    let fingerprint =
+        || (!is_in_use).then(|| Fingerprint::of(&open_data(&volume.mountpoint)?)).transpose();
     let before = fingerprint()?;
-    write_archive(&open_data(&volume.mountpoint)?, ArchiveStream::new(channel), || match fingerprint()? == before {
-        true => Ok(()),
-        false => Err(refused(format!("volume {name} changed during the export"))),
+    write_archive(&open_data(&volume.mountpoint)?, ArchiveStream::new(channel), || {
+        match fingerprint()? == before {
+            true => Ok(()),
+            false => Err(refused(format!("volume {name} changed during the export"))),
+        }
     })
 }
 
@@ -168,15 +204,24 @@ fn import(engine: &dyn Engine, channel: &mut dyn Channel, name: &str, labels: &L
         if !labels.is_empty() && volume.labels() != *labels {
             return Err(refused(format!("volume {name} exists with other labels")));
         }
-        if volume.is_empty()? { Ok(()) } else { Err(refused(format!("volume {name} is not empty"))) }
+        if volume.is_empty()? {
+            Ok(())
+        } else {
+            Err(refused(format!("volume {name} is not empty")))
+        }
     };
     require_vacant()?;
     let staging = Staging::ensure(engine, name, IMPORT_ATTEMPT)?;
     channel.send(Message::Accepted { is_in_use: false })?;
-    read_archive(&mut ArchiveStream::new(channel), Some(&TreeBuilder::create(&staging.root, TREE_NAME)?))?;
+    read_archive(
+        &mut ArchiveStream::new(channel),
+        Some(&TreeBuilder::create(&staging.root, TREE_NAME)?),
+    )?;
     staging.sync()?;
     require_vacant()?;
     channel.send(Message::Staged)?;
-    let Message::Install = channel.receive()? else { return Err(VolumeError::unexpected_message()) };
+    let Message::Install = channel.receive()? else {
+        return Err(VolumeError::unexpected_message());
+    };
     staging.install(engine, name, labels, |_| require_vacant())
 }

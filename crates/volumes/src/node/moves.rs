@@ -15,26 +15,46 @@ use crate::{
 };
 use std::{io::ErrorKind, time::SystemTime};
 
-pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, now: SystemTime) -> Result {
+pub(super) fn send(
+    engine: &dyn Engine,
+    channel: &mut dyn Channel,
+    pass: &Pass,
+    now: SystemTime,
+) -> Result {
     let volume = require_volume(engine, &pass.volume)?;
     check_users(engine, &pass.volume, !pass.is_final)?;
     let require_unchanged = |receipt: &Receipt| match receipt.matches(&volume)? {
         true => Ok(()),
-        false => Err(refused(format!("a process changed volume {} after its tasks had stopped", pass.volume))),
+        false => Err(refused(format!(
+            "a process changed volume {} after its tasks had stopped",
+            pass.volume
+        ))),
     };
     // The target may already have installed this attempt.
-    if let Some(receipt) = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == pass.attempt) {
+    if let Some(receipt) = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == pass.attempt)
+    {
         require_unchanged(&receipt)?;
     }
     channel.send_copy(CopyMessage::Begin(volume.labels()))?;
     let fingerprint = send_files(channel, &open_data(&volume.mountpoint)?, pass, now)?;
     if pass.is_final {
-        let receipt = Receipt { attempt: pass.attempt, received_from: None, fingerprint, sets_aside: false, former_marker: None };
+        let receipt = Receipt {
+            attempt: pass.attempt,
+            received_from: None,
+            fingerprint,
+            sets_aside: false,
+            former_marker: None,
+        };
         require_unchanged(&receipt)?;
         check_users(engine, &pass.volume, false)?;
         match receipt.write(&volume) {
-            // A full or damaged disk is a reason to move. Without the receipt, no later move replaces this copy.
-            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::ReadOnlyFilesystem) => {}
+            // A full or damaged disk is a reason to move. Without the receipt, no later move
+            // replaces this copy.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::StorageFull | ErrorKind::ReadOnlyFilesystem
+                ) => {}
             written => written?,
         }
     }
@@ -42,9 +62,13 @@ pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, 
 }
 
 pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass) -> Result {
-    let CopyMessage::Begin(labels) = channel.receive_copy()? else { return Err(VolumeError::unexpected_message()) };
+    let CopyMessage::Begin(labels) = channel.receive_copy()? else {
+        return Err(VolumeError::unexpected_message());
+    };
     let kept_copy = match check_destination(engine, pass, &labels)? {
-        Destination::Installed(volume) if pass.sets_aside => return exchange::remove_needless(engine, &volume, pass.attempt),
+        Destination::Installed(volume) if pass.sets_aside => {
+            return exchange::remove_needless(engine, &volume, pass.attempt);
+        }
         Destination::Installed(volume) => return sync_volume(&volume),
         Destination::Outdated(volume) => Some(open_data(&volume.mountpoint)?),
         Destination::Vacant | Destination::Used(_) => None,
@@ -67,7 +91,14 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
     };
     match check_destination(engine, pass, &labels)? {
         Destination::Outdated(volume) => staging.take_files_of(&volume)?,
-        Destination::Used(volume) => return exchange::install(engine, &staging, &volume, &Receipt { sets_aside: true, ..receipt }),
+        Destination::Used(volume) => {
+            return exchange::install(
+                engine,
+                &staging,
+                &volume,
+                &Receipt { sets_aside: true, ..receipt },
+            );
+        }
         Destination::Vacant | Destination::Installed(_) => {}
     }
     staging.install(engine, &pass.volume, &labels, |volume| Ok(receipt.write(volume)?))
@@ -76,7 +107,8 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
 pub(super) fn abort(engine: &dyn Engine, name: &str, attempt: u64) -> Result {
     engine.remove_volume(&Staging::name(name, attempt))?;
     if let Some(volume) = engine.inspect_volume(name)?.filter(EngineVolume::is_plain)
-        && let Some(receipt) = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == attempt && receipt.received_from.is_some())
+        && let Some(receipt) = Receipt::read(&volume)?
+            .filter(|receipt| receipt.attempt == attempt && receipt.received_from.is_some())
     {
         if receipt.sets_aside {
             exchange::undo(engine, &volume, &receipt)?;
@@ -104,24 +136,39 @@ fn check_destination(engine: &dyn Engine, pass: &Pass, labels: &Labels) -> Resul
     check_users(engine, name, pass.sets_aside && !pass.is_final)?;
     if pass.sets_aside {
         return match Receipt::read(&volume)? {
-            Some(receipt) if receipt.attempt > pass.attempt => Err(refused(format!("a later move has copied volume {name}"))),
-            Some(receipt) if receipt.attempt == pass.attempt && receipt.matches(&volume)? => Ok(Destination::Installed(volume)),
+            Some(receipt) if receipt.attempt > pass.attempt => {
+                Err(refused(format!("a later move has copied volume {name}")))
+            }
+            Some(receipt) if receipt.attempt == pass.attempt && receipt.matches(&volume)? => {
+                Ok(Destination::Installed(volume))
+            }
             _ => Ok(Destination::Used(volume)),
         };
     }
-    let occupied =
-        |reason| Err(refused(format!("{reason}; export it if you need it, and remove it with \"swarm volume rm --node NODE {name}\"")));
+    let occupied = |reason| {
+        Err(refused(format!(
+            "{reason}; export it if you need it, and remove it with \"swarm volume rm --node NODE {name}\""
+        )))
+    };
     // The engine cannot change labels, and they decide which stack may mount the volume.
     if volume.labels() != *labels {
         return occupied(format!("another volume {name} exists, with other labels"));
     }
     let is_related = |receipt: &Receipt| {
-        receipt.attempt <= pass.attempt && receipt.received_from.as_ref().map_or(pass.replaces_kept_copy, |node| *node == pass.source_node)
+        receipt.attempt <= pass.attempt
+            && receipt
+                .received_from
+                .as_ref()
+                .map_or(pass.replaces_kept_copy, |node| *node == pass.source_node)
     };
     match Receipt::read(&volume)?.filter(is_related) {
         Some(receipt) if receipt.matches(&volume)? => {
             let is_installed = receipt.attempt == pass.attempt && receipt.received_from.is_some();
-            Ok(if is_installed { Destination::Installed(volume) } else { Destination::Outdated(volume) })
+            Ok(if is_installed {
+                Destination::Installed(volume)
+            } else {
+                Destination::Outdated(volume)
+            })
         }
         _ if volume.is_empty()? => Ok(Destination::Vacant),
         Some(_) => occupied(format!("the copy of volume {name} has changed since the last move")),

@@ -1,4 +1,5 @@
-//! Records the last move of a volume on both nodes. The file is beside the data, so containers do not see it and the engine removes it.
+//! Records the last move of a volume on both nodes. The file is beside the data, so containers do
+//! not see it and the engine removes it.
 
 use super::{
     directories::{open_data, open_parent, read_beside},
@@ -31,9 +32,11 @@ pub(super) enum FormerMarker {
     Present { superseded_at_ms: u64 },
 }
 
-/// Returns the attempt of the volume's last move, if this node was its source. That move may have failed after its final pass.
+/// Returns the attempt of the volume's last move, if this node was its source. That move may have
+/// failed after its final pass.
 pub fn last_sent_attempt(mountpoint: &Path) -> Result<Option<u64>> {
-    let receipt = Receipt::read(&EngineVolume { mountpoint: mountpoint.into(), ..EngineVolume::default() })?;
+    let receipt =
+        Receipt::read(&EngineVolume { mountpoint: mountpoint.into(), ..EngineVolume::default() })?;
     Ok(receipt.filter(|receipt| receipt.received_from.is_none()).map(|receipt| receipt.attempt))
 }
 

@@ -1,7 +1,8 @@
 //! Checks a request again, against what its names stand for on this node.
 //!
-//! For example, a deployer of the stack `shop` restores the volume `shop_files`. The manager allows that because of the name. Only this
-//! node knows that an admin has created the volume with `o: bind`, so that the restore would replace a directory of the host.
+//! For example, a deployer of the stack `shop` restores the volume `shop_files`. The manager allows
+//! that because of the name. Only this node knows that an admin has created the volume with
+//! `o: bind`, so that the restore would replace a directory of the host.
 //!
 //! The moves, the exports and the imports accept only plain volumes anyway.
 
@@ -17,7 +18,8 @@ use swarm_types::{
     claims::is_bind_path,
 };
 
-/// Says in the snapshot of a volume whether that was plain. The snapshots of binds and those of release 0.2.0 lack it.
+/// Says in the snapshot of a volume whether that was plain. The snapshots of binds and those of
+/// release 0.2.0 lack it.
 ///
 /// A volume that a restore creates keeps [`OTHER_ORIGIN`].
 const LABEL_ORIGIN: &str = "com.docker.swarm.backup-origin";
@@ -26,7 +28,8 @@ const OTHER_ORIGIN: &str = "options";
 
 /// Whether a restore has created the volume from the snapshot of one with driver options.
 ///
-/// The new volume has no options, but may have the files of a host's directory. A stack gets no more of it than of the original.
+/// The new volume has no options, but may have the files of a host's directory. A stack gets no
+/// more of it than of the original.
 #[must_use]
 pub fn had_driver_options(labels: &Labels) -> bool {
     labels.get(LABEL_ORIGIN).is_some_and(|origin| origin == OTHER_ORIGIN)
@@ -35,16 +38,23 @@ pub fn had_driver_options(labels: &Labels) -> bool {
 /// Runs before every request. Only root on the host can change its results afterwards.
 pub(super) fn check_request(engine: &dyn Engine, request: &Request) -> Result {
     match request {
-        Request::BackUp { scopes, .. } => scopes.iter().try_for_each(|(name, scope)| check_mount(engine, name, scope)),
+        Request::BackUp { scopes, .. } => {
+            scopes.iter().try_for_each(|(name, scope)| check_mount(engine, name, scope))
+        }
         Request::Dump(dump) => {
             check_mount(engine, &dump.name, &dump.scope)?;
             check_container(engine, dump)
         }
-        // A leader of 0.2.0 lets a deployer restore every volume with the name of its stack, and only an admin a bind.
-        Request::Restore(RestoreRequest { volume, scope: MountScope::Unstated, .. }) if !is_bind_path(volume) => {
+        // A leader of 0.2.0 lets a deployer restore every volume with the name of its stack, and
+        // only an admin a bind.
+        Request::Restore(RestoreRequest { volume, scope: MountScope::Unstated, .. })
+            if !is_bind_path(volume) =>
+        {
             check_mount(engine, volume, &MountScope::PlainVolume)
         }
-        Request::Restore(RestoreRequest { volume, scope, .. }) => check_mount(engine, volume, scope),
+        Request::Restore(RestoreRequest { volume, scope, .. }) => {
+            check_mount(engine, volume, scope)
+        }
         Request::Scoped(request) => check_request(engine, request),
         Request::List { .. }
         | Request::Survey(_)
@@ -61,12 +71,16 @@ fn check_mount(engine: &dyn Engine, name: &str, scope: &MountScope) -> Result {
     match scope {
         MountScope::Unstated | MountScope::Any => Ok(()),
         MountScope::ExactPath if is_bind_path(name) => check_no_link(Path::new(name)),
-        MountScope::PlainVolume | MountScope::OwnVolume { .. } if !is_bind_path(name) => match engine.inspect_volume(name)? {
-            Some(volume) => check_volume(&volume, scope),
-            // A restore creates a plain volume, and a backup reports the missing one.
-            None => Ok(()),
-        },
-        MountScope::ExactPath | MountScope::PlainVolume | MountScope::OwnVolume { .. } => Err(VolumeError::unexpected_message()),
+        MountScope::PlainVolume | MountScope::OwnVolume { .. } if !is_bind_path(name) => {
+            match engine.inspect_volume(name)? {
+                Some(volume) => check_volume(&volume, scope),
+                // A restore creates a plain volume, and a backup reports the missing one.
+                None => Ok(()),
+            }
+        }
+        MountScope::ExactPath | MountScope::PlainVolume | MountScope::OwnVolume { .. } => {
+            Err(VolumeError::unexpected_message())
+        }
     }
 }
 
@@ -74,9 +88,10 @@ fn check_mount(engine: &dyn Engine, name: &str, scope: &MountScope) -> Result {
 fn check_no_link(path: &Path) -> Result {
     match real_path(path, LinkPolicy::None) {
         Ok(_) => Ok(()),
-        Err(error) if is_refused_link(&error) => {
-            Err(refused(format!("{} has a symbolic link, which leads outside of the grant; mount the real path", path.display())))
-        }
+        Err(error) if is_refused_link(&error) => Err(refused(format!(
+            "{} has a symbolic link, which leads outside of the grant; mount the real path",
+            path.display()
+        ))),
         Err(error) => Err(error.into()),
     }
 }
@@ -84,10 +99,14 @@ fn check_no_link(path: &Path) -> Result {
 fn check_volume(volume: &EngineVolume, scope: &MountScope) -> Result {
     let name = &volume.name;
     if !volume.is_plain() {
-        return Err(refused(format!("volume {name} has a driver or driver options, so this needs an admin of the cluster")));
+        return Err(refused(format!(
+            "volume {name} has a driver or driver options, so this needs an admin of the cluster"
+        )));
     }
     if had_driver_options(&volume.labels()) {
-        return Err(refused(format!("volume {name} has the files of one with driver options, so this needs an admin of the cluster")));
+        return Err(refused(format!(
+            "volume {name} has the files of one with driver options, so this needs an admin of the cluster"
+        )));
     }
 
     match missing_owner(&volume.labels(), scope) {
@@ -98,7 +117,8 @@ fn check_volume(volume: &EngineVolume, scope: &MountScope) -> Result {
     }
 }
 
-/// Returns the stack of the scope unless the labels name it. A volume from before the restriction has only the label of `stack deploy`.
+/// Returns the stack of the scope unless the labels name it. A volume from before the restriction
+/// has only the label of `stack deploy`.
 fn missing_owner<'a>(labels: &Labels, scope: &'a MountScope) -> Option<&'a str> {
     let MountScope::OwnVolume { stack } = scope else { return None };
     let owner = labels.get(LABEL_VOLUME_OWNER).map(String::as_str).or(stack_of(labels));
@@ -109,15 +129,23 @@ fn check_container(engine: &dyn Engine, dump: &DumpRequest) -> Result {
     let Some(judged) = &dump.container else { return Ok(()) };
 
     let containers = engine.list_mounts()?;
-    let mut running = containers.iter().filter(|container| container.state != ContainerState::Stopped);
+    let mut running =
+        containers.iter().filter(|container| container.state != ContainerState::Stopped);
     if running.any(|container| is_of_task(container, &dump.task) && container.id != *judged) {
-        return Err(refused(format!("task {} runs in another container than the manager has checked", dump.task)));
+        return Err(refused(format!(
+            "task {} runs in another container than the manager has checked",
+            dump.task
+        )));
     }
     Ok(())
 }
 
-/// Returns why a backup must not pause these writers. It names none of them, because the client may not see them.
-pub(super) fn find_forbidden_pause(writers: &[ContainerMounts], scope: &PauseScope) -> Option<String> {
+/// Returns why a backup must not pause these writers. It names none of them, because the client may
+/// not see them.
+pub(super) fn find_forbidden_pause(
+    writers: &[ContainerMounts],
+    scope: &PauseScope,
+) -> Option<String> {
     let PauseScope::Tasks(tasks) = scope else { return None };
 
     let mut running = writers.iter().filter(|writer| writer.state == ContainerState::Running);
@@ -135,7 +163,8 @@ fn is_of_task(container: &ContainerMounts, task: &str) -> bool {
 /// Returns the labels for a snapshot of the volume.
 pub(super) fn label_origin(volume: &EngineVolume) -> Labels {
     let mut labels = volume.labels();
-    let origin = if volume.is_plain() && !had_driver_options(&labels) { PLAIN_ORIGIN } else { OTHER_ORIGIN };
+    let origin =
+        if volume.is_plain() && !had_driver_options(&labels) { PLAIN_ORIGIN } else { OTHER_ORIGIN };
 
     labels.insert(LABEL_ORIGIN.to_owned(), origin.to_owned());
     labels
@@ -145,13 +174,19 @@ pub(super) fn label_origin(volume: &EngineVolume) -> Labels {
 ///
 /// The present volume does not tell, because a repository follows its tasks to other nodes.
 pub(super) fn check_origin(labels: &mut Labels, scope: &MountScope) -> Result {
-    let origin = if had_driver_options(labels) { labels.get(LABEL_ORIGIN).cloned() } else { labels.remove(LABEL_ORIGIN) };
+    let origin = if had_driver_options(labels) {
+        labels.get(LABEL_ORIGIN).cloned()
+    } else {
+        labels.remove(LABEL_ORIGIN)
+    };
 
     let reason = match (scope, origin.as_deref()) {
         (MountScope::Any, _) => return Ok(()),
         (_, Some(OTHER_ORIGIN)) => "is that of a volume with driver options",
         (MountScope::Unstated, _) => return Ok(()),
-        (_, Some(PLAIN_ORIGIN)) if missing_owner(labels, scope).is_some() => "is that of a volume that did not belong to the stack",
+        (_, Some(PLAIN_ORIGIN)) if missing_owner(labels, scope).is_some() => {
+            "is that of a volume that did not belong to the stack"
+        }
         (_, Some(PLAIN_ORIGIN)) => return Ok(()),
         (_, _) => "is from release 0.2.0, which did not record the options of a volume",
     };
@@ -173,18 +208,35 @@ mod tests {
             name: NAME.into(),
             driver: "local".into(),
             labels: Some([(LABEL_VOLUME_OWNER.into(), stack.into())].into()),
-            options: Some(options.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()),
+            options: Some(
+                options.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(),
+            ),
             ..EngineVolume::default()
         }
     }
 
     fn requests_for(name: &str, scope: &MountScope) -> [Request; 3] {
         let scopes = [(name.to_owned(), scope.clone())].into();
-        let dump = DumpRequest { name: name.into(), task: "t".into(), command: "true".into(), container: None, scope: scope.clone() };
+        let dump = DumpRequest {
+            name: name.into(),
+            task: "t".into(),
+            command: "true".into(),
+            container: None,
+            scope: scope.clone(),
+        };
         [
-            Request::BackUp { names: vec![name.into()], freeze_limit: Duration::ZERO, scopes, pause: PauseScope::Any },
+            Request::BackUp {
+                names: vec![name.into()],
+                freeze_limit: Duration::ZERO,
+                scopes,
+                pause: PauseScope::Any,
+            },
             Request::Dump(dump),
-            Request::Restore(RestoreRequest { volume: name.into(), scope: scope.clone(), ..RestoreRequest::default() }),
+            Request::Restore(RestoreRequest {
+                volume: name.into(),
+                scope: scope.clone(),
+                ..RestoreRequest::default()
+            }),
         ]
     }
 
@@ -241,7 +293,12 @@ mod tests {
     #[test]
     fn a_dump_runs_only_in_the_container_that_the_manager_has_checked() {
         let node = Node::new();
-        let container = ContainerMounts { id: "new".into(), name: "db.1.t".into(), state: ContainerState::Running, writable: Vec::new() };
+        let container = ContainerMounts {
+            id: "new".into(),
+            name: "db.1.t".into(),
+            state: ContainerState::Running,
+            writable: Vec::new(),
+        };
         node.engine.containers.lock().unwrap().push(container);
 
         let check = |id: &str| {

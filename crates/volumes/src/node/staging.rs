@@ -1,4 +1,5 @@
-//! Holds incomplete data in a volume of another name. Only a volume is sure to be on the file system of the volumes.
+//! Holds incomplete data in a volume of another name. Only a volume is sure to be on the file
+//! system of the volumes.
 
 use super::{
     directories::{open_data, open_parent},
@@ -25,12 +26,18 @@ pub fn import_staging_name(volume: &str) -> String {
     Staging::name(volume, IMPORT_ATTEMPT)
 }
 
-/// Returns the name of the staging volume, if an import has yet to install its files at `mountpoint`. The volume is empty until then.
+/// Returns the name of the staging volume, if an import has yet to install its files at
+/// `mountpoint`. The volume is empty until then.
 pub fn unfinished_import(volume: &str, mountpoint: &Path) -> Result<Option<String>> {
     let name = import_staging_name(volume);
-    let Some((directory, data)) = mountpoint.parent().zip(mountpoint.file_name()) else { return Ok(None) };
+    let Some((directory, data)) = mountpoint.parent().zip(mountpoint.file_name()) else {
+        return Ok(None);
+    };
 
-    let Some(staging) = ignore_not_found(open_data(&directory.with_file_name(&name).join(data)))? else { return Ok(None) };
+    let Some(staging) = ignore_not_found(open_data(&directory.with_file_name(&name).join(data)))?
+    else {
+        return Ok(None);
+    };
     Ok(if staging.find(TREE_NAME)?.is_some() { Some(name) } else { None })
 }
 
@@ -50,12 +57,15 @@ impl Staging {
     /// Returns `None` for an ordinary volume.
     pub(super) fn destination_of(volume: &EngineVolume) -> Option<&str> {
         let destination = volume.labels.as_ref()?.get(LABEL_DESTINATION)?;
-        (volume.name == Self::name(destination, volume.name.rsplit('.').next()?.parse().ok()?)).then_some(destination)
+        (volume.name == Self::name(destination, volume.name.rsplit('.').next()?.parse().ok()?))
+            .then_some(destination)
     }
 
     pub(super) fn ensure(engine: &dyn Engine, volume: &str, attempt: u64) -> Result<Self> {
         let name = Self::name(volume, attempt);
-        let created = engine.create_volume(&name, &[(LABEL_DESTINATION.to_owned(), volume.to_owned())].into())?.require_plain()?;
+        let created = engine
+            .create_volume(&name, &[(LABEL_DESTINATION.to_owned(), volume.to_owned())].into())?
+            .require_plain()?;
 
         let root = open_data(&created.mountpoint)?;
         root.set_mode(0o700)?;
@@ -80,7 +90,8 @@ impl Staging {
         Ok(parent.rename(data_name, &self.root, REPLACED_NAME)?)
     }
 
-    /// Creates the volume, calls `prepare`, and gives it the synced tree. The kernel refuses that if the volume has a file.
+    /// Creates the volume, calls `prepare`, and gives it the synced tree. The kernel refuses that
+    /// if the volume has a file.
     pub(super) fn install(
         &self,
         engine: &dyn Engine,
@@ -92,16 +103,20 @@ impl Staging {
         prepare(&volume)?;
 
         let (parent, data_name) = open_parent(&volume.mountpoint)?;
-        self.root.rename(TREE_NAME, &parent, data_name).map_err(|error| refused(format!("could not fill volume {name}: {error}")))?;
+        self.root
+            .rename(TREE_NAME, &parent, data_name)
+            .map_err(|error| refused(format!("could not fill volume {name}: {error}")))?;
         sync_volume(&volume)?;
 
-        // A prune may have deleted a part of the tree. The engine responds after a removal that has begun.
+        // A prune may have deleted a part of the tree. The engine responds after a removal that has
+        // begun.
         if engine.inspect_volume(&self.name)?.is_none() {
             engine.remove_volume(name)?;
             return Err(refused(format!("a client removed volume {} during the copy", self.name)));
         }
 
-        // Only a filled volume may end a loss. After a failure the agent marks it for its new record.
+        // Only a filled volume may end a loss. After a failure the agent marks it for its new
+        // record.
         drop(CopyMarker::default().write(&volume.mountpoint));
         Ok(())
     }

@@ -16,25 +16,43 @@ use swarm_types::{
 
 pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Result<NodeSurvey> {
     let mut survey = NodeSurvey {
-        folder_inode: find_inode(Path::new(&request.folder), LinkPolicy::All)?.map(|folder| folder.metadata.ino()),
+        folder_inode: find_inode(Path::new(&request.folder), LinkPolicy::All)?
+            .map(|folder| folder.metadata.ino()),
         mounts: engine.list_compose_mounts(request)?,
         unused_volumes: list_unused_volumes(engine, request)?,
         ..NodeSurvey::default()
     };
-    for source in request.sources.iter().chain(survey.mounts.iter().map(|mount| &mount.source)).chain(survey.unused_volumes.keys()) {
-        let content =
-            if is_bind_path(source) { observe_path(Path::new(source), request.follows_links)? } else { observe_volume(engine, source)? };
+    for source in request
+        .sources
+        .iter()
+        .chain(survey.mounts.iter().map(|mount| &mount.source))
+        .chain(survey.unused_volumes.keys())
+    {
+        let content = if is_bind_path(source) {
+            observe_path(Path::new(source), request.follows_links)?
+        } else {
+            observe_volume(engine, source)?
+        };
         survey.sources.extend(content.map(|content| (source.clone(), content)));
     }
     Ok(survey)
 }
 
-/// `docker compose down` removes the containers, and leaves the label of each volume. Omits the keys that the file lacks.
-fn list_unused_volumes(engine: &dyn Engine, request: &SurveyRequest) -> Result<BTreeMap<String, String>> {
+/// `docker compose down` removes the containers, and leaves the label of each volume. Omits the
+/// keys that the file lacks.
+fn list_unused_volumes(
+    engine: &dyn Engine,
+    request: &SurveyRequest,
+) -> Result<BTreeMap<String, String>> {
     const KEY_LABEL: &str = "com.docker.compose.volume";
-    let volumes = engine.list_volumes(&format!(r#"{{"dangling":["true"],"label":["{KEY_LABEL}"]}}"#))?;
-    let keyed = volumes.into_iter().filter_map(|volume| Some((volume.name, volume.labels?.remove(KEY_LABEL)?)));
-    Ok(keyed.filter(|(_, key)| request.sources.iter().any(|source| source.ends_with(key))).collect())
+    let volumes =
+        engine.list_volumes(&format!(r#"{{"dangling":["true"],"label":["{KEY_LABEL}"]}}"#))?;
+    let keyed = volumes
+        .into_iter()
+        .filter_map(|volume| Some((volume.name, volume.labels?.remove(KEY_LABEL)?)));
+    Ok(keyed
+        .filter(|(_, key)| request.sources.iter().any(|source| source.ends_with(key)))
+        .collect())
 }
 
 fn observe_volume(engine: &dyn Engine, name: &str) -> Result<Option<SourceContent>> {
@@ -43,7 +61,9 @@ fn observe_volume(engine: &dyn Engine, name: &str) -> Result<Option<SourceConten
     }
     Ok(match engine.inspect_volume(name)? {
         // The agent may not see the engine's files.
-        Some(volume) if volume.is_plain() => observe_path(&volume.mountpoint, true)?.or(Some(SourceContent::Filled)),
+        Some(volume) if volume.is_plain() => {
+            observe_path(&volume.mountpoint, true)?.or(Some(SourceContent::Filled))
+        }
         volume => volume.map(|_| SourceContent::Remote),
     })
 }
@@ -72,7 +92,14 @@ fn has_only_placeholders(directory: &Directory) -> bool {
 fn find_inode(path: &Path, policy: LinkPolicy) -> io::Result<Option<Inode>> {
     match Inode::resolve(path, policy) {
         Ok(inode) => Ok(Some(inode)),
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied) => Ok(None),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied
+            ) =>
+        {
+            Ok(None)
+        }
         Err(error) if is_refused_link(&error) => Err(error),
         Err(error) => Err(io::Error::other(format!("{}: {error}", path.display()))),
     }
@@ -91,7 +118,10 @@ mod tests {
         fs::create_dir(root.join("data")).unwrap();
         fs::write(root.join("data/.gitkeep"), "").unwrap();
         std::os::unix::fs::symlink("data", root.join("link")).unwrap();
-        let observe = |follows| ["data", "none", "link", "link/none"].map(|name| observe_path(&root.join(name), follows).unwrap());
+        let observe = |follows| {
+            ["data", "none", "link", "link/none"]
+                .map(|name| observe_path(&root.join(name), follows).unwrap())
+        };
         assert_eq!(observe(true), [Some(Empty), None, Some(Empty), None]);
         assert_eq!(observe(false), [Some(Empty), None, Some(Filled), Some(Filled)]);
     }

@@ -13,7 +13,8 @@ fn export(node: &Node) -> Vec<u8> {
 
 fn import(node: &Node, archive: &[u8]) -> Result {
     node.call(Request::Import { volume: NAME.into(), labels: Labels::new() }, |mut stream| {
-        let parts = archive.chunks(50_000).chain([&[][..]]).map(|part| Message::Archive(part.to_vec()));
+        let parts =
+            archive.chunks(50_000).chain([&[][..]]).map(|part| Message::Archive(part.to_vec()));
         // A node that refuses stops reading.
         drop(parts.chain([Message::Install]).try_for_each(|message| stream.send(message)));
     })
@@ -37,7 +38,8 @@ fn an_archive_keeps_every_property_and_gnu_tar_agrees() {
 
 #[test]
 fn holes_take_no_space_in_an_archive() {
-    let source = Node::with_files("echo a >file; truncate -s 1G file; echo b >>file; truncate -s 2G hollow");
+    let source =
+        Node::with_files("echo a >file; truncate -s 1G file; echo b >>file; truncate -s 2G hollow");
     let check = "test $(stat -c %s hollow) = 2147483648; test $(du -sk | cut -f1) -lt 4000; head -c 2 file; tail -c 2 file";
 
     let own = export(&source);
@@ -49,7 +51,10 @@ fn holes_take_no_space_in_an_archive() {
         assert_eq!(target.shell(check), b"a\nb\n");
     }
     fs::write(source.data().with_file_name("own.tar"), own).unwrap();
-    assert_eq!(source.shell(&format!("mkdir ../by-tar; cd ../by-tar; tar -xf ../own.tar; {check}")), b"a\nb\n");
+    assert_eq!(
+        source.shell(&format!("mkdir ../by-tar; cd ../by-tar; tar -xf ../own.tar; {check}")),
+        b"a\nb\n"
+    );
 }
 
 #[test]
@@ -58,7 +63,12 @@ fn a_sparse_map_must_fit_its_file_and_its_entry() {
     let map = b"2\n0\n0\n2097152\n2\n";
     let at = archive.windows(map.len()).position(|window| window == map).unwrap();
 
-    for wrong in ["2\n0\n0\n2097153\n2\n", "2\n0\n0\n2097152\n1\n", "2\n9\n0\n0000000\n2\n", "3\n0\n0\n2097152\n2\n"] {
+    for wrong in [
+        "2\n0\n0\n2097153\n2\n",
+        "2\n0\n0\n2097152\n1\n",
+        "2\n9\n0\n0000000\n2\n",
+        "3\n0\n0\n2097152\n2\n",
+    ] {
         let mut damaged = archive.clone();
         damaged[at..at + map.len()].copy_from_slice(wrong.as_bytes());
         assert_refused(import(&Node::new(), &damaged), "the map of a sparse file");
@@ -81,7 +91,11 @@ fn a_truncated_or_damaged_archive_leaves_nothing() {
 #[test]
 fn an_import_stays_in_its_volume() {
     let source = Node::with_files("mkdir dir; touch dir/a; ln dir/a b; ln -s dir link");
-    for script in ["tar -cP dir/../b", "tar -c link link/a", "tar -c --transform s,dir/,link/,RS link dir/a b"] {
+    for script in [
+        "tar -cP dir/../b",
+        "tar -c link link/a",
+        "tar -c --transform s,dir/,link/,RS link dir/a b",
+    ] {
         assert_refused(import(&Node::new(), &source.shell(script)), "leads through");
     }
 }
@@ -103,33 +117,40 @@ fn an_import_is_unfinished_until_its_files_are_installed() {
     let node = Node::new();
     let is_unfinished = || crate::unfinished_import(NAME, &node.data()).unwrap().is_some();
     let mut observed = Vec::new();
-    let imported = node.call(Request::Import { volume: NAME.into(), labels: Labels::new() }, |mut stream| {
-        stream.receive().unwrap();
-        stream.send(Message::Archive(vec![0; 1024])).unwrap();
-        for message in [Message::Archive(Vec::new()), Message::Install] {
-            stream.send(message).unwrap();
+    let imported =
+        node.call(Request::Import { volume: NAME.into(), labels: Labels::new() }, |mut stream| {
             stream.receive().unwrap();
-            observed.push(is_unfinished());
-        }
-    });
+            stream.send(Message::Archive(vec![0; 1024])).unwrap();
+            for message in [Message::Archive(Vec::new()), Message::Install] {
+                stream.send(message).unwrap();
+                stream.receive().unwrap();
+                observed.push(is_unfinished());
+            }
+        });
     assert_eq!((imported, observed), (Ok(()), vec![true, false]));
 }
 
-/// Has the entries `user::rwx`, `user:UID:rwx`, `group::--x`, `group:54322:r--`, `mask::rw-` and `other::---`.
+/// Has the entries `user::rwx`, `user:UID:rwx`, `group::--x`, `group:54322:r--`, `mask::rw-` and
+/// `other::---`.
 fn acl_with_user(uid: u32) -> Vec<u8> {
-    let words = [2, 0x7_0001, !0, 0x7_0002, uid, 0x1_0004, !0, 0x4_0008, 54322, 0x6_0010, !0, 0x20, !0];
+    let words =
+        [2, 0x7_0001, !0, 0x7_0002, uid, 0x1_0004, !0, 0x4_0008, 54322, 0x6_0010, !0, 0x20, !0];
     words.into_iter().flat_map(u32::to_le_bytes).collect()
 }
 
 fn read_xattr(node: &Node, file: &str, name: &str) -> Option<Vec<u8>> {
     let mut value = [0_u8; 64];
-    rustix::fs::getxattr(node.data().join(file), name, &mut value[..]).ok().map(|length| value[..length].to_vec())
+    rustix::fs::getxattr(node.data().join(file), name, &mut value[..])
+        .ok()
+        .map(|length| value[..length].to_vec())
 }
 
 /// Has one entry of the regular type.
 fn archive_with_records(path: &str, records: &[(&str, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
-    builder.append_pax_extensions(records.iter().map(|(key, value)| (*key, value.as_bytes()))).unwrap();
+    builder
+        .append_pax_extensions(records.iter().map(|(key, value)| (*key, value.as_bytes())))
+        .unwrap();
     let mut header = tar::Header::new_ustar();
     header.set_metadata(&tempfile::tempfile().unwrap().metadata().unwrap());
     header.set_mode(0o710);
@@ -144,9 +165,15 @@ fn an_archive_has_limited_headers_and_depth() {
     let deep_path = "a/".repeat(201);
 
     for key in ["path", "SCHILY.acl.access", "SCHILY.xattr.user.a", "GNU.sparse.map"] {
-        assert_refused(import(&target, &archive_with_records("a", &[(key, &long_text)])), "an extended header of the archive is too large");
+        assert_refused(
+            import(&target, &archive_with_records("a", &[(key, &long_text)])),
+            "an extended header of the archive is too large",
+        );
     }
-    assert_refused(import(&target, &archive_with_records("a", &[("path", &deep_path)])), "more than 200 levels");
+    assert_refused(
+        import(&target, &archive_with_records("a", &[("path", &deep_path)])),
+        "more than 200 levels",
+    );
 
     assert!(target.names().is_empty());
 }
@@ -155,18 +182,31 @@ fn an_archive_has_limited_headers_and_depth() {
 fn the_acls_of_gnu_tar_are_imported_unless_an_id_is_missing() {
     let [access, default] = ["system.posix_acl_access", "system.posix_acl_default"];
     for (uid, script) in [(54321, "tar -c --acls ."), (0, "tar -c --acls --xattrs .")] {
-        let source = Node::with_files("mkdir -m 2755 dir; touch file dir/plain; touch -d @5 . * dir/*");
+        let source =
+            Node::with_files("mkdir -m 2755 dir; touch file dir/plain; touch -d @5 . * dir/*");
         let acls = [("file", access), ("dir", access), ("dir", default), (".", default)];
         for (file, name) in acls {
-            rustix::fs::setxattr(source.data().join(file), name, &acl_with_user(uid), rustix::fs::XattrFlags::empty()).unwrap();
+            rustix::fs::setxattr(
+                source.data().join(file),
+                name,
+                &acl_with_user(uid),
+                rustix::fs::XattrFlags::empty(),
+            )
+            .unwrap();
         }
         let target = Node::new();
         import(&target, &source.shell(script)).unwrap();
         assert_eq!(target.files(), source.files());
-        assert_eq!(acls.map(|(file, name)| read_xattr(&target, file, name)), acls.map(|_| Some(acl_with_user(uid))));
+        assert_eq!(
+            acls.map(|(file, name)| read_xattr(&target, file, name)),
+            acls.map(|_| Some(acl_with_user(uid)))
+        );
         assert_eq!(read_xattr(&target, "dir/plain", access), None);
         if uid == 0 {
-            assert_refused(import(&Node::new(), &source.shell("tar -c --acls file")), "/file: the ACL names the user \"root\" without");
+            assert_refused(
+                import(&Node::new(), &source.shell("tar -c --acls file")),
+                "/file: the ACL names the user \"root\" without",
+            );
         }
     }
 }
@@ -174,7 +214,10 @@ fn the_acls_of_gnu_tar_are_imported_unless_an_id_is_missing() {
 #[test]
 fn the_records_of_bsdtar_are_imported() {
     let records = [
-        ("SCHILY.acl.access", "user::rwx,group::--x,other::---,user:root:rwx:70,group:54322:r--,mask::rw-"),
+        (
+            "SCHILY.acl.access",
+            "user::rwx,group::--x,other::---,user:root:rwx:70,group:54322:r--,mask::rw-",
+        ),
         ("LIBARCHIVE.xattr.user.a%20%C3%A9", "MTI"),
         ("SCHILY.xattr.user.a%20%C3%A9", "12"),
         ("SCHILY.fflags", "nodump"),
@@ -210,5 +253,6 @@ fn metadata_that_an_import_cannot_apply_is_refused() {
         assert_refused(import(&target, &archive_with_records("a", &[record])), reason);
     }
     assert!(target.names().is_empty());
-    import(&target, &source.shell("tar -c -H posix --label backup --pax-option comment=text .")).unwrap();
+    import(&target, &source.shell("tar -c -H posix --label backup --pax-option comment=text ."))
+        .unwrap();
 }

@@ -22,7 +22,11 @@ pub(crate) const NAME: &str = "data";
 const XATTRS: [(&str, &str, &[u8]); 3] = [
     ("numbers", "user.a=b", b"1\n\0"),
     ("dir/a", "security.capability", b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
-    ("dir", "system.posix_acl_default", b"\x02\0\0\0\x01\0\x07\0\0\0\0\0\x04\0\x05\0\0\0\0\0\x10\0\x05\0\0\0\0\0\x20\0\0\0\0\0\0\0"),
+    (
+        "dir",
+        "system.posix_acl_default",
+        b"\x02\0\0\0\x01\0\x07\0\0\0\0\0\x04\0\x05\0\0\0\0\0\x10\0\x05\0\0\0\0\0\x20\0\0\0\0\0\0\0",
+    ),
 ];
 
 pub(crate) struct FakeEngine {
@@ -45,20 +49,33 @@ impl Engine for Arc<FakeEngine> {
         let create = || {
             let mountpoint = self.root.path().join(name).join("_data");
             fs::create_dir_all(&mountpoint).unwrap();
-            EngineVolume { name: name.into(), driver: "local".into(), mountpoint, labels: Some(labels.clone()), ..EngineVolume::default() }
+            EngineVolume {
+                name: name.into(),
+                driver: "local".into(),
+                mountpoint,
+                labels: Some(labels.clone()),
+                ..EngineVolume::default()
+            }
         };
         Ok(self.volumes.lock().unwrap().entry(name.into()).or_insert_with(create).clone())
     }
 
     fn remove_volume(&self, name: &str) -> Result {
-        self.volumes.lock().unwrap().remove(name).map_or(Ok(()), |_| Ok(fs::remove_dir_all(self.root.path().join(name))?))
+        self.volumes
+            .lock()
+            .unwrap()
+            .remove(name)
+            .map_or(Ok(()), |_| Ok(fs::remove_dir_all(self.root.path().join(name))?))
     }
 
     fn list_users(&self, _: &str) -> Result<Vec<Container>> {
         Ok(self.users.lock().unwrap().clone())
     }
 
-    fn list_compose_mounts(&self, _: &swarm_types::deploy::SurveyRequest) -> Result<Vec<swarm_types::deploy::ComposeMount>> {
+    fn list_compose_mounts(
+        &self,
+        _: &swarm_types::deploy::SurveyRequest,
+    ) -> Result<Vec<swarm_types::deploy::ComposeMount>> {
         Ok(Vec::new())
     }
 
@@ -103,7 +120,11 @@ impl Node {
             users: Mutex::default(),
             containers: Mutex::default(),
         });
-        Self { volumes: NodeVolumes::new(engine.clone()), engine, now: SystemTime::now() + Duration::from_secs(3600) }
+        Self {
+            volumes: NodeVolumes::new(engine.clone()),
+            engine,
+            now: SystemTime::now() + Duration::from_secs(3600),
+        }
     }
 
     pub(crate) fn with_files(script: &str) -> Self {
@@ -122,7 +143,12 @@ impl Node {
             chmod 4750 dir/a; chmod 1777 dir; chmod 700 .; touch -d @-1.25 empty; touch -h -d @1000.5 dangling dir ."#,
         );
         for (file, name, value) in XATTRS {
-            let set = rustix::fs::setxattr(node.data().join(file), name, value, rustix::fs::XattrFlags::empty());
+            let set = rustix::fs::setxattr(
+                node.data().join(file),
+                name,
+                value,
+                rustix::fs::XattrFlags::empty(),
+            );
             assert!(matches!(set, Ok(()) | Err(Errno::NOTSUP | Errno::PERM)), "{name}: {set:?}");
         }
         node
@@ -133,7 +159,8 @@ impl Node {
     }
 
     pub(crate) fn shell(&self, script: &str) -> Vec<u8> {
-        let output = Command::new("sh").args(["-ec", script]).current_dir(self.data()).output().unwrap();
+        let output =
+            Command::new("sh").args(["-ec", script]).current_dir(self.data()).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
@@ -147,7 +174,8 @@ impl Node {
     }
 
     pub(crate) fn set_user(&self, is_task: bool, is_running: bool) {
-        *self.engine.users.lock().unwrap() = vec![Container { id: "1".into(), name: "db".into(), is_task, is_running }];
+        *self.engine.users.lock().unwrap() =
+            vec![Container { id: "1".into(), name: "db".into(), is_task, is_running }];
     }
 
     /// Returns the result of the node after `manager` has used the stream.
@@ -165,10 +193,15 @@ impl Node {
 
     /// Shares no code with the copy.
     pub(crate) fn files(&self) -> Vec<String> {
-        let list = self.shell("find . -exec stat -c '%N %f %u %g %h %t %T %y' {} +; find . -type f -exec cksum {} +");
-        let mut lines: Vec<_> = list.split(|byte| *byte == b'\n').map(|line| line.escape_ascii().to_string()).collect();
+        let list = self.shell(
+            "find . -exec stat -c '%N %f %u %g %h %t %T %y' {} +; find . -type f -exec cksum {} +",
+        );
+        let mut lines: Vec<_> =
+            list.split(|byte| *byte == b'\n').map(|line| line.escape_ascii().to_string()).collect();
         lines.sort();
-        for (file, name, _) in XATTRS.into_iter().chain([("dir/empty", "system.posix_acl_default", &[][..])]) {
+        for (file, name, _) in
+            XATTRS.into_iter().chain([("dir/empty", "system.posix_acl_default", &[][..])])
+        {
             let mut value = [0_u8; 64];
             let length = rustix::fs::getxattr(self.data().join(file), name, &mut value[..]);
             lines.push(format!("{file} {name} {:?}", length.map(|length| &value[..length])));
@@ -179,7 +212,10 @@ impl Node {
 
 #[track_caller]
 pub(crate) fn assert_refused<T: std::fmt::Debug>(result: Result<T>, text: &str) {
-    assert!(matches!(&result, Err(VolumeError::Refused(reason)) if reason.contains(text)), "{result:?}");
+    assert!(
+        matches!(&result, Err(VolumeError::Refused(reason)) if reason.contains(text)),
+        "{result:?}"
+    );
 }
 
 #[test]
@@ -193,5 +229,8 @@ fn a_walk_stays_in_a_directory_that_becomes_a_link() {
         paths.push(path.escape_ascii().to_string());
         Ok(())
     });
-    assert!(walked.is_ok() && paths.contains(&"dir/own".into()) && !paths.concat().contains("foreign"), "{paths:?}");
+    assert!(
+        walked.is_ok() && paths.contains(&"dir/own".into()) && !paths.concat().contains("foreign"),
+        "{paths:?}"
+    );
 }

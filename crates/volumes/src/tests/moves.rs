@@ -6,7 +6,14 @@ use std::{
 };
 
 fn final_pass(attempt: u64) -> Pass {
-    Pass { volume: NAME.into(), attempt, source_node: "source".into(), is_final: true, replaces_kept_copy: false, sets_aside: false }
+    Pass {
+        volume: NAME.into(),
+        attempt,
+        source_node: "source".into(),
+        is_final: true,
+        replaces_kept_copy: false,
+        sets_aside: false,
+    }
 }
 
 fn warm_pass() -> Pass {
@@ -14,7 +21,12 @@ fn warm_pass() -> Pass {
 }
 
 /// `filter` sees each message of the source, and breaks the streams by returning false.
-fn relay(source: &Node, target: &Node, pass: Pass, filter: impl FnMut(&mut CopyMessage) -> bool) -> Result {
+fn relay(
+    source: &Node,
+    target: &Node,
+    pass: Pass,
+    filter: impl FnMut(&mut CopyMessage) -> bool,
+) -> Result {
     relay_with_responses(source, target, pass, filter, |_| true)
 }
 
@@ -25,8 +37,14 @@ fn relay_with_responses(
     mut filter: impl FnMut(&mut CopyMessage) -> bool,
     mut response_filter: impl FnMut(&mut CopyMessage) -> bool + Send,
 ) -> Result {
-    let forward = |mut from: &UnixStream, mut to: &UnixStream, filter: &mut dyn FnMut(&mut CopyMessage) -> bool| {
-        while from.receive_copy().is_ok_and(|mut message| filter(&mut message) && to.send_copy(message).is_ok()) {}
+    let forward = |mut from: &UnixStream,
+                   mut to: &UnixStream,
+                   filter: &mut dyn FnMut(&mut CopyMessage) -> bool| {
+        while from
+            .receive_copy()
+            .is_ok_and(|mut message| filter(&mut message) && to.send_copy(message).is_ok())
+        {
+        }
         to.shutdown(Shutdown::Write).unwrap();
     };
     let mut received = Ok(());
@@ -63,15 +81,22 @@ fn a_move_keeps_every_property_and_follows_every_change() {
     let files = source.files();
     copy(&source, &target, final_pass(1)).unwrap();
     assert_eq!([target.files(), source.files()], [files.clone(), files]);
-    assert!(target.data().join("sparse").metadata().unwrap().blocks() <= source.data().join("sparse").metadata().unwrap().blocks());
+    assert!(
+        target.data().join("sparse").metadata().unwrap().blocks()
+            <= source.data().join("sparse").metadata().unwrap().blocks()
+    );
     assert_eq!(target.names(), [NAME]);
-    assert_eq!(target.engine.inspect_volume(NAME).unwrap().unwrap().labels.unwrap()["stack"], "shop");
+    assert_eq!(
+        target.engine.inspect_volume(NAME).unwrap().unwrap().labels.unwrap()["stack"],
+        "shop"
+    );
     assert_eq!(copy(&source, &target, final_pass(1)), Ok(0));
 }
 
 #[test]
 fn only_the_changed_block_of_a_renamed_file_with_its_old_time_is_sent() {
-    let source = Node::with_files("head -c 9M /dev/urandom >large; touch -d @5 large; seq 9 >other");
+    let source =
+        Node::with_files("head -c 9M /dev/urandom >large; touch -d @5 large; seq 9 >other");
     let target = Node::new();
     copy(&source, &target, warm_pass()).unwrap();
     let changed_at = source.shell("stat -c %z large");
@@ -85,9 +110,12 @@ fn only_the_changed_block_of_a_renamed_file_with_its_old_time_is_sent() {
 fn a_store_to_a_dirty_mapped_page_is_copied() {
     let source = Node::with_files("printf 0 >mapped");
     let target = Node::new();
-    let file = fs::File::options().read(true).write(true).open(source.data().join("mapped")).unwrap();
+    let file =
+        fs::File::options().read(true).write(true).open(source.data().join("mapped")).unwrap();
     // SAFETY: the kernel chooses the address.
-    let page = unsafe { libc::mmap(std::ptr::null_mut(), 1, libc::PROT_WRITE, libc::MAP_SHARED, file.as_raw_fd(), 0) };
+    let page = unsafe {
+        libc::mmap(std::ptr::null_mut(), 1, libc::PROT_WRITE, libc::MAP_SHARED, file.as_raw_fd(), 0)
+    };
     assert_ne!(page, libc::MAP_FAILED);
     drop(file);
     for (byte, pass) in [(b'1', warm_pass()), (b'2', final_pass(1))] {
@@ -120,7 +148,10 @@ fn a_file_with_a_reliable_stamp_is_not_read_again() {
 fn the_stamp_of_a_recently_changed_file_does_not_count() {
     let now = SystemTime::now();
     let source = Node { now, ..Node::with_files("echo 1 >a") };
-    relay(&source, &Node::new(), warm_pass(), |message| !matches!(message, CopyMessage::EndOfFile { is_stamp_reliable: true })).unwrap();
+    relay(&source, &Node::new(), warm_pass(), |message| {
+        !matches!(message, CopyMessage::EndOfFile { is_stamp_reliable: true })
+    })
+    .unwrap();
 }
 
 #[test]
@@ -131,7 +162,10 @@ fn a_pass_that_breaks_at_any_message_installs_nothing_and_can_be_repeated() {
         copy(&source, &target, warm_pass()).unwrap();
         source.shell("seq 2 20000 >a");
         let mut remaining = 0..count;
-        let Err(error) = relay(&source, &target, final_pass(1), |_| remaining.next().is_some()) else { break };
+        let Err(error) = relay(&source, &target, final_pass(1), |_| remaining.next().is_some())
+        else {
+            break;
+        };
         assert!(matches!(error, VolumeError::Interrupted(_)) && !target.data().exists(), "{error}");
         copy(&source, &target, final_pass(1)).unwrap();
         assert_eq!(target.files(), source.files());
@@ -142,7 +176,9 @@ fn a_pass_that_breaks_at_any_message_installs_nothing_and_can_be_repeated() {
 fn a_damaged_block_a_path_outside_or_a_late_write_fails_the_move() {
     let source = Node::with_files("echo 1 >a");
     let target = Node::new();
-    for (attempt, reason) in (1..).zip(["differs from the source", "leads through", "after its tasks had stopped"]) {
+    for (attempt, reason) in
+        (1..).zip(["differs from the source", "leads through", "after its tasks had stopped"])
+    {
         let result = relay(&source, &target, final_pass(attempt), |message| {
             match (attempt, message) {
                 (1, CopyMessage::Block { data, .. }) => data[0] = b'2',
@@ -162,13 +198,19 @@ fn a_move_replaces_only_an_unchanged_kept_copy() {
     let first = Node::with_files("echo 1 >a");
     let second = Node::new();
     let back = |attempt| Pass { replaces_kept_copy: true, ..final_pass(attempt) };
-    assert_refused(copy(&first, &Node::with_files("touch own"), back(1)), "another volume data exists");
+    assert_refused(
+        copy(&first, &Node::with_files("touch own"), back(1)),
+        "another volume data exists",
+    );
     copy(&first, &second, final_pass(2)).unwrap();
     second.shell("mv a b");
     assert_refused(copy(&second, &first, final_pass(3)), "another volume data exists");
     assert_refused(copy(&second, &first, back(1)), "another volume data exists");
     copy(&second, &first, back(4)).unwrap();
-    assert_eq!([&first, &second].map(|node| crate::last_sent_attempt(&node.data())), [Ok(None), Ok(Some(4))]);
+    assert_eq!(
+        [&first, &second].map(|node| crate::last_sent_attempt(&node.data())),
+        [Ok(None), Ok(Some(4))]
+    );
     assert_eq!(first.shell("ls"), b"b\n");
     second.shell("echo 2 >>b");
     assert_refused(copy(&first, &second, back(5)), "has changed since the last move");
@@ -195,7 +237,10 @@ fn only_the_tasks_of_the_source_may_run_and_only_before_the_final_pass() {
 fn an_abort_removes_only_the_unchanged_copy_of_its_attempt() {
     let source = Node::with_files("touch a");
     let target = Node::new();
-    let abort = |node: &Node, attempt| node.call(Request::Abort { volume: NAME.into(), attempt }, |_| ()).map(|()| node.names().len());
+    let abort = |node: &Node, attempt| {
+        node.call(Request::Abort { volume: NAME.into(), attempt }, |_| ())
+            .map(|()| node.names().len())
+    };
     copy(&source, &target, warm_pass()).unwrap();
     assert_eq!(abort(&target, 1), Ok(0));
     copy(&source, &target, final_pass(2)).unwrap();
@@ -229,9 +274,16 @@ fn a_move_sets_the_files_of_a_used_volume_aside() {
 
 #[test]
 fn an_abort_returns_the_files_of_a_used_volume_after_any_step() {
-    let before_exchange = "cd ../..; mv data/_data new; mv data.replaced.1/_data data; mv new data.replaced.1/_data";
-    let before_install = "cd ../..; mv data/_data new; mv data.replaced.1/_data data; mkdir data.replaced.1/_data";
-    for (files, crash) in [("", ""), ("touch fresh", ""), ("touch fresh", before_exchange), ("touch fresh", before_install)] {
+    let before_exchange =
+        "cd ../..; mv data/_data new; mv data.replaced.1/_data data; mv new data.replaced.1/_data";
+    let before_install =
+        "cd ../..; mv data/_data new; mv data.replaced.1/_data data; mkdir data.replaced.1/_data";
+    for (files, crash) in [
+        ("", ""),
+        ("touch fresh", ""),
+        ("touch fresh", before_exchange),
+        ("touch fresh", before_install),
+    ] {
         for is_repeated in [false, true] {
             let source = Node::with_files("touch rows");
             let target = Node::with_files(files);
@@ -258,7 +310,10 @@ fn an_abandoned_staging_volume_is_removed_after_a_day() {
     let target = Node::with_files("");
     copy(&Node::with_files("touch a"), &target, warm_pass()).unwrap();
     for (hours, count) in [(1, 2), (25, 1)] {
-        target.volumes.remove_abandoned_staging(SystemTime::now() + Duration::from_secs(hours * 3600)).unwrap();
+        target
+            .volumes
+            .remove_abandoned_staging(SystemTime::now() + Duration::from_secs(hours * 3600))
+            .unwrap();
         assert_eq!(target.names().len(), count);
     }
 }
@@ -291,7 +346,8 @@ fn move_back(away: &Node, home: &Node) -> Traffic {
         // The length and the tag of `Message::Copy` take ten bytes.
         traffic.bytes += 10 + rmp_serde::to_vec_named(message).unwrap().len();
         traffic.comparisons += usize::from(matches!(message, CopyMessage::Compare(_)));
-        traffic.has_unreliable_stamp |= matches!(message, CopyMessage::EndOfFile { is_stamp_reliable: false });
+        traffic.has_unreliable_stamp |=
+            matches!(message, CopyMessage::EndOfFile { is_stamp_reliable: false });
         true
     };
     for is_final in [false, false, true] {
@@ -310,7 +366,9 @@ fn a_move_back_sends_only_the_changed_pages() {
         let away = move_away(&home);
         // Each pass compares a file that is open for writing.
         let table = fs::File::options().write(true).open(away.data().join("table")).unwrap();
-        (0..BYTES / 8192 / 100).for_each(|index| table.write_all_at(&[1; 8192], (index * stride * 8192) as u64).unwrap());
+        (0..BYTES / 8192 / 100).for_each(|index| {
+            table.write_all_at(&[1; 8192], (index * stride * 8192) as u64).unwrap()
+        });
         let traffic = move_back(&away, &home);
         assert!(traffic.bytes < BYTES / 50, "{stride}: {traffic:?}");
     }
@@ -322,7 +380,11 @@ fn a_move_back_needs_no_round_trip_for_an_unchanged_small_file() {
     let away = move_away(&home);
     away.shell("head -c 64000 /dev/urandom | split -b 32000");
     let traffic = move_back(&away, &home);
-    assert!(traffic.bytes < 6_400_000 / 20 && (traffic.comparisons == 4 || traffic.has_unreliable_stamp), "{traffic:?}");
+    assert!(
+        traffic.bytes < 6_400_000 / 20
+            && (traffic.comparisons == 4 || traffic.has_unreliable_stamp),
+        "{traffic:?}"
+    );
 }
 
 #[test]
@@ -335,7 +397,11 @@ fn a_move_back_follows_every_change() {
         echo e | dd of=sparse bs=1 seek=9000 conv=notrunc; head -c 9M /dev/urandom >rewritten",
     );
     move_back(&away, &home);
-    assert!(["sparse", "hollow"].iter().all(|file| home.data().join(file).metadata().unwrap().blocks() < 300));
+    assert!(
+        ["sparse", "hollow"]
+            .iter()
+            .all(|file| home.data().join(file).metadata().unwrap().blocks() < 300)
+    );
 }
 
 #[test]

@@ -16,7 +16,8 @@ use swarm_files::{
     ignore_not_found,
 };
 
-/// A copy fails before it leaves less than this, or a twentieth of a small disk, to the tasks and the manager of the node.
+/// A copy fails before it leaves less than this, or a twentieth of a small disk, to the tasks and
+/// the manager of the node.
 const RESERVED_BYTES: u64 = 512 << 20;
 /// The mode of a directory that has no entry of its own.
 const DIRECTORY_MODE: u32 = 0o755;
@@ -26,7 +27,8 @@ pub struct TreeBuilder {
 }
 
 impl TreeBuilder {
-    /// Replaces the entry `name` with an empty tree. `parent` should be private, because the tree gets owners and set-id bits as it grows.
+    /// Replaces the entry `name` with an empty tree. `parent` should be private, because the tree
+    /// gets owners and set-id bits as it grows.
     pub fn create(parent: &Directory, name: impl AsRef<OsStr>) -> Result<Self> {
         parent.remove_tree(&name)?;
         Ok(Self { root: create_directory(parent, name.as_ref())? })
@@ -36,8 +38,8 @@ impl TreeBuilder {
         &self.root
     }
 
-    /// Calls `write_contents` with the empty file, if the entry is a regular one. An entry replaces an earlier one, unless that is a
-    /// directory.
+    /// Calls `write_contents` with the empty file, if the entry is a regular one. An entry replaces
+    /// an earlier one, unless that is a directory.
     pub fn add(&self, entry: &Entry, write_contents: impl FnOnce(&File) -> Result) -> Result {
         self.add_with(entry, |parent, name| match &entry.kind {
             Kind::Directory => Ok(Inode::of_directory(&create_directory(parent, name)?)?),
@@ -52,13 +54,22 @@ impl TreeBuilder {
             }
             Kind::Fifo => create_special_file(parent, name, FileType::Fifo, 0),
             Kind::Socket => create_special_file(parent, name, FileType::Socket, 0),
-            Kind::CharacterDevice(device) => create_special_file(parent, name, FileType::CharacterDevice, *device),
-            Kind::BlockDevice(device) => create_special_file(parent, name, FileType::BlockDevice, *device),
+            Kind::CharacterDevice(device) => {
+                create_special_file(parent, name, FileType::CharacterDevice, *device)
+            }
+            Kind::BlockDevice(device) => {
+                create_special_file(parent, name, FileType::BlockDevice, *device)
+            }
         })
     }
 
     /// Adds a regular file as a hard link to the entry `stored_name` of a private directory.
-    pub(crate) fn add_stored_file(&self, entry: &Entry, store: &Directory, stored_name: &str) -> Result {
+    pub(crate) fn add_stored_file(
+        &self,
+        entry: &Entry,
+        store: &Directory,
+        stored_name: &str,
+    ) -> Result {
         self.add_with(entry, |parent, name| {
             store.hard_link(stored_name, parent, name)?;
             Ok(store.pin(stored_name)?)
@@ -74,12 +85,23 @@ impl TreeBuilder {
         inserted.map(drop).map_err(|error| error.at(path))
     }
 
-    fn add_with(&self, entry: &Entry, create: impl FnOnce(&Directory, &OsStr) -> Result<Inode>) -> Result {
+    fn add_with(
+        &self,
+        entry: &Entry,
+        create: impl FnOnce(&Directory, &OsStr) -> Result<Inode>,
+    ) -> Result {
         let inode = self.insert(&entry.path, entry.kind == Kind::Directory, create);
-        inode.and_then(|inode| entry.attributes.apply(&inode)).map_err(|error| error.at(&entry.path))
+        inode
+            .and_then(|inode| entry.attributes.apply(&inode))
+            .map_err(|error| error.at(&entry.path))
     }
 
-    fn insert(&self, path: &[u8], is_directory: bool, create: impl FnOnce(&Directory, &OsStr) -> Result<Inode>) -> Result<Inode> {
+    fn insert(
+        &self,
+        path: &[u8],
+        is_directory: bool,
+        create: impl FnOnce(&Directory, &OsStr) -> Result<Inode>,
+    ) -> Result<Inode> {
         require_space(&self.root)?;
         let (parent, name) = self.ensure_parent(path)?;
 
@@ -94,13 +116,18 @@ impl TreeBuilder {
 
     /// Also returns the last name of the path, which is `.` for the root.
     fn ensure_parent<'p>(&self, path: &'p [u8]) -> Result<(Directory, &'p OsStr)> {
-        let mut names = path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")).map(OsStr::from_bytes);
+        let mut names = path
+            .split(|byte| *byte == b'/')
+            .filter(|name| !matches!(*name, b"" | b"."))
+            .map(OsStr::from_bytes);
         if names.clone().count() > DEPTH_MAX {
             return Err(refused(format!("the path has more than {DEPTH_MAX} levels")));
         }
         let last = names.next_back().unwrap_or(".".as_ref());
 
-        if let Some(parent) = ignore_not_found(self.root.descendant(&PathBuf::from_iter(names.clone())))? {
+        if let Some(parent) =
+            ignore_not_found(self.root.descendant(&PathBuf::from_iter(names.clone())))?
+        {
             return Ok((parent, last));
         }
 
@@ -130,12 +157,18 @@ fn create_directory(parent: &Directory, name: &OsStr) -> Result<Directory> {
     Ok(directory)
 }
 
-fn create_special_file(parent: &Directory, name: &OsStr, kind: FileType, device: u64) -> Result<Inode> {
+fn create_special_file(
+    parent: &Directory,
+    name: &OsStr,
+    kind: FileType,
+    device: u64,
+) -> Result<Inode> {
     parent.create_special_file(name, kind, device)?;
     pin_new_file(parent, name, kind)
 }
 
-/// The creation of such a file returns no descriptor. Another file under its name must not get the owner and the mode of the entry.
+/// The creation of such a file returns no descriptor. Another file under its name must not get the
+/// owner and the mode of the entry.
 fn pin_new_file(parent: &Directory, name: &OsStr, kind: FileType) -> Result<Inode> {
     let inode = parent.pin(name)?;
     if FileType::from_raw_mode(inode.metadata.mode()) != kind || inode.metadata.nlink() != 1 {
@@ -147,8 +180,13 @@ fn pin_new_file(parent: &Directory, name: &OsStr, kind: FileType) -> Result<Inod
 /// Checks the file system of an open file or directory.
 pub fn require_space(file: &impl AsFd) -> Result {
     let disk = rustix::fs::fstatvfs(file)?;
-    let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVED_BYTES && disk.f_bavail < disk.f_blocks / 20;
-    if is_full || disk.f_favail < disk.f_files / 100 { Err(refused("the disk is nearly full")) } else { Ok(()) }
+    let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVED_BYTES
+        && disk.f_bavail < disk.f_blocks / 20;
+    if is_full || disk.f_favail < disk.f_files / 100 {
+        Err(refused("the disk is nearly full"))
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns how much a copy may write before [`require_space`] fails.

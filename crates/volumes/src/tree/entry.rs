@@ -58,8 +58,14 @@ impl Entry {
         };
         let [accessed, modified] = times_of(metadata);
         let xattrs = read_xattrs(inode)?;
-        let attributes =
-            Attributes { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, accessed, modified, xattrs };
+        let attributes = Attributes {
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            mode: metadata.mode() & 0o7777,
+            accessed,
+            modified,
+            xattrs,
+        };
         Ok(Self { path: path.to_vec().into(), kind, attributes })
     }
 }
@@ -70,13 +76,14 @@ impl Attributes {
         inode.set_owner(Some(self.uid), Some(self.gid))?;
 
         // A new file inherits the default ACL of its directory.
-        for name in inode.xattr_names()?.iter().filter(|name| name.starts_with(b"system.posix_acl")) {
+        for name in inode.xattr_names()?.iter().filter(|name| name.starts_with(b"system.posix_acl"))
+        {
             inode.remove_xattr(name)?;
         }
         for (name, value) in self.xattrs.iter().filter(|(name, _)| name[..] != *SELINUX_XATTR) {
-            inode
-                .set_xattr(name, value)
-                .map_err(|error| refused(format!("could not set the attribute {}: {error}", name.escape_ascii())))?;
+            inode.set_xattr(name, value).map_err(|error| {
+                refused(format!("could not set the attribute {}: {error}", name.escape_ascii()))
+            })?;
         }
 
         inode.set_mode(self.mode & 0o7777)?;
@@ -98,7 +105,9 @@ fn read_xattrs(inode: &Inode) -> Result<BTreeMap<ByteBuf, ByteBuf>> {
 
         total += value.len();
         if total > ALL_XATTRS_BYTES_MAX {
-            return Err(refused(format!("the extended attributes exceed {ALL_XATTRS_BYTES_MAX} bytes")));
+            return Err(refused(format!(
+                "the extended attributes exceed {ALL_XATTRS_BYTES_MAX} bytes"
+            )));
         }
         xattrs.insert(name.into(), value.into());
     }

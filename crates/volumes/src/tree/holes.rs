@@ -8,7 +8,11 @@ use std::{fs::File, io, ops::Range};
 /// Returns the holes within `part` of the file, in order and counted from the start of `part`.
 ///
 /// Each covers whole blocks of `block_bytes`. The rest of a hole counts as data.
-pub(crate) fn find_holes(file: &File, part: Range<u64>, block_bytes: u64) -> io::Result<Vec<Range<u64>>> {
+pub(crate) fn find_holes(
+    file: &File,
+    part: Range<u64>,
+    block_bytes: u64,
+) -> io::Result<Vec<Range<u64>>> {
     let mut holes = Vec::new();
 
     let mut position = part.start;
@@ -21,14 +25,16 @@ pub(crate) fn find_holes(file: &File, part: Range<u64>, block_bytes: u64) -> io:
     Ok(holes)
 }
 
-/// Returns the largest part of `range` that starts and ends at a multiple of `block_bytes`, unless it is empty.
+/// Returns the largest part of `range` that starts and ends at a multiple of `block_bytes`, unless
+/// it is empty.
 #[must_use]
 pub fn whole_blocks(range: Range<u64>, block_bytes: u64) -> Option<Range<u64>> {
     let blocks = range.start.next_multiple_of(block_bytes)..range.end - range.end % block_bytes;
     if blocks.is_empty() { None } else { Some(blocks) }
 }
 
-/// Returns the data before each hole, and that after the last one. The first and the last range may be empty.
+/// Returns the data before each hole, and that after the last one. The first and the last range may
+/// be empty.
 #[must_use]
 pub fn data_between(holes: &[Range<u64>], file_bytes: u64) -> Vec<Range<u64>> {
     let starts = std::iter::once(0).chain(holes.iter().map(|hole| hole.end));

@@ -1,4 +1,5 @@
-//! Admits updates of the cluster spec, with rotations of the join tokens, the unlock key and the root certificate.
+//! Admits updates of the cluster spec, with rotations of the join tokens, the unlock key and the
+//! root certificate.
 
 use super::{api_port, encryption};
 use crate::{
@@ -31,7 +32,8 @@ pub(in crate::api) struct UpdateSwarm {
     rotate_manager_token: bool,
     rotate_unlock_key: bool,
     now: SystemTime,
-    /// Set by `prepare`: the requested root, and its cross-signed certificate if an external CA issued one.
+    /// Set by `prepare`: the requested root, and its cross-signed certificate if an external CA
+    /// issued one.
     new_root: Option<(NewRoot, Option<String>)>,
 }
 
@@ -82,13 +84,16 @@ impl StatefulSteps for UpdateSwarm {
     async fn prepare(&mut self, context: &Context) -> ApiResult<()> {
         let state = linearizable_state(&context.store).await?;
         let cluster = require_cluster(&state)?;
-        let root = rotation::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
+        let root =
+            rotation::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
         // An outdated request must not reach an external CA.
         self.check(context, &state, cluster)?;
         if self.spec.encrypt_data_path == Some(true) && !state.encrypts_data_path() {
             encryption::check_nodes(context).await?;
         }
-        let cross_signed = rotation::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref()).await?;
+        let cross_signed =
+            rotation::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref())
+                .await?;
         self.new_root = root.map(|root| (root, cross_signed));
         Ok(())
     }
@@ -103,11 +108,18 @@ impl StatefulSteps for UpdateSwarm {
 
     fn check(&self, _: &Context, state: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
         // A cluster that an earlier release stored has no `spec_version`.
-        let oldest = if cluster.spec_version == Version::default() { cluster.api.version } else { cluster.spec_version };
+        let oldest = if cluster.spec_version == Version::default() {
+            cluster.api.version
+        } else {
+            cluster.spec_version
+        };
         if !(oldest..=cluster.api.version).contains(&self.version) {
             return Err(ApiError::OutOfSequence);
         }
-        self.spec.proxy.as_deref().map_or(Ok(Vec::new()), |settings| routes::admission::check_settings(state, settings))
+        self.spec
+            .proxy
+            .as_deref()
+            .map_or(Ok(Vec::new()), |settings| routes::admission::check_settings(state, settings))
     }
 
     fn plan(&self, state: &State, mut cluster: Cluster) -> ApiResult<WritePlan<()>> {
@@ -116,12 +128,14 @@ impl StatefulSteps for UpdateSwarm {
         spec.ca_config.signing_ca_cert.clear();
         spec.ca_config.signing_ca_key.clear();
         // Docker's client drops these fields, because it does not know them.
-        spec.dispatcher.join_timeout = spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
+        spec.dispatcher.join_timeout =
+            spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
         spec.remote_access = spec.remote_access.or(cluster.api.spec.remote_access);
         spec.host_access = spec.host_access.or(cluster.api.spec.host_access);
         spec.encrypt_data_path = spec.encrypt_data_path.or(cluster.api.spec.encrypt_data_path);
         spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
-        spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
+        spec.share_pulled_images =
+            spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
         spec.sticky_volumes = spec.sticky_volumes.or(cluster.api.spec.sticky_volumes);
         if let Some(proxy) = &mut spec.proxy {
             routes::admission::complete_settings(state, proxy)?;
@@ -152,7 +166,8 @@ impl StatefulSteps for UpdateSwarm {
     }
 }
 
-/// Creates, rotates or removes the unlock key to match the spec. `rotate` has no effect while autolock is off.
+/// Creates, rotates or removes the unlock key to match the spec. `rotate` has no effect while
+/// autolock is off.
 fn update_unlock_key(cluster: &mut Cluster, rotate: bool) {
     let is_enabled = cluster.api.spec.encryption_config.auto_lock_managers;
     let autolock = &mut cluster.autolock;
@@ -170,7 +185,10 @@ fn rotate_tokens(swarm: &mut Swarm, worker: bool, manager: bool) -> ApiResult<()
         return Ok(());
     }
     let roots = RootBundle::from_pem(&swarm.tls_info.trust_root).map_err(|error| {
-        tracing::error!(error = crate::chain(&error), "the cluster's root certificate cannot be read");
+        tracing::error!(
+            error = crate::chain(&error),
+            "the cluster's root certificate cannot be read"
+        );
         ApiError::RootCa
     })?;
     let token = || JoinToken::new(roots.digest(), rand::random()).to_string();

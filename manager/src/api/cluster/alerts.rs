@@ -1,4 +1,5 @@
-//! Handles the endpoints of alert channels and silences, and lists the problems that the channels may receive.
+//! Handles the endpoints of alert channels and silences, and lists the problems that the channels
+//! may receive.
 
 use super::survey::ClusterSurvey;
 use crate::{
@@ -41,8 +42,12 @@ pub(crate) async fn add(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
         let mut settings = view.state.alerts().settings().cloned().unwrap_or_default();
         let name = &channel.api.name;
-        let Err(position) = settings.channels.binary_search_by(|other| other.api.name.cmp(name)) else {
-            return Err(ApiError::with_status(StatusCode::CONFLICT, format!("alert channel {name} already exists")));
+        let Err(position) = settings.channels.binary_search_by(|other| other.api.name.cmp(name))
+        else {
+            return Err(ApiError::with_status(
+                StatusCode::CONFLICT,
+                format!("alert channel {name} already exists"),
+            ));
         };
         settings.channels.insert(position, channel.clone());
         plan_settings(settings, format!("{} at {}", channel.api.kind, channel.api.host))
@@ -51,23 +56,38 @@ pub(crate) async fn add(context: &Context, request: &ApiRequest) -> ApiResult {
     json(StatusCode::CREATED, &channel.api)
 }
 
-fn parse_channel(name: &str, AlertChannelCreate { url, stacks, after, heartbeat }: AlertChannelCreate) -> ApiResult<AlertChannel> {
+fn parse_channel(
+    name: &str,
+    AlertChannelCreate { url, stacks, after, heartbeat }: AlertChannelCreate,
+) -> ApiResult<AlertChannel> {
     if check_service_name(name).is_err() {
-        return Err(ApiError::bad_request("the name of a channel has up to 63 letters and digits, with '-' and '_' between them"));
+        return Err(ApiError::bad_request(
+            "the name of a channel has up to 63 letters and digits, with '-' and '_' between them",
+        ));
     }
-    let Destination { kind, host, .. } = Destination::parse(&url, heartbeat).map_err(ApiError::bad_request)?;
+    let Destination { kind, host, .. } =
+        Destination::parse(&url, heartbeat).map_err(ApiError::bad_request)?;
     let after = after.unwrap_or(DEFAULT_WAIT);
     if !WAITS.contains(&after) {
         return Err(ApiError::bad_request("the wait of a channel is from 1s to 1h"));
     }
     if heartbeat && !stacks.is_empty() {
-        return Err(ApiError::bad_request("a heartbeat is for the whole cluster, so it takes no stacks"));
+        return Err(ApiError::bad_request(
+            "a heartbeat is for the whole cluster, so it takes no stacks",
+        ));
     }
-    if stacks.len() > ITEMS_MAX || stacks.iter().any(|stack| !(1..=NAME_CHARS_MAX).contains(&stack.len())) {
-        return Err(ApiError::bad_request(format!("a channel takes at most {ITEMS_MAX} stacks, with names of 1 to 63 characters")));
+    if stacks.len() > ITEMS_MAX
+        || stacks.iter().any(|stack| !(1..=NAME_CHARS_MAX).contains(&stack.len()))
+    {
+        return Err(ApiError::bad_request(format!(
+            "a channel takes at most {ITEMS_MAX} stacks, with names of 1 to 63 characters"
+        )));
     }
     let id = AlertChannelId::from_random(rand::random());
-    Ok(AlertChannel { api: api::AlertChannel { id, name: name.to_owned(), kind, host, stacks, after }, url })
+    Ok(AlertChannel {
+        api: api::AlertChannel { id, name: name.to_owned(), kind, host, stacks, after },
+        url,
+    })
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -84,8 +104,11 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
 /// Runs on the leader, which also sends the alerts.
 pub(crate) async fn test(request: &ApiRequest, view: &View) -> ApiResult {
     let channel = find_channel(&view.state, &request.target)?;
-    let message = Message::test(view.state.cluster().map(|cluster| cluster.id()), &channel.api.name);
-    deliver(channel, &message).await.map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error))?;
+    let message =
+        Message::test(view.state.cluster().map(|cluster| cluster.id()), &channel.api.name);
+    deliver(channel, &message)
+        .await
+        .map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error))?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -98,25 +121,43 @@ pub(crate) async fn silence(context: &Context, request: &ApiRequest) -> ApiResul
         let now = crate::now();
         let mut settings = state.alerts().settings().cloned().unwrap_or_default();
         if settings.channels.is_empty() {
-            return Err(ApiError::bad_request("the cluster has no alert channel; add one with `swarm alert add`"));
+            return Err(ApiError::bad_request(
+                "the cluster has no alert channel; add one with `swarm alert add`",
+            ));
         }
-        if !is_known_subject(state, &subject) && state.alerts().silences(now).all(|silence| silence.subject != subject) {
-            let message = format!("no stack, service or node has the name {subject:?}, and no recorded problem has that check or key");
+        if !is_known_subject(state, &subject)
+            && state.alerts().silences(now).all(|silence| silence.subject != subject)
+        {
+            let message = format!(
+                "no stack, service or node has the name {subject:?}, and no recorded problem has that check or key"
+            );
             return Err(ApiError::with_status(StatusCode::NOT_FOUND, message));
         }
-        let silence = Silence { subject: subject.clone(), until: now.after(Duration::from_nanos(duration.unsigned_abs())) };
+        let silence = Silence {
+            subject: subject.clone(),
+            until: now.after(Duration::from_nanos(duration.unsigned_abs())),
+        };
         settings.silences.retain(|other| other.subject != subject);
         settings.silences.push(silence.clone());
         settings.silences.retain(|other| now < other.until);
-        let detail = format!("{} until {}", if subject.is_empty() { "all" } else { &subject }, silence.until);
-        plan_settings(settings, detail).map(|plan| WritePlan { detail: plan.detail, ..WritePlan::new(plan.changes, silence) })
+        let detail = format!(
+            "{} until {}",
+            if subject.is_empty() { "all" } else { &subject },
+            silence.until
+        );
+        plan_settings(settings, detail)
+            .map(|plan| WritePlan { detail: plan.detail, ..WritePlan::new(plan.changes, silence) })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
 /// A misspelled subject would silence nothing.
 fn is_known_subject(state: &State, subject: &str) -> bool {
-    let mut recorded = state.alerts().log().into_iter().flat_map(|log| log.open.values().map(|open| &open.api).chain(&log.closed));
+    let mut recorded = state
+        .alerts()
+        .log()
+        .into_iter()
+        .flat_map(|log| log.open.values().map(|open| &open.api).chain(&log.closed));
     subject.is_empty()
         || state.service_named(subject).is_some_and(|service| service.current.spec.name == subject)
         || state.stack_objects(subject).next().is_some()
@@ -131,12 +172,18 @@ fn find_channel<'a>(state: &'a State, name: &str) -> Result<&'a AlertChannel, Re
 
 fn plan_settings(settings: AlertSettings, detail: String) -> ApiResult<WritePlan<()>> {
     if settings.channels.len().max(settings.silences.len()) > ITEMS_MAX {
-        return Err(ApiError::bad_request(format!("a cluster has at most {ITEMS_MAX} alert channels and {ITEMS_MAX} silences")));
+        return Err(ApiError::bad_request(format!(
+            "a cluster has at most {ITEMS_MAX} alert channels and {ITEMS_MAX} silences"
+        )));
     }
-    Ok(WritePlan { detail, ..WritePlan::new(vec![Change::update(Object::AlertSettings(Arc::new(settings)))], ()) })
+    Ok(WritePlan {
+        detail,
+        ..WritePlan::new(vec![Change::update(Object::AlertSettings(Arc::new(settings)))], ())
+    })
 }
 
-/// Returns the problems of an admin. Those of workloads have the texts of a viewer, which quote no environment and no output.
+/// Returns the problems of an admin. Those of workloads have the texts of a viewer, which quote no
+/// environment and no output.
 pub(crate) fn survey_for_alerts(context: &Context, state: &State) -> (Vec<Problem>, NodeChecks) {
     let checks = context.findings.describe();
     if state.alerts().shortest_wait().is_none() {
@@ -145,12 +192,18 @@ pub(crate) fn survey_for_alerts(context: &Context, state: &State) -> (Vec<Proble
     let mut view = View { state: state.clone(), principal: Principal::local() };
     let survey = ClusterSurvey::new(&view, context.store.peers());
     let mut problems = survey.list_problems(context, &view);
-    let is_of_workload = |problem: &Problem| problem.object.as_ref().is_some_and(|object| object.kind != Kind::Node);
+    let is_of_workload =
+        |problem: &Problem| problem.object.as_ref().is_some_and(|object| object.kind != Kind::Node);
     if problems.iter().any(is_of_workload) {
-        view.principal.rights = Rights { role: UserRole::Viewer, cluster: true, ..Rights::default() };
+        view.principal.rights =
+            Rights { role: UserRole::Viewer, cluster: true, ..Rights::default() };
         let of_viewer = survey.list_problems(context, &view).into_iter().filter(is_of_workload);
-        let mut redacted: BTreeMap<_, _> = of_viewer.map(|problem| (problem.key.clone(), problem)).collect();
-        problems = problems.into_iter().map(|problem| redacted.remove(&problem.key).unwrap_or(problem)).collect();
+        let mut redacted: BTreeMap<_, _> =
+            of_viewer.map(|problem| (problem.key.clone(), problem)).collect();
+        problems = problems
+            .into_iter()
+            .map(|problem| redacted.remove(&problem.key).unwrap_or(problem))
+            .collect();
     }
     (problems, checks)
 }

@@ -1,4 +1,5 @@
-//! Keeps the services and the API port off each other's ports. A published port would capture the connections of the users.
+//! Keeps the services and the API port off each other's ports. A published port would capture the
+//! connections of the users.
 
 use crate::api::{ApiError, status::ApiResult};
 use swarm_state::{Guard, State, Table};
@@ -6,9 +7,9 @@ use swarm_types::{PortConfig, PortProtocol, ServiceSpec, SwarmSpec, validate::ch
 
 pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec) -> ApiResult<()> {
     match state.api_port() {
-        Some(api) if publishes(spec.claimed_ports(), api.port) => {
-            Err(ApiError::invalid_argument(format!("port '{}' is already in use by the API of the managers", api.port)))
-        }
+        Some(api) if publishes(spec.claimed_ports(), api.port) => Err(ApiError::invalid_argument(
+            format!("port '{}' is already in use by the API of the managers", api.port),
+        )),
         _ => Ok(()),
     }
 }
@@ -17,7 +18,9 @@ pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec) -> ApiRes
 pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResult<Vec<Guard>> {
     check_api(spec)?;
     let current = state.api_port().map(|api| api.port);
-    let Some(api) = spec.api.as_ref().filter(|api| api.enabled && Some(api.port) != current) else { return Ok(Vec::new()) };
+    let Some(api) = spec.api.as_ref().filter(|api| api.enabled && Some(api.port) != current) else {
+        return Ok(Vec::new());
+    };
     for service in state.services() {
         let spec = &service.current.spec;
         if publishes(spec.claimed_ports().chain(service.endpoint.ports.iter().cloned()), api.port) {
@@ -30,13 +33,21 @@ pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResu
 /// Keeps the web UI from taking the host of a service.
 pub(in crate::api) fn check_ui_host(state: &State, spec: &SwarmSpec) -> ApiResult<()> {
     let (Some(api), Some(proxy)) = (&spec.api, &spec.proxy) else { return Ok(()) };
-    if !api.enabled || !proxy.enabled || api.ui_host.is_empty() || state.ui_host() == Some(&api.ui_host) {
+    if !api.enabled
+        || !proxy.enabled
+        || api.ui_host.is_empty()
+        || state.ui_host() == Some(&api.ui_host)
+    {
         return Ok(());
     }
-    let specs: Vec<_> = state.services().map(|service| (service.id, &*service.current.spec)).collect();
-    let holders = crate::routes::compile_specs(state, &specs, proxy, &|_| true).services_of_host(&api.ui_host);
+    let specs: Vec<_> =
+        state.services().map(|service| (service.id, &*service.current.spec)).collect();
+    let holders = crate::routes::compile_specs(state, &specs, proxy, &|_| true)
+        .services_of_host(&api.ui_host);
     let holder = specs.iter().find(|(id, _)| holders.contains(id));
-    holder.map_or(Ok(()), |(_, service)| Err(ApiError::UiHostRouted { host: api.ui_host.clone(), service: service.name.clone() }))
+    holder.map_or(Ok(()), |(_, service)| {
+        Err(ApiError::UiHostRouted { host: api.ui_host.clone(), service: service.name.clone() })
+    })
 }
 
 fn publishes(mut ports: impl Iterator<Item = PortConfig>, number: u16) -> bool {

@@ -34,7 +34,9 @@ pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiR
         Some((records_after(&state, sequence), Some((state_rx, last_sequence(&state)))))
     });
     let records = stream::iter([records_after(&view.state, 0)]).chain(later).flat_map(stream::iter);
-    let lines = records.filter(move |record| ready(is_match(record))).map(|record| serde_json::to_string(&record).map(|line| line + "\n"));
+    let lines = records
+        .filter(move |record| ready(is_match(record)))
+        .map(|record| serde_json::to_string(&record).map(|line| line + "\n"));
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
 
@@ -52,5 +54,6 @@ pub(crate) async fn append(context: &Context, request: &ApiRequest) -> ApiResult
         return Err(ApiError::PageNotFound);
     }
     let change = audit::to_change(request.json()?);
-    commit(context, request, |_| Ok(WritePlan::new(vec![change.clone()], empty(StatusCode::OK)))).await
+    commit(context, request, |_| Ok(WritePlan::new(vec![change.clone()], empty(StatusCode::OK))))
+        .await
 }

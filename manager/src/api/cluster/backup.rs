@@ -1,7 +1,8 @@
 //! Streams a backup of the whole state. [`swarm_types::backup`] describes the stream.
 //!
-//! A `State` is immutable, so the backup is consistent and blocks no write. The method is `POST`, because proxies that give tools read-only
-//! access to the socket allow `GET`, and a backup contains all secrets.
+//! A `State` is immutable, so the backup is consistent and blocks no write. The method is `POST`,
+//! because proxies that give tools read-only access to the socket allow `GET`, and a backup
+//! contains all secrets.
 
 use crate::{
     api::{
@@ -22,23 +23,37 @@ use swarm_access::View;
 use swarm_state::{Change, Cluster, Object, State};
 use tokio::sync::watch;
 
-/// Limits a backup while the cluster commits writes. Encoding, compression and encryption at this rate take about a sixth of a core.
+/// Limits a backup while the cluster commits writes. Encoding, compression and encryption at this
+/// rate take about a sixth of a core.
 const BUSY_BYTES_PER_SECOND: f64 = 16e6;
 
 pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let state = view.state.clone();
     require_cluster(&state)?;
-    tracing::info!(index = state.applied(), caller = request.caller.name(), "a client reads a backup");
+    tracing::info!(
+        index = state.applied(),
+        caller = request.caller.name(),
+        "a client reads a backup"
+    );
     let body = write_body(move |out| write_state_backup(&state, crate::now(), out));
-    Ok(([(CONTENT_TYPE, "application/octet-stream")], yield_to_writes(body, context.store.watch_state())).into_response())
+    Ok((
+        [(CONTENT_TYPE, "application/octet-stream")],
+        yield_to_writes(body, context.store.watch_state()),
+    )
+        .into_response())
 }
 
-/// Records the time of a backup for the metrics. The end of the stream proves nothing, because the client may fail to write its file.
+/// Records the time of a backup for the metrics. The end of the stream proves nothing, because the
+/// client may fail to write its file.
 pub(crate) async fn record_saved(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan = |view: &View| {
         let state = &view.state;
-        let cluster = Cluster { backed_up_at: Some(crate::now()), ..(**require_cluster(state)?).clone() };
-        Ok(WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], empty(StatusCode::OK)))
+        let cluster =
+            Cluster { backed_up_at: Some(crate::now()), ..(**require_cluster(state)?).clone() };
+        Ok(WritePlan::new(
+            vec![Change::update(Object::Cluster(Arc::new(cluster)))],
+            empty(StatusCode::OK),
+        ))
     };
     commit(context, request, plan).await
 }
@@ -53,7 +68,10 @@ fn yield_to_writes(body: Body, state_rx: watch::Receiver<State>) -> Body {
         let is_busy = std::mem::replace(&mut last_index, index) != index;
         async move {
             if is_busy && let Ok(bytes) = &chunk {
-                tokio::time::sleep(Duration::from_secs_f64(bytes.len() as f64 / BUSY_BYTES_PER_SECOND)).await;
+                tokio::time::sleep(Duration::from_secs_f64(
+                    bytes.len() as f64 / BUSY_BYTES_PER_SECOND,
+                ))
+                .await;
             }
             chunk
         }

@@ -11,15 +11,22 @@ const OBSTACLES_MAX: usize = 10;
 
 /// Lets every node test WireGuard and its paths.
 pub(in crate::api) async fn check_nodes(context: &Context) -> ApiResult<()> {
-    let responses = context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
-    let responses: BTreeMap<_, _> = responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
+    let responses =
+        context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
+    let responses: BTreeMap<_, _> =
+        responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
     let describe = |node: &Node| {
-        let obstacle = find_obstacle(node, responses.get(&Some(node.id())).map_or(&[], Vec::as_slice))?;
+        let obstacle =
+            find_obstacle(node, responses.get(&Some(node.id())).map_or(&[], Vec::as_slice))?;
         let hostname = &node.api.description.hostname;
-        Some(format!("{}: {obstacle}", if hostname.is_empty() { node.id().to_string() } else { hostname.clone() }))
+        Some(format!(
+            "{}: {obstacle}",
+            if hostname.is_empty() { node.id().to_string() } else { hostname.clone() }
+        ))
     };
     // A node that has joined in the meantime counts too.
-    let mut obstacles = Vec::from_iter(context.store.state().nodes().filter_map(|node| describe(node)));
+    let mut obstacles =
+        Vec::from_iter(context.store.state().nodes().filter_map(|node| describe(node)));
     obstacles.sort();
     if obstacles.len() > OBSTACLES_MAX {
         let others = obstacles.split_off(OBSTACLES_MAX);
@@ -29,8 +36,11 @@ pub(in crate::api) async fn check_nodes(context: &Context) -> ApiResult<()> {
 }
 
 fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
-    let of_check = |check: &'static str| findings.iter().filter(move |finding| finding.check == check);
-    let problem = of_check(Finding::WIREGUARD).chain(of_check(Finding::WIREGUARD_PATH)).find(|finding| finding.severity != Severity::Ok);
+    let of_check =
+        |check: &'static str| findings.iter().filter(move |finding| finding.check == check);
+    let problem = of_check(Finding::WIREGUARD)
+        .chain(of_check(Finding::WIREGUARD_PATH))
+        .find(|finding| finding.severity != Severity::Ok);
     let obstacle = if findings.is_empty() && node.api.status.state != NodeState::Ready {
         "it is not ready. Start it, or remove it with `swarm node rm`"
     } else if of_check(Finding::WIREGUARD_PATH).next().is_none() {
@@ -40,7 +50,9 @@ fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
     } else if node.tunnel.is_none() {
         "it has no WireGuard key. Read the log of its agent"
     } else {
-        return problem.map(|finding| format!("{}. {}", finding.message, finding.advice).replace(char::is_control, " "));
+        return problem.map(|finding| {
+            format!("{}. {}", finding.message, finding.advice).replace(char::is_control, " ")
+        });
     };
     Some(obstacle.into())
 }
@@ -48,12 +60,18 @@ fn find_obstacle(node: &Node, findings: &[Finding]) -> Option<String> {
 /// Warns of plain text between public addresses.
 pub(in crate::api) fn check_exposure(state: &State) -> Finding {
     const CHECK: &str = "encryption";
-    let mut addresses = state.nodes().filter_map(|node| node.data_path_addr.or_else(|| node.api.status.addr.parse().ok()));
+    let mut addresses = state
+        .nodes()
+        .filter_map(|node| node.data_path_addr.or_else(|| node.api.status.addr.parse().ok()));
     match addresses.find(|address| is_public_address(*address)) {
-        _ if state.encrypts_data_path() => Finding::ok(CHECK, "all traffic between the hosts is encrypted"),
+        _ if state.encrypts_data_path() => {
+            Finding::ok(CHECK, "all traffic between the hosts is encrypted")
+        }
         Some(address) if state.node_count() > 1 => Finding::warning(
             CHECK,
-            format!("tasks, published ports and routes send plain text over public addresses, such as {address}"),
+            format!(
+                "tasks, published ports and routes send plain text over public addresses, such as {address}"
+            ),
             "Run `swarm update --encrypt=on`",
         ),
         _ => Finding::ok(CHECK, "the data path is not encrypted, and crosses no public address"),
@@ -67,17 +85,30 @@ mod tests {
 
     #[test]
     fn only_a_node_that_has_passed_both_checks_is_no_obstacle() {
-        let [support, path] = [Finding::WIREGUARD, Finding::WIREGUARD_PATH].map(|check| Finding::ok(check, ""));
+        let [support, path] =
+            [Finding::WIREGUARD, Finding::WIREGUARD_PATH].map(|check| Finding::ok(check, ""));
         let closed = Finding::warning(Finding::WIREGUARD_PATH, "closed", "Open it");
         for (state, findings, expected) in [
-            (NodeState::Ready, vec![support.clone(), path.clone(), Finding::error("disk", "", "")], None),
+            (
+                NodeState::Ready,
+                vec![support.clone(), path.clone(), Finding::error("disk", "", "")],
+                None,
+            ),
             (NodeState::Ready, vec![support.clone(), path.clone(), closed], Some("closed")),
             (NodeState::Ready, vec![path], Some("it runs release 0.1")),
             (NodeState::Ready, vec![support], Some("it could not test its paths")),
             (NodeState::Down, vec![], Some("it is not ready")),
         ] {
-            let node = swarm_fixtures::node(NodeId::from_random([1; 16]), "h1", state, Timestamp::default());
-            let obstacle = find_obstacle(&Node { tunnel: Some(TunnelEndpoint { public_key: [1; 32], port: 1 }), ..node }, &findings);
+            let node = swarm_fixtures::node(
+                NodeId::from_random([1; 16]),
+                "h1",
+                state,
+                Timestamp::default(),
+            );
+            let obstacle = find_obstacle(
+                &Node { tunnel: Some(TunnelEndpoint { public_key: [1; 32], port: 1 }), ..node },
+                &findings,
+            );
             assert_eq!(obstacle.as_deref().and_then(|text| text.split(". ").next()), expected);
         }
     }

@@ -18,7 +18,18 @@ use swarm_types::{
 use tokio::time::Instant;
 
 /// The filters that match an object by id or name.
-const OBJECT_FILTERS: &[&str] = &["config", "container", "daemon", "image", "network", "node", "plugin", "secret", "service", "volume"];
+const OBJECT_FILTERS: &[&str] = &[
+    "config",
+    "container",
+    "daemon",
+    "image",
+    "network",
+    "node",
+    "plugin",
+    "secret",
+    "service",
+    "volume",
+];
 const OTHER_FILTERS: &[&str] = &["event", "label", "scope", "type"];
 
 /// Without `until`, the stream ends when the manager stops.
@@ -31,10 +42,14 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> Ap
     if let (Some(since), Some(until)) = (since, until)
         && until < since
     {
-        return Err(ApiError::EventTimes { since: request.query.get("since").to_owned(), until: request.query.get("until").to_owned() });
+        return Err(ApiError::EventTimes {
+            since: request.query.get("since").to_owned(),
+            until: request.query.get("until").to_owned(),
+        });
     }
     let mut reader = context.events.reader();
-    // Past events are sent only with `since`. Live events are not filtered by time, because the managers' clocks differ slightly.
+    // Past events are sent only with `since`. Live events are not filtered by time, because the
+    // managers' clocks differ slightly.
     let backlog = std::iter::from_fn(|| reader.try_next()).filter(|event| {
         let at = Timestamp::from_nanos(event.time_nano);
         since.is_some_and(|since| at >= since) && until.is_none_or(|until| at <= until)
@@ -46,9 +61,13 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> Ap
         rights: view.principal.rights.clone(),
         deadline: until.map(|until| Instant::now() + until.since(now)),
     };
-    let lines = stream::unfold(events, |mut events| async move { Some((Ok::<_, Infallible>(events.next_line().await?), events)) });
+    let lines = stream::unfold(events, |mut events| async move {
+        Some((Ok::<_, Infallible>(events.next_line().await?), events))
+    });
     let mut response = Response::new(Body::from_stream(lines));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
 
@@ -70,10 +89,13 @@ impl EventStream {
             let event = match (self.backlog.pop_front(), self.deadline) {
                 (Some(event), _) => event,
                 (None, None) => self.reader.next().await?,
-                (None, Some(deadline)) => tokio::time::timeout_at(deadline, self.reader.next()).await.ok().flatten()?,
+                (None, Some(deadline)) => {
+                    tokio::time::timeout_at(deadline, self.reader.next()).await.ok().flatten()?
+                }
             };
             // A remote access has the command line of another client.
-            let is_shown = self.rights.covers(event.stack.as_deref()) && (event.action != "remote_access" || self.rights.has(Right::Audit));
+            let is_shown = self.rights.covers(event.stack.as_deref())
+                && (event.action != "remote_access" || self.rights.has(Right::Audit));
             if is_shown && is_match(&self.filters, &event) {
                 let mut line = serde_json::to_vec(&*event).expect("events are plain JSON");
                 line.push(b'\n');
@@ -90,11 +112,16 @@ fn is_match(filters: &Filters, event: &ClusterEvent) -> bool {
         && filters.matches_exactly("scope", event.scope)
         && filters.matches_exactly("type", event.kind)
         && filters.matches_labels("label", &event.actor.attributes())
-        && OBJECT_FILTERS.iter().all(|key| filters.matches_prefix(key, &event.actor.id) || filters.matches_prefix(key, name))
+        && OBJECT_FILTERS.iter().all(|key| {
+            filters.matches_prefix(key, &event.actor.id) || filters.matches_prefix(key, name)
+        })
 }
 
 /// Parses Unix seconds with an optional fraction.
-pub(in crate::api) fn parse_time(text: &str, name: &'static str) -> Result<Option<Timestamp>, QueryError> {
+pub(in crate::api) fn parse_time(
+    text: &str,
+    name: &'static str,
+) -> Result<Option<Timestamp>, QueryError> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -115,7 +142,9 @@ mod tests {
 
     #[test]
     fn times_are_seconds_with_a_fraction() {
-        let read = |text| parse_time(text, "since").map(|t| t.map(Timestamp::as_nanos)).map_err(|e| e.to_string());
+        let read = |text| {
+            parse_time(text, "since").map(|t| t.map(Timestamp::as_nanos)).map_err(|e| e.to_string())
+        };
         assert_eq!(read(""), Ok(None));
         assert_eq!(read("12"), Ok(Some(12_000_000_000)));
         assert_eq!(read("12.5"), Ok(Some(12_500_000_000)));

@@ -54,12 +54,14 @@ pub(crate) fn renew_expired(context: &Context, _: &ApiRequest, _: &View) -> ApiR
     Ok(empty(StatusCode::OK))
 }
 
-/// Returns the cluster's part of `/info`: the node count, the manager count, and the cluster object without join tokens and without
-/// the proxy's middlewares, which may have password hashes.
+/// Returns the cluster's part of `/info`: the node count, the manager count, and the cluster object
+/// without join tokens and without the proxy's middlewares, which may have password hashes.
 #[must_use]
 pub fn cluster_info(state: &State, peers: &[Peer]) -> (u64, u64, Option<Swarm>) {
-    let managers = state.nodes().filter(|node| peers.iter().any(|peer| peer.node_id == node.id())).count();
-    let mut cluster = state.cluster().map(|cluster| Swarm { join_tokens: None, ..cluster.api.clone() });
+    let managers =
+        state.nodes().filter(|node| peers.iter().any(|peer| peer.node_id == node.id())).count();
+    let mut cluster =
+        state.cluster().map(|cluster| Swarm { join_tokens: None, ..cluster.api.clone() });
     if let Some(proxy) = cluster.as_mut().and_then(|cluster| cluster.spec.proxy.as_mut()) {
         proxy.middlewares = None;
     }

@@ -1,4 +1,5 @@
-//! Counts the tasks and compiles the routes of a view, and defines what only the leader adds to them.
+//! Counts the tasks and compiles the routes of a view, and defines what only the leader adds to
+//! them.
 
 use crate::{routes::visible_routes, store::Peer};
 use std::collections::BTreeMap;

@@ -61,7 +61,12 @@ impl StatefulSteps for ValidNetwork {
             admission.admit_network(&self.request)?;
         }
         let driver = &spec.driver_configuration.name;
-        if spec.is_node_local() && !view.state.nodes().any(|node| node.api.description.engine.has_plugin("Network", driver)) {
+        if spec.is_node_local()
+            && !view
+                .state
+                .nodes()
+                .any(|node| node.api.description.engine.has_plugin("Network", driver))
+        {
             return Err(InvalidNetwork::PluginNotFound(driver.clone()).into());
         }
         Ok(restriction_warning(view, &spec.labels))
@@ -69,7 +74,8 @@ impl StatefulSteps for ValidNetwork {
 
     /// The allocator checks the name, the subnets and the VNI while it allocates them.
     fn plan(&self, state: &State, warning: Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
-        let (id, guards, changes) = new_network(state, &self.checked, crate::now(), &mut rand::random::<[u8; 16]>)?;
+        let (id, guards, changes) =
+            new_network(state, &self.checked, crate::now(), &mut rand::random::<[u8; 16]>)?;
         Ok(WritePlan { guards, ..WritePlan::new(changes, (id, warning)) })
     }
 }

@@ -49,18 +49,24 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
             && filters.matches_labels("label", &network.spec.labels)
             && dangling.is_none_or(|expected| expected == is_dangling(state, network))
     };
-    let networks: Vec<swarm_types::Network> = state.live_networks().filter(|n| is_match(n)).map(|n| n.to_api()).collect();
+    let networks: Vec<swarm_types::Network> =
+        state.live_networks().filter(|n| is_match(n)).map(|n| n.to_api()).collect();
     json(StatusCode::OK, &networks)
 }
 
-/// The time of a match grows with the size of the expression, and a counted repetition multiplies that size.
+/// The time of a match grows with the size of the expression, and a counted repetition multiplies
+/// that size.
 fn limit_patterns(view: &View, filters: &Filters) -> Result<(), Denial> {
     const BYTES_MAX: usize = 1024;
     let patterns = ["id", "name"].map(|key| filters.words(key).concat()).concat();
-    if view.principal.is_cluster_admin() || (patterns.len() <= BYTES_MAX && !patterns.contains('{')) {
+    if view.principal.is_cluster_admin() || (patterns.len() <= BYTES_MAX && !patterns.contains('{'))
+    {
         return Ok(());
     }
-    Err(Denial(format!("the filters id and name of {} may have {BYTES_MAX} bytes, and no counted repetition", view.principal)))
+    Err(Denial(format!(
+        "the filters id and name of {} may have {BYTES_MAX} bytes, and no counted repetition",
+        view.principal
+    )))
 }
 
 pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -68,19 +74,34 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
     // `verbose` is only validated, because only the nodes have the details.
     request.query.strict_flag("verbose")?;
     if !["", swarm_types::SCOPE_SWARM].contains(&request.query.get("scope")) {
-        return Err(ResolveError::NotFound { kind: "network", input: request.target.clone() }.into());
+        return Err(
+            ResolveError::NotFound { kind: "network", input: request.target.clone() }.into()
+        );
     }
     let network = resolve_network(view, &request.target)?;
-    let held = || view.state.addresses_of(network.id).map(|(address, _)| address).collect::<Vec<_>>();
+    let held =
+        || view.state.addresses_of(network.id).map(|(address, _)| address).collect::<Vec<_>>();
     let status = (request.version >= AddressUsage::SINCE && view.covers(&network.spec.labels))
         .then(|| AddressUsage::count(&network.subnets, &held()));
-    json(StatusCode::OK, &NetworkInspection { network: network.to_api(), status, ..NetworkInspection::default() })
+    json(
+        StatusCode::OK,
+        &NetworkInspection { network: network.to_api(), status, ..NetworkInspection::default() },
+    )
 }
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let (id, restriction) = admit::<CreateNetwork>(context, request).await?;
-    let ineffective = context.store.state().network(id).map(|network| ineffective::network_warning(&network.spec));
-    let warning = ineffective.into_iter().filter(|text| !text.is_empty()).chain(restriction).collect::<Vec<_>>().join("; ");
+    let ineffective = context
+        .store
+        .state()
+        .network(id)
+        .map(|network| ineffective::network_warning(&network.spec));
+    let warning = ineffective
+        .into_iter()
+        .filter(|text| !text.is_empty())
+        .chain(restriction)
+        .collect::<Vec<_>>()
+        .join("; ");
     json(StatusCode::CREATED, &NetworkCreated { id: id.to_string(), warning })
 }
 
@@ -117,7 +138,8 @@ pub(crate) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult 
         !network.spec.ingress
             && until.is_none_or(|until| network.created_at <= until)
             && filters.matches_labels("label", &network.spec.labels)
-            && (filters.get("label!").is_none() || !filters.matches_labels("label!", &network.spec.labels))
+            && (filters.get("label!").is_none()
+                || !filters.matches_labels("label!", &network.spec.labels))
     };
     let mut networks_deleted = Vec::new();
     for network in state.live_networks().filter(|n| is_match(n)) {
@@ -127,9 +149,13 @@ pub(crate) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult 
             Err(ApiError::NetworkInUse(_) | ApiError::Resolve(_)) => {}
             // Conflicts on this network do not affect the next one.
             Err(ApiError::OutOfSequence) => {
-                tracing::warn!(network = network.spec.name, "could not prune a network because of conflicting writes")
+                tracing::warn!(
+                    network = network.spec.name,
+                    "could not prune a network because of conflicting writes"
+                )
             }
-            // Other errors would repeat for every network. Networks that were already removed are still reported.
+            // Other errors would repeat for every network. Networks that were already removed are
+            // still reported.
             Err(error) if networks_deleted.is_empty() => return Err(error),
             Err(error) => {
                 tracing::warn!(%error, "pruning stopped before all networks were checked");
@@ -145,8 +171,11 @@ fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, F
     let Some(words) = filters.get("until") else { return Ok(None) };
     let word = words.first().filter(|_| words.len() == 1);
     let read = word.and_then(|word| {
-        let ago = swarm_template::duration::parse(word).ok().and_then(|span| now.as_nanos().checked_sub(span));
-        let seconds = || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
+        let ago = swarm_template::duration::parse(word)
+            .ok()
+            .and_then(|span| now.as_nanos().checked_sub(span));
+        let seconds =
+            || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
         ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok())
     });
     let words = || words.iter().cloned().collect::<Vec<_>>().join(",");
@@ -156,9 +185,9 @@ fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, F
 /// Resolves a network, with the ambiguity message of Docker's network endpoints.
 pub(super) fn resolve_network<'a>(view: &'a View, input: &str) -> ApiResult<&'a Arc<Network>> {
     resolve::network(view, input).map_err(|error| match error {
-        ResolveError::Ambiguous { input, found, .. } => {
-            ApiError::bad_request(format!("{found} matches found based on ID prefix: network {input} is ambiguous"))
-        }
+        ResolveError::Ambiguous { input, found, .. } => ApiError::bad_request(format!(
+            "{found} matches found based on ID prefix: network {input} is ambiguous"
+        )),
         error @ ResolveError::NotFound { .. } => error.into(),
     })
 }
@@ -178,7 +207,8 @@ fn parse_dangling(filters: &Filters) -> Result<Option<bool>, FilterError> {
 /// All cluster networks have the type `custom`.
 fn includes_custom_type(filters: &Filters) -> Result<bool, FilterError> {
     let types = filters.get("type");
-    let unknown = types.into_iter().flatten().find(|word| !matches!(word.as_str(), "custom" | "builtin"));
+    let unknown =
+        types.into_iter().flatten().find(|word| !matches!(word.as_str(), "custom" | "builtin"));
     match unknown {
         Some(word) => Err(FilterError::Value { key: "type", value: word.clone() }),
         None => Ok(filters.matches_exactly("type", "custom")),
@@ -201,22 +231,38 @@ pub(in crate::api) fn address_shortage_warnings(state: &State, id: ServiceId) ->
         }
         (None, None) => state.node_count() as u128,
     };
-    let has_vip = spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default() == EndpointMode::Vip;
+    let has_vip =
+        spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default() == EndpointMode::Vip;
     let short = |network: &Arc<Network>| {
         let FreeAddresses { all, free } = FreeAddresses::of(state, network);
         // Iterate over this service's tasks only: the network may have thousands of others.
-        let of_tasks = state.tasks_of_service(id).flat_map(|task| task.attachments.iter().map(|a| (a, Key::Task(task.id))));
-        let of_tasks =
-            of_tasks.filter(|(a, _)| a.network == network.id).flat_map(|(a, holder)| a.addresses.iter().map(move |n| (n.addr(), holder)));
-        let own = service.virtual_addresses().filter(|(on, _)| *on == network.id).map(|(_, address)| (address, Key::Service(id)));
-        let is_held = |(address, holder): &(IpAddr, Key)| address.is_ipv4() && state.address_holder(network.id, *address) == Some(*holder);
+        let of_tasks = state
+            .tasks_of_service(id)
+            .flat_map(|task| task.attachments.iter().map(|a| (a, Key::Task(task.id))));
+        let of_tasks = of_tasks
+            .filter(|(a, _)| a.network == network.id)
+            .flat_map(|(a, holder)| a.addresses.iter().map(move |n| (n.addr(), holder)));
+        let own = service
+            .virtual_addresses()
+            .filter(|(on, _)| *on == network.id)
+            .map(|(_, address)| (address, Key::Service(id)));
+        let is_held = |(address, holder): &(IpAddr, Key)| {
+            address.is_ipv4() && state.address_holder(network.id, *address) == Some(*holder)
+        };
         let held = own.chain(of_tasks).filter(is_held).count() as u128;
         let more = (tasks + u128::from(has_vip)).saturating_sub(held);
         let name = &network.spec.name;
         if more > free {
-            Some(format!("network {name}: {free} of {all} addresses free, but service {} needs {more} more", spec.name))
+            Some(format!(
+                "network {name}: {free} of {all} addresses free, but service {} needs {more} more",
+                spec.name
+            ))
         } else if (free - more) * LOW_ADDRESS_DIVISOR < all {
-            Some(format!("network {name} runs short: {} of {all} addresses free with service {}", free - more, spec.name))
+            Some(format!(
+                "network {name} runs short: {} of {all} addresses free with service {}",
+                free - more,
+                spec.name
+            ))
         } else {
             None
         }

@@ -1,4 +1,5 @@
-//! Handles the node endpoints. They run on the leader, because only the leader knows which managers are reachable.
+//! Handles the node endpoints. They run on the leader, because only the leader knows which managers
+//! are reachable.
 
 pub(super) mod admission;
 pub(super) mod rebalance;
@@ -41,20 +42,28 @@ pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiR
             && (memberships.is_empty() || memberships.contains(&Membership::Accepted))
     };
     let peers = context.store.peers();
-    let nodes: Vec<swarm_types::Node> = view.state.nodes().filter(|n| is_match(n)).map(|n| to_api(view, n, &peers)).collect();
+    let nodes: Vec<swarm_types::Node> =
+        view.state.nodes().filter(|n| is_match(n)).map(|n| to_api(view, n, &peers)).collect();
     json(StatusCode::OK, &nodes)
 }
 
 pub(crate) fn inspect(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
-    json(StatusCode::OK, &to_api(view, resolve::node(view, &request.target)?, &context.store.peers()))
+    json(
+        StatusCode::OK,
+        &to_api(view, resolve::node(view, &request.target)?, &context.store.peers()),
+    )
 }
 
 /// A client of named stacks sees neither the resources of nodes nor the tasks of other stacks.
 pub(crate) fn devices(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let node = resolve::node(view, &request.target)?;
-    let devices = if view.principal.rights.cluster { swarm_planner::device_statuses(&view.state, node) } else { Vec::new() };
+    let devices = if view.principal.rights.cluster {
+        swarm_planner::device_statuses(&view.state, node)
+    } else {
+        Vec::new()
+    };
     json(StatusCode::OK, &devices)
 }
 
@@ -107,7 +116,10 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
             return Err(ApiError::RemoveManager(node.id()));
         }
         if !force && node.api.status.state == NodeState::Ready {
-            return Err(ApiError::failed_precondition(format!("node {} is not down and can't be removed", node.id())));
+            return Err(ApiError::failed_precondition(format!(
+                "node {} is not down and can't be removed",
+                node.id()
+            )));
         }
         // The removal orphans the node's tasks, which only the planner may do.
         let changes = remove_node(state, node.id(), crate::now());

@@ -25,7 +25,10 @@ pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult 
     let plan = search_moves(context, &view).await?;
     let plan_write = |view: &View| {
         let changes = plan.start(&view.state, crate::now())?;
-        Ok(WritePlan { detail: format!("moves: {}", changes.len()), ..WritePlan::new(changes, plan.describe(&view.state)) })
+        Ok(WritePlan {
+            detail: format!("moves: {}", changes.len()),
+            ..WritePlan::new(changes, plan.describe(&view.state))
+        })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }

@@ -12,13 +12,14 @@ use crate::api::{
 };
 use std::{marker::PhantomData, sync::Arc};
 use swarm_access::{
-    Admission, View, check_new_payload_data, check_payload_canaries, check_version_space, user_data::attribute_payload_version,
+    Admission, View, check_new_payload_data, check_payload_canaries, check_version_space,
+    user_data::attribute_payload_version,
 };
 use swarm_planner::replace_payload_data;
 use swarm_state::{Change, Guard, State};
 use swarm_types::{
-    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject, PayloadSpec, PayloadVersionId, SecretId,
-    Version, validate::check_payload,
+    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject,
+    PayloadSpec, PayloadVersionId, SecretId, Version, validate::check_payload,
 };
 
 pub(in crate::api) struct CreatePayload<K> {
@@ -41,7 +42,10 @@ impl<K: PayloadKind> StatelessSteps for CreatePayload<K> {
 impl<K: PayloadKind> CreatePayload<K> {
     pub(in crate::api) fn new(spec: PayloadSpec) -> Self {
         // In a config, `Driver` is an unknown field and therefore ignored.
-        Self { spec: PayloadSpec { driver: spec.driver.filter(|_| K::HAS_DRIVER), ..spec }, kind: PhantomData }
+        Self {
+            spec: PayloadSpec { driver: spec.driver.filter(|_| K::HAS_DRIVER), ..spec },
+            kind: PhantomData,
+        }
     }
 
     pub(in crate::api) fn into_object(self) -> ApiResult<Arc<PayloadObject<K>>> {
@@ -52,7 +56,13 @@ impl<K: PayloadKind> CreatePayload<K> {
         check_certificate::<K>(&self.spec.labels, &self.spec.data)?;
         let now = crate::now();
         let id = K::from(PayloadId::from_random(rand::random()));
-        Ok(Arc::new(PayloadObject { id, version: Version::default(), created_at: now, updated_at: now, spec: self.spec }))
+        Ok(Arc::new(PayloadObject {
+            id,
+            version: Version::default(),
+            created_at: now,
+            updated_at: now,
+            spec: self.spec,
+        }))
     }
 }
 
@@ -63,18 +73,31 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
         if let Some(admission) = Admission::of(view, &self.spec.labels, None)? {
-            admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &self.spec.data)?)?;
+            admission.admit_payload(
+                K::GRANT,
+                &self.spec,
+                &check_certificate::<K>(&self.spec.labels, &self.spec.data)?,
+            )?;
         }
         check_certificate_size::<K>(&view.state, &self.spec, &self.spec.data)?;
         match K::named(&view.state, &self.spec.name) {
-            Some(_) => Err(ApiError::already_exists(format!("{} {} already exists", K::NOUN, self.spec.name))),
+            Some(_) => Err(ApiError::already_exists(format!(
+                "{} {} already exists",
+                K::NOUN,
+                self.spec.name
+            ))),
             None => Ok(view.principal.limited_author()),
         }
     }
 
     fn plan(&self, state: &State, author: Self::Resolved) -> ApiResult<WritePlan<K>> {
         let mut changes = vec![Change::create(K::into_object(Arc::clone(self)))];
-        attribute_payload_version(state, author, PayloadVersionId { payload: self.id.into(), number: 1 }, &mut changes);
+        attribute_payload_version(
+            state,
+            author,
+            PayloadVersionId { payload: self.id.into(), number: 1 },
+            &mut changes,
+        );
         Ok(WritePlan::new(changes, self.id))
     }
 }
@@ -95,8 +118,17 @@ impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let spec = request.json()?;
-        let version = request.query.version(K::NOUN).map_err(|_| ApiError::bad_request(format!("invalid {} version", K::NOUN)))?;
-        Ok(Self { spec, version, follows_now: request.query.strict_flag("follow")?, is_staged: false, kind: PhantomData })
+        let version = request
+            .query
+            .version(K::NOUN)
+            .map_err(|_| ApiError::bad_request(format!("invalid {} version", K::NOUN)))?;
+        Ok(Self {
+            spec,
+            version,
+            follows_now: request.query.strict_flag("follow")?,
+            is_staged: false,
+            kind: PhantomData,
+        })
     }
 
     fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
@@ -122,10 +154,13 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
         let object = resolve::payload::<K>(view, target)?;
-        // This refuses a granted object before any comparison, so only a client that can mount the data learns whether it is equal.
-        if let Some(admission) = Admission::of(view, &self.spec.labels, Some(&object.spec.labels))? {
+        // This refuses a granted object before any comparison, so only a client that can mount the
+        // data learns whether it is equal.
+        if let Some(admission) = Admission::of(view, &self.spec.labels, Some(&object.spec.labels))?
+        {
             let new_data = self.new_data(&object.spec);
-            let hosts = check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
+            let hosts =
+                check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
             admission.admit_payload(K::GRANT, &self.spec, &hosts)?;
             if new_data.is_some() && !self.is_staged {
                 check_new_payload_data(view, object.id.into())?;
@@ -138,14 +173,24 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         Ok((PayloadObject::clone(object), view.principal.limited_author()))
     }
 
-    fn check(&self, _: &Context, state: &State, (object, _): &Self::Resolved) -> ApiResult<Vec<Guard>> {
+    fn check(
+        &self,
+        _: &Context,
+        state: &State,
+        (object, _): &Self::Resolved,
+    ) -> ApiResult<Vec<Guard>> {
         if self.spec.name != object.spec.name {
             return Err(ApiError::invalid_argument("only updates to Labels are allowed"));
         }
         let new_data = self.new_data(&object.spec);
         if new_data.is_some() {
-            check_payload(&PayloadSpec { driver: None, ..self.spec.clone() }, K::NOUN, K::BYTES_LIMIT)?;
-            let [old, new] = [&object.spec, &self.spec].map(|spec| spec.templating.as_ref().map_or("", |driver| &driver.name));
+            check_payload(
+                &PayloadSpec { driver: None, ..self.spec.clone() },
+                K::NOUN,
+                K::BYTES_LIMIT,
+            )?;
+            let [old, new] = [&object.spec, &self.spec]
+                .map(|spec| spec.templating.as_ref().map_or("", |driver| &driver.name));
             if !new.is_empty() && new != old {
                 return Err(ApiError::TemplatingChange(K::NOUN));
             }
@@ -154,7 +199,11 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
     }
 
-    fn plan(&self, state: &State, (mut object, author): Self::Resolved) -> ApiResult<WritePlan<()>> {
+    fn plan(
+        &self,
+        state: &State,
+        (mut object, author): Self::Resolved,
+    ) -> ApiResult<WritePlan<()>> {
         object.spec.labels.clone_from(&self.spec.labels);
         object.updated_at = crate::now();
         let mut plan = WritePlan::new(Vec::new(), ());
@@ -162,32 +211,54 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         let mut number = state.current_payload_version(payload);
         if let Some(data) = self.new_data(&object.spec) {
             object.spec.data = data.clone();
-            (number, plan.changes) = replace_payload_data(state, payload, (!self.follows_now).then_some(object.updated_at));
+            (number, plan.changes) = replace_payload_data(
+                state,
+                payload,
+                (!self.follows_now).then_some(object.updated_at),
+            );
             plan.detail = format!("version {number}");
         }
         if !self.spec.data.is_empty() {
-            attribute_payload_version(state, author, PayloadVersionId { payload, number }, &mut plan.changes);
+            attribute_payload_version(
+                state,
+                author,
+                PayloadVersionId { payload, number },
+                &mut plan.changes,
+            );
         }
         plan.changes.insert(0, Change::update(K::into_object(Arc::new(object))));
         Ok(plan)
     }
 }
 
-fn check_certificate_size<K: PayloadKind>(state: &State, spec: &PayloadSpec, data: &Payload) -> ApiResult<()> {
+fn check_certificate_size<K: PayloadKind>(
+    state: &State,
+    spec: &PayloadSpec,
+    data: &Payload,
+) -> ApiResult<()> {
     let names = check_certificate::<K>(&spec.labels, data)?.len();
-    crate::routes::check_secret_size(state, &spec.name, &spec.labels, data.bytes(), names).map_err(|reason| ApiError::Routes(vec![reason]))
+    crate::routes::check_secret_size(state, &spec.name, &spec.labels, data.bytes(), names)
+        .map_err(|reason| ApiError::Routes(vec![reason]))
 }
 
 /// Returns the names for which the proxy would use the data.
 fn check_certificate<K: PayloadKind>(labels: &Labels, data: &Payload) -> ApiResult<Vec<String>> {
     if K::NOUN == SecretId::NOUN && labels.contains_key(CERTIFICATE_LABEL) {
-        return Ok(Vec::from_iter(swarm_pki::ServerCertificate::from_pem(data.bytes()).map_err(ApiError::CertificateSecret)?.names));
+        return Ok(Vec::from_iter(
+            swarm_pki::ServerCertificate::from_pem(data.bytes())
+                .map_err(ApiError::CertificateSecret)?
+                .names,
+        ));
     }
     Ok(Vec::new())
 }
 
-/// Checks that the referenced secrets and configs exist under the given names, and returns guards for them.
-pub(in crate::api) fn check_references_exist(state: &State, container: Option<&ContainerSpec>) -> ApiResult<Vec<Guard>> {
+/// Checks that the referenced secrets and configs exist under the given names, and returns guards
+/// for them.
+pub(in crate::api) fn check_references_exist(
+    state: &State,
+    container: Option<&ContainerSpec>,
+) -> ApiResult<Vec<Guard>> {
     let Some(container) = container else { return Ok(Vec::new()) };
     let secrets = container.secrets.iter().map(|r| (r.secret_id.as_str(), r.secret_name.as_str()));
     let configs = container.configs.iter().map(|r| (r.config_id.as_str(), r.config_name.as_str()));
@@ -196,15 +267,28 @@ pub(in crate::api) fn check_references_exist(state: &State, container: Option<&C
     Ok(guards)
 }
 
-fn guard_references<'a, K: PayloadKind>(state: &State, references: impl Iterator<Item = (&'a str, &'a str)>) -> ApiResult<Vec<Guard>> {
+fn guard_references<'a, K: PayloadKind>(
+    state: &State,
+    references: impl Iterator<Item = (&'a str, &'a str)>,
+) -> ApiResult<Vec<Guard>> {
     let mut guards = Vec::new();
     let mut names = Vec::new();
     for (id, name) in references {
-        let found = id.parse::<K>().ok().and_then(|id| K::get(state, id)).filter(|object| object.spec.name == name);
+        let found = id
+            .parse::<K>()
+            .ok()
+            .and_then(|id| K::get(state, id))
+            .filter(|object| object.spec.name == name);
         match found {
-            Some(object) => guards.push(Guard::At(K::into_object(Arc::clone(object)).key(), object.version)),
+            Some(object) => {
+                guards.push(Guard::At(K::into_object(Arc::clone(object)).key(), object.version))
+            }
             None => names.push(name.to_owned()),
         }
     }
-    if names.is_empty() { Ok(guards) } else { Err(ApiError::PayloadsMissing { kind: K::NOUN, names }) }
+    if names.is_empty() {
+        Ok(guards)
+    } else {
+        Err(ApiError::PayloadsMissing { kind: K::NOUN, names })
+    }
 }

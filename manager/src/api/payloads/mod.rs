@@ -35,7 +35,8 @@ pub(crate) fn list<K: PayloadKind>(_: &Context, request: &ApiRequest, view: &Vie
             && filters.matches_exactly("names", &object.spec.name)
             && filters.matches_labels("label", &object.spec.labels)
     };
-    let mut objects: Vec<Arc<PayloadObject<K>>> = K::all(&view.state).filter(|o| is_match(o)).map(|o| to_api(view, o)).collect();
+    let mut objects: Vec<Arc<PayloadObject<K>>> =
+        K::all(&view.state).filter(|o| is_match(o)).map(|o| to_api(view, o)).collect();
     objects.sort_unstable_by_key(|object| object.id);
     json(StatusCode::OK, &objects)
 }
@@ -72,7 +73,10 @@ struct CreateResponse<K> {
 }
 
 pub(crate) async fn create<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    json(StatusCode::CREATED, &CreateResponse { id: admit::<CreatePayload<K>>(context, request).await? })
+    json(
+        StatusCode::CREATED,
+        &CreateResponse { id: admit::<CreatePayload<K>>(context, request).await? },
+    )
 }
 
 pub(crate) async fn update<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -81,11 +85,17 @@ pub(crate) async fn update<K: PayloadKind>(context: &Context, request: &ApiReque
 }
 
 pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    commit(context, request, |view| plan_removal::<K>(view, resolve::payload(view, &request.target)?)).await?;
+    commit(context, request, |view| {
+        plan_removal::<K>(view, resolve::payload(view, &request.target)?)
+    })
+    .await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-pub(in crate::api) fn plan_removal<K: PayloadKind>(view: &View, object: &Arc<PayloadObject<K>>) -> ApiResult<WritePlan<()>> {
+pub(in crate::api) fn plan_removal<K: PayloadKind>(
+    view: &View,
+    object: &Arc<PayloadObject<K>>,
+) -> ApiResult<WritePlan<()>> {
     let state = &view.state;
     let mut changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
     changes.extend(remove_payload_versions(state, object.id.into()));
@@ -93,7 +103,11 @@ pub(in crate::api) fn plan_removal<K: PayloadKind>(view: &View, object: &Arc<Pay
     check_ownership(view, &changes)?;
     let services = services_using(state, object.id);
     if !services.is_empty() {
-        return Err(ApiError::PayloadInUse { kind: K::NOUN, name: object.spec.name.clone(), services });
+        return Err(ApiError::PayloadInUse {
+            kind: K::NOUN,
+            name: object.spec.name.clone(),
+            services,
+        });
     }
     // The guard conflicts with a concurrent write that starts to use the object.
     let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
@@ -102,6 +116,8 @@ pub(in crate::api) fn plan_removal<K: PayloadKind>(view: &View, object: &Arc<Pay
 
 fn services_using<K: PayloadKind>(state: &State, id: K) -> Vec<String> {
     let uses = |container: &ContainerSpec| id.is_used(container);
-    let services = state.services().filter(|s| s.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).any(uses));
+    let services = state.services().filter(|s| {
+        s.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).any(uses)
+    });
     services.map(|s| s.current.spec.name.clone()).collect()
 }

@@ -3,7 +3,9 @@
 use serde::Serialize;
 use std::{fmt, str::FromStr, sync::Arc};
 use swarm_state::{Object, State};
-use swarm_types::{Config, ConfigId, ContainerSpec, PayloadId, PayloadObject, Secret, SecretId, access::GrantKind};
+use swarm_types::{
+    Config, ConfigId, ContainerSpec, PayloadId, PayloadObject, Secret, SecretId, access::GrantKind,
+};
 
 /// Implemented by the id types of secrets and configs.
 pub(in crate::api) trait PayloadKind:

@@ -40,7 +40,8 @@ use tokio_util::sync::CancellationToken;
 
 /// A connection closes if none of its requests has had a valid credential by then.
 const STRANGER_LIFETIME: Duration = Duration::from_secs(20);
-/// Also limits the time for a request head. Go's client drops an idle connection after 90 s, so it sends no request into the close.
+/// Also limits the time for a request head. Go's client drops an idle connection after 90 s, so it
+/// sends no request into the close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The write that has closed the port gets this long for its response.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,10 +51,17 @@ const HTTP2_STREAMS_MAX: u32 = 32;
 const HTTP2_WINDOW_BYTES: u32 = 256 << 10;
 
 impl Port {
-    /// Serves a stream whose client is known to be `subject`, also while the port is off. Returns when the connection and its upgrade have
-    /// ended. Dropping the future ends both.
-    pub async fn serve_stream(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, subject: Subject, caller: Caller) {
-        Connection::new(self.clone(), Peer::Verified(subject), caller, CancellationToken::new()).serve(Box::new(stream), None).await;
+    /// Serves a stream whose client is known to be `subject`, also while the port is off. Returns
+    /// when the connection and its upgrade have ended. Dropping the future ends both.
+    pub async fn serve_stream(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        subject: Subject,
+        caller: Caller,
+    ) {
+        Connection::new(self.clone(), Peer::Verified(subject), caller, CancellationToken::new())
+            .serve(Box::new(stream), None)
+            .await;
     }
 }
 
@@ -67,9 +75,20 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(port: Port, peer: Peer, caller: Caller, stop: CancellationToken) -> Arc<Self> {
+    pub(super) fn new(
+        port: Port,
+        peer: Peer,
+        caller: Caller,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
         let caller = caller.on_connection(rand::random());
-        Arc::new(Self { port, peer, caller, signals: ConnectionSignals { stop, ..ConnectionSignals::default() }, share: SetOnce::new() })
+        Arc::new(Self {
+            port,
+            peer,
+            caller,
+            signals: ConnectionSignals { stop, ..ConnectionSignals::default() },
+            share: SetOnce::new(),
+        })
     }
 
     /// Keeps the lease until a request has a valid credential.
@@ -91,7 +110,10 @@ impl Connection {
         }
     }
 
-    async fn serve_http(self: &Arc<Self>, stream: Box<dyn ByteStream>) -> Result<(), axum::BoxError> {
+    async fn serve_http(
+        self: &Arc<Self>,
+        stream: Box<dyn ByteStream>,
+    ) -> Result<(), axum::BoxError> {
         let handlers = Arc::new(());
         let stream = DelayedEnd::new(stream, Arc::downgrade(&handlers));
         let service = ConnectionService { connection: Arc::clone(self), handlers };
@@ -105,7 +127,8 @@ impl Connection {
             .initial_stream_window_size(HTTP2_WINDOW_BYTES)
             .initial_connection_window_size(HTTP2_WINDOW_BYTES);
         {
-            let mut serving = pin!(server.serve_connection_with_upgrades(TokioIo::new(stream), service));
+            let mut serving =
+                pin!(server.serve_connection_with_upgrades(TokioIo::new(stream), service));
             let Some(served) = self.signals.stop.run_until_cancelled(serving.as_mut()).await else {
                 serving.as_mut().graceful_shutdown();
                 return timeout(STOP_TIMEOUT, serving).await?;
@@ -123,7 +146,8 @@ impl Connection {
         }
         let mut caller = self.caller.clone();
         if let Peer::Tls { source, .. } = self.peer {
-            caller = name_forwarded_caller(&self.port.context.store, &caller, request.headers()).unwrap_or(caller);
+            caller = name_forwarded_caller(&self.port.context.store, &caller, request.headers())
+                .unwrap_or(caller);
             if let Some(response) = serve_public(&self.port, source, &caller, &mut request).await {
                 return response;
             }

@@ -30,50 +30,85 @@ use swarm_types::{
 /// The cost of every request covers a response of this size.
 const SMALL_RESPONSE_BYTES: u64 = 32 << 10;
 
-pub(super) async fn dispatch(port: &Port, client: Client, mut request: Request<Body>, open: OpenRequest) -> ApiResult {
+pub(super) async fn dispatch(
+    port: &Port,
+    client: Client,
+    mut request: Request<Body>,
+    open: OpenRequest,
+) -> ApiResult {
     let method = request.method().clone();
     let decoded = decode_path(request.uri().path()).ok_or(ApiError::PageNotFound)?;
     let (version, path) = split_version(&decoded)?;
     let refuse = async |reason: &str| {
-        let error = Denial(format!("{method} {} is not supported for users and service accounts{reason}", path.escape_debug()));
-        record_refusal(&port.context, audit::refused(describe(port, &client, "request", path), &error)).await;
+        let error = Denial(format!(
+            "{method} {} is not supported for users and service accounts{reason}",
+            path.escape_debug()
+        ));
+        record_refusal(
+            &port.context,
+            audit::refused(describe(port, &client, "request", path), &error),
+        )
+        .await;
         Err(error.into())
     };
     if is_cross_origin(&request, matches!(client.subject, Subject::Browser(_))) {
         return refuse(" from a web page of another origin").await;
     }
     let route = routes::find(&method, path);
-    let is_first_use = client.source.is_some_and(|source| port.limits.uses.add((client.subject, source), 1) == 1);
+    let is_first_use =
+        client.source.is_some_and(|source| port.limits.uses.add((client.subject, source), 1) == 1);
     if is_first_use && route.is_none_or(|(route, _)| route.action != LOGIN_ACTION) {
         // A failure does not refuse the request, because an admin must be able to free a full disk.
         record_in_background(&port.context, describe(port, &client, LOGIN_ACTION, "")).await;
     }
     if path == "/networks/" {
-        *request.uri_mut() = request.uri().to_string().replacen(path, "/networks", 1).parse().map_err(|_| ApiError::PageNotFound)?;
+        *request.uri_mut() = request
+            .uri()
+            .to_string()
+            .replacen(path, "/networks", 1)
+            .parse()
+            .map_err(|_| ApiError::PageNotFound)?;
     }
     let mut response = if let Some((route, target)) = route {
-        let result = Box::pin(serve_route(port, &client, route, (version, target), request, &open)).await;
+        let result =
+            Box::pin(serve_route(port, &client, route, (version, target), request, &open)).await;
         if let Some(error) = result.as_ref().err().filter(|error| is_refusal(route, error)) {
-            record_refusal(&port.context, audit::refused(describe(port, &client, route.action, target), error)).await;
+            record_refusal(
+                &port.context,
+                audit::refused(describe(port, &client, route.action, target), error),
+            )
+            .await;
         }
         result?
-    } else if !INTERNAL_PATHS.contains(&path) && endpoints::find(&method, request.uri().path()).is_ok() {
-        let warning = Box::pin(pin_update(&port.context, client.subject, path, &mut request)).await?;
+    } else if !INTERNAL_PATHS.contains(&path)
+        && endpoints::find(&method, request.uri().path()).is_ok()
+    {
+        let warning =
+            Box::pin(pin_update(&port.context, client.subject, path, &mut request)).await?;
         add_warning(serve_endpoint(port, &client, request, &open).await, warning).await?
     } else {
-        return refuse("; an admin of the host can use its local socket, or a context with ssh://").await;
+        return refuse("; an admin of the host can use its local socket, or a context with ssh://")
+            .await;
     };
     let length = response.body().size_hint().exact();
     if let Some(length) = length.filter(|length| *length > 0) {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }
     let is_large = method == Method::GET && length > Some(SMALL_RESPONSE_BYTES);
-    let share = is_large.then(|| port.limits.reserve_request(client.subject, &client.group, length)).transpose()?;
+    let share = is_large
+        .then(|| port.limits.reserve_request(client.subject, &client.group, length))
+        .transpose()?;
     Ok(response.map(|body| open.guard_body(body, share)))
 }
 
-/// The watch begins with the response, so that a user who replaces its own credential receives the new one.
-async fn serve_endpoint(port: &Port, client: &Client, request: Request<Body>, open: &OpenRequest) -> Response {
+/// The watch begins with the response, so that a user who replaces its own credential receives the
+/// new one.
+async fn serve_endpoint(
+    port: &Port,
+    client: &Client,
+    request: Request<Body>,
+    open: &OpenRequest,
+) -> Response {
     let mut response = serve_as(&port.context, client.subject, &client.caller, request).await;
     let principal = response.extensions_mut().remove().unwrap_or_else(|| client.principal.clone());
     port.watchdog.watch(open, client.subject, principal);
@@ -89,7 +124,8 @@ async fn serve_route(
     open: &OpenRequest,
 ) -> ApiResult {
     let context = Arc::clone(&port.context);
-    let state = if route.is_linearizable { current_state(&context).await? } else { context.store.state() };
+    let state =
+        if route.is_linearizable { current_state(&context).await? } else { context.store.state() };
     let principal = Principal::of(&state, client.subject, crate::now())?;
     principal.require(route.right)?;
     port.watchdog.watch(open, client.subject, principal.clone());
@@ -118,7 +154,10 @@ fn is_refusal(route: &Route, error: &ApiError) -> bool {
 
 fn describe(port: &Port, client: &Client, action: &str, object: &str) -> AuditRecord {
     let view = View { state: port.context.store.state(), principal: client.principal.clone() };
-    AuditRecord { object: object.to_owned(), ..new_record(&view, client.subject, &client.caller, action) }
+    AuditRecord {
+        object: object.to_owned(),
+        ..new_record(&view, client.subject, &client.caller, action)
+    }
 }
 
 fn split_version(path: &str) -> ApiResult<(Option<ApiVersion>, &str)> {

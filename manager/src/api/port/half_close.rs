@@ -15,7 +15,8 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-/// A client that has disconnected looks like one that has only stopped sending. Its request is cancelled after this time.
+/// A client that has disconnected looks like one that has only stopped sending. Its request is
+/// cancelled after this time.
 const GRACE: Duration = Duration::from_secs(20);
 
 /// Delays the end of the input while a handler runs.
@@ -33,7 +34,11 @@ impl DelayedEnd {
 }
 
 impl AsyncRead for DelayedEnd {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let remaining = buffer.remaining();
         match ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
             Ok(()) if remaining > 0 && buffer.remaining() == remaining => {}
@@ -49,11 +54,19 @@ impl AsyncRead for DelayedEnd {
 }
 
 impl AsyncWrite for DelayedEnd {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, context: &mut Context<'_>, slices: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 

@@ -21,7 +21,8 @@ const CONNECTIONS_MAX: usize = 256;
 const PENDING_BYTES_MAX: usize = 32 << 20;
 /// The cost of a request without its body. It limits a client to 512 requests, including streams.
 const OVERHEAD_BYTES: usize = 64 << 10;
-/// A group gets this many times the limit of a client, and the manager this many times that of a group.
+/// A group gets this many times the limit of a client, and the manager this many times that of a
+/// group.
 const TIER_FACTOR: usize = 4;
 /// A full counter forgets its oldest key.
 const KEYS_MAX: usize = 16 << 10;
@@ -50,14 +51,28 @@ impl Default for Limits {
 }
 
 impl Limits {
-    pub(super) fn reserve_connection(&self, subject: Subject, group: &ClientGroup) -> ApiResult<Share> {
+    pub(super) fn reserve_connection(
+        &self,
+        subject: Subject,
+        group: &ClientGroup,
+    ) -> ApiResult<Share> {
         self.connections.reserve(subject, group, 1).ok_or(ApiError::TooMany("open connections"))
     }
 
     /// A body of unknown length counts as the largest that a handler buffers.
-    pub(super) fn reserve_request(&self, subject: Subject, group: &ClientGroup, body_bytes: Option<u64>) -> ApiResult<Share> {
-        let bytes = body_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX);
-        self.bytes.reserve(subject, group, OVERHEAD_BYTES + bytes).ok_or(ApiError::TooMany("unfinished requests"))
+    pub(super) fn reserve_request(
+        &self,
+        subject: Subject,
+        group: &ClientGroup,
+        body_bytes: Option<u64>,
+    ) -> ApiResult<Share> {
+        let bytes = body_bytes
+            .and_then(|bytes| usize::try_from(bytes).ok())
+            .unwrap_or(usize::MAX)
+            .min(REQUEST_BYTES_MAX);
+        self.bytes
+            .reserve(subject, group, OVERHEAD_BYTES + bytes)
+            .ok_or(ApiError::TooMany("unfinished requests"))
     }
 }
 
@@ -83,13 +98,23 @@ pub(super) struct Share {
 
 impl TieredQuota {
     fn new(limit: usize) -> Self {
-        Self { subjects: Quota::new(limit), groups: Quota::new(limit * TIER_FACTOR), totals: Quota::new(limit * TIER_FACTOR.pow(2)) }
+        Self {
+            subjects: Quota::new(limit),
+            groups: Quota::new(limit * TIER_FACTOR),
+            totals: Quota::new(limit * TIER_FACTOR.pow(2)),
+        }
     }
 
     fn reserve(&self, subject: Subject, group: &ClientGroup, amount: usize) -> Option<Share> {
         let is_admin = *group == ClientGroup::ClusterAdmins;
         let of_subject = self.subjects.reserve(subject, amount)?;
-        Some(Share { _reservations: (of_subject, self.groups.reserve(group.clone(), amount)?, self.totals.reserve(is_admin, amount)?) })
+        Some(Share {
+            _reservations: (
+                of_subject,
+                self.groups.reserve(group.clone(), amount)?,
+                self.totals.reserve(is_admin, amount)?,
+            ),
+        })
     }
 }
 
@@ -107,12 +132,16 @@ struct Periods<K> {
 
 impl<K: Copy + Eq + Hash> PeriodCounter<K> {
     fn new(period: Duration) -> Self {
-        Self { period, periods: Mutex::new(Periods { counts: HashMap::new(), starts: VecDeque::new() }) }
+        Self {
+            period,
+            periods: Mutex::new(Periods { counts: HashMap::new(), starts: VecDeque::new() }),
+        }
     }
 
     /// Returns the new count.
     pub(super) fn add(&self, key: K, events: u64) -> u64 {
-        let Periods { counts, starts } = &mut *self.periods.lock().expect("the lock is not poisoned");
+        let Periods { counts, starts } =
+            &mut *self.periods.lock().expect("the lock is not poisoned");
         while let Some((start, oldest)) = starts.front()
             && (start.elapsed() >= self.period || starts.len() > KEYS_MAX)
         {
@@ -151,7 +180,9 @@ mod tests {
         let quota = TieredQuota::new(1);
         let fill = |stack: u8| {
             let group = ClientGroup::StackTasks(stack.to_string());
-            Vec::from_iter((0..10).filter_map(|n| quota.reserve(Subject::Task(TaskId::from_random([stack * 10 + n; 16])), &group, 1)))
+            Vec::from_iter((0..10).filter_map(|n| {
+                quota.reserve(Subject::Task(TaskId::from_random([stack * 10 + n; 16])), &group, 1)
+            }))
         };
         let shares = [1, 2, 3, 4, 5].map(fill);
         assert_eq!(shares.each_ref().map(Vec::len), [4, 4, 4, 4, 0]);

@@ -1,14 +1,20 @@
 //! Serves the API to users on a TLS port, and to service accounts on the streams of their nodes.
 //!
 //! Invariants:
-//! - A stranger gets only what `browser::serve_public` lists, and the same refusal on every other path.
+//! - A stranger gets only what `browser::serve_public` lists, and the same refusal on every other
+//!   path.
 //! - The port serves only the rows of `ENDPOINTS` and `ROUTES`.
-//! - A response or an upgraded connection ends when the rights under which it began change (`open_request.rs`).
+//! - A response or an upgraded connection ends when the rights under which it began change
+//!   (`open_request.rs`).
 //! - While the port is off, no socket and no timer exists.
-//! - The state has the digest of each user's certificate, so the key of their CA alone admits no client.
-//! - The API port passes no request through. It builds each request to a node anew, so a new path or field of dockerd is closed.
-//! - A stream on the API port ends when the rights under which it began change, or when its manager has lost the quorum.
-//! - The request of a browser needs a cookie and a key, because a cookie also reaches the ports that tasks publish.
+//! - The state has the digest of each user's certificate, so the key of their CA alone admits no
+//!   client.
+//! - The API port passes no request through. It builds each request to a node anew, so a new path
+//!   or field of dockerd is closed.
+//! - A stream on the API port ends when the rights under which it began change, or when its manager
+//!   has lost the quorum.
+//! - The request of a browser needs a cookie and a key, because a cookie also reaches the ports
+//!   that tasks publish.
 
 mod listener;
 

@@ -21,7 +21,8 @@ use tokio_util::sync::CancellationToken;
 
 /// A timer also notices an expiry, and its cost does not grow with the rate of writes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A request that is still open this long after its revocation has a client that does not read. Its whole connection closes.
+/// A request that is still open this long after its revocation has a client that does not read. Its
+/// whole connection closes.
 const CLOSE_DELAY: Duration = Duration::from_millis(250);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Without a quorum this manager would not learn of a revocation. An election is much shorter.
@@ -44,7 +45,9 @@ impl ConnectionSignals {
     /// Returns once the connection has had no open request for this long.
     pub(super) async fn wait_until_idle(&self, duration: Duration) {
         let mut count_rx = self.open_requests_tx.subscribe();
-        while count_rx.wait_for(|count| *count == 0).await.is_ok() && timeout(duration, count_rx.changed()).await.is_ok() {}
+        while count_rx.wait_for(|count| *count == 0).await.is_ok()
+            && timeout(duration, count_rx.changed()).await.is_ok()
+        {}
     }
 }
 
@@ -70,7 +73,12 @@ impl OpenRequest {
     pub(super) fn new(connection: &ConnectionSignals, share: Share) -> Self {
         connection.open_requests_tx.send_modify(|count| *count += 1);
         let revoked = connection.close.child_token();
-        Self(Arc::new(RequestGuard { connection: connection.clone(), revoked, finished: CancellationToken::new(), _share: share }))
+        Self(Arc::new(RequestGuard {
+            connection: connection.clone(),
+            revoked,
+            finished: CancellationToken::new(),
+            _share: share,
+        }))
     }
 
     /// Runs the work of an upgraded connection, and drops it on revocation.
@@ -83,17 +91,25 @@ impl OpenRequest {
         self.0.revoked.run_until_cancelled(work).await.ok_or(ApiError::AccessEnded)
     }
 
-    /// Keeps the request open until its response is sent. On revocation a stream breaks, so that the client does not take it for complete.
+    /// Keeps the request open until its response is sent. On revocation a stream breaks, so that
+    /// the client does not take it for complete.
     pub(super) fn guard_body(self, mut body: Body, share: Option<Share>) -> Body {
         let length = body.size_hint().exact();
         if length.is_none() {
-            body = Body::from_stream(stream::try_unfold((self.clone(), body.into_data_stream()), async |(request, mut chunks)| {
-                let chunk = request.until_revoked(chunks.next()).await?.transpose()?;
-                Ok::<_, axum::BoxError>(chunk.map(|chunk| (chunk, (request, chunks))))
-            }));
+            body = Body::from_stream(stream::try_unfold(
+                (self.clone(), body.into_data_stream()),
+                async |(request, mut chunks)| {
+                    let chunk = request.until_revoked(chunks.next()).await?.transpose()?;
+                    Ok::<_, axum::BoxError>(chunk.map(|chunk| (chunk, (request, chunks))))
+                },
+            ));
         }
         let guard = Arc::new((self, share));
-        Body::new(body.map_frame(move |frame| frame.map_data(|bytes| guard_bytes(bytes, Arc::clone(&guard)))))
+        Body::new(
+            body.map_frame(move |frame| {
+                frame.map_data(|bytes| guard_bytes(bytes, Arc::clone(&guard)))
+            }),
+        )
     }
 }
 
@@ -110,7 +126,8 @@ impl Watchdog {
         Self { store, confirmed_at: Arc::new(Mutex::new(Instant::now())) }
     }
 
-    /// Revokes the request once `subject` is no longer `principal`, the port closes, or this manager has lost the quorum.
+    /// Revokes the request once `subject` is no longer `principal`, the port closes, or this
+    /// manager has lost the quorum.
     pub(super) fn watch(&self, request: &OpenRequest, subject: Subject, principal: Principal) {
         let watchdog = self.clone();
         let connection = request.0.connection.clone();
@@ -131,7 +148,8 @@ impl Watchdog {
 
     pub(super) async fn has_quorum(&self) -> bool {
         let knows_leader = !matches!(*self.store.leadership().borrow(), Leadership::None);
-        knows_leader && timeout(HEALTH_TIMEOUT, Box::pin(self.confirm_quorum(HEALTH_AGE_MAX))).await.is_ok()
+        knows_leader
+            && timeout(HEALTH_TIMEOUT, Box::pin(self.confirm_quorum(HEALTH_AGE_MAX))).await.is_ok()
     }
 
     async fn wait_for_change(&self, subject: Subject, principal: &Principal) {

@@ -33,12 +33,20 @@ pub(super) struct PortRequest {
 
 impl PortRequest {
     pub(super) fn new_record(&self) -> AuditRecord {
-        AuditRecord { object: self.target.clone(), ..new_record(&self.view, self.subject, &self.caller, self.action) }
+        AuditRecord {
+            object: self.target.clone(),
+            ..new_record(&self.view, self.subject, &self.caller, self.action)
+        }
     }
 }
 
 /// The record belongs to the client's stack, if it has only one.
-pub(super) fn new_record(view: &View, subject: Subject, caller: &Caller, action: &str) -> AuditRecord {
+pub(super) fn new_record(
+    view: &View,
+    subject: Subject,
+    caller: &Caller,
+    action: &str,
+) -> AuditRecord {
     let stacks = &view.principal.rights.stacks;
     let stack = stacks.first().filter(|_| stacks.len() == 1).cloned().unwrap_or_default();
     AuditRecord { stack, ..audit::new_record(&view.state, subject, caller, action) }

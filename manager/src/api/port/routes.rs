@@ -1,4 +1,5 @@
-//! Lists the routes that the port serves beside `ENDPOINTS`. On a local socket the agent serves most of them.
+//! Lists the routes that the port serves beside `ENDPOINTS`. On a local socket the agent serves
+//! most of them.
 
 use super::{
     authentication::LOGIN_ACTION,
@@ -22,15 +23,17 @@ declare_endpoints! {
     route("HEAD", "/_ping", "ping", Right::Read, |_| system::ping().boxed()).without_leader();
     route("GET", "/version", "version", Right::Read, |call| system::version(call).boxed()).without_leader();
     route("GET", "/info", "info", Right::Read, |call| system::info(call).boxed());
-    /// Check a credential and record a login. Only the API port serves it. Other requests need no login before them.
+    /// Check a credential and record a login. Only the API port serves it. Other requests need no
+    /// login before them.
     route("POST", "/swarm/login", LOGIN_ACTION, Right::Read, |call| system::login(call).boxed()) => login() -> 200 User;
     /// Describe the client and its manager. Only the API port serves it. It needs no leader.
     route("GET", SESSION_PATH, "session.inspect", Right::Read, |call| session::inspect(call).boxed()).without_leader()
         => inspect_session() -> 200 session::Session;
-    /// Follow up to 12 summaries on a WebSocket. Only the API port serves it. The messages are `WatchRequest` and `WatchMessage`. Changes
-    /// arrive once a second, or later if they exceed 16 KB/s or are costly to compute. An invalid request closes the socket with code 1008.
-    /// The socket also closes when the rights of the client change, when the manager loses the quorum, and when the client does not read
-    /// for 30 s.
+    /// Follow up to 12 summaries on a WebSocket. Only the API port serves it. The messages are
+    /// `WatchRequest` and `WatchMessage`. Changes arrive once a second, or later if they exceed 16
+    /// KB/s or are costly to compute. An invalid request closes the socket with code 1008. The
+    /// socket also closes when the rights of the client change, when the manager loses the quorum,
+    /// and when the client does not read for 30 s.
     route("GET", "/swarm/watch", "summary.watch", Right::Read, |call| watch::accept(call).boxed())
         => watch_summaries() -> 101 Either<watch::WatchRequest, watch::WatchMessage>;
     route("GET", "/networks/none", "network.inspect", Right::Read, |_| system::engine_network("none").boxed());
@@ -46,22 +49,25 @@ declare_endpoints! {
     route("PUT", "/containers/{id}/archive", "task.copy-to", Right::Exec, |call| relay::archive(call).boxed());
     route("POST", "/containers/{id}/exec", "task.exec", Right::Exec, |call| exec::create(call).boxed());
     route("POST", "/exec/{id}/start", "task.exec", Right::Exec, |call| exec::start(call).boxed());
-    /// Start an exec with a TTY on a WebSocket. Only the API port serves it. Both sides send binary messages of at most 256 KiB. The close
-    /// code is 1000 only if the process has ended. If the client leaves first, the process receives Ctrl-C and Ctrl-D.
+    /// Start an exec with a TTY on a WebSocket. Only the API port serves it. Both sides send binary
+    /// messages of at most 256 KiB. The close code is 1000 only if the process has ended. If the
+    /// client leaves first, the process receives Ctrl-C and Ctrl-D.
     route("GET", "/exec/{id}/ws", "task.exec", Right::Exec, |call| terminal::start(call).boxed()) => start_terminal() -> 101;
     route("POST", "/exec/{id}/resize", "exec.resize", Right::Exec, |call| exec::resize(call).boxed());
     route("GET", "/exec/{id}/json", "exec.inspect", Right::Exec, |call| exec::inspect(call).boxed());
-    /// Build an image on this manager and pin it. The API port serves it to the admins of the cluster. Closing the connection cancels the
-    /// build. The body is a `BuildRequest` on one line, followed by the context as a tar archive. Without tags the status 204 says that the
-    /// client may build.
+    /// Build an image on this manager and pin it. The API port serves it to the admins of the
+    /// cluster. Closing the connection cancels the build. The body is a `BuildRequest` on one line,
+    /// followed by the context as a tar archive. Without tags the status 204 says that the client
+    /// may build.
     /// - `images`: The tags of the image, with commas and without a registry.
     route("POST", "/swarm/build", "image.build", Right::Cluster, |call| build::build_image(call).boxed())
         => build_image(Binary) -> 200 Lines<BuildEvent>;
-    /// Read a volume as a tar archive. A failure breaks the response before the end of the archive. The header `Swarm-Volume-In-Use` says
-    /// whether a container runs with the volume.
+    /// Read a volume as a tar archive. A failure breaks the response before the end of the archive.
+    /// The header `Swarm-Volume-In-Use` says whether a container runs with the volume.
     /// - `node`: The default is the only node with the volume.
     route("POST", EXPORT_PATH, "volume.export", Right::Cluster, |call| volumes::export(call).boxed()) => export_volume() -> 200 Tar;
-    /// Fill a new or empty volume from a tar archive. The volume gets all files or none. The cluster records its node.
+    /// Fill a new or empty volume from a tar archive. The volume gets all files or none. The
+    /// cluster records its node.
     /// - `node`: The default is the only node with the volume or else this manager.
     /// - `labels`: A JSON object.
     route("POST", IMPORT_PATH, "volume.import", Right::Cluster, |call| volumes::import(call).boxed())
@@ -85,7 +91,13 @@ pub(in crate::api) struct Route {
     pub(super) is_linearizable: bool,
 }
 
-const fn route(method: &'static str, path: &'static str, action: &'static str, right: Right, handler: Handler) -> Route {
+const fn route(
+    method: &'static str,
+    path: &'static str,
+    action: &'static str,
+    right: Right,
+    handler: Handler,
+) -> Route {
     Route { method, path, action, right, handler, is_linearizable: true }
 }
 
@@ -96,7 +108,9 @@ impl Route {
     }
 
     fn match_path<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let Some((prefix, rest)) = self.path.split_once('{') else { return (self.path == path).then_some("") };
+        let Some((prefix, rest)) = self.path.split_once('{') else {
+            return (self.path == path).then_some("");
+        };
         let (parameter, suffix) = rest.split_once('}')?;
         let target = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
         (!target.is_empty() && (parameter == "name" || !target.contains('/'))).then_some(target)
@@ -105,5 +119,8 @@ impl Route {
 
 /// Returns the route and the value of its parameter. `path` is decoded and has no version.
 pub(super) fn find<'a>(method: &Method, path: &'a str) -> Option<(&'static Route, &'a str)> {
-    ROUTES.iter().filter(|route| route.method == method.as_str()).find_map(|route| Some((route, route.match_path(path)?)))
+    ROUTES
+        .iter()
+        .filter(|route| route.method == method.as_str())
+        .find_map(|route| Some((route, route.match_path(path)?)))
 }

@@ -1,4 +1,5 @@
-//! Serves the login, and what clients ask of an engine before they use the cluster. The responses come from the state, not from dockerd.
+//! Serves the login, and what clients ask of an engine before they use the cluster. The responses
+//! come from the state, not from dockerd.
 
 use super::request::PortRequest;
 use crate::api::{
@@ -18,18 +19,26 @@ use swarm_types::{ApiVersion, LocalNodeState, RemoteManager, SwarmInfo};
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// A refusal has them too. Without a version, the docker CLI would reject its own command and not print the refusal.
+/// A refusal has them too. Without a version, the docker CLI would reject its own command and not
+/// print the refusal.
 pub(super) fn add_server_headers(response: &mut Response) {
     static VERSION: LazyLock<String> = LazyLock::new(|| ApiVersion::NEWEST.to_string());
-    let challenge = (response.status() == StatusCode::UNAUTHORIZED).then_some(("www-authenticate", "Bearer"));
-    let constants = [("api-version", VERSION.as_str()), ("ostype", "linux"), ("server", "Swarm"), ("x-content-type-options", "nosniff")];
+    let challenge =
+        (response.status() == StatusCode::UNAUTHORIZED).then_some(("www-authenticate", "Bearer"));
+    let constants = [
+        ("api-version", VERSION.as_str()),
+        ("ostype", "linux"),
+        ("server", "Swarm"),
+        ("x-content-type-options", "nosniff"),
+    ];
     for (name, value) in constants.into_iter().chain(challenge) {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     // Only the files of the web UI have other values.
-    for (name, value) in
-        [(header::CACHE_CONTROL, "no-store"), (header::CONTENT_SECURITY_POLICY, "default-src 'none'; frame-ancestors 'none'; sandbox")]
-    {
+    for (name, value) in [
+        (header::CACHE_CONTROL, "no-store"),
+        (header::CONTENT_SECURITY_POLICY, "default-src 'none'; frame-ancestors 'none'; sandbox"),
+    ] {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }
 }
@@ -39,7 +48,13 @@ pub(super) async fn ping() -> ApiResult {
 }
 
 pub(super) async fn version(request: PortRequest) -> ApiResult {
-    let description = &request.view.state.node(request.context.node_id).ok_or(ApiError::NotReady)?.api.description;
+    let description = &request
+        .view
+        .state
+        .node(request.context.node_id)
+        .ok_or(ApiError::NotReady)?
+        .api
+        .description;
     let architecture = match &*description.platform.architecture {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -64,7 +79,8 @@ pub(super) async fn info(PortRequest { context, view, .. }: PortRequest) -> ApiR
     let node = view.trim_node(&view.state.node(context.node_id).ok_or(ApiError::NotReady)?.api);
     let peers = context.store.peers();
     let (nodes, managers, cluster) = cluster_info(&view.state, &peers);
-    let addresses = peers.into_iter().map(|peer| RemoteManager { node_id: peer.node_id, addr: peer.addr });
+    let addresses =
+        peers.into_iter().map(|peer| RemoteManager { node_id: peer.node_id, addr: peer.addr });
     let swarm = SwarmInfo {
         node_id: node.id.to_string(),
         node_addr: node.status.addr.clone(),
@@ -92,14 +108,23 @@ pub(super) async fn info(PortRequest { context, view, .. }: PortRequest) -> ApiR
 }
 
 pub(super) async fn login(request: PortRequest) -> ApiResult {
-    let Subject::User(id, _) = request.subject else { return Err(Denial("only a user can log in".to_owned()).into()) };
+    let Subject::User(id, _) = request.subject else {
+        return Err(Denial("only a user can log in".to_owned()).into());
+    };
     let user = request.view.state.access().user(id).ok_or(InvalidCredential::Unknown)?;
     let login = request.new_record();
     record(&request.context, login).await?;
-    json(StatusCode::OK, &swarm_types::access::User { rights: request.view.principal.rights.clone(), ..user.api.clone() })
+    json(
+        StatusCode::OK,
+        &swarm_types::access::User {
+            rights: request.view.principal.rights.clone(),
+            ..user.api.clone()
+        },
+    )
 }
 
-/// Clients look up each network of a service before they create it. Admission decides whether the service may use this one.
+/// Clients look up each network of a service before they create it. Admission decides whether the
+/// service may use this one.
 pub(super) async fn engine_network(name: &str) -> ApiResult {
     json(StatusCode::OK, &json!({"Name": name, "Id": name, "Driver": name, "Scope": "swarm"}))
 }

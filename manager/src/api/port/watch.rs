@@ -1,4 +1,5 @@
-//! Sends the changes of summaries on a WebSocket. A socket queues nothing: it computes the next message after it has sent the last one.
+//! Sends the changes of summaries on a WebSocket. A socket queues nothing: it computes the next
+//! message after it has sent the last one.
 
 use super::{
     limits::{Limits, Share},
@@ -50,7 +51,8 @@ pub(super) struct WatchRequest {
     queries: BTreeSet<String>,
 }
 
-/// Sent at once for a new query, at most once a second for changes, and at least every five seconds.
+/// Sent at once for a new query, at most once a second for changes, and at least every five
+/// seconds.
 #[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct WatchMessage {
@@ -62,7 +64,9 @@ pub(super) struct WatchMessage {
 
 #[derive(Debug, thiserror::Error)]
 enum WatchError {
-    #[error("expected the text {{\"Queries\": [...]}} with at most {QUERIES_MAX} queries and {REQUEST_BYTES_MAX} bytes")]
+    #[error(
+        "expected the text {{\"Queries\": [...]}} with at most {QUERIES_MAX} queries and {REQUEST_BYTES_MAX} bytes"
+    )]
     InvalidRequest,
     #[error("the client does not read")]
     Stalled(#[from] Elapsed),
@@ -80,7 +84,15 @@ pub(super) async fn accept(mut call: PortRequest) -> ApiResult {
     let memory = Arc::new(MemoryReservation { limits, subject, group, shares: Mutex::default() });
     memory.grow(0)?;
     Ok(upgrade.accept(async move |socket| {
-        let mut watch = Watch { context, principal, socket, memory, subscriptions: Vec::new(), snapshot: None, sent_at: Instant::now() };
+        let mut watch = Watch {
+            context,
+            principal,
+            socket,
+            memory,
+            subscriptions: Vec::new(),
+            snapshot: None,
+            sent_at: Instant::now(),
+        };
         if let Err(error) = watch.serve().await {
             tracing::debug!(%error, client = %watch.principal, "a watch of summaries ended");
         }
@@ -129,12 +141,19 @@ impl Watch {
 
     async fn receive(&mut self, message: Message) -> Result<(), WatchError> {
         let request = match message {
-            Message::Text(text) if text.len() <= REQUEST_BYTES_MAX => serde_json::from_str::<WatchRequest>(&text).ok(),
+            Message::Text(text) if text.len() <= REQUEST_BYTES_MAX => {
+                serde_json::from_str::<WatchRequest>(&text).ok()
+            }
             Message::Ping(_) | Message::Pong(_) | Message::Close(_) => return Ok(()),
             Message::Text(_) | Message::Binary(_) | Message::Frame(_) => None,
         };
-        let Some(WatchRequest { mut queries }) = request.filter(|request| request.queries.len() <= QUERIES_MAX) else {
-            let frame = CloseFrame { code: CloseCode::Policy, reason: WatchError::InvalidRequest.to_string().into() };
+        let Some(WatchRequest { mut queries }) =
+            request.filter(|request| request.queries.len() <= QUERIES_MAX)
+        else {
+            let frame = CloseFrame {
+                code: CloseCode::Policy,
+                reason: WatchError::InvalidRequest.to_string().into(),
+            };
             timeout(SEND_TIMEOUT, self.socket.close(Some(frame))).await??;
             return Err(WatchError::InvalidRequest);
         };
@@ -159,15 +178,20 @@ impl Watch {
         change: u64,
         is_due: fn(&Subscription, &Arc<Snapshot>) -> bool,
     ) -> ApiResult<BTreeMap<String, QueryResult>> {
-        let snapshot = self.snapshot.insert(take_snapshot(&self.context, &self.principal, change).await?);
+        let snapshot =
+            self.snapshot.insert(take_snapshot(&self.context, &self.principal, change).await?);
         let mut results = BTreeMap::new();
-        while let Some(index) = self.subscriptions.iter().position(|subscription| is_due(subscription, snapshot)) {
+        while let Some(index) =
+            self.subscriptions.iter().position(|subscription| is_due(subscription, snapshot))
+        {
             let mut subscription = self.subscriptions.swap_remove(index);
             let other_bytes: usize = self.subscriptions.iter().map(Subscription::held_bytes).sum();
             let snapshot = Arc::clone(snapshot);
             let memory = Arc::clone(&self.memory);
             let job = run_in_turn(&self.context, &self.principal, move |context, principal| {
-                let result = subscription.refresh(context, principal, &snapshot, |bytes| memory.grow(other_bytes + bytes));
+                let result = subscription.refresh(context, principal, &snapshot, |bytes| {
+                    memory.grow(other_bytes + bytes)
+                });
                 (subscription, result)
             });
             let (subscription, result) = job.await?;
@@ -179,7 +203,8 @@ impl Watch {
 
     /// Returns the size of the message.
     async fn send(&mut self, results: BTreeMap<String, QueryResult>) -> Result<usize, WatchError> {
-        let text = serde_json::to_string(&WatchMessage { time: crate::now(), results }).expect("the results are plain JSON");
+        let text = serde_json::to_string(&WatchMessage { time: crate::now(), results })
+            .expect("the results are plain JSON");
         let bytes = text.len();
         timeout(SEND_TIMEOUT, self.socket.send(Message::text(text))).await??;
         self.sent_at = Instant::now();
@@ -187,7 +212,8 @@ impl Watch {
     }
 }
 
-/// Counts a socket against the byte limits of its client. It never shrinks, because the buffers of the socket do not.
+/// Counts a socket against the byte limits of its client. It never shrinks, because the buffers of
+/// the socket do not.
 struct MemoryReservation {
     group: ClientGroup,
     limits: Arc<Limits>,
@@ -198,12 +224,17 @@ struct MemoryReservation {
 impl MemoryReservation {
     fn grow(&self, result_bytes: usize) -> ApiResult<()> {
         if result_bytes > RESULT_BYTES_MAX {
-            return Err(ApiError::TooManyItems { items: "bytes in the summaries of a socket", limit: RESULT_BYTES_MAX });
+            return Err(ApiError::TooManyItems {
+                items: "bytes in the summaries of a socket",
+                limit: RESULT_BYTES_MAX,
+            });
         }
         let mut shares = self.shares.lock().expect("the lock is not poisoned");
         // The subscription and the write buffer each hold a result.
         let missing = shares.len()..=2 * result_bytes / RESERVATION_BYTES;
-        let added = missing.map(|_| self.limits.reserve_request(self.subject, &self.group, Some(RESERVATION_BYTES as u64)));
+        let added = missing.map(|_| {
+            self.limits.reserve_request(self.subject, &self.group, Some(RESERVATION_BYTES as u64))
+        });
         shares.extend(added.collect::<ApiResult<Vec<_>>>()?);
         Ok(())
     }

@@ -34,25 +34,42 @@ impl WebSocketUpgrade {
     pub(super) fn new(request: &mut PortRequest) -> ApiResult<Self> {
         let upgrade = request.http.extensions_mut().remove().ok_or(ApiError::NoWebSocket)?;
         let headers = request.http.headers();
-        let has = |name, expected| list_values(headers, name, ',').any(|value| value.eq_ignore_ascii_case(expected));
-        let is_valid = has(header::UPGRADE, "websocket") && has(header::SEC_WEBSOCKET_VERSION, "13");
-        let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_valid).ok_or(ApiError::NoWebSocket)?;
+        let has = |name, expected| {
+            list_values(headers, name, ',').any(|value| value.eq_ignore_ascii_case(expected))
+        };
+        let is_valid =
+            has(header::UPGRADE, "websocket") && has(header::SEC_WEBSOCKET_VERSION, "13");
+        let key = headers
+            .get(header::SEC_WEBSOCKET_KEY)
+            .filter(|_| is_valid)
+            .ok_or(ApiError::NoWebSocket)?;
         let mut response = Response::builder()
             .status(StatusCode::SWITCHING_PROTOCOLS)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "websocket")
             .header(
                 header::SEC_WEBSOCKET_ACCEPT,
-                STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), ACCEPT_SUFFIX].concat())),
+                STANDARD.encode(digest(
+                    &SHA1_FOR_LEGACY_USE_ONLY,
+                    &[key.as_bytes(), ACCEPT_SUFFIX].concat(),
+                )),
             );
         if has(header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL) {
             response = response.header(header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL);
         }
-        Ok(Self { upgrade, open: request.open.clone(), response: response.body(Body::empty()).expect("the headers are ASCII") })
+        Ok(Self {
+            upgrade,
+            open: request.open.clone(),
+            response: response.body(Body::empty()).expect("the headers are ASCII"),
+        })
     }
 
-    /// Returns the response of the handler. `serve` runs after it, and is dropped when the request is revoked.
-    pub(super) fn accept<F: Future<Output = ()> + Send>(self, serve: impl FnOnce(WebSocket) -> F + Send + 'static) -> Response {
+    /// Returns the response of the handler. `serve` runs after it, and is dropped when the request
+    /// is revoked.
+    pub(super) fn accept<F: Future<Output = ()> + Send>(
+        self,
+        serve: impl FnOnce(WebSocket) -> F + Send + 'static,
+    ) -> Response {
         let config = WebSocketConfig::default()
             .read_buffer_size(BUFFER_BYTES)
             .write_buffer_size(BUFFER_BYTES)
@@ -61,7 +78,17 @@ impl WebSocketUpgrade {
             .max_message_size(Some(MESSAGE_BYTES_MAX));
         self.open.spawn(async move {
             match self.upgrade.await {
-                Ok(stream) => serve(WebSocketStream::from_raw_socket(TokioIo::new(stream), Role::Server, Some(config)).await).await,
+                Ok(stream) => {
+                    serve(
+                        WebSocketStream::from_raw_socket(
+                            TokioIo::new(stream),
+                            Role::Server,
+                            Some(config),
+                        )
+                        .await,
+                    )
+                    .await
+                }
                 Err(error) => tracing::debug!(%error, "a client left before its WebSocket opened"),
             }
         });
@@ -69,8 +96,16 @@ impl WebSocketUpgrade {
     }
 }
 
-/// Returns the items of a header that is a list. One item with invalid text does not hide the others.
-pub(super) fn list_values(headers: &HeaderMap, name: HeaderName, separator: char) -> impl Iterator<Item = &str> {
-    let items = headers.get_all(name).into_iter().flat_map(move |value| value.as_bytes().split(move |byte| char::from(*byte) == separator));
+/// Returns the items of a header that is a list. One item with invalid text does not hide the
+/// others.
+pub(super) fn list_values(
+    headers: &HeaderMap,
+    name: HeaderName,
+    separator: char,
+) -> impl Iterator<Item = &str> {
+    let items = headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(move |value| value.as_bytes().split(move |byte| char::from(*byte) == separator));
     items.filter_map(|item| str::from_utf8(item.trim_ascii()).ok())
 }

@@ -1,4 +1,5 @@
-//! Asks the engine of this manager's host about a registry, because the engine has the operator's proxies and certificates.
+//! Asks the engine of this manager's host about a registry, because the engine has the operator's
+//! proxies and certificates.
 
 use crate::api::{
     ApiError, Context,
@@ -15,8 +16,10 @@ use tokio::time::timeout;
 
 /// A login runs a helper first, and both must end within the timeout of a request.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
-/// Depending on its version and on the registry, the engine reports a refusal only in the text of status 500.
-const REFUSALS: [&str; 5] = ["unauthorized", "forbidden", "denied:", "incorrect username", "authentication required"];
+/// Depending on its version and on the registry, the engine reports a refusal only in the text of
+/// status 500.
+const REFUSALS: [&str; 5] =
+    ["unauthorized", "forbidden", "denied:", "incorrect username", "authentication required"];
 
 pub(crate) enum LoginVerdict {
     Accepted,
@@ -26,14 +29,22 @@ pub(crate) enum LoginVerdict {
 }
 
 /// Logs in without reading a manifest, which some registries count as a pull.
-pub(crate) async fn check_login(context: &Context, registry: &str, auth: &RegistryAuth) -> LoginVerdict {
-    let [username, password, identitytoken] = ["username", "password", "identitytoken"].map(|name| auth.field(name).unwrap_or_default());
+pub(crate) async fn check_login(
+    context: &Context,
+    registry: &str,
+    auth: &RegistryAuth,
+) -> LoginVerdict {
+    let [username, password, identitytoken] =
+        ["username", "password", "identitytoken"].map(|name| auth.field(name).unwrap_or_default());
     if password.is_empty() && identitytoken.is_empty() {
-        return LoginVerdict::Unknown("the engine cannot check this kind of credentials".to_owned());
+        return LoginVerdict::Unknown(
+            "the engine cannot check this kind of credentials".to_owned(),
+        );
     }
-    let login =
-        json!({"username": username, "password": password, "identitytoken": identitytoken, "serveraddress": server_address(registry)});
-    let request = Request::post("/auth").header(header::HOST, "docker").header(header::CONTENT_TYPE, "application/json");
+    let login = json!({"username": username, "password": password, "identitytoken": identitytoken, "serveraddress": server_address(registry)});
+    let request = Request::post("/auth")
+        .header(header::HOST, "docker")
+        .header(header::CONTENT_TYPE, "application/json");
     let request = request.body(Body::from(login.to_string())).expect("the parts are valid");
     let check = async {
         let stream = connect(context).await?;
@@ -54,18 +65,30 @@ fn is_refusal(error: &ApiError) -> bool {
 
 /// Whether the operator lets the engine reach the registry without TLS.
 pub(crate) async fn is_insecure_registry(context: &Context, registry: &str) -> ApiResult<bool> {
-    let request = Request::get("/info").header(header::HOST, "docker").body(Body::empty()).expect("the parts are valid");
+    let request = Request::get("/info")
+        .header(header::HOST, "docker")
+        .body(Body::empty())
+        .expect("the parts are valid");
     let info: Value = read_json(send(connect(context).await?, request).await?).await?;
     let config = &info["RegistryConfig"];
     if let Some(is_secure) = config["IndexConfigs"][registry]["Secure"].as_bool() {
         return Ok(!is_secure);
     }
     let subnets = config["InsecureRegistryCIDRs"].as_array().into_iter().flatten();
-    let subnets: Vec<ipnet::IpNet> = subnets.filter_map(|subnet| subnet.as_str()?.parse().ok()).collect();
+    let subnets: Vec<ipnet::IpNet> =
+        subnets.filter_map(|subnet| subnet.as_str()?.parse().ok()).collect();
     let has_port = registry.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     // The request to the registry reports a name that does not resolve.
-    let addresses = tokio::net::lookup_host(if has_port { registry.to_owned() } else { format!("{registry}:443") }).await;
-    Ok(addresses.into_iter().flatten().any(|address| subnets.iter().any(|subnet| subnet.contains(&address.ip()))))
+    let addresses = tokio::net::lookup_host(if has_port {
+        registry.to_owned()
+    } else {
+        format!("{registry}:443")
+    })
+    .await;
+    Ok(addresses
+        .into_iter()
+        .flatten()
+        .any(|address| subnets.iter().any(|subnet| subnet.contains(&address.ip()))))
 }
 
 async fn connect(context: &Context) -> ApiResult<Box<dyn ByteStream>> {

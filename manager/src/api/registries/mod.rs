@@ -21,18 +21,24 @@ use std::sync::Arc;
 use swarm_access::{View, check_login_scope};
 use swarm_health::LoginOwner;
 use swarm_state::{Change, Guard, Object, RegistryLogin, Table};
-use swarm_types::{RegistryAuth, RegistryLoginRequest, RegistryLoginStatus, parse_registry, validate::NAME_CHARS_MAX};
+use swarm_types::{
+    RegistryAuth, RegistryLoginRequest, RegistryLoginStatus, parse_registry,
+    validate::NAME_CHARS_MAX,
+};
 
 /// Of the cluster, and of each stack. The leader checks each login regularly.
 const LOGINS_MAX: usize = 32;
-/// Of the registry, the user and the password together. The key of a cloud's service account has about 3 KiB.
+/// Of the registry, the user and the password together. The key of a cloud's service account has
+/// about 3 KiB.
 const LOGIN_BYTES_MAX: usize = 8 << 10;
 
 pub(crate) fn list(context: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let failures = context.login_failures.borrow();
     let describe = |login: &Arc<RegistryLogin>| {
-        let failure = failures.iter().find(|failure| failure.registry == login.registry && failure.owner == LoginOwner::of(login));
+        let failure = failures.iter().find(|failure| {
+            failure.registry == login.registry && failure.owner == LoginOwner::of(login)
+        });
         RegistryLoginStatus {
             registry: login.registry.clone(),
             stack: login.stack.clone().unwrap_or_default(),
@@ -42,7 +48,11 @@ pub(crate) fn list(context: &Context, _: &ApiRequest, view: &View) -> ApiResult 
             error: failure.map(|failure| failure.error.clone()).unwrap_or_default(),
         }
     };
-    let visible = view.state.access().registry_logins().filter(|login| view.principal.rights.covers(login.stack.as_deref()));
+    let visible = view
+        .state
+        .access()
+        .registry_logins()
+        .filter(|login| view.principal.rights.covers(login.stack.as_deref()));
     let mut logins: Vec<_> = visible.map(describe).collect();
     logins.sort_by(|one, other| (&one.registry, &one.stack).cmp(&(&other.registry, &other.stack)));
     json(StatusCode::OK, &logins)
@@ -57,11 +67,19 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
         Ok(RegistryLogin::new(&registry, stack, read_auth(&registry, &body)?, crate::now()))
     };
     let login = admit(&request.authorize(linearizable_state(&context.store).await?)?)?;
-    let credentials = current_credentials(&login.registry, &login.auth).await.map_err(ApiError::bad_request)?;
+    let credentials =
+        current_credentials(&login.registry, &login.auth).await.map_err(ApiError::bad_request)?;
     let warning = match check_login(context, &login.registry, &credentials).await {
         LoginVerdict::Accepted => None,
-        LoginVerdict::Refused(reason) => return Err(ApiError::bad_request(format!("{} refuses the login: {reason}", login.registry))),
-        LoginVerdict::Unknown(reason) => Some(format!("the login is stored, but the leader could not check it: {reason}")),
+        LoginVerdict::Refused(reason) => {
+            return Err(ApiError::bad_request(format!(
+                "{} refuses the login: {reason}",
+                login.registry
+            )));
+        }
+        LoginVerdict::Unknown(reason) => {
+            Some(format!("the login is stored, but the leader could not check it: {reason}"))
+        }
     };
     let plan_write = |view: &View| {
         let mut login = admit(view)?;
@@ -69,20 +87,39 @@ pub(crate) async fn log_in(context: &Context, request: &ApiRequest) -> ApiResult
         let mut guards = Vec::new();
         if let Some(stored) = access.registry_login(&login.registry, login.stack.as_deref()) {
             login.version = stored.version;
-        } else if access.registry_logins().filter(|other| other.stack == login.stack).count() >= LOGINS_MAX {
-            return Err(ApiError::bad_request(format!("the cluster and each stack have at most {LOGINS_MAX} logins")));
+        } else if access.registry_logins().filter(|other| other.stack == login.stack).count()
+            >= LOGINS_MAX
+        {
+            return Err(ApiError::bad_request(format!(
+                "the cluster and each stack have at most {LOGINS_MAX} logins"
+            )));
         } else {
-            guards.push(Guard::Unchanged(Table::RegistryLogins, view.state.changed(Table::RegistryLogins)));
+            guards.push(Guard::Unchanged(
+                Table::RegistryLogins,
+                view.state.changed(Table::RegistryLogins),
+            ));
         }
-        let detail = if body.helper.is_empty() { format!("user {}", body.username) } else { format!("helper {}", body.helper) };
-        Ok(WritePlan { guards, detail, ..WritePlan::new(vec![Change::update(Object::RegistryLogin(Arc::new(login)))], ()) })
+        let detail = if body.helper.is_empty() {
+            format!("user {}", body.username)
+        } else {
+            format!("helper {}", body.helper)
+        };
+        Ok(WritePlan {
+            guards,
+            detail,
+            ..WritePlan::new(vec![Change::update(Object::RegistryLogin(Arc::new(login)))], ())
+        })
     };
     commit(context, request, plan_write).await?;
     // The state does not have the releases of the workers.
-    let has_workers = context.store.state().nodes().any(|node| node.role == swarm_types::Role::Worker);
+    let has_workers =
+        context.store.state().nodes().any(|node| node.role == swarm_types::Role::Worker);
     let of_workers = (has_workers && !body.helper.is_empty())
         .then(|| "a worker that still runs release 0.1 cannot use a helper, and pulls from this registry without a login".to_owned());
-    json(StatusCode::OK, &serde_json::json!({"Warnings": Vec::from_iter(warning.into_iter().chain(of_workers))}))
+    json(
+        StatusCode::OK,
+        &serde_json::json!({"Warnings": Vec::from_iter(warning.into_iter().chain(of_workers))}),
+    )
 }
 
 pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -97,28 +134,46 @@ pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResul
 }
 
 /// Returns the registry and the stack of a write that the client may make.
-fn read_scope<'a>(view: &View, request: &'a ApiRequest, has_helper: bool) -> ApiResult<(String, Option<&'a str>)> {
+fn read_scope<'a>(
+    view: &View,
+    request: &'a ApiRequest,
+    has_helper: bool,
+) -> ApiResult<(String, Option<&'a str>)> {
     let stack = Some(request.query.get("stack")).filter(|stack| !stack.is_empty());
     check_login_scope(&view.principal, stack, has_helper)?;
     if stack.is_some_and(|stack| !is_plain_name(stack)) {
-        return Err(ApiError::bad_request(format!("the name of a stack has up to {NAME_CHARS_MAX} letters, digits, `-`, `_` and `.`")));
+        return Err(ApiError::bad_request(format!(
+            "the name of a stack has up to {NAME_CHARS_MAX} letters, digits, `-`, `_` and `.`"
+        )));
     }
-    let invalid = || ApiError::bad_request("a registry needs a host name with a dot or a port, such as docker.io");
+    let invalid = || {
+        ApiError::bad_request(
+            "a registry needs a host name with a dot or a port, such as docker.io",
+        )
+    };
     Ok((parse_registry(&request.target).ok_or_else(invalid)?, stack))
 }
 
-fn read_auth(registry: &str, RegistryLoginRequest { username, password, helper }: &RegistryLoginRequest) -> ApiResult<RegistryAuth> {
+fn read_auth(
+    registry: &str,
+    RegistryLoginRequest { username, password, helper }: &RegistryLoginRequest,
+) -> ApiResult<RegistryAuth> {
     if registry.len() + username.len() + password.len() > LOGIN_BYTES_MAX {
         return Err(ApiError::bad_request(format!("a login has at most {LOGIN_BYTES_MAX} bytes")));
     }
     match [username, password, helper].map(|text| !text.is_empty()) {
         [true, true, false] => Ok(RegistryAuth::of_password(registry, username, password)),
         [false, false, true] if is_plain_name(helper) => Ok(RegistryAuth::of_helper(helper)),
-        [false, false, true] => Err(ApiError::bad_request("a helper is named by what follows docker-credential-, such as ecr-login")),
-        _ => Err(ApiError::bad_request("a login needs either a user name and a password, or a helper")),
+        [false, false, true] => Err(ApiError::bad_request(
+            "a helper is named by what follows docker-credential-, such as ecr-login",
+        )),
+        _ => Err(ApiError::bad_request(
+            "a login needs either a user name and a password, or a helper",
+        )),
     }
 }
 
 fn is_plain_name(name: &str) -> bool {
-    name.len() <= NAME_CHARS_MAX && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+    name.len() <= NAME_CHARS_MAX
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }

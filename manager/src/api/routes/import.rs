@@ -33,26 +33,51 @@ pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult 
     json(StatusCode::OK, &commit(context, request, plan).await?)
 }
 
-fn plan_import(context: &Context, request: &ApiRequest, view: &View, import: &RouteImport) -> ApiResult<WritePlan<RouteImportPlan>> {
+fn plan_import(
+    context: &Context,
+    request: &ApiRequest,
+    view: &View,
+    import: &RouteImport,
+) -> ApiResult<WritePlan<RouteImportPlan>> {
     let stored = &require_cluster(&view.state)?.api.spec;
-    let update = UpdateSwarm::new(SwarmSpec { proxy: import.proxy.clone(), ..stored.clone() }, request.query.version("swarm")?);
-    let WritePlan { guards, mut changes, .. } = plan_write(&update.validate(request)?, context, view, "")?;
+    let update = UpdateSwarm::new(
+        SwarmSpec { proxy: import.proxy.clone(), ..stored.clone() },
+        request.query.version("swarm")?,
+    );
+    let WritePlan { guards, mut changes, .. } =
+        plan_write(&update.validate(request)?, context, view, "")?;
     let Some(Change::Put { object: Object::Cluster(cluster), .. }) = changes.last_mut() else {
         unreachable!("an update of the swarm ends with the cluster")
     };
     let proxy = cluster.api.spec.proxy.clone().unwrap_or_default();
-    let mut output =
-        RouteImportPlan { changes: add_zones(Arc::make_mut(cluster), import)?, warnings: swarm_routing::check_proxy_definitions(&proxy) };
+    let mut output = RouteImportPlan {
+        changes: add_zones(Arc::make_mut(cluster), import)?,
+        warnings: swarm_routing::check_proxy_definitions(&proxy),
+    };
     let known = list_problems(view, &stored.proxy.clone().unwrap_or_default());
     // While the proxy is off, nothing else shows the problems.
-    output.warnings.extend(list_problems(view, &proxy).into_iter().filter(|problem| !proxy.enabled || !known.contains(problem)));
-    changes.extend(import_certificates(&view.state, &proxy.acme, &import.acme_certificates, crate::now(), &mut output));
+    output.warnings.extend(
+        list_problems(view, &proxy)
+            .into_iter()
+            .filter(|problem| !proxy.enabled || !known.contains(problem)),
+    );
+    changes.extend(import_certificates(
+        &view.state,
+        &proxy.acme,
+        &import.acme_certificates,
+        crate::now(),
+        &mut output,
+    ));
     for (name, data) in &import.secrets {
         match plan_secret(context, view, name, data) {
-            Err(ApiError::CertificateSecret(reason)) => output.warnings.push(format!("the certificate {name} is left out: {reason}")),
+            Err(ApiError::CertificateSecret(reason)) => {
+                output.warnings.push(format!("the certificate {name} is left out: {reason}"))
+            }
             result => {
                 let of_secret = result?;
-                output.changes.extend((!of_secret.is_empty()).then(|| format!("secret {name} with a certificate")));
+                output.changes.extend(
+                    (!of_secret.is_empty()).then(|| format!("secret {name} with a certificate")),
+                );
                 changes.extend(of_secret);
             }
         }
@@ -67,7 +92,9 @@ fn add_zones(cluster: &mut Cluster, import: &RouteImport) -> ApiResult<Vec<Strin
         let stored = cluster.dns_zones.get(&name);
         spec.domains.extend(stored.into_iter().flat_map(|stored| stored.domains.clone()));
         if stored != Some(&spec) {
-            let parts = Vec::from_iter([spec.provider.as_str()].into_iter().chain(spec.domains.iter().map(String::as_str)));
+            let parts = Vec::from_iter(
+                [spec.provider.as_str()].into_iter().chain(spec.domains.iter().map(String::as_str)),
+            );
             descriptions.push(format!("DNS zone {name}: {}", parts.join(", ")));
             insert_zone(cluster, &name, spec)?;
         }
@@ -78,17 +105,41 @@ fn add_zones(cluster: &mut Cluster, import: &RouteImport) -> ApiResult<Vec<Strin
 fn list_problems(view: &View, proxy: &ProxySpec) -> BTreeSet<String> {
     let problems = compile_with(view, proxy, &[], &BTreeSet::new()).problems.into_iter();
     problems
-        .filter_map(|problem| Some(format!("service {}: {}", view.state.service(problem.service)?.current.spec.name, problem.message)))
+        .filter_map(|problem| {
+            Some(format!(
+                "service {}: {}",
+                view.state.service(problem.service)?.current.spec.name,
+                problem.message
+            ))
+        })
         .collect()
 }
 
-/// Only a secret with exactly the labels of an imported one gets new data, so no stack receives a key by choosing the name.
-fn plan_secret(context: &Context, view: &View, name: &str, data: &Payload) -> ApiResult<Vec<Change>> {
+/// Only a secret with exactly the labels of an imported one gets new data, so no stack receives a
+/// key by choosing the name.
+fn plan_secret(
+    context: &Context,
+    view: &View,
+    name: &str,
+    data: &Payload,
+) -> ApiResult<Vec<Change>> {
     let labels = [(CERTIFICATE_LABEL.to_owned(), String::new())].into();
-    let spec = PayloadSpec { name: name.to_owned(), labels, data: data.clone(), ..PayloadSpec::default() };
+    let spec =
+        PayloadSpec { name: name.to_owned(), labels, data: data.clone(), ..PayloadSpec::default() };
     Ok(match view.state.secret_named(name).filter(|stored| stored.spec.labels == spec.labels) {
         Some(stored) if stored.spec.data == spec.data => Vec::new(),
-        Some(stored) => plan_write(&UpdatePayload::<SecretId>::staged(spec, stored.version), context, view, name)?.changes,
-        None => plan_write(&CreatePayload::<SecretId>::new(spec).into_object()?, context, view, name)?.changes,
+        Some(stored) => {
+            plan_write(
+                &UpdatePayload::<SecretId>::staged(spec, stored.version),
+                context,
+                view,
+                name,
+            )?
+            .changes
+        }
+        None => {
+            plan_write(&CreatePayload::<SecretId>::new(spec).into_object()?, context, view, name)?
+                .changes
+        }
     })
 }

@@ -1,4 +1,5 @@
-//! Stores and removes the DNS zones for ACME challenges. No response and no audit record has the value of a variable.
+//! Stores and removes the DNS zones for ACME challenges. No response and no audit record has the
+//! value of a variable.
 
 use crate::{
     api::{
@@ -29,16 +30,24 @@ pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult 
     };
     commit(context, request, plan_write).await?;
     let is_unused = context.store.state().proxy().is_none_or(|proxy| proxy.acme.email.is_empty());
-    let warning = is_unused.then_some("the zone has no effect until you run `swarm update --proxy=on --acme-email ADDRESS`");
+    let warning = is_unused.then_some(
+        "the zone has no effect until you run `swarm update --proxy=on --acme-email ADDRESS`",
+    );
     json(StatusCode::OK, &serde_json::json!({"Warnings": Vec::from_iter(warning)}))
 }
 
-pub(in crate::api) fn insert_zone(cluster: &mut Cluster, name: &str, spec: DnsZoneSpec) -> ApiResult<()> {
+pub(in crate::api) fn insert_zone(
+    cluster: &mut Cluster,
+    name: &str,
+    spec: DnsZoneSpec,
+) -> ApiResult<()> {
     spec.check(name).map_err(ApiError::bad_request)?;
     check_dns_variables(&spec).map_err(ApiError::bad_request)?;
     cluster.dns_zones.insert(name.to_owned(), spec);
     if cluster.dns_zones.len() > ZONES_MAX {
-        return Err(ApiError::bad_request(format!("the cluster has at most {ZONES_MAX} DNS zones")));
+        return Err(ApiError::bad_request(format!(
+            "the cluster has at most {ZONES_MAX} DNS zones"
+        )));
     }
     Ok(())
 }
@@ -48,7 +57,10 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
     let is_forced = request.query.flag("force")?.unwrap_or(false);
     let plan_write = |view: &View| {
         let mut cluster = Cluster::clone(require_cluster(&view.state)?);
-        cluster.dns_zones.remove(name).ok_or_else(|| ResolveError::NotFound { kind: "DNS zone", input: name.clone() })?;
+        cluster
+            .dns_zones
+            .remove(name)
+            .ok_or_else(|| ResolveError::NotFound { kind: "DNS zone", input: name.clone() })?;
         let guards = if is_forced { Vec::new() } else { vec![check_no_record(&view.state, name)?] };
         Ok(WritePlan { guards, ..plan_update(cluster, format!("zone {name}")) })
     };
@@ -58,7 +70,11 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
 
 /// The leader needs the zone's credentials to remove a record.
 fn check_no_record(state: &State, zone: &str) -> ApiResult<Guard> {
-    match state.certificates().filter_map(|certificate| certificate.dns_record.as_ref()).find(|record| record.zone == zone) {
+    match state
+        .certificates()
+        .filter_map(|certificate| certificate.dns_record.as_ref())
+        .find(|record| record.zone == zone)
+    {
         Some(record) => Err(ApiError::bad_request(format!(
             "the leader has not removed the TXT record {} yet; wait, or use --force and delete the record by hand",
             record.name
@@ -70,5 +86,8 @@ fn check_no_record(state: &State, zone: &str) -> ApiResult<Guard> {
 /// The new spec version ends the back-off of failed orders.
 fn plan_update(cluster: Cluster, detail: String) -> WritePlan<()> {
     let cluster = Cluster { spec_version: Version::default(), ..cluster };
-    WritePlan { detail, ..WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], ()) }
+    WritePlan {
+        detail,
+        ..WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], ())
+    }
 }

@@ -23,13 +23,15 @@ use swarm_access::{
 };
 use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
-    CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update, choose_payload_versions, is_same_spec, new_service_with,
-    rollback_service, rollback_versions, set_registry_auth, start_rollback, track_writers, update_service_with,
+    CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update,
+    choose_payload_versions, is_same_spec, new_service_with, rollback_service, rollback_versions,
+    set_registry_auth, start_rollback, track_writers, update_service_with,
 };
 use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
-    ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
+    ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, RegistryAuth, ServiceId, ServiceMode,
+    ServiceSpec, Version,
     access::{Right, stack_of},
     canary::CanaryPolicy,
     deploy::PayloadVersions,
@@ -55,7 +57,13 @@ impl StatelessSteps for CreateService {
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let spec: ServiceSpec = request.json()?;
-        Ok(Self { is_unnamed: spec.name.is_empty(), step: None, spec, auth: registry_auth(request), connection: request.caller.connection })
+        Ok(Self {
+            is_unnamed: spec.name.is_empty(),
+            step: None,
+            spec,
+            auth: registry_auth(request),
+            connection: request.caller.connection,
+        })
     }
 
     fn complete(mut self) -> Self {
@@ -95,7 +103,11 @@ impl StatefulSteps for CreateService {
             return Err(ApiError::ServiceExists(spec.name));
         }
         let mut spec = resolve_networks(view, spec)?;
-        let restored = if let Some(StackStep::Restore(_, author)) = &self.step { author.clone() } else { None };
+        let restored = if let Some(StackStep::Restore(_, author)) = &self.step {
+            author.clone()
+        } else {
+            None
+        };
         let limited_author = view.principal.limited_author().or(restored);
         let versions = choose_versions(&view.state, None, &spec, self.step.as_ref());
         complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
@@ -104,7 +116,12 @@ impl StatefulSteps for CreateService {
         Ok(ResolvedCreation { spec, limited_author, warning })
     }
 
-    fn check(&self, _: &Context, state: &State, ResolvedCreation { spec, .. }: &Self::Resolved) -> ApiResult<Vec<Guard>> {
+    fn check(
+        &self,
+        _: &Context,
+        state: &State,
+        ResolvedCreation { spec, .. }: &Self::Resolved,
+    ) -> ApiResult<Vec<Guard>> {
         check_labels(spec, None)?;
         autoscale::check_spec(spec, None).map_err(ApiError::Autoscale)?;
         check_dependencies(state, spec, None)
@@ -116,11 +133,16 @@ impl StatefulSteps for CreateService {
         ResolvedCreation { spec, limited_author, warning }: Self::Resolved,
     ) -> ApiResult<WritePlan<Self::Output>> {
         let versions = choose_versions(state, None, &spec, self.step.as_ref());
-        let (id, mut changes) = new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
+        let (id, mut changes) =
+            new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
         set_limited_author(&mut changes, limited_author);
         track_writers(state, &mut changes, self.connection);
-        let warning = if self.step.is_none() { add_data_warnings(warning, state, id, &changes) } else { warning };
+        let warning = if self.step.is_none() {
+            add_data_warnings(warning, state, id, &changes)
+        } else {
+            warning
+        };
         Ok(WritePlan::new(changes, (id, warning)))
     }
 }
@@ -144,7 +166,9 @@ impl StatelessSteps for UpdateService {
         let spec = match request.query.get("rollback") {
             "" | "none" => Some(spec),
             "previous" => None,
-            other => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
+            other => {
+                return Err(ApiError::bad_request(format!("unrecognized rollback option {other}")));
+            }
         };
         Ok(Self {
             spec,
@@ -163,7 +187,8 @@ impl StatelessSteps for UpdateService {
     fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
         match &self.spec {
             Some(spec) if spec.name.is_empty() => return Err(ApiError::Rename),
-            Some(spec) => templates::check_count(request.subject, spec).and_then(|()| service_spec::validate(spec))?,
+            Some(spec) => templates::check_count(request.subject, spec)
+                .and_then(|()| service_spec::validate(spec))?,
             None => {}
         }
         // This parameter is read here, because errors in the spec take precedence.
@@ -194,14 +219,21 @@ impl StatefulSteps for UpdateService {
     type Output = (ServiceId, Option<String>);
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        self.spec.as_ref().is_none_or(|spec| depends_on_all_services(context, spec)).then_some(&context.ports_lock)
+        self.spec
+            .as_ref()
+            .is_none_or(|spec| depends_on_all_services(context, spec))
+            .then_some(&context.ports_lock)
     }
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
         let service = resolve::service(view, target)?;
-        let keeps_versions =
-            |spec: &_| choose_versions(&view.state, Some(service), spec, self.step.as_ref()) == service.current.payload_versions;
-        let scaled = self.as_scaling(view, service).filter(|spec| self.step.is_none() || keeps_versions(spec));
+        let keeps_versions = |spec: &_| {
+            choose_versions(&view.state, Some(service), spec, self.step.as_ref())
+                == service.current.payload_versions
+        };
+        let scaled = self
+            .as_scaling(view, service)
+            .filter(|spec| self.step.is_none() || keeps_versions(spec));
         if scaled.is_none() {
             view.principal.require(Right::Deploy)?;
         }
@@ -221,54 +253,105 @@ impl StatefulSteps for UpdateService {
                 warning: None,
             });
         }
-        // A rollback resolves and checks the previous spec again, because its dependencies or its grants may have been removed.
-        let rollback = if self.spec.is_none() { rollback_target(&view.state, &service)? } else { None };
+        // A rollback resolves and checks the previous spec again, because its dependencies or its
+        // grants may have been removed.
+        let rollback =
+            if self.spec.is_none() { rollback_target(&view.state, &service)? } else { None };
         let previous = rollback.as_ref().map(|rollback| &rollback.stored);
         let previous_spec = previous.map(|previous| &*previous.spec);
-        let mut spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?.clone();
+        let mut spec = self
+            .spec
+            .as_ref()
+            .or(previous_spec)
+            .ok_or(ApiError::NoPreviousSpec(service.id))?
+            .clone();
         let pin_warning = self.keep_pin(&service, &mut spec);
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
         let mut spec = resolve_networks(view, spec)?;
         let limited_author = self.choose_author(view, &service, previous, &spec);
         let restored = previous.map(|previous| previous.payload_versions.clone());
-        let versions = restored.clone().unwrap_or_else(|| choose_versions(&view.state, Some(&service), &spec, self.step.as_ref()));
+        let versions = restored.clone().unwrap_or_else(|| {
+            choose_versions(&view.state, Some(&service), &spec, self.step.as_ref())
+        });
         complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
         check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
-        let takeover = limited_author.is_none().then(|| describe_takeover(view, &service.current, &spec)).flatten();
-        let warnings = takeover.into_iter().chain(describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning));
+        let takeover = limited_author
+            .is_none()
+            .then(|| describe_takeover(view, &service.current, &spec))
+            .flatten();
+        let warnings = takeover
+            .into_iter()
+            .chain(describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning));
         let may_roll_back = CanaryPolicy::of(&spec).count > 0
-            || spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+            || spec
+                .update_config
+                .as_ref()
+                .is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
         Ok(ResolvedUpdate {
             auth: self.choose_auth(view, &service, previous, &spec),
             restored,
             limited_author,
             only_scales: false,
             drops_previous: may_roll_back
-                && admission.is_some_and(|admission| admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)),
-            warning: warnings.reduce(|first, second| format!("{first}\n{second}")).or_else(|| rollback?.warning),
+                && admission.is_some_and(|admission| {
+                    admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)
+                }),
+            warning: warnings
+                .reduce(|first, second| format!("{first}\n{second}"))
+                .or_else(|| rollback?.warning),
             service,
             spec,
         })
     }
 
-    fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec, .. }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
+    fn check(
+        &self,
+        _: &Context,
+        state: &State,
+        ResolvedUpdate { service, spec, .. }: &ResolvedUpdate,
+    ) -> ApiResult<Vec<Guard>> {
         check_labels(spec, Some(service))?;
         autoscale::check_spec(spec, Some(service)).map_err(ApiError::Autoscale)?;
         check_dependencies(state, spec, Some(service))
     }
 
     fn plan(&self, state: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
-        let ResolvedUpdate { service, spec, auth, restored, limited_author, only_scales, drops_previous, warning } = update;
-        let warning = warning.or_else(|| autoscale::ignored_count_warning(self.spec.as_ref().filter(|_| self.step.is_none())?, &service));
+        let ResolvedUpdate {
+            service,
+            spec,
+            auth,
+            restored,
+            limited_author,
+            only_scales,
+            drops_previous,
+            warning,
+        } = update;
+        let warning = warning.or_else(|| {
+            autoscale::ignored_count_warning(
+                self.spec.as_ref().filter(|_| self.step.is_none())?,
+                &service,
+            )
+        });
         let previous = service.previous.as_ref().filter(|_| self.spec.is_none());
-        let keeps_rotation = previous.is_some_and(|previous| restored.as_ref() != Some(&previous.payload_versions));
-        // A rollback whose spec has gained limits, constraints or a rotation is stored as an update.
-        let mut changes = if !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec) {
-            rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?
-        } else {
-            let versions = restored.unwrap_or_else(|| self.choose_admitted_versions(state, &service, &spec));
-            update_service_with(&service, spec, versions, crate::now(), &mut rand::random::<[u8; 16]>)
-        };
+        let keeps_rotation =
+            previous.is_some_and(|previous| restored.as_ref() != Some(&previous.payload_versions));
+        // A rollback whose spec has gained limits, constraints or a rotation is stored as an
+        // update.
+        let mut changes =
+            if !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec) {
+                rollback_service(&service, crate::now())
+                    .map_err(|_| ApiError::NoPreviousSpec(service.id))?
+            } else {
+                let versions = restored
+                    .unwrap_or_else(|| self.choose_admitted_versions(state, &service, &spec));
+                update_service_with(
+                    &service,
+                    spec,
+                    versions,
+                    crate::now(),
+                    &mut rand::random::<[u8; 16]>,
+                )
+            };
         set_registry_auth(&mut changes, auth);
         set_limited_author(&mut changes, limited_author);
         let is_rollback = self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(..)));
@@ -276,19 +359,33 @@ impl StatefulSteps for UpdateService {
             if let Change::Put { object: Object::Service(updated), .. } = change {
                 finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
                 if keeps_rotation {
-                    start_rollback(Arc::make_mut(updated), "manually requested rollback", crate::now());
+                    start_rollback(
+                        Arc::make_mut(updated),
+                        "manually requested rollback",
+                        crate::now(),
+                    );
                 }
             }
         }
         track_writers(state, &mut changes, self.connection);
-        let warning = if self.step.is_none() { add_data_warnings(warning, state, service.id, &changes) } else { warning };
+        let warning = if self.step.is_none() {
+            add_data_warnings(warning, state, service.id, &changes)
+        } else {
+            warning
+        };
         Ok(WritePlan { only_scales, ..WritePlan::new(changes, (service.id, warning)) })
     }
 }
 
 impl UpdateService {
     /// An admin's rollback restores a spec together with its author.
-    fn choose_author(&self, view: &View, service: &Service, restored: Option<&StoredSpec>, spec: &ServiceSpec) -> Option<String> {
+    fn choose_author(
+        &self,
+        view: &View,
+        service: &Service,
+        restored: Option<&StoredSpec>,
+        spec: &ServiceSpec,
+    ) -> Option<String> {
         view.principal.limited_author().or_else(|| match (&self.spec, &self.step) {
             (None, _) => restored?.limited_author.clone(),
             (_, Some(StackStep::Restore(_, author))) => author.clone(),
@@ -297,59 +394,93 @@ impl UpdateService {
     }
 
     /// A version that the service may not follow must not keep a client from scaling it.
-    fn choose_admitted_versions(&self, state: &State, service: &Service, spec: &ServiceSpec) -> PayloadVersions {
+    fn choose_admitted_versions(
+        &self,
+        state: &State,
+        service: &Service,
+        spec: &ServiceSpec,
+    ) -> PayloadVersions {
         let stored = &service.current;
-        let chosen = StoredSpec { payload_versions: choose_versions(state, Some(service), spec, self.step.as_ref()), ..stored.clone() };
-        let is_withheld = self.step.is_none() && check_user_data(state, &chosen).is_err() && is_same_spec(&stored.spec, spec);
+        let chosen = StoredSpec {
+            payload_versions: choose_versions(state, Some(service), spec, self.step.as_ref()),
+            ..stored.clone()
+        };
+        let is_withheld = self.step.is_none()
+            && check_user_data(state, &chosen).is_err()
+            && is_same_spec(&stored.spec, spec);
         if is_withheld { stored.payload_versions.clone() } else { chosen.payload_versions }
     }
 
-    /// Returns the spec to store if the request needs only the right to scale. The spec of an admin is always stored as sent.
+    /// Returns the spec to store if the request needs only the right to scale. The spec of an admin
+    /// is always stored as sent.
     fn as_scaling(&self, view: &View, service: &Service) -> Option<ServiceSpec> {
         let keeps_auth = self.auth.is_none() && !self.uses_previous_auth;
-        scaled_spec(view, &service.current.spec, self.spec.as_ref().filter(|_| keeps_auth && !view.principal.is_cluster_admin())?)
+        scaled_spec(
+            view,
+            &service.current.spec,
+            self.spec.as_ref().filter(|_| keeps_auth && !view.principal.is_cluster_admin())?,
+        )
     }
 
-    /// Serves `docker stack deploy`, which sends no platforms after a failed look-up. A client that removes the digest on purpose sends
-    /// back the stored platforms. The dry run of a deployment has already done this for its steps.
+    /// Serves `docker stack deploy`, which sends no platforms after a failed look-up. A client that
+    /// removes the digest on purpose sends back the stored platforms. The dry run of a deployment
+    /// has already done this for its steps.
     fn keep_pin(&self, service: &Service, spec: &mut ServiceSpec) -> Option<String> {
-        let is_from_file = self.spec.is_some() && self.step.is_none() && !has_platforms(&spec.task_template);
+        let is_from_file =
+            self.spec.is_some() && self.step.is_none() && !has_platforms(&spec.task_template);
         is_from_file.then(|| keep_stack_pin(&service.current.spec, spec))?
     }
 
-    /// Stored credentials may be an admin's. A deployer must neither send them to another registry nor pull another repository with them.
-    fn choose_auth(&self, view: &View, service: &Service, restored: Option<&StoredSpec>, spec: &ServiceSpec) -> Option<Arc<RegistryAuth>> {
+    /// Stored credentials may be an admin's. A deployer must neither send them to another registry
+    /// nor pull another repository with them.
+    fn choose_auth(
+        &self,
+        view: &View,
+        service: &Service,
+        restored: Option<&StoredSpec>,
+        spec: &ServiceSpec,
+    ) -> Option<Arc<RegistryAuth>> {
         let StoredSpec { spec: source, registry_auth, .. } = match (&self.spec, &self.auth) {
             (Some(_), Some(auth)) => return Some(Arc::clone(auth)),
             (Some(_), None) if !self.uses_previous_auth => &service.current,
             _ => restored.or(service.previous.as_ref())?,
         };
-        registry_auth.clone().filter(|_| view.principal.is_cluster_admin() || repository_of(source) == repository_of(spec))
+        registry_auth.clone().filter(|_| {
+            view.principal.is_cluster_admin() || repository_of(source) == repository_of(spec)
+        })
     }
 
-    /// Checks that the request fits this service and version. These errors take precedence over unknown network names.
+    /// Checks that the request fits this service and version. These errors take precedence over
+    /// unknown network names.
     fn check_applies_to(&self, service: &Service) -> ApiResult<()> {
         match &self.spec {
             _ if self.uses_previous_auth && service.previous.is_none() => {
                 Err(ApiError::bad_request("service does not have a previous spec"))
             }
-            Some(spec) if primary_name(&spec.labels) != primary_name(&service.current.spec.labels) => {
+            Some(spec)
+                if primary_name(&spec.labels) != primary_name(&service.current.spec.labels) =>
+            {
                 Err(SidecarError::PrimaryChange.into())
             }
-            Some(spec) if mode_name(&spec.mode) != mode_name(&service.current.spec.mode) => Err(ApiError::ModeChange),
+            Some(spec) if mode_name(&spec.mode) != mode_name(&service.current.spec.mode) => {
+                Err(ApiError::ModeChange)
+            }
             Some(spec) if spec.name != service.current.spec.name => Err(ApiError::Rename),
             _ => check_version(service, Some(self.version)),
         }
     }
 }
 
-/// Accepts any version since the last spec change, so that the updater's progress does not fail the request.
+/// Accepts any version since the last spec change, so that the updater's progress does not fail the
+/// request.
 pub(in crate::api) fn check_version(service: &Service, version: Option<Version>) -> ApiResult<()> {
-    let is_current = version.is_none_or(|version| (service.spec_version..=service.version).contains(&version));
+    let is_current =
+        version.is_none_or(|version| (service.spec_version..=service.version).contains(&version));
     if is_current { Ok(()) } else { Err(ApiError::OutOfSequence) }
 }
 
-/// Marks a write as a part of a stack's deployment, and gives it the versions of its secrets and configs.
+/// Marks a write as a part of a stack's deployment, and gives it the versions of its secrets and
+/// configs.
 #[derive(Clone)]
 pub(in crate::api) enum StackStep {
     /// The versions of the stack file. A pin overrides them.
@@ -358,7 +489,8 @@ pub(in crate::api) enum StackStep {
     Restore(PayloadVersions, Option<String>),
 }
 
-/// Admits a completed spec as a creation, or as an update of the service with its name. The caller checks the routes.
+/// Admits a completed spec as a creation, or as an update of the service with its name. The caller
+/// checks the routes.
 pub(in crate::api) fn plan_stack_service(
     context: &Context,
     view: &View,
@@ -369,9 +501,21 @@ pub(in crate::api) fn plan_stack_service(
     validate_stack_service(view, &spec)?;
     let step = Some(step);
     let Some(stored) = view.state.service_named(&spec.name) else {
-        return plan_write(&CreateService { spec, is_unnamed: false, auth, step, connection: 0 }, context, view, "");
+        return plan_write(
+            &CreateService { spec, is_unnamed: false, auth, step, connection: 0 },
+            context,
+            view,
+            "",
+        );
     };
-    let update = UpdateService { spec: Some(spec), version: stored.version, auth, uses_previous_auth: false, step, connection: 0 };
+    let update = UpdateService {
+        spec: Some(spec),
+        version: stored.version,
+        auth,
+        uses_previous_auth: false,
+        step,
+        connection: 0,
+    };
     plan_write(&update, context, view, stored.id.as_str())
 }
 
@@ -391,33 +535,56 @@ fn set_limited_author(changes: &mut [Change], author: Option<String>) {
     }
 }
 
-fn choose_versions(state: &State, existing: Option<&Service>, spec: &ServiceSpec, step: Option<&StackStep>) -> PayloadVersions {
+fn choose_versions(
+    state: &State,
+    existing: Option<&Service>,
+    spec: &ServiceSpec,
+    step: Option<&StackStep>,
+) -> PayloadVersions {
     match step {
         None => choose_payload_versions(state, existing, spec, None),
-        Some(StackStep::Deploy(versions)) => choose_payload_versions(state, existing, spec, Some(versions)),
-        Some(StackStep::Restore(versions, _)) => {
-            existing.map_or_else(|| versions.clone(), |service| rollback_versions(state, service, spec, versions))
+        Some(StackStep::Deploy(versions)) => {
+            choose_payload_versions(state, existing, spec, Some(versions))
         }
+        Some(StackStep::Restore(versions, _)) => existing.map_or_else(
+            || versions.clone(),
+            |service| rollback_versions(state, service, spec, versions),
+        ),
     }
 }
 
-/// A deployment checks the routes of all its services together, because a route may move between them.
-fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, step: Option<&StackStep>) -> ApiResult<()> {
+/// A deployment checks the routes of all its services together, because a route may move between
+/// them.
+fn check_exposure(
+    view: &View,
+    spec: &ServiceSpec,
+    existing: Option<&Service>,
+    step: Option<&StackStep>,
+) -> ApiResult<()> {
     api_port::check_service(&view.state, spec)?;
     check_sidecar_pairs(&view.state, spec)?;
     check_canary_sidecars(&view.state, spec)?;
     check_sidecar_group(view, spec, existing.map(|service| &*service.current.spec))?;
-    existing.filter(|_| step.is_none()).map_or(Ok(()), |service| bound_ports::check_stays_bound(&service.current.spec, spec))?;
+    existing
+        .filter(|_| step.is_none())
+        .map_or(Ok(()), |service| bound_ports::check_stays_bound(&service.current.spec, spec))?;
     // A rollback returns to the data of its revision, and must not fail halfway.
     if let Some(old) = existing.filter(|_| !matches!(step, Some(StackStep::Restore(..)))) {
-        swarm_deploy::check_project_data_kept(&old.current.spec, spec).map_err(ApiError::invalid_stack)?;
+        swarm_deploy::check_project_data_kept(&old.current.spec, spec)
+            .map_err(ApiError::invalid_stack)?;
     }
     if step.is_some() { Ok(()) } else { routes::admission::check_service(view, spec, existing) }
 }
 
-/// Returns the warnings about a new restriction, new host access, a second writer and a lost `--compose`, one in each line.
-fn describe_consequences(view: &View, spec: &ServiceSpec, stored: Option<&ServiceSpec>) -> Option<String> {
-    let is_compose = |spec: &ServiceSpec| spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL);
+/// Returns the warnings about a new restriction, new host access, a second writer and a lost
+/// `--compose`, one in each line.
+fn describe_consequences(
+    view: &View,
+    spec: &ServiceSpec,
+    stored: Option<&ServiceSpec>,
+) -> Option<String> {
+    let is_compose =
+        |spec: &ServiceSpec| spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL);
     let lost_mode = (stored.is_some_and(is_compose) && !is_compose(spec))
         .then(|| "the service was deployed with --compose, and this update is not: check its variables, mounts and ports".to_owned());
     let lines = [
@@ -431,7 +598,11 @@ fn describe_consequences(view: &View, spec: &ServiceSpec, stored: Option<&Servic
 }
 
 /// Checks the canary that the update has started. A rollback starts none.
-fn finish_update(updated: &mut Service, is_rollback: bool, drops_previous: bool) -> Result<(), CanaryError> {
+fn finish_update(
+    updated: &mut Service,
+    is_rollback: bool,
+    drops_previous: bool,
+) -> Result<(), CanaryError> {
     if is_rollback && updated.canary.take().is_some() {
         updated.update = None;
     }
@@ -442,19 +613,32 @@ fn finish_update(updated: &mut Service, is_rollback: bool, drops_previous: bool)
     check_canary_update(updated)
 }
 
-/// Admits and completes the spec of a deployer, and returns its rules. The spec of an admin only gets the default limits.
-fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&ServiceSpec>) -> ApiResult<Option<Admission<'a>>> {
-    let Some(admission) = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))? else {
+/// Admits and completes the spec of a deployer, and returns its rules. The spec of an admin only
+/// gets the default limits.
+fn apply_policy<'a>(
+    view: &'a View,
+    spec: &mut ServiceSpec,
+    stored: Option<&ServiceSpec>,
+) -> ApiResult<Option<Admission<'a>>> {
+    let Some(admission) = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))?
+    else {
         // New limits would replace the tasks of a service that the admin only scales.
-        if let Some(policy) = stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
+        if let Some(policy) =
+            stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
             && stored.is_none_or(|stored| scaled_spec(view, stored, spec).is_none())
         {
             complete_admin_limits(policy, &mut spec.task_template);
         }
         return Ok(None);
     };
-    // Admission must see the network that an id prefix selects. It reports the missing ones together with all other violations.
-    for config in spec.task_template.networks.iter_mut().filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str())) {
+    // Admission must see the network that an id prefix selects. It reports the missing ones
+    // together with all other violations.
+    for config in spec
+        .task_template
+        .networks
+        .iter_mut()
+        .filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str()))
+    {
         if let Ok(network) = resolve::network(view, &config.target) {
             config.target = network.id.to_string();
         }
@@ -465,7 +649,12 @@ fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&Serv
 
 /// Replaces network names with ids. The engine's predefined networks keep their names.
 fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
-    for config in spec.task_template.networks.iter_mut().filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str())) {
+    for config in spec
+        .task_template
+        .networks
+        .iter_mut()
+        .filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str()))
+    {
         let network = resolve::network(view, &config.target)?;
         if network.spec.ingress {
             return Err(ApiError::ExplicitIngress(network.spec.name.clone()));
@@ -475,10 +664,16 @@ fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec
     Ok(spec)
 }
 
-/// Rejects a malformed label unless `existing` already has it, because clients send all labels back when they scale a service.
-pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+/// Rejects a malformed label unless `existing` already has it, because clients send all labels back
+/// when they scale a service.
+pub(in crate::api) fn check_labels(
+    spec: &ServiceSpec,
+    existing: Option<&Service>,
+) -> ApiResult<()> {
     let (extensions, malformed) = Extensions::parse(&spec.labels);
-    if extensions.service_account.is_some_and(|account| !account.cluster) && stack_of(&spec.labels).is_none() {
+    if extensions.service_account.is_some_and(|account| !account.cluster)
+        && stack_of(&spec.labels).is_none()
+    {
         return Err(ApiError::bad_request(
             "the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster",
         ));
@@ -487,41 +682,72 @@ pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service
     swarm_planner::check_sticky_spec(spec)?;
     swarm_planner::backups::check_backup_spec(spec, existing)?;
     check_canary_spec(spec)?;
-    let new = malformed.into_iter().find(|label| existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value)));
+    let new = malformed.into_iter().find(|label| {
+        existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value))
+    });
     new.map_or(Ok(()), |label| Err(label.into()))
 }
 
-/// Checks the ports, networks, secrets and configs of a resolved spec. `existing` is the service that is being updated.
-fn check_dependencies(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
-    let has_same_ports = existing.is_some_and(|service| service.current.spec.claimed_ports().eq(spec.claimed_ports()));
+/// Checks the ports, networks, secrets and configs of a resolved spec. `existing` is the service
+/// that is being updated.
+fn check_dependencies(
+    state: &State,
+    spec: &ServiceSpec,
+    existing: Option<&Service>,
+) -> ApiResult<Vec<Guard>> {
+    let has_same_ports = existing
+        .is_some_and(|service| service.current.spec.claimed_ports().eq(spec.claimed_ports()));
     let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
-    guards.extend(is_sidecar(&spec.labels).then(|| Guard::Unchanged(Table::Services, state.changed(Table::Services))));
+    guards.extend(
+        is_sidecar(&spec.labels)
+            .then(|| Guard::Unchanged(Table::Services, state.changed(Table::Services))),
+    );
     guards.extend(host_access::check_service(state, spec, existing)?);
-    guards.extend(required_networks(state, spec)?.into_iter().map(|network| Guard::At(Key::Network(network.id), network.version)));
-    guards.extend(payloads::admission::check_references_exist(state, spec.task_template.container_spec.as_ref())?);
+    guards.extend(
+        required_networks(state, spec)?
+            .into_iter()
+            .map(|network| Guard::At(Key::Network(network.id), network.version)),
+    );
+    guards.extend(payloads::admission::check_references_exist(
+        state,
+        spec.task_template.container_spec.as_ref(),
+    )?);
     Ok(guards)
 }
 
-/// Checks the published ports against all services except `existing`. The guard covers the whole service table.
-fn check_ports(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
+/// Checks the published ports against all services except `existing`. The guard covers the whole
+/// service table.
+fn check_ports(
+    state: &State,
+    spec: &ServiceSpec,
+    existing: Option<&Service>,
+) -> ApiResult<Vec<Guard>> {
     if !has_fixed_ports(spec) {
         return Ok(Vec::new());
     }
     let others = state.services().filter(|s| existing.is_none_or(|existing| existing.id != s.id));
-    let claims = Vec::from_iter(others.map(|s| (s, Vec::from_iter(s.current.spec.claimed_ports()))));
-    let holders = claims.iter().map(|(s, ports)| PortHolder { id: s.id, name: &s.current.spec.name, ports: [ports, &s.endpoint.ports] });
+    let claims =
+        Vec::from_iter(others.map(|s| (s, Vec::from_iter(s.current.spec.claimed_ports()))));
+    let holders = claims.iter().map(|(s, ports)| PortHolder {
+        id: s.id,
+        name: &s.current.spec.name,
+        ports: [ports, &s.endpoint.ports],
+    });
     check_ports_free(&Vec::from_iter(spec.claimed_ports()), holders)?;
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
 }
 
 /// Returns the cluster networks that a resolved spec needs, including the ingress network.
-pub(in crate::api) fn required_networks<'a>(state: &'a State, spec: &ServiceSpec) -> ApiResult<Vec<&'a Arc<Network>>> {
+pub(in crate::api) fn required_networks<'a>(
+    state: &'a State,
+    spec: &ServiceSpec,
+) -> ApiResult<Vec<&'a Arc<Network>>> {
     let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
     if swarm_planner::needs_ingress(spec) {
-        needed.push(
-            state.ingress().ok_or(ApiError::failed_precondition("service needs ingress network, but no ingress network is present"))?,
-        );
+        needed.push(state.ingress().ok_or(ApiError::failed_precondition(
+            "service needs ingress network, but no ingress network is present",
+        ))?);
     }
     Ok(needed)
 }
@@ -546,13 +772,16 @@ fn registry_auth(request: &ApiRequest) -> Option<Arc<RegistryAuth>> {
 fn unused_name(state: &State) -> String {
     let mut tried = (0..NAME_ATTEMPTS_MAX).map(|_| random_names::name(rand::random()));
     let free = tried.find(|name| state.service_named(name).is_none());
-    free.unwrap_or_else(|| format!("{}{}", random_names::name(rand::random()), rand::random::<u32>()))
+    free.unwrap_or_else(|| {
+        format!("{}{}", random_names::name(rand::random()), rand::random::<u32>())
+    })
 }
 
 fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
     has_fixed_ports(spec)
         || is_sidecar(&spec.labels)
-        || swarm_routing::has_routing_labels(&spec.labels) && context.store.state().proxy().is_some()
+        || swarm_routing::has_routing_labels(&spec.labels)
+            && context.store.state().proxy().is_some()
 }
 
 fn has_fixed_ports(spec: &ServiceSpec) -> bool {

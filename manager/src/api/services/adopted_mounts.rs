@@ -1,22 +1,32 @@
-//! Warns of an update that reverts a mount which `swarm adopt` has rewritten. A stack file from before the adoption does that.
+//! Warns of an update that reverts a mount which `swarm adopt` has rewritten. A stack file from
+//! before the adoption does that.
 
 use swarm_state::Service;
 use swarm_types::{Mount, MountType, TaskSpec, volumes::is_generated_name};
 
 /// Compares a service that was just written with its previous spec.
 pub(in crate::api) fn reverted_mount_warnings(service: &Service) -> Vec<String> {
-    let previous = service.previous.iter().flat_map(|previous| mounts(&previous.spec.task_template));
-    previous.filter_map(|mount| describe_reversion(mount, mounts(&service.current.spec.task_template))).collect()
+    let previous =
+        service.previous.iter().flat_map(|previous| mounts(&previous.spec.task_template));
+    previous
+        .filter_map(|mount| describe_reversion(mount, mounts(&service.current.spec.task_template)))
+        .collect()
 }
 
 fn mounts(template: &TaskSpec) -> &[Mount] {
     template.container_spec.as_ref().map_or(&[], |container| &container.mounts)
 }
 
-fn describe_reversion(Mount { kind, source, target, .. }: &Mount, current: &[Mount]) -> Option<String> {
-    let successor = current.iter().find(|mount| mount.target == *target).map_or("", |mount| &mount.source);
+fn describe_reversion(
+    Mount { kind, source, target, .. }: &Mount,
+    current: &[Mount],
+) -> Option<String> {
+    let successor =
+        current.iter().find(|mount| mount.target == *target).map_or("", |mount| &mount.source);
     if source.ends_with("/swarm.sock") && successor.ends_with("/docker.sock") {
-        return Some(format!("{successor} replaces {source}, but the engine's own socket shows no services of this swarm"));
+        return Some(format!(
+            "{successor} replaces {source}, but the engine's own socket shows no services of this swarm"
+        ));
     }
     let was_anonymous = *kind == MountType::Volume && is_generated_name(source);
     (was_anonymous && successor.is_empty())
@@ -39,8 +49,17 @@ mod tests {
             (MountType::Volume, &generated, Some(&generated), false),
             (MountType::Volume, "data", None, false),
         ] {
-            let mount = |source: &str| Mount { kind, source: source.to_owned(), target: "/here".to_owned(), ..Mount::default() };
-            assert_eq!(describe_reversion(&mount(before), after.map(mount).as_slice()).is_some(), is_reverted, "{before} {after:?}");
+            let mount = |source: &str| Mount {
+                kind,
+                source: source.to_owned(),
+                target: "/here".to_owned(),
+                ..Mount::default()
+            };
+            assert_eq!(
+                describe_reversion(&mount(before), after.map(mount).as_slice()).is_some(),
+                is_reverted,
+                "{before} {after:?}"
+            );
         }
     }
 }

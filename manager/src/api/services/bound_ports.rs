@@ -1,4 +1,5 @@
-//! Admits the ports that a service publishes on one address, and keeps them from opening on all addresses by accident.
+//! Admits the ports that a service publishes on one address, and keeps them from opening on all
+//! addresses by accident.
 
 use crate::api::{ApiError, status::ApiResult};
 use swarm_types::{
@@ -6,31 +7,52 @@ use swarm_types::{
     bound_ports::{BoundPort, PUBLISH_LABEL},
 };
 
-/// Rejects a port that the engine cannot publish. It does so through its gateway bridge, which a task on the ingress network lacks.
+/// Rejects a port that the engine cannot publish. It does so through its gateway bridge, which a
+/// task on the ingress network lacks.
 pub(super) fn check_spec(spec: &ServiceSpec) -> ApiResult<()> {
     let bound = BoundPort::of(&spec.labels);
-    let is_bound =
-        |open: &PortConfig| bound.iter().any(|it| (it.protocol, u32::from(it.published.port())) == (open.protocol, open.published_port));
+    let is_bound = |open: &PortConfig| {
+        bound.iter().any(|it| {
+            (it.protocol, u32::from(it.published.port())) == (open.protocol, open.published_port)
+        })
+    };
     let obstacle = match () {
         () if bound.is_empty() => return Ok(()),
         () if swarm_planner::needs_ingress(spec) => {
             "the ingress network; publish the other ports with mode=host, and give a service with a route an overlay network"
         }
-        () if spec.task_template.networks.iter().any(|it| matches!(it.target.as_str(), "host" | "none")) => "the network host or none",
-        () if open_ports(spec).any(|open| open.published_port != 0 && is_bound(open)) => "the same port on all addresses",
+        () if spec
+            .task_template
+            .networks
+            .iter()
+            .any(|it| matches!(it.target.as_str(), "host" | "none")) =>
+        {
+            "the network host or none"
+        }
+        () if open_ports(spec).any(|open| open.published_port != 0 && is_bound(open)) => {
+            "the same port on all addresses"
+        }
         () => return Ok(()),
     };
-    Err(ApiError::invalid_argument(format!("the label {PUBLISH_LABEL} cannot be combined with {obstacle}")))
+    Err(ApiError::invalid_argument(format!(
+        "the label {PUBLISH_LABEL} cannot be combined with {obstacle}"
+    )))
 }
 
-/// Rejects a spec that replaces a bound port with one on all addresses. `docker stack deploy` sends such a spec for an unchanged file,
-/// and a rollback finds one in the revisions from before `--compose`.
+/// Rejects a spec that replaces a bound port with one on all addresses. `docker stack deploy` sends
+/// such a spec for an unchanged file, and a rollback finds one in the revisions from before
+/// `--compose`.
 pub(in crate::api) fn check_stays_bound(stored: &ServiceSpec, spec: &ServiceSpec) -> ApiResult<()> {
     let opens = |spec: &ServiceSpec, port: &BoundPort| {
-        open_ports(spec).any(|open| open.protocol == port.protocol && open.target_port == u32::from(port.target_port))
+        open_ports(spec).any(|open| {
+            open.protocol == port.protocol && open.target_port == u32::from(port.target_port)
+        })
     };
     let kept = BoundPort::of(&spec.labels);
-    match BoundPort::of(&stored.labels).into_iter().find(|port| !kept.contains(port) && opens(spec, port) && !opens(stored, port)) {
+    match BoundPort::of(&stored.labels)
+        .into_iter()
+        .find(|port| !kept.contains(port) && opens(spec, port) && !opens(stored, port))
+    {
         None => Ok(()),
         Some(port) => Err(ApiError::invalid_argument(format!(
             "port {port} of service {0} would be open on all addresses; deploy the file with `swarm stack deploy --compose`, or accept \

@@ -1,7 +1,8 @@
 //! Ties the labels for devices and privileges to the cluster's host access.
 //!
-//! Invariant: the setting changes only while no service can start a task with such a label. Turning it on therefore makes no stored label
-//! effective, and turning it off takes no device or security option from a service.
+//! Invariant: the setting changes only while no service can start a task with such a label. Turning
+//! it on therefore makes no stored label effective, and turning it off takes no device or security
+//! option from a service.
 
 use crate::api::{ApiError, status::ApiResult};
 use std::collections::BTreeSet;
@@ -16,7 +17,11 @@ use swarm_types::{
 const NAMES_MAX: usize = 20;
 
 /// A service keeps what it has while host access is off, so that it can be scaled.
-pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Option<Guard>> {
+pub(in crate::api) fn check_service(
+    state: &State,
+    spec: &ServiceSpec,
+    existing: Option<&Service>,
+) -> ApiResult<Option<Guard>> {
     let stored = existing.map(|service| list_requests(&service.current.spec)).unwrap_or_default();
     match list_requests(spec).difference(&stored).next() {
         None => Ok(None),
@@ -28,12 +33,21 @@ pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec, existing:
 }
 
 fn list_requests(spec: &ServiceSpec) -> BTreeSet<String> {
-    let reservations = spec.task_template.resources.iter().flat_map(|resources| &resources.reservations);
-    let named = reservations.flat_map(|reserved| &reserved.generic_resources).filter_map(|resource| match resource {
-        GenericResource::Named { kind, value } => Some(format!("the named generic resource {kind}={value}")),
-        GenericResource::Discrete { .. } => None,
-    });
-    HostOption::in_labels(&spec.labels).map(|(option, value)| format!("{}={value}", option.label())).chain(named).collect()
+    let reservations =
+        spec.task_template.resources.iter().flat_map(|resources| &resources.reservations);
+    let named =
+        reservations.flat_map(|reserved| &reserved.generic_resources).filter_map(|resource| {
+            match resource {
+                GenericResource::Named { kind, value } => {
+                    Some(format!("the named generic resource {kind}={value}"))
+                }
+                GenericResource::Discrete { .. } => None,
+            }
+        });
+    HostOption::in_labels(&spec.labels)
+        .map(|(option, value)| format!("{}={value}", option.label()))
+        .chain(named)
+        .collect()
 }
 
 pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResult<Option<Guard>> {
@@ -41,50 +55,96 @@ pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResu
     if is_on == state.has_host_access() {
         return Ok(None);
     }
-    let stored = state.services().flat_map(|service| active_labels(state, service).map(|labels| (&service.current.spec.name, labels)));
-    let running = state.stacks().iter().map(|stack| &stack.deployment).filter(|deployment| !deployment.outcome.is_final());
-    let revisions = running.flat_map(|deployment| deployment.fallback.into_iter().chain([deployment.target]));
-    let deployed = revisions.filter_map(|id| state.stacks().revision(id)).flat_map(|revision| &revision.services);
+    let stored = state.services().flat_map(|service| {
+        active_labels(state, service).map(|labels| (&service.current.spec.name, labels))
+    });
+    let running = state
+        .stacks()
+        .iter()
+        .map(|stack| &stack.deployment)
+        .filter(|deployment| !deployment.outcome.is_final());
+    let revisions =
+        running.flat_map(|deployment| deployment.fallback.into_iter().chain([deployment.target]));
+    let deployed = revisions
+        .filter_map(|id| state.stacks().revision(id))
+        .flat_map(|revision| &revision.services);
     let all = stored.chain(deployed.map(|service| (&service.spec.name, &service.spec.labels)));
-    let users = all.filter_map(|(name, labels)| Some(format!("{name} ({})", HostOption::in_labels(labels).next()?.0.label())));
+    let users = all.filter_map(|(name, labels)| {
+        Some(format!("{name} ({})", HostOption::in_labels(labels).next()?.0.label()))
+    });
     let mut services = Vec::from_iter(BTreeSet::from_iter(users));
     if services.is_empty() {
         return Ok(Some(Guard::Unchanged(Table::Services, state.changed(Table::Services))));
     }
     let more = services.split_off(services.len().min(NAMES_MAX)).len();
     services.extend((more > 0).then(|| format!("and {more} more")));
-    Err(ApiError::HostAccessInUse { setting: if is_on { "on" } else { "off" }, services: services.join(", ") })
+    Err(ApiError::HostAccessInUse {
+        setting: if is_on { "on" } else { "off" },
+        services: services.join(", "),
+    })
 }
 
-/// Returns the labels with which tasks of the service run, or may start without a further admission.
+/// Returns the labels with which tasks of the service run, or may start without a further
+/// admission.
 fn active_labels<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Labels> {
-    let may_roll_back = service.update.as_ref().is_none_or(|update| update.state == UpdateState::Updating)
-        && service.current.spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+    let may_roll_back =
+        service.update.as_ref().is_none_or(|update| update.state == UpdateState::Updating)
+            && service
+                .current
+                .spec
+                .update_config
+                .as_ref()
+                .is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
     let specs = service.active_specs().chain(service.previous.as_ref().filter(|_| may_roll_back));
-    let live = state.tasks_of_service(service.id).filter(|task| is_desired(task) && !task.status.state.is_terminal());
-    let templates = BTreeSet::from_iter(live.map(|task| task.spec)).into_iter().filter_map(|id| state.spec(id));
-    specs.map(|stored| &stored.spec.labels).chain(templates.map(|template| &template.service_labels))
+    let live = state
+        .tasks_of_service(service.id)
+        .filter(|task| is_desired(task) && !task.status.state.is_terminal());
+    let templates =
+        BTreeSet::from_iter(live.map(|task| task.spec)).into_iter().filter_map(|id| state.spec(id));
+    specs
+        .map(|stored| &stored.spec.labels)
+        .chain(templates.map(|template| &template.service_labels))
 }
 
-/// Names the access that a write gives to the tasks of a service. `old` is the spec before the write.
-pub(in crate::api) fn describe_new_access(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
-    let is_new = |(option, value): &(HostOption, &str)| old.and_then(|old| old.labels.get(option.label())).is_none_or(|old| old != value);
+/// Names the access that a write gives to the tasks of a service. `old` is the spec before the
+/// write.
+pub(in crate::api) fn describe_new_access(
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Option<String> {
+    let is_new = |(option, value): &(HostOption, &str)| {
+        old.and_then(|old| old.labels.get(option.label())).is_none_or(|old| old != value)
+    };
     let added: Vec<_> = HostOption::in_labels(&new.labels).filter(is_new).collect();
     let settings = HostSettings::of(&new.labels);
-    let risk = if added.iter().any(|(option, _)| settings.equals_root(*option)) { ", which can equal root on their nodes" } else { "" };
+    let risk = if added.iter().any(|(option, _)| settings.equals_root(*option)) {
+        ", which can equal root on their nodes"
+    } else {
+        ""
+    };
     let options: Vec<_> = added.iter().map(|(option, value)| format!("{option}={value}")).collect();
-    (!options.is_empty()).then(|| format!("the tasks get host access{risk}: {}", options.join("; ")))
+    (!options.is_empty())
+        .then(|| format!("the tasks get host access{risk}: {}", options.join("; ")))
 }
 
 /// Names the access that the failure of a stack's deployment would give back to its services.
 pub(in crate::api) fn describe_fallback_access(state: &State, stack: &str) -> Vec<String> {
     let stacks = state.stacks();
-    let Some(deployment) = stacks.named(stack).map(|stack| &stack.deployment).filter(|_| state.has_host_access()) else {
+    let Some(deployment) =
+        stacks.named(stack).map(|stack| &stack.deployment).filter(|_| state.has_host_access())
+    else {
         return Vec::new();
     };
-    let services = deployment.fallback.and_then(|id| stacks.revision(id)).into_iter().flat_map(|revision| &revision.services);
+    let services = deployment
+        .fallback
+        .and_then(|id| stacks.revision(id))
+        .into_iter()
+        .flat_map(|revision| &revision.services);
     let describe = |spec: &ServiceSpec| {
-        let access = describe_new_access(state.service_named(&spec.name).map(|service| &*service.current.spec), spec)?;
+        let access = describe_new_access(
+            state.service_named(&spec.name).map(|service| &*service.current.spec),
+            spec,
+        )?;
         Some(format!("service {}: if the deployment fails, {access}", spec.name))
     };
     services.filter_map(|service| describe(&service.spec)).collect()

@@ -20,7 +20,8 @@ use swarm_protocol::logs::LogPattern;
 use swarm_types::{ContainerSpec, TaskSpec, Timestamp, access::Right};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Newer clients read the framing from the content type. Older ones check whether the service has a TTY.
+/// Newer clients read the framing from the content type. Older ones check whether the service has a
+/// TTY.
 const RAW: &str = "application/vnd.docker.raw-stream";
 const FRAMED: &str = "application/vnd.docker.multiplexed-stream";
 /// The minor API version that introduced [`FRAMED`].
@@ -30,7 +31,13 @@ pub(crate) fn service_logs(context: &Context, request: &ApiRequest, view: &View)
     check_outputs(request)?;
     require_cluster(&view.state)?;
     let service = resolve::service(view, &request.target)?;
-    stream(context, request, view, LogSource::Service(service.id), container(&service.current.spec.task_template)?)
+    stream(
+        context,
+        request,
+        view,
+        LogSource::Service(service.id),
+        container(&service.current.spec.task_template)?,
+    )
 }
 
 pub(crate) fn task_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -46,7 +53,8 @@ pub(crate) fn merged_logs(context: &Context, request: &ApiRequest, view: &View) 
     Ok(respond(context.logs.read_lines(parse_search(request, view)?), "application/x-ndjson"))
 }
 
-/// Serves `GET /swarm/logs/stream`. The filters have a path of their own, because a manager of 0.1 would ignore them on Docker's paths.
+/// Serves `GET /swarm/logs/stream`. The filters have a path of their own, because a manager of 0.1
+/// would ignore them on Docker's paths.
 pub(crate) fn searched_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let query = LogQuery {
         timestamps: request.query.lenient_flag("timestamps"),
@@ -63,9 +71,12 @@ fn parse_search(request: &ApiRequest, view: &View) -> Result<LogQuery, ApiError>
     require_cluster(&view.state)?;
     let includes_kept = request.query.lenient_flag("all");
     let source = resolve_source(request, view, includes_kept)?;
-    let time = |name: &'static str| Timestamp::parse(request.query.get(name)).map_err(|_| LogsError::Time(name));
+    let time = |name: &'static str| {
+        Timestamp::parse(request.query.get(name)).map_err(|_| LogsError::Time(name))
+    };
     let query = LogQuery {
-        kept: KeptLogScope::new(&view.state, &source, &view.principal.rights).filter(|_| includes_kept),
+        kept: KeptLogScope::new(&view.state, &source, &view.principal.rights)
+            .filter(|_| includes_kept),
         follow: request.query.lenient_flag("follow"),
         tail: parse_tail(request.query.get("tail"))?,
         since: time("since")?,
@@ -80,30 +91,53 @@ fn parse_search(request: &ApiRequest, view: &View) -> Result<LogQuery, ApiError>
     Ok(query)
 }
 
-fn resolve_source(request: &ApiRequest, view: &View, includes_removed: bool) -> Result<LogSource, ApiError> {
-    Ok(match ["stack", "service", "task"].map(|name| Some(request.query.get(name)).filter(|value| !value.is_empty())) {
-        [Some(stack), None, None] => LogSource::Stack(resolve_stack(view, stack, includes_removed)?),
-        [None, Some(name), None] => match resolve::service(view, name) {
-            // The name of a removed service, such as `db`, may also be the start of an id.
-            Ok(service) if !includes_removed || [service.id.as_str(), &service.current.spec.name].contains(&name) => {
-                LogSource::Service(service.id)
+fn resolve_source(
+    request: &ApiRequest,
+    view: &View,
+    includes_removed: bool,
+) -> Result<LogSource, ApiError> {
+    Ok(
+        match ["stack", "service", "task"]
+            .map(|name| Some(request.query.get(name)).filter(|value| !value.is_empty()))
+        {
+            [Some(stack), None, None] => {
+                LogSource::Stack(resolve_stack(view, stack, includes_removed)?)
             }
-            Err(error) if !includes_removed => return Err(error.into()),
-            _ => LogSource::RemovedService(name.to_owned()),
+            [None, Some(name), None] => match resolve::service(view, name) {
+                // The name of a removed service, such as `db`, may also be the start of an id.
+                Ok(service)
+                    if !includes_removed
+                        || [service.id.as_str(), &service.current.spec.name].contains(&name) =>
+                {
+                    LogSource::Service(service.id)
+                }
+                Err(error) if !includes_removed => return Err(error.into()),
+                _ => LogSource::RemovedService(name.to_owned()),
+            },
+            [None, None, Some(task)] => {
+                let task = resolve::task(view, task)?;
+                container(&view.state.spec(task.spec).ok_or(LogsError::NoContainer)?.template)?;
+                LogSource::Task(task.id)
+            }
+            _ => return Err(LogsError::Source.into()),
         },
-        [None, None, Some(task)] => {
-            let task = resolve::task(view, task)?;
-            container(&view.state.spec(task.spec).ok_or(LogsError::NoContainer)?.template)?;
-            LogSource::Task(task.id)
-        }
-        _ => return Err(LogsError::Source.into()),
-    })
+    )
 }
 
-fn resolve_stack(View { state, principal }: &View, name: &str, includes_removed: bool) -> Result<String, ResolveError> {
-    let exists = includes_removed || state.stack_objects(name).next().is_some() || state.access().policy(name).is_some();
+fn resolve_stack(
+    View { state, principal }: &View,
+    name: &str,
+    includes_removed: bool,
+) -> Result<String, ResolveError> {
+    let exists = includes_removed
+        || state.stack_objects(name).next().is_some()
+        || state.access().policy(name).is_some();
     let input = name.to_owned();
-    if exists && principal.rights.covers(Some(name)) { Ok(input) } else { Err(ResolveError::NotFound { kind: "stack", input }) }
+    if exists && principal.rights.covers(Some(name)) {
+        Ok(input)
+    } else {
+        Err(ResolveError::NotFound { kind: "stack", input })
+    }
 }
 
 fn respond(chunks: ReceiverStream<Bytes>, content_type: &'static str) -> Response<Body> {
@@ -122,7 +156,13 @@ fn check_outputs(request: &ApiRequest) -> Result<(), LogsError> {
     any.then_some(()).ok_or(LogsError::NoOutput)
 }
 
-fn stream(context: &Context, request: &ApiRequest, view: &View, source: LogSource, container: &ContainerSpec) -> ApiResult {
+fn stream(
+    context: &Context,
+    request: &ApiRequest,
+    view: &View,
+    source: LogSource,
+    container: &ContainerSpec,
+) -> ApiResult {
     let query = LogQuery {
         follow: request.query.lenient_flag("follow"),
         stdout: request.query.lenient_flag("stdout"),
@@ -135,7 +175,8 @@ fn stream(context: &Context, request: &ApiRequest, view: &View, source: LogSourc
         since: parse_since(request.query.get("since"))?,
         ..LogQuery::new(source)
     };
-    let content = if query.framed && !request.version.is_before(FRAMED_SINCE) { FRAMED } else { RAW };
+    let content =
+        if query.framed && !request.version.is_before(FRAMED_SINCE) { FRAMED } else { RAW };
     Ok(respond(context.logs.read(query), content))
 }
 
@@ -148,7 +189,8 @@ fn parse_tail(text: &str) -> Result<Option<u64>, LogsError> {
     u64::try_from(lines).map(Some).map_err(|_| LogsError::NegativeTail)
 }
 
-/// Parses Unix seconds with an optional fraction. An absent or negative value gives the zero timestamp.
+/// Parses Unix seconds with an optional fraction. An absent or negative value gives the zero
+/// timestamp.
 fn parse_since(text: &str) -> Result<Timestamp, LogsError> {
     if text.is_empty() {
         return Ok(Timestamp::default());
@@ -160,7 +202,9 @@ fn parse_since(text: &str) -> Result<Timestamp, LogsError> {
         return Err(bad(fraction));
     }
     let nanos = format!("{fraction:0<9}")[..9].parse().map_err(|_| bad(fraction))?;
-    Ok(u64::try_from(seconds).map_or(Timestamp::default(), |seconds| Timestamp::default().after(Duration::new(seconds, nanos))))
+    Ok(u64::try_from(seconds).map_or(Timestamp::default(), |seconds| {
+        Timestamp::default().after(Duration::new(seconds, nanos))
+    }))
 }
 
 #[cfg(test)]
@@ -169,7 +213,10 @@ mod tests {
 
     #[test]
     fn a_tail_is_a_number_or_all() {
-        assert_eq!((parse_tail(""), parse_tail("all"), parse_tail("0"), parse_tail("7")), (Ok(None), Ok(None), Ok(Some(0)), Ok(Some(7))));
+        assert_eq!(
+            (parse_tail(""), parse_tail("all"), parse_tail("0"), parse_tail("7")),
+            (Ok(None), Ok(None), Ok(Some(0)), Ok(Some(7)))
+        );
         assert_eq!(
             (parse_tail("x"), parse_tail("1.5"), parse_tail("-1")),
             (Err(LogsError::Tail), Err(LogsError::Tail), Err(LogsError::NegativeTail))
@@ -179,7 +226,10 @@ mod tests {
     #[test]
     fn since_is_seconds_with_a_fraction() {
         let read = |text| parse_since(text).map(Timestamp::as_nanos);
-        assert_eq!((read(""), read("0"), read("-5"), read("12")), (Ok(0), Ok(0), Ok(0), Ok(12_000_000_000)));
+        assert_eq!(
+            (read(""), read("0"), read("-5"), read("12")),
+            (Ok(0), Ok(0), Ok(0), Ok(12_000_000_000))
+        );
         assert_eq!(read("12.0000000019"), Ok(12_000_000_001));
         for bad in ["x", "1.", "1.x", "1.-1", "99999999999999999999"] {
             assert!(read(bad).is_err(), "{bad}");

@@ -31,7 +31,9 @@ use http::StatusCode;
 use serde::Serialize;
 use swarm_access::View;
 use swarm_engine_api::Filters;
-use swarm_planner::{canary_status, insert_defaults, promote_canary, remove_service, service_status};
+use swarm_planner::{
+    canary_status, insert_defaults, promote_canary, remove_service, service_status,
+};
 use swarm_state::State;
 use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};
 
@@ -55,7 +57,8 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
         service_status: status.then(|| service_status(state, service)),
         ..to_api(view, service)
     };
-    let services: Vec<Service> = view.services().into_iter().filter(|s| is_match(s)).map(|s| with_status(s)).collect();
+    let services: Vec<Service> =
+        view.services().into_iter().filter(|s| is_match(s)).map(|s| with_status(s)).collect();
     json(StatusCode::OK, &services)
 }
 
@@ -73,7 +76,11 @@ fn to_api(view: &View, service: &swarm_state::Service) -> Service {
     let mode = view.state.effective_mode(service);
     let mut service = service.to_api();
     service.spec.mode = mode;
-    service.previous_spec.iter_mut().chain([&mut service.spec]).for_each(|spec| view.redact(&mut spec.task_template));
+    service
+        .previous_spec
+        .iter_mut()
+        .chain([&mut service.spec])
+        .for_each(|spec| view.redact(&mut spec.task_template));
     service.update_status.iter_mut().for_each(|update| view.redact_error(&mut update.message));
     service
 }
@@ -89,7 +96,10 @@ struct CreateResponse {
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let (id, warning) = admit::<CreateService>(context, request).await?;
-    json(StatusCode::CREATED, &CreateResponse { id, warnings: warnings(context, request, id, warning) })
+    json(
+        StatusCode::CREATED,
+        &CreateResponse { id, warnings: warnings(context, request, id, warning) },
+    )
 }
 
 #[derive(Serialize, schemars::JsonSchema)]
@@ -103,11 +113,24 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
     respond_to_update(context, request, admit::<UpdateService>(context, request).await?)
 }
 
-pub(super) fn respond_to_update(context: &Context, request: &ApiRequest, (id, warning): (ServiceId, Option<String>)) -> ApiResult {
-    json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id, warning)).filter(|list| !list.is_empty()) })
+pub(super) fn respond_to_update(
+    context: &Context,
+    request: &ApiRequest,
+    (id, warning): (ServiceId, Option<String>),
+) -> ApiResult {
+    json(
+        StatusCode::OK,
+        &UpdateResponse {
+            warnings: Some(warnings(context, request, id, warning)).filter(|list| !list.is_empty()),
+        },
+    )
 }
 
-pub(crate) fn inspect_autoscaling(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+pub(crate) fn inspect_autoscaling(
+    context: &Context,
+    request: &ApiRequest,
+    view: &View,
+) -> ApiResult {
     require_cluster(&view.state)?;
     json(StatusCode::OK, &context.autoscaling.status(resolve::service(view, &request.target)?))
 }
@@ -121,43 +144,72 @@ pub(crate) fn inspect_canary(context: &Context, request: &ApiRequest, view: &Vie
 
 pub(crate) fn inspect_obstacles(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
-    json(StatusCode::OK, &swarm_deploy::find_obstacles(view, resolve::service(view, &request.target)?, crate::now()))
+    json(
+        StatusCode::OK,
+        &swarm_deploy::find_obstacles(view, resolve::service(view, &request.target)?, crate::now()),
+    )
 }
 
 pub(crate) async fn promote(context: &Context, request: &ApiRequest) -> ApiResult {
-    let version = (!request.query.get("version").is_empty()).then(|| request.query.version("service")).transpose()?;
+    let version = (!request.query.get("version").is_empty())
+        .then(|| request.query.version("service"))
+        .transpose()?;
     let plan_write = |view: &View| {
         let service = resolve::service(view, &request.target)?;
         check_version(service, version)?;
         // The client sends no spec, so the promotion restricts no stack.
-        Ok(WritePlan { only_scales: true, ..WritePlan::new(vec![promote_canary(&view.state, service, crate::now())?], ()) })
+        Ok(WritePlan {
+            only_scales: true,
+            ..WritePlan::new(vec![promote_canary(&view.state, service, crate::now())?], ())
+        })
     };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
-    commit(context, request, |view| Ok(WritePlan::new(remove_service(resolve::service(view, &request.target)?), ()))).await?;
+    commit(context, request, |view| {
+        Ok(WritePlan::new(remove_service(resolve::service(view, &request.target)?), ()))
+    })
+    .await?;
     Ok(empty(StatusCode::OK))
 }
 
-fn warnings(context: &Context, request: &ApiRequest, id: ServiceId, of_admission: Option<String>) -> Vec<String> {
+fn warnings(
+    context: &Context,
+    request: &ApiRequest,
+    id: ServiceId,
+    of_admission: Option<String>,
+) -> Vec<String> {
     let mut warnings = Vec::from_iter(of_admission);
-    warnings.extend(RegistryAuth::parse(request.registry_auth()).err().map(|error| error.to_string()));
+    warnings
+        .extend(RegistryAuth::parse(request.registry_auth()).err().map(|error| error.to_string()));
     let state = context.store.state();
     warnings.extend(networks::address_shortage_warnings(&state, id));
-    warnings.extend(state.service(id).iter().flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)));
+    warnings.extend(
+        state
+            .service(id)
+            .iter()
+            .flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)),
+    );
     warnings.extend(state.service(id).iter().flat_map(|service| reverted_mount_warnings(service)));
     warnings.extend(state.service(id).and_then(|service| count_warning(&state, service, request)));
     // The client may have lost its rights since the write.
     if let Ok(view) = request.authorize(state) {
-        warnings.extend(view.state.service(id).iter().flat_map(|service| route_warnings(&view, service)));
+        warnings.extend(
+            view.state.service(id).iter().flat_map(|service| route_warnings(&view, service)),
+        );
     }
     warnings
 }
 
-/// Explains the count of a sidecar. Another count in the request is no error, because a client may send back an earlier one of the primary.
-fn count_warning(state: &State, service: &swarm_state::Service, request: &ApiRequest) -> Option<String> {
+/// Explains the count of a sidecar. Another count in the request is no error, because a client may
+/// send back an earlier one of the primary.
+fn count_warning(
+    state: &State,
+    service: &swarm_state::Service,
+    request: &ApiRequest,
+) -> Option<String> {
     let primary = primary_name(&service.current.spec.labels)?;
     if state.primary_of(&service.current.spec).is_none() {
         return Some(format!("the sidecar has no task until a service named {primary} exists"));

@@ -1,12 +1,14 @@
 //! Generates names for services that are created without one.
 
 const ADJECTIVES: &[&str] = &[
-    "able", "agile", "amber", "ample", "bold", "brave", "brisk", "bright", "calm", "candid", "careful", "cheerful", "clear", "clever",
-    "cosy", "crisp", "curious", "daring", "deft", "eager", "early", "earnest", "easy", "fair", "fluent", "fond", "frank", "fresh",
-    "gentle", "glad", "golden", "grand", "happy", "hardy", "honest", "humble", "jolly", "keen", "kind", "lively", "loyal", "lucid",
-    "merry", "mild", "modest", "neat", "nimble", "noble", "patient", "placid", "polite", "prompt", "proud", "quick", "quiet", "ready",
-    "serene", "sharp", "silent", "silver", "smart", "smooth", "steady", "sunny", "swift", "tidy", "trusty", "upbeat", "vivid", "warm",
-    "wise", "witty", "zealous",
+    "able", "agile", "amber", "ample", "bold", "brave", "brisk", "bright", "calm", "candid",
+    "careful", "cheerful", "clear", "clever", "cosy", "crisp", "curious", "daring", "deft",
+    "eager", "early", "earnest", "easy", "fair", "fluent", "fond", "frank", "fresh", "gentle",
+    "glad", "golden", "grand", "happy", "hardy", "honest", "humble", "jolly", "keen", "kind",
+    "lively", "loyal", "lucid", "merry", "mild", "modest", "neat", "nimble", "noble", "patient",
+    "placid", "polite", "prompt", "proud", "quick", "quiet", "ready", "serene", "sharp", "silent",
+    "silver", "smart", "smooth", "steady", "sunny", "swift", "tidy", "trusty", "upbeat", "vivid",
+    "warm", "wise", "witty", "zealous",
 ];
 
 const SURNAMES: &[&str] = &[
@@ -109,7 +111,8 @@ mod tests {
 
     #[test]
     fn every_name_is_a_service_name_and_there_are_thousands() {
-        let all: BTreeSet<String> = (0..(ADJECTIVES.len() * SURNAMES.len()) as u64).map(name).collect();
+        let all: BTreeSet<String> =
+            (0..(ADJECTIVES.len() * SURNAMES.len()) as u64).map(name).collect();
         assert_eq!(all.len(), ADJECTIVES.len() * SURNAMES.len());
         assert!(all.len() > 5000);
         assert!(all.iter().all(|n| check_service_name(n).is_ok()));

@@ -28,10 +28,19 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
 pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let service = resolve::service(view, &request.target)?;
-    json(StatusCode::OK, &diff_service_revisions(view, service, parse_number(request, "from")?, parse_number(request, "to")?)?)
+    json(
+        StatusCode::OK,
+        &diff_service_revisions(
+            view,
+            service,
+            parse_number(request, "from")?,
+            parse_number(request, "to")?,
+        )?,
+    )
 }
 
-/// The old spec passes admission again, because its dependencies or its grants may have been removed.
+/// The old spec passes admission again, because its dependencies or its grants may have been
+/// removed.
 pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResult {
     let number = parse_number(request, "to")?;
     let version = parse_number(request, "version")?.map(|index| swarm_types::Version { index });
@@ -39,8 +48,13 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
         let service = resolve::service(view, &request.target)?;
         check_version(service, version)?;
         let old = restored_spec(&view.state, service, number)?;
-        let mut plan =
-            plan_stack_service(context, view, (*old.spec).clone(), None, StackStep::Restore(old.payload_versions, old.limited_author))?;
+        let mut plan = plan_stack_service(
+            context,
+            view,
+            (*old.spec).clone(),
+            None,
+            StackStep::Restore(old.payload_versions, old.limited_author),
+        )?;
         // The current credentials are newer, but they are only meant for their own repository.
         if repository_of(&old.spec) != repository_of(&service.current.spec) {
             set_registry_auth(&mut plan.changes, old.registry_auth);
@@ -48,7 +62,11 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
         for change in &mut plan.changes {
             if let Change::Put { object: Object::Service(restored), .. } = change {
                 routes::admission::check_service(view, &restored.current.spec, Some(service))?;
-                start_rollback(Arc::make_mut(restored), "manually requested rollback", crate::now());
+                start_rollback(
+                    Arc::make_mut(restored),
+                    "manually requested rollback",
+                    crate::now(),
+                );
             }
         }
         Ok(plan)

@@ -1,4 +1,5 @@
-//! Handles the endpoints of jobs on a schedule. The client sends no spec, so these writes restrict no stack.
+//! Handles the endpoints of jobs on a schedule. The client sends no spec, so these writes restrict
+//! no stack.
 
 use crate::api::{
     Context,
@@ -15,20 +16,33 @@ use swarm_types::schedule::StartedRun;
 pub(in crate::api) fn list_runs(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let service = resolve::service(view, &request.target)?;
-    let mut status = schedule_status(&view.state, service).ok_or_else(|| RunError::NoSchedule(service.current.spec.name.clone()))?;
-    status.runs.iter_mut().flat_map(|run| &mut run.tasks).for_each(|task| view.redact_error(&mut task.error));
+    let mut status = schedule_status(&view.state, service)
+        .ok_or_else(|| RunError::NoSchedule(service.current.spec.name.clone()))?;
+    status
+        .runs
+        .iter_mut()
+        .flat_map(|run| &mut run.tasks)
+        .for_each(|task| view.redact_error(&mut task.error));
     json(StatusCode::OK, &status)
 }
 
 pub(in crate::api) async fn run(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
         let (number, change) = run_job(resolve::service(view, &request.target)?, crate::now())?;
-        Ok(WritePlan { only_scales: true, detail: format!("run {number}"), ..WritePlan::new(vec![change], StartedRun { number }) })
+        Ok(WritePlan {
+            only_scales: true,
+            detail: format!("run {number}"),
+            ..WritePlan::new(vec![change], StartedRun { number })
+        })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
-pub(in crate::api) async fn suspend(context: &Context, request: &ApiRequest, suspends: bool) -> ApiResult {
+pub(in crate::api) async fn suspend(
+    context: &Context,
+    request: &ApiRequest,
+    suspends: bool,
+) -> ApiResult {
     let plan_write = |view: &View| {
         let change = suspend_job(resolve::service(view, &request.target)?, suspends, crate::now())?;
         Ok(WritePlan { only_scales: true, ..WritePlan::new(vec![change], ()) })

@@ -10,8 +10,9 @@ use swarm_types::{
     access::ServiceAccount,
     limits::{STATUS_TEXT_BYTES_MAX, truncate_status_text},
     validate::{
-        MalformedSpec, check_container, check_container_form, check_endpoint, check_engine_networks, check_mode, check_mode_form,
-        check_references, check_resources, check_resources_form, check_restart, check_service_name, check_update,
+        MalformedSpec, check_container, check_container_form, check_endpoint,
+        check_engine_networks, check_mode, check_mode_form, check_references, check_resources,
+        check_resources_form, check_restart, check_service_name, check_update,
     },
 };
 
@@ -68,7 +69,8 @@ pub(in crate::api) fn validate(spec: &ServiceSpec) -> Result<(), ApiError> {
 
 fn check_form(spec: &ServiceSpec) -> Result<(), ApiError> {
     let template = &spec.task_template;
-    let has_other_spec = template.plugin_spec.is_some() || template.network_attachment_spec.is_some();
+    let has_other_spec =
+        template.plugin_spec.is_some() || template.network_attachment_spec.is_some();
     match (template.runtime.as_str(), &template.container_spec) {
         ("container", Some(container)) if !has_other_spec => check_container_form(container)?,
         ("container", _) => return Err(MalformedSpec::RuntimeMismatch.into()),
@@ -84,7 +86,8 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
     template.resources.as_ref().map_or(Ok(()), check_resources)?;
     template.restart_policy.as_ref().map_or(Ok(()), check_restart)?;
     if let Some(placement) = &template.placement {
-        // Preferences are not validated. Stack files rely on that, so an unknown one only causes a warning.
+        // Preferences are not validated. Stack files rely on that, so an unknown one only causes a
+        // warning.
         parse_constraints(&placement.constraints)?;
     }
     swarm_types::placement::check_affinity(spec)?;
@@ -106,7 +109,9 @@ fn check_socket_target(spec: &ServiceSpec, container: &ContainerSpec) -> Result<
     // In most images `/var/run` is a link to `/run`.
     let targets = [TASK_SOCKET_TARGET, "/run/docker.sock"].map(Path::new);
     match container.mounts.iter().find(|mount| targets.contains(&Path::new(&mount.target))) {
-        Some(mount) if ServiceAccount::rights(&spec.labels).is_some() => Err(ApiError::SocketMount(mount.target.clone())),
+        Some(mount) if ServiceAccount::rights(&spec.labels).is_some() => {
+            Err(ApiError::SocketMount(mount.target.clone()))
+        }
         _ => Ok(()),
     }
 }

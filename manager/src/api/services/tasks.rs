@@ -16,15 +16,19 @@ use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, TaskSpec, TaskState};
 
 /// `_up-to-date` selects the tasks of a service's current spec, for progress bars.
-const FILTERS: &[&str] = &["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
+const FILTERS: &[&str] =
+    &["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
 
 pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let state = &view.state;
     require_cluster(state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     let filter = TaskFilter::resolve(view, &filters)?;
-    let mut tasks: Vec<Arc<Task>> =
-        filter.candidates(state).filter(|task| view.shows_task(task) && filter.is_match(state, &filters, task)).cloned().collect();
+    let mut tasks: Vec<Arc<Task>> = filter
+        .candidates(state)
+        .filter(|task| view.shows_task(task) && filter.is_match(state, &filters, task))
+        .cloned()
+        .collect();
     tasks.sort_by_cached_key(|task| task.id);
     let view = view.clone();
     json_list(tasks.into_iter().filter_map(move |task| to_api(&view, &task)))
@@ -58,8 +62,12 @@ struct TaskFilter {
 
 impl TaskFilter {
     fn resolve(view: &View, filters: &Filters) -> ApiResult<Self> {
-        let services = filters.get("service").map(|inputs| inputs.iter().map(|i| resolve::service(view, i).map(|s| s.id)).collect());
-        let nodes = filters.get("node").map(|inputs| inputs.iter().map(|i| resolve::node(view, i).map(|n| n.id())).collect());
+        let services = filters
+            .get("service")
+            .map(|inputs| inputs.iter().map(|i| resolve::service(view, i).map(|s| s.id)).collect());
+        let nodes = filters
+            .get("node")
+            .map(|inputs| inputs.iter().map(|i| resolve::node(view, i).map(|n| n.id())).collect());
         Ok(Self {
             services: services.transpose()?,
             nodes: nodes.transpose()?,
@@ -71,7 +79,9 @@ impl TaskFilter {
     /// Iterates over the narrowest index that the filters allow.
     fn candidates<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Arc<Task>> + 'a> {
         match (&self.services, &self.nodes) {
-            (Some(services), _) => Box::new(services.iter().flat_map(|id| state.tasks_of_service(*id))),
+            (Some(services), _) => {
+                Box::new(services.iter().flat_map(|id| state.tasks_of_service(*id)))
+            }
             (None, Some(nodes)) => Box::new(nodes.iter().flat_map(|id| state.tasks_of_node(*id))),
             (None, None) => Box::new(state.tasks()),
         }
@@ -82,17 +92,21 @@ impl TaskFilter {
         self.nodes.as_ref().is_none_or(|nodes| task.node_id.is_some_and(|id| nodes.contains(&id)))
             && (self.desired.is_empty() || self.desired.contains(&task.desired_state))
             && filters.matches_prefix("id", task.id.as_str())
-            && (filters.get("name").is_none() || filters.matches_prefix("name", &task.full_name(spec)))
+            && (filters.get("name").is_none()
+                || filters.matches_prefix("name", &task.full_name(spec)))
             && filters.matches_labels("label", &spec.service_labels)
             && matches_runtime(filters, &spec.template)
             && (!self.up_to_date || is_up_to_date(state, task))
     }
 }
 
-/// Clients expect a service and a container spec in each task, so attachments appear only on request.
+/// Clients expect a service and a container spec in each task, so attachments appear only on
+/// request.
 fn matches_runtime(filters: &Filters, template: &TaskSpec) -> bool {
     match template.network_attachment_spec {
-        Some(_) => filters.get("runtime").is_some_and(|runtimes| runtimes.contains(&template.runtime)),
+        Some(_) => {
+            filters.get("runtime").is_some_and(|runtimes| runtimes.contains(&template.runtime))
+        }
         None => filters.matches_exactly("runtime", "container"),
     }
 }

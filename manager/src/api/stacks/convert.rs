@@ -1,4 +1,5 @@
-//! Converts a stack file for a client without a Compose parser. No file and no variable of this manager takes part.
+//! Converts a stack file for a client without a Compose parser. No file and no variable of this
+//! manager takes part.
 
 use super::{plan::require_stack, staging::fill_ids};
 use crate::api::{
@@ -25,17 +26,24 @@ use swarm_types::{
 };
 use tokio::time::Instant;
 
-/// Ends a conversion that is slow although it is within its budget. The largest ordinary files need a fraction of a second.
+/// Ends a conversion that is slow although it is within its budget. The largest ordinary files need
+/// a fraction of a second.
 const CONVERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `POST /swarm/stacks/{id}/convert`
-pub(in crate::api) async fn convert(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+pub(in crate::api) async fn convert(
+    context: &Context,
+    request: &ApiRequest,
+    view: &View,
+) -> ApiResult {
     require_cluster(&view.state)?;
     require_stack(view, &request.target)?;
     let request = request.clone();
     let own_view = view.clone();
-    run_in_turn(context, &view.principal, move |_, _| json(StatusCode::OK, &convert_file(&own_view, &request.target, &request.json()?)))
-        .await?
+    run_in_turn(context, &view.principal, move |_, _| {
+        json(StatusCode::OK, &convert_file(&own_view, &request.target, &request.json()?))
+    })
+    .await?
 }
 
 fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertResponse {
@@ -54,7 +62,10 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
         request,
         host_options: &stack_host_access(view, name).options,
         is_stored: &is_stored,
-        find_service: &|service| Some(&*state.service_named(service)?.current.spec).filter(|spec| stack_of(&spec.labels) == Some(name)),
+        find_service: &|service| {
+            Some(&*state.service_named(service)?.current.spec)
+                .filter(|spec| stack_of(&spec.labels) == Some(name))
+        },
         find_error: &|spec| validate(view, spec).err().map(|error| error.to_string()),
         is_late: &|| Instant::now() > deadline,
     };

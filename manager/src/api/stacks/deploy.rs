@@ -1,4 +1,5 @@
-//! Accepts the deployments, rollbacks and removals of stacks. The batch that accepts a deployment also holds its first steps.
+//! Accepts the deployments, rollbacks and removals of stacks. The batch that accepts a deployment
+//! also holds its first steps.
 
 use super::{
     history::parse_number,
@@ -18,19 +19,27 @@ use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_access::View;
 use swarm_deploy::{
-    DeploymentOptions, LeaderTime, StackWriter, Surveys, advance_deployment, capture_revision, delete_stack, deploy_order,
-    describe_removal, describe_service, diff_payloads, is_deployed, plan_rollback, start_deployment,
+    DeploymentOptions, LeaderTime, StackWriter, Surveys, advance_deployment, capture_revision,
+    delete_stack, deploy_order, describe_removal, describe_service, diff_payloads, is_deployed,
+    plan_rollback, start_deployment,
 };
 use swarm_state::{DeploymentAuthor, Object, StackRevision};
 use swarm_types::{
     PayloadId, ServiceSpec,
-    deploy::{DeployRequest, DeployStarted, ObjectAction, ObjectChange, ObjectKind, StackPlan, StackSource},
+    deploy::{
+        DeployRequest, DeployStarted, ObjectAction, ObjectChange, ObjectKind, StackPlan,
+        StackSource,
+    },
 };
 use tokio::sync::MutexGuard;
 
 /// The locks only save attempts: the guards of a batch decide.
 pub(super) async fn lock_stack_writes(context: &Context) -> [MutexGuard<'_, ()>; 3] {
-    [context.stacks_lock.lock().await, context.networks_lock.lock().await, context.ports_lock.lock().await]
+    [
+        context.stacks_lock.lock().await,
+        context.networks_lock.lock().await,
+        context.ports_lock.lock().await,
+    ]
 }
 
 /// A deployment whose dry run has passed.
@@ -55,11 +64,15 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
     };
     let plan_write = |view: &View| {
         let run = dry_run(context, view, name, body.clone(), &surveys).accept()?;
-        let dependencies: BTreeMap<_, _> = services.iter().map(|service| (&service.spec.name, &service.depends_on)).collect();
+        let dependencies: BTreeMap<_, _> =
+            services.iter().map(|service| (&service.spec.name, &service.depends_on)).collect();
         let mut revision = capture_revision(&run.outcome, name, &mut rand::random::<[u8; 16]>);
-        revision.services.retain(|service| !body.prune || dependencies.contains_key(&service.spec.name));
+        revision
+            .services
+            .retain(|service| !body.prune || dependencies.contains_key(&service.spec.name));
         for service in &mut revision.services {
-            service.depends_on = dependencies.get(&service.spec.name).map(|list| list.to_vec()).unwrap_or_default();
+            service.depends_on =
+                dependencies.get(&service.spec.name).map(|list| list.to_vec()).unwrap_or_default();
         }
         revision.payload_versions.extend(run.versions);
         revision.source = body.source.clone().map(|source| StackSource {
@@ -67,10 +80,15 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
             is_trusted: view.principal.is_cluster_admin(),
             ..source
         });
-        let order = deploy_order(services).map_err(|error| ApiError::invalid_stack(error.to_string()))?;
+        let order =
+            deploy_order(services).map_err(|error| ApiError::invalid_stack(error.to_string()))?;
         let services = order.into_iter().map(|index| services[index].spec.name.clone()).collect();
-        let options =
-            DeploymentOptions { services, rollback: body.rollback, timeout_seconds: body.timeout_seconds, ..authored_by(view, request) };
+        let options = DeploymentOptions {
+            services,
+            rollback: body.rollback,
+            timeout_seconds: body.timeout_seconds,
+            ..authored_by(view, request)
+        };
         AdmittedDeployment { plan: run.plan, revision, options }.start(run.prepared, name)
     };
     let _locks = lock_stack_writes(context).await;
@@ -84,12 +102,18 @@ pub(in crate::api) async fn roll_back(context: &Context, request: &ApiRequest) -
         return json(StatusCode::OK, &admit_rollback(context, &view, request)?.plan);
     }
     let name = &request.target;
-    let plan_write = |view: &View| admit_rollback(context, view, request)?.start(Staging::new(context, view, name), name);
+    let plan_write = |view: &View| {
+        admit_rollback(context, view, request)?.start(Staging::new(context, view, name), name)
+    };
     let _locks = lock_stack_writes(context).await;
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
 
-fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiResult<AdmittedDeployment> {
+fn admit_rollback(
+    context: &Context,
+    view: &View,
+    request: &ApiRequest,
+) -> ApiResult<AdmittedDeployment> {
     let name = &request.target;
     let state = &view.state;
     require_stack(view, name)?;
@@ -97,10 +121,19 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
     let (number, restored) = plan_rollback(view, name, parse_number(request, "to")?)?;
     let mut staging = Staging::new(context, view, name);
     // An admin may have added a service that the client could not deploy.
-    let is_scaled = |spec: &ServiceSpec| state.service_named(&spec.name).is_some_and(|live| live.current.spec.mode != spec.mode);
-    let changed: Vec<_> = restored.services.iter().filter(|it| !is_deployed(state, it) || is_scaled(&it.spec)).cloned().collect();
+    let is_scaled = |spec: &ServiceSpec| {
+        state.service_named(&spec.name).is_some_and(|live| live.current.spec.mode != spec.mode)
+    };
+    let changed: Vec<_> = restored
+        .services
+        .iter()
+        .filter(|it| !is_deployed(state, it) || is_scaled(&it.spec))
+        .cloned()
+        .collect();
     StackWriter::put_services(&mut staging, &changed, None)?;
-    for (live, old) in changed.iter().filter_map(|old| Some((state.service_named(&old.spec.name)?, old))) {
+    for (live, old) in
+        changed.iter().filter_map(|old| Some((state.service_named(&old.spec.name)?, old)))
+    {
         crate::api::services::bound_ports::check_stays_bound(&live.current.spec, &old.spec)?;
     }
     let mut revision = capture_revision(staging.state(), name, &mut rand::random::<[u8; 16]>);
@@ -111,7 +144,10 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
         revision.payload_versions.insert(id.to_string(), version);
     }
     revision.services.retain_mut(|service| {
-        let staged = staging.state().service_named(&service.spec.name).expect("the revision was captured from this state");
+        let staged = staging
+            .state()
+            .service_named(&service.spec.name)
+            .expect("the revision was captured from this state");
         let old = restored.service(&service.spec.name);
         let is_kept = old.is_some() || swarm_planner::runs_on_update(staged);
         service.depends_on = old.map(|old| old.depends_on.clone()).unwrap_or_default();
@@ -126,13 +162,26 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
     let mut warnings = std::mem::take(&mut staging.warnings);
     let id_of = |name| staging.state().service_named(name).map(|service| service.id);
     let written = Vec::from_iter(changed.iter().filter_map(|service| id_of(&service.spec.name)));
-    let removals = changes.iter().filter(|change| change.kind == ObjectKind::Service && change.action == ObjectAction::Remove);
-    warnings.extend(placement_warnings(state, staging.state(), &written, &removals.filter_map(|change| id_of(&change.name)).collect()));
+    let removals = changes.iter().filter(|change| {
+        change.kind == ObjectKind::Service && change.action == ObjectAction::Remove
+    });
+    warnings.extend(placement_warnings(
+        state,
+        staging.state(),
+        &written,
+        &removals.filter_map(|change| id_of(&change.name)).collect(),
+    ));
     stack_policy::enforce(view, &mut staging.finish(()).changes, false)?;
     let services = restored.services.iter().map(|service| service.spec.name.clone()).collect();
-    let options = DeploymentOptions { services, restores: Some(number), ..authored_by(view, request) };
+    let options =
+        DeploymentOptions { services, restores: Some(number), ..authored_by(view, request) };
     Ok(AdmittedDeployment {
-        plan: StackPlan { base: describe_base(state, name), changes, warnings, ..StackPlan::default() },
+        plan: StackPlan {
+            base: describe_base(state, name),
+            changes,
+            warnings,
+            ..StackPlan::default()
+        },
         revision,
         options,
     })
@@ -140,23 +189,50 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
 
 fn authored_by(view: &View, request: &ApiRequest) -> DeploymentOptions {
     DeploymentOptions {
-        author: DeploymentAuthor { subject: request.subject.to_header(), caller: request.caller.name().to_owned() },
+        author: DeploymentAuthor {
+            subject: request.subject.to_header(),
+            caller: request.caller.name().to_owned(),
+        },
         created_by: audit::author_name(&view.state, request.subject, &request.caller),
         ..DeploymentOptions::default()
     }
 }
 
 impl AdmittedDeployment {
-    fn start(mut self, mut staging: Staging<'_>, name: &str) -> ApiResult<WritePlan<DeployStarted>> {
+    fn start(
+        mut self,
+        mut staging: Staging<'_>,
+        name: &str,
+    ) -> ApiResult<WritePlan<DeployStarted>> {
         let now = crate::now();
-        let restores = self.options.restores.map(|number| format!(", to revision {number}")).unwrap_or_default();
-        let (number, changes) = start_deployment(staging.state(), name, self.revision, self.options, now, &mut rand::random::<[u8; 16]>);
+        let restores = self
+            .options
+            .restores
+            .map(|number| format!(", to revision {number}"))
+            .unwrap_or_default();
+        let (number, changes) = start_deployment(
+            staging.state(),
+            name,
+            self.revision,
+            self.options,
+            now,
+            &mut rand::random::<[u8; 16]>,
+        );
         staging.add(Vec::new(), changes)?;
         self.plan.warnings.extend(describe_fallback_access(staging.state(), name));
         advance_deployment(&mut staging, name, LeaderTime { now, leader_since: now })?;
-        let revision = staging.state().stacks().named(name).and_then(|stack| stack.revisions.last()).map_or(0, |entry| entry.api.number);
-        let started = DeployStarted { number, changes: self.plan.changes, warnings: self.plan.warnings };
-        Ok(WritePlan { detail: format!("revision {revision}{restores}"), ..staging.finish(started) })
+        let revision = staging
+            .state()
+            .stacks()
+            .named(name)
+            .and_then(|stack| stack.revisions.last())
+            .map_or(0, |entry| entry.api.number);
+        let started =
+            DeployStarted { number, changes: self.plan.changes, warnings: self.plan.warnings };
+        Ok(WritePlan {
+            detail: format!("revision {revision}{restores}"),
+            ..staging.finish(started)
+        })
     }
 }
 
@@ -166,12 +242,21 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     let plan_write = |view: &View| {
         require_stack(view, name)?;
         let state = &view.state;
-        let mut removals: Vec<_> = state.stack_objects(name).filter_map(|object| Some((describe_removed(&object)?, object))).collect();
-        let order = [ObjectKind::Service, ObjectKind::Secret, ObjectKind::Config, ObjectKind::Network];
-        removals.sort_by_cached_key(|(change, _)| (order.iter().position(|kind| *kind == change.kind), change.name.clone()));
+        let mut removals: Vec<_> = state
+            .stack_objects(name)
+            .filter_map(|object| Some((describe_removed(&object)?, object)))
+            .collect();
+        let order =
+            [ObjectKind::Service, ObjectKind::Secret, ObjectKind::Config, ObjectKind::Network];
+        removals.sort_by_cached_key(|(change, _)| {
+            (order.iter().position(|kind| *kind == change.kind), change.name.clone())
+        });
         let mut staging = Staging::new(context, view, name);
         removals.iter().try_for_each(|(_, object)| staging.remove(object))?;
-        staging.add(Vec::new(), state.stacks().named(name).map(|stack| delete_stack(state, stack)).unwrap_or_default())?;
+        staging.add(
+            Vec::new(),
+            state.stacks().named(name).map(|stack| delete_stack(state, stack)).unwrap_or_default(),
+        )?;
         let changes: Vec<_> = removals.into_iter().map(|(change, _)| change).collect();
         Ok(WritePlan { detail: format!("objects: {}", changes.len()), ..staging.finish(changes) })
     };
@@ -183,11 +268,21 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
 
 fn describe_removed(object: &Object) -> Option<ObjectChange> {
     let (kind, name, id) = match object {
-        Object::Service(service) => (ObjectKind::Service, &service.current.spec.name, service.id.to_string()),
+        Object::Service(service) => {
+            (ObjectKind::Service, &service.current.spec.name, service.id.to_string())
+        }
         Object::Secret(secret) => (ObjectKind::Secret, &secret.spec.name, secret.id.to_string()),
         Object::Config(config) => (ObjectKind::Config, &config.spec.name, config.id.to_string()),
-        Object::Network(network) if !network.is_removed() => (ObjectKind::Network, &network.spec.name, network.id.to_string()),
+        Object::Network(network) if !network.is_removed() => {
+            (ObjectKind::Network, &network.spec.name, network.id.to_string())
+        }
         _ => return None,
     };
-    Some(ObjectChange { kind, name: name.clone(), id, action: ObjectAction::Remove, ..ObjectChange::default() })
+    Some(ObjectChange {
+        kind,
+        name: name.clone(),
+        id,
+        action: ObjectAction::Remove,
+        ..ObjectChange::default()
+    })
 }

@@ -1,4 +1,5 @@
-//! Serves the progress, the history and the source of a stack. The stack of another user and a missing one get the same response.
+//! Serves the progress, the history and the source of a stack. The stack of another user and a
+//! missing one get the same response.
 
 use super::policies::not_found;
 use crate::api::{
@@ -26,15 +27,30 @@ pub(in crate::api) fn list(_: &Context, request: &ApiRequest, view: &View) -> Ap
 }
 
 pub(in crate::api) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    json(StatusCode::OK, &diff_revisions(view, &request.target, parse_number(request, "from")?, parse_number(request, "to")?)?)
+    json(
+        StatusCode::OK,
+        &diff_revisions(
+            view,
+            &request.target,
+            parse_number(request, "from")?,
+            parse_number(request, "to")?,
+        )?,
+    )
 }
 
 pub(in crate::api) fn source(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    json(StatusCode::OK, &stack_source(view, &request.target).ok_or_else(|| not_found("file of stack", request))?)
+    json(
+        StatusCode::OK,
+        &stack_source(view, &request.target).ok_or_else(|| not_found("file of stack", request))?,
+    )
 }
 
 pub(in crate::api) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {
     let text = Some(request.query.get(name)).filter(|text| !text.is_empty());
-    text.map(|text| text.parse().map_err(|_| ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))))
-        .transpose()
+    text.map(|text| {
+        text.parse().map_err(|_| {
+            ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))
+        })
+    })
+    .transpose()
 }

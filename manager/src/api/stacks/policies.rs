@@ -12,14 +12,23 @@ use crate::api::{
 };
 use http::StatusCode;
 use std::sync::Arc;
-use swarm_access::{PolicyError, View, check_stack, describe_update, stack_host_access, update_policy, user_data::check_user_data};
+use swarm_access::{
+    PolicyError, View, check_stack, describe_update, stack_host_access, update_policy,
+    user_data::check_user_data,
+};
 use swarm_state::{Change, Guard, Object, State, Table};
 use swarm_summary::stacks::{describe_stack, find_stack, group_services};
 use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate};
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
-    json(StatusCode::OK, &group_services(view).into_keys().map(|name| describe_stack(&view.state, name)).collect::<Vec<_>>())
+    json(
+        StatusCode::OK,
+        &group_services(view)
+            .into_keys()
+            .map(|name| describe_stack(&view.state, name))
+            .collect::<Vec<_>>(),
+    )
 }
 
 pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -30,8 +39,16 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let stack = visible_stack(view, request)?;
     let mut objects: StackCheck = request.json()?;
-    if objects.services.len() + objects.networks.len() + objects.secrets.len() + objects.configs.len() > STACK_OBJECTS_MAX {
-        return Err(ApiError::TooManyItems { items: "objects in a check", limit: STACK_OBJECTS_MAX });
+    if objects.services.len()
+        + objects.networks.len()
+        + objects.secrets.len()
+        + objects.configs.len()
+        > STACK_OBJECTS_MAX
+    {
+        return Err(ApiError::TooManyItems {
+            items: "objects in a check",
+            limit: STACK_OBJECTS_MAX,
+        });
     }
     objects.services = objects.services.into_iter().map(service_spec::complete).collect();
     json(StatusCode::OK, &check_stack(view, stack, &objects))
@@ -47,10 +64,20 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
         let mut policy = stack_policy::stored_or_new(state, &request.target);
         let mut warnings = update_policy(state, Arc::make_mut(&mut policy), &update)?;
         let adds_bind = update.grant.values(GrantKind::Bind).next().is_some();
-        let guards = Vec::from_iter(adds_bind.then(|| Guard::Unchanged(Table::StackPolicies, state.changed(Table::StackPolicies))));
+        let guards =
+            Vec::from_iter(adds_bind.then(|| {
+                Guard::Unchanged(Table::StackPolicies, state.changed(Table::StackPolicies))
+            }));
         let changes = vec![Change::update(Object::StackPolicy(policy))];
-        warnings.extend(describe_held_services(&stack_policy::state_after(view, &changes), &request.target));
-        Ok(WritePlan { guards, detail: describe_update(&update), ..WritePlan::new(changes, warnings) })
+        warnings.extend(describe_held_services(
+            &stack_policy::state_after(view, &changes),
+            &request.target,
+        ));
+        Ok(WritePlan {
+            guards,
+            detail: describe_update(&update),
+            ..WritePlan::new(changes, warnings)
+        })
     };
     let warnings = commit(context, request, plan_write).await?;
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
@@ -58,23 +85,38 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
 
 /// Names the services whose user data exceeds the changed policy.
 fn describe_held_services(after: &State, stack: &str) -> Option<String> {
-    let specs = after.stack_objects(stack).filter_map(|object| Some(object.as_service()?.current.clone()));
-    let mut names = Vec::from_iter(specs.filter(|stored| check_user_data(after, stored).is_err()).map(|stored| stored.spec.name.clone()));
+    let specs =
+        after.stack_objects(stack).filter_map(|object| Some(object.as_service()?.current.clone()));
+    let mut names = Vec::from_iter(
+        specs
+            .filter(|stored| check_user_data(after, stored).is_err())
+            .map(|stored| stored.spec.name.clone()),
+    );
     names.sort();
     let effect = "they keep their tasks, and get no further replica and no run until they are deployed within it";
-    (!names.is_empty()).then(|| format!("these services exceed the policy: {}; {effect}", names.join(", ")))
+    (!names.is_empty())
+        .then(|| format!("these services exceed the policy: {}; {effect}", names.join(", ")))
 }
 
 pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |View { state, .. }: &View| {
         let stack = &request.target;
-        let policy = state.access().policy(stack).ok_or_else(|| not_found("policy of stack", request))?;
-        if let Some(user) = state.access().users().find(|user| user.api.rights.has(Right::Deploy) && user.api.rights.stacks.contains(stack))
-        {
-            return Err(PolicyError::HasDeployer { stack: stack.clone(), user: user.api.name.clone() }.into());
+        let policy =
+            state.access().policy(stack).ok_or_else(|| not_found("policy of stack", request))?;
+        if let Some(user) = state.access().users().find(|user| {
+            user.api.rights.has(Right::Deploy) && user.api.rights.stacks.contains(stack)
+        }) {
+            return Err(PolicyError::HasDeployer {
+                stack: stack.clone(),
+                user: user.api.name.clone(),
+            }
+            .into());
         }
         let guards = vec![Guard::Unchanged(Table::Users, state.changed(Table::Users))];
-        Ok(WritePlan { guards, ..WritePlan::new(vec![Change::delete(&Object::StackPolicy(Arc::clone(policy)))], ()) })
+        Ok(WritePlan {
+            guards,
+            ..WritePlan::new(vec![Change::delete(&Object::StackPolicy(Arc::clone(policy)))], ())
+        })
     };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
@@ -82,7 +124,11 @@ pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult 
 
 fn visible_stack<'a>(view: &View, request: &'a ApiRequest) -> ApiResult<&'a str> {
     require_cluster(&view.state)?;
-    if view.principal.rights.covers(Some(&request.target)) { Ok(&request.target) } else { Err(not_found("stack", request)) }
+    if view.principal.rights.covers(Some(&request.target)) {
+        Ok(&request.target)
+    } else {
+        Err(not_found("stack", request))
+    }
 }
 
 pub(super) fn not_found(kind: &'static str, request: &ApiRequest) -> ApiError {

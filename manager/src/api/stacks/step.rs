@@ -1,6 +1,7 @@
 //! Admits and stores the due steps of a deployment.
 //!
-//! Each batch names the version of its stack, so a step of a former leader and its repetition cannot both be stored.
+//! Each batch names the version of its stack, so a step of a former leader and its repetition
+//! cannot both be stored.
 
 use super::{
     plan::require_stack,
@@ -18,7 +19,9 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_access::{Principal, View};
-use swarm_deploy::{LeaderTime, advance_deployment, delete_stack, fail_deployment, orphan_deadline};
+use swarm_deploy::{
+    LeaderTime, advance_deployment, delete_stack, fail_deployment, orphan_deadline,
+};
 use swarm_state::{Batch, Change, Key, Object, Stack};
 use swarm_types::Actor;
 
@@ -31,7 +34,11 @@ pub(crate) enum StepError {
     Propose(ProposeError),
 }
 
-pub(crate) async fn advance_stack(context: &Context, name: &str, time: LeaderTime) -> Result<(), StepError> {
+pub(crate) async fn advance_stack(
+    context: &Context,
+    name: &str,
+    time: LeaderTime,
+) -> Result<(), StepError> {
     let view = View { state: context.store.state(), principal: Principal::local() };
     let state = &view.state;
     let Some(stack) = state.stacks().named(name) else { return Ok(()) };
@@ -56,7 +63,10 @@ pub(crate) async fn advance_stack(context: &Context, name: &str, time: LeaderTim
     commit_progress(context, writer.0.finish(())).await
 }
 
-async fn commit_progress(context: &Context, WritePlan { guards, changes, .. }: WritePlan<()>) -> Result<(), StepError> {
+async fn commit_progress(
+    context: &Context,
+    WritePlan { guards, changes, .. }: WritePlan<()>,
+) -> Result<(), StepError> {
     if changes.is_empty() {
         return Ok(());
     }
@@ -84,5 +94,12 @@ async fn commit_as_author(context: &Context, stack: &Stack, time: LeaderTime) ->
 }
 
 fn is_transient(error: &ApiError) -> bool {
-    matches!(error, ApiError::NotLeading | ApiError::Unconfirmed | ApiError::OutOfSequence | ApiError::Superseded(_) | ApiError::Closed(_))
+    matches!(
+        error,
+        ApiError::NotLeading
+            | ApiError::Unconfirmed
+            | ApiError::OutOfSequence
+            | ApiError::Superseded(_)
+            | ApiError::Closed(_)
+    )
 }

@@ -19,13 +19,22 @@ impl StackWriter for Staging<'_> {
         Staging::add(self, guards, changes)
     }
 
-    fn put_services(&mut self, services: &[RevisionService], deployed: Option<&PayloadVersions>) -> ApiResult<()> {
+    fn put_services(
+        &mut self,
+        services: &[RevisionService],
+        deployed: Option<&PayloadVersions>,
+    ) -> ApiResult<()> {
         let steps = services.iter().map(|service| ServiceStep {
             spec: &service.spec,
             auth: service.registry_auth.clone(),
             restored: deployed.is_none().then_some(service),
         });
-        Staging::put_services(self, &steps.collect::<Vec<_>>(), deployed.unwrap_or(&PayloadVersions::new())).map(drop)
+        Staging::put_services(
+            self,
+            &steps.collect::<Vec<_>>(),
+            deployed.unwrap_or(&PayloadVersions::new()),
+        )
+        .map(drop)
     }
 
     fn remove_service(&mut self, service: &Arc<Service>) -> ApiResult<()> {
@@ -35,12 +44,19 @@ impl StackWriter for Staging<'_> {
     fn make_payload_current(&mut self, id: PayloadId, version: u64) -> ApiResult<()> {
         check_new_payload_data(self.view(), id)?;
         let changes = swarm_planner::make_payload_current(self.state(), id, version, crate::now());
-        self.add(Vec::new(), changes.ok_or_else(|| ApiError::invalid_stack(format!("version {version} of secret or config {id} is gone")))?)
+        self.add(
+            Vec::new(),
+            changes.ok_or_else(|| {
+                ApiError::invalid_stack(format!(
+                    "version {version} of secret or config {id} is gone"
+                ))
+            })?,
+        )
     }
 }
 
-/// Records progress, and refuses each step that needs rights. A deployment thus reaches its verdict even if its author is a task that it
-/// has replaced.
+/// Records progress, and refuses each step that needs rights. A deployment thus reaches its verdict
+/// even if its author is a task that it has replaced.
 pub(super) struct ProgressWriter<'a>(pub(super) Staging<'a>);
 
 pub(super) enum ProgressError {
@@ -59,7 +75,11 @@ impl StackWriter for ProgressWriter<'_> {
         self.0.add(guards, changes).map_err(ProgressError::Staging)
     }
 
-    fn put_services(&mut self, _: &[RevisionService], _: Option<&PayloadVersions>) -> Result<(), ProgressError> {
+    fn put_services(
+        &mut self,
+        _: &[RevisionService],
+        _: Option<&PayloadVersions>,
+    ) -> Result<(), ProgressError> {
         Err(ProgressError::NeedsAuthor)
     }
 

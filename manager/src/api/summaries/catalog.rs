@@ -9,8 +9,9 @@ use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
 use swarm_health::{Problem, describe_alerts};
 use swarm_summary::{
-    ClusterUsage, Inputs, Kind, ManagerState, Page, Parameters, Reference, UsageSummary, VolumePage, backups, drain, lists, map, nodes,
-    overview, problems, search, services, stacks, tasks,
+    ClusterUsage, Inputs, Kind, ManagerState, Page, Parameters, Reference, UsageSummary,
+    VolumePage, backups, drain, lists, map, nodes, overview, problems, search, services, stacks,
+    tasks,
 };
 use swarm_types::{
     access::{AuditRecord, Right, User},
@@ -20,7 +21,8 @@ use swarm_types::{
 
 macro_rules! declare_summaries {
     (|$($input:tt: $kind:ty),*| $($(#[$doc:meta])* $name:ident: $shape:ty = $value:expr;)*) => {
-        /// Every page takes `offset`, `limit`, `search` and `sort`. The first sort key is the default. A filter takes a name or an id.
+        /// Every page takes `offset`, `limit`, `search` and `sort`. The first sort key is the
+        /// default. A filter takes a name or an id.
         #[cfg(test)]
         #[derive(Serialize, schemars::JsonSchema)]
         pub(in crate::api) struct Summaries { $($(#[$doc])* $name: $shape),* }
@@ -41,15 +43,18 @@ declare_summaries! {
     problems: Page<Problem> = problems::list(view, parameters, survey.list_problems(context, view))?;
     /// Newest first.
     events: Page<events::EventRow> = events::list(&context.events, view, parameters);
-    /// Managers first, then by name. Filters: `service` (its nodes), `unsettled=1` (nodes whose letter is not `o`).
+    /// Managers first, then by name. Filters: `service` (its nodes), `unsettled=1` (nodes whose
+    /// letter is not `o`).
     map: map::ClusterMap = map::build(inputs, parameters)?;
     /// The ten best matches of `search` among all kinds.
     search: Vec<Reference> = search::find(view, parameters, &survey.routes, &usage.volumes);
     /// Sort keys: name, health, services, tasks, cpu, memory.
     stacks: Page<stacks::StackRow> = stacks::list(inputs, parameters)?;
-    /// Takes `stack`. The deployment omits unchanged services, and all services once it has succeeded.
+    /// Takes `stack`. The deployment omits unchanged services, and all services once it has
+    /// succeeded.
     stack: stacks::StackDetail = stacks::detail(inputs, parameters)?;
-    /// Sort keys: name, health, tasks, cpu, memory, updated. Filters: `stack`, `network`, `secret`, `config`.
+    /// Sort keys: name, health, tasks, cpu, memory, updated. Filters: `stack`, `network`, `secret`,
+    /// `config`.
     services: Page<services::ServiceRow> = services::list(inputs, parameters)?;
     /// Takes `service`.
     service: services::ServiceDetail = {
@@ -66,7 +71,8 @@ declare_summaries! {
     nodes: Page<nodes::NodeRow> = nodes::list(inputs, parameters)?;
     /// Takes `node`.
     node: nodes::NodeDetail = nodes::detail(inputs, parameters)?;
-    /// What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers.
+    /// What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1`
+    /// also names the standalone containers.
     drain: drain::DrainPreview = drain::preview(view, parameters)?;
     /// Sort keys: name, created. Filter: `stack`.
     networks: Page<lists::ObjectRow> = lists::objects(view, parameters, Kind::Network)?;
@@ -87,20 +93,37 @@ declare_summaries! {
     };
     /// Sort keys: name, role. Needs the right `users`.
     users: Page<User> = lists::users(view, parameters)?;
-    /// Newest first. `search` also matches the user and the action. Filter: `denied=1`. Needs the right `audit`.
+    /// Newest first. `search` also matches the user and the action. Filter: `denied=1`. Needs the
+    /// right `audit`.
     audit: Page<Arc<AuditRecord>> = lists::audit(view, parameters)?;
 }
 
 /// `snapshot` was taken for the rights of `principal`.
-pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snapshot, name: &str, query: Query) -> ApiResult<Box<RawValue>> {
+pub(super) fn compute(
+    context: &Context,
+    principal: &Principal,
+    snapshot: &Snapshot,
+    name: &str,
+    query: Query,
+) -> ApiResult<Box<RawValue>> {
     let parameters = &Parameters::parse(query)?;
     let view = &View { state: snapshot.state.clone(), principal: principal.clone() };
     let peers = snapshot.survey.peers.iter();
     let managers: Vec<_> = peers
-        .map(|peer| ManagerState { node: peer.node_id, is_leader: peer.leader, is_reachable: peer.reachable != Some(false) })
+        .map(|peer| ManagerState {
+            node: peer.node_id,
+            is_leader: peer.leader,
+            is_reachable: peer.reachable != Some(false),
+        })
         .collect();
     let usage = context.usage.current();
-    let inputs = &Inputs { view, now: snapshot.survey.now, usage: &usage.latest, tally: &snapshot.survey.tally, managers: &managers };
+    let inputs = &Inputs {
+        view,
+        now: snapshot.survey.now,
+        usage: &usage.latest,
+        tally: &snapshot.survey.tally,
+        managers: &managers,
+    };
     select(name, context, &snapshot.survey, &usage, inputs, view, parameters)
 }
 

@@ -20,16 +20,27 @@ pub(super) fn list(log: &EventLog, view: &View, parameters: &Parameters) -> Page
     let mut reader = log.reader();
     let events: Vec<_> = std::iter::from_fn(|| reader.try_next()).collect();
     let is_match = |event: &ClusterEvent| {
-        view.principal.rights.covers(event.stack.as_deref()) && parameters.matches(&event.actor.name, &event.actor.id)
+        view.principal.rights.covers(event.stack.as_deref())
+            && parameters.matches(&event.actor.name, &event.actor.id)
     };
-    let shown = events.iter().rev().filter(|event| is_match(event)).filter_map(|event| Some((event, listed_kind(event)?)));
+    let shown = events
+        .iter()
+        .rev()
+        .filter(|event| is_match(event))
+        .filter_map(|event| Some((event, listed_kind(event)?)));
     parameters.page(shown).map(|(event, kind)| {
         let ClusterEvent { actor, action, time_nano, .. } = &**event;
         // A node has no name yet when it joins.
         let node = actor.id.parse().ok().and_then(|id| view.state.node(id));
         let name = if actor.name.is_empty() { &actor.id } else { &actor.name };
-        let object = node.map_or_else(|| Reference::new(kind, &actor.id, name), |node| Reference::node(node));
-        EventRow { time: Timestamp::from_nanos(*time_nano), object, action, detail: describe_changes(&actor.changed) }
+        let object = node
+            .map_or_else(|| Reference::new(kind, &actor.id, name), |node| Reference::node(node));
+        EventRow {
+            time: Timestamp::from_nanos(*time_nano),
+            object,
+            action,
+            detail: describe_changes(&actor.changed),
+        }
     })
 }
 
@@ -52,7 +63,10 @@ fn describe_changes(changed: &[(String, String)]) -> String {
     let without_digest = |value: &str| value.split('@').next().unwrap_or_default().to_owned();
     let changes = changed.iter().filter_map(|(key, new)| {
         let name = key.strip_suffix(".new")?;
-        let old = changed.iter().find(|(key, _)| key.strip_suffix(".old") == Some(name)).map(|(_, old)| without_digest(old));
+        let old = changed
+            .iter()
+            .find(|(key, _)| key.strip_suffix(".old") == Some(name))
+            .map(|(_, old)| without_digest(old));
         Some(match (name, old, without_digest(new)) {
             ("updatestate", _, new) if new.starts_with("rollback") => new.replace('_', " "),
             ("updatestate", _, new) => format!("update {}", new.replace("updating", "started")),

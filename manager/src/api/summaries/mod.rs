@@ -1,8 +1,11 @@
-//! Feeds `crates/summary` with the state of this manager, for single requests and for the subscriptions of `port/watch.rs`.
+//! Feeds `crates/summary` with the state of this manager, for single requests and for the
+//! subscriptions of `port/watch.rs`.
 //!
 //! Invariants:
-//! - All summaries together use at most one thread, which is none of the runtime's. Clients take turns (`work_queue.rs`).
-//! - Only clients with equal rights share a [`Snapshot`], and a snapshot exists only while a client holds it.
+//! - All summaries together use at most one thread, which is none of the runtime's. Clients take
+//!   turns (`work_queue.rs`).
+//! - Only clients with equal rights share a [`Snapshot`], and a snapshot exists only while a client
+//!   holds it.
 
 pub(super) mod catalog;
 mod events;
@@ -38,15 +41,23 @@ pub(super) async fn get(context: &Context, request: &ApiRequest, view: &View) ->
     let snapshot = take_snapshot(context, &view.principal, view.state.last_change()).await?;
     let name = request.target.clone();
     let query = request.query.clone();
-    let work = move |context: &Context, principal: &Principal| catalog::compute(context, principal, &snapshot, &name, query);
+    let work = move |context: &Context, principal: &Principal| {
+        catalog::compute(context, principal, &snapshot, &name, query)
+    };
     json(StatusCode::OK, &run_in_turn(context, &view.principal, work).await??)
 }
 
 /// The preview checks the rights before the node gets a request.
-async fn preview_drain_with_containers(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+async fn preview_drain_with_containers(
+    context: &Context,
+    request: &ApiRequest,
+    view: &View,
+) -> ApiResult {
     let parameters = Parameters::parse(request.query.clone())?;
     let state = view.state.clone();
-    let work = move |_: &Context, principal: &Principal| drain::preview(&View { state, principal: principal.clone() }, &parameters);
+    let work = move |_: &Context, principal: &Principal| {
+        drain::preview(&View { state, principal: principal.clone() }, &parameters)
+    };
     let mut preview = run_in_turn(context, &view.principal, work).await??;
     let node = resolve::node(view, request.query.get("node"))?.id();
     let containers = list_standalone_containers(context, view, node).await;
@@ -55,10 +66,18 @@ async fn preview_drain_with_containers(context: &Context, request: &ApiRequest, 
 }
 
 /// Returns a recent snapshot that includes the change with this log index.
-pub(super) async fn take_snapshot(context: &Context, principal: &Principal, change: u64) -> ApiResult<Arc<Snapshot>> {
+pub(super) async fn take_snapshot(
+    context: &Context,
+    principal: &Principal,
+    change: u64,
+) -> ApiResult<Arc<Snapshot>> {
     let peers = peers::current(context).await;
     run_in_turn(context, principal, move |context, principal| {
-        context.summarizer.snapshots.get(View { state: context.store.state(), principal: principal.clone() }, peers, change)
+        context.summarizer.snapshots.get(
+            View { state: context.store.state(), principal: principal.clone() },
+            peers,
+            change,
+        )
     })
     .await
 }

@@ -16,7 +16,8 @@ use tokio::time::{Instant, timeout};
 
 /// Also the timeout of a refresh, so at most one is open.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(2500);
-/// A summary uses the earlier response after this time, so a leader that does not respond delays no screen.
+/// A summary uses the earlier response after this time, so a leader that does not respond delays no
+/// screen.
 const RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 pub(super) async fn current(context: &Context) -> Vec<Peer> {
@@ -30,7 +31,9 @@ pub(super) async fn current(context: &Context) -> Vec<Peer> {
     }
     let mut peers = context.store.peers();
     let report = context.summarizer.leader_report();
-    peers.iter_mut().for_each(|peer| peer.reachable = Some(peer.leader || !report.unreachable.contains(&peer.node_id)));
+    peers.iter_mut().for_each(|peer| {
+        peer.reachable = Some(peer.leader || !report.unreachable.contains(&peer.node_id))
+    });
     peers
 }
 
@@ -44,7 +47,10 @@ fn begin_refresh(context: &Context) -> bool {
 }
 
 async fn refresh(context: Context, leader: RemoteManager) {
-    if let Err(error) = timeout(REFRESH_INTERVAL, update_report(&context, &leader)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+    if let Err(error) = timeout(REFRESH_INTERVAL, update_report(&context, &leader))
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+    {
         tracing::debug!(%error, "could not ask the leader for its unreachable managers and its faults");
     }
 }
@@ -52,15 +58,24 @@ async fn refresh(context: Context, leader: RemoteManager) {
 async fn update_report(context: &Context, leader: &RemoteManager) -> Result<(), axum::BoxError> {
     let query = with_parameter("", "filters", r#"{"role":{"manager":true}}"#);
     let nodes: Vec<Node> = fetch(context, leader, &format!("/nodes{query}")).await?;
-    let is_unreachable = |node: &&Node| node.manager_status.as_ref().is_some_and(|status| status.reachability == Reachability::Unreachable);
-    context.summarizer.leader_report().unreachable = nodes.iter().filter(is_unreachable).map(|node| node.id).collect();
+    let is_unreachable = |node: &&Node| {
+        node.manager_status
+            .as_ref()
+            .is_some_and(|status| status.reachability == Reachability::Unreachable)
+    };
+    context.summarizer.leader_report().unreachable =
+        nodes.iter().filter(is_unreachable).map(|node| node.id).collect();
     // A leader of 0.1 lacks this endpoint. The faults of its predecessor must not remain.
     let faults: Result<LeaderFaults, _> = fetch(context, leader, LEADER_FAULTS_PATH).await;
     context.summarizer.leader_report().faults = faults.as_ref().cloned().unwrap_or_default();
     faults.map(drop)
 }
 
-async fn fetch<T: serde::de::DeserializeOwned>(context: &Context, leader: &RemoteManager, path: &str) -> Result<T, axum::BoxError> {
+async fn fetch<T: serde::de::DeserializeOwned>(
+    context: &Context,
+    leader: &RemoteManager,
+    path: &str,
+) -> Result<T, axum::BoxError> {
     let response = context.forward.forward(leader, Request::get(path).body(Body::empty())?).await?;
     if !response.status().is_success() {
         return Err(format!("the leader responded with {}", response.status()).into());

@@ -58,7 +58,8 @@ impl Subscription {
         if let Some(QueryResult::Value(value)) = &self.last { value.get().len() } else { 0 }
     }
 
-    /// Returns `None` if the client has the result already. `reserve` gets the size of a value, and may refuse it.
+    /// Returns `None` if the client has the result already. `reserve` gets the size of a value, and
+    /// may refuse it.
     pub(in crate::api) fn refresh(
         &mut self,
         context: &Context,
@@ -69,13 +70,27 @@ impl Subscription {
         let start = Instant::now();
         let (name, parameters) = self.query.split_once('?').unwrap_or((&self.query, ""));
         let value = compute(context, principal, snapshot, name, Query::parse(parameters));
-        let value = value.and_then(|value| reserve(value.get().len()).map(|()| QueryResult::Value(value.into())));
-        let new =
-            value.unwrap_or_else(|error: ApiError| QueryResult::Error { status: error.status().as_u16(), message: error.to_string() });
+        let value = value.and_then(|value| {
+            reserve(value.get().len()).map(|()| QueryResult::Value(value.into()))
+        });
+        let new = value.unwrap_or_else(|error: ApiError| QueryResult::Error {
+            status: error.status().as_u16(),
+            message: error.to_string(),
+        });
         let change = match (self.last.replace(new.clone()), &new) {
-            (Some(QueryResult::Error { message: old, .. }), QueryResult::Error { message, .. }) if old == *message => None,
-            (Some(QueryResult::Value(old)), QueryResult::Value(value)) if old.get() == value.get() => None,
-            (Some(QueryResult::Value(old)), QueryResult::Value(value)) => Some(shorter_patch(&old, value).map_or(new, QueryResult::Patch)),
+            (Some(QueryResult::Error { message: old, .. }), QueryResult::Error { message, .. })
+                if old == *message =>
+            {
+                None
+            }
+            (Some(QueryResult::Value(old)), QueryResult::Value(value))
+                if old.get() == value.get() =>
+            {
+                None
+            }
+            (Some(QueryResult::Value(old)), QueryResult::Value(value)) => {
+                Some(shorter_patch(&old, value).map_or(new, QueryResult::Patch))
+            }
             _ => Some(new),
         };
         self.snapshot = Arc::downgrade(snapshot);
@@ -85,6 +100,8 @@ impl Subscription {
 }
 
 fn shorter_patch(old: &RawValue, new: &RawValue) -> Option<Box<RawValue>> {
-    let [from, to] = [old, new].map(|text| serde_json::from_str(text.get()).expect("a summary is shallow JSON"));
-    Some(encode(json_patch::diff(&from, &to)).expect("a patch is plain JSON")).filter(|patch| patch.get().len() < new.get().len())
+    let [from, to] =
+        [old, new].map(|text| serde_json::from_str(text.get()).expect("a summary is shallow JSON"));
+    Some(encode(json_patch::diff(&from, &to)).expect("a patch is plain JSON"))
+        .filter(|patch| patch.get().len() < new.get().len())
 }

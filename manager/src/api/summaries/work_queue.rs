@@ -44,11 +44,15 @@ pub(super) struct LaneKey(ClientGroup, Option<String>);
 
 impl LaneKey {
     pub(super) fn of(state: &State, principal: &Principal) -> Self {
-        Self(ClientGroup::of(state, principal), principal.is_cluster_admin().then(|| principal.name.to_string()))
+        Self(
+            ClientGroup::of(state, principal),
+            principal.is_cluster_admin().then(|| principal.name.to_string()),
+        )
     }
 }
 
-/// Each lane has at most one job in the queue of the thread. The limits of the port bound the jobs that wait for a lane.
+/// Each lane has at most one job in the queue of the thread. The limits of the port bound the jobs
+/// that wait for a lane.
 #[derive(Default)]
 pub(super) struct WorkQueue {
     lanes: std::sync::Mutex<HashMap<LaneKey, Arc<Mutex<RateBudget>>>>,
@@ -57,7 +61,11 @@ pub(super) struct WorkQueue {
 
 impl WorkQueue {
     /// A job that has started finishes and is charged, even if the future is dropped.
-    pub(super) async fn run<T: Send + 'static>(&self, key: LaneKey, work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        key: LaneKey,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> ApiResult<T> {
         let mut budget = self.lane(key).lock_owned().await;
         budget.wait().await;
         let thread = Arc::clone(&self.thread).lock_owned().await;
@@ -74,8 +82,14 @@ impl WorkQueue {
     fn lane(&self, key: LaneKey) -> Arc<Mutex<RateBudget>> {
         let now = Instant::now();
         let mut lanes = self.lanes.lock().expect("the lock is not poisoned");
-        lanes.retain(|_, lane| Arc::get_mut(lane).is_none_or(|unused| unused.get_mut().repaid_at > now));
-        Arc::clone(lanes.entry(key).or_insert_with(|| Arc::new(Mutex::new(RateBudget::new(WORK_BURST * SHARE_DIVISOR)))))
+        lanes.retain(|_, lane| {
+            Arc::get_mut(lane).is_none_or(|unused| unused.get_mut().repaid_at > now)
+        });
+        Arc::clone(
+            lanes.entry(key).or_insert_with(|| {
+                Arc::new(Mutex::new(RateBudget::new(WORK_BURST * SHARE_DIVISOR)))
+            }),
+        )
     }
 }
 
@@ -86,10 +100,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_over_its_budget_delays_only_itself() {
         let queue = WorkQueue::default();
-        let [eve, ann] = ["eve", "ann"].map(|name| LaneKey(ClientGroup::ClusterUser(name.into()), None));
-        queue.lane(eve.clone()).lock().await.charge(WORK_BURST * SHARE_DIVISOR + Duration::from_secs(7));
+        let [eve, ann] =
+            ["eve", "ann"].map(|name| LaneKey(ClientGroup::ClusterUser(name.into()), None));
+        queue
+            .lane(eve.clone())
+            .lock()
+            .await
+            .charge(WORK_BURST * SHARE_DIVISOR + Duration::from_secs(7));
         let start = Instant::now();
         let waited = move || start.elapsed().as_secs();
-        assert_eq!(tokio::try_join!(queue.run(eve, waited), queue.run(ann, waited)).unwrap(), (7, 0));
+        assert_eq!(
+            tokio::try_join!(queue.run(eve, waited), queue.run(ann, waited)).unwrap(),
+            (7, 0)
+        );
     }
 }

@@ -8,10 +8,15 @@ async fn take(body: Body, count: usize) -> Vec<Value> {
     let mut stream = body.into_data_stream();
     let mut text = Vec::new();
     while text.iter().filter(|b| **b == b'\n').count() < count {
-        let chunk = tokio::time::timeout(Duration::from_secs(20), stream.next()).await.expect("an event in time");
+        let chunk = tokio::time::timeout(Duration::from_secs(20), stream.next())
+            .await
+            .expect("an event in time");
         text.extend_from_slice(&chunk.expect("the stream stays open").unwrap());
     }
-    text.split(|b| *b == b'\n').filter(|line| !line.is_empty()).map(|line| serde_json::from_slice(line).unwrap()).collect()
+    text.split(|b| *b == b'\n')
+        .filter(|line| !line.is_empty())
+        .map(|line| serde_json::from_slice(line).unwrap())
+        .collect()
 }
 
 fn get(path: &str) -> Request<Body> {
@@ -21,7 +26,8 @@ fn get(path: &str) -> Request<Body> {
 #[tokio::test]
 async fn events_are_streamed_live_and_replayed_on_request() {
     let world = World::new();
-    let live = world.send(get("/events?filters=%7B%22type%22%3A%5B%22service%22%5D%7D")).await.into_body();
+    let live =
+        world.send(get("/events?filters=%7B%22type%22%3A%5B%22service%22%5D%7D")).await.into_body();
     let id = world.service("web").await;
     let mut changed = world.stored(id);
     let mut spec = (*changed.current.spec).clone();
@@ -32,12 +38,19 @@ async fn events_are_streamed_live_and_replayed_on_request() {
     world.delete(&format!("/services/{id}")).await;
 
     let events = take(live, 3).await;
-    let text: Vec<String> = events.iter().map(|e| format!("{} {}", e["Action"], e["Actor"]["Attributes"])).collect();
+    let text: Vec<String> =
+        events.iter().map(|e| format!("{} {}", e["Action"], e["Actor"]["Attributes"])).collect();
     assert_eq!(
         text,
-        [r#""create" {"name":"web"}"#, r#""update" {"name":"web","replicas.new":"7","replicas.old":"2"}"#, r#""remove" {"name":"web"}"#]
+        [
+            r#""create" {"name":"web"}"#,
+            r#""update" {"name":"web","replicas.new":"7","replicas.old":"2"}"#,
+            r#""remove" {"name":"web"}"#
+        ]
     );
-    assert!(events.iter().all(|e| e["Type"] == "service" && e["scope"] == "swarm" && e["Actor"]["ID"] == id.to_string()));
+    assert!(events.iter().all(|e| e["Type"] == "service"
+        && e["scope"] == "swarm"
+        && e["Actor"]["ID"] == id.to_string()));
 
     // A replay returns only events that match every filter.
     let again = world.send(get("/events?since=0&filters=%7B%22service%22%3A%5B%22we%22%5D%2C%22event%22%3A%5B%22remove%22%5D%7D")).await;
@@ -65,14 +78,23 @@ async fn until_ends_the_stream_and_invalid_times_are_rejected() {
 #[tokio::test]
 async fn a_run_has_its_own_events_and_is_no_update() {
     let world = World::new();
-    let live = world.send(get("/events?filters=%7B%22type%22%3A%5B%22service%22%5D%7D")).await.into_body();
+    let live =
+        world.send(get("/events?filters=%7B%22type%22%3A%5B%22service%22%5D%7D")).await.into_body();
     let labels = json!({"swarm.schedule": "@daily", "swarm.schedule.overlap": "replace"});
-    world.post("/services/create", &with(with(spec("job"), "/Mode", json!({"ReplicatedJob": {}})), "/Labels", labels)).await;
+    world
+        .post(
+            "/services/create",
+            &with(with(spec("job"), "/Mode", json!({"ReplicatedJob": {}})), "/Labels", labels),
+        )
+        .await;
     for action in ["suspend", "run", "run", "resume"] {
         world.post(&format!("/swarm/services/job/{action}"), &Value::Null).await;
     }
     let events = Value::from(take(live, 6).await);
-    assert_eq!(field(&events, "/Action"), ["create", "suspend", "run_start", "run_end", "run_start", "resume"]);
+    assert_eq!(
+        field(&events, "/Action"),
+        ["create", "suspend", "run_start", "run_end", "run_start", "resume"]
+    );
     assert_eq!(
         events[3]["Actor"]["Attributes"],
         json!({"name": "job", "run": "1", "state": "replaced", "message": "run 2 has replaced it"})

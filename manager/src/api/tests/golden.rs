@@ -1,4 +1,5 @@
-//! Loads the manager directories of past releases. No loop runs and no certificate is verified, so the date has no effect.
+//! Loads the manager directories of past releases. No loop runs and no certificate is verified, so
+//! the date has no effect.
 
 use super::{NoOtherManager, World, filter};
 use crate::{
@@ -23,12 +24,23 @@ async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
         let dir = tempfile::tempdir()?;
         golden.unpack("manager", dir.path())?;
         let state = load_state(dir.path(), &golden.read_text("unlock-key")?.parse()?).await?;
-        assert_eq!(state.secret_named("password").unwrap().spec.data, b"password\n".to_vec().into());
+        assert_eq!(
+            state.secret_named("password").unwrap().spec.data,
+            b"password\n".to_vec().into()
+        );
         let world = World::with(state, Arc::new(NoOtherManager));
         for kind in ["swarm", "nodes", "services", "tasks", "networks", "secrets", "configs"] {
-            let query = if kind == "tasks" { filter(&[("runtime", "container"), ("runtime", "attachment")]) } else { String::new() };
+            let query = if kind == "tasks" {
+                filter(&[("runtime", "container"), ("runtime", "attachment")])
+            } else {
+                String::new()
+            };
             // `ManagerStatus` comes from a running Raft member.
-            golden.expect_objects(kind, world.get(&format!("/{kind}?{query}")).await.1, &["ManagerStatus"])?;
+            golden.expect_objects(
+                kind,
+                world.get(&format!("/{kind}?{query}")).await.1,
+                &["ManagerStatus"],
+            )?;
         }
         for path in golden.extension_responses()?.keys() {
             golden.expect_extension_response(path, &world.get(path).await.1)?;
@@ -44,15 +56,21 @@ fn golden_snapshots_have_every_kind_and_lose_no_field() -> Result<()> {
         for frame in read_snapshot_objects(&golden)? {
             let stored: BTreeMap<String, StoredValue> = rmp_serde::from_slice(&frame)?;
             let object: Object = rmp_serde::from_slice(&frame)?;
-            let rewritten: BTreeMap<String, StoredValue> = rmp_serde::from_slice(&rmp_serde::to_vec_named(&object)?)?;
+            let rewritten: BTreeMap<String, StoredValue> =
+                rmp_serde::from_slice(&rmp_serde::to_vec_named(&object)?)?;
             for (kind, value) in stored {
-                value.expect_in(&rewritten[&kind]).with_context(|| format!("{:?} of {}", object.key(), golden.release()))?;
+                value
+                    .expect_in(&rewritten[&kind])
+                    .with_context(|| format!("{:?} of {}", object.key(), golden.release()))?;
                 missing_kinds.retain(|missing| *missing != kind);
             }
         }
         // The first new kind after a release raises the version of the workspace.
         if golden.release() == Release::CURRENT.to_string() {
-            assert!(missing_kinds.is_empty(), "scripts/golden.sh has recorded no {missing_kinds:?}");
+            assert!(
+                missing_kinds.is_empty(),
+                "scripts/golden.sh has recorded no {missing_kinds:?}"
+            );
         }
     }
     Ok(())
@@ -73,7 +91,9 @@ fn read_snapshot_objects(golden: &GoldenSet) -> Result<Vec<Vec<u8>>> {
     let keys = Keys::open(dir.path(), Some(&Kek::from_bytes(*unlock_key.as_bytes())))?;
     let snapshots = SnapshotStore::<TypeConfig>::open(dir.path(), &keys, NonZeroUsize::MIN)?;
     let mut bytes = Vec::new();
-    snapshots.decode_newest(|reader| reader.read_to_end(&mut bytes).ok()).context("no snapshot is readable")?;
+    snapshots
+        .decode_newest(|reader| reader.read_to_end(&mut bytes).ok())
+        .context("no snapshot is readable")?;
     // The format byte and the frame of the header precede the objects.
     let mut unread = &bytes[1..];
     let frames = std::iter::from_fn(|| {
@@ -109,12 +129,19 @@ impl StoredValue {
     /// A later release may add fields.
     fn expect_in(&self, rewritten: &Self) -> Result<()> {
         match (self, rewritten) {
-            (Self::Map(stored), Self::Map(rewritten)) => stored.iter().try_for_each(|(key, value)| {
-                let field = rewritten.get(key).context("loading drops the field");
-                field.and_then(|field| value.expect_in(field)).with_context(|| format!("{key:?}"))
-            }),
+            (Self::Map(stored), Self::Map(rewritten)) => {
+                stored.iter().try_for_each(|(key, value)| {
+                    let field = rewritten.get(key).context("loading drops the field");
+                    field
+                        .and_then(|field| value.expect_in(field))
+                        .with_context(|| format!("{key:?}"))
+                })
+            }
             (Self::List(stored), Self::List(rewritten)) if stored.len() == rewritten.len() => {
-                stored.iter().zip(rewritten).try_for_each(|(stored, rewritten)| stored.expect_in(rewritten))
+                stored
+                    .iter()
+                    .zip(rewritten)
+                    .try_for_each(|(stored, rewritten)| stored.expect_in(rewritten))
             }
             _ => {
                 ensure!(self == rewritten, "loading changes {self:?} to {rewritten:?}");
@@ -136,13 +163,18 @@ async fn load_state(dir: &Path, unlock_key: &UnlockKey) -> Result<State> {
     let member = MemberFile::load(dir)?.expect("a member file");
     let node_id = KnownManagers::load(dir)?.expect("a list of managers").node_id;
     assert!(member.finished);
-    assert_eq!(membership.membership().get_node(&member.raft_id).map(|member| member.node_id), Some(node_id));
+    assert_eq!(
+        membership.membership().get_node(&member.raft_id).map(|member| member.node_id),
+        Some(node_id)
+    );
 
     let mut entries = log.try_get_log_entries(range).await?;
     entries.retain(|entry| entry.log_id.index > applied.expect("a snapshot").index);
     let has_compressed_entry =
         entries.iter().any(|entry| matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.is_compressed()));
     assert!(has_compressed_entry, "the log continues after the snapshot");
-    machine.apply(futures_util::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await?;
+    machine
+        .apply(futures_util::stream::iter(entries.into_iter().map(|entry| Ok((entry, None)))))
+        .await?;
     Ok(machine.publisher().state())
 }

@@ -9,7 +9,12 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-const PATHS: [&str; 4] = ["/services/create", "/services/web/update?version=2", "/nodes/m1/update?version=1", "/swarm/update?version=1"];
+const PATHS: [&str; 4] = [
+    "/services/create",
+    "/services/web/update?version=2",
+    "/nodes/m1/update?version=1",
+    "/swarm/update?version=1",
+];
 
 #[tokio::test]
 async fn invalid_json_is_rejected() {
@@ -32,14 +37,18 @@ async fn content_types_are_json_or_nothing() {
     let world = World::new();
     let create = async |content: Option<&str>, name: &str| {
         let request = Request::post("/services/create");
-        let request = content.map_or(Request::post("/services/create"), |c| request.header("content-type", c));
+        let request = content
+            .map_or(Request::post("/services/create"), |c| request.header("content-type", c));
         read(world.send(request.body(Body::from(spec(name).to_string())).unwrap()).await).await
     };
     assert_eq!(create(None, "a").await.0, StatusCode::CREATED);
     assert_eq!(create(Some("application/json; charset=utf-8"), "b").await.0, StatusCode::CREATED);
     let (status, body) = create(Some("text/plain"), "c").await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert_eq!(message(&body), "unsupported Content-Type header (text/plain): must be 'application/json'");
+    assert_eq!(
+        message(&body),
+        "unsupported Content-Type header (text/plain): must be 'application/json'"
+    );
 }
 
 #[tokio::test]
@@ -56,8 +65,12 @@ async fn a_huge_body_is_rejected_without_buffering() {
         }));
         let request = Request::post("/services/create").header("content-type", "application/json");
         let request = if announced { request.header("content-length", 1 << 30) } else { request };
-        let (status, body) = read(world.send(request.body(Body::from_stream(chunks)).unwrap()).await).await;
-        assert_eq!((status, message(&body)), (StatusCode::PAYLOAD_TOO_LARGE, "the request body is larger than 4 MiB"));
+        let (status, body) =
+            read(world.send(request.body(Body::from_stream(chunks)).unwrap()).await).await;
+        assert_eq!(
+            (status, message(&body)),
+            (StatusCode::PAYLOAD_TOO_LARGE, "the request body is larger than 4 MiB")
+        );
         // The server discards a bounded amount, so that the client can read the response.
         assert!(read_chunks.load(Ordering::Relaxed) <= 520);
     }
@@ -118,8 +131,21 @@ fn any_json() -> impl Strategy<Value = Value> {
     ]);
     let keys = prop_oneof![8 => names.prop_map(str::to_owned), 1 => ".*".prop_map(|s: String| s)];
     let texts = prop_oneof![
-        proptest::sample::select(vec!["web", "nginx", "host", "worker", "active", "drain", "any", "{{.Node.ID}}", "{{", "a==b", "", "1"])
-            .prop_map(str::to_owned),
+        proptest::sample::select(vec![
+            "web",
+            "nginx",
+            "host",
+            "worker",
+            "active",
+            "drain",
+            "any",
+            "{{.Node.ID}}",
+            "{{",
+            "a==b",
+            "",
+            "1"
+        ])
+        .prop_map(str::to_owned),
         ".*".prop_map(|s: String| s),
     ];
     let leaf = prop_oneof![
@@ -161,8 +187,9 @@ fn nearly_good() -> impl Strategy<Value = Value> {
     ]);
     proptest::collection::vec((places, any_json()), 1..3).prop_map(|changes| {
         changes.into_iter().fold(spec("web"), |spec, (place, value)| {
-            let blocked =
-                place.match_indices('/').skip(1).any(|(at, _)| spec.pointer(&place[..at]).is_some_and(|v| !v.is_object() && !v.is_null()));
+            let blocked = place.match_indices('/').skip(1).any(|(at, _)| {
+                spec.pointer(&place[..at]).is_some_and(|v| !v.is_object() && !v.is_null())
+            });
             if blocked { spec } else { with(spec, place, value) }
         })
     })

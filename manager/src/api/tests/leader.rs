@@ -19,14 +19,25 @@ impl Forwarder for FakeLeader {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let bytes = body.collect().await.unwrap().to_bytes();
-            self.requests.lock().unwrap().push(format!("{} {} {}", parts.method, parts.uri, String::from_utf8_lossy(&bytes)));
+            self.requests.lock().unwrap().push(format!(
+                "{} {} {}",
+                parts.method,
+                parts.uri,
+                String::from_utf8_lossy(&bytes)
+            ));
             match self.responses.lock().unwrap().pop() {
-                Some(Err(sent)) => Err(ForwardError { to: to.clone(), reason: "broken".into(), sent }),
+                Some(Err(sent)) => {
+                    Err(ForwardError { to: to.clone(), reason: "broken".into(), sent })
+                }
                 Some(Ok(status)) => {
-                    let response = Response::builder().status(status).header(headers::NOT_LEADER, "1");
+                    let response =
+                        Response::builder().status(status).header(headers::NOT_LEADER, "1");
                     Ok(response.body(Body::empty()).unwrap())
                 }
-                None => Ok(Response::builder().status(StatusCode::ACCEPTED).body(Body::from("\"forwarded\"")).unwrap()),
+                None => Ok(Response::builder()
+                    .status(StatusCode::ACCEPTED)
+                    .body(Body::from("\"forwarded\""))
+                    .unwrap()),
             }
         })
     }
@@ -51,7 +62,10 @@ async fn writes_and_nodes_go_to_the_leader_and_other_reads_stay() {
     world.get("/nodes?filters=").await;
     assert_eq!(world.get("/services").await, (StatusCode::OK, json!([])));
     assert_eq!(world.get("/swarm").await.0, StatusCode::OK);
-    assert_eq!(*leader.requests.lock().unwrap(), ["POST /v1.41/services/create?x=1 {}", "GET /nodes?filters= "]);
+    assert_eq!(
+        *leader.requests.lock().unwrap(),
+        ["POST /v1.41/services/create?x=1 {}", "GET /nodes?filters= "]
+    );
 }
 
 #[tokio::test]
@@ -80,7 +94,10 @@ async fn a_write_that_may_have_arrived_is_not_sent_again_but_a_read_is() {
     let (world, _) = follower(vec![Err(true)]);
     let (status, body) = world.delete("/services/web").await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
-    assert!(message(&body).contains("it is not known whether the request was carried out"), "{body}");
+    assert!(
+        message(&body).contains("it is not known whether the request was carried out"),
+        "{body}"
+    );
     let (world, leader) = follower(vec![Err(true)]);
     assert_eq!(world.get("/nodes").await.0, StatusCode::ACCEPTED);
     assert_eq!(leader.requests.lock().unwrap().len(), 2);
@@ -94,7 +111,11 @@ async fn without_a_leader_a_write_waits_for_one_and_then_fails() {
     let (status, body) = world.post("/services/create", &spec("web")).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(message(&body), NO_LEADER);
-    assert!(start.elapsed() >= Duration::from_secs(10) && start.elapsed() < Duration::from_secs(11), "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() >= Duration::from_secs(10) && start.elapsed() < Duration::from_secs(11),
+        "{:?}",
+        start.elapsed()
+    );
 
     let world = Arc::new(World::new());
     world.leadership.send_replace(Leadership::None);
@@ -112,7 +133,11 @@ async fn without_a_leader_a_write_waits_for_one_and_then_fails() {
 async fn a_request_to_a_hanging_leader_times_out() {
     struct HangingLeader;
     impl Forwarder for HangingLeader {
-        fn forward<'a>(&'a self, _to: &'a RemoteManager, _request: Request<Body>) -> ForwardFuture<'a> {
+        fn forward<'a>(
+            &'a self,
+            _to: &'a RemoteManager,
+            _request: Request<Body>,
+        ) -> ForwardFuture<'a> {
             Box::pin(std::future::pending())
         }
     }
@@ -122,7 +147,10 @@ async fn a_request_to_a_hanging_leader_times_out() {
     let (status, body) = world.delete("/services/web").await;
     assert_eq!(
         (status, message(&body)),
-        (StatusCode::INTERNAL_SERVER_ERROR, "rpc error: code = DeadlineExceeded desc = context deadline exceeded")
+        (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "rpc error: code = DeadlineExceeded desc = context deadline exceeded"
+        )
     );
     assert_eq!(start.elapsed(), Duration::from_secs(20));
 }

@@ -35,8 +35,8 @@ use swarm_pki::RootCa;
 use swarm_protocol::paths;
 use swarm_state::{Batch, Change, Cluster, Node, Object, Service, State};
 use swarm_types::{
-    Actor, ClusterId, InitRequest, JoinTokens, NodeId, NodeState, RemoteManager, Role, ServiceId, SubscriptionId, Swarm, TaskId, TaskState,
-    Timestamp, TlsInfo, Version,
+    Actor, ClusterId, InitRequest, JoinTokens, NodeId, NodeState, RemoteManager, Role, ServiceId,
+    SubscriptionId, Swarm, TaskId, TaskState, Timestamp, TlsInfo, Version,
 };
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -46,7 +46,13 @@ struct NoOtherManager;
 
 impl Forwarder for NoOtherManager {
     fn forward<'a>(&'a self, to: &'a RemoteManager, _request: Request<Body>) -> ForwardFuture<'a> {
-        Box::pin(async move { Err(ForwardError { to: to.clone(), reason: "there is no other manager".into(), sent: false }) })
+        Box::pin(async move {
+            Err(ForwardError {
+                to: to.clone(),
+                reason: "there is no other manager".into(),
+                sent: false,
+            })
+        })
     }
 }
 
@@ -54,7 +60,11 @@ impl Forwarder for NoOtherManager {
 struct NoNodes;
 
 impl NodeNotifier for NoNodes {
-    fn notify<'a>(&'a self, _nodes: &'a [NodeId], _subscription_id: SubscriptionId) -> BoxFuture<'a, ()> {
+    fn notify<'a>(
+        &'a self,
+        _nodes: &'a [NodeId],
+        _subscription_id: SubscriptionId,
+    ) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 }
@@ -79,28 +89,42 @@ fn cluster() -> Cluster {
         spec: swarm_types::validate::complete_swarm(InitRequest::default().spec),
         tls_info: TlsInfo { trust_root: ca.roots().pem().to_owned(), ..TlsInfo::default() },
         default_addr_pool: vec!["10.0.0.0/8".into()],
-        join_tokens: Some(JoinTokens { worker: "worker-token".into(), manager: "manager-token".into() }),
+        join_tokens: Some(JoinTokens {
+            worker: "worker-token".into(),
+            manager: "manager-token".into(),
+        }),
         ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), Timestamp::from_nanos(1))
     };
     Cluster::new(api, "secret key".into())
 }
 
 fn node(number: u8, hostname: &str, role: Role) -> Node {
-    let mut node = swarm_fixtures::node(node_id(number), hostname, NodeState::Ready, Timestamp::from_nanos(1));
+    let mut node =
+        swarm_fixtures::node(node_id(number), hostname, NodeState::Ready, Timestamp::from_nanos(1));
     (node.role, node.api.spec.role) = (role, role);
     node
 }
 
 fn peer(number: u8, leader: bool, reachable: bool) -> Peer {
     let addr = format!("10.0.0.{number}:2377");
-    Peer { node_id: node_id(number), raft_id: u64::from(number), addr, voter: true, leader, reachable: Some(reachable) }
+    Peer {
+        node_id: node_id(number),
+        raft_id: u64::from(number),
+        addr,
+        voter: true,
+        leader,
+        reachable: Some(reachable),
+    }
 }
 
 impl World {
     /// One manager, `m1` (number 1), which leads.
     fn new() -> Self {
         let mut state = State::default();
-        let objects = [Object::Cluster(Arc::new(cluster())), Object::Node(Arc::new(node(1, "m1", Role::Manager)))];
+        let objects = [
+            Object::Cluster(Arc::new(cluster())),
+            Object::Node(Arc::new(node(1, "m1", Role::Manager))),
+        ];
         let changes = objects.into_iter().map(Change::create).collect();
         let applied = state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes }]);
         assert!(applied.results[0].is_ok());
@@ -120,8 +144,15 @@ impl World {
     }
 
     async fn put(&self, object: Object) {
-        let change = if object.version() == Version::default() { Change::create(object) } else { Change::update(object) };
-        self.store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![change] }).await.unwrap();
+        let change = if object.version() == Version::default() {
+            Change::create(object)
+        } else {
+            Change::update(object)
+        };
+        self.store
+            .propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![change] })
+            .await
+            .unwrap();
     }
 
     async fn worker(&self, number: u8, hostname: &str) {
@@ -133,7 +164,8 @@ impl World {
     }
 
     async fn raw(&self, method: Method, path: &str, body: impl Into<Body>) -> (StatusCode, Value) {
-        let request = Request::builder().method(&method).uri(path).header("content-type", "application/json");
+        let request =
+            Request::builder().method(&method).uri(path).header("content-type", "application/json");
         let (status, response) = read(self.send(request.body(body.into()).unwrap()).await).await;
         reference::check_response(method.as_str(), path, status.as_u16(), &response);
         (status, response)
@@ -167,8 +199,13 @@ impl World {
 
     async fn task(&self, number: u8, service: ServiceId, slot: u64, on: Option<u8>) -> TaskId {
         let id = TaskId::from_random([number; 16]);
-        let mut task = swarm_fixtures::task(id, self.stored(service).current.template, Timestamp::from_nanos(1));
-        (task.service_id, task.slot, task.node_id, task.status.state) = (Some(service), slot, on.map(node_id), TaskState::Running);
+        let mut task = swarm_fixtures::task(
+            id,
+            self.stored(service).current.template,
+            Timestamp::from_nanos(1),
+        );
+        (task.service_id, task.slot, task.node_id, task.status.state) =
+            (Some(service), slot, on.map(node_id), TaskState::Running);
         self.put(Object::Task(Arc::new(task))).await;
         id
     }
@@ -177,7 +214,11 @@ impl World {
 async fn read(response: Response<Body>) -> (StatusCode, Value) {
     let status = response.status();
     let bytes = response.into_body().collect().await.unwrap().to_bytes();
-    let body = if bytes.is_empty() { Value::Null } else { serde_json::from_slice(&bytes).unwrap_or_else(|_| panic!("{bytes:?}")) };
+    let body = if bytes.is_empty() {
+        Value::Null
+    } else {
+        serde_json::from_slice(&bytes).unwrap_or_else(|_| panic!("{bytes:?}"))
+    };
     (status, body)
 }
 
@@ -210,14 +251,22 @@ fn filter(pairs: &[(&str, &str)]) -> String {
         filters.entry(key).or_default().insert(value, true);
     }
     let json = serde_json::to_string(&filters).unwrap();
-    let escaped: String =
-        json.bytes().map(|b| if b.is_ascii_alphanumeric() { char::from(b).to_string() } else { format!("%{b:02X}") }).collect();
+    let escaped: String = json
+        .bytes()
+        .map(|b| {
+            if b.is_ascii_alphanumeric() { char::from(b).to_string() } else { format!("%{b:02X}") }
+        })
+        .collect();
     format!("filters={escaped}")
 }
 
 /// Values of a field of a list.
 fn field<'a>(list: &'a Value, pointer: &str) -> Vec<&'a str> {
-    list.as_array().unwrap().iter().map(|item| item.pointer(pointer).and_then(Value::as_str).unwrap_or("")).collect()
+    list.as_array()
+        .unwrap()
+        .iter()
+        .map(|item| item.pointer(pointer).and_then(Value::as_str).unwrap_or(""))
+        .collect()
 }
 
 #[tokio::test]
@@ -239,12 +288,18 @@ async fn unknown_paths_and_methods_are_not_found() {
 #[tokio::test]
 async fn the_router_can_be_merged_and_nested() {
     let world = World::new();
-    let own = Router::new().route(paths::INTERNAL_STATUS, axum::routing::get(|| async { "status" }));
+    let own =
+        Router::new().route(paths::INTERNAL_STATUS, axum::routing::get(|| async { "status" }));
     let merged = own.clone().merge(world.router.clone());
-    let nested =
-        Router::new().route(paths::CA_ROOT, axum::routing::get(|| async { "root" })).nest(paths::FORWARD_PREFIX, world.router.clone());
-    for (router, path) in [(merged, "/v1.41/services"), (nested, format!("{}/services", paths::FORWARD_PREFIX).as_str())] {
-        let response = router.oneshot(Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
+    let nested = Router::new()
+        .route(paths::CA_ROOT, axum::routing::get(|| async { "root" }))
+        .nest(paths::FORWARD_PREFIX, world.router.clone());
+    for (router, path) in [
+        (merged, "/v1.41/services"),
+        (nested, format!("{}/services", paths::FORWARD_PREFIX).as_str()),
+    ] {
+        let response =
+            router.oneshot(Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
         assert_eq!(read(response).await, (StatusCode::OK, json!([])), "{path}");
     }
 }
@@ -252,10 +307,23 @@ async fn the_router_can_be_merged_and_nested() {
 #[tokio::test]
 async fn requests_fail_until_the_cluster_exists() {
     let world = World::with(State::default(), Arc::new(NoOtherManager));
-    for path in ["/swarm", "/nodes", "/services", "/tasks", "/secrets", "/configs", "/configs/x", "/services/x", "/swarm/unlockkey"] {
+    for path in [
+        "/swarm",
+        "/nodes",
+        "/services",
+        "/tasks",
+        "/secrets",
+        "/configs",
+        "/configs/x",
+        "/services/x",
+        "/swarm/unlockkey",
+    ] {
         let (status, body) = world.get(path).await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{path}");
-        assert!(message(&body).starts_with("This node is not a swarm manager. Manager is being prepared"));
+        assert!(
+            message(&body)
+                .starts_with("This node is not a swarm manager. Manager is being prepared")
+        );
     }
     let (status, _) = world.post("/services/create", &spec("web")).await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);

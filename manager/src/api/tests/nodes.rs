@@ -12,7 +12,10 @@ async fn nodes_are_resolved_and_show_their_manager_status() {
     world.worker(2, "w1").await;
     let (_, list) = world.get("/nodes").await;
     assert_eq!(field(&list, "/Description/Hostname"), ["m1", "w1"]);
-    assert_eq!(list[0]["ManagerStatus"], json!({"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"}));
+    assert_eq!(
+        list[0]["ManagerStatus"],
+        json!({"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"})
+    );
     assert_eq!(list[1].get("ManagerStatus"), None);
     let id = node_id(2).to_string();
     for input in ["w1", &id, &id[..6]] {
@@ -23,7 +26,10 @@ async fn nodes_are_resolved_and_show_their_manager_status() {
     assert_eq!((status, message(&body)), (StatusCode::NOT_FOUND, "node nope not found"));
     world.worker(3, "w1").await;
     let (status, body) = world.get("/nodes/w1").await;
-    assert_eq!((status, message(&body)), (StatusCode::BAD_REQUEST, "node w1 is ambiguous (2 matches found)"));
+    assert_eq!(
+        (status, message(&body)),
+        (StatusCode::BAD_REQUEST, "node w1 is ambiguous (2 matches found)")
+    );
 }
 
 #[tokio::test]
@@ -74,9 +80,15 @@ async fn a_status_change_does_not_fail_a_spec_update() {
     beat.api.status.message = "heartbeat".into();
     world.put(Object::Node(Arc::new(beat))).await;
     let path = |version: u64| format!("/nodes/w1/update?version={version}");
-    assert_eq!(world.post(&path(read.api.version.index), &node_spec("worker", "drain")).await, (StatusCode::OK, Value::Null));
+    assert_eq!(
+        world.post(&path(read.api.version.index), &node_spec("worker", "drain")).await,
+        (StatusCode::OK, Value::Null)
+    );
     let after = stored();
-    assert_eq!((after.api.spec.availability.as_str(), after.api.spec.labels["zone"].as_str()), ("drain", "a"));
+    assert_eq!(
+        (after.api.spec.availability.as_str(), after.api.spec.labels["zone"].as_str()),
+        ("drain", "a")
+    );
     assert_eq!(after.api.status.message, "heartbeat");
     for version in [0, read.api.version.index, after.api.version.index + 1] {
         let (status, body) = world.post(&path(version), &node_spec("worker", "active")).await;
@@ -94,7 +106,10 @@ async fn an_update_needs_a_valid_role_and_availability() {
         (node_spec("boss", "active"), "invalid Role: \"boss\""),
         (node_spec("worker", ""), "invalid Availability: \"\""),
         (node_spec("worker", "busy"), "invalid Availability: \"busy\""),
-        (json!({"Role": 1}), "invalid JSON: cannot unmarshal number 1 into field Role of type a string"),
+        (
+            json!({"Role": 1}),
+            "invalid JSON: cannot unmarshal number 1 into field Role of type a string",
+        ),
     ];
     for (body, text) in cases {
         let (status, response) = world.post("/nodes/w1/update?version=3", &body).await;
@@ -102,7 +117,10 @@ async fn an_update_needs_a_valid_role_and_availability() {
     }
     let (status, body) = world.post("/nodes/w1/update", &node_spec("worker", "active")).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert_eq!(message(&body), "invalid node version '': strconv.ParseUint: parsing \"\": invalid syntax");
+    assert_eq!(
+        message(&body),
+        "invalid node version '': strconv.ParseUint: parsing \"\": invalid syntax"
+    );
 }
 
 #[tokio::test]
@@ -111,7 +129,9 @@ async fn roles_change_unless_that_leaves_too_few_managers() {
     world.worker(2, "w1").await;
     let change = async |name: &str, number: u8, role: &str| {
         let version = world.store.state().node(node_id(number)).unwrap().api.version.index;
-        let (status, body) = world.post(&format!("/nodes/{name}/update?version={version}"), &node_spec(role, "active")).await;
+        let (status, body) = world
+            .post(&format!("/nodes/{name}/update?version={version}"), &node_spec(role, "active"))
+            .await;
         (status, body["message"].as_str().unwrap_or_default().to_owned())
     };
     let roles = |number: u8| {
@@ -119,9 +139,12 @@ async fn roles_change_unless_that_leaves_too_few_managers() {
         let node = state.node(node_id(number)).unwrap();
         (node.api.spec.role, node.role)
     };
-    let refused = |text: &str| (StatusCode::BAD_REQUEST, format!("rpc error: code = FailedPrecondition desc = {text}"));
+    let refused = |text: &str| {
+        (StatusCode::BAD_REQUEST, format!("rpc error: code = FailedPrecondition desc = {text}"))
+    };
     let last = refused("attempting to demote the last manager of the swarm");
-    let quorum = refused("can't remove member from the raft: this would result in a loss of quorum");
+    let quorum =
+        refused("can't remove member from the raft: this would result in a loss of quorum");
     assert_eq!(change("m1", 1, "worker").await, last);
     world.put(Object::Node(Arc::new(node(3, "m2", Role::Manager)))).await;
     world.put(Object::Node(Arc::new(node(4, "m3", Role::Manager)))).await;
@@ -166,7 +189,10 @@ async fn only_a_worker_that_is_down_is_removed_unless_forced() {
     assert!(state.node(node_id(2)).is_none());
     assert!(state.cluster().unwrap().removed_nodes.contains_key(&node_id(2)));
     let task = state.task(task).unwrap();
-    assert_eq!((task.status.state, task.status.message.as_str()), (TaskState::Orphaned, "Task belonged to a node that has been deleted"));
+    assert_eq!(
+        (task.status.state, task.status.message.as_str()),
+        (TaskState::Orphaned, "Task belonged to a node that has been deleted")
+    );
 
     assert_eq!(world.delete("/nodes/w2?force=true").await.0, StatusCode::OK);
     let (status, body) = world.delete("/nodes/w2").await;
@@ -180,12 +206,23 @@ async fn a_drain_remembers_its_slots_until_it_ends() {
     let web = world.service("web").await;
     let moved = world.task(1, web, 1, Some(2)).await;
     world.task(2, web, 2, Some(1)).await;
-    for (availability, expected) in [("drain", json!({"web": [1]})), ("drain", json!({"web": [1]})), ("active", json!({}))] {
+    for (availability, expected) in
+        [("drain", json!({"web": [1]})), ("drain", json!({"web": [1]})), ("active", json!({}))]
+    {
         let version = world.store.state().node(node_id(2)).unwrap().api.version.index;
-        world.post(&format!("/nodes/w1/update?version={version}"), &node_spec("worker", availability)).await;
+        world
+            .post(
+                &format!("/nodes/w1/update?version={version}"),
+                &node_spec("worker", availability),
+            )
+            .await;
         let mut task = (**world.store.state().task(moved).unwrap()).clone();
         task.desired_state = swarm_types::TaskState::Shutdown;
         world.put(Object::Task(Arc::new(task))).await;
-        assert_eq!(world.get("/swarm/summaries/drain?node=w1").await.1["MovedSlots"], expected, "{availability}");
+        assert_eq!(
+            world.get("/swarm/summaries/drain?node=w1").await.1["MovedSlots"],
+            expected,
+            "{availability}"
+        );
     }
 }

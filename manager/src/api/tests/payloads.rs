@@ -24,14 +24,20 @@ async fn payloads_read_back_without_secret_data() {
         for input in ["first", &id, &id[..20]] {
             let (status, object) = world.get(&format!("/{kind}s/{input}")).await;
             assert_eq!((status, object["ID"].as_str()), (StatusCode::OK, Some(id.as_str())));
-            assert_eq!((&object["Spec"]["Name"], &object["Spec"]["Labels"]), (&json!("first"), &json!({"a": "1"})));
+            assert_eq!(
+                (&object["Spec"]["Name"], &object["Spec"]["Labels"]),
+                (&json!("first"), &json!({"a": "1"}))
+            );
             let expected = (kind == "config").then(|| json!(STANDARD.encode(b"bytes")));
             assert_eq!(object["Spec"].get("Data"), expected.as_ref());
         }
         let (_, list) = world.get(&format!("/{kind}s")).await;
         assert_eq!(list[0]["Spec"].get("Data").is_some(), kind == "config");
         let (status, body) = world.get(&format!("/{kind}s/FIRST")).await;
-        assert_eq!((status, message(&body)), (StatusCode::NOT_FOUND, format!("{kind} FIRST not found").as_str()));
+        assert_eq!(
+            (status, message(&body)),
+            (StatusCode::NOT_FOUND, format!("{kind} FIRST not found").as_str())
+        );
     }
 }
 
@@ -53,9 +59,21 @@ async fn invalid_payloads_are_rejected() {
     let cases = [
         ("secret", payload("", b"x"), "name must be provided"),
         ("config", payload("-a", b"x"), name),
-        ("secret", payload("a", b""), "secret data must be larger than 0 and less than 512000 bytes"),
-        ("secret", payload("a", &vec![0; 512_000]), "secret data must be larger than 0 and less than 512000 bytes"),
-        ("config", payload("a", &vec![0; 1_024_000]), "config data must be larger than 0 and less than 1024000 bytes"),
+        (
+            "secret",
+            payload("a", b""),
+            "secret data must be larger than 0 and less than 512000 bytes",
+        ),
+        (
+            "secret",
+            payload("a", &vec![0; 512_000]),
+            "secret data must be larger than 0 and less than 512000 bytes",
+        ),
+        (
+            "config",
+            payload("a", &vec![0; 1_024_000]),
+            "config data must be larger than 0 and less than 1024000 bytes",
+        ),
     ];
     for (kind, body, text) in cases {
         let (status, body) = world.post(&format!("/{kind}s/create"), &body).await;
@@ -64,7 +82,8 @@ async fn invalid_payloads_are_rejected() {
     }
     let (status, _) = world.post("/secrets/create", &json!({"Name": "a", "Data": "???"})).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    let (status, _) = world.post("/secrets/create", &json!({"Name": "a", "Driver": {"Name": "vault"}})).await;
+    let (status, _) =
+        world.post("/secrets/create", &json!({"Name": "a", "Driver": {"Name": "vault"}})).await;
     assert_eq!(status, StatusCode::NOT_IMPLEMENTED);
     assert_eq!(world.store.state().secrets().count() + world.store.state().configs().count(), 0);
 }
@@ -74,7 +93,10 @@ async fn the_largest_config_is_stored() {
     let world = World::new();
     create(&world, "config", "large", &vec![7; 1_023_999]).await;
     create(&world, "secret", "large", &vec![7; 511_999]).await;
-    assert_eq!(world.store.state().config_named("large").map(|c| c.spec.data.bytes().len()), Some(1_023_999));
+    assert_eq!(
+        world.store.state().config_named("large").map(|c| c.spec.data.bytes().len()),
+        Some(1_023_999)
+    );
 }
 
 #[tokio::test]
@@ -86,13 +108,21 @@ async fn an_update_keeps_the_name_and_needs_the_version_read() {
         let path = |version: &str| format!("/{kind}s/key/update?version={version}");
         let version = before["Version"]["Index"].to_string();
         let (status, body) = world.post(&path("x"), &before["Spec"]).await;
-        assert_eq!((status, message(&body)), (StatusCode::BAD_REQUEST, format!("invalid {kind} version").as_str()));
+        assert_eq!(
+            (status, message(&body)),
+            (StatusCode::BAD_REQUEST, format!("invalid {kind} version").as_str())
+        );
         for (field, value, text) in [
             ("/Name", json!("other"), "only updates to Labels are allowed"),
-            ("/Data", json!(STANDARD.encode(vec![1; 1_024_000])), "data must be larger than 0 and less than"),
+            (
+                "/Data",
+                json!(STANDARD.encode(vec![1; 1_024_000])),
+                "data must be larger than 0 and less than",
+            ),
             ("/Templating", json!({"Name": "golang"}), "cannot change; use a new name"),
         ] {
-            let (status, body) = world.post(&path(&version), &with(payload("key", b"new"), field, value)).await;
+            let (status, body) =
+                world.post(&path(&version), &with(payload("key", b"new"), field, value)).await;
             assert!(status == StatusCode::BAD_REQUEST && message(&body).contains(text), "{body}");
         }
         let labelled = with(before["Spec"].clone(), "/Labels", json!({"b": "2"}));
@@ -103,8 +133,15 @@ async fn an_update_keeps_the_name_and_needs_the_version_read() {
         let (_, after) = world.get(&format!("/{kind}s/key")).await;
         assert_eq!(after["Spec"]["Labels"], json!({"b": "2"}));
     }
-    assert_eq!(world.store.state().secret_named("key").map(|s| s.spec.data.bytes().to_vec()), Some(b"bytes".to_vec()));
-    assert_eq!(world.store.state().payload_versions().count(), 0, "no data and equal data make no version");
+    assert_eq!(
+        world.store.state().secret_named("key").map(|s| s.spec.data.bytes().to_vec()),
+        Some(b"bytes".to_vec())
+    );
+    assert_eq!(
+        world.store.state().payload_versions().count(),
+        0,
+        "no data and equal data make no version"
+    );
 }
 
 #[tokio::test]
@@ -134,9 +171,15 @@ async fn unused_payloads_can_be_removed() {
     let world = World::new();
     for kind in ["secret", "config"] {
         create(&world, kind, "key", b"x").await;
-        assert_eq!(world.delete(&format!("/{kind}s/key")).await, (StatusCode::NO_CONTENT, Value::Null));
+        assert_eq!(
+            world.delete(&format!("/{kind}s/key")).await,
+            (StatusCode::NO_CONTENT, Value::Null)
+        );
         let (status, body) = world.delete(&format!("/{kind}s/key")).await;
-        assert_eq!((status, message(&body)), (StatusCode::NOT_FOUND, format!("{kind} key not found").as_str()));
+        assert_eq!(
+            (status, message(&body)),
+            (StatusCode::NOT_FOUND, format!("{kind} key not found").as_str())
+        );
     }
 }
 
@@ -160,31 +203,48 @@ async fn referenced_payloads_must_exist_and_cannot_be_removed() {
         let other = SecretId::from_random([9; 16]).to_string();
         let cases = [
             (vec![reference(kind, "", "key", "t")], format!("malformed {kind} reference")),
-            (vec![reference(kind, &id, "key", "")], format!("malformed file {kind} reference, invalid target file name provided")),
+            (
+                vec![reference(kind, &id, "key", "")],
+                format!("malformed file {kind} reference, invalid target file name provided"),
+            ),
             (
                 vec![reference(kind, &id, "key", "t"), reference(kind, &id, "key", "t")],
                 format!("{kind} references 'key' and 'key' have a conflicting target: 't'"),
             ),
             (vec![reference(kind, &other, "none", "t")], format!("{kind} not found: none")),
-            (vec![reference(kind, &other, "a", "t"), reference(kind, &id, "misnamed", "u")], format!("{kind}s not found: a, misnamed")),
+            (
+                vec![reference(kind, &other, "a", "t"), reference(kind, &id, "misnamed", "u")],
+                format!("{kind}s not found: a, misnamed"),
+            ),
         ];
         for (references, text) in cases {
-            let (status, body) = world.post("/services/create", &using("bad", kind, &references)).await;
+            let (status, body) =
+                world.post("/services/create", &using("bad", kind, &references)).await;
             let text = format!("rpc error: code = InvalidArgument desc = {text}");
             assert_eq!((status, message(&body)), (StatusCode::BAD_REQUEST, text.as_str()));
         }
         let names = [format!("{kind}-a"), format!("{kind}-b")];
         for name in &names {
-            let (status, body) = world.post("/services/create", &using(name, kind, &[reference(kind, &id, "key", "t")])).await;
+            let (status, body) = world
+                .post("/services/create", &using(name, kind, &[reference(kind, &id, "key", "t")]))
+                .await;
             assert_eq!(status, StatusCode::CREATED, "{body}");
         }
         let (status, body) = world.delete(&format!("/{kind}s/key")).await;
         let in_use = "rpc error: code = InvalidArgument desc =";
         assert_eq!(status, StatusCode::BAD_REQUEST);
-        assert!(message(&body).starts_with(&format!("{in_use} {kind} 'key' is in use by the following services: {kind}-")), "{body}");
+        assert!(
+            message(&body).starts_with(&format!(
+                "{in_use} {kind} 'key' is in use by the following services: {kind}-"
+            )),
+            "{body}"
+        );
         world.delete(&format!("/services/{}", names[0])).await;
         let (_, body) = world.delete(&format!("/{kind}s/key")).await;
-        assert_eq!(message(&body), format!("{in_use} {kind} 'key' is in use by the following service: {}", names[1]));
+        assert_eq!(
+            message(&body),
+            format!("{in_use} {kind} 'key' is in use by the following service: {}", names[1])
+        );
         world.delete(&format!("/services/{}", names[1])).await;
         assert_eq!(world.delete(&format!("/{kind}s/key")).await.0, StatusCode::NO_CONTENT);
     }
@@ -209,6 +269,12 @@ async fn a_certificate_secret_needs_a_chain_and_its_key() {
     }
     create(&world, "secret", "password", b"text").await;
     let version = world.get("/secrets/password").await.1["Version"]["Index"].clone();
-    let (status, body) = world.post(&format!("/secrets/password/update?version={version}"), &labelled("password", "")).await;
-    assert!(status == StatusCode::BAD_REQUEST && body.to_string().contains("no readable PEM certificate"), "{body}");
+    let (status, body) = world
+        .post(&format!("/secrets/password/update?version={version}"), &labelled("password", ""))
+        .await;
+    assert!(
+        status == StatusCode::BAD_REQUEST
+            && body.to_string().contains("no readable PEM certificate"),
+        "{body}"
+    );
 }

@@ -33,7 +33,13 @@ async fn an_update_is_a_whole_spec_and_names_the_version() {
     assert_eq!(swarm["Spec"]["Dispatcher"]["HeartbeatPeriod"], 3_000_000_000_u64);
     assert_eq!(swarm["JoinTokens"]["Worker"], "worker-token");
     let (status, body) = world.post("/swarm/update?version=1", &json!({})).await;
-    assert_eq!((status, message(&body)), (StatusCode::INTERNAL_SERVER_ERROR, "rpc error: code = Unknown desc = update out of sequence"));
+    assert_eq!(
+        (status, message(&body)),
+        (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "rpc error: code = Unknown desc = update out of sequence"
+        )
+    );
 }
 
 #[tokio::test]
@@ -44,7 +50,11 @@ async fn a_renewed_certificate_does_not_outdate_the_clients_version() {
     let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
     world.store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.unwrap();
     for (version, status) in [(9, 500), (1, 200), (2, 500)] {
-        assert_eq!(world.post(&format!("/swarm/update?version={version}"), &json!({})).await.0, status, "{version}");
+        assert_eq!(
+            world.post(&format!("/swarm/update?version={version}"), &json!({})).await.0,
+            status,
+            "{version}"
+        );
     }
     assert!(!world.store.state().cluster().unwrap().certificates_until.is_zero());
 }
@@ -53,9 +63,14 @@ async fn a_renewed_certificate_does_not_outdate_the_clients_version() {
 #[tokio::test]
 async fn an_update_without_the_join_timeout_keeps_it() {
     let world = World::new();
-    for body in [json!({"Dispatcher": {"JoinTimeout": 7}}), json!({"Dispatcher": {"HeartbeatPeriod": 1}})] {
+    for body in
+        [json!({"Dispatcher": {"JoinTimeout": 7}}), json!({"Dispatcher": {"HeartbeatPeriod": 1}})]
+    {
         let version = world.get("/swarm").await.1["Version"]["Index"].clone();
-        assert_eq!(world.post(&format!("/swarm/update?version={version}"), &body).await.0, StatusCode::OK);
+        assert_eq!(
+            world.post(&format!("/swarm/update?version={version}"), &body).await.0,
+            StatusCode::OK
+        );
         assert_eq!(world.get("/swarm").await.1["Spec"]["Dispatcher"]["JoinTimeout"], 7);
     }
 }
@@ -68,7 +83,9 @@ async fn each_token_rotates_on_its_own() {
     let first = tokens().await;
     assert!(first["Worker"].as_str().unwrap().starts_with("SWMTKN-1-"));
     assert_eq!(first["Manager"], "manager-token");
-    world.post("/swarm/update?version=2&rotateManagerToken=1&rotateWorkerToken=false", &json!({})).await;
+    world
+        .post("/swarm/update?version=2&rotateManagerToken=1&rotateWorkerToken=false", &json!({}))
+        .await;
     let second = tokens().await;
     assert_eq!(second["Worker"], first["Worker"]);
     assert!(second["Manager"].as_str().unwrap().parse::<swarm_pki::JoinToken>().is_ok());
@@ -79,22 +96,45 @@ async fn invalid_updates_are_rejected() {
     let world = World::new();
     let rpc = "rpc error: code = InvalidArgument desc = ";
     let cases = [
-        ("version=x", json!({}), 400, "invalid swarm version 'x': strconv.ParseUint: parsing \"x\": invalid syntax".to_owned()),
-        ("version=1&rotateWorkerToken=maybe", json!({}), 400, "invalid value for rotateWorkerToken: maybe".into()),
+        (
+            "version=x",
+            json!({}),
+            400,
+            "invalid swarm version 'x': strconv.ParseUint: parsing \"x\": invalid syntax"
+                .to_owned(),
+        ),
+        (
+            "version=1&rotateWorkerToken=maybe",
+            json!({}),
+            400,
+            "invalid value for rotateWorkerToken: maybe".into(),
+        ),
         ("version=1", json!({"Name": "other"}), 400, "swarm spec must be named \"default\"".into()),
-        ("version=1", json!({"CAConfig": {"NodeCertExpiry": 1}}), 400, format!("{rpc}minimum certificate expiry time is: 1h0m0s")),
+        (
+            "version=1",
+            json!({"CAConfig": {"NodeCertExpiry": 1}}),
+            400,
+            format!("{rpc}minimum certificate expiry time is: 1h0m0s"),
+        ),
         (
             "version=1",
             json!({"Dispatcher": {"HeartbeatPeriod": -1}}),
             400,
             format!("{rpc}heartbeat time period cannot be a negative duration"),
         ),
-        ("version=1", json!([]), 400, "invalid JSON: cannot unmarshal array into struct SwarmSpec".into()),
+        (
+            "version=1",
+            json!([]),
+            400,
+            "invalid JSON: cannot unmarshal array into struct SwarmSpec".into(),
+        ),
         (
             "version=1",
             json!({"CAConfig": {"SigningCAKey": "x"}}),
             400,
-            format!("{rpc}if a signing CA key is provided, the signing CA cert must also be provided"),
+            format!(
+                "{rpc}if a signing CA key is provided, the signing CA cert must also be provided"
+            ),
         ),
     ];
     for (query, body, status, text) in cases {

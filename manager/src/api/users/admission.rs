@@ -1,4 +1,5 @@
-//! Admits users, their rights and their credentials. A client gives away no more rights, and for no longer, than it has.
+//! Admits users, their rights and their credentials. A client gives away no more rights, and for no
+//! longer, than it has.
 
 use super::credentials;
 use crate::api::{
@@ -13,12 +14,16 @@ use swarm_protocol::Subject;
 use swarm_state::{Change, Cluster, Guard, Key, Object, State, User};
 use swarm_types::{
     CredentialId, Role, Timestamp,
-    access::{CLUSTER_ADMIN_WARNING, Credential, CredentialRequest, GrantKind, IssuedCredential, Right, Rights, UserRole},
+    access::{
+        CLUSTER_ADMIN_WARNING, Credential, CredentialRequest, GrantKind, IssuedCredential, Right,
+        Rights, UserRole,
+    },
 };
 
 const NAME_BYTES_MAX: usize = 63;
 const STACKS_MAX: usize = 256;
-/// The admin of a stack can create users until the stack has this many. Each takes memory on every manager.
+/// The admin of a stack can create users until the stack has this many. Each takes memory on every
+/// manager.
 const STACK_USERS_MAX: usize = 1000;
 const CREDENTIALS_MAX: usize = 8;
 const EXPIRY_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
@@ -33,10 +38,13 @@ pub(in crate::api) fn check_name(state: &State, name: &str) -> Result<(), UserEr
 
 fn is_name(name: &str, punctuation: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    name.len() <= NAME_BYTES_MAX && name.starts_with(is_plain) && name.chars().all(|c| is_plain(c) || punctuation.contains(c))
+    name.len() <= NAME_BYTES_MAX
+        && name.starts_with(is_plain)
+        && name.chars().all(|c| is_plain(c) || punctuation.contains(c))
 }
 
-/// Gives `user` the rights, and restricts the stacks of a deployer. The caller stores the user. The output is the warnings.
+/// Gives `user` the rights, and restricts the stacks of a deployer. The caller stores the user. The
+/// output is the warnings.
 pub(in crate::api) fn plan_rights(
     view: &View,
     request: &ApiRequest,
@@ -47,22 +55,37 @@ pub(in crate::api) fn plan_rights(
     check_rights(rights)?;
     let name = &user.api.name;
     if !principal.rights.includes(rights) {
-        return Err(Denial(format!("{principal} cannot give rights outside of its own stacks; an admin of the cluster can")).into());
+        return Err(Denial(format!(
+            "{principal} cannot give rights outside of its own stacks; an admin of the cluster can"
+        ))
+        .into());
     }
     let outlives = |end| user.api.credentials.iter().any(|credential| credential.expires_at > end);
-    if !user.api.rights.includes(rights) && expiry_max(view, request.subject).is_some_and(outlives) {
+    if !user.api.rights.includes(rights) && expiry_max(view, request.subject).is_some_and(outlives)
+    {
         return Err(
             Denial(format!("a credential of user {name} outlives that of {principal}; run `swarm user rotate {name}` first")).into()
         );
     }
     let now = crate::now();
     check_promotion(&user.api, rights, now)?;
-    let is_full =
-        |stack: &&String| state.access().users().filter(|user| user.api.rights.stacks.contains(*stack)).count() >= STACK_USERS_MAX;
-    if let Some(stack) = rights.stacks.difference(&user.api.rights.stacks).filter(|_| !principal.is_cluster_admin()).find(is_full) {
-        return Err(Denial(format!("stack {stack} has {STACK_USERS_MAX} users; only an admin of the cluster can add more")).into());
+    let is_full = |stack: &&String| {
+        state.access().users().filter(|user| user.api.rights.stacks.contains(*stack)).count()
+            >= STACK_USERS_MAX
+    };
+    if let Some(stack) = rights
+        .stacks
+        .difference(&user.api.rights.stacks)
+        .filter(|_| !principal.is_cluster_admin())
+        .find(is_full)
+    {
+        return Err(Denial(format!(
+            "stack {stack} has {STACK_USERS_MAX} users; only an admin of the cluster can add more"
+        ))
+        .into());
     }
-    let mut plan = WritePlan { detail: describe_rights(rights), ..WritePlan::new(Vec::new(), Vec::new()) };
+    let mut plan =
+        WritePlan { detail: describe_rights(rights), ..WritePlan::new(Vec::new(), Vec::new()) };
     if rights.has(Right::Cluster) && !user.api.rights.has(Right::Cluster) {
         plan.output.push(CLUSTER_ADMIN_WARNING.to_owned());
     }
@@ -70,7 +93,11 @@ pub(in crate::api) fn plan_rights(
         plan.output.extend(describe_dependents(view, user, "lose the same rights"));
     }
     user.api.rights = rights.clone();
-    if user.api.unexpired_credentials(now).any(|it| !it.suspended && credential_rights(state, &user.api, it).as_ref() != Ok(rights)) {
+    if user
+        .api
+        .unexpired_credentials(now)
+        .any(|it| !it.suspended && credential_rights(state, &user.api, it).as_ref() != Ok(rights))
+    {
         plan.output
             .push(format!("a credential of user {name} has only the rights of its issuer; replace it with `swarm user rotate {name}`"));
     }
@@ -81,8 +108,16 @@ pub(in crate::api) fn plan_rights(
     Ok(plan)
 }
 
-fn describe_dependents(View { state, principal }: &View, issuer: &User, effect: &str) -> Option<String> {
-    let visible = state.access().users().map(|user| &user.api).filter(|user| principal.rights.includes(&user.rights));
+fn describe_dependents(
+    View { state, principal }: &View,
+    issuer: &User,
+    effect: &str,
+) -> Option<String> {
+    let visible = state
+        .access()
+        .users()
+        .map(|user| &user.api)
+        .filter(|user| principal.rights.includes(&user.rights));
     issuer.api.describe_dependents(visible, effect, crate::now())
 }
 
@@ -96,22 +131,41 @@ fn check_rights(rights: &Rights) -> Result<(), UserError> {
     } else if let Some(stack) = rights.stacks.iter().find(|stack| !is_valid(stack)) {
         Err(UserError::Stack(stack.chars().take(2 * NAME_BYTES_MAX).collect()))
     } else {
-        rights.allow.iter().find(|right| !Right::OPTIONAL.contains(right)).map_or(Ok(()), |right| Err(UserError::Right(*right)))
+        rights
+            .allow
+            .iter()
+            .find(|right| !Right::OPTIONAL.contains(right))
+            .map_or(Ok(()), |right| Err(UserError::Right(*right)))
     }
 }
 
 fn describe_rights(Rights { role, stacks, cluster, allow }: &Rights) -> String {
-    let scope = if *cluster { "the cluster".to_owned() } else { Vec::from_iter(stacks.iter().map(String::as_str)).join(" ") };
+    let scope = if *cluster {
+        "the cluster".to_owned()
+    } else {
+        Vec::from_iter(stacks.iter().map(String::as_str)).join(" ")
+    };
     allow.iter().fold(format!("{role} of {scope}"), |text, right| format!("{text}, allow {right}"))
 }
 
-fn restrict_stack(view: &View, stack: &str, is_forced: bool, plan: &mut WritePlan<Vec<String>>) -> ApiResult<()> {
+fn restrict_stack(
+    view: &View,
+    stack: &str,
+    is_forced: bool,
+    plan: &mut WritePlan<Vec<String>>,
+) -> ApiResult<()> {
     let state = &view.state;
-    if state.access().policies().any(|other| other.name != stack && other.name.eq_ignore_ascii_case(stack)) {
+    if state
+        .access()
+        .policies()
+        .any(|other| other.name != stack && other.name.eq_ignore_ascii_case(stack))
+    {
         return Err(UserError::StackCase(stack.to_owned()).into());
     }
     let mut policy = stack_policy::stored_or_new(state, stack);
-    if !policy.grants.has(GrantKind::Managers, "") && state.nodes().all(|node| node.api.spec.role == Role::Manager) {
+    if !policy.grants.has(GrantKind::Managers, "")
+        && state.nodes().all(|node| node.api.spec.role == Role::Manager)
+    {
         plan.output.push(format!("the cluster has no worker to run stack {stack}; add one, or run `swarm stack grant {stack} --managers`"));
     }
     if policy.restricted {
@@ -135,15 +189,21 @@ pub(in crate::api) fn plan_credential(
 ) -> ApiResult<WritePlan<IssuedCredential>> {
     let WritePlan { guards, mut changes, output: mut warnings, detail, .. } = plan;
     let now = crate::now();
-    let expiry =
-        u64::try_from(request.expiry).ok().map(Duration::from_nanos).filter(|expiry| *expiry <= EXPIRY_MAX).ok_or(UserError::Expiry)?;
+    let expiry = u64::try_from(request.expiry)
+        .ok()
+        .map(Duration::from_nanos)
+        .filter(|expiry| *expiry <= EXPIRY_MAX)
+        .ok_or(UserError::Expiry)?;
     let mut expires_at = now.after(if expiry.is_zero() { EXPIRY_DEFAULT } else { expiry });
     if let Some(end) = expiry_max(view, subject).filter(|end| *end < expires_at) {
         warnings.push(format!("the credential expires with your own, at {end}; an admin of the cluster can issue a longer one"));
         expires_at = end;
     }
     if view.state.api_port().is_none() {
-        warnings.push("the API port is off, so the credential has no use yet; run `swarm update --api=on`".to_owned());
+        warnings.push(
+            "the API port is off, so the credential has no use yet; run `swarm update --api=on`"
+                .to_owned(),
+        );
     }
     if !request.keep {
         warnings.extend(describe_dependents(view, &user, "stay valid"));
@@ -156,7 +216,10 @@ pub(in crate::api) fn plan_credential(
     let cluster = require_cluster(&view.state)?;
     let root = cluster.user_ca.clone().map_or_else(|| credentials::create_root(cluster), Ok)?;
     if cluster.user_ca.is_none() {
-        changes.push(Change::update(Object::Cluster(Arc::new(Cluster { user_ca: Some(root.clone()), ..Cluster::clone(cluster) }))));
+        changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
+            user_ca: Some(root.clone()),
+            ..Cluster::clone(cluster)
+        }))));
     }
     let origin = plan_origin(view, subject, user.api.id)?;
     let credential = Credential {
@@ -167,7 +230,8 @@ pub(in crate::api) fn plan_credential(
         origin,
         suspended: false,
     };
-    let credentials::CredentialMaterial { certificate, key, token, digest } = credentials::issue(&root, user.api.id, &credential)?;
+    let credentials::CredentialMaterial { certificate, key, token, digest } =
+        credentials::issue(&root, user.api.id, &credential)?;
     user.digests.insert(credential.id, digest);
     user.api.credentials.push(credential);
     user.api.updated_at = now;
@@ -182,10 +246,16 @@ pub(in crate::api) fn plan_credential(
         token,
         warnings,
     };
-    Ok(WritePlan { guards, detail: format!("{detail}, {} until {expires_at}", request.kind), ..WritePlan::new(changes, issued) })
+    Ok(WritePlan {
+        guards,
+        detail: format!("{detail}, {} until {expires_at}", request.kind),
+        ..WritePlan::new(changes, issued)
+    })
 }
 
-/// Returns the expiry of the client's own credential. An admin of the cluster has no such limit, because it is root on the managers.
+/// Returns the expiry of the client's own credential. An admin of the cluster has no such limit,
+/// because it is root on the managers.
 fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
-    super::session_admission::expiry_of(&view.state, subject).filter(|_| !view.principal.is_cluster_admin())
+    super::session_admission::expiry_of(&view.state, subject)
+        .filter(|_| !view.principal.is_cluster_admin())
 }

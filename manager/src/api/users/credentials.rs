@@ -1,4 +1,5 @@
-//! Issues and verifies the credentials of users. Each one contains the id of its user, and the state has only its digest.
+//! Issues and verifies the credentials of users. Each one contains the id of its user, and the
+//! state has only its digest.
 
 use crate::store::Store;
 use std::{
@@ -9,18 +10,22 @@ use subtle::ConstantTimeEq as _;
 use swarm_access::Principal;
 use swarm_pki::{IssueError, UserCa, credential_digest, random_bytes, unverified_common_name};
 use swarm_protocol::Subject;
-use swarm_state::{ApiCertificate, BrowserSession, Cluster, KeyedChain, PrivateKey, SessionStage, State};
+use swarm_state::{
+    ApiCertificate, BrowserSession, Cluster, KeyedChain, PrivateKey, SessionStage, State,
+};
 use swarm_types::{
     BrowserSessionId, Timestamp, UserId,
     access::{Credential, CredentialKind},
     validate::is_api_host,
 };
 
-/// Lets scanners for leaked secrets recognize a token. No DER certificate starts with it, so a certificate never passes as a token.
+/// Lets scanners for leaked secrets recognize a token. No DER certificate starts with it, so a
+/// certificate never passes as a token.
 const TOKEN_PREFIX: &str = "SWMUSR-1-";
 /// A login link replaces a certificate of the port that expires sooner.
 const CERTIFICATE_TIME_LEFT_MIN: Duration = Duration::from_secs(7 * 86_400);
-pub(in crate::api) const LOOPBACK_NAMES: [&str; 3] = [swarm_routing::ManagerPorts::SERVER_NAME, "127.0.0.1", "::1"];
+pub(in crate::api) const LOOPBACK_NAMES: [&str; 3] =
+    [swarm_routing::ManagerPorts::SERVER_NAME, "127.0.0.1", "::1"];
 
 /// A credential as a client has presented it.
 #[derive(Clone)]
@@ -37,13 +42,17 @@ impl Proof {
 
     /// The handshake must have proved that the client has the key.
     pub(in crate::api) fn of_certificate(der: &[u8]) -> Option<Self> {
-        Some(Self { user: unverified_common_name(der)?.parse().ok()?, digest: credential_digest(der) })
+        Some(Self {
+            user: unverified_common_name(der)?.parse().ok()?,
+            digest: credential_digest(der),
+        })
     }
 
     /// Also returns the subject of an expired credential.
     pub(in crate::api) fn subject(&self, state: &State) -> Option<Subject> {
         let mut digests = state.access().user(self.user)?.digests.iter();
-        let (id, _) = digests.find(|(_, stored)| stored.as_bytes().ct_eq(self.digest.as_bytes()).into())?;
+        let (id, _) =
+            digests.find(|(_, stored)| stored.as_bytes().ct_eq(self.digest.as_bytes()).into())?;
         Some(Subject::User(self.user, *id))
     }
 }
@@ -65,12 +74,17 @@ impl SessionProof {
     }
 
     fn new(secret: &str, stage: SessionStage) -> Self {
-        Self { id: secret.split_once('-').and_then(|(id, _)| id.parse().ok()), stage, digest: credential_digest(secret.as_bytes()) }
+        Self {
+            id: secret.split_once('-').and_then(|(id, _)| id.parse().ok()),
+            stage,
+            digest: credential_digest(secret.as_bytes()),
+        }
     }
 
     /// Returns `None` also if the link or the session has ended.
     pub(in crate::api) fn verify(&self, state: &State) -> Option<(BrowserSession, Principal)> {
-        let session = state.access().session(self.id?).filter(|session| session.stage == self.stage)?;
+        let session =
+            state.access().session(self.id?).filter(|session| session.stage == self.stage)?;
         bool::from(session.digest.as_bytes().ct_eq(self.digest.as_bytes())).then_some(())?;
         Some((BrowserSession::clone(session), Principal::of_session(state, session, crate::now())?))
     }
@@ -89,17 +103,34 @@ pub(in crate::api) struct CredentialMaterial {
     pub(in crate::api) digest: String,
 }
 
-pub(in crate::api) fn issue(root: &KeyedChain, user: UserId, credential: &Credential) -> Result<CredentialMaterial, IssueError> {
+pub(in crate::api) fn issue(
+    root: &KeyedChain,
+    user: UserId,
+    credential: &Credential,
+) -> Result<CredentialMaterial, IssueError> {
     match credential.kind {
         CredentialKind::Token => {
             let secret = new_secret::<32>()?;
             let token = format!("{TOKEN_PREFIX}{user}-{secret}");
-            Ok(CredentialMaterial { digest: credential_digest(token.as_bytes()), token, ..CredentialMaterial::default() })
+            Ok(CredentialMaterial {
+                digest: credential_digest(token.as_bytes()),
+                token,
+                ..CredentialMaterial::default()
+            })
         }
         CredentialKind::Certificate => {
             let now = UNIX_EPOCH + credential.created_at.since(Timestamp::default());
-            let (issued, digest) = user_ca(root).issue_client(user.as_str(), now, credential.expires_at.since(credential.created_at))?;
-            Ok(CredentialMaterial { certificate: issued.chain, key: issued.key.to_string(), token: String::new(), digest })
+            let (issued, digest) = user_ca(root).issue_client(
+                user.as_str(),
+                now,
+                credential.expires_at.since(credential.created_at),
+            )?;
+            Ok(CredentialMaterial {
+                certificate: issued.chain,
+                key: issued.key.to_string(),
+                token: String::new(),
+                digest,
+            })
         }
     }
 }
@@ -119,16 +150,27 @@ pub(crate) fn ensure_user_ca(cluster: &mut Cluster) -> Result<(), IssueError> {
 pub(in crate::api) fn create_root(cluster: &Cluster) -> Result<KeyedChain, IssueError> {
     let root = UserCa::create_root(cluster.id().as_str(), SystemTime::now())?;
     let expires_at = Timestamp::from_system(root.not_after);
-    Ok(KeyedChain { chain: root.chain, key: PrivateKey(root.key.to_string()), issued_at: crate::now(), expires_at })
+    Ok(KeyedChain {
+        chain: root.chain,
+        key: PrivateKey(root.key.to_string()),
+        issued_at: crate::now(),
+        expires_at,
+    })
 }
 
 /// Returns the stored certificate of the port while it fits all managers, and otherwise a new one.
-pub(in crate::api) fn plan_certificate(state: &State, cluster: &Cluster, root: &KeyedChain) -> Result<ApiCertificate, IssueError> {
+pub(in crate::api) fn plan_certificate(
+    state: &State,
+    cluster: &Cluster,
+    root: &KeyedChain,
+) -> Result<ApiCertificate, IssueError> {
     let mut names = BTreeSet::from(LOOPBACK_NAMES.map(str::to_owned));
     names.extend(state.api_port().into_iter().flat_map(|api| api.hosts.clone()));
     for node in state.managers() {
         let advertised = node.manager_addr.as_deref().map(host_of).unwrap_or_default();
-        names.extend([advertised, &node.api.status.addr, &node.api.description.hostname].map(str::to_owned));
+        names.extend(
+            [advertised, &node.api.status.addr, &node.api.description.hostname].map(str::to_owned),
+        );
     }
     names.retain(|name| is_api_host(name));
     let issued_at = crate::now();
@@ -140,18 +182,29 @@ pub(in crate::api) fn plan_certificate(state: &State, cluster: &Cluster, root: &
     }
     // Interfaces come and go, so their addresses alone cause no new certificate.
     names.extend(state.managers().flat_map(|node| &node.host_addresses).map(ToString::to_string));
-    let (issued, fingerprint) = user_ca(root).issue_server(&Vec::from_iter(names.clone()), SystemTime::now())?;
+    let (issued, fingerprint) =
+        user_ca(root).issue_server(&Vec::from_iter(names.clone()), SystemTime::now())?;
     let expires_at = Timestamp::from_system(issued.not_after);
-    let keyed = KeyedChain { chain: issued.chain, key: PrivateKey(issued.key.to_string()), issued_at, expires_at };
+    let keyed = KeyedChain {
+        chain: issued.chain,
+        key: PrivateKey(issued.key.to_string()),
+        issued_at,
+        expires_at,
+    };
     Ok(ApiCertificate { names, keyed, fingerprint })
 }
 
 /// Returns the `host:port` of each way to the API port, the preferred one first.
 pub(in crate::api) fn port_addresses(store: &Store) -> Vec<String> {
-    let api = store.state().cluster().and_then(|cluster| cluster.api.spec.api.clone()).unwrap_or_default();
+    let api = store
+        .state()
+        .cluster()
+        .and_then(|cluster| cluster.api.spec.api.clone())
+        .unwrap_or_default();
     let mut peers = store.peers();
     peers.sort_by_key(|peer| !peer.leader);
-    let hosts = api.hosts.iter().map(String::as_str).chain(peers.iter().map(|peer| host_of(&peer.addr)));
+    let hosts =
+        api.hosts.iter().map(String::as_str).chain(peers.iter().map(|peer| host_of(&peer.addr)));
     hosts.map(|host| join_host_port(host, api.port)).collect()
 }
 

@@ -25,7 +25,13 @@ use swarm_types::{
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
-    let mut users: Vec<_> = view.state.access().users().filter(|user| view.principal.rights.includes(&user.api.rights)).cloned().collect();
+    let mut users: Vec<_> = view
+        .state
+        .access()
+        .users()
+        .filter(|user| view.principal.rights.includes(&user.api.rights))
+        .cloned()
+        .collect();
     users.sort_by(|a, b| a.api.name.cmp(&b.api.name));
     json_list(users.into_iter().map(|user| user.api.clone()))
 }
@@ -53,15 +59,25 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
         check_name(&view.state, &name)?;
         plan_credential(view, request.subject, user, &credential, plan)
     };
-    json(StatusCode::CREATED, &complete_credential(context, commit(context, request, plan_write).await?))
+    json(
+        StatusCode::CREATED,
+        &complete_credential(context, commit(context, request, plan_write).await?),
+    )
 }
 
 pub(crate) async fn rotate(context: &Context, request: &ApiRequest) -> ApiResult {
     let credential: CredentialRequest = request.json()?;
     let plan_write = |view: &View| {
         let user = User::clone(resolve::user(view, &request.target)?);
-        let detail = format!("earlier credentials {}", if credential.keep { "kept" } else { "revoked" });
-        plan_credential(view, request.subject, user, &credential, WritePlan { detail, ..WritePlan::new(Vec::new(), Vec::new()) })
+        let detail =
+            format!("earlier credentials {}", if credential.keep { "kept" } else { "revoked" });
+        plan_credential(
+            view,
+            request.subject,
+            user,
+            &credential,
+            WritePlan { detail, ..WritePlan::new(Vec::new(), Vec::new()) },
+        )
     };
     json(StatusCode::OK, &complete_credential(context, commit(context, request, plan_write).await?))
 }
@@ -70,7 +86,9 @@ pub(crate) async fn rotate(context: &Context, request: &ApiRequest) -> ApiResult
 fn complete_credential(context: &Context, mut issued: IssuedCredential) -> IssuedCredential {
     let state = context.store.state();
     issued.addresses = port_addresses(&context.store);
-    if let Some(stored) = state.access().user(issued.user.id).filter(|stored| stored.api.rights == issued.user.rights) {
+    if let Some(stored) =
+        state.access().user(issued.user.id).filter(|stored| stored.api.rights == issued.user.rights)
+    {
         issued.user.version = stored.api.version;
     }
     issued
@@ -97,7 +115,10 @@ pub(crate) async fn resume(context: &Context, request: &ApiRequest) -> ApiResult
     let plan_write = |view: &View| {
         let mut user = User::clone(resolve::user(view, &request.target)?);
         user.api.credentials.iter_mut().for_each(|credential| credential.suspended = false);
-        Ok(WritePlan::new(vec![Change::update(Object::User(Arc::new(user)))], empty(StatusCode::NO_CONTENT)))
+        Ok(WritePlan::new(
+            vec![Change::update(Object::User(Arc::new(user)))],
+            empty(StatusCode::NO_CONTENT),
+        ))
     };
     commit(context, request, plan_write).await
 }
@@ -111,7 +132,10 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
             && user.api.name != own_name
             && users_behind(&view.state, request.subject).any(|id| id == user.api.id)
         {
-            let reason = format!("your own access would end with its issuer {}; first run `swarm user rotate {own_name}`", user.api.name);
+            let reason = format!(
+                "your own access would end with its issuer {}; first run `swarm user rotate {own_name}`",
+                user.api.name
+            );
             return Err(Denial(reason).into());
         }
         let user = Object::User(Arc::clone(user));

@@ -1,43 +1,62 @@
-//! Admits login links and the sessions of browsers. `Principal::of_session` decides how long they last.
+//! Admits login links and the sessions of browsers. `Principal::of_session` decides how long they
+//! last.
 
 use crate::api::{ApiError, resolve, status::ApiResult};
 use std::{cmp::Reverse, collections::BTreeMap, iter::successors, sync::Arc, time::Duration};
-use swarm_access::{ClientGroup, Denial, Principal, PrincipalName, View, credential_rights, users_behind};
+use swarm_access::{
+    ClientGroup, Denial, Principal, PrincipalName, View, credential_rights, users_behind,
+};
 use swarm_protocol::Subject;
-use swarm_state::{BrowserSession, Change, Guard, Key, Object, SessionIssuer, SessionStage, State, Table};
+use swarm_state::{
+    BrowserSession, Change, Guard, Key, Object, SessionIssuer, SessionStage, State, Table,
+};
 use swarm_types::{BrowserSessionId, CredentialId, Timestamp, UserId, Version, access::Right};
 
 const LINK_VALIDITY: Duration = Duration::from_secs(5 * 60);
 const SESSION_VALIDITY: Duration = Duration::from_secs(12 * 3600);
 /// A user has this many links, and as many sessions. A further one ends the oldest.
 const USER_SESSIONS_MAX: usize = 16;
-/// One batch can delete them all. A further link ends a session of the group that has the most, and last one of the cluster's admins.
+/// One batch can delete them all. A further link ends a session of the group that has the most, and
+/// last one of the cluster's admins.
 const SESSIONS_MAX: usize = 4096;
 /// A session can request the link for another one. Each request checks the whole chain.
 const CHAIN_LENGTH_MAX: usize = 4;
 
-/// Returns the credential behind the sessions of the user `name`. An empty name is the client, and `None` is the admin of a local socket.
-pub(in crate::api) fn resolve_owner(view: &View, subject: Subject, name: &str) -> ApiResult<Option<(UserId, CredentialId)>> {
+/// Returns the credential behind the sessions of the user `name`. An empty name is the client, and
+/// `None` is the admin of a local socket.
+pub(in crate::api) fn resolve_owner(
+    view: &View,
+    subject: Subject,
+    name: &str,
+) -> ApiResult<Option<(UserId, CredentialId)>> {
     let own = match issuer_of(subject)? {
         SessionIssuer::Local => None,
         SessionIssuer::User(user, credential) => Some((user, credential)),
-        SessionIssuer::Session(id) => view.state.access().session(id).expect("the view has authorized the session").user,
+        SessionIssuer::Session(id) => {
+            view.state.access().session(id).expect("the view has authorized the session").user
+        }
     };
-    if name.is_empty() || matches!(&view.principal.name, PrincipalName::User(own_name) if own_name == name) {
+    if name.is_empty()
+        || matches!(&view.principal.name, PrincipalName::User(own_name) if own_name == name)
+    {
         return Ok(own);
     }
     view.principal.require(Right::Users)?;
     let user = &resolve::user(view, name)?.api;
     let now = crate::now();
     let best = user.credentials.iter().max_by_key(|credential| {
-        let rights = credential_rights(&view.state, user, credential).ok().filter(|_| credential.expires_at > now);
+        let rights = credential_rights(&view.state, user, credential)
+            .ok()
+            .filter(|_| credential.expires_at > now);
         (rights.map(|rights| rights == user.rights), credential.expires_at)
     });
     Ok(Some((user.id, best.ok_or_else(|| no_credential(name))?.id)))
 }
 
 fn no_credential(name: &str) -> Denial {
-    Denial(format!("user {name} has no valid credential; issue one with `swarm user rotate {name}`"))
+    Denial(format!(
+        "user {name} has no valid credential; issue one with `swarm user rotate {name}`"
+    ))
 }
 
 fn issuer_of(subject: Subject) -> Result<SessionIssuer, Denial> {
@@ -45,12 +64,19 @@ fn issuer_of(subject: Subject) -> Result<SessionIssuer, Denial> {
         Subject::Local => Ok(SessionIssuer::Local),
         Subject::User(user, credential) => Ok(SessionIssuer::User(user, credential)),
         Subject::Browser(id) => Ok(SessionIssuer::Session(id)),
-        Subject::Task(_) | Subject::Anonymous => Err(Denial("a service account cannot log in to the web UI".to_owned())),
+        Subject::Task(_) | Subject::Anonymous => {
+            Err(Denial("a service account cannot log in to the web UI".to_owned()))
+        }
     }
 }
 
 /// Returns the link without its digest, and the user that it logs in.
-pub(in crate::api) fn new_link(view: &View, subject: Subject, name: &str, now: Timestamp) -> ApiResult<(BrowserSession, Principal)> {
+pub(in crate::api) fn new_link(
+    view: &View,
+    subject: Subject,
+    name: &str,
+    now: Timestamp,
+) -> ApiResult<(BrowserSession, Principal)> {
     let state = &view.state;
     let mut link = BrowserSession {
         id: BrowserSessionId::from_random(rand::random()),
@@ -72,26 +98,51 @@ pub(in crate::api) fn new_link(view: &View, subject: Subject, name: &str, now: T
     Ok((link, owner))
 }
 
-pub(in crate::api) fn redeem_link(state: &State, link: &BrowserSession, digest: String, now: Timestamp) -> BrowserSession {
-    BrowserSession { stage: SessionStage::LoggedIn, digest, expires_at: limit_expiry(state, link, now.after(SESSION_VALIDITY)), ..*link }
+pub(in crate::api) fn redeem_link(
+    state: &State,
+    link: &BrowserSession,
+    digest: String,
+    now: Timestamp,
+) -> BrowserSession {
+    BrowserSession {
+        stage: SessionStage::LoggedIn,
+        digest,
+        expires_at: limit_expiry(state, link, now.after(SESSION_VALIDITY)),
+        ..*link
+    }
 }
 
 fn limit_expiry(state: &State, session: &BrowserSession, desired: Timestamp) -> Timestamp {
-    let of_credentials = credentials_of(session).filter_map(|(user, credential)| expiry_of(state, Subject::User(user, credential)));
-    of_credentials.chain(issuer_chain(state, session).skip(1).map(|issuer| issuer.expires_at)).fold(desired, Ord::min)
+    let of_credentials = credentials_of(session)
+        .filter_map(|(user, credential)| expiry_of(state, Subject::User(user, credential)));
+    of_credentials
+        .chain(issuer_chain(state, session).skip(1).map(|issuer| issuer.expires_at))
+        .fold(desired, Ord::min)
 }
 
 /// Returns the expiry of the client's credential or session.
 pub(in crate::api) fn expiry_of(state: &State, subject: Subject) -> Option<Timestamp> {
     match subject {
-        Subject::User(user, id) => Some(state.access().user(user)?.api.credentials.iter().find(|stored| stored.id == id)?.expires_at),
+        Subject::User(user, id) => Some(
+            state
+                .access()
+                .user(user)?
+                .api
+                .credentials
+                .iter()
+                .find(|stored| stored.id == id)?
+                .expires_at,
+        ),
         Subject::Browser(id) => Some(state.access().session(id)?.expires_at),
         Subject::Local | Subject::Task(_) | Subject::Anonymous => None,
     }
 }
 
 /// Starts with `session` itself.
-fn issuer_chain<'a>(state: &'a State, session: &'a BrowserSession) -> impl Iterator<Item = &'a BrowserSession> {
+fn issuer_chain<'a>(
+    state: &'a State,
+    session: &'a BrowserSession,
+) -> impl Iterator<Item = &'a BrowserSession> {
     successors(Some(session), |session| match session.issuer {
         SessionIssuer::Session(id) => state.access().session(id).map(Arc::as_ref),
         SessionIssuer::Local | SessionIssuer::User(..) => None,
@@ -99,7 +150,11 @@ fn issuer_chain<'a>(state: &'a State, session: &'a BrowserSession) -> impl Itera
 }
 
 fn credentials_of(session: &BrowserSession) -> impl Iterator<Item = (UserId, CredentialId)> {
-    let of_issuer = if let SessionIssuer::User(user, credential) = session.issuer { Some((user, credential)) } else { None };
+    let of_issuer = if let SessionIssuer::User(user, credential) = session.issuer {
+        Some((user, credential))
+    } else {
+        None
+    };
     session.user.into_iter().chain(of_issuer)
 }
 
@@ -107,16 +162,22 @@ fn credentials_of(session: &BrowserSession) -> impl Iterator<Item = (UserId, Cre
 pub(in crate::api) fn guard_rights(state: &State, subject: Subject) -> Vec<Guard> {
     let mut keys: Vec<_> = users_behind(state, subject).map(Key::User).collect();
     if let Subject::Browser(id) = subject {
-        let chain = state.access().session(id).into_iter().flat_map(|session| issuer_chain(state, session));
+        let chain =
+            state.access().session(id).into_iter().flat_map(|session| issuer_chain(state, session));
         keys.extend(chain.map(|session| Key::BrowserSession(session.id)));
     }
     keys.into_iter().filter_map(|key| Some(Guard::At(key, state.version(key)?))).collect()
 }
 
 /// Stores `new`, and deletes the sessions that have ended or exceed a limit.
-pub(in crate::api) fn plan_session(state: &State, new: BrowserSession, now: Timestamp) -> Vec<Change> {
+pub(in crate::api) fn plan_session(
+    state: &State,
+    new: BrowserSession,
+    now: Timestamp,
+) -> Vec<Change> {
     let chain: Vec<_> = issuer_chain(state, &new).map(|session| session.id).collect();
-    let mut stored: Vec<_> = state.access().sessions().filter(|session| !chain.contains(&session.id)).collect();
+    let mut stored: Vec<_> =
+        state.access().sessions().filter(|session| !chain.contains(&session.id)).collect();
     stored.sort_by_key(|session| Reverse(session.version));
     // A credential that its issuer limits must not end the sessions with more rights.
     let new_owner = Principal::of_session(state, &new, now);
@@ -138,10 +199,16 @@ pub(in crate::api) fn plan_session(state: &State, new: BrowserSession, now: Time
         }
     }
     if by_group.values().map(Vec::len).sum::<usize>() + chain.len() > SESSIONS_MAX {
-        let largest = by_group.into_iter().max_by_key(|(group, sessions)| (*group != ClientGroup::ClusterAdmins, sessions.len()));
+        let largest = by_group
+            .into_iter()
+            .max_by_key(|(group, sessions)| (*group != ClientGroup::ClusterAdmins, sessions.len()));
         ended.extend(largest.and_then(|(_, mut sessions)| sessions.pop()));
     }
-    ended.into_iter().map(delete_session).chain([Change::update(Object::BrowserSession(Arc::new(new)))]).collect()
+    ended
+        .into_iter()
+        .map(delete_session)
+        .chain([Change::update(Object::BrowserSession(Arc::new(new)))])
+        .collect()
 }
 
 pub(in crate::api) fn delete_session(session: &Arc<BrowserSession>) -> Change {

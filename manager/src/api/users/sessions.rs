@@ -2,7 +2,9 @@
 
 use super::{
     credentials::{SessionProof, new_secret, plan_certificate, port_addresses},
-    session_admission::{delete_session, guard_sessions, new_link, plan_session, redeem_link, resolve_owner},
+    session_admission::{
+        delete_session, guard_sessions, new_link, plan_session, redeem_link, resolve_owner,
+    },
 };
 use crate::api::{
     ApiError, Context, audit,
@@ -54,7 +56,8 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
         let code = format!("{}-{}", link.id, new_secret::<SECRET_BYTES>()?);
         link.digest = SessionProof::of_code(&code).digest;
         let cluster = require_cluster(state)?;
-        let certificate = plan_certificate(state, cluster, cluster.user_ca.as_ref().ok_or(ApiError::PortOff)?)?;
+        let certificate =
+            plan_certificate(state, cluster, cluster.user_ca.as_ref().ok_or(ApiError::PortOff)?)?;
         let addresses = proxy_address(state).into_iter().chain(port_addresses(&context.store));
         let issued = LoginLink {
             urls: addresses.map(|address| format!("https://{address}/ui/login#{code}")).collect(),
@@ -66,8 +69,10 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
         let record = describe(state, request, &link);
         let mut changes = plan_session(state, link, now);
         if cluster.api_certificate.as_ref() != Some(&certificate) {
-            changes
-                .push(Change::update(Object::Cluster(Arc::new(Cluster { api_certificate: Some(certificate), ..Cluster::clone(cluster) }))));
+            changes.push(Change::update(Object::Cluster(Arc::new(Cluster {
+                api_certificate: Some(certificate),
+                ..Cluster::clone(cluster)
+            }))));
         }
         complete_plan(state, changes, Some(record), json(StatusCode::CREATED, &issued)?)
     };
@@ -75,11 +80,14 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
     commit(context, request, plan_write).await
 }
 
-/// Returns the preferred address of the web UI as the start of a URL, or `None` while the API port is off.
+/// Returns the preferred address of the web UI as the start of a URL, or `None` while the API port
+/// is off.
 pub(crate) fn ui_origin(store: &crate::store::Store) -> Option<String> {
     let state = store.state();
     state.api_port()?;
-    proxy_address(&state).or_else(|| port_addresses(store).into_iter().next()).map(|address| format!("https://{address}"))
+    proxy_address(&state)
+        .or_else(|| port_addresses(store).into_iter().next())
+        .map(|address| format!("https://{address}"))
 }
 
 fn proxy_address(state: &State) -> Option<String> {
@@ -96,10 +104,18 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
         let (link, owner) = proof.verify(state).ok_or(InvalidCredential::LoginLink)?;
         let key = format!("{}-{}", link.id, new_secret::<SECRET_BYTES>()?);
         let cookie = new_secret::<SECRET_BYTES>()?;
-        let session = redeem_link(state, &link, SessionProof::of_session(&key, &cookie).digest, now);
-        let response = json(StatusCode::CREATED, &IssuedSession { key, cookie, expires_at: session.expires_at })?;
+        let session =
+            redeem_link(state, &link, SessionProof::of_session(&key, &cookie).digest, now);
+        let response = json(
+            StatusCode::CREATED,
+            &IssuedSession { key, cookie, expires_at: session.expires_at },
+        )?;
         let group = ClientGroup::of(state, &owner).to_string();
-        let record = AuditRecord { user: owner.name.to_string(), group, ..describe(state, request, &session) };
+        let record = AuditRecord {
+            user: owner.name.to_string(),
+            group,
+            ..describe(state, request, &session)
+        };
         complete_plan(state, plan_session(state, session, now), Some(record), response)
     };
     let _lock = context.sessions_lock.lock().await;
@@ -108,7 +124,11 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
 
 /// Has no effect for a client without a session.
 pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResult {
-    let plan_write = |view: &View| plan_removal(&view.state, request, |session| request.subject == Subject::Browser(session.id));
+    let plan_write = |view: &View| {
+        plan_removal(&view.state, request, |session| {
+            request.subject == Subject::Browser(session.id)
+        })
+    };
     let _lock = context.sessions_lock.lock().await;
     commit(context, request, plan_write).await
 }
@@ -118,9 +138,12 @@ pub(crate) async fn remove_all(context: &Context, request: &ApiRequest) -> ApiRe
     let plan_write = |view: &View| {
         let owner = resolve_owner(view, request.subject, request.query.get("user"))?;
         let may_end = |session: &BrowserSession| {
-            Principal::of_session(&view.state, session, crate::now()).is_none_or(|owner| view.principal.rights.includes(&owner.rights))
+            Principal::of_session(&view.state, session, crate::now())
+                .is_none_or(|owner| view.principal.rights.includes(&owner.rights))
         };
-        plan_removal(&view.state, request, |session| session.user.unzip().0 == owner.unzip().0 && may_end(session))
+        plan_removal(&view.state, request, |session| {
+            session.user.unzip().0 == owner.unzip().0 && may_end(session)
+        })
     };
     let _lock = context.sessions_lock.lock().await;
     // A deposed leader would find nothing to delete, and report success.
@@ -128,11 +151,21 @@ pub(crate) async fn remove_all(context: &Context, request: &ApiRequest) -> ApiRe
     commit(context, request, plan_write).await
 }
 
-fn plan_removal(state: &State, request: &ApiRequest, ends: impl Fn(&BrowserSession) -> bool) -> ApiResult<WritePlan<Response>> {
+fn plan_removal(
+    state: &State,
+    request: &ApiRequest,
+    ends: impl Fn(&BrowserSession) -> bool,
+) -> ApiResult<WritePlan<Response>> {
     let ended: Vec<_> = state.access().sessions().filter(|session| ends(session)).collect();
     let detail = format!("ended {}", ended.len());
-    let record = ended.first().map(|session| AuditRecord { detail, ..describe(state, request, session) });
-    complete_plan(state, ended.into_iter().map(delete_session).collect(), record, empty(StatusCode::NO_CONTENT))
+    let record =
+        ended.first().map(|session| AuditRecord { detail, ..describe(state, request, session) });
+    complete_plan(
+        state,
+        ended.into_iter().map(delete_session).collect(),
+        record,
+        empty(StatusCode::NO_CONTENT),
+    )
 }
 
 /// The id in the detail connects a login with the request for its link.
@@ -140,15 +173,24 @@ fn describe(state: &State, request: &ApiRequest, session: &BrowserSession) -> Au
     let user = session.user.and_then(|(id, _)| state.access().user(id));
     let stacks = user.map(|user| &user.api.rights.stacks).filter(|stacks| stacks.len() == 1);
     AuditRecord {
-        object: user.map_or_else(|| PrincipalName::LocalBrowser.to_string(), |user| user.api.name.clone()),
+        object: user
+            .map_or_else(|| PrincipalName::LocalBrowser.to_string(), |user| user.api.name.clone()),
         stack: stacks.and_then(|stacks| stacks.first().cloned()).unwrap_or_default(),
         detail: format!("session {}", session.id),
         ..audit::new_record(state, request.subject, &request.caller, request.action)
     }
 }
 
-fn complete_plan<T>(state: &State, mut changes: Vec<Change>, record: Option<AuditRecord>, output: T) -> ApiResult<WritePlan<T>> {
+fn complete_plan<T>(
+    state: &State,
+    mut changes: Vec<Change>,
+    record: Option<AuditRecord>,
+    output: T,
+) -> ApiResult<WritePlan<T>> {
     let cluster = require_cluster(state)?;
     changes.extend(record.filter(|_| audit::is_on(cluster, false)).map(audit::to_change));
-    Ok(WritePlan { guards: vec![Guard::At(Key::Cluster, cluster.api.version), guard_sessions(state)], ..WritePlan::new(changes, output) })
+    Ok(WritePlan {
+        guards: vec![Guard::At(Key::Cluster, cluster.api.version), guard_sessions(state)],
+        ..WritePlan::new(changes, output)
+    })
 }

@@ -11,8 +11,12 @@ use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Denial, View, proofs::requester_of};
 use swarm_health::{describe_backup_run, list_backups, shows_backup_source};
-use swarm_planner::backups::{accept_shrinkage, forget_damaged_sources, may_shorten_retention, request_run};
-use swarm_state::{BackupRun, BackupRunKind, BackupSource, Change, ExternalEffect, Guard, Key, Object, Table};
+use swarm_planner::backups::{
+    accept_shrinkage, forget_damaged_sources, may_shorten_retention, request_run,
+};
+use swarm_state::{
+    BackupRun, BackupRunKind, BackupSource, Change, ExternalEffect, Guard, Key, Object, Table,
+};
 use swarm_types::{
     BackupSourceId,
     access::{Grant, GrantKind, Grants},
@@ -25,7 +29,9 @@ pub(in crate::api) fn list(_: &Context, request: &ApiRequest, view: &View) -> Ap
     let name = Some(request.query.get("name")).filter(|name| !name.is_empty());
     let listing = list_backups(view, name, crate::now());
     match name {
-        Some(name) if listing.sources.is_empty() => Err(ResolveError::NotFound { kind: "backup of", input: name.to_owned() }.into()),
+        Some(name) if listing.sources.is_empty() => {
+            Err(ResolveError::NotFound { kind: "backup of", input: name.to_owned() }.into())
+        }
         _ => json(StatusCode::OK, &listing),
     }
 }
@@ -33,10 +39,19 @@ pub(in crate::api) fn list(_: &Context, request: &ApiRequest, view: &View) -> Ap
 /// Runs on the leader, because only the leader counts the bytes.
 pub(in crate::api) fn list_runs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let id = request.query.get("id");
-    let is_selected = |run: &BackupRun| if id.is_empty() { run.ended_at.is_none() } else { run.id.as_str() == id };
-    let progress_of = |source| context.backup_progress.of(source).map(|progress| (progress.done_bytes, progress.total_bytes));
+    let is_selected = |run: &BackupRun| {
+        if id.is_empty() { run.ended_at.is_none() } else { run.id.as_str() == id }
+    };
+    let progress_of = |source| {
+        context
+            .backup_progress
+            .of(source)
+            .map(|progress| (progress.done_bytes, progress.total_bytes))
+    };
     let runs = view.state.backups().runs().filter(|run| is_selected(run));
-    let mut runs = Vec::from_iter(runs.filter_map(|run| describe_backup_run(view, run, progress_of, crate::now())));
+    let mut runs = Vec::from_iter(
+        runs.filter_map(|run| describe_backup_run(view, run, progress_of, crate::now())),
+    );
     runs.sort_by_key(|run| run.started_at);
     json(StatusCode::OK, &runs)
 }
@@ -53,12 +68,28 @@ async fn start_run(context: &Context, request: &ApiRequest, kind: BackupRunKind)
     let plan_write = |view: &View| {
         let selection = request.json()?;
         if kind == BackupRunKind::Backup {
-            view.state.check_rehearsal(ExternalEffect::BackupWrite).map_err(ApiError::bad_request)?;
+            view.state
+                .check_rehearsal(ExternalEffect::BackupWrite)
+                .map_err(ApiError::bad_request)?;
         }
         let selects = |source: &BackupSource| is_selected(view, &selection, source);
         let requester = requester_of(&view.principal);
-        let (run, changes) = request_run(&view.state, kind, requester, &selects, crate::now(), &mut rand::random::<[u8; 16]>)?;
-        plan_selection(view, request, &selection, changes, |id| run.results.contains_key(&id), StartedBackupRun { id: run.id })
+        let (run, changes) = request_run(
+            &view.state,
+            kind,
+            requester,
+            &selects,
+            crate::now(),
+            &mut rand::random::<[u8; 16]>,
+        )?;
+        plan_selection(
+            view,
+            request,
+            &selection,
+            changes,
+            |id| run.results.contains_key(&id),
+            StartedBackupRun { id: run.id },
+        )
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }
@@ -82,14 +113,24 @@ pub(in crate::api) async fn accept(context: &Context, request: &ApiRequest) -> A
         }
 
         let changed = Vec::from_iter(changes.iter().map(Change::key));
-        plan_selection(view, request, &selection, changes, |id| changed.contains(&Key::BackupSource(id)), ())
+        plan_selection(
+            view,
+            request,
+            &selection,
+            changes,
+            |id| changed.contains(&Key::BackupSource(id)),
+            (),
+        )
     };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 
 fn require_retention_grant(view: &View, source: &BackupSource) -> Result<(), Denial> {
-    let refusal = format!("only an admin of the cluster may let the backups of {} expire sooner", source.name());
+    let refusal = format!(
+        "only an admin of the cluster may let the backups of {} expire sooner",
+        source.name()
+    );
     match source.stack() {
         Some(stack) if may_shorten_retention(&view.state, stack) => Ok(()),
         Some(stack) => {
@@ -100,13 +141,18 @@ fn require_retention_grant(view: &View, source: &BackupSource) -> Result<(), Den
     }
 }
 
-fn is_selected(view: &View, BackupSelection { names, stack }: &BackupSelection, source: &BackupSource) -> bool {
+fn is_selected(
+    view: &View,
+    BackupSelection { names, stack }: &BackupSelection,
+    source: &BackupSource,
+) -> bool {
     shows_backup_source(view, source)
         && (names.is_empty() || names.contains(source.name()))
         && (stack.is_empty() || source.stack() == Some(stack.as_str()))
 }
 
-/// Fails if the write leaves out a name, so that a misspelled one never looks saved. Each affected stack gets its own audit record.
+/// Fails if the write leaves out a name, so that a misspelled one never looks saved. Each affected
+/// stack gets its own audit record.
 fn plan_selection<T>(
     view: &View,
     request: &ApiRequest,
@@ -120,16 +166,31 @@ fn plan_selection<T>(
         _ => None,
     });
     let mut names_by_stack = BTreeMap::<_, BTreeSet<_>>::new();
-    for source in view.state.backups().sources().chain(written).filter(|it| is_affected(it.id) && is_selected(view, selection, it)) {
+    for source in view
+        .state
+        .backups()
+        .sources()
+        .chain(written)
+        .filter(|it| is_affected(it.id) && is_selected(view, selection, it))
+    {
         names_by_stack.entry(source.stack().unwrap_or_default()).or_default().insert(source.name());
     }
-    if let Some(name) = selection.names.iter().find(|name| names_by_stack.values().all(|names| !names.contains(name.as_str()))) {
-        return Err(ApiError::bad_request(format!("the request does not apply to {name}: see `swarm backup ls`")));
+    if let Some(name) = selection
+        .names
+        .iter()
+        .find(|name| names_by_stack.values().all(|names| !names.contains(name.as_str())))
+    {
+        return Err(ApiError::bad_request(format!(
+            "the request does not apply to {name}: see `swarm backup ls`"
+        )));
     }
-    let records = names_by_stack
-        .into_iter()
-        .filter_map(|(stack, names)| audit::record_in_stack(&view.state, request, stack, Vec::from_iter(names).join(", ")));
+    let records = names_by_stack.into_iter().filter_map(|(stack, names)| {
+        audit::record_in_stack(&view.state, request, stack, Vec::from_iter(names).join(", "))
+    });
     let records = Vec::from_iter(records);
     changes.extend(records);
-    Ok(WritePlan { guards: vec![Guard::Unchanged(Table::Backups, view.state.changed(Table::Backups))], ..WritePlan::new(changes, output) })
+    Ok(WritePlan {
+        guards: vec![Guard::Unchanged(Table::Backups, view.state.changed(Table::Backups))],
+        ..WritePlan::new(changes, output)
+    })
 }

@@ -28,39 +28,67 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     let detail = format!("on node {}", node.api.description.hostname);
     let require_unused = |state: &State| {
         require_not_moving(state, name)?;
-        let task = volume_users(state, name, node.id()).find(|task| !task.status.state.is_terminal());
+        let task =
+            volume_users(state, name, node.id()).find(|task| !task.status.state.is_terminal());
         let user = task.and_then(|task| state.spec(task.spec));
-        user.map_or(Ok(()), |spec| Err(VolumeError::Refused(format!("service {} uses volume {name} {detail}", spec.service_name))))
+        user.map_or(Ok(()), |spec| {
+            Err(VolumeError::Refused(format!(
+                "service {} uses volume {name} {detail}",
+                spec.service_name
+            )))
+        })
     };
     check_name(name)?;
     let proof = MountProof::for_admin(&view, name, node.id())?;
     require_unused(&view.state)?;
     require_not_awaited(&view.state, name, node)?;
-    let find_record = |state: &State| state.volumes().named(name).filter(|record| record.copies.contains_key(&node.id())).cloned();
+    let find_record = |state: &State| {
+        state.volumes().named(name).filter(|record| record.copies.contains_key(&node.id())).cloned()
+    };
     if find_record(&view.state).is_none() {
         let volumes = list_volumes(streams(context)?, node.id(), "", false).await?;
-        if !request.query.lenient_flag("force") && volumes.iter().all(|volume| volume.name != *name) {
+        if !request.query.lenient_flag("force") && volumes.iter().all(|volume| volume.name != *name)
+        {
             return Err(ApiError::NoSuchVolume(format!("{name} {detail}")));
         }
     }
     commit(context, request, |view| Ok(plan_audit_record(&view.state, request, &detail))).await?;
-    VolumeStream::open(streams(context)?, ProvenRequest::remove(&proof)).await?.reader.wait_for_success().await?;
+    VolumeStream::open(streams(context)?, ProvenRequest::remove(&proof))
+        .await?
+        .reader
+        .wait_for_success()
+        .await?;
     let plan = |view: &View| {
         require_unused(&view.state)?;
         let change = find_record(&view.state).map(|mut record| {
             Arc::make_mut(&mut record).copies.remove(&node.id());
-            if record.copies.is_empty() { Change::delete(&Object::Volume(record)) } else { Change::update(Object::Volume(record)) }
+            if record.copies.is_empty() {
+                Change::delete(&Object::Volume(record))
+            } else {
+                Change::update(Object::Volume(record))
+            }
         });
-        Ok(WritePlan { detail: detail.clone(), ..WritePlan::new(Vec::from_iter(change), empty(StatusCode::NO_CONTENT)) })
+        Ok(WritePlan {
+            detail: detail.clone(),
+            ..WritePlan::new(Vec::from_iter(change), empty(StatusCode::NO_CONTENT))
+        })
     };
     commit(context, request, plan).await
 }
 
-/// A slot that waits for the node would start on an empty volume at once, and so would the next run of a schedule.
+/// A slot that waits for the node would start on an empty volume at once, and so would the next run
+/// of a schedule.
 fn require_not_awaited(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
     let uses = volume_uses(state, state.services().map(|service| &**service), Some(node.id()));
-    let is_scheduled = |service: &str| state.service_named(service).is_some_and(|service| service.schedule.is_some());
-    let Some(used) = uses.iter().find(|used| used.volume == name && (used.sticky || is_scheduled(&used.service))) else { return Ok(()) };
+    let is_scheduled = |service: &str| {
+        state.service_named(service).is_some_and(|service| service.schedule.is_some())
+    };
+    let Some(used) = uses
+        .iter()
+        .find(|used| used.volume == name && (used.sticky || is_scheduled(&used.service)))
+    else {
+        return Ok(());
+    };
     Err(VolumeError::Refused(format!(
         "volume {name} on node {node} has the current data of {}: to give it up, run `swarm volume forget --node {node} {name}` first",
         used.slot_name(),
@@ -70,9 +98,12 @@ fn require_not_awaited(state: &State, name: &str, node: &Node) -> Result<(), Vol
 
 /// A volume without a record has no other write that the audit log could show.
 fn plan_audit_record(state: &State, request: &ApiRequest, detail: &str) -> WritePlan<()> {
-    let is_on = state.cluster().is_some_and(|cluster| audit::is_on(cluster, request.subject == Subject::Local));
+    let is_on = state
+        .cluster()
+        .is_some_and(|cluster| audit::is_on(cluster, request.subject == Subject::Local));
     let record = audit::new_record(state, request.subject, &request.caller, "volume.delete-files");
-    let record = AuditRecord { object: request.target.clone(), detail: detail.to_owned(), ..record };
+    let record =
+        AuditRecord { object: request.target.clone(), detail: detail.to_owned(), ..record };
     WritePlan::new(Vec::from_iter(is_on.then(|| audit::to_change(record))), ())
 }
 
@@ -87,7 +118,10 @@ pub(in crate::api) async fn record_import(context: &Context, request: &ApiReques
         let mut record = stored.map_or_else(|| Volume::new(name), |record| (**record).clone());
         record.is_pinned = true;
         let slots = record.copies.remove(&node.id()).map(|copy| copy.slots).unwrap_or_default();
-        record.copies.insert(node.id(), VolumeCopy { slots, ..VolumeCopy::new(node, CopyState::InUse, crate::now()) });
+        record.copies.insert(
+            node.id(),
+            VolumeCopy { slots, ..VolumeCopy::new(node, CopyState::InUse, crate::now()) },
+        );
         let object = Object::Volume(Arc::new(record));
         let change = if stored.is_some() { Change::update(object) } else { Change::create(object) };
         Ok(WritePlan {
@@ -100,7 +134,11 @@ pub(in crate::api) async fn record_import(context: &Context, request: &ApiReques
 
 pub(super) fn require_not_moving(state: &State, name: &str) -> Result<(), VolumeError> {
     let is_moving = state.volumes().named(name).is_some_and(|record| record.move_id.is_some());
-    if is_moving { Err(VolumeError::Refused(format!("volume {name} is being moved"))) } else { Ok(()) }
+    if is_moving {
+        Err(VolumeError::Refused(format!("volume {name} is being moved")))
+    } else {
+        Ok(())
+    }
 }
 
 fn requested_node<'a>(view: &'a View, request: &ApiRequest) -> ApiResult<&'a Arc<Node>> {

@@ -1,4 +1,5 @@
-//! Serves the requests that reach the volumes on the nodes. All but the lists and the restores need an admin of the cluster.
+//! Serves the requests that reach the volumes on the nodes. All but the lists and the restores need
+//! an admin of the cluster.
 
 pub(super) mod archive;
 pub(super) mod backup_settings;

@@ -12,7 +12,10 @@ use crate::node_streams::volumes::{list_volumes, name_filters};
 use http::StatusCode;
 use std::time::Duration;
 use swarm_access::View;
-use swarm_planner::{VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status, start_move, volume_uses};
+use swarm_planner::{
+    VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status,
+    start_move, volume_uses,
+};
 use swarm_state::{Node, State, VolumeMove};
 use swarm_types::{
     claims::is_bind_path,
@@ -37,9 +40,15 @@ pub(in crate::api) fn list_uses(_: &Context, request: &ApiRequest, view: &View) 
 /// Runs on the leader, because only the leader counts the bytes.
 pub(in crate::api) fn list_moves(context: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     let moves = view.state.volumes().moves().filter(|stored| shows_move(view, stored));
-    let mut moves: Vec<_> = moves.map(|stored| move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))).collect();
+    let mut moves: Vec<_> = moves
+        .map(|stored| {
+            move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))
+        })
+        .collect();
     moves.iter_mut().for_each(|status| view.redact_error(&mut status.error));
-    moves.iter_mut().for_each(|status| status.error = swarm_health::redact_backup_error(view, &status.error));
+    moves
+        .iter_mut()
+        .for_each(|status| status.error = swarm_health::redact_backup_error(view, &status.error));
     moves.sort_by_key(|status| status.started_at);
     json(StatusCode::OK, &moves)
 }
@@ -48,10 +57,18 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
     let plan_write = |view: &View| {
         let target = optional_node(view, request.query.get("to"))?;
         let from = request.query.get("from");
-        let (started, changes) = start_move(&view.state, &request.target, from, target, crate::now(), &mut rand::random::<[u8; 16]>)?;
+        let (started, changes) = start_move(
+            &view.state,
+            &request.target,
+            from,
+            target,
+            crate::now(),
+            &mut rand::random::<[u8; 16]>,
+        )?;
         let response = describe_start(&view.state, &started);
         let status = &response.status;
-        let detail = format!("{} from {} to {}", status.volumes.join(", "), status.source, status.target);
+        let detail =
+            format!("{} from {} to {}", status.volumes.join(", "), status.source, status.target);
         Ok(WritePlan { detail, ..WritePlan::new(changes, response) })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
@@ -59,16 +76,26 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
 
 fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
     let status = move_status(state, started, 0);
-    let is_moved = |used: &VolumeUse| started.volumes.contains(&used.volume) && (used.node == status.source || used.node == status.target);
+    let is_moved = |used: &VolumeUse| {
+        started.volumes.contains(&used.volume)
+            && (used.node == status.source || used.node == status.target)
+    };
     let all = volume_uses(state, state.services().map(|service| &**service), None);
     let (uses, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_moved);
-    let binds = others.iter().filter(|used| is_bind_path(&used.volume) && used.node == status.source);
-    let binds = binds.filter(|bind| uses.iter().any(|used| used.service == bind.service && used.slot == bind.slot));
-    let mut warnings = Vec::from_iter(binds.map(|bind| bind.describe_drain(Vec::new(), Some(true)).text));
+    let binds =
+        others.iter().filter(|used| is_bind_path(&used.volume) && used.node == status.source);
+    let binds = binds.filter(|bind| {
+        uses.iter().any(|used| used.service == bind.service && used.slot == bind.slot)
+    });
+    let mut warnings =
+        Vec::from_iter(binds.map(|bind| bind.describe_drain(Vec::new(), Some(true)).text));
     for volume in started.volumes.iter().filter_map(|name| state.volumes().named(name)) {
         if volume.current_copies().any(|(node, _)| node == started.target) {
             let replaced = replaced_volume_name(&volume.name, started.attempt);
-            warnings.push(format!("if volume {} has files on {}, the move keeps them in volume {replaced}", volume.name, status.target));
+            warnings.push(format!(
+                "if volume {} has files on {}, the move keeps them in volume {replaced}",
+                volume.name, status.target
+            ));
         }
     }
     StartedVolumeMove { status, uses, warnings }
@@ -89,8 +116,12 @@ pub(in crate::api) async fn cancel(context: &Context, request: &ApiRequest) -> A
 
 pub(in crate::api) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult {
     let node = request.query.get("node");
-    let plan_write =
-        |view: &View| Ok(WritePlan { detail: node.to_owned(), ..WritePlan::new(forget_volume(&view.state, &request.target, node)?, ()) });
+    let plan_write = |view: &View| {
+        Ok(WritePlan {
+            detail: node.to_owned(),
+            ..WritePlan::new(forget_volume(&view.state, &request.target, node)?, ())
+        })
+    };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
@@ -100,29 +131,47 @@ pub(in crate::api) async fn adopt(context: &Context, request: &ApiRequest) -> Ap
     let plan_write = |view: &View| {
         let node = optional_node(view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?;
         let changes = match request.query.get("slot") {
-            "" => adopt_volume(&view.state, &request.target, node, request.query.get("from"), crate::now())?,
+            "" => adopt_volume(
+                &view.state,
+                &request.target,
+                node,
+                request.query.get("from"),
+                crate::now(),
+            )?,
             slot => {
                 let (service, slot) = parse_slot(slot).ok_or(VolumeError::MalformedSlot)?;
                 adopt_slot_volume(&view.state, &request.target, node, service, slot, crate::now())?
             }
         };
-        Ok(WritePlan { detail: node.api.description.hostname.clone(), ..WritePlan::new(changes, ()) })
+        Ok(WritePlan {
+            detail: node.api.description.hostname.clone(),
+            ..WritePlan::new(changes, ())
+        })
     };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }
 
-/// A wrong node would turn the real data into a kept copy. The operator decides for a node that cannot be asked.
+/// A wrong node would turn the real data into a kept copy. The operator decides for a node that
+/// cannot be asked.
 async fn require_volume_on_node(context: &Context, request: &ApiRequest) -> ApiResult<()> {
     let name = &request.target;
     let view = request.authorize(linearizable_state(&context.store).await?)?;
     let node = optional_node(&view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?.id();
     if !is_bind_path(name)
         && let Ok(streams) = streams(context)
-        && let Ok(Ok(volumes)) = timeout(NODE_TIMEOUT, list_volumes(streams, node, &name_filters(std::slice::from_ref(name)), false)).await
+        && let Ok(Ok(volumes)) = timeout(
+            NODE_TIMEOUT,
+            list_volumes(streams, node, &name_filters(std::slice::from_ref(name)), false),
+        )
+        .await
         && volumes.iter().all(|volume| volume.name != *name)
     {
-        return Err(VolumeError::NotOnNode { volume: name.clone(), node: view.state.hostname(node) }.into());
+        return Err(VolumeError::NotOnNode {
+            volume: name.clone(),
+            node: view.state.hostname(node),
+        }
+        .into());
     }
     Ok(())
 }

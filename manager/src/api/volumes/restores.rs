@@ -1,4 +1,5 @@
-//! Starts the restore of a volume. A deployer restores the volumes of its stacks, on the nodes that have them.
+//! Starts the restore of a volume. A deployer restores the volumes of its stacks, on the nodes that
+//! have them.
 
 use crate::api::{
     ApiError, Context,
@@ -12,7 +13,9 @@ use swarm_access::{
     ClientGroup, Denial, View,
     proofs::{RestoreProof, check_restored_name, requester_of},
 };
-use swarm_planner::{RestoreRequest, StartedRestore, VolumeError, move_status, start_restore, volume_uses};
+use swarm_planner::{
+    RestoreRequest, StartedRestore, VolumeError, move_status, start_restore, volume_uses,
+};
 use swarm_state::{BackupSource, RestoreKind, State, VolumeMove};
 use swarm_types::{Timestamp, claims::is_bind_path, volumes::StartedVolumeMove};
 use swarm_volumes::{check_name, replaced_volume_name};
@@ -20,7 +23,10 @@ use swarm_volumes::{check_name, replaced_volume_name};
 pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
     let volume = request.target.as_str();
     let optional = |name| Some(request.query.get(name)).filter(|value| !value.is_empty());
-    let at = optional("at").map(Timestamp::parse).transpose().map_err(|_| ApiError::VolumeParameter("at"))?;
+    let at = optional("at")
+        .map(Timestamp::parse)
+        .transpose()
+        .map_err(|_| ApiError::VolumeParameter("at"))?;
     let beside = optional("as");
     beside.map_or(Ok(()), check_name)?;
     let plan_write = |view: &View| {
@@ -29,15 +35,27 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
             return Err(VolumeError::NoBackup(volume.to_owned()).into());
         }
         require_own_name(view, volume, beside.unwrap_or(volume))?;
-        let target = optional("node").map(|node| resolve::node(view, node)).transpose()?.map(|node| &**node);
+        let target =
+            optional("node").map(|node| resolve::node(view, node)).transpose()?.map(|node| &**node);
         let requester = requester_of(&view.principal);
-        let restore = RestoreRequest { volume, from: request.query.get("from"), target, at, beside, requester: Some(&requester) };
+        let restore = RestoreRequest {
+            volume,
+            from: request.query.get("from"),
+            target,
+            at,
+            beside,
+            requester: Some(&requester),
+        };
         let started = start_restore(state, restore, crate::now(), &mut rand::random::<[u8; 16]>)?;
         require_rights(view, &started)?;
         let response = describe_start(view, &started);
         let status = &response.status;
         let taken_at = status.restore.map(|restore| restore.taken_at).unwrap_or_default();
-        let detail = format!("{} on {} from the backup of {volume} at {taken_at}", status.volumes.join(", "), status.target);
+        let detail = format!(
+            "{} on {} from the backup of {volume} at {taken_at}",
+            status.volumes.join(", "),
+            status.target
+        );
         Ok(WritePlan { detail, ..WritePlan::new(started.changes, response) })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
@@ -46,30 +64,43 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
 /// Only an admin of the cluster sees a move that is no restore.
 pub(super) fn shows_move(view: &View, moving: &VolumeMove) -> bool {
     let sources = restored_sources(&view.state, moving);
-    view.principal.is_cluster_admin() || !sources.is_empty() && sources.iter().all(|source| shows_source(view, source))
+    view.principal.is_cluster_admin()
+        || !sources.is_empty() && sources.iter().all(|source| shows_source(view, source))
 }
 
 fn shows_source(view: &View, source: &BackupSource) -> bool {
-    view.principal.is_cluster_admin() || source.stack().is_some() && view.principal.rights.covers(source.stack())
+    view.principal.is_cluster_admin()
+        || source.stack().is_some() && view.principal.rights.covers(source.stack())
 }
 
 fn restored_sources<'a>(state: &'a State, moving: &VolumeMove) -> Vec<&'a BackupSource> {
     let snapshots = moving.restore.iter().flat_map(|restore| restore.snapshots.values());
-    snapshots.filter_map(|it| state.backups().sources().find(|source| source.repository == it.repository)).map(|source| &**source).collect()
+    snapshots
+        .filter_map(|it| {
+            state.backups().sources().find(|source| source.repository == it.repository)
+        })
+        .map(|source| &**source)
+        .collect()
 }
 
-/// Runs before the plan, whose errors would tell a deployer which names of other stacks exist. `written` gets the files of `volume`.
+/// Runs before the plan, whose errors would tell a deployer which names of other stacks exist.
+/// `written` gets the files of `volume`.
 fn require_own_name(view: &View, volume: &str, written: &str) -> Result<(), Denial> {
     if view.principal.is_cluster_admin() {
         return Ok(());
     }
 
-    let sources = view.state.backups().sources_of(volume).filter(|(source, _)| shows_source(view, source));
-    let verdicts = sources.map(|(_, location)| check_restored_name(&view.state, &location.stack, volume, written));
+    let sources =
+        view.state.backups().sources_of(volume).filter(|(source, _)| shows_source(view, source));
+    let verdicts = sources
+        .map(|(_, location)| check_restored_name(&view.state, &location.stack, volume, written));
     verdicts.reduce(Result::or).unwrap_or(Ok(()))
 }
 
-fn require_rights(view: &View, StartedRestore { volume_move: moving, home, .. }: &StartedRestore) -> Result<(), Denial> {
+fn require_rights(
+    view: &View,
+    StartedRestore { volume_move: moving, home, .. }: &StartedRestore,
+) -> Result<(), Denial> {
     let state = &view.state;
     if view.principal.is_cluster_admin() {
         return Ok(());
@@ -82,7 +113,11 @@ fn require_rights(view: &View, StartedRestore { volume_move: moving, home, .. }:
 
     let action = if moving.target != *home {
         "restore a volume on another node"
-    } else if state.volumes().active_moves().any(|other| shows_move(view, other) || has_same_group(state, moving, other)) {
+    } else if state
+        .volumes()
+        .active_moves()
+        .any(|other| shows_move(view, other) || has_same_group(state, moving, other))
+    {
         // All clients share the limit of moves.
         "start a restore while another one runs"
     } else {
@@ -91,20 +126,32 @@ fn require_rights(view: &View, StartedRestore { volume_move: moving, home, .. }:
     Err(Denial(format!("only an admin of the cluster may {action}")))
 }
 
-/// A deployer of the cluster can create many stacks, each with a service account that sees only its own restores.
+/// A deployer of the cluster can create many stacks, each with a service account that sees only its
+/// own restores.
 fn has_same_group(state: &State, moving: &VolumeMove, other: &VolumeMove) -> bool {
-    let group_of = |source: &BackupSource| ClientGroup::of_stack(state, source.stack().unwrap_or_default());
+    let group_of =
+        |source: &BackupSource| ClientGroup::of_stack(state, source.stack().unwrap_or_default());
     let own_groups = Vec::from_iter(restored_sources(state, moving).into_iter().map(group_of));
     restored_sources(state, other).into_iter().any(|source| own_groups.contains(&group_of(source)))
 }
 
-fn describe_start(view: &View, StartedRestore { volume_move: moving, without_backup, .. }: &StartedRestore) -> StartedVolumeMove {
+fn describe_start(
+    view: &View,
+    StartedRestore { volume_move: moving, without_backup, .. }: &StartedRestore,
+) -> StartedVolumeMove {
     let state = &view.state;
     let status = move_status(state, moving, 0);
     let mut uses = volume_uses(state, view.services().into_iter().map(|service| &**service), None);
     uses.retain(|used| moving.volumes.contains(&used.volume) && used.node == status.source);
-    let mut warnings = Vec::from_iter(without_backup.iter().map(|name| format!("the tasks also use {name}, which has no such backup")));
-    for (source, before) in restored_sources(state, moving).into_iter().filter_map(|source| Some((source, source.shrunk_from()?.time))) {
+    let mut warnings = Vec::from_iter(
+        without_backup
+            .iter()
+            .map(|name| format!("the tasks also use {name}, which has no such backup")),
+    );
+    for (source, before) in restored_sources(state, moving)
+        .into_iter()
+        .filter_map(|source| Some((source, source.shrunk_from()?.time)))
+    {
         if status.restore.is_some_and(|restore| restore.taken_at > before) {
             warnings.push(format!(
                 "{} had lost much of its data before this backup: `--at {before}` takes the last one before that",
@@ -112,13 +159,18 @@ fn describe_start(view: &View, StartedRestore { volume_move: moving, without_bac
             ));
         }
     }
-    for name in moving.volumes.iter().filter(|_| moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace)) {
+    for name in moving.volumes.iter().filter(|_| {
+        moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace)
+    }) {
         if moving.source == moving.target
             || is_bind_path(name)
             || state.volumes().named(name).is_some_and(|it| it.copies.contains_key(&moving.target))
         {
             let replaced = replaced_volume_name(name, moving.attempt);
-            warnings.push(format!("if {name} has files on {}, the restore keeps them in {replaced}", status.target));
+            warnings.push(format!(
+                "if {name} has files on {}, the restore keeps them in {replaced}",
+                status.target
+            ));
         }
     }
     StartedVolumeMove { status, uses, warnings }

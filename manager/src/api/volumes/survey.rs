@@ -9,12 +9,27 @@ use swarm_access::View;
 use swarm_deploy::{Surveys, survey_request};
 use swarm_types::deploy::StackSpec;
 
-pub(in crate::api) async fn survey_nodes(context: &Context, view: &View, stack: &str, spec: &StackSpec) -> ApiResult<Surveys> {
+pub(in crate::api) async fn survey_nodes(
+    context: &Context,
+    view: &View,
+    stack: &str,
+    spec: &StackSpec,
+) -> ApiResult<Surveys> {
     let Some(request) = survey_request(view, stack, spec) else { return Ok(Surveys::new()) };
     let Some(access) = &context.node_access else {
-        return Ok(view.state.nodes().map(|node| (node.id(), Err("the manager has no streams to the nodes".to_owned()))).collect());
+        return Ok(view
+            .state
+            .nodes()
+            .map(|node| (node.id(), Err("the manager has no streams to the nodes".to_owned())))
+            .collect());
     };
-    let _reservation = if view.principal.is_cluster_admin() { None } else { Some(reserve_list(context, view)?) };
-    let surveys = ask_each_node(&view.state, |node| survey_project(&access.streams, node, request.clone())).await;
-    Ok(surveys.into_iter().map(|(node, survey)| (node, survey.map_err(|error| error.to_string()))).collect())
+    let _reservation =
+        if view.principal.is_cluster_admin() { None } else { Some(reserve_list(context, view)?) };
+    let surveys =
+        ask_each_node(&view.state, |node| survey_project(&access.streams, node, request.clone()))
+            .await;
+    Ok(surveys
+        .into_iter()
+        .map(|(node, survey)| (node, survey.map_err(|error| error.to_string())))
+        .collect())
 }

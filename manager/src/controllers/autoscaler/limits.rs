@@ -1,4 +1,5 @@
-//! Reduces an increase to what the stack's policy and the nodes allow. A task that fits nowhere would fail the next deployment.
+//! Reduces an increase to what the stack's policy and the nodes allow. A task that fits nowhere
+//! would fail the next deployment.
 
 use crate::api::enforce_stack_policy;
 use std::sync::Arc;
@@ -14,11 +15,22 @@ use swarm_types::{
 pub(super) type Limit = (Obstacle, String);
 
 /// Returns no batch if the count cannot change at all.
-pub(super) fn plan_scaling(state: State, service: &Service, decision: &ScalingDecision) -> (Option<Batch>, Option<Limit>) {
+pub(super) fn plan_scaling(
+    state: State,
+    service: &Service,
+    decision: &ScalingDecision,
+) -> (Option<Batch>, Option<Limit>) {
     let view = View::of_controller(state, &service.current.spec.labels);
     let plan_count = |to| {
-        let shortfall = if to < decision.to { format!("; {} replicas do not fit", decision.to) } else { String::new() };
-        let scaled = scaled_service(service, ScalingDecision { to, reason: format!("{}{shortfall}", decision.reason), ..*decision });
+        let shortfall = if to < decision.to {
+            format!("; {} replicas do not fit", decision.to)
+        } else {
+            String::new()
+        };
+        let scaled = scaled_service(
+            service,
+            ScalingDecision { to, reason: format!("{}{shortfall}", decision.reason), ..*decision },
+        );
         let mut changes = vec![Change::update(Object::Service(Arc::new(scaled)))];
         let guards = Vec::from_iter(enforce_stack_policy(&view, &mut changes, true)?);
         Ok::<_, Denial>(Batch { by: Actor::Planner, guards, changes })
@@ -26,7 +38,9 @@ pub(super) fn plan_scaling(state: State, service: &Service, decision: &ScalingDe
     let mut count = decision.to;
     let mut limit = None;
     if let Err(Denial(message)) = plan_count(count) {
-        count = decision.from + Vec::from_iter(decision.from + 1..count).partition_point(|to| plan_count(*to).is_ok()) as u64;
+        count = decision.from
+            + Vec::from_iter(decision.from + 1..count).partition_point(|to| plan_count(*to).is_ok())
+                as u64;
         limit = Some((Obstacle::Quota, message));
     }
     if count > decision.from {
@@ -34,7 +48,10 @@ pub(super) fn plan_scaling(state: State, service: &Service, decision: &ScalingDe
         after.apply(after.applied() + 1, Vec::from_iter(plan_count(count)));
         if let Some(failure) = preview_placement(&after, &[service.id]).failures.pop() {
             count = count.saturating_sub(failure.tasks as u64).max(decision.from);
-            limit = Some((Obstacle::Capacity, format!("the load needs {} replicas: {}", decision.to, failure.reason)));
+            limit = Some((
+                Obstacle::Capacity,
+                format!("the load needs {} replicas: {}", decision.to, failure.reason),
+            ));
         }
     }
     (plan_count(count).ok().filter(|_| count != decision.from), limit)

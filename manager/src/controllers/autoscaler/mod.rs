@@ -20,7 +20,8 @@ use swarm_types::{
 };
 use tokio::time::Instant;
 
-/// A limited increase is tried again after this many samples, because each attempt reads all tasks of the cluster.
+/// A limited increase is tried again after this many samples, because each attempt reads all tasks
+/// of the cluster.
 const RETRY_SAMPLES: u32 = 10;
 
 pub(crate) struct AutoscaleController {
@@ -48,14 +49,22 @@ impl Controller for AutoscaleController {
     async fn pass(&mut self, LeaderTerm { store, started_at, .. }: &LeaderTerm) -> PassResult {
         let started = Instant::now();
         let state = store.state();
-        let services = state.services().filter(|service| AutoscalePolicy::of(&service.current.spec).is_some());
-        self.scalers = services.map(|service| (service.id, self.scalers.remove(&service.id).unwrap_or_default())).collect();
+        let services =
+            state.services().filter(|service| AutoscalePolicy::of(&service.current.spec).is_some());
+        self.scalers = services
+            .map(|service| (service.id, self.scalers.remove(&service.id).unwrap_or_default()))
+            .collect();
         let mut statuses = BTreeMap::new();
         let mut next_pass_in = None;
         if !self.scalers.is_empty() {
             let sample = collect_sample(state, &*self.link).await;
             for (id, scaler) in &mut self.scalers {
-                statuses.extend(scaler.run_pass(store, *id, &sample, started - *started_at).await.map(|status| (*id, status)));
+                statuses.extend(
+                    scaler
+                        .run_pass(store, *id, &sample, started - *started_at)
+                        .await
+                        .map(|status| (*id, status)),
+                );
             }
             next_pass_in = Some(sample.interval.saturating_sub(started.elapsed()));
         }
@@ -89,7 +98,8 @@ impl ServiceScaler {
         // The state includes what the other services have taken from the quota in this pass.
         let state = store.state();
         let service = Arc::clone(state.service(id)?);
-        let (mut status, decision) = self.autoscaler.observe(&state, &service, sample, crate::now(), elapsed)?;
+        let (mut status, decision) =
+            self.autoscaler.observe(&state, &service, sample, crate::now(), elapsed)?;
         let is_increase = decision.as_ref().is_some_and(|decision| decision.to > decision.from);
         self.limit.take_if(|(retry_at, _)| !is_increase || *retry_at <= elapsed);
         if let Some(decision) = decision.filter(|_| self.limit.is_none()) {
@@ -104,7 +114,12 @@ impl ServiceScaler {
     }
 }
 
-async fn commit_decision(store: &Store, state: State, service: Arc<Service>, decision: ScalingDecision) -> Option<Limit> {
+async fn commit_decision(
+    store: &Store,
+    state: State,
+    service: Arc<Service>,
+    decision: ScalingDecision,
+) -> Option<Limit> {
     let name = service.current.spec.name.clone();
     let planned = blocking::run(move || plan_scaling(state, &service, &decision)).await;
     let (batch, limit) =
@@ -114,7 +129,9 @@ async fn commit_decision(store: &Store, state: State, service: Arc<Service>, dec
         Ok(_) => return limit,
         // The next pass decides again.
         Err(ProposeError::Conflict(_)) => {}
-        Err(error) => tracing::warn!(service = name, %error, "could not commit the count of an autoscaled service"),
+        Err(error) => {
+            tracing::warn!(service = name, %error, "could not commit the count of an autoscaled service")
+        }
     }
     None
 }

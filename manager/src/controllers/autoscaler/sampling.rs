@@ -1,4 +1,5 @@
-//! Collects the usage of the autoscaled services from the nodes that run their tasks or their proxies.
+//! Collects the usage of the autoscaled services from the nodes that run their tasks or their
+//! proxies.
 
 use crate::{node_reports::UsageLink, routes::runs_on};
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
@@ -12,10 +13,12 @@ use swarm_types::{
 };
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// The interval grows with the reports and with their tasks and routes, so that they take a few percent of a core at any size.
+/// The interval grows with the reports and with their tasks and routes, so that they take a few
+/// percent of a core at any size.
 const INTERVAL_PER_NODE: Duration = Duration::from_millis(3);
 const INTERVAL_PER_ENTRY: Duration = Duration::from_micros(100);
-/// A report is one interval old when it is collected. If the next one is late, it counts for another interval and this time.
+/// A report is one interval old when it is collected. If the next one is late, it counts for
+/// another interval and this time.
 const REPORT_GRACE: Duration = Duration::from_secs(3);
 
 /// Returns the reports that the previous call has requested, and requests the next ones.
@@ -23,12 +26,18 @@ pub(super) async fn collect_sample(state: State, link: &dyn UsageLink) -> UsageS
     let (selection, interval) = select_usage(&state);
     drop(state);
     let mut silent_proxies = selection.proxies.clone();
-    let mut reports = link.collect_reports(&UsageRequest { selection: Some(selection), ..UsageRequest::default() }).await;
+    let mut reports = link
+        .collect_reports(&UsageRequest { selection: Some(selection), ..UsageRequest::default() })
+        .await;
     reports.retain(|report| report.age <= 2 * interval + REPORT_GRACE);
     // Two managers have a report of a node that has just moved. The newer one counts.
     reports.sort_by_key(|report| Reverse(report.age));
     let mut requests = None::<BTreeMap<_, f64>>;
-    for report in reports.iter().rev().filter(|report| report.usage.has_requests && silent_proxies.remove(&report.node)) {
+    for report in reports
+        .iter()
+        .rev()
+        .filter(|report| report.usage.has_requests && silent_proxies.remove(&report.node))
+    {
         let sums = requests.get_or_insert_default();
         for (service, rates) in &report.usage.requests {
             *sums.entry(*service).or_default() += f64::from(rates.requests_per_minute) / 60.0;
@@ -36,7 +45,11 @@ pub(super) async fn collect_sample(state: State, link: &dyn UsageLink) -> UsageS
     }
     let tasks = reports.iter().flat_map(|report| {
         report.usage.tasks.iter().map(|(task, usage)| {
-            let sample = TaskSample { age: report.age, cores: usage.nano_cpus as f64 / 1e9, memory_bytes: usage.memory_bytes as f64 };
+            let sample = TaskSample {
+                age: report.age,
+                cores: usage.nano_cpus as f64 / 1e9,
+                memory_bytes: usage.memory_bytes as f64,
+            };
             ((*task, report.node), sample)
         })
     });
@@ -46,21 +59,31 @@ pub(super) async fn collect_sample(state: State, link: &dyn UsageLink) -> UsageS
 fn select_usage(state: &State) -> (ClusterSelection, Duration) {
     let mut selection = ClusterSelection::default();
     let mut entries = 0;
-    for (id, policy) in state.services().filter_map(|service| Some((service.id, AutoscalePolicy::of(&service.current.spec)?))) {
+    for (id, policy) in state
+        .services()
+        .filter_map(|service| Some((service.id, AutoscalePolicy::of(&service.current.spec)?)))
+    {
         selection.routes_of.extend(policy.targets.contains_key(&Metric::Requests).then_some(id));
         if policy.targets.keys().any(|metric| *metric != Metric::Requests) {
-            for node in state.tasks_of_service(id).filter(|task| task.status.state == TaskState::Running).filter_map(|task| task.node_id) {
+            for node in state
+                .tasks_of_service(id)
+                .filter(|task| task.status.state == TaskState::Running)
+                .filter_map(|task| task.node_id)
+            {
                 selection.tasks_of.entry(node).or_default().insert(id);
                 entries += 1;
             }
         }
     }
     if let Some(proxy) = state.proxy().filter(|_| !selection.routes_of.is_empty()) {
-        let nodes = state.nodes().filter(|node| node.api.status.state != NodeState::Down && runs_on(proxy, node));
+        let nodes = state
+            .nodes()
+            .filter(|node| node.api.status.state != NodeState::Down && runs_on(proxy, node));
         selection.proxies = nodes.map(|node| node.id()).collect();
     }
     entries += selection.proxies.len() * selection.routes_of.len();
     let nodes = selection.tasks_of.len().max(selection.proxies.len());
-    let interval = INTERVAL_PER_NODE.mul_f64(nodes as f64) + INTERVAL_PER_ENTRY.mul_f64(entries as f64);
+    let interval =
+        INTERVAL_PER_NODE.mul_f64(nodes as f64) + INTERVAL_PER_ENTRY.mul_f64(entries as f64);
     (selection, interval.clamp(INTERVAL_MIN, USAGE_STEP))
 }

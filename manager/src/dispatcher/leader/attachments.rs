@@ -1,27 +1,46 @@
-//! Attaches standalone containers to cluster networks and detaches them. The leader handles each request outside its main loop. Any manager
-//! resolves network names.
+//! Attaches standalone containers to cluster networks and detaches them. The leader handles each
+//! request outside its main loop. Any manager resolves network names.
 
 use crate::{
     dispatcher::networks,
     now,
     store::{CONFLICT_RETRIES_MAX, ProposeError, Store},
 };
-use swarm_planner::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
+use swarm_planner::{
+    AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network,
+    detach_containers,
+};
 use swarm_protocol::{
-    AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse, LeaderResponse, TaskAttachment,
+    AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse,
+    LeaderResponse, TaskAttachment,
 };
 use swarm_state::Batch;
 use swarm_types::{Actor, NodeId};
 use tokio::sync::oneshot;
 
 /// Attaches a container, and responds after the commit.
-pub(crate) fn attach(store: Store, node: NodeId, request: AttachRequest, response_tx: oneshot::Sender<LeaderResponse>) {
+pub(crate) fn attach(
+    store: Store,
+    node: NodeId,
+    request: AttachRequest,
+    response_tx: oneshot::Sender<LeaderResponse>,
+) {
     // A client that disconnected retries and receives the stored attachment.
-    tokio::spawn(async move { drop(response_tx.send(LeaderResponse::Attached(Box::new(try_attach(&store, node, request).await)))) });
+    tokio::spawn(async move {
+        drop(
+            response_tx
+                .send(LeaderResponse::Attached(Box::new(try_attach(&store, node, request).await))),
+        )
+    });
 }
 
 /// Detaches containers, and responds after the commit.
-pub(crate) fn detach(store: Store, node: NodeId, request: DetachRequest, response_tx: oneshot::Sender<LeaderResponse>) {
+pub(crate) fn detach(
+    store: Store,
+    node: NodeId,
+    request: DetachRequest,
+    response_tx: oneshot::Sender<LeaderResponse>,
+) {
     tokio::spawn(async move { drop(response_tx.send(try_detach(&store, node, &request).await)) });
 }
 
@@ -34,7 +53,9 @@ pub(crate) async fn find(store: &Store, request: &FindNetworkRequest) -> FindNet
     match attachable_network(&state, &request.network) {
         Ok(network) => FindNetworkResponse::Found(Box::new(networks::node_network(network))),
         Err(AttachError::NotFound(_)) => FindNetworkResponse::Missing,
-        Err(ambiguous @ AttachError::Ambiguous { .. }) => FindNetworkResponse::Ambiguous(ambiguous.to_string()),
+        Err(ambiguous @ AttachError::Ambiguous { .. }) => {
+            FindNetworkResponse::Ambiguous(ambiguous.to_string())
+        }
         Err(refused) => FindNetworkResponse::Refused(refused.to_string()),
     }
 }
@@ -43,24 +64,46 @@ async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> Atta
     let AttachRequest { container, name, network, addresses, aliases } = request;
     let requested = ContainerAttachment { container, name, network, addresses, aliases };
     for _ in 0..CONFLICT_RETRIES_MAX {
-        let plan = match attach_container(&store.state(), node, &requested, now(), &mut rand::random::<[u8; 16]>) {
+        let plan = match attach_container(
+            &store.state(),
+            node,
+            &requested,
+            now(),
+            &mut rand::random::<[u8; 16]>,
+        ) {
             Ok(plan) => plan,
             // A deposed leader that has not noticed may lack the requested network.
             Err(refused) => match store.linearizable().await {
-                Ok(newest) => match attach_container(&newest, node, &requested, now(), &mut rand::random::<[u8; 16]>) {
+                Ok(newest) => match attach_container(
+                    &newest,
+                    node,
+                    &requested,
+                    now(),
+                    &mut rand::random::<[u8; 16]>,
+                ) {
                     Ok(plan) => plan,
                     Err(refused) => return AttachResponse::Refused(refused.to_string()),
                 },
-                Err(error) => return AttachResponse::Unavailable(format!("{refused}, but that is not certain: {error}")),
+                Err(error) => {
+                    return AttachResponse::Unavailable(format!(
+                        "{refused}, but that is not certain: {error}"
+                    ));
+                }
             },
         };
-        let batch = Batch { by: Actor::Planner, guards: plan.guards.clone(), changes: plan.changes.clone() };
+        let batch = Batch {
+            by: Actor::Planner,
+            guards: plan.guards.clone(),
+            changes: plan.changes.clone(),
+        };
         if batch.changes.is_empty() {
             return attached(plan, &requested);
         }
         match store.propose(batch).await {
             Ok(_) => return attached(plan, &requested),
-            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "an attachment conflicted with another write; retrying"),
+            Err(ProposeError::Conflict(conflict)) => {
+                tracing::debug!(%conflict, "an attachment conflicted with another write; retrying")
+            }
             Err(error) => return AttachResponse::Unavailable(error.to_string()),
         }
     }
@@ -75,7 +118,11 @@ fn attached(plan: AttachPlan, requested: &ContainerAttachment) -> AttachResponse
         driver_opts: std::collections::BTreeMap::new(),
         node_local: None,
     };
-    AttachResponse::Attached { task: plan.task, attachment, network: Box::new(networks::node_network(&plan.network)) }
+    AttachResponse::Attached {
+        task: plan.task,
+        attachment,
+        network: Box::new(networks::node_network(&plan.network)),
+    }
 }
 
 async fn try_detach(store: &Store, node: NodeId, request: &DetachRequest) -> LeaderResponse {

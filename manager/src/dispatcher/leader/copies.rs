@@ -1,4 +1,5 @@
-//! Commits what the nodes report about their copies. A node repeats a report that is dropped or meets a conflict.
+//! Commits what the nodes report about their copies. A node repeats a report that is dropped or
+//! meets a conflict.
 //!
 //! One commit is in flight at a time, because the copies of many nodes may share one record.
 
@@ -16,7 +17,8 @@ pub(super) type CopyReportSender = mpsc::Sender<(NodeId, Vec<CopyReport>)>;
 
 /// The loop ends when the sender is dropped.
 pub(super) fn commit_copy_reports(store: Store) -> CopyReportSender {
-    let (reports_tx, mut reports_rx) = mpsc::channel::<(NodeId, Vec<CopyReport>)>(MESSAGES_WAITING_MAX);
+    let (reports_tx, mut reports_rx) =
+        mpsc::channel::<(NodeId, Vec<CopyReport>)>(MESSAGES_WAITING_MAX);
     tokio::spawn(async move {
         while let Some((node, reports)) = reports_rx.recv().await {
             let changes = swarm_planner::record_conditions(&store.state(), node, &reports, now());

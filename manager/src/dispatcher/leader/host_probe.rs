@@ -1,9 +1,10 @@
 //! Lets a new leader detect dead hosts of other managers.
 //!
-//! An agent prefers the manager on its own host. When that host dies, no other manager sees a session end, and a new leader would wait the
-//! full grace period for the agent. So the leader probes the managers' ports. A running manager accepts connections even when it hangs. A
-//! manager that accepts none is dead or partitioned, and so are its sessions. A live agent reconnects to another manager before its
-//! shortened deadline.
+//! An agent prefers the manager on its own host. When that host dies, no other manager sees a
+//! session end, and a new leader would wait the full grace period for the agent. So the leader
+//! probes the managers' ports. A running manager accepts connections even when it hangs. A manager
+//! that accepts none is dead or partitioned, and so are its sessions. A live agent reconnects to
+//! another manager before its shortened deadline.
 
 use crate::{dispatcher::LeaderLink, store::Store};
 use std::{sync::Arc, time::Duration};
@@ -14,7 +15,8 @@ use tokio::{
 };
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-/// A host that accepts no connection for this long is dead. A link comes up and a supervisor restarts a manager in less time.
+/// A host that accepts no connection for this long is dead. A link comes up and a supervisor
+/// restarts a manager in less time.
 const DEAD_AFTER: Duration = Duration::from_secs(4);
 /// More than any realistic number of managers.
 const DEAD_HOSTS_QUEUED_MAX: usize = 64;
@@ -59,7 +61,10 @@ mod tests {
     struct FakeLink(bool);
 
     impl LeaderLink for FakeLink {
-        fn send(&self, _message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
+        fn send(
+            &self,
+            _message: LeaderMessage,
+        ) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
             Box::pin(async { Err(LinkError::NoLeader) })
         }
 

@@ -1,19 +1,24 @@
 //! Decides which nodes are down. This is a pure state machine on the leader.
 //!
-//! Each node has a deadline for its next heartbeat. The grace period is two heartbeat periods, 10 s by default.
+//! Each node has a deadline for its next heartbeat. The grace period is two heartbeat periods, 10 s
+//! by default.
 //!
-//! - A broken session leaves the node 3 s to reconnect. A silent session counts as broken after 7 s.
+//! - A broken session leaves the node 3 s to reconnect. A silent session counts as broken after 7
+//!   s.
 //! - An announced disconnect, such as an agent restart, leaves the full grace period.
-//! - A new leader grants two grace periods, but only 7 s on hosts that [`super::host_probe`] finds dead.
-//! - When more than half of at least four nodes vanish at once, the leader suspects its own connectivity and waits six more grace periods.
+//! - A new leader grants two grace periods, but only 7 s on hosts that [`super::host_probe`] finds
+//!   dead.
+//! - When more than half of at least four nodes vanish at once, the leader suspects its own
+//!   connectivity and waits six more grace periods.
 
 use std::{collections::BTreeMap, time::Duration};
 use swarm_types::{NodeId, SessionId, Timestamp};
 
-/// A node is down this long after its session broke. That is enough for the agent to restart or to find another manager, and a dead host's
-/// tasks still run elsewhere within six seconds.
+/// A node is down this long after its session broke. That is enough for the agent to restart or to
+/// find another manager, and a dead host's tasks still run elsewhere within six seconds.
 pub(super) const BROKEN_GRACE: Duration = Duration::from_secs(3);
-/// A session that a digest listed within this time takes precedence over another session of the same node. Digests arrive once a second.
+/// A session that a digest listed within this time takes precedence over another session of the
+/// same node. Digests arrive once a second.
 const CONFIRMED_FOR: Duration = Duration::from_secs(3);
 /// The number of additional grace periods when most nodes vanish at once.
 pub(super) const MASS_OUTAGE_GRACES: u32 = 6;
@@ -32,8 +37,9 @@ pub(crate) enum NodeLiveness {
         extended: bool,
     },
     Down {
-        /// The session of a node that left the swarm, and the time until which digests of it are ignored. Its manager may list the session
-        /// briefly after it ended. If it is listed for longer, the node is ready again.
+        /// The session of a node that left the swarm, and the time until which digests of it are
+        /// ignored. Its manager may list the session briefly after it ended. If it is listed for
+        /// longer, the node is ready again.
         ended: Option<(SessionId, Timestamp)>,
     },
 }
@@ -64,16 +70,39 @@ impl Liveness {
         BROKEN_GRACE.min(grace / 2)
     }
 
-    /// Gives two grace periods to every node that is not down. `nodes` yields each id and whether the node is down.
+    /// Gives two grace periods to every node that is not down. `nodes` yields each id and whether
+    /// the node is down.
     #[must_use]
-    pub(super) fn for_new_leader(nodes: impl Iterator<Item = (NodeId, bool)>, grace: Duration, now: Timestamp) -> Self {
+    pub(super) fn for_new_leader(
+        nodes: impl Iterator<Item = (NodeId, bool)>,
+        grace: Duration,
+        now: Timestamp,
+    ) -> Self {
         let deadline = now.after(grace * 2);
-        let entry = |down| if down { NodeLiveness::Down { ended: None } } else { NodeLiveness::Disconnected { deadline, extended: false } };
-        Self { nodes: nodes.map(|(id, down)| (id, entry(down))).collect(), earliest_deadline: Some(deadline) }
+        let entry = |down| {
+            if down {
+                NodeLiveness::Down { ended: None }
+            } else {
+                NodeLiveness::Disconnected { deadline, extended: false }
+            }
+        };
+        Self {
+            nodes: nodes.map(|(id, down)| (id, entry(down))).collect(),
+            earliest_deadline: Some(deadline),
+        }
     }
 
-    pub(super) fn registered(&mut self, node: NodeId, session: SessionId, grace: Duration, now: Timestamp) {
-        self.set(node, NodeLiveness::Connected { session, confirmed_at: now, deadline: now.after(grace) });
+    pub(super) fn registered(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        grace: Duration,
+        now: Timestamp,
+    ) {
+        self.set(
+            node,
+            NodeLiveness::Connected { session, confirmed_at: now, deadline: now.after(grace) },
+        );
     }
 
     fn set(&mut self, node: NodeId, entry: NodeLiveness) {
@@ -86,7 +115,12 @@ impl Liveness {
     }
 
     /// Applies a manager's list of connected sessions.
-    pub(crate) fn digest(&mut self, connected: &[(NodeId, SessionId)], grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
+    pub(crate) fn digest(
+        &mut self,
+        connected: &[(NodeId, SessionId)],
+        grace: Duration,
+        now: Timestamp,
+    ) -> Vec<LivenessChange> {
         let mut changes = Vec::new();
         for (node, session) in connected {
             let Some(entry) = self.nodes.get_mut(node) else { continue };
@@ -96,18 +130,33 @@ impl Liveness {
                 {
                     continue;
                 }
-                NodeLiveness::Down { ended: Some((ended, until)) } if ended == session && now < *until => continue,
+                NodeLiveness::Down { ended: Some((ended, until)) }
+                    if ended == session && now < *until =>
+                {
+                    continue;
+                }
                 NodeLiveness::Down { .. } => changes.push(LivenessChange::Ready(*node)),
                 NodeLiveness::Connected { .. } | NodeLiveness::Disconnected { .. } => {}
             }
-            *entry = NodeLiveness::Connected { session: *session, confirmed_at: now, deadline: now.after(grace) };
+            *entry = NodeLiveness::Connected {
+                session: *session,
+                confirmed_at: now,
+                deadline: now.after(grace),
+            };
         }
         self.track_deadline(Some(now.after(grace)).filter(|_| !connected.is_empty()));
         changes
     }
 
     /// A session ended. If the agent `announced` that, it gets the full grace period.
-    pub(crate) fn closed(&mut self, node: NodeId, session: SessionId, announced: bool, grace: Duration, now: Timestamp) {
+    pub(crate) fn closed(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        announced: bool,
+        grace: Duration,
+        now: Timestamp,
+    ) {
         if let Some(entry @ NodeLiveness::Connected { .. }) = self.nodes.get_mut(&node)
             && matches!(entry, NodeLiveness::Connected { session: known, .. } if *known == session)
         {
@@ -118,7 +167,12 @@ impl Liveness {
     }
 
     /// The node left the swarm and is down at once.
-    pub(crate) fn left(&mut self, node: NodeId, grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
+    pub(crate) fn left(
+        &mut self,
+        node: NodeId,
+        grace: Duration,
+        now: Timestamp,
+    ) -> Vec<LivenessChange> {
         let ended = match self.nodes.get(&node) {
             Some(NodeLiveness::Connected { session, .. }) => Some((*session, now.after(grace))),
             Some(NodeLiveness::Down { ended }) => *ended,
@@ -134,7 +188,9 @@ impl Liveness {
 
     /// Shortens the deadline of a disconnected node whose host is dead.
     pub(super) fn shorten_deadline(&mut self, node: NodeId, until: Timestamp) {
-        if let Some(NodeLiveness::Disconnected { deadline, extended: false }) = self.nodes.get_mut(&node) {
+        if let Some(NodeLiveness::Disconnected { deadline, extended: false }) =
+            self.nodes.get_mut(&node)
+        {
             *deadline = until.min(*deadline);
             self.track_deadline(Some(until));
         }
@@ -198,19 +254,32 @@ impl Liveness {
     }
 
     fn expire(&mut self, grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
-        let overdue: Vec<NodeId> = self.nodes.iter().filter(|(_, l)| deadline_of(l).is_some_and(|d| d <= now)).map(|(n, _)| *n).collect();
+        let overdue: Vec<NodeId> = self
+            .nodes
+            .iter()
+            .filter(|(_, l)| deadline_of(l).is_some_and(|d| d <= now))
+            .map(|(n, _)| *n)
+            .collect();
         if overdue.is_empty() {
             return Vec::new();
         }
         let up = self.nodes.values().filter(|l| !matches!(l, NodeLiveness::Down { .. })).count();
-        let missing = self.nodes.values().filter(|l| matches!(l, NodeLiveness::Disconnected { .. })).count().max(overdue.len());
+        let missing = self
+            .nodes
+            .values()
+            .filter(|l| matches!(l, NodeLiveness::Disconnected { .. }))
+            .count()
+            .max(overdue.len());
         let is_mass_outage = up >= MASS_OUTAGE_NODES_MIN && missing * 2 > up;
         let mut changes = Vec::new();
         for node in overdue {
             let Some(entry) = self.nodes.get_mut(&node) else { continue };
             let waited = matches!(entry, NodeLiveness::Disconnected { extended: true, .. });
             if is_mass_outage && !waited {
-                *entry = NodeLiveness::Disconnected { deadline: now.after(grace * MASS_OUTAGE_GRACES), extended: true };
+                *entry = NodeLiveness::Disconnected {
+                    deadline: now.after(grace * MASS_OUTAGE_GRACES),
+                    extended: true,
+                };
             } else {
                 *entry = NodeLiveness::Down { ended: None };
                 changes.push(LivenessChange::Down(node, HEARTBEAT_FAILURE));
@@ -228,7 +297,9 @@ impl Liveness {
 
 fn deadline_of(entry: &NodeLiveness) -> Option<Timestamp> {
     match entry {
-        NodeLiveness::Connected { deadline, .. } | NodeLiveness::Disconnected { deadline, .. } => Some(*deadline),
+        NodeLiveness::Connected { deadline, .. } | NodeLiveness::Disconnected { deadline, .. } => {
+            Some(*deadline)
+        }
         NodeLiveness::Down { .. } => None,
     }
 }
@@ -267,7 +338,10 @@ mod tests {
         assert_eq!(liveness.tick(GRACE, at(2)), []);
         assert_eq!(liveness.tick(GRACE, at(3)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
         liveness.digest(&[(node(3), session(3))], GRACE, at(9));
-        assert_eq!(liveness.tick(GRACE, at(10)), [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]);
+        assert_eq!(
+            liveness.tick(GRACE, at(10)),
+            [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]
+        );
         assert_eq!(liveness.tick(GRACE, at(18)), []);
     }
 
@@ -284,14 +358,18 @@ mod tests {
         let nodes = [(node(1), false), (node(2), true)].into_iter();
         let mut liveness = Liveness::for_new_leader(nodes, GRACE, at(0));
         assert_eq!(liveness.tick(GRACE, at(19)), []);
-        assert_eq!(liveness.tick(GRACE, at(20)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
+        assert_eq!(
+            liveness.tick(GRACE, at(20)),
+            [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]
+        );
         let back = liveness.digest(&[(node(2), session(2))], GRACE, at(21));
         assert_eq!(back, [LivenessChange::Ready(node(2))]);
     }
 
     #[test]
     fn a_new_leader_waits_less_for_a_host_that_it_found_dead() {
-        let mut liveness = Liveness::for_new_leader((1..=3).map(|n| (node(n), false)), GRACE, at(0));
+        let mut liveness =
+            Liveness::for_new_leader((1..=3).map(|n| (node(n), false)), GRACE, at(0));
         liveness.registered(node(2), session(2), GRACE, at(1));
         for dead in [1, 2] {
             liveness.shorten_deadline(node(dead), at(7));
@@ -322,7 +400,8 @@ mod tests {
         liveness.digest(&[(node(1), session(9))], GRACE, at(1));
         liveness.closed(node(1), session(9), false, GRACE, at(1));
         assert_eq!(liveness.is_down(node(1)), Some(false), "the end of another session is ignored");
-        // The manager of the first session is gone. The second session takes over before the deadline.
+        // The manager of the first session is gone. The second session takes over before the
+        // deadline.
         for second in 3..20 {
             assert_eq!(liveness.digest(&[(node(1), session(9))], GRACE, at(second)), []);
             assert_eq!(liveness.tick(GRACE, at(second)), []);
@@ -346,7 +425,10 @@ mod tests {
         let mut liveness = live(1);
         liveness.left(node(1), GRACE, at(0));
         assert_eq!(liveness.digest(&[(node(1), session(1))], GRACE, at(9)), []);
-        assert_eq!(liveness.digest(&[(node(1), session(1))], GRACE, at(10)), [LivenessChange::Ready(node(1))]);
+        assert_eq!(
+            liveness.digest(&[(node(1), session(1))], GRACE, at(10)),
+            [LivenessChange::Ready(node(1))]
+        );
         assert_eq!(liveness.is_down(node(1)), Some(false));
     }
 
@@ -356,6 +438,9 @@ mod tests {
         liveness.closed(node(2), session(2), false, GRACE, at(0));
         liveness.extend_deadlines(Duration::from_secs(30));
         assert_eq!(liveness.tick(GRACE, at(30)), []);
-        assert_eq!(liveness.tick(GRACE, at(33)), [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]);
+        assert_eq!(
+            liveness.tick(GRACE, at(33)),
+            [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]
+        );
     }
 }

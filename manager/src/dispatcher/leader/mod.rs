@@ -1,4 +1,5 @@
-//! Runs the leader's side of the dispatcher: tracks node liveness, and commits the agents' reports to the replicated state.
+//! Runs the leader's side of the dispatcher: tracks node liveness, and commits the agents' reports
+//! to the replicated state.
 
 pub(super) mod attachments;
 mod copies;
@@ -33,16 +34,19 @@ const MESSAGES_WAITING_MAX: usize = 4096;
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// A tick that is this late means that the process was paused and could not read heartbeats.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
-/// After a restore, nodes have this much more time to connect. The operator may have to point each of them to the new manager.
+/// After a restore, nodes have this much more time to connect. The operator may have to point each
+/// of them to the new manager.
 const RESTORE_GRACE: Duration = Duration::from_secs(120);
-/// A node that knows a newer state keeps running its tasks, so it stays up for this long after each refused session. Its agent dials
-/// all lost managers between two attempts.
+/// A node that knows a newer state keeps running its tasks, so it stays up for this long after each
+/// refused session. Its agent dials all lost managers between two attempts.
 const REFUSAL_GRACE: Duration = Duration::from_secs(120);
-/// After a manager has moved, no node goes down for this long. Its agents must notice their dead connections, and may dial old addresses.
+/// After a manager has moved, no node goes down for this long. Its agents must notice their dead
+/// connections, and may dial old addresses.
 const MOVE_GRACE: Duration = Duration::from_secs(30);
 /// Docker's default period of heartbeats.
 const PERIOD_DEFAULT: Duration = Duration::from_secs(5);
-/// Above this many nodes the period is stretched in proportion, so that heartbeats stay a small load.
+/// Above this many nodes the period is stretched in proportion, so that heartbeats stay a small
+/// load.
 const NODES_WITHOUT_STRETCH: usize = 2000;
 
 /// Derives the heartbeat interval and the timeouts from the cluster spec.
@@ -55,8 +59,12 @@ pub struct Timing {
 impl Timing {
     fn period(&self, state: &State) -> Duration {
         let spec = state.cluster().map_or(0, |c| c.api.spec.dispatcher.heartbeat_period);
-        let configured = u64::try_from(spec).ok().filter(|p| *p > 0).map_or(PERIOD_DEFAULT, Duration::from_nanos);
-        let stretch = u32::try_from(state.node_count() / NODES_WITHOUT_STRETCH).unwrap_or(u32::MAX).max(1);
+        let configured = u64::try_from(spec)
+            .ok()
+            .filter(|p| *p > 0)
+            .map_or(PERIOD_DEFAULT, Duration::from_nanos);
+        let stretch =
+            u32::try_from(state.node_count() / NODES_WITHOUT_STRETCH).unwrap_or(u32::MAX).max(1);
         self.period.unwrap_or(configured) * stretch
     }
 
@@ -72,7 +80,8 @@ impl Timing {
         self.period(state) * 2
     }
 
-    /// How long a session may be silent before it counts as broken. The rest of [`grace`](Self::grace) is left for reconnecting.
+    /// How long a session may be silent before it counts as broken. The rest of
+    /// [`grace`](Self::grace) is left for reconnecting.
     #[must_use]
     pub fn session_timeout(&self, state: &State) -> Duration {
         let grace = self.grace(state);
@@ -92,7 +101,12 @@ pub(super) struct LeaderHandle {
 }
 
 impl LeaderHandle {
-    pub(super) fn start(loops: &Loops, store: Store, timing: Timing, link: Arc<dyn LeaderLink>) -> Self {
+    pub(super) fn start(
+        loops: &Loops,
+        store: Store,
+        timing: Timing,
+        link: Arc<dyn LeaderLink>,
+    ) -> Self {
         let (requests, queue) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (statuses, status_queue) = mpsc::channel(MESSAGES_WAITING_MAX);
         loops.spawn("node liveness", run(store.clone(), timing, link, queue, statuses));
@@ -133,7 +147,8 @@ async fn run(
         }
         let mut changes = store.subscribe_without_payloads();
         let mut term = LeaderTerm::new(&store, timing, &link, statuses.clone());
-        // Each term starts with fresh liveness, because agents may have reported to another leader in between.
+        // Each term starts with fresh liveness, because agents may have reported to another leader
+        // in between.
         while *leadership.borrow_and_update() == current {
             term.writes.start(&store, &term.liveness);
             let pause = term.time_to_next_tick();
@@ -160,7 +175,9 @@ async fn run(
 /// A manager that advertises a host name changes only its data path address.
 fn has_moved(old: &Node, new: &Node) -> bool {
     let is_manager = old.manager_addr.is_some() && new.manager_addr.is_some();
-    is_manager && (old.manager_addr != new.manager_addr || old.data_path_addr.is_some_and(|ip| Some(ip) != new.data_path_addr))
+    is_manager
+        && (old.manager_addr != new.manager_addr
+            || old.data_path_addr.is_some_and(|ip| Some(ip) != new.data_path_addr))
 }
 
 /// Starts at the wall-clock time and ignores later steps of the host's clock.
@@ -195,13 +212,21 @@ struct LeaderTerm {
 }
 
 impl LeaderTerm {
-    fn new(store: &Store, timing: Timing, link: &Arc<dyn LeaderLink>, statuses: mpsc::Sender<StatusRequest>) -> Self {
+    fn new(
+        store: &Store,
+        timing: Timing,
+        link: &Arc<dyn LeaderLink>,
+        statuses: mpsc::Sender<StatusRequest>,
+    ) -> Self {
         let state = store.state();
         let clock = MonotonicClock::start();
         let nodes = state.nodes().map(|n| (n.id(), n.api.status.state == NodeState::Down));
-        let restored_at = state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
-        let extension = restored_at.map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
-        let mut liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
+        let restored_at =
+            state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
+        let extension = restored_at
+            .map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
+        let mut liveness =
+            Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
         let started_at = clock.now();
         for node in state.nodes().filter(|node| node.epoch_claim.is_some()) {
             liveness.extend_deadline(node.id(), started_at.after(REFUSAL_GRACE));
@@ -251,7 +276,9 @@ impl LeaderTerm {
     }
 
     fn time_to_next_tick(&self) -> Duration {
-        self.liveness.next_deadline().map_or(TICK_MAX, |due| due.max(self.expiry_resumes_at).since(self.clock.now()).min(TICK_MAX))
+        self.liveness.next_deadline().map_or(TICK_MAX, |due| {
+            due.max(self.expiry_resumes_at).since(self.clock.now()).min(TICK_MAX)
+        })
     }
 
     fn tick(&mut self) {
@@ -272,29 +299,35 @@ impl LeaderTerm {
         for change in changes {
             tracing::info!(?change, "node changed");
             match change {
-                LivenessChange::Down(id, reason) => self.writes.queue_liveness(id, NodeUpdate::Down(reason)),
+                LivenessChange::Down(id, reason) => {
+                    self.writes.queue_liveness(id, NodeUpdate::Down(reason))
+                }
                 LivenessChange::Ready(id) => self.writes.queue_liveness(id, NodeUpdate::Ready),
             }
         }
     }
 
-    /// Shortens the deadline of a dead manager's node. A live agent reconnects to another manager within that time.
+    /// Shortens the deadline of a dead manager's node. A live agent reconnects to another manager
+    /// within that time.
     fn handle_dead_host(&mut self, node: NodeId) {
         tracing::info!(%node, "the host of another manager does not respond");
         let silence = self.timing.session_timeout(&self.store.state());
         self.liveness.shorten_deadline(node, self.started_at.after(silence));
     }
 
-    /// After a failed write, queues an update for each node whose stored state differs from its liveness.
+    /// After a failed write, queues an update for each node whose stored state differs from its
+    /// liveness.
     fn requeue_liveness(&mut self) {
         let state = self.store.state();
         for node in state.nodes() {
             let recorded = node.api.status.state;
             match self.liveness.is_down(node.id()) {
-                Some(true) if recorded != NodeState::Down => {
-                    self.writes.queue_liveness(node.id(), NodeUpdate::Down(liveness::HEARTBEAT_FAILURE))
+                Some(true) if recorded != NodeState::Down => self
+                    .writes
+                    .queue_liveness(node.id(), NodeUpdate::Down(liveness::HEARTBEAT_FAILURE)),
+                Some(false) if recorded != NodeState::Ready => {
+                    self.writes.queue_liveness(node.id(), NodeUpdate::Ready)
                 }
-                Some(false) if recorded != NodeState::Ready => self.writes.queue_liveness(node.id(), NodeUpdate::Ready),
                 _ => {}
             }
         }
@@ -304,16 +337,29 @@ impl LeaderTerm {
         let grace = self.grace();
         let at = self.clock.now();
         match message {
-            LeaderMessage::Register { node_id, session_id, description, addr, data_path_addr, tunnel } => {
+            LeaderMessage::Register {
+                node_id,
+                session_id,
+                description,
+                addr,
+                data_path_addr,
+                tunnel,
+            } => {
                 if self.store.state().node(node_id).is_none() {
                     return drop(response_tx.send(LeaderResponse::Refused(CloseReason::Removed)));
                 }
                 self.liveness.registered(node_id, session_id, grace, at);
-                self.writes.queue_request(node_id, NodeUpdate::Register { description, addr, data_path_addr, tunnel }, response_tx);
+                self.writes.queue_request(
+                    node_id,
+                    NodeUpdate::Register { description, addr, data_path_addr, tunnel },
+                    response_tx,
+                );
             }
-            LeaderMessage::Description { node_id, description } => {
-                self.writes.queue_request(node_id, NodeUpdate::Description(description), response_tx)
-            }
+            LeaderMessage::Description { node_id, description } => self.writes.queue_request(
+                node_id,
+                NodeUpdate::Description(description),
+                response_tx,
+            ),
             LeaderMessage::Problems { node_id, epoch_claim: Some(claim), .. } => {
                 self.liveness.extend_deadline(node_id, at.after(REFUSAL_GRACE));
                 self.writes.queue_request(node_id, NodeUpdate::Refused(claim), response_tx);
@@ -325,10 +371,16 @@ impl LeaderTerm {
             }
             LeaderMessage::Statuses { node_id, reports } => {
                 let request = StatusRequest { node_id, reports, response_tx };
-                if let Err(mpsc::error::TrySendError::Full(request) | mpsc::error::TrySendError::Closed(request)) =
-                    self.statuses.try_send(request)
+                if let Err(
+                    mpsc::error::TrySendError::Full(request)
+                    | mpsc::error::TrySendError::Closed(request),
+                ) = self.statuses.try_send(request)
                 {
-                    drop(request.response_tx.send(LeaderResponse::Failed("too many task statuses are queued".into())));
+                    drop(
+                        request.response_tx.send(LeaderResponse::Failed(
+                            "too many task statuses are queued".into(),
+                        )),
+                    );
                 }
             }
             LeaderMessage::Copies { node_id, reports } => {
@@ -339,16 +391,28 @@ impl LeaderTerm {
                 let changes = self.liveness.digest(&connected, grace, at);
                 self.record(changes);
                 for ended in closed {
-                    self.liveness.closed(ended.node_id, ended.session_id, ended.announced, grace, at);
+                    self.liveness.closed(
+                        ended.node_id,
+                        ended.session_id,
+                        ended.announced,
+                        grace,
+                        at,
+                    );
                 }
                 drop(response_tx.send(LeaderResponse::Done));
             }
-            LeaderMessage::Attach { node_id, request } => attachments::attach(self.store.clone(), node_id, request, response_tx),
-            LeaderMessage::Detach { node_id, request } => attachments::detach(self.store.clone(), node_id, request, response_tx),
+            LeaderMessage::Attach { node_id, request } => {
+                attachments::attach(self.store.clone(), node_id, request, response_tx)
+            }
+            LeaderMessage::Detach { node_id, request } => {
+                attachments::detach(self.store.clone(), node_id, request, response_tx)
+            }
             LeaderMessage::ConnectedNodes(nodes) => {
                 let state = self.store.state();
-                let connected = nodes.into_iter().filter(|id| self.liveness.is_down(*id) == Some(false));
-                let names = connected.filter_map(|id| Some((id, state.node(id)?.api.description.hostname.clone())));
+                let connected =
+                    nodes.into_iter().filter(|id| self.liveness.is_down(*id) == Some(false));
+                let names = connected
+                    .filter_map(|id| Some((id, state.node(id)?.api.description.hostname.clone())));
                 drop(response_tx.send(LeaderResponse::ConnectedNodes(names.collect())));
             }
             LeaderMessage::NodeLeft { node_id } => {

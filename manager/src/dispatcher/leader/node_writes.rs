@@ -1,7 +1,8 @@
 //! Commits registrations, descriptions and liveness changes to node objects, in order.
 //!
-//! One commit is in flight at a time and includes the queued updates. So an older liveness change never overwrites a newer registration,
-//! and a thousand reconnecting nodes cost only a few commits.
+//! One commit is in flight at a time and includes the queued updates. So an older liveness change
+//! never overwrites a newer registration, and a thousand reconnecting nodes cost only a few
+//! commits.
 
 use super::{liveness::Liveness, node_claims::restrict_claims};
 use crate::{
@@ -65,7 +66,9 @@ impl NodeUpdate {
                 node.api.description.engine.outdated_agent = is_outdated;
             }
             // A node that is down keeps the reason as its status message.
-            Self::Problems(problems) if node.api.status.state == NodeState::Ready => problems.clone_into(&mut node.api.status.message),
+            Self::Problems(problems) if node.api.status.state == NodeState::Ready => {
+                problems.clone_into(&mut node.api.status.message)
+            }
             Self::Problems(_) => {}
             Self::Refused(claim) => node.epoch_claim = Some(*claim),
             Self::Down(reason) => set_state(node, NodeState::Down, reason, at),
@@ -77,7 +80,9 @@ impl NodeUpdate {
     /// Whether the update still matches the node's liveness.
     fn is_current(&self, node: NodeId, liveness: &Liveness) -> bool {
         match self {
-            Self::Register { .. } | Self::Description(_) | Self::Problems(_) | Self::Refused(_) => true,
+            Self::Register { .. } | Self::Description(_) | Self::Problems(_) | Self::Refused(_) => {
+                true
+            }
             Self::Down(_) => liveness.is_down(node) == Some(true),
             Self::Ready => liveness.is_down(node) == Some(false),
         }
@@ -121,18 +126,26 @@ pub(crate) struct NodeWrites {
 
 impl NodeWrites {
     /// Queues an update from an agent. The response is sent after the commit.
-    pub(super) fn queue_request(&mut self, id: NodeId, update: NodeUpdate, response_tx: oneshot::Sender<LeaderResponse>) {
+    pub(super) fn queue_request(
+        &mut self,
+        id: NodeId,
+        update: NodeUpdate,
+        response_tx: oneshot::Sender<LeaderResponse>,
+    ) {
         if self.waiting.len() < WRITES_WAITING_MAX {
             self.waiting.push(NodeWrite { id, update, response_tx: Some(response_tx) });
         } else {
             // A sender that gave up retries anyway.
-            drop(response_tx.send(LeaderResponse::Failed("too many node updates are queued".into())));
+            drop(
+                response_tx.send(LeaderResponse::Failed("too many node updates are queued".into())),
+            );
         }
     }
 
     /// Queues a liveness change, which replaces any queued one for the same node.
     pub(super) fn queue_liveness(&mut self, id: NodeId, update: NodeUpdate) {
-        self.waiting.retain(|w| w.id != id || !matches!(w.update, NodeUpdate::Down(_) | NodeUpdate::Ready));
+        self.waiting
+            .retain(|w| w.id != id || !matches!(w.update, NodeUpdate::Down(_) | NodeUpdate::Ready));
         self.waiting.push(NodeWrite { id, update, response_tx: None });
     }
 
@@ -142,13 +155,15 @@ impl NodeWrites {
             return;
         }
         let count = self.waiting.len().min(WRITES_PER_COMMIT_MAX);
-        let writes: Vec<NodeWrite> = self.waiting.drain(..count).filter(|w| w.update.is_current(w.id, liveness)).collect();
+        let writes: Vec<NodeWrite> =
+            self.waiting.drain(..count).filter(|w| w.update.is_current(w.id, liveness)).collect();
         if !writes.is_empty() {
             self.in_flight = Some(Box::pin(commit(store.clone(), writes)));
         }
     }
 
-    /// Waits for the commit in flight, and returns whether it succeeded. Stays pending without a commit. Cancel-safe.
+    /// Waits for the commit in flight, and returns whether it succeeded. Stays pending without a
+    /// commit. Cancel-safe.
     pub(super) async fn commit_finished(&mut self) -> bool {
         let Some(in_flight) = &mut self.in_flight else { return std::future::pending().await };
         let stored = in_flight.await;
@@ -163,7 +178,11 @@ async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
     let stored = outcome == LeaderResponse::Done;
     for NodeWrite { id, response_tx, .. } in writes {
         let Some(response_tx) = response_tx else { continue };
-        let response = if removed.contains(&id) { LeaderResponse::Refused(CloseReason::Removed) } else { outcome.clone() };
+        let response = if removed.contains(&id) {
+            LeaderResponse::Refused(CloseReason::Removed)
+        } else {
+            outcome.clone()
+        };
         drop(response_tx.send(response));
     }
     if !stored {
@@ -176,8 +195,9 @@ async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
 /// The outcome for nodes that exist, and the nodes that do not.
 async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeSet<NodeId>) {
     let mut removed = BTreeSet::new();
-    // A partitioned leader does not notice the partition at once. Its entries could commit after the partition heals, and mark nodes as
-    // down that had no leader to report to. So it confirms its quorum first.
+    // A partitioned leader does not notice the partition at once. Its entries could commit after
+    // the partition heals, and mark nodes as down that had no leader to report to. So it confirms
+    // its quorum first.
     if writes.iter().any(|write| matches!(write.update, NodeUpdate::Down(_)))
         && let Err(error) = store.linearizable().await
     {
@@ -197,7 +217,12 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
             let mut node = before.clone();
             write.update.apply(&mut node, at);
             // The earlier writes of this commit count too.
-            let others = || state.nodes().filter(|other| other.id() != write.id).map(|other| nodes.get(&other.id()).unwrap_or(other));
+            let others = || {
+                state
+                    .nodes()
+                    .filter(|other| other.id() != write.id)
+                    .map(|other| nodes.get(&other.id()).unwrap_or(other))
+            };
             for reason in restrict_claims(before, &mut node, others) {
                 tracing::warn!(node = %write.id, reason, "ignored a part of a node's registration");
             }
@@ -211,7 +236,10 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
             node.api.updated_at = at;
             Change::update(Object::Node(Arc::new(node)))
         };
-        match store.propose_in_parts(Actor::Operator, nodes.into_values().map(update).collect()).await {
+        match store
+            .propose_in_parts(Actor::Operator, nodes.into_values().map(update).collect())
+            .await
+        {
             Ok(()) => return (LeaderResponse::Done, removed),
             Err(ProposeError::Conflict(_)) => {}
             Err(ProposeError::NotLeader(_)) => return (LeaderResponse::NotLeader, removed),

@@ -1,6 +1,7 @@
 //! Batches the task statuses of all agents into few commits on the leader.
 //!
-//! One commit is in flight at a time. So a node's earlier report never overwrites a later one, even if different managers forward them.
+//! One commit is in flight at a time. So a node's earlier report never overwrites a later one, even
+//! if different managers forward them.
 
 use crate::{
     now,
@@ -63,7 +64,8 @@ async fn commit_reports(store: &Store, requests: &mut [StatusRequest]) -> Leader
     // A node can appear twice after a reconnect. Its last report of each task wins.
     let mut by_node: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
     for request in requests {
-        let reports = std::mem::take(&mut request.reports).into_iter().map(|r| (r.task_id, r.status));
+        let reports =
+            std::mem::take(&mut request.reports).into_iter().map(|r| (r.task_id, r.status));
         by_node.entry(request.node_id).or_default().extend(reports);
     }
     for _ in 0..CONFLICT_RETRIES_MAX {

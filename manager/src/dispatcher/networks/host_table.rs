@@ -1,4 +1,5 @@
-//! Keeps the addresses and the published ports of all hosts current. The nodes need them to isolate the tasks of restricted stacks.
+//! Keeps the addresses and the published ports of all hosts current. The nodes need them to isolate
+//! the tasks of restricted stacks.
 
 use crate::routes::{changes_restriction, runs_on};
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
@@ -17,7 +18,11 @@ pub(super) fn build_hosts(state: &State) -> HostTable {
 }
 
 /// Returns the table after the entry with these events, or `None` if it is unchanged.
-pub(super) fn update_hosts(hosts: &HostTable, state: &State, events: &[Event]) -> Option<HostTable> {
+pub(super) fn update_hosts(
+    hosts: &HostTable,
+    state: &State,
+    events: &[Event],
+) -> Option<HostTable> {
     if events.iter().any(|event| event.key == Key::Cluster || changes_restriction(event)) {
         return Some(build_hosts(state)).filter(|rebuilt| rebuilt != hosts);
     }
@@ -29,8 +34,14 @@ pub(super) fn update_hosts(hosts: &HostTable, state: &State, events: &[Event]) -
         Object::Task(task) if !task.open_ports().is_empty() => task.node_id,
         _ => None,
     };
-    let nodes: BTreeSet<NodeId> = events.iter().flat_map(|event| event.old.iter().chain(&event.new)).filter_map(node_of).collect();
-    let described = nodes.into_iter().map(|id| (id, state.node(id).map(|node| Arc::new(describe_host(state, node)))));
+    let nodes: BTreeSet<NodeId> = events
+        .iter()
+        .flat_map(|event| event.old.iter().chain(&event.new))
+        .filter_map(node_of)
+        .collect();
+    let described = nodes
+        .into_iter()
+        .map(|id| (id, state.node(id).map(|node| Arc::new(describe_host(state, node)))));
     let delta: Vec<_> = described.filter(|(id, host)| hosts.get(id) != host.as_ref()).collect();
     (!delta.is_empty()).then(|| {
         let mut hosts = hosts.clone();
@@ -40,13 +51,31 @@ pub(super) fn update_hosts(hosts: &HostTable, state: &State, events: &[Event]) -
 }
 
 fn describe_host(state: &State, node: &Node) -> ClusterHost {
-    let manager = node.manager_addr.as_ref().and_then(|address| address.parse::<SocketAddr>().ok()).map(|address| address.ip());
-    let addresses =
-        node.api.status.addr.parse().into_iter().chain(node.data_path_addr).chain(manager).chain(node.host_addresses.iter().copied());
+    let manager = node
+        .manager_addr
+        .as_ref()
+        .and_then(|address| address.parse::<SocketAddr>().ok())
+        .map(|address| address.ip());
+    let addresses = node
+        .api
+        .status
+        .addr
+        .parse()
+        .into_iter()
+        .chain(node.data_path_addr)
+        .chain(manager)
+        .chain(node.host_addresses.iter().copied());
     let proxy = state.proxy().filter(|proxy| runs_on(proxy, node));
-    let of_proxy = proxy.into_iter().flat_map(|proxy| [proxy.http_port, proxy.https_port]).map(|port| (PortProtocol::Tcp, port));
-    let running = state.tasks_of_node(node.id()).filter(|task| task.status.state == TaskState::Running);
-    let of_tasks = running.flat_map(|task| task.open_ports()).filter(|port| port.publish_mode == PublishMode::Host);
-    let of_tasks = of_tasks.filter_map(|port| Some((port.protocol, u16::try_from(port.published_port).ok()?)));
+    let of_proxy = proxy
+        .into_iter()
+        .flat_map(|proxy| [proxy.http_port, proxy.https_port])
+        .map(|port| (PortProtocol::Tcp, port));
+    let running =
+        state.tasks_of_node(node.id()).filter(|task| task.status.state == TaskState::Running);
+    let of_tasks = running
+        .flat_map(|task| task.open_ports())
+        .filter(|port| port.publish_mode == PublishMode::Host);
+    let of_tasks =
+        of_tasks.filter_map(|port| Some((port.protocol, u16::try_from(port.published_port).ok()?)));
     ClusterHost { addresses: addresses.collect(), ports: of_proxy.chain(of_tasks).collect() }
 }

@@ -1,8 +1,9 @@
 //! Records recent changes of cluster networks in the form that nodes receive.
 //!
-//! Every manager builds the journal from committed entries. Each change and each full network table is encoded once and shared by all
-//! sessions, so the cost of a change does not depend on the size of the network. The journal also records which entry last affected each
-//! node. A session scans its node's tasks only after such an entry.
+//! Every manager builds the journal from committed entries. Each change and each full network table
+//! is encoded once and shared by all sessions, so the cost of a change does not depend on the size
+//! of the network. The journal also records which entry last affected each node. A session scans
+//! its node's tasks only after such an entry.
 
 use super::{
     ChangedRows, changes_stack,
@@ -31,7 +32,8 @@ use swarm_types::{NetworkId, NodeId, TaskState, claims::ClaimedCopy};
 const ENTRIES_MAX: usize = 4096;
 /// Limits the changes in all entries, at a few hundred bytes each. The newest entry is always kept.
 const CHANGES_MAX: usize = 1 << 16;
-/// A row counts as one more change for each such part of the names, ports and labels that a client has chosen.
+/// A row counts as one more change for each such part of the names, ports and labels that a client
+/// has chosen.
 const CHANGE_BYTES: u64 = 512;
 
 /// The network changes of one committed log entry.
@@ -81,14 +83,28 @@ impl EntryEffect {
         let deltas = networks::deltas(state, &rows);
         let changes = rows.count() + deltas.values().map(count_extra_changes).sum::<usize>();
         let on_networks = deltas.into_iter().map(|(id, delta)| (id, delta.into())).collect();
-        let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
-        let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };
+        let data_paths =
+            (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
+        let entry = Entry {
+            index: committed.index,
+            networks: on_networks,
+            moved: rows.nodes,
+            data_paths,
+            changes,
+        };
         let claims = tables.claims.after(state, &committed.events);
         let mut nodes = affected_nodes(committed);
         if let Some((nodes, claims)) = nodes.as_mut().zip(claims.as_ref()) {
             nodes.extend(claims.changed_nodes(&tables.claims));
         }
-        Self { nodes, networks, entry, proxy, claims, hosts: update_hosts(&tables.hosts, state, &committed.events) }
+        Self {
+            nodes,
+            networks,
+            entry,
+            proxy,
+            claims,
+            hosts: update_hosts(&tables.hosts, state, &committed.events),
+        }
     }
 
     /// Whether a node's data path address or the table of hosts changed.
@@ -100,8 +116,15 @@ impl EntryEffect {
 fn count_extra_changes(delta: &NetworkDelta) -> usize {
     let endpoints = delta.endpoints.iter().map(|row| footprint(&(&row.aliases, &row.host_ports)));
     let services = delta.services.iter().map(|row| footprint(&(&row.aliases, &row.ports)));
-    let networks = delta.networks.iter().map(|row| footprint(&(&row.options, row.api.as_ref().map(|api| &api.labels))));
-    endpoints.chain(services).chain(networks).map(|bytes| usize::try_from(bytes / CHANGE_BYTES).unwrap_or(CHANGES_MAX)).sum()
+    let networks = delta
+        .networks
+        .iter()
+        .map(|row| footprint(&(&row.options, row.api.as_ref().map(|api| &api.labels))));
+    endpoints
+        .chain(services)
+        .chain(networks)
+        .map(|bytes| usize::try_from(bytes / CHANGE_BYTES).unwrap_or(CHANGES_MAX))
+        .sum()
 }
 
 /// The nodes whose tasks or configuration an entry changed; `None` means all.
@@ -112,9 +135,12 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             // A bind that one stack may write to concerns the tasks of all restricted stacks.
             Key::StackPolicy(_) if changes_restriction(event) => return None,
             Key::Cluster | Key::RegistryLogin(_) => return None,
-            Key::Service(id) if changes_stack(event) => nodes.extend(committed.state.tasks_of_service(id).filter_map(|task| task.node_id)),
+            Key::Service(id) if changes_stack(event) => {
+                nodes.extend(committed.state.tasks_of_service(id).filter_map(|task| task.node_id))
+            }
             Key::Node(id) => {
-                let addr = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|n| n.manager_addr.clone());
+                let addr =
+                    |o: &Option<Object>| o.as_ref()?.as_node().and_then(|n| n.manager_addr.clone());
                 // Every node receives the list of managers.
                 if addr(&event.old) != addr(&event.new) {
                     return None;
@@ -123,16 +149,19 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             }
             Key::Task(_) => match (&event.old, &event.new) {
                 (Some(Object::Task(old)), Some(Object::Task(new))) if !affects_node(old, new) => {}
-                (old, new) => nodes.extend(old.iter().chain(new).filter_map(|object| object.as_task()?.node_id)),
+                (old, new) => nodes
+                    .extend(old.iter().chain(new).filter_map(|object| object.as_task()?.node_id)),
             },
             Key::Network(_) => {
                 let is_ingress = |o: &Option<Object>| matches!(o, Some(Object::Network(n)) if n.spec.ingress && !n.is_removed());
-                // Every node needs the ingress network, and a session is not woken for a network that it lacks.
+                // Every node needs the ingress network, and a session is not woken for a network
+                // that it lacks.
                 if is_ingress(&event.old) != is_ingress(&event.new) {
                     return None;
                 }
             }
-            // A version of a secret or config is immutable. It is sent and withdrawn with the tasks that use it.
+            // A version of a secret or config is immutable. It is sent and withdrawn with the tasks
+            // that use it.
             Key::Secret(_)
             | Key::Config(_)
             | Key::PayloadVersion(_)
@@ -157,10 +186,22 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
     Some(nodes)
 }
 
-/// Whether a task change must reach the task's node. A status change counts only if it assigns or ends the task.
+/// Whether a task change must reach the task's node. A status change counts only if it assigns or
+/// ends the task.
 fn affects_node(old: &Task, new: &Task) -> bool {
-    let key = |t: &Task| (t.node_id, t.desired_state, t.spec, t.slot, t.status.state >= TaskState::Assigned, t.status.state.is_terminal());
-    key(old) != key(new) || old.attachments != new.attachments || old.deferred_stop != new.deferred_stop
+    let key = |t: &Task| {
+        (
+            t.node_id,
+            t.desired_state,
+            t.spec,
+            t.slot,
+            t.status.state >= TaskState::Assigned,
+            t.status.state.is_terminal(),
+        )
+    };
+    key(old) != key(new)
+        || old.attachments != new.attachments
+        || old.deferred_stop != new.deferred_stop
 }
 
 /// The full table of a network, or the data path addresses of all nodes, at a log index.
@@ -212,7 +253,8 @@ pub(crate) struct NetworkUpdate {
     pub(crate) delta: NetworkDelta,
     /// Whether the node's tasks and configuration are certainly unchanged.
     pub(crate) only_networks: bool,
-    /// Whether the update replaces all of the node's tables. The rest of the assignment must then be complete too.
+    /// Whether the update replaces all of the node's tables. The rest of the assignment must then
+    /// be complete too.
     pub(crate) complete: bool,
     /// The session's position after this update.
     pub(crate) cursor: NetworkCursor,
@@ -222,12 +264,24 @@ impl Journal {
     pub(crate) fn new(state: State) -> Self {
         let applied = state.applied();
         let proxy = ProxyTable::default().after(&state, &[]).unwrap_or_default();
-        let tables = ClusterTables { proxy, hosts: build_hosts(&state), claims: ClaimTable::build(&state) };
-        Self { since: applied, until: applied, all_nodes: applied, state, tables, ..Self::default() }
+        let tables =
+            ClusterTables { proxy, hosts: build_hosts(&state), claims: ClaimTable::build(&state) };
+        Self {
+            since: applied,
+            until: applied,
+            all_nodes: applied,
+            state,
+            tables,
+            ..Self::default()
+        }
     }
 
     /// Adds a committed entry. `state` is the state after that entry.
-    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, proxy, hosts, claims, .. }: EntryEffect) {
+    pub(crate) fn push(
+        &mut self,
+        state: &State,
+        EntryEffect { nodes, entry, proxy, hosts, claims, .. }: EntryEffect,
+    ) {
         let index = entry.index;
         // After a reset of the journal, older entries may still arrive.
         if index > self.until {
@@ -263,7 +317,9 @@ impl Journal {
         self.snapshots.retain(|id, _| state.network(*id).is_some());
         self.changes += entry.changes;
         self.entries.push_back(entry);
-        while self.entries.len() > ENTRIES_MAX || self.changes > CHANGES_MAX && self.entries.len() > 1 {
+        while self.entries.len() > ENTRIES_MAX
+            || self.changes > CHANGES_MAX && self.entries.len() > 1
+        {
             let Some(oldest) = self.entries.pop_front() else { break };
             self.changes -= oldest.changes;
             self.since = oldest.index;
@@ -279,32 +335,52 @@ impl Journal {
         self.nodes.get(&node).copied().unwrap_or(0).max(self.all_nodes)
     }
 
-    /// Returns `newest` if the journal has all its changes, and the journal's own state otherwise. So an assignment always contains every
-    /// change up to its generation.
+    /// Returns `newest` if the journal has all its changes, and the journal's own state otherwise.
+    /// So an assignment always contains every change up to its generation.
     pub(crate) fn state(&self, newest: State) -> State {
         if newest.last_change() <= self.until { newest } else { self.state.clone() }
     }
 
-    /// Returns the update for `node` since `cursor`, or a complete update without a cursor. `state` must come from [`state`](Self::state).
-    pub(crate) fn network_update(&mut self, state: &State, node: NodeId, cursor: Option<&NetworkCursor>) -> NetworkUpdate {
+    /// Returns the update for `node` since `cursor`, or a complete update without a cursor. `state`
+    /// must come from [`state`](Self::state).
+    pub(crate) fn network_update(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        cursor: Option<&NetworkCursor>,
+    ) -> NetworkUpdate {
         let affected_at = self.affected_at(node);
-        let has_same_networks =
-            |cursor: &&NetworkCursor| affected_at <= cursor.until && cursor.networks.keys().all(|id| networks::has_network(state, *id));
+        let has_same_networks = |cursor: &&NetworkCursor| {
+            affected_at <= cursor.until
+                && cursor.networks.keys().all(|id| networks::has_network(state, *id))
+        };
         let same = cursor.filter(has_same_networks);
-        let needed = same.map_or_else(|| networks::needed_networks(state, node), |cursor| cursor.networks.keys().copied().collect());
-        // A cursor that is older than the journal needs a complete update. So does a node's first network, because a node without networks
-        // has not received the addresses of other nodes.
-        let known = cursor.filter(|cursor| cursor.until >= self.since && (needed.is_empty() || !cursor.networks.is_empty()));
+        let needed = same.map_or_else(
+            || networks::needed_networks(state, node),
+            |cursor| cursor.networks.keys().copied().collect(),
+        );
+        // A cursor that is older than the journal needs a complete update. So does a node's first
+        // network, because a node without networks has not received the addresses of other nodes.
+        let known = cursor.filter(|cursor| {
+            cursor.until >= self.since && (needed.is_empty() || !cursor.networks.is_empty())
+        });
         let mut delta = match known {
             Some(cursor) => {
                 let gone = cursor.networks.keys().filter(|id| !needed.contains(id));
-                NetworkDelta { networks_removed: gone.copied().collect(), ..NetworkDelta::default() }
+                NetworkDelta {
+                    networks_removed: gone.copied().collect(),
+                    ..NetworkDelta::default()
+                }
             }
             None => networks::own_data_path(state, node),
         };
         let complete = known.is_none();
-        let mut cursor = known.cloned().unwrap_or_else(|| NetworkCursor { data_paths: state.applied(), ..NetworkCursor::default() });
-        // Only a node with networks gets the addresses of the other nodes, because that list can be large.
+        let mut cursor = known.cloned().unwrap_or_else(|| NetworkCursor {
+            data_paths: state.applied(),
+            ..NetworkCursor::default()
+        });
+        // Only a node with networks gets the addresses of the other nodes, because that list can be
+        // large.
         if complete && !needed.is_empty() {
             let snapshot = self.data_path_snapshot(state);
             delta.shared.push(snapshot.delta.clone());
@@ -323,20 +399,39 @@ impl Journal {
             *index = self.until.max(*index);
         }
         let sent = std::mem::replace(&mut cursor.proxy, self.tables.proxy.config_of(state, node));
-        delta.proxy = Some(cursor.proxy.changes_since(&sent)).filter(|changes| *changes != ProxyDelta::default()).map(Box::new);
-        delta.hosts = diff_maps(&std::mem::replace(&mut cursor.hosts, self.tables.hosts.clone()), &self.tables.hosts);
+        delta.proxy = Some(cursor.proxy.changes_since(&sent))
+            .filter(|changes| *changes != ProxyDelta::default())
+            .map(Box::new);
+        delta.hosts = diff_maps(
+            &std::mem::replace(&mut cursor.hosts, self.tables.hosts.clone()),
+            &self.tables.hosts,
+        );
         cursor.claims = self.tables.claims.of_node(node);
         cursor.until = self.until;
         NetworkUpdate { delta, only_networks: same.is_some() && !complete, complete, cursor }
     }
 
     /// Adds all changes after `cursor`.
-    fn add_changes(&self, state: &State, node: NodeId, cursor: &NetworkCursor, delta: &mut NetworkDelta) {
-        let oldest = cursor.networks.values().fold(cursor.data_paths, |oldest, index| oldest.min(*index));
+    fn add_changes(
+        &self,
+        state: &State,
+        node: NodeId,
+        cursor: &NetworkCursor,
+        delta: &mut NetworkDelta,
+    ) {
+        let oldest =
+            cursor.networks.values().fold(cursor.data_paths, |oldest, index| oldest.min(*index));
         let first = self.entries.partition_point(|entry| entry.index <= oldest);
         for entry in self.entries.range(first..) {
-            let is_new = |id: &NetworkId| cursor.networks.get(id).is_some_and(|known| entry.index > *known);
-            delta.shared.extend(entry.networks.iter().filter(|(id, _)| is_new(id)).map(|(_, update)| update.clone()));
+            let is_new =
+                |id: &NetworkId| cursor.networks.get(id).is_some_and(|known| entry.index > *known);
+            delta.shared.extend(
+                entry
+                    .networks
+                    .iter()
+                    .filter(|(id, _)| is_new(id))
+                    .map(|(_, update)| update.clone()),
+            );
             if entry.index <= cursor.data_paths {
                 continue;
             }
@@ -348,28 +443,42 @@ impl Journal {
         }
     }
 
-    /// Returns the addresses of all nodes. The list is rebuilt once the changes since exceed a tenth of it.
+    /// Returns the addresses of all nodes. The list is rebuilt once the changes since exceed a
+    /// tenth of it.
     fn data_path_snapshot(&mut self, state: &State) -> &NetworkSnapshot {
         let is_usable = |snapshot: &NetworkSnapshot| {
             let newer = self.entries.iter().rev().take_while(|entry| entry.index > snapshot.at);
-            snapshot.at >= self.since && newer.map(|entry| entry.moved.len()).sum::<usize>() <= snapshot.delta.delta().nodes.len() / 10
+            snapshot.at >= self.since
+                && newer.map(|entry| entry.moved.len()).sum::<usize>()
+                    <= snapshot.delta.delta().nodes.len() / 10
         };
         let cached = self.data_paths.take().filter(is_usable);
-        self.data_paths
-            .insert(cached.unwrap_or_else(|| NetworkSnapshot { at: state.applied(), delta: networks::all_data_paths(state).into() }))
+        self.data_paths.insert(cached.unwrap_or_else(|| NetworkSnapshot {
+            at: state.applied(),
+            delta: networks::all_data_paths(state).into(),
+        }))
     }
 
-    /// Returns the full table of a network. A cached table is usable if the journal has all changes since.
+    /// Returns the full table of a network. A cached table is usable if the journal has all changes
+    /// since.
     fn network_snapshot(&mut self, state: &State, id: NetworkId) -> &NetworkSnapshot {
         let changes_after = |snapshot: &NetworkSnapshot| -> usize {
             let newer = self.entries.iter().rev().take_while(|entry| entry.index > snapshot.at);
             newer.filter(|entry| entry.networks.contains_key(&id)).map(|entry| entry.changes).sum()
         };
         // The table is rebuilt once the changes outnumber its endpoints.
-        let is_usable =
-            |snapshot: &NetworkSnapshot| snapshot.at >= self.since && changes_after(snapshot) <= snapshot.delta.delta().endpoints.len();
+        let is_usable = |snapshot: &NetworkSnapshot| {
+            snapshot.at >= self.since
+                && changes_after(snapshot) <= snapshot.delta.delta().endpoints.len()
+        };
         if !self.snapshots.get(&id).is_some_and(is_usable) {
-            self.snapshots.insert(id, NetworkSnapshot { at: state.applied(), delta: networks::network_snapshot(state, id).into() });
+            self.snapshots.insert(
+                id,
+                NetworkSnapshot {
+                    at: state.applied(),
+                    delta: networks::network_snapshot(state, id).into(),
+                },
+            );
         }
         &self.snapshots[&id]
     }

@@ -13,11 +13,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use swarm_protocol::{DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NodeNetwork, TaskAttachment};
+use swarm_protocol::{
+    DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NodeNetwork, TaskAttachment,
+};
 use swarm_state::{Event, Key, Network, Node, Object, Service, State, Task};
 use swarm_types::{
-    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PortHandover, PublishMode,
-    ROUTE_LABEL, ServiceId, SharedSpec, SwarmSpec, TaskId, TaskState,
+    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU,
+    PortConfig, PortHandover, PublishMode, ROUTE_LABEL, ServiceId, SharedSpec, SwarmSpec, TaskId,
+    TaskState,
 };
 use task_aliases::{short_id, task_aliases};
 
@@ -47,29 +50,40 @@ impl ChangedRows {
                 let new = new.as_ref().and_then(Object::as_task);
                 if old.map(visible_fields) != new.map(visible_fields) {
                     let service = old.or(new).and_then(|t| t.service_id);
-                    for network in old.into_iter().chain(new).flat_map(|t| &t.attachments).map(|a| a.network) {
+                    for network in
+                        old.into_iter().chain(new).flat_map(|t| &t.attachments).map(|a| a.network)
+                    {
                         self.endpoints.insert((network, *id));
                         // A service without VIPs is on a network as long as its tasks are.
                         self.services.extend(service.map(|service| (network, service)));
                     }
                 }
             }
-            (Key::StackPolicy(_), old, new) if restricted_stack(old.as_ref()) != restricted_stack(new.as_ref()) => {
+            (Key::StackPolicy(_), old, new)
+                if restricted_stack(old.as_ref()) != restricted_stack(new.as_ref()) =>
+            {
                 let stack = restricted_stack(old.as_ref()).or(restricted_stack(new.as_ref()));
                 for object in stack.into_iter().flat_map(|stack| state.stack_objects(stack)) {
-                    object.as_service().into_iter().for_each(|service| self.add_names(service, state));
+                    object
+                        .as_service()
+                        .into_iter()
+                        .for_each(|service| self.add_names(service, state));
                 }
             }
             (Key::Service(id), old, new) => {
                 if let Some(service) = state.service(*id).filter(|_| changes_stack(event)) {
                     self.add_names(service, state);
                 }
-                let of = |o: &Option<Object>| o.as_ref()?.as_service().map(|s| (s.current.clone(), s.endpoint.clone()));
+                let of = |o: &Option<Object>| {
+                    o.as_ref()?.as_service().map(|s| (s.current.clone(), s.endpoint.clone()))
+                };
                 if of(old) != of(new) {
                     for service in old.iter().chain(new).filter_map(Object::as_service) {
-                        self.services.extend(networks_of_service(service).map(|network| (network, *id)));
+                        self.services
+                            .extend(networks_of_service(service).map(|network| (network, *id)));
                     }
-                    // Every node has the ingress network, so a service that was never on it must not change it.
+                    // Every node has the ingress network, so a service that was never on it must
+                    // not change it.
                     if let (None, Some(ingress)) = (new, state.ingress())
                         && state.tasks_of_service(*id).any(|task| is_endpoint_on(task, ingress.id))
                     {
@@ -84,9 +98,13 @@ impl ChangedRows {
                     self.networks.insert(*id);
                 }
             }
-            (_, Some(Object::Cluster(old)), Some(Object::Cluster(new))) => self.add_settings(&old.api.spec, &new.api.spec, state),
+            (_, Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
+                self.add_settings(&old.api.spec, &new.api.spec, state)
+            }
             (Key::Node(id), old, new) => {
-                let data_path_of = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|node| data_path(state, node));
+                let data_path_of = |o: &Option<Object>| {
+                    o.as_ref()?.as_node().and_then(|node| data_path(state, node))
+                };
                 if data_path_of(old) != data_path_of(new) {
                     self.nodes.insert(*id);
                 }
@@ -101,8 +119,11 @@ impl ChangedRows {
             self.nodes.extend(state.nodes().map(|node| node.id()));
         }
         if let Some(ingress) = state.ingress().filter(|_| old.labels != new.labels) {
-            let has_changed = |name: &str| PortHandover::of(&old.labels, name) != PortHandover::of(&new.labels, name);
-            let changed = state.services().filter(|service| has_changed(&service.current.spec.name));
+            let has_changed = |name: &str| {
+                PortHandover::of(&old.labels, name) != PortHandover::of(&new.labels, name)
+            };
+            let changed =
+                state.services().filter(|service| has_changed(&service.current.spec.name));
             self.services.extend(changed.map(|service| (ingress.id, service.id)));
         }
     }
@@ -111,8 +132,10 @@ impl ChangedRows {
     fn add_names(&mut self, service: &Service, state: &State) {
         self.services.extend(networks_of_service(service).map(|network| (network, service.id)));
         for task in state.tasks_of_service(service.id).filter(|task| is_endpoint(task)) {
-            self.endpoints.extend(task.attachments.iter().map(|attachment| (attachment.network, task.id)));
-            self.services.extend(task.attachments.iter().map(|attachment| (attachment.network, service.id)));
+            self.endpoints
+                .extend(task.attachments.iter().map(|attachment| (attachment.network, task.id)));
+            self.services
+                .extend(task.attachments.iter().map(|attachment| (attachment.network, service.id)));
         }
     }
 
@@ -122,7 +145,10 @@ impl ChangedRows {
 
     pub(super) fn network_ids(&self) -> BTreeSet<NetworkId> {
         let endpoints = self.endpoints.iter().map(|(network, _)| *network);
-        endpoints.chain(self.services.iter().map(|(network, _)| *network)).chain(self.networks.iter().copied()).collect()
+        endpoints
+            .chain(self.services.iter().map(|(network, _)| *network))
+            .chain(self.networks.iter().copied())
+            .collect()
     }
 }
 
@@ -130,11 +156,17 @@ fn changes_stack(event: &Event) -> bool {
     event.old.as_ref().zip(event.new.as_ref()).is_some_and(|(old, new)| old.stack() != new.stack())
 }
 
-/// The overlay networks a node needs: those of its tasks that have not ended, the ingress network, and [`PROXY_NETWORK`].
+/// The overlay networks a node needs: those of its tasks that have not ended, the ingress network,
+/// and [`PROXY_NETWORK`].
 pub(super) fn needed_networks(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
     let tasks = state.tasks_of_node(node).filter(|t| !t.status.state.is_terminal());
-    let of_tasks = tasks.flat_map(|t| &t.attachments).filter(|a| !a.addresses.is_empty()).map(|a| a.network);
-    of_tasks.chain(state.ingress().map(|n| n.id)).chain([*PROXY_NETWORK]).filter(|id| has_network(state, *id)).collect()
+    let of_tasks =
+        tasks.flat_map(|t| &t.attachments).filter(|a| !a.addresses.is_empty()).map(|a| a.network);
+    of_tasks
+        .chain(state.ingress().map(|n| n.id))
+        .chain([*PROXY_NETWORK])
+        .filter(|id| has_network(state, *id))
+        .collect()
 }
 
 fn has_network(state: &State, id: NetworkId) -> bool {
@@ -144,12 +176,19 @@ fn has_network(state: &State, id: NetworkId) -> bool {
 /// Returns the port and the address of the node's own data path.
 pub(super) fn own_data_path(state: &State, node: NodeId) -> NetworkDelta {
     let nodes = state.node(node).and_then(|n| data_path(state, n)).into_iter().collect();
-    NetworkDelta { nodes, data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port), ..NetworkDelta::default() }
+    NetworkDelta {
+        nodes,
+        data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port),
+        ..NetworkDelta::default()
+    }
 }
 
 /// Returns the data path addresses of all nodes.
 pub(super) fn all_data_paths(state: &State) -> NetworkDelta {
-    NetworkDelta { nodes: state.nodes().filter_map(|n| data_path(state, n)).collect(), ..NetworkDelta::default() }
+    NetworkDelta {
+        nodes: state.nodes().filter_map(|n| data_path(state, n)).collect(),
+        ..NetworkDelta::default()
+    }
 }
 
 /// Returns the current data path addresses of `nodes`, or their removal.
@@ -170,7 +209,11 @@ pub(super) fn deltas(state: &State, rows: &ChangedRows) -> BTreeMap<NetworkId, N
     // The removal of a network implies the removal of its rows.
     let exists = |id: &&NetworkId| state.network(**id).is_some();
     for id in rows.networks.iter().filter(exists) {
-        changed.entry(*id).or_default().networks.extend(state.network(*id).map(|n| node_network(n)));
+        changed
+            .entry(*id)
+            .or_default()
+            .networks
+            .extend(state.network(*id).map(|n| node_network(n)));
     }
     for (network, task) in rows.endpoints.iter().filter(|(network, _)| exists(&network)) {
         let delta = changed.entry(*network).or_default();
@@ -196,9 +239,15 @@ pub(super) fn attachments(state: &State, task: &Task) -> Vec<TaskAttachment> {
         TaskAttachment {
             network: a.network,
             addresses: a.addresses.clone(),
-            aliases: resolvable_names(guest_stack(state, state.task_owner_labels(task), a.network), config.iter().flat_map(|c| &c.aliases)),
+            aliases: resolvable_names(
+                guest_stack(state, state.task_owner_labels(task), a.network),
+                config.iter().flat_map(|c| &c.aliases),
+            ),
             driver_opts: config.map(|c| c.driver_opts.clone()).unwrap_or_default(),
-            node_local: state.network(a.network).filter(|n| n.spec.is_node_local()).map(|n| Box::new(n.to_api())),
+            node_local: state
+                .network(a.network)
+                .filter(|n| n.spec.is_node_local())
+                .map(|n| Box::new(n.to_api())),
         }
     });
     attached.collect()
@@ -246,14 +295,18 @@ pub(super) fn node_network(network: &Network) -> NodeNetwork {
 }
 
 /// The parts of a task that other nodes see.
-fn visible_fields(task: &std::sync::Arc<Task>) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
+fn visible_fields(
+    task: &std::sync::Arc<Task>,
+) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
     // The container id is known earlier, but becomes a DNS name only when the task is in service.
     let named = task.is_in_service().then(|| short_id(task).unwrap_or_default());
     (is_endpoint(task), named, task.node_id, &task.attachments, task.open_ports())
 }
 
 fn is_endpoint(task: &Task) -> bool {
-    task.node_id.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
+    task.node_id.is_some()
+        && task.status.state >= TaskState::Assigned
+        && !task.status.state.is_terminal()
 }
 
 fn is_endpoint_on(task: &Task, network: NetworkId) -> bool {
@@ -299,7 +352,11 @@ fn config_of(spec: &SharedSpec, network: NetworkId) -> Option<&NetworkAttachment
 
 /// Returns `None` if the service has no VIP, no attachment config and no task on the network.
 fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<NetworkService> {
-    let vips: Vec<IpAddr> = service.virtual_addresses().filter(|(id, _)| *id == network).map(|(_, address)| address).collect();
+    let vips: Vec<IpAddr> = service
+        .virtual_addresses()
+        .filter(|(id, _)| *id == network)
+        .map(|(_, address)| address)
+        .collect();
     let spec = &service.current.spec;
     let config = spec.task_template.networks.iter().find(|n| n.target == network.as_str());
     let is_ingress = state.network(network).is_some_and(|n| n.spec.ingress);
@@ -307,7 +364,10 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
     if vips.is_empty() && config.is_none() && !has_task() {
         return None;
     }
-    let ports = service.endpoint.ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Ingress && p.published_port != 0);
+    let ports =
+        service.endpoint.ports.iter().filter(|p| {
+            is_ingress && p.publish_mode == PublishMode::Ingress && p.published_port != 0
+        });
     let guest = guest_stack(state, Some(&spec.labels), network);
     Some(NetworkService {
         network,
@@ -318,13 +378,22 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
         vips,
         ports: ports.cloned().collect(),
         is_guest: guest.is_some(),
-        port_handover: state.cluster().filter(|_| is_ingress).and_then(|cluster| PortHandover::of(&cluster.api.spec.labels, &spec.name)),
+        port_handover: state
+            .cluster()
+            .filter(|_| is_ingress)
+            .and_then(|cluster| PortHandover::of(&cluster.api.spec.labels, &spec.name)),
     })
 }
 
 /// Every network that a service is or may be on.
 fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
-    let named = service.current.spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
+    let named = service
+        .current
+        .spec
+        .task_template
+        .networks
+        .iter()
+        .filter_map(|n| NetworkId::parse(&n.target).ok());
     named.chain(service.virtual_addresses().map(|(network, _)| network))
 }
 
@@ -332,7 +401,8 @@ fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
 fn data_path(state: &State, node: &Node) -> Option<DataPathNode> {
     let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
     let runs_proxy = state.proxy().is_some_and(|proxy| crate::routes::runs_on(proxy, node));
-    let is_foreign = |source: IpAddr| !source.is_loopback() && !node.host_addresses.contains(&source);
+    let is_foreign =
+        |source: IpAddr| !source.is_loopback() && !node.host_addresses.contains(&source);
     (node.data_path_index != 0).then_some(DataPathNode {
         node: node.id(),
         index: node.data_path_index,
@@ -340,6 +410,7 @@ fn data_path(state: &State, node: &Node) -> Option<DataPathNode> {
         tunnel: node.tunnel,
         runs_proxy,
         encrypts_all: state.encrypts_data_path(),
-        is_behind_nat: node.host_addresses.contains(&vtep) && node.api.status.addr.parse().is_ok_and(is_foreign),
+        is_behind_nat: node.host_addresses.contains(&vtep)
+            && node.api.status.addr.parse().is_ok_and(is_foreign),
     })
 }

@@ -1,9 +1,11 @@
-//! Keeps the routes, tasks and certificates of the reverse proxies current, one committed entry at a time.
+//! Keeps the routes, tasks and certificates of the reverse proxies current, one committed entry at
+//! a time.
 //!
 //! The maps are persistent, so a session finds its difference in the time of the changes.
 
 use crate::routes::{
-    affects_certificates, changes_restriction, compile_routes, has_routed_canary, pending_challenges, runs_on, served_certificates, web_ui,
+    affects_certificates, changes_restriction, compile_routes, has_routed_canary,
+    pending_challenges, runs_on, served_certificates, web_ui,
 };
 use imbl::OrdMap;
 use std::{
@@ -17,8 +19,10 @@ use swarm_routing::{ManagerPorts, Route};
 use swarm_state::{Attachment, Event, Key, Object, State, Task};
 use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId, TaskState};
 
-/// Stands for the table in the sets of networks that wake sessions and delay shutdowns. Every node has it while the proxy is on.
-pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> = LazyLock::new(|| NetworkId::from_random(*b"the proxy table."));
+/// Stands for the table in the sets of networks that wake sessions and delay shutdowns. Every node
+/// has it while the proxy is on.
+pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> =
+    LazyLock::new(|| NetworkId::from_random(*b"the proxy table."));
 
 /// Empty while the proxy is off. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +35,8 @@ pub(crate) struct ProxyTable {
 }
 
 impl ProxyTable {
-    /// Returns the table after the entry with these events, or `None` if it is unchanged. An empty table needs no events.
+    /// Returns the table after the entry with these events, or `None` if it is unchanged. An empty
+    /// table needs no events.
     pub(super) fn after(&self, state: &State, events: &[Event]) -> Option<Self> {
         let Some(spec) = state.proxy() else { return self.config.spec.enabled.then(Self::default) };
         let mut table = self.clone();
@@ -44,7 +49,10 @@ impl ProxyTable {
             table.update_routes(state);
         }
         if changes_routes || events.iter().any(affects_certificates) {
-            assign_map(&mut table.config.certificates, served_certificates(state, &table.routes, crate::now()));
+            assign_map(
+                &mut table.config.certificates,
+                served_certificates(state, &table.routes, crate::now()),
+            );
             assign_map(&mut table.config.challenges, pending_challenges(state));
         }
         for event in events {
@@ -57,28 +65,40 @@ impl ProxyTable {
             services.extend(state.services().map(|service| service.id));
         }
         services.into_iter().for_each(|id| table.update_canary(state, id));
-        let is_changed = changes_routes || table.config.changes_since(&self.config) != Default::default();
+        let is_changed =
+            changes_routes || table.config.changes_since(&self.config) != Default::default();
         is_changed.then_some(table)
     }
 
     /// A node without a proxy receives only its own tasks, and so no keys and no password hashes.
     pub(super) fn config_of(&self, state: &State, node: NodeId) -> ProxyConfig {
-        if !self.config.spec.enabled || state.node(node).is_some_and(|node| runs_on(&self.config.spec, node)) {
+        if !self.config.spec.enabled
+            || state.node(node).is_some_and(|node| runs_on(&self.config.spec, node))
+        {
             return self.config.clone();
         }
-        let own = state.tasks_of_node(node).filter_map(|task| Some((task.id, Arc::clone(self.config.tasks.get(&task.id)?))));
+        let own = state
+            .tasks_of_node(node)
+            .filter_map(|task| Some((task.id, Arc::clone(self.config.tasks.get(&task.id)?))));
         ProxyConfig { tasks: own.collect(), ..ProxyConfig::default() }
     }
 
     fn update_routes(&mut self, state: &State) {
         self.routes = compile_routes(state).routes.into();
-        assign_map(&mut self.config.routes, self.routes.iter().map(|route| (route.name.clone(), Arc::new(route.clone()))).collect());
+        assign_map(
+            &mut self.config.routes,
+            self.routes.iter().map(|route| (route.name.clone(), Arc::new(route.clone()))).collect(),
+        );
         let mut ports = BTreeMap::<ServiceId, BTreeSet<u16>>::new();
         for backend in self.routes.iter().flat_map(Route::all_backends) {
             ports.entry(backend.service).or_default().insert(backend.port);
         }
-        let changed: BTreeSet<ServiceId> =
-            ports.keys().chain(self.ports.keys()).filter(|id| ports.get(id) != self.ports.get(id)).copied().collect();
+        let changed: BTreeSet<ServiceId> = ports
+            .keys()
+            .chain(self.ports.keys())
+            .filter(|id| ports.get(id) != self.ports.get(id))
+            .copied()
+            .collect();
         self.ports = Arc::new(ports);
         for task in changed.into_iter().flat_map(|service| state.tasks_of_service(service)) {
             self.update_task(state, task.id);
@@ -93,10 +113,17 @@ impl ProxyTable {
     }
 
     fn update_canary(&mut self, state: &State, id: ServiceId) {
-        let routed = state.service(id).filter(|service| has_routed_canary(state, service)).and_then(|service| {
-            let tasks = canary_tasks(state, service).map(|task| task.id).collect();
-            Some(Arc::new(RoutedCanary { started: service.canary?.started, share_percent: canary_share(service)?, tasks }))
-        });
+        let routed = state
+            .service(id)
+            .filter(|service| has_routed_canary(state, service))
+            .and_then(|service| {
+                let tasks = canary_tasks(state, service).map(|task| task.id).collect();
+                Some(Arc::new(RoutedCanary {
+                    started: service.canary?.started,
+                    share_percent: canary_share(service)?,
+                    tasks,
+                }))
+            });
         if self.config.canaries.get(&id) != routed.as_ref() {
             patch_map(&mut self.config.canaries, [(id, routed)]);
         }
@@ -109,15 +136,30 @@ impl ProxyTable {
         let node = task.node_id.filter(|_| super::is_endpoint(task))?;
         let readiness = if task.is_in_service() {
             Readiness::InService
-        } else if (task.by_update || task.drain_deadline.is_some()) && task.desired_state <= TaskState::Running {
+        } else if (task.by_update || task.drain_deadline.is_some())
+            && task.desired_state <= TaskState::Running
+        {
             Readiness::Expected
         } else {
             Readiness::OutOfService
         };
         let through = |Attachment { network, addresses }: &Attachment| {
             let IpAddr::V4(address) = addresses.first()?.addr() else { return None };
-            let is_encrypted = state.network(*network)?.spec.driver_configuration.options.contains_key(OPTION_ENCRYPTED);
-            Some(RoutedTask { service, node, network: *network, address, is_encrypted, ports: ports.clone(), readiness })
+            let is_encrypted = state
+                .network(*network)?
+                .spec
+                .driver_configuration
+                .options
+                .contains_key(OPTION_ENCRYPTED);
+            Some(RoutedTask {
+                service,
+                node,
+                network: *network,
+                address,
+                is_encrypted,
+                ports: ports.clone(),
+                readiness,
+            })
         };
         task.attachments.iter().filter_map(through).min_by_key(|routed| !routed.is_encrypted)
     }
@@ -131,7 +173,8 @@ fn affected_canary(event: &Event) -> Option<ServiceId> {
     }
 }
 
-/// The template has the name, the labels, the networks and the ports of a service, which is all that routes depend on.
+/// The template has the name, the labels, the networks and the ports of a service, which is all
+/// that routes depend on.
 fn changes_template(event: &Event) -> bool {
     let template = |object: &Option<Object>| Some(object.as_ref()?.as_service()?.current.template);
     template(&event.old) != template(&event.new)
@@ -139,7 +182,16 @@ fn changes_template(event: &Event) -> bool {
 
 /// Gives `map` the entries of `desired`, and leaves the equal ones shared with its clones.
 fn assign_map<V: Clone + PartialEq>(map: &mut OrdMap<String, V>, desired: BTreeMap<String, V>) {
-    let mut delta: Vec<_> = map.keys().filter(|key| !desired.contains_key(*key)).map(|key| (key.clone(), None)).collect();
-    delta.extend(desired.into_iter().filter(|(key, value)| map.get(key) != Some(value)).map(|(key, value)| (key, Some(value))));
+    let mut delta: Vec<_> = map
+        .keys()
+        .filter(|key| !desired.contains_key(*key))
+        .map(|key| (key.clone(), None))
+        .collect();
+    delta.extend(
+        desired
+            .into_iter()
+            .filter(|(key, value)| map.get(key) != Some(value))
+            .map(|(key, value)| (key, Some(value))),
+    );
     patch_map(map, delta);
 }

@@ -1,7 +1,8 @@
-//! Computes the assignment for a node as a pure function of the state and of what its session already sent.
+//! Computes the assignment for a node as a pure function of the state and of what its session
+//! already sent.
 //!
-//! An assignment includes the secrets, configs and registry credentials that the node's live tasks need. They are withdrawn when the last
-//! such task ends.
+//! An assignment includes the secrets, configs and registry credentials that the node's live tasks
+//! need. They are withdrawn when the last such task ends.
 
 use crate::dispatcher::networks::{
     self,
@@ -12,13 +13,18 @@ use crate::dispatcher::restrictions::task_restriction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use swarm_protocol::{AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig, PayloadDelta, restriction::Restriction};
+use swarm_protocol::{
+    AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig, PayloadDelta,
+    restriction::Restriction,
+};
 use swarm_state::{State, Task};
 use swarm_types::{
-    NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager, SpecId, TaskId, TaskState,
+    NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager,
+    SpecId, TaskId, TaskState,
 };
 
-/// Limits the worker addresses that an agent receives as a fallback. The agent tries them when no known manager responds.
+/// Limits the worker addresses that an agent receives as a fallback. The agent tries them when no
+/// known manager responds.
 const FALLBACK_ADDRS_MAX: usize = 16;
 
 /// Everything that one session has sent to its agent.
@@ -34,7 +40,8 @@ pub(crate) struct SentAssignments {
     registry_auths: BTreeMap<SpecId, Arc<RegistryAuth>>,
     node: Option<NodeConfig>,
     networks: NetworkCursor,
-    /// The agent's log index at the start of the session. The agent has not received any later shutdown.
+    /// The agent's log index at the start of the session. The agent has not received any later
+    /// shutdown.
     initial_index: u64,
     /// Tasks whose shutdown is withheld until all nodes have removed them from the load balancer.
     withheld: BTreeSet<TaskId>,
@@ -52,7 +59,8 @@ impl SentAssignments {
         Self { initial_index: known.index, ..Self::default() }
     }
 
-    /// Returns the tasks whose shutdown [`assign`](Self::assign) newly withheld, and the removal that all nodes must confirm.
+    /// Returns the tasks whose shutdown [`assign`](Self::assign) newly withheld, and the removal
+    /// that all nodes must confirm.
     pub(super) fn take_new_drain(&mut self) -> Option<(EndpointsRemoved, Vec<TaskId>)> {
         self.new_drain.take()
     }
@@ -82,15 +90,29 @@ impl SentAssignments {
         self.networks.networks.keys()
     }
 
-    /// Returns the network changes that this session has not sent. `state` must come from [`Journal::state`].
-    pub(crate) fn network_update(&self, journal: &mut Journal, state: &State, node_id: NodeId) -> NetworkUpdate {
+    /// Returns the network changes that this session has not sent. `state` must come from
+    /// [`Journal::state`].
+    pub(crate) fn network_update(
+        &self,
+        journal: &mut Journal,
+        state: &State,
+        node_id: NodeId,
+    ) -> NetworkUpdate {
         journal.network_update(state, node_id, self.generation.map(|_| &self.networks))
     }
 
-    /// Returns the assignment that brings the agent to `state`: complete at first, incremental afterwards; `None` if nothing changed.
-    pub(crate) fn assign(&mut self, state: &State, node_id: NodeId, update: NetworkUpdate) -> Option<Assignment> {
-        // The agent may be ahead of this state by entries without changes. The generation must not decrease.
-        let generation = Generation::of(state.applied()).max(self.generation.unwrap_or(Generation::of(self.initial_index)));
+    /// Returns the assignment that brings the agent to `state`: complete at first, incremental
+    /// afterwards; `None` if nothing changed.
+    pub(crate) fn assign(
+        &mut self,
+        state: &State,
+        node_id: NodeId,
+        update: NetworkUpdate,
+    ) -> Option<Assignment> {
+        // The agent may be ahead of this state by entries without changes. The generation must not
+        // decrease.
+        let generation = Generation::of(state.applied())
+            .max(self.generation.unwrap_or(Generation::of(self.initial_index)));
         if update.only_networks && !self.has_released {
             self.networks = update.cursor;
             return (!update.delta.is_empty()).then(|| {
@@ -112,47 +134,93 @@ impl SentAssignments {
                 || self.tasks.get(&task.id) != Some(&(task.desired_state, task.spec))
                 || self.restrictions.get(&task.id) != task.restriction.as_ref()
         };
-        let changed: Vec<AssignedTask> = desired.values().filter(|task| is_changed(task)).cloned().collect();
-        let removed: Vec<TaskId> = self.tasks.keys().filter(|id| !desired.contains_key(id)).copied().collect();
+        let changed: Vec<AssignedTask> =
+            desired.values().filter(|task| is_changed(task)).cloned().collect();
+        let removed: Vec<TaskId> =
+            self.tasks.keys().filter(|id| !desired.contains_key(id)).copied().collect();
         let payloads = self.payloads(state, &desired, from.is_none());
-        let has_new_claims = if from.is_some() { cursor.claims != self.networks.claims } else { !cursor.claims.is_empty() };
+        let has_new_claims = if from.is_some() {
+            cursor.claims != self.networks.claims
+        } else {
+            !cursor.claims.is_empty()
+        };
         let claims = has_new_claims.then(|| Arc::clone(&cursor.claims));
         self.networks = cursor;
-        if from.is_some() && networks.is_empty() && changed.is_empty() && removed.is_empty() && payloads.is_empty() && claims.is_none() {
+        if from.is_some()
+            && networks.is_empty()
+            && changed.is_empty()
+            && removed.is_empty()
+            && payloads.is_empty()
+            && claims.is_none()
+        {
             return None;
         }
         let specs: BTreeSet<SpecId> = desired.values().map(|t| t.spec).collect();
         let specs_removed = self.specs.difference(&specs).copied().collect();
         let known = if from.is_some() { std::mem::take(&mut self.specs) } else { BTreeSet::new() };
-        let specs_new = specs.difference(&known).filter_map(|id| state.spec(*id)).map(|s| (**s).clone()).collect();
+        let specs_new = specs
+            .difference(&known)
+            .filter_map(|id| state.spec(*id))
+            .map(|s| (**s).clone())
+            .collect();
         (self.generation, self.specs) = (Some(generation), specs);
-        self.tasks = desired.values().map(|task| (task.id, (task.desired_state, task.spec))).collect();
-        self.restrictions = desired.into_values().filter_map(|task| Some((task.id, task.restriction?))).collect();
-        Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads, claims })
+        self.tasks =
+            desired.values().map(|task| (task.id, (task.desired_state, task.spec))).collect();
+        self.restrictions =
+            desired.into_values().filter_map(|task| Some((task.id, task.restriction?))).collect();
+        Some(Assignment {
+            from,
+            generation,
+            specs: specs_new,
+            tasks: changed,
+            removed,
+            specs_removed,
+            networks,
+            payloads,
+            claims,
+        })
     }
 
-    /// Returns the secrets, configs and credentials to add and to remove. A `complete` result has all that the live tasks need.
-    fn payloads(&mut self, state: &State, desired: &BTreeMap<TaskId, AssignedTask>, complete: bool) -> PayloadDelta {
+    /// Returns the secrets, configs and credentials to add and to remove. A `complete` result has
+    /// all that the live tasks need.
+    fn payloads(
+        &mut self,
+        state: &State,
+        desired: &BTreeMap<TaskId, AssignedTask>,
+        complete: bool,
+    ) -> PayloadDelta {
         if complete {
             self.payloads.clear();
             self.registry_auths.clear();
         }
         // A task that is shut down before it has a container needs nothing.
         let needs = |t: &&AssignedTask| {
-            t.recorded_state <= TaskState::Running && (t.desired_state <= TaskState::Complete || t.recorded_state > TaskState::Preparing)
+            t.recorded_state <= TaskState::Running
+                && (t.desired_state <= TaskState::Complete
+                    || t.recorded_state > TaskState::Preparing)
         };
         let live: BTreeSet<SpecId> = desired.values().filter(needs).map(|t| t.spec).collect();
-        let needed = live.iter().filter_map(|id| state.spec(*id)).flat_map(|spec| spec.template.payloads(&spec.payload_versions));
+        let needed = live
+            .iter()
+            .filter_map(|id| state.spec(*id))
+            .flat_map(|spec| spec.template.payloads(&spec.payload_versions));
         let needed = needed.filter(|id| state.payload(id.payload).is_some());
-        let needed: BTreeMap<_, _> = needed.map(|id| (id, state.secret(id.payload.into()).is_some())).collect();
-        let auths: BTreeMap<SpecId, Arc<RegistryAuth>> = live.iter().filter_map(|id| Some((*id, registry_auth(state, *id)?))).collect();
+        let needed: BTreeMap<_, _> =
+            needed.map(|id| (id, state.secret(id.payload.into()).is_some())).collect();
+        let auths: BTreeMap<SpecId, Arc<RegistryAuth>> =
+            live.iter().filter_map(|id| Some((*id, registry_auth(state, *id)?))).collect();
         let mut result = PayloadDelta {
             registry_auths: auths
                 .iter()
                 .filter(|(id, auth)| self.registry_auths.get(id) != Some(auth))
                 .map(|(id, a)| (*id, Arc::clone(a)))
                 .collect(),
-            registry_auths_removed: self.registry_auths.keys().filter(|id| !auths.contains_key(id)).copied().collect(),
+            registry_auths_removed: self
+                .registry_auths
+                .keys()
+                .filter(|id| !auths.contains_key(id))
+                .copied()
+                .collect(),
             ..PayloadDelta::default()
         };
         for id in needed.keys().filter(|id| !self.payloads.contains_key(id)) {
@@ -173,15 +241,25 @@ impl SentAssignments {
 
 impl SentAssignments {
     /// Keeps the desired state `Running` for stopping tasks that may still receive new connections.
-    fn withhold_shutdowns(&mut self, state: &State, cursor: &NetworkCursor, desired: &mut BTreeMap<TaskId, AssignedTask>) {
+    fn withhold_shutdowns(
+        &mut self,
+        state: &State,
+        cursor: &NetworkCursor,
+        desired: &mut BTreeMap<TaskId, AssignedTask>,
+    ) {
         let mut removal = EndpointsRemoved { networks: BTreeSet::new(), index: 0 };
         let mut tasks = Vec::new();
         for task in desired.values_mut() {
-            // A sidecar may serve the connections of its primary, which leaves the load balancer for the sidecar's update.
-            let primary = task.primary.and_then(|id| state.task(id)).filter(|primary| primary.awaits_sidecar);
-            let serves =
-                task.recorded_state == TaskState::Running && (primary.is_some() || task.attachments.iter().any(|a| a.node_local.is_none()));
-            if !serves || task.desired_state <= TaskState::Complete || self.drained.contains(&task.id) {
+            // A sidecar may serve the connections of its primary, which leaves the load balancer
+            // for the sidecar's update.
+            let primary =
+                task.primary.and_then(|id| state.task(id)).filter(|primary| primary.awaits_sidecar);
+            let serves = task.recorded_state == TaskState::Running
+                && (primary.is_some() || task.attachments.iter().any(|a| a.node_local.is_none()));
+            if !serves
+                || task.desired_state <= TaskState::Complete
+                || self.drained.contains(&task.id)
+            {
                 continue;
             }
             let version = state.task(task.id).map_or(0, |t| t.version.index);
@@ -195,16 +273,27 @@ impl SentAssignments {
             task.desired_state = TaskState::Running;
             if self.withheld.insert(task.id) {
                 removal.networks.extend(task.attachments.iter().map(|a| a.network));
-                removal.networks.extend(primary.iter().flat_map(|primary| &primary.attachments).map(|a| a.network));
+                removal.networks.extend(
+                    primary.iter().flat_map(|primary| &primary.attachments).map(|a| a.network),
+                );
                 let routed = primary.map_or(task.id, |primary| primary.id);
-                removal.networks.extend(cursor.proxy.tasks.contains_key(&routed).then_some(*PROXY_NETWORK));
+                removal
+                    .networks
+                    .extend(cursor.proxy.tasks.contains_key(&routed).then_some(*PROXY_NETWORK));
                 removal.index = removal.index.max(version);
                 tasks.push(task.id);
             }
         }
         // A sidecar also waits for the drain of its primary.
-        for task in desired.values_mut().filter(|task| task.primary.is_some_and(|primary| self.withheld.contains(&primary))) {
-            let unsent = if task.recorded_state == TaskState::Running { TaskState::Running } else { task.desired_state };
+        for task in desired
+            .values_mut()
+            .filter(|task| task.primary.is_some_and(|primary| self.withheld.contains(&primary)))
+        {
+            let unsent = if task.recorded_state == TaskState::Running {
+                TaskState::Running
+            } else {
+                task.desired_state
+            };
             task.desired_state = self.tasks.get(&task.id).map_or(unsent, |(sent, _)| *sent);
         }
         self.withheld.retain(|id| desired.contains_key(id));
@@ -216,7 +305,11 @@ impl SentAssignments {
 }
 
 fn add_payload(state: &State, id: PayloadVersionId, delta: &mut PayloadDelta) {
-    let Some((current, data)) = state.payload(id.payload).zip(state.payload_data(id.payload, id.number)) else { return };
+    let Some((current, data)) =
+        state.payload(id.payload).zip(state.payload_data(id.payload, id.number))
+    else {
+        return;
+    };
     let spec = PayloadSpec { data: data.clone(), ..current.clone() };
     if id.number != 1 {
         delta.versions.push((id, Arc::new(spec)));
@@ -228,28 +321,47 @@ fn add_payload(state: &State, id: PayloadVersionId, delta: &mut PayloadDelta) {
 }
 
 /// Shares the stored object if it has this spec.
-fn with_spec<Id: Copy>(object: &Arc<PayloadObject<Id>>, spec: PayloadSpec) -> Arc<PayloadObject<Id>> {
-    if object.spec == spec { Arc::clone(object) } else { Arc::new(PayloadObject { spec, ..**object }) }
+fn with_spec<Id: Copy>(
+    object: &Arc<PayloadObject<Id>>,
+    spec: PayloadSpec,
+) -> Arc<PayloadObject<Id>> {
+    if object.spec == spec {
+        Arc::clone(object)
+    } else {
+        Arc::new(PayloadObject { spec, ..**object })
+    }
 }
 
-/// Returns the stored login, or else the credentials that the service last stored with this task template.
+/// Returns the stored login, or else the credentials that the service last stored with this task
+/// template.
 fn registry_auth(state: &State, id: SpecId) -> Option<Arc<RegistryAuth>> {
     if let Some(login) = swarm_access::login_for_template(state, state.spec(id)?) {
         return Some(Arc::clone(&login.auth));
     }
     let service = state.service(state.spec(id)?.service_id?)?;
-    let stored = std::iter::once(&service.current).chain(&service.previous).find(|stored| stored.template == id)?;
+    let stored = std::iter::once(&service.current)
+        .chain(&service.previous)
+        .find(|stored| stored.template == id)?;
     stored.registry_auth.clone()
 }
 
-/// Whether the agent creates the task's container. The container of a network attachment already exists.
+/// Whether the agent creates the task's container. The container of a network attachment already
+/// exists.
 fn runs_container(state: &State, task: &Task) -> bool {
     state.spec(task.spec).is_none_or(|spec| spec.template.network_attachment_spec.is_none())
 }
 
 /// Compares all fields except the generation.
 fn same_config(old: &NodeConfig, new: &NodeConfig) -> bool {
-    let NodeConfig { generation: _, role, managers, fallback_addrs, root_ca, issuer, task_defaults } = old;
+    let NodeConfig {
+        generation: _,
+        role,
+        managers,
+        fallback_addrs,
+        root_ca,
+        issuer,
+        task_defaults,
+    } = old;
     (role, managers, fallback_addrs) == (&new.role, &new.managers, &new.fallback_addrs)
         && (root_ca, issuer) == (&new.root_ca, &new.issuer)
         && *task_defaults == new.task_defaults
@@ -261,7 +373,11 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         spec: task.spec,
         slot: task.slot,
         primary: task.primary(),
-        desired_state: if is_stop_deferred(state, task) { TaskState::Running } else { task.desired_state },
+        desired_state: if is_stop_deferred(state, task) {
+            TaskState::Running
+        } else {
+            task.desired_state
+        },
         recorded_state: task.status.state,
         attachments: networks::attachments(state, task),
         generic_resources: task.generic_resources.to_vec(),
@@ -279,13 +395,18 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
 /// A sidecar runs as long as its primary.
 fn is_stop_deferred(state: &State, task: &Task) -> bool {
     let primary = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
-    task.status.state == TaskState::Running && task.desired_state == TaskState::Shutdown && primary.deferred_stop().is_some()
+    task.status.state == TaskState::Running
+        && task.desired_state == TaskState::Shutdown
+        && primary.deferred_stop().is_some()
 }
 
 fn node_config(state: &State, node_id: NodeId) -> Option<NodeConfig> {
     let node = state.node(node_id)?;
     let cluster = state.cluster()?;
-    let managers = state.managers().filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr })).collect();
+    let managers = state
+        .managers()
+        .filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr }))
+        .collect();
     Some(NodeConfig {
         generation: Generation::of(state.applied()),
         role: node.role,
@@ -297,16 +418,20 @@ fn node_config(state: &State, node_id: NodeId) -> Option<NodeConfig> {
     })
 }
 
-/// Returns the addresses that some workers would have after a promotion, assuming the managers' port. Includes nodes that are down, so that
-/// the list rarely changes. A node that joins does not trigger an update.
+/// Returns the addresses that some workers would have after a promotion, assuming the managers'
+/// port. Includes nodes that are down, so that the list rarely changes. A node that joins does not
+/// trigger an update.
 fn fallback_addrs(state: &State, except: NodeId) -> Vec<String> {
-    let port = state.managers().find_map(|n| n.manager_addr.as_ref()?.rsplit_once(':').map(|(_, port)| port));
+    let port = state
+        .managers()
+        .find_map(|n| n.manager_addr.as_ref()?.rsplit_once(':').map(|(_, port)| port));
     let Some(port) = port else { return Vec::new() };
     let workers = state.nodes().filter(|n| n.manager_addr.is_none() && n.id() != except);
-    let addresses = workers.filter_map(|n| n.api.status.addr.parse::<IpAddr>().ok()).map(|ip| match ip {
-        IpAddr::V4(ip) => format!("{ip}:{port}"),
-        IpAddr::V6(ip) => format!("[{ip}]:{port}"),
-    });
+    let addresses =
+        workers.filter_map(|n| n.api.status.addr.parse::<IpAddr>().ok()).map(|ip| match ip {
+            IpAddr::V4(ip) => format!("{ip}:{port}"),
+            IpAddr::V6(ip) => format!("[{ip}]:{port}"),
+        });
     addresses.take(FALLBACK_ADDRS_MAX).collect()
 }
 

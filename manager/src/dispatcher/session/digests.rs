@@ -1,4 +1,5 @@
-//! Reports this manager's sessions to the leader, and redirects the agents when the leader is unreachable.
+//! Reports this manager's sessions to the leader, and redirects the agents when the leader is
+//! unreachable.
 
 use crate::{
     dispatcher::shared::{DispatcherState, LeaderStatus},
@@ -8,14 +9,16 @@ use std::{sync::Arc, time::Duration};
 use swarm_protocol::{LeaderMessage, LeaderResponse};
 use tokio::time::Instant;
 
-/// Digests are sent at the heartbeat interval, but at least this often. A closed session or a new leader triggers one at once.
+/// Digests are sent at the heartbeat interval, but at least this often. A closed session or a new
+/// leader triggers one at once.
 const DIGEST_PERIOD_MAX: Duration = Duration::from_secs(1);
 
 /// The delay after a failed digest. A newly elected leader may not be ready yet.
 const DIGEST_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A manager that cannot reach the leader for this long redirects its agents, so that they can report through another manager within their
-/// grace period. The time restarts with each new leader, and does not run while the cluster has no leader.
+/// A manager that cannot reach the leader for this long redirects its agents, so that they can
+/// report through another manager within their grace period. The time restarts with each new
+/// leader, and does not run while the cluster has no leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// Runs until Raft stops.
@@ -38,8 +41,10 @@ pub(crate) async fn send_digests(shared: Arc<DispatcherState>) {
             let digest = LeaderMessage::Digest { connected, closed: closed.clone() };
             has_leader && matches!(shared.link.send(digest).await, Ok(LeaderResponse::Done))
         };
-        // A lost digest is repeated within the grace period of the nodes, also with a short heartbeat period.
-        let time_limit = (shared.timing.grace(&shared.store.state()) / 2).clamp(DIGEST_PERIOD_MAX, LEADERLESS_MAX);
+        // A lost digest is repeated within the grace period of the nodes, also with a short
+        // heartbeat period.
+        let time_limit = (shared.timing.grace(&shared.store.state()) / 2)
+            .clamp(DIGEST_PERIOD_MAX, LEADERLESS_MAX);
         // An unresponsive leader must not delay the digest for its successor.
         let sent = tokio::select! {
             sent = tokio::time::timeout(time_limit, sent) => sent.unwrap_or(false),

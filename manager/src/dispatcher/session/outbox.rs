@@ -1,4 +1,5 @@
-//! Forwards a session's statuses, descriptions and problems to the leader, and retries until the leader accepts them.
+//! Forwards a session's statuses, descriptions and problems to the leader, and retries until the
+//! leader accepts them.
 
 use crate::dispatcher::{claim_table::NAME_BYTES_MAX, shared::DispatcherState};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -9,17 +10,17 @@ use tokio_util::task::AbortOnDropHandle;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Limits the writes that one node causes with reports about its copies.
 const COPIES_INTERVAL: Duration = Duration::from_millis(500);
-/// Limits the messages of all sessions that wait for the leader. More would time out in its queue, and use up the HTTP/2 streams that the
-/// digests need. The leader holds several copies of each.
+/// Limits the messages of all sessions that wait for the leader. More would time out in its queue,
+/// and use up the HTTP/2 streams that the digests need. The leader holds several copies of each.
 pub(crate) const MESSAGES_IN_FLIGHT_MAX: usize = 96;
 
-/// Has one message in flight, and queues only the newest status per task and the newest description. Its size therefore does not depend on
-/// how often the agent reports.
+/// Has one message in flight, and queues only the newest status per task and the newest
+/// description. Its size therefore does not depend on how often the agent reports.
 pub(crate) struct Outbox {
     shared: Arc<DispatcherState>,
     node_id: NodeId,
-    /// Yields the sequence number of a status batch, or `None` for other messages. The delivery is spawned, so that a
-    /// session that waits for a slow agent holds no permit.
+    /// Yields the sequence number of a status batch, or `None` for other messages. The delivery is
+    /// spawned, so that a session that waits for a slow agent holds no permit.
     in_flight: Option<AbortOnDropHandle<Option<u64>>>,
     seq: Option<u64>,
     statuses: BTreeMap<TaskId, TaskStatus>,
@@ -50,10 +51,13 @@ impl Outbox {
     /// Merges a batch into the queue. An acknowledgement covers all earlier sequence numbers.
     pub(crate) fn report(&mut self, seq: u64, reports: Vec<StatusReport>) {
         self.seq = Some(seq);
-        // The leader checks this again. Here it bounds the memory that a node can take with invented tasks and long texts.
+        // The leader checks this again. Here it bounds the memory that a node can take with
+        // invented tasks and long texts.
         let state = self.shared.store.state();
         for StatusReport { task_id, status } in reports {
-            if let Some(task) = state.task(task_id).filter(|task| task.node_id == Some(self.node_id)) {
+            if let Some(task) =
+                state.task(task_id).filter(|task| task.node_id == Some(self.node_id))
+            {
                 self.statuses.insert(task_id, swarm_planner::bounded_status(status, &state, task));
             }
         }
@@ -73,12 +77,18 @@ impl Outbox {
         self.has_new_problems |= std::mem::replace(&mut self.session_problem, problem) != problem;
     }
 
-    /// Tries once, and drops reports that follow the previous ones too soon. The agent repeats them.
+    /// Tries once, and drops reports that follow the previous ones too soon. The agent repeats
+    /// them.
     pub(super) fn forward_copies(&mut self, reports: Vec<CopyReport>) {
         if self.copies.as_ref().is_some_and(|delivery| !delivery.is_finished()) {
             return;
         }
-        let reports = reports.iter().filter(|report| report.name.len() <= NAME_BYTES_MAX).take(COPY_REPORTS_MAX).cloned().collect();
+        let reports = reports
+            .iter()
+            .filter(|report| report.name.len() <= NAME_BYTES_MAX)
+            .take(COPY_REPORTS_MAX)
+            .cloned()
+            .collect();
         let message = LeaderMessage::Copies { node_id: self.node_id, reports };
         let shared = Arc::clone(&self.shared);
         self.copies = Some(AbortOnDropHandle::new(tokio::spawn(async move {
@@ -116,23 +126,43 @@ impl Outbox {
             return Some(self.spawn_delivery(message, None));
         }
         if std::mem::take(&mut self.has_new_problems) {
-            let problems = self.session_problem.map(str::to_owned).into_iter().chain(self.agent_problems.iter().cloned()).collect();
+            let problems = self
+                .session_problem
+                .map(str::to_owned)
+                .into_iter()
+                .chain(self.agent_problems.iter().cloned())
+                .collect();
             let message = LeaderMessage::Problems { node_id, problems, epoch_claim: None };
             return Some(self.spawn_delivery(message, None));
         }
         let seq = self.seq.take()?;
         let reports = std::mem::take(&mut self.statuses);
-        let reports = reports.into_iter().map(|(task_id, status)| StatusReport { task_id, status }).collect();
+        let reports =
+            reports.into_iter().map(|(task_id, status)| StatusReport { task_id, status }).collect();
         Some(self.spawn_delivery(LeaderMessage::Statuses { node_id, reports }, Some(seq)))
     }
 
-    fn spawn_delivery(&self, message: LeaderMessage, seq: Option<u64>) -> AbortOnDropHandle<Option<u64>> {
-        AbortOnDropHandle::new(tokio::spawn(deliver(Arc::clone(&self.shared), self.node_id, message, seq)))
+    fn spawn_delivery(
+        &self,
+        message: LeaderMessage,
+        seq: Option<u64>,
+    ) -> AbortOnDropHandle<Option<u64>> {
+        AbortOnDropHandle::new(tokio::spawn(deliver(
+            Arc::clone(&self.shared),
+            self.node_id,
+            message,
+            seq,
+        )))
     }
 }
 
 /// Retries until a leader accepts the message. A leader change triggers a retry at once.
-async fn deliver(shared: Arc<DispatcherState>, node_id: NodeId, message: LeaderMessage, seq: Option<u64>) -> Option<u64> {
+async fn deliver(
+    shared: Arc<DispatcherState>,
+    node_id: NodeId,
+    message: LeaderMessage,
+    seq: Option<u64>,
+) -> Option<u64> {
     let _permit = shared.outbox_permits.acquire().await.expect("the semaphore is never closed");
     let mut leadership = shared.store.leadership();
     loop {

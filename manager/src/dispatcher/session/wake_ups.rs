@@ -1,9 +1,11 @@
 //! Adds each committed entry to the journal, and wakes the sessions that it affects.
 //!
-//! The planner spreads a change of a large service over many *bulk entries*, and each of them has one task for each of a thousand nodes. A
-//! message costs several times as much as a task in it. So their wake-ups are merged, and a node gets many tasks in one message.
+//! The planner spreads a change of a large service over many *bulk entries*, and each of them has
+//! one task for each of a thousand nodes. A message costs several times as much as a task in it. So
+//! their wake-ups are merged, and a node gets many tasks in one message.
 //!
-//! Invariant: any other entry wakes its sessions at once. A woken session sends all changes, including those of bulk entries.
+//! Invariant: any other entry wakes its sessions at once. A woken session sends all changes,
+//! including those of bulk entries.
 
 use crate::{
     dispatcher::{
@@ -29,30 +31,42 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// Each service in a bulk entry has at least this many tasks in it, so that the restart of another service's task never waits.
+/// Each service in a bulk entry has at least this many tasks in it, so that the restart of another
+/// service's task never waits.
 const BULK_TASKS_MIN: usize = 100;
-/// A large change counts as complete after a pause of this many times the longest gap between its bulk entries, within these bounds.
+/// A large change counts as complete after a pause of this many times the longest gap between its
+/// bulk entries, within these bounds.
 const GAPS_PER_PAUSE: u32 = 2;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The longest time for which wake-ups are merged. The planner stores more than 100,000 tasks in it.
+/// The longest time for which wake-ups are merged. The planner stores more than 100,000 tasks in
+/// it.
 const MERGE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The same if endpoints changed. The nodes send traffic to ended tasks meanwhile.
 const NETWORK_MERGE_TIME_MAX: Duration = Duration::from_secs(1);
-/// The runtime serves its queue in order. Behind thousands of woken sessions, Raft's heartbeats would wait until the leader is deposed.
+/// The runtime serves its queue in order. Behind thousands of woken sessions, Raft's heartbeats
+/// would wait until the leader is deposed.
 const SESSIONS_PER_STEP: usize = 8;
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
-/// Changes of data path addresses are batched for this long. Otherwise each of a thousand joining nodes would wake a thousand sessions. A
-/// session that wakes for another reason sends the addresses earlier.
+/// Changes of data path addresses are batched for this long. Otherwise each of a thousand joining
+/// nodes would wake a thousand sessions. A session that wakes for another reason sends the
+/// addresses earlier.
 const DATA_PATH_BATCH_DELAY: Duration = Duration::from_millis(200);
-/// The next batch of addresses waits this much longer for each session, so that its cost per second does not grow with the cluster.
+/// The next batch of addresses waits this much longer for each session, so that its cost per second
+/// does not grow with the cluster.
 const DATA_PATH_DELAY_PER_SESSION: Duration = Duration::from_millis(2);
 
 /// Runs until Raft stops.
-pub(crate) async fn wake_sessions(shared: Arc<DispatcherState>, changes: broadcast::Receiver<Arc<Committed>>) {
+pub(crate) async fn wake_sessions(
+    shared: Arc<DispatcherState>,
+    changes: broadcast::Receiver<Arc<Committed>>,
+) {
     // Holds at most the entries that are committed during one round of wake-ups.
     let (networks_tx, networks_rx) = mpsc::unbounded_channel();
-    tokio::join!(record_entries(&shared, changes, networks_tx), wake_after_bulk_entries(&shared, networks_rx));
+    tokio::join!(
+        record_entries(&shared, changes, networks_tx),
+        wake_after_bulk_entries(&shared, networks_rx)
+    );
 }
 
 /// Sends the changed networks of each bulk entry to `networks_tx`, instead of waking its sessions.
@@ -65,7 +79,8 @@ async fn record_entries(
         let committed = match changes.recv().await {
             Ok(committed) if !committed.replaced => committed,
             Ok(_) | Err(RecvError::Lagged(_)) => {
-                *shared.journal.lock().expect("the lock is not poisoned") = Journal::new(shared.store.state());
+                *shared.journal.lock().expect("the lock is not poisoned") =
+                    Journal::new(shared.store.state());
                 shared.progress.send_replace(());
                 shared.wake(None);
                 continue;
@@ -107,24 +122,38 @@ fn is_bulk_entry(events: &[Event]) -> bool {
     task_counts.values().all(|count| *count >= BULK_TASKS_MIN)
 }
 
-async fn wake_after_bulk_entries(shared: &DispatcherState, mut networks_rx: mpsc::UnboundedReceiver<BTreeSet<NetworkId>>) {
+async fn wake_after_bulk_entries(
+    shared: &DispatcherState,
+    mut networks_rx: mpsc::UnboundedReceiver<BTreeSet<NetworkId>>,
+) {
     // The changed networks of the bulk entries that arrived during the previous wake-ups.
     let mut pending: Option<BTreeSet<NetworkId>> = None;
     loop {
-        let Some(mut networks) = (if pending.is_some() { pending.take() } else { networks_rx.recv().await }) else { return };
+        let Some(mut networks) =
+            (if pending.is_some() { pending.take() } else { networks_rx.recv().await })
+        else {
+            return;
+        };
         let started_at = Instant::now();
         let mut longest_gap = None::<Duration>;
         loop {
-            let deadline = started_at + if networks.is_empty() { MERGE_TIME_MAX } else { NETWORK_MERGE_TIME_MAX };
-            let pause = longest_gap.map_or(PAUSE_MAX, |gap| (gap * GAPS_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));
+            let deadline = started_at
+                + if networks.is_empty() { MERGE_TIME_MAX } else { NETWORK_MERGE_TIME_MAX };
+            let pause = longest_gap
+                .map_or(PAUSE_MAX, |gap| (gap * GAPS_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));
             let gap_start = Instant::now();
-            let Ok(Some(more)) = timeout_at(deadline.min(gap_start + pause), networks_rx.recv()).await else { break };
+            let Ok(Some(more)) =
+                timeout_at(deadline.min(gap_start + pause), networks_rx.recv()).await
+            else {
+                break;
+            };
             longest_gap = longest_gap.max(Some(gap_start.elapsed()));
             networks.extend(more);
         }
         let deadline = Instant::now() + MERGE_TIME_MAX;
         for step in outdated_sessions(shared, &networks).chunks(SESSIONS_PER_STEP) {
-            // While the leader is behind, the reports of further nodes would only wait in memory. Endpoints must not wait for the leader.
+            // While the leader is behind, the reports of further nodes would only wait in memory.
+            // Endpoints must not wait for the leader.
             while networks.is_empty() && pending.as_ref().is_none_or(BTreeSet::is_empty) {
                 // All are cancel-safe.
                 tokio::select! {
@@ -138,14 +167,17 @@ async fn wake_after_bulk_entries(shared: &DispatcherState, mut networks_rx: mpsc
     }
 }
 
-/// Returns the sessions that are on one of the networks, or have not sent the last change of their node.
+/// Returns the sessions that are on one of the networks, or have not sent the last change of their
+/// node.
 ///
-/// They are in the order in which the scheduler visits the nodes. Consecutive reports then change neighbouring rows of the task table.
+/// They are in the order in which the scheduler visits the nodes. Consecutive reports then change
+/// neighbouring rows of the task table.
 fn outdated_sessions(shared: &DispatcherState, networks: &BTreeSet<NetworkId>) -> Vec<Arc<Notify>> {
     let journal = shared.journal.lock().expect("the lock is not poisoned");
     let sessions = shared.sessions.lock().expect("the lock is not poisoned");
     let outdated = sessions.iter().filter(|(node, session)| {
-        journal.affected_at(**node) > session.progress.processed || !session.progress.networks.is_disjoint(networks)
+        journal.affected_at(**node) > session.progress.processed
+            || !session.progress.networks.is_disjoint(networks)
     });
     BTreeMap::from_iter(outdated).into_values().map(|session| Arc::clone(&session.wake)).collect()
 }
@@ -165,9 +197,14 @@ pub(crate) async fn announce_data_paths(shared: Arc<DispatcherState>) {
         sleep(DATA_PATH_BATCH_DELAY).await;
         let with_networks: Vec<_> = {
             let sessions = shared.sessions.lock().expect("the lock is not poisoned");
-            sessions.values().filter(|e| !e.progress.networks.is_empty()).map(|e| Arc::clone(&e.wake)).collect()
+            sessions
+                .values()
+                .filter(|e| !e.progress.networks.is_empty())
+                .map(|e| Arc::clone(&e.wake))
+                .collect()
         };
         wake_in_steps(&with_networks).await;
-        sleep(DATA_PATH_DELAY_PER_SESSION * u32::try_from(with_networks.len()).unwrap_or(u32::MAX)).await;
+        sleep(DATA_PATH_DELAY_PER_SESSION * u32::try_from(with_networks.len()).unwrap_or(u32::MAX))
+            .await;
     }
 }

@@ -33,13 +33,19 @@ async fn the_newest_lines_come_in_order_and_the_followed_lines_continue_them() {
     assert_eq!(next_lines(&mut response).await, ["web.1: 2", "web.1: 3", "web.1: 4"]);
     let (_, id) = world.first_notification().await;
     let (mut first, logs) = connect_and_read(&world, 1, id).await;
-    assert_eq!((logs[0].options.follow, &*logs[0].options.since.to_string()), (true, "2026-01-01T00:00:03Z"));
+    assert_eq!(
+        (logs[0].options.follow, &*logs[0].options.since.to_string()),
+        (true, "2026-01-01T00:00:03Z")
+    );
     first.line(1, 3, "3").await;
     first.line(1, 5, "5").await;
     assert_eq!(next_lines(&mut response).await, ["web.1: 5"]);
     let (mut second, _) = connect_and_read(&world, 2, id).await;
     second.line(2, 9, "9").await;
-    assert_eq!(next_lines(&mut response).await, [": Some lines of web.1 are left out, because it writes very fast.", "web.1: 9"]);
+    assert_eq!(
+        next_lines(&mut response).await,
+        [": Some lines of web.1 are left out, because it writes very fast.", "web.1: 9"]
+    );
     drop(response);
     assert_eq!(first.next_read().await, None);
 }
@@ -61,10 +67,16 @@ async fn a_silent_node_does_not_hold_back_the_others() {
 async fn a_stack_includes_its_later_services_and_no_others() {
     let mut world = World::new().await;
     world.put_task(1, 1).await;
-    let mut response = world.logs.read_lines(LogQuery { follow: true, ..LogQuery::new(LogSource::Stack("shop".into())) });
-    assert!(timeout(Duration::from_secs(60), response.next()).await.is_err() && world.calls.is_empty());
+    let mut response = world
+        .logs
+        .read_lines(LogQuery { follow: true, ..LogQuery::new(LogSource::Stack("shop".into())) });
+    assert!(
+        timeout(Duration::from_secs(60), response.next()).await.is_err() && world.calls.is_empty()
+    );
     let mut stored = (**world.store.state().service(service()).unwrap()).clone();
-    Arc::make_mut(&mut stored.current.spec).labels.insert(swarm_types::STACK_LABEL.into(), "shop".into());
+    Arc::make_mut(&mut stored.current.spec)
+        .labels
+        .insert(swarm_types::STACK_LABEL.into(), "shop".into());
     world.put(Object::Service(Arc::new(stored))).await;
     let (_, id) = world.first_notification().await;
     let (mut agent, _) = connect_and_read(&world, 1, id).await;
@@ -85,7 +97,9 @@ async fn a_large_service_is_read_in_part_with_a_notice() {
     agent.line((1..=250).find(|n| task(*n) == logs[0].task).unwrap(), 1, "a").await;
     let text = next_lines(&mut response).await.concat();
     assert!(
-        ["web.1: a", "Some tasks are left out", "Older lines are left out", "in time"].iter().all(|part| text.contains(part)),
+        ["web.1: a", "Some tasks are left out", "Older lines are left out", "in time"]
+            .iter()
+            .all(|part| text.contains(part)),
         "{text}"
     );
     assert_eq!(response.next().await, None);

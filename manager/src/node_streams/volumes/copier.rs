@@ -1,6 +1,9 @@
 //! Relays the passes of a move between two nodes, which need no route to each other.
 
-use super::{MessageReader, MessageWriter, ProvenRequest, STALL_TIMEOUT, VolumeStream, list_volumes, name_filters};
+use super::{
+    MessageReader, MessageWriter, ProvenRequest, STALL_TIMEOUT, VolumeStream, list_volumes,
+    name_filters,
+};
 use crate::{
     node_streams::NodeStreams,
     volumes::{CopyError, CopyOrder, UndoOrder, VolumeCopier},
@@ -14,14 +17,26 @@ use swarm_volumes::{Message, VolumeError};
 const WARM_PASSES: usize = 2;
 
 impl VolumeCopier for NodeStreams {
-    fn find<'a>(&'a self, node: NodeId, names: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, CopyError>> {
+    fn find<'a>(
+        &'a self,
+        node: NodeId,
+        names: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<String>, CopyError>> {
         Box::pin(async move {
             let volumes = list_volumes(self, node, &name_filters(names), false).await?;
-            Ok(names.iter().filter(|name| volumes.iter().any(|volume| volume.name == **name)).cloned().collect())
+            Ok(names
+                .iter()
+                .filter(|name| volumes.iter().any(|volume| volume.name == **name))
+                .cloned()
+                .collect())
         })
     }
 
-    fn warm_copy<'a>(&'a self, order: &'a CopyOrder, copied_bytes: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
+    fn warm_copy<'a>(
+        &'a self,
+        order: &'a CopyOrder,
+        copied_bytes: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>> {
         Box::pin(async move {
             for _ in 0..WARM_PASSES {
                 run_pass(self, order, false, copied_bytes).await?;
@@ -30,12 +45,22 @@ impl VolumeCopier for NodeStreams {
         })
     }
 
-    fn final_copy<'a>(&'a self, order: &'a CopyOrder, copied_bytes: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
+    fn final_copy<'a>(
+        &'a self,
+        order: &'a CopyOrder,
+        copied_bytes: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>> {
         Box::pin(run_pass(self, order, true, copied_bytes).err_into())
     }
 
     fn abort<'a>(&'a self, order: &'a UndoOrder) -> BoxFuture<'a, Result<(), CopyError>> {
-        Box::pin(async move { Ok(VolumeStream::open(self, ProvenRequest::undo(order)).await?.reader.wait_for_success().await?) })
+        Box::pin(async move {
+            Ok(VolumeStream::open(self, ProvenRequest::undo(order))
+                .await?
+                .reader
+                .wait_for_success()
+                .await?)
+        })
     }
 }
 
@@ -49,9 +74,15 @@ impl From<VolumeError> for CopyError {
 }
 
 /// Only the target can report a success.
-async fn run_pass(streams: &NodeStreams, order: &CopyOrder, is_final: bool, copied_bytes: &AtomicU64) -> Result<(), VolumeError> {
+async fn run_pass(
+    streams: &NodeStreams,
+    order: &CopyOrder,
+    is_final: bool,
+    copied_bytes: &AtomicU64,
+) -> Result<(), VolumeError> {
     let (send, receive) = ProvenRequest::copy_pass(order, is_final);
-    let (mut source, mut target) = tokio::try_join!(VolumeStream::open(streams, send), VolumeStream::open(streams, receive))?;
+    let (mut source, mut target) =
+        tokio::try_join!(VolumeStream::open(streams, send), VolumeStream::open(streams, receive))?;
 
     let sent_bytes = AtomicU64::new(0);
     let counters = [&sent_bytes, copied_bytes];
@@ -63,8 +94,13 @@ async fn run_pass(streams: &NodeStreams, order: &CopyOrder, is_final: bool, copi
     }
 }
 
-/// Returns the outcome of the sending node. The frames pass unchanged, so newer agents can add fields.
-async fn forward(from: &mut MessageReader, to: &mut MessageWriter, byte_counters: &[&AtomicU64]) -> Result<(), VolumeError> {
+/// Returns the outcome of the sending node. The frames pass unchanged, so newer agents can add
+/// fields.
+async fn forward(
+    from: &mut MessageReader,
+    to: &mut MessageWriter,
+    byte_counters: &[&AtomicU64],
+) -> Result<(), VolumeError> {
     loop {
         let frame = match from.next_frame().await? {
             (Message::Copy(_), frame) => frame,

@@ -30,7 +30,8 @@ use tokio::{
 };
 use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
 
-/// A node is silent while it syncs its disk or walks a volume. The pings of its connection detect a dead node much earlier.
+/// A node is silent while it syncs its disk or walks a volume. The pings of its connection detect a
+/// dead node much earlier.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(900);
 /// A node measures its volumes for five seconds at most.
 pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(12);
@@ -43,8 +44,12 @@ pub(crate) struct VolumeStream {
 }
 
 impl VolumeStream {
-    /// Only a list and a survey work while the cluster forbids remote access, because they reach no data.
-    pub(crate) async fn open(streams: &NodeStreams, request: ProvenRequest) -> Result<Self, VolumeError> {
+    /// Only a list and a survey work while the cluster forbids remote access, because they reach no
+    /// data.
+    pub(crate) async fn open(
+        streams: &NodeStreams,
+        request: ProvenRequest,
+    ) -> Result<Self, VolumeError> {
         let node = request.node();
         let request = request.into_request();
 
@@ -55,35 +60,64 @@ impl VolumeStream {
             _ => streams.open(query, to_node).await,
         };
         let hostname = streams.store.state().hostname(node);
-        let stream = match timeout(UPGRADE_TIMEOUT, upgrade(byte_stream(from_node.map_err(classify)?, chunks_tx, |_| ()))).await {
+        let stream = match timeout(
+            UPGRADE_TIMEOUT,
+            upgrade(byte_stream(from_node.map_err(classify)?, chunks_tx, |_| ())),
+        )
+        .await
+        {
             Ok(Ok(Some(stream))) => stream,
-            Ok(Ok(None)) => return Err(VolumeError::Refused(format!("the agent of node {hostname} cannot serve volumes; upgrade it"))),
+            Ok(Ok(None)) => {
+                return Err(VolumeError::Refused(format!(
+                    "the agent of node {hostname} cannot serve volumes; upgrade it"
+                )));
+            }
             Ok(Err(_)) | Err(_) => return Err(broken(&hostname)),
         };
         let (input, output) = tokio::io::split(TokioIo::new(stream));
         let codec = LengthDelimitedCodec::builder().max_frame_length(MESSAGE_BYTES_MAX).new_codec();
         let mut writer = MessageWriter(FramedWrite::new(output, codec.clone()));
         writer.send(&Message::Request(request)).await;
-        Ok(Self { reader: MessageReader { frames: FramedRead::new(input, codec), hostname }, writer })
+        Ok(Self {
+            reader: MessageReader { frames: FramedRead::new(input, codec), hostname },
+            writer,
+        })
     }
 }
 
 /// Returns `None` if the agent does not know the path.
 async fn upgrade(stream: Box<dyn ByteStream>) -> hyper::Result<Option<Upgraded>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // The loop ends with the upgrade, or when the request is dropped. The request reports its error.
+    // The loop ends with the upgrade, or when the request is dropped. The request reports its
+    // error.
     tokio::spawn(connection.with_upgrades());
-    let request = http::Request::post(STREAM_PATH).header(header::CONNECTION, "Upgrade").header(header::UPGRADE, "tcp");
-    let response = sender.send_request(request.header(header::HOST, "docker").body(Body::empty()).expect("the parts are valid")).await?;
-    if response.status() == StatusCode::SWITCHING_PROTOCOLS { hyper::upgrade::on(response).await.map(Some) } else { Ok(None) }
+    let request = http::Request::post(STREAM_PATH)
+        .header(header::CONNECTION, "Upgrade")
+        .header(header::UPGRADE, "tcp");
+    let response = sender
+        .send_request(
+            request
+                .header(header::HOST, "docker")
+                .body(Body::empty())
+                .expect("the parts are valid"),
+        )
+        .await?;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        hyper::upgrade::on(response).await.map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 fn classify(error: OpenError) -> VolumeError {
     match error {
-        OpenError::Down(_) | OpenError::NoSession(_) | OpenError::Timeout(_) => VolumeError::Interrupted(error.to_string()),
-        OpenError::ClusterForbids | OpenError::NodeForbids(_) | OpenError::Unsupported(_) | OpenError::UnknownNode(_) => {
-            VolumeError::Refused(error.to_string())
+        OpenError::Down(_) | OpenError::NoSession(_) | OpenError::Timeout(_) => {
+            VolumeError::Interrupted(error.to_string())
         }
+        OpenError::ClusterForbids
+        | OpenError::NodeForbids(_)
+        | OpenError::Unsupported(_)
+        | OpenError::UnknownNode(_) => VolumeError::Refused(error.to_string()),
     }
 }
 
@@ -106,12 +140,18 @@ impl MessageReader {
     }
 
     pub(crate) async fn wait_for_success(&mut self) -> Result<(), VolumeError> {
-        if let Message::Outcome(outcome) = self.receive().await? { outcome } else { Err(VolumeError::unexpected_message()) }
+        if let Message::Outcome(outcome) = self.receive().await? {
+            outcome
+        } else {
+            Err(VolumeError::unexpected_message())
+        }
     }
 
-    /// Returns a failed outcome as an error that names the node. Has no timeout, and is cancel-safe.
+    /// Returns a failed outcome as an error that names the node. Has no timeout, and is
+    /// cancel-safe.
     pub(crate) async fn next_frame(&mut self) -> Result<(Message, Bytes), VolumeError> {
-        let frame = self.frames.next().await.and_then(Result::ok).ok_or_else(|| broken(&self.hostname))?;
+        let frame =
+            self.frames.next().await.and_then(Result::ok).ok_or_else(|| broken(&self.hostname))?;
         match Message::decode(&frame) {
             Ok(Message::Outcome(Err(error))) | Err(error) => Err(name_node(error, &self.hostname)),
             Ok(message) => Ok((message, frame.freeze())),
@@ -126,7 +166,8 @@ fn name_node(mut error: VolumeError, hostname: &str) -> VolumeError {
     error
 }
 
-/// A send does not fail. The reader reports a broken stream, with the reason that the node may have sent before.
+/// A send does not fail. The reader reports a broken stream, with the reason that the node may have
+/// sent before.
 pub(crate) struct MessageWriter(FramedWrite<WriteHalf<TokioIo<Upgraded>>, LengthDelimitedCodec>);
 
 impl MessageWriter {
@@ -148,15 +189,22 @@ pub(crate) async fn list_volumes(
     with_sizes: bool,
 ) -> Result<Vec<ListedVolume>, VolumeError> {
     let list = async {
-        let mut stream = VolumeStream::open(streams, ProvenRequest::list(node, filters, with_sizes)).await?;
-        let Message::Volumes(volumes) = stream.reader.receive().await? else { return Err(VolumeError::unexpected_message()) };
+        let mut stream =
+            VolumeStream::open(streams, ProvenRequest::list(node, filters, with_sizes)).await?;
+        let Message::Volumes(volumes) = stream.reader.receive().await? else {
+            return Err(VolumeError::unexpected_message());
+        };
         stream.reader.wait_for_success().await.map(|()| volumes)
     };
     timeout(LIST_TIMEOUT, list).await.map_err(|_| silent(&streams.store.state().hostname(node)))?
 }
 
-/// Asks the node whether the volumes of a task are what the proof has taken them for. No volume changes while a container has it.
-pub(super) async fn confirm_volumes(streams: &NodeStreams, proof: &TaskProof) -> Result<(), VolumeError> {
+/// Asks the node whether the volumes of a task are what the proof has taken them for. No volume
+/// changes while a container has it.
+pub(super) async fn confirm_volumes(
+    streams: &NodeStreams,
+    proof: &TaskProof,
+) -> Result<(), VolumeError> {
     let expected = proof.plain_volumes();
     let names = expected.name_starts();
     if names.is_empty() {
@@ -165,7 +213,9 @@ pub(super) async fn confirm_volumes(streams: &NodeStreams, proof: &TaskProof) ->
 
     let filters = serde_json::json!({"name": names}).to_string();
     let listed = list_volumes(streams, proof.node(), &filters, false).await?;
-    match listed.iter().find(|volume| expected.contains(&volume.name) && (volume.driver != "local" || volume.has_options)) {
+    match listed.iter().find(|volume| {
+        expected.contains(&volume.name) && (volume.driver != "local" || volume.has_options)
+    }) {
         Some(volume) => Err(VolumeError::Refused(format!(
             "volume {} has a driver or driver options on its node, so entering its task needs the grant --volume {0}",
             volume.name
@@ -174,9 +224,15 @@ pub(super) async fn confirm_volumes(streams: &NodeStreams, proof: &TaskProof) ->
     }
 }
 
-pub(crate) async fn survey_project(streams: &NodeStreams, node: NodeId, request: SurveyRequest) -> Result<NodeSurvey, VolumeError> {
+pub(crate) async fn survey_project(
+    streams: &NodeStreams,
+    node: NodeId,
+    request: SurveyRequest,
+) -> Result<NodeSurvey, VolumeError> {
     let mut stream = VolumeStream::open(streams, ProvenRequest::survey(node, request)).await?;
-    let Message::Survey(survey) = stream.reader.receive().await? else { return Err(VolumeError::unexpected_message()) };
+    let Message::Survey(survey) = stream.reader.receive().await? else {
+        return Err(VolumeError::unexpected_message());
+    };
     stream.reader.wait_for_success().await.map(|()| survey)
 }
 

@@ -1,4 +1,5 @@
-//! Builds every request for the volumes of a node. One that reaches data takes its name, its node and its scope from a proof.
+//! Builds every request for the volumes of a node. One that reaches data takes its name, its node
+//! and its scope from a proof.
 //!
 //! Invariant: a stream opens only for a [`ProvenRequest`], and only this file creates one.
 
@@ -32,7 +33,10 @@ impl ProvenRequest {
     }
 
     pub(crate) fn import(proof: &MountProof<Writing>, labels: Labels) -> Self {
-        Self { node: proof.node(), request: Request::Import { volume: proof.name().to_owned(), labels } }
+        Self {
+            node: proof.node(),
+            request: Request::Import { volume: proof.name().to_owned(), labels },
+        }
     }
 
     pub(crate) fn remove(proof: &MountProof<Writing>) -> Self {
@@ -57,19 +61,29 @@ impl ProvenRequest {
     }
 
     pub(super) fn undo(UndoOrder { proof, attempt, .. }: &UndoOrder) -> Self {
-        Self { node: proof.node(), request: Request::Abort { volume: proof.name().to_owned(), attempt: *attempt } }
+        Self {
+            node: proof.node(),
+            request: Request::Abort { volume: proof.name().to_owned(), attempt: *attempt },
+        }
     }
 
     pub(super) fn back_up(freeze: &FreezeProof, mounts: &[&MountProof<Reading>]) -> Self {
-        assert!(mounts.iter().all(|mount| mount.node() == freeze.node()), "the data of one freeze is on one node");
+        assert!(
+            mounts.iter().all(|mount| mount.node() == freeze.node()),
+            "the data of one freeze is on one node"
+        );
         let request = Request::BackUp {
             names: mounts.iter().map(|mount| mount.name().to_owned()).collect(),
             freeze_limit: freeze.limit(),
-            scopes: mounts.iter().map(|mount| (mount.name().to_owned(), mount.scope().clone())).collect(),
+            scopes: mounts
+                .iter()
+                .map(|mount| (mount.name().to_owned(), mount.scope().clone()))
+                .collect(),
             pause: freeze.scope().clone(),
         };
 
-        // An agent of 0.2.0 keeps its backups on the cluster's terms. They give a deployer nothing, because its restores refuse them.
+        // An agent of 0.2.0 keeps its backups on the cluster's terms. They give a deployer nothing,
+        // because its restores refuse them.
         let needs_check = *freeze.scope() != PauseScope::Any;
         Self { node: freeze.node(), request: wrap_if(needs_check, request) }
     }
@@ -97,7 +111,8 @@ impl ProvenRequest {
             origin_scope: order.proof.origin_scope().clone(),
         };
 
-        let needs_check = request.scope != MountScope::Any || request.origin_scope != MountScope::Any;
+        let needs_check =
+            request.scope != MountScope::Any || request.origin_scope != MountScope::Any;
         Self { node: destination.node(), request: wrap_if(needs_check, Request::Restore(request)) }
     }
 

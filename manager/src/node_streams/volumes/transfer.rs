@@ -31,8 +31,13 @@ pub(super) async fn run_process(
     write_input: impl FnOnce(&mut BackupProcess) -> io::Result<()> + Send + 'static,
 ) -> Result<Report, VolumeError> {
     let RepositoryOrder { mut repository, progress_tx } = order.clone();
-    repository.is_read_only |= streams.store.state().check_rehearsal(ExternalEffect::BackupWrite).is_err();
-    let mut process = BackupProcess::start(&program_path()?, &Job::Manager(Box::new(repository), Box::new(operation)), peer)?;
+    repository.is_read_only |=
+        streams.store.state().check_rehearsal(ExternalEffect::BackupWrite).is_err();
+    let mut process = BackupProcess::start(
+        &program_path()?,
+        &Job::Manager(Box::new(repository), Box::new(operation)),
+        peer,
+    )?;
     let _guard = process.cancel_guard()?;
     let work = spawn_blocking(move || {
         write_input(&mut process)?;
@@ -42,16 +47,27 @@ pub(super) async fn run_process(
 }
 
 /// Returns `false` if the node reports its success in place of a transfer.
-pub(super) async fn wait_for_transfer(reader: &mut MessageReader, silence_max: Duration) -> Result<bool, VolumeError> {
+pub(super) async fn wait_for_transfer(
+    reader: &mut MessageReader,
+    silence_max: Duration,
+) -> Result<bool, VolumeError> {
     loop {
-        match timeout(silence_max, reader.next_frame()).await.map_err(|_| silent(&reader.hostname))? {
+        match timeout(silence_max, reader.next_frame())
+            .await
+            .map_err(|_| silent(&reader.hostname))?
+        {
             Ok((Message::Heartbeat, _)) => {}
             Ok((Message::Transfer, _)) => return Ok(true),
             Ok((Message::Outcome(outcome), _)) => return outcome.map(|()| false),
             Ok(_) => return Err(VolumeError::unexpected_message()),
             // An older agent responds so to a request that it does not know.
-            Err(error) if error == name_node(VolumeError::unexpected_message(), &reader.hostname) => {
-                return Err(VolumeError::Refused(format!("the agent of node {} is too old for this request; upgrade it", reader.hostname)));
+            Err(error)
+                if error == name_node(VolumeError::unexpected_message(), &reader.hostname) =>
+            {
+                return Err(VolumeError::Refused(format!(
+                    "the agent of node {} is too old for this request; upgrade it",
+                    reader.hostname
+                )));
             }
             Err(error) => return Err(error),
         }
@@ -68,10 +84,20 @@ pub(super) async fn serve_transfer(
     let (mut peer, child_peer) = tokio::net::UnixStream::pair()?;
     let (from_process, to_process) = peer.split();
     let hostname = stream.reader.hostname.clone();
-    let mut process = pin!(run_process(streams, order, Operation::Serve(access), Some(child_peer.into_std()?), |_| Ok(())));
+    let mut process = pin!(run_process(
+        streams,
+        order,
+        Operation::Serve(access),
+        Some(child_peer.into_std()?),
+        |_| Ok(())
+    ));
     let outcome = {
-        let mut relay =
-            pin!(async { tokio::try_join!(send_parts(from_process, &mut stream.writer), receive_parts(&mut stream.reader, to_process)) });
+        let mut relay = pin!(async {
+            tokio::try_join!(
+                send_parts(from_process, &mut stream.writer),
+                receive_parts(&mut stream.reader, to_process)
+            )
+        });
         tokio::select! {
             relayed = &mut relay => {
                 relayed?;
@@ -94,7 +120,10 @@ pub(super) async fn serve_transfer(
 }
 
 /// An error of the socket means that the process has ended. Its outcome tells why.
-async fn send_parts(mut process: ReadHalf<'_>, node: &mut MessageWriter) -> Result<(), VolumeError> {
+async fn send_parts(
+    mut process: ReadHalf<'_>,
+    node: &mut MessageWriter,
+) -> Result<(), VolumeError> {
     loop {
         let mut part = Vec::with_capacity(PART_BYTES_MAX);
         let length = process.read_buf(&mut part).await.unwrap_or(0);
@@ -106,7 +135,10 @@ async fn send_parts(mut process: ReadHalf<'_>, node: &mut MessageWriter) -> Resu
 }
 
 /// Discards the parts for a process that has ended, because the node's outcome follows them.
-async fn receive_parts(node: &mut MessageReader, mut process: WriteHalf<'_>) -> Result<(), VolumeError> {
+async fn receive_parts(
+    node: &mut MessageReader,
+    mut process: WriteHalf<'_>,
+) -> Result<(), VolumeError> {
     loop {
         match node.next_frame().await?.0 {
             Message::Relayed(part) if part.is_empty() => return Ok(process.shutdown().await?),

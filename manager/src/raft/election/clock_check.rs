@@ -1,8 +1,9 @@
 //! Detects a wrong clock by comparing it with the clocks of the other managers.
 //!
-//! The leader's clock decides when restarts and removals are due and when certificates expire. If a quorum contradicts this manager's
-//! clock, the manager signs no certificates and avoids leadership ([`super::leadership_transfer`]). Without such a quorum it is unknown
-//! which clock is wrong, and leadership does not change.
+//! The leader's clock decides when restarts and removals are due and when certificates expire. If a
+//! quorum contradicts this manager's clock, the manager signs no certificates and avoids leadership
+//! ([`super::leadership_transfer`]). Without such a quorum it is unknown which clock is wrong, and
+//! leadership does not change.
 
 use crate::{
     peer::Peers,
@@ -20,7 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Clocks within this difference count as equal. The leader needs no higher precision.
 const DIFFERENCE_MAX: Duration = Duration::from_secs(60);
-/// A slow clock may cost a certificate an eighth of its validity. Nodes renew before the last fifth.
+/// A slow clock may cost a certificate an eighth of its validity. Nodes renew before the last
+/// fifth.
 const LOST_VALIDITY_DIVISOR: u32 = 8;
 
 /// The result of querying another manager's clock.
@@ -31,16 +33,19 @@ enum PeerClock {
     Fault(ClockFault),
 }
 
-/// Runs until Raft stops. The queries wait for no disk, so they also measure the latency of the quorum.
+/// Runs until Raft stops. The queries wait for no disk, so they also measure the latency of the
+/// quorum.
 pub(crate) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<ClockFault>>) {
     let leadership = node.store().leadership();
     while leadership.has_changed().is_ok() {
         let started_at = Instant::now();
         let responses = query_peer_clocks(&node.store, &node.peers, node.raft_id);
-        let (others, round_trips): (Vec<_>, Vec<_>) = responses.map(|clock| (clock, started_at.elapsed())).unzip().await;
+        let (others, round_trips): (Vec<_>, Vec<_>) =
+            responses.map(|clock| (clock, started_at.elapsed())).unzip().await;
         node.peers.latency().record(&round_trips, count_voters(&node.store));
         let now = SystemTime::now();
-        let found = find_fault(now, &others, count_voters(&node.store)).or(ClockFault::before_first_swarm(now));
+        let found = find_fault(now, &others, count_voters(&node.store))
+            .or(ClockFault::before_first_swarm(now));
         fault.send_if_modified(|known| {
             let has_changed = known.is_some() != found.is_some();
             match found {
@@ -55,24 +60,35 @@ pub(crate) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<C
     }
 }
 
-/// Compares the clocks before the member `raft_id` signs a certificate that is valid for `validity`.
+/// Compares the clocks before the member `raft_id` signs a certificate that is valid for
+/// `validity`.
 ///
-/// A slow clock produces certificates that expire early and lock their nodes out. So a manager that is far behind all responding peers does
-/// not sign, even if they are not a quorum.
-pub(crate) async fn check_clock_for_signing(store: &Store, peers: &Peers, raft_id: u64, validity: Duration) -> Result<(), ClockFault> {
+/// A slow clock produces certificates that expire early and lock their nodes out. So a manager that
+/// is far behind all responding peers does not sign, even if they are not a quorum.
+pub(crate) async fn check_clock_for_signing(
+    store: &Store,
+    peers: &Peers,
+    raft_id: u64,
+    validity: Duration,
+) -> Result<(), ClockFault> {
     ClockFault::before_first_swarm(SystemTime::now()).map_or(Ok(()), Err)?;
     let mut responses = query_peer_clocks(store, peers, raft_id);
     let mut others = Vec::new();
     while let Some(other) = responses.next().await {
-        if matches!(other, PeerClock::Time(time) if difference(time, SystemTime::now()) <= DIFFERENCE_MAX) {
+        if matches!(other, PeerClock::Time(time) if difference(time, SystemTime::now()) <= DIFFERENCE_MAX)
+        {
             return Ok(());
         }
         others.push(other);
     }
     let now = SystemTime::now();
-    let earliest = others.iter().filter_map(|other| if let PeerClock::Time(time) = other { Some(*time) } else { None }).min();
-    let behind =
-        earliest.filter(|time| now + validity / LOST_VALIDITY_DIVISOR < *time).map(|time| ClockFault::differs_from_managers(now, time));
+    let earliest = others
+        .iter()
+        .filter_map(|other| if let PeerClock::Time(time) = other { Some(*time) } else { None })
+        .min();
+    let behind = earliest
+        .filter(|time| now + validity / LOST_VALIDITY_DIVISOR < *time)
+        .map(|time| ClockFault::differs_from_managers(now, time));
     behind.or_else(|| find_fault(now, &others, count_voters(store))).map_or(Ok(()), Err)
 }
 
@@ -80,11 +96,20 @@ fn count_voters(store: &Store) -> usize {
     store.peers().iter().filter(|peer| peer.voter).count()
 }
 
-fn query_peer_clocks(store: &Store, peers: &Peers, raft_id: u64) -> impl Stream<Item = PeerClock> + Unpin {
+fn query_peer_clocks(
+    store: &Store,
+    peers: &Peers,
+    raft_id: u64,
+) -> impl Stream<Item = PeerClock> + Unpin {
     let others = store.peers().into_iter().filter(|peer| peer.voter && peer.raft_id != raft_id);
     let queries = others.map(|peer| async move {
         let path = status_path(peer.raft_id);
-        match tokio::time::timeout(PROBE_TIMEOUT, peers.call::<_, MemberStatus>(&peer.addr, &path, &())).await {
+        match tokio::time::timeout(
+            PROBE_TIMEOUT,
+            peers.call::<_, MemberStatus>(&peer.addr, &path, &()),
+        )
+        .await
+        {
             Ok(Ok(status)) => status.clock.map(PeerClock::Time),
             Ok(Err(RpcError::Clock(fault))) => Some(PeerClock::Fault(fault)),
             Ok(Err(_)) | Err(_) => None,
@@ -106,11 +131,13 @@ fn find_fault(now: SystemTime, others: &[PeerClock], voters: usize) -> Option<Cl
     let agree = |a: &PeerClock, b: &PeerClock| match (a, b) {
         (PeerClock::Time(a), PeerClock::Time(b)) => difference(*a, *b) <= DIFFERENCE_MAX,
         // Certificates appear expired when the local clock is ahead.
-        (PeerClock::Time(time), PeerClock::Fault(_)) | (PeerClock::Fault(_), PeerClock::Time(time)) => *time < now,
+        (PeerClock::Time(time), PeerClock::Fault(_))
+        | (PeerClock::Fault(_), PeerClock::Time(time)) => *time < now,
         (PeerClock::Fault(_), PeerClock::Fault(_)) => true,
     };
     let against: Vec<&PeerClock> = others.iter().filter(|other| contradicts(other)).collect();
-    let has_majority = |one: &&&PeerClock| against.iter().filter(|other| agree(one, other)).count() > voters / 2;
+    let has_majority =
+        |one: &&&PeerClock| against.iter().filter(|other| agree(one, other)).count() > voters / 2;
     against.iter().find(has_majority).map(|other| match other {
         PeerClock::Time(time) => ClockFault::differs_from_managers(now, *time),
         PeerClock::Fault(fault) => *fault,

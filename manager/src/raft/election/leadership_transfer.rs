@@ -1,8 +1,9 @@
 //! Transfers leadership away from a manager with a full disk or a wrong clock.
 //!
-//! Release 0.1.0 has no message for a transfer, so the leader stops its heartbeats until another manager is elected. It starts no election
-//! while a healthy manager has a log that is at least as long. Without such a manager it keeps leading. With a full disk it then rejects
-//! writes and still serves reads.
+//! Release 0.1.0 has no message for a transfer, so the leader stops its heartbeats until another
+//! manager is elected. It starts no election while a healthy manager has a log that is at least as
+//! long. Without such a manager it keeps leading. With a full disk it then rejects writes and still
+//! serves reads.
 
 use crate::{
     disk_space::WriteClass,
@@ -16,7 +17,8 @@ use tokio::time::Instant;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The leader resumes if it is not replaced within this time. The other managers may be unable to reach each other.
+/// The leader resumes if it is not replaced within this time. The other managers may be unable to
+/// reach each other.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// On slow disks the election timeout and the election take up to this many syncs longer.
 const SYNCS_UNTIL_REPLACED: u32 = 10;
@@ -40,7 +42,9 @@ pub(crate) async fn run(node: RaftNode) {
         if full.is_some() != was_full {
             was_full = full.is_some();
             match &full {
-                Some(error) => tracing::error!(%error, "writes are rejected until disk space is freed"),
+                Some(error) => {
+                    tracing::error!(%error, "writes are rejected until disk space is freed")
+                }
                 None => tracing::info!("the disk has free space again"),
             }
         }
@@ -48,9 +52,16 @@ pub(crate) async fn run(node: RaftNode) {
             leader_seen_at = Instant::now();
         }
         let is_unhealthy = full.is_some() || node.clock_fault().is_some();
-        let should_yield = is_unhealthy && leader_seen_at.elapsed() < LEADERLESS_MAX && has_successor(&node).await;
-        node.may_campaign.send_if_modified(|may_campaign| std::mem::replace(may_campaign, !should_yield) == should_yield);
-        if should_yield && leadership.borrow_and_update().is_own() && Instant::now() >= next_attempt && !transfer(&node).await {
+        let should_yield =
+            is_unhealthy && leader_seen_at.elapsed() < LEADERLESS_MAX && has_successor(&node).await;
+        node.may_campaign.send_if_modified(|may_campaign| {
+            std::mem::replace(may_campaign, !should_yield) == should_yield
+        });
+        if should_yield
+            && leadership.borrow_and_update().is_own()
+            && Instant::now() >= next_attempt
+            && !transfer(&node).await
+        {
             tracing::warn!("no other manager was elected; this manager stays the leader");
             next_attempt = Instant::now() + RETRY_DELAY;
         }
@@ -67,7 +78,9 @@ async fn transfer(node: &RaftNode) -> bool {
     };
     set_silent(true);
     // The followers wait for one margin, and the election needs less than another.
-    let timeout = TRANSFER_TIMEOUT + SYNCS_UNTIL_REPLACED * node.sync_time.average() + 2 * node.peers.latency().margin();
+    let timeout = TRANSFER_TIMEOUT
+        + SYNCS_UNTIL_REPLACED * node.sync_time.average()
+        + 2 * node.peers.latency().margin();
     let replaced = tokio::time::timeout(timeout, node.until_deposed()).await;
     set_silent(false);
     replaced.is_ok()
@@ -79,8 +92,11 @@ async fn has_successor(node: &RaftNode) -> bool {
     let is_other = |peer: &Peer| peer.voter && peer.raft_id != node.raft_id;
     let others: Vec<Peer> = node.store().peers().into_iter().filter(is_other).collect();
     let is_eligible = async |peer: &Peer| {
-        let status =
-            tokio::time::timeout(PROBE_TIMEOUT, node.peers.call::<_, MemberStatus>(&peer.addr, &status_path(peer.raft_id), &())).await;
+        let status = tokio::time::timeout(
+            PROBE_TIMEOUT,
+            node.peers.call::<_, MemberStatus>(&peer.addr, &status_path(peer.raft_id), &()),
+        )
+        .await;
         matches!(status, Ok(Ok(status)) if status.raft_id == peer.raft_id && status.has_disk_space && !status.has_clock_fault && status.log_end >= own_end)
     };
     join_all(others.iter().map(is_eligible)).await.contains(&true)

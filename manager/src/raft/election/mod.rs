@@ -1,17 +1,23 @@
 //! Decides when this manager starts an election, and when it may vote.
 //!
-//! openraft has one fixed range of election timeouts. If syncing a vote takes longer, each candidate restarts its election before the
-//! responses arrive. So this timer replaces openraft's. It adds the sync time of the local disk and the latency of the quorum. It doubles
-//! after each election that ended with responses outstanding.
+//! openraft has one fixed range of election timeouts. If syncing a vote takes longer, each
+//! candidate restarts its election before the responses arrive. So this timer replaces openraft's.
+//! It adds the sync time of the local disk and the latency of the quorum. It doubles after each
+//! election that ended with responses outstanding.
 //!
-//! The lease replaces openraft's too. A leader of openraft rejects writes when its last confirmed message is older than the lease, so half
-//! a second would stop distant managers. No read depends on the lease.
+//! The lease replaces openraft's too. A leader of openraft rejects writes when its last confirmed
+//! message is older than the lease, so half a second would stop distant managers. No read depends
+//! on the lease.
 //!
 //! Invariants:
-//! - A heartbeat that is queued behind a slow write counts, because openraft handles it before it reports the last leader contact.
-//! - Fast disks on a LAN get the timeouts of [`super::Tuning`], even after the other managers were down for long.
-//! - A candidate that has seen a longer log waits. Otherwise it would keep raising the term above that of the manager that can win.
-//! - A manager stands for election until its removal is committed. It may have the longest log (Ongaro, *Consensus*, section 4.2.2).
+//! - A heartbeat that is queued behind a slow write counts, because openraft handles it before it
+//!   reports the last leader contact.
+//! - Fast disks on a LAN get the timeouts of [`super::Tuning`], even after the other managers were
+//!   down for long.
+//! - A candidate that has seen a longer log waits. Otherwise it would keep raising the term above
+//!   that of the manager that can win.
+//! - A manager stands for election until its removal is committed. It may have the longest log
+//!   (Ongaro, *Consensus*, section 4.2.2).
 
 pub(super) mod clock_check;
 pub(super) mod leadership;
@@ -35,11 +41,11 @@ use std::{
 use tokio::sync::watch;
 
 const DOUBLINGS_MAX: u32 = 4;
-/// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its first entry. A message follows
-/// each sync.
+/// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its
+/// first entry. A message follows each sync.
 const SYNCS_PER_ELECTION: u32 = 3;
-/// Timeouts that a candidate waits after it has seen a longer log. The manager with that log needs one election to learn the term and
-/// another one to win.
+/// Timeouts that a candidate waits after it has seen a longer log. The manager with that log needs
+/// one election to learn the term and another one to win.
 const TIMEOUTS_AFTER_LONGER_LOG: u32 = 4;
 
 /// Observes the vote requests of this manager. Cheap to clone.
@@ -51,7 +57,8 @@ pub(crate) struct VoteRequests {
 }
 
 impl VoteRequests {
-    /// Records that a voter rejects this manager as removed. That voter has a longer log, but does not reveal it.
+    /// Records that a voter rejects this manager as removed. That voter has a longer log, but does
+    /// not reveal it.
     pub(super) fn record_removal(&self) {
         self.saw_longer_log.store(true, Ordering::Relaxed);
     }
@@ -81,7 +88,12 @@ struct ElectionTimeout {
 
 impl ElectionTimeout {
     fn new(range_ms: Range<u64>, requests: VoteRequests) -> Self {
-        Self { base: Duration::from_millis(rand::random_range(range_ms.clone())), range_ms, doublings: 0, requests }
+        Self {
+            base: Duration::from_millis(rand::random_range(range_ms.clone())),
+            range_ms,
+            doublings: 0,
+            requests,
+        }
     }
 
     fn begin_election(&mut self) {
@@ -98,18 +110,35 @@ impl ElectionTimeout {
 
     /// `step_time` is the time for one sync and the delivery of one message.
     fn get(&self, step_time: Duration) -> Duration {
-        let timeouts = if self.requests.saw_longer_log.load(Ordering::Relaxed) { TIMEOUTS_AFTER_LONGER_LOG } else { 1 };
-        // The random part grows with that time. Otherwise two candidates on slow disks would stay in step.
-        let syncs = (SYNCS_PER_ELECTION * step_time).mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.start)));
+        let timeouts = if self.requests.saw_longer_log.load(Ordering::Relaxed) {
+            TIMEOUTS_AFTER_LONGER_LOG
+        } else {
+            1
+        };
+        // The random part grows with that time. Otherwise two candidates on slow disks would stay
+        // in step.
+        let syncs = (SYNCS_PER_ELECTION * step_time)
+            .mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.start)));
         (self.base * 2_u32.pow(self.doublings) + syncs) * timeouts
     }
 }
 
-/// Handles the request of a candidate. openraft ignores its own lease if the request names the current leader as its sponsor.
-pub(super) async fn vote(node: &RaftNode, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-    let (own_vote, last_contact) = node.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
-    let is_lease_over = last_contact.is_none_or(|last_contact| last_contact.elapsed() >= node.lease);
-    node.raft.vote(VoteRequest { leadership_transfer_from: is_lease_over.then_some(own_vote), ..request }).await
+/// Handles the request of a candidate. openraft ignores its own lease if the request names the
+/// current leader as its sponsor.
+pub(super) async fn vote(
+    node: &RaftNode,
+    request: VoteRequest<TypeConfig>,
+) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+    let (own_vote, last_contact) =
+        node.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
+    let is_lease_over =
+        last_contact.is_none_or(|last_contact| last_contact.elapsed() >= node.lease);
+    node.raft
+        .vote(VoteRequest {
+            leadership_transfer_from: is_lease_over.then_some(own_vote),
+            ..request
+        })
+        .await
 }
 
 /// Runs until Raft stops.
@@ -120,16 +149,27 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
     let mut may_campaign = node.may_campaign.subscribe();
     while may_campaign.wait_for(|may_campaign| *may_campaign).await.is_ok() {
         // openraft logs an error for a request after its shutdown.
-        if roles.has_changed().is_err() || roles.borrow_and_update().state == ServerState::Shutdown {
+        if roles.has_changed().is_err() || roles.borrow_and_update().state == ServerState::Shutdown
+        {
             return;
         }
         let observed = node.raft.with_raft_state(move |state| {
-            let memberships = [state.membership_state.effective(), state.membership_state.committed()];
-            let is_voter = memberships.iter().any(|membership| membership.voter_ids().any(|id| id == raft_id));
+            let memberships =
+                [state.membership_state.effective(), state.membership_state.committed()];
+            let is_voter =
+                memberships.iter().any(|membership| membership.voter_ids().any(|id| id == raft_id));
             let is_only_voter = state.membership_state.effective().voter_ids().take(2).count() == 1;
-            (state.server_state, is_voter, is_only_voter, state.vote_ref().is_committed(), state.vote_last_modified())
+            (
+                state.server_state,
+                is_voter,
+                is_only_voter,
+                state.vote_ref().is_committed(),
+                state.vote_last_modified(),
+            )
         });
-        let Ok((role, is_voter, is_only_voter, has_leader, last_contact)) = observed.await else { return };
+        let Ok((role, is_voter, is_only_voter, has_leader, last_contact)) = observed.await else {
+            return;
+        };
         if has_leader {
             timeout.reset();
         }
@@ -141,7 +181,8 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
             _ if has_leader => timeout.get(step_time) + node.lease + latency.margin(),
             _ => timeout.get(step_time),
         };
-        let remaining = last_contact.map_or(Duration::ZERO, |last_contact| wait.saturating_sub(last_contact.elapsed()));
+        let remaining = last_contact
+            .map_or(Duration::ZERO, |last_contact| wait.saturating_sub(last_contact.elapsed()));
         if is_eligible && remaining.is_zero() {
             timeout.begin_election();
             if node.raft.trigger().elect(false).await.is_err() {
@@ -213,8 +254,14 @@ mod tests {
     struct RejectingPeer;
 
     impl Transport for RejectingPeer {
-        fn send<'a>(&'a self, _addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
-            Box::pin(async { Ok(CallError::new(StatusCode::FORBIDDEN, "no longer a manager").into_response()) })
+        fn send<'a>(
+            &'a self,
+            _addr: &'a str,
+            _request: Request<Body>,
+        ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+            Box::pin(async {
+                Ok(CallError::new(StatusCode::FORBIDDEN, "no longer a manager").into_response())
+            })
         }
 
         fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
@@ -226,11 +273,15 @@ mod tests {
     async fn a_candidate_that_has_missed_its_removal_waits_too() {
         let mut network = Network::new(Arc::new(Peers::with_transport(Arc::new(RejectingPeer))));
         let mut client = network.new_client(2, &Member::default()).await;
-        client.vote(VoteRequest::new(Vote::new(2, 1), None), RPCOption::new(Duration::ZERO)).await.expect_err("is rejected");
+        client
+            .vote(VoteRequest::new(Vote::new(2, 1), None), RPCOption::new(Duration::ZERO))
+            .await
+            .expect_err("is rejected");
         assert_within(&ElectionTimeout::new(300..500, network.vote_requests), 0, 1200..2000);
     }
 
-    /// Starts member 1 with a vote for `leader`, and with one membership entry for each list of voters.
+    /// Starts member 1 with a vote for `leader`, and with one membership entry for each list of
+    /// voters.
     async fn start_member(leader: u64, memberships: &[&[u64]]) -> (tempfile::TempDir, RaftNode) {
         let dir = tempfile::tempdir().expect("a directory");
         let keys = Keys::open(dir.path(), None).expect("keys");
@@ -238,11 +289,16 @@ mod tests {
         log.save_vote(&Vote::new_committed(1, leader)).await.expect("is stored");
         for (voters, index) in memberships.iter().zip(0..) {
             let members = BTreeMap::from_iter(voters.iter().map(|id| (*id, Member::default())));
-            let entry = Entry { log_id: log_id(1, leader, index), payload: EntryPayload::Membership(members.into()) };
+            let entry = Entry {
+                log_id: log_id(1, leader, index),
+                payload: EntryPayload::Membership(members.into()),
+            };
             log.blocking_append([entry]).await.expect("is stored");
         }
         let peers = Arc::new(Peers::with_transport(Arc::new(StalledPeer)));
-        let node = RaftNode::open_on(log, dir.path(), &keys, 1, peers, &Tuning::default()).await.expect("opens");
+        let node = RaftNode::open_on(log, dir.path(), &keys, 1, peers, &Tuning::default())
+            .await
+            .expect("opens");
         (dir, node)
     }
 
@@ -251,7 +307,12 @@ mod tests {
         let (_dir, node) = start_member(1, &[&[1, 2], &[2]]).await;
         let mut roles = node.roles.clone();
         let campaign = roles.wait_for(|roles| roles.vote.leader_id.term > 1);
-        drop(tokio::time::timeout(Duration::from_secs(60), campaign).await.expect("in time").expect("consensus runs"));
+        drop(
+            tokio::time::timeout(Duration::from_secs(60), campaign)
+                .await
+                .expect("in time")
+                .expect("consensus runs"),
+        );
         node.shutdown().await;
     }
 
@@ -259,9 +320,16 @@ mod tests {
     async fn only_the_lease_of_the_voter_decides_when_it_votes() {
         let (_dir, node) = start_member(2, &[&[1, 2, 3]]).await;
         node.may_campaign.send_replace(false);
-        for (lease, leadership_transfer_from) in [(Duration::MAX, Some(Vote::new_committed(1, 2))), (Duration::ZERO, None)] {
-            let request = VoteRequest { vote: Vote::new(2, 3), last_log_id: Some(log_id(1, 2, 0)), leadership_transfer_from };
-            let response = vote(&RaftNode { lease, ..node.clone() }, request).await.expect("consensus runs");
+        for (lease, leadership_transfer_from) in
+            [(Duration::MAX, Some(Vote::new_committed(1, 2))), (Duration::ZERO, None)]
+        {
+            let request = VoteRequest {
+                vote: Vote::new(2, 3),
+                last_log_id: Some(log_id(1, 2, 0)),
+                leadership_transfer_from,
+            };
+            let response =
+                vote(&RaftNode { lease, ..node.clone() }, request).await.expect("consensus runs");
             assert_eq!(response.vote_granted, lease.is_zero());
         }
         node.shutdown().await;

@@ -1,7 +1,8 @@
 //! Decides whether the other managers can do without this one while it restarts.
 //!
-//! A manager announces its restart before it queries the others, and withdraws if another one has announced too. Of two managers that try
-//! at once, at least one therefore sees the other. This needs no leader, so it also holds across an election.
+//! A manager announces its restart before it queries the others, and withdraws if another one has
+//! announced too. Of two managers that try at once, at least one therefore sees the other. This
+//! needs no leader, so it also holds across an election.
 
 use crate::{
     raft::{RaftNode, node::RestartState, replication::network::status_path},
@@ -30,16 +31,26 @@ pub enum RestartError {
 }
 
 impl RaftNode {
-    /// Succeeds if this manager may restart now. The others keep their quorum, even if they make the same request.
+    /// Succeeds if this manager may restart now. The others keep their quorum, even if they make
+    /// the same request.
     pub async fn prepare_restart(&self) -> Result<(), RestartError> {
-        let withdraw = |error: &RestartError| RestartState { announced_until: None, obstacle: Some(error.to_string()) };
-        self.announce_restart().await.inspect_err(|error| drop(self.restart.send_replace(withdraw(error))))
+        let withdraw = |error: &RestartError| RestartState {
+            announced_until: None,
+            obstacle: Some(error.to_string()),
+        };
+        self.announce_restart()
+            .await
+            .inspect_err(|error| drop(self.restart.send_replace(withdraw(error))))
     }
 
     /// Returns a warning for the operator while the restart after an upgrade is postponed.
     #[must_use]
     pub fn restart_warning(&self) -> Option<String> {
-        self.restart.borrow().obstacle.as_ref().map(|reason| format!("WARNING: This manager still runs its previous build: {reason}"))
+        self.restart
+            .borrow()
+            .obstacle
+            .as_ref()
+            .map(|reason| format!("WARNING: This manager still runs its previous build: {reason}"))
     }
 
     pub(crate) fn is_restarting(&self) -> bool {
@@ -48,16 +59,32 @@ impl RaftNode {
 
     async fn announce_restart(&self) -> Result<(), RestartError> {
         let state = self.store.state();
-        if state.cluster().is_some_and(|cluster| cluster.api.spec.encryption_config.auto_lock_managers) {
+        if state
+            .cluster()
+            .is_some_and(|cluster| cluster.api.spec.encryption_config.auto_lock_managers)
+        {
             return Err(RestartError::Autolock);
         }
         if *self.store.leadership().borrow() == Leadership::None {
             return Err(RestartError::NoLeader);
         }
-        self.restart.send_modify(|restart| restart.announced_until = Some(Instant::now() + ANNOUNCEMENT_LIFETIME));
-        let others: Vec<Peer> = self.store.peers().into_iter().filter(|peer| peer.voter && peer.raft_id != self.raft_id).collect();
+        self.restart.send_modify(|restart| {
+            restart.announced_until = Some(Instant::now() + ANNOUNCEMENT_LIFETIME)
+        });
+        let others: Vec<Peer> = self
+            .store
+            .peers()
+            .into_iter()
+            .filter(|peer| peer.voter && peer.raft_id != self.raft_id)
+            .collect();
         let probe = async |peer: &Peer| {
-            timeout(PROBE_TIMEOUT, self.peers.call::<_, MemberStatus>(&peer.addr, &status_path(peer.raft_id), &())).await.ok()?.ok()
+            timeout(
+                PROBE_TIMEOUT,
+                self.peers.call::<_, MemberStatus>(&peer.addr, &status_path(peer.raft_id), &()),
+            )
+            .await
+            .ok()?
+            .ok()
         };
         check_others(&join_all(others.iter().map(probe)).await, state.applied())
     }
@@ -68,7 +95,11 @@ fn check_others(others: &[Option<MemberStatus>], applied: u64) -> Result<(), Res
     if others.iter().flatten().any(|status| status.is_restarting) {
         return Err(RestartError::OtherRestart);
     }
-    let available = others.iter().flatten().filter(|status| status.has_disk_space && status.log_end >= Some(applied)).count();
+    let available = others
+        .iter()
+        .flatten()
+        .filter(|status| status.has_disk_space && status.log_end >= Some(applied))
+        .count();
     // One or two managers lose their quorum during any restart, so waiting would not help them.
     let needed = (others.len().div_ceil(2) + 1).min(others.len());
     if available < needed { Err(RestartError::Quorum { available, needed }) } else { Ok(()) }

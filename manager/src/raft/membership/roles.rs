@@ -1,8 +1,11 @@
-//! Plans the steps that reconcile the Raft membership with the roles of the nodes. This is a pure function.
+//! Plans the steps that reconcile the Raft membership with the roles of the nodes. This is a pure
+//! function.
 //!
-//! `spec.role` is the desired role. `role` is the current role: the agent renews its certificate for it, and runs a manager if the
-//! certificate says so. A promotion sets `role` at once, and the node then joins Raft itself. A demotion removes the member first, because
-//! a stopped voter would weaken the quorum. The steps keep no other state, so any leader can continue after an interruption.
+//! `spec.role` is the desired role. `role` is the current role: the agent renews its certificate
+//! for it, and runs a manager if the certificate says so. A promotion sets `role` at once, and the
+//! node then joins Raft itself. A demotion removes the member first, because a stopped voter would
+//! weaken the quorum. The steps keep no other state, so any leader can continue after an
+//! interruption.
 
 use crate::store::Peer;
 use std::collections::BTreeSet;
@@ -23,8 +26,8 @@ pub(crate) enum Step {
     },
 }
 
-/// Returns the role updates first, then the removals. Unreachable members are removed first because they weaken the quorum. The leader is
-/// last because it cannot act afterwards.
+/// Returns the role updates first, then the removals. Unreachable members are removed first because
+/// they weaken the quorum. The leader is last because it cannot act afterwards.
 pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
     if state.cluster().is_none() {
         return Vec::new();
@@ -36,7 +39,8 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
         _ => None,
     };
     let mut steps: Vec<Step> = state.nodes().filter_map(|n| role_update(n)).collect();
-    let must_leave = |p: &&Peer| state.node(p.node_id).is_none_or(|node| node.api.spec.role == Role::Worker);
+    let must_leave =
+        |p: &&Peer| state.node(p.node_id).is_none_or(|node| node.api.spec.role == Role::Worker);
     let mut leaving: Vec<&Peer> = peers.iter().filter(must_leave).collect();
     leaving.sort_by_key(|p| (p.leader, p.reachable == Some(true), p.raft_id));
     for peer in leaving {
@@ -46,7 +50,10 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
         });
         match same {
             Some(ids) => drop(ids.insert(peer.raft_id)),
-            None => steps.push(Step::RemoveMembers { node: peer.node_id, ids: BTreeSet::from([peer.raft_id]) }),
+            None => steps.push(Step::RemoveMembers {
+                node: peer.node_id,
+                ids: BTreeSet::from([peer.raft_id]),
+            }),
         }
     }
     steps
@@ -70,7 +77,14 @@ mod tests {
     fn peer(n: u8, leader: bool, reachable: bool) -> Peer {
         let node_id = id(n);
         let raft_id = u64::from(n);
-        Peer { node_id, raft_id, addr: format!("10.0.0.{n}:2377"), voter: true, leader, reachable: Some(reachable) }
+        Peer {
+            node_id,
+            raft_id,
+            addr: format!("10.0.0.{n}:2377"),
+            voter: true,
+            leader,
+            reachable: Some(reachable),
+        }
     }
 
     /// Each node is a number, a desired role and a current role.
@@ -82,12 +96,21 @@ mod tests {
         let cluster = Cluster::new(api, String::new());
         let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster)))];
         for (n, desired, role) in nodes {
-            let mut node = first_node(id(*n), u64::from(*n), "10.0.0.1:2377", Availability::Active, Timestamp::default());
+            let mut node = first_node(
+                id(*n),
+                u64::from(*n),
+                "10.0.0.1:2377",
+                Availability::Active,
+                Timestamp::default(),
+            );
             (node.api.spec.role, node.role) = (*desired, *role);
             changes.push(Change::create(Object::Node(Arc::new(node))));
         }
         let mut state = State::default();
-        assert!(state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes }]).results[0].is_ok());
+        assert!(
+            state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes }]).results[0]
+                .is_ok()
+        );
         state
     }
 
@@ -103,7 +126,10 @@ mod tests {
 
     #[test]
     fn matching_roles_need_no_steps() {
-        assert_eq!(text(&[(1, M, M), (2, M, M), (3, W, W)], &[peer(1, true, true), peer(2, false, true)]), "");
+        assert_eq!(
+            text(&[(1, M, M), (2, M, M), (3, W, W)], &[peer(1, true, true), peer(2, false, true)]),
+            ""
+        );
         // A promoted node joins Raft itself.
         assert_eq!(text(&[(1, M, M), (2, M, M)], &[peer(1, true, true)]), "");
     }
@@ -111,21 +137,38 @@ mod tests {
     #[test]
     fn a_promotion_is_recorded_at_once_and_a_demotion_after_the_removal() {
         assert_eq!(text(&[(1, M, M), (2, M, W)], &[peer(1, true, true)]), "promote 2");
-        assert_eq!(text(&[(1, M, M), (2, W, M)], &[peer(1, true, true), peer(2, false, true)]), "remove 2 {2}");
+        assert_eq!(
+            text(&[(1, M, M), (2, W, M)], &[peer(1, true, true), peer(2, false, true)]),
+            "remove 2 {2}"
+        );
         assert_eq!(text(&[(1, M, M), (2, W, M)], &[peer(1, true, true)]), "demote 2");
     }
 
     #[test]
     fn unreachable_members_are_removed_first_and_the_leader_last() {
-        let peers = [peer(1, true, true), peer(2, false, true), peer(3, false, false), peer(4, false, true)];
-        assert_eq!(text(&[(1, W, M), (2, W, M), (3, W, M), (4, M, M)], &peers), "remove 3 {3}; remove 2 {2}; remove 1 {1}");
+        let peers = [
+            peer(1, true, true),
+            peer(2, false, true),
+            peer(3, false, false),
+            peer(4, false, true),
+        ];
+        assert_eq!(
+            text(&[(1, W, M), (2, W, M), (3, W, M), (4, M, M)], &peers),
+            "remove 3 {3}; remove 2 {2}; remove 1 {1}"
+        );
     }
 
     #[test]
     fn members_of_departed_nodes_are_removed() {
         // The node left or was removed. Node 2 had also rejoined under a second id.
         let again = Peer { raft_id: 7, ..peer(2, false, false) };
-        assert_eq!(text(&[(1, M, M), (2, W, W)], &[peer(1, true, true), peer(2, false, false), again]), "remove 2 {2, 7}");
-        assert_eq!(text(&[(1, M, M)], &[peer(1, true, true), peer(5, false, false)]), "remove 5 {5}");
+        assert_eq!(
+            text(&[(1, M, M), (2, W, W)], &[peer(1, true, true), peer(2, false, false), again]),
+            "remove 2 {2, 7}"
+        );
+        assert_eq!(
+            text(&[(1, M, M)], &[peer(1, true, true), peer(5, false, false)]),
+            "remove 5 {5}"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Sends Raft messages to other managers.
 //!
-//! openraft sends a follower one heartbeat at a time. The client repeats it while it is pending, so that distance causes no election. It
-//! never repeats pending entries, because the copies would congest a slow link.
+//! openraft sends a follower one heartbeat at a time. The client repeats it while it is pending, so
+//! that distance causes no election. It never repeats pending entries, because the copies would
+//! congest a slow link.
 
 use super::pipeline;
 use crate::{
@@ -24,8 +25,8 @@ use openraft::{
     errors::{NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -40,7 +41,8 @@ use swarm_protocol::paths;
 use swarm_raftlog::Vote;
 use swarm_rpc::RpcError;
 
-/// The retry interval for an unreachable peer. A restarted manager is reached within two heartbeats.
+/// The retry interval for an unreachable peer. A restarted manager is reached within two
+/// heartbeats.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A follower may confirm a heartbeat or a read only after its current sync, which can be slow.
 const EMPTY_APPEND_TIMEOUT: Duration = Duration::from_secs(3);
@@ -87,12 +89,18 @@ impl Network {
     }
 
     fn client(&self, target: u64, member: &Member) -> PeerClient {
-        PeerClient { network: self.clone(), target, addr: member.addr.clone(), sends_heartbeats: false }
+        PeerClient {
+            network: self.clone(),
+            target,
+            addr: member.addr.clone(),
+            sends_heartbeats: false,
+        }
     }
 
     /// Whether the member still follows the leader with this vote.
     pub(crate) async fn confirms_leader(&self, target: u64, member: &Member, vote: Vote) -> bool {
-        let request = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let request =
+            AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         matches!(self.client(target, member).start_append(request).await, Ok(Ok(_)))
     }
 }
@@ -132,12 +140,25 @@ impl PeerClient {
         self.network.peers.latency().is_distant()
     }
 
-    async fn call<Q: Serialize, A: DeserializeOwned>(&self, path: &str, message: &Q, timeout: Duration) -> Result<A, RPCError<TypeConfig>> {
+    async fn call<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        path: &str,
+        message: &Q,
+        timeout: Duration,
+    ) -> Result<A, RPCError<TypeConfig>> {
         let addr = self.network.peers.current_addr(self.target, &self.addr);
         let target_path = path_to(path, self.target);
-        let call = self.network.peers.call::<_, Result<A, RaftError<TypeConfig>>>(&addr, &target_path, message);
-        let response = tokio::time::timeout(timeout, call).await.map_err(|elapsed| NetworkError::new(&elapsed))?;
-        if path == paths::RAFT_VOTE && matches!(response, Err(RpcError::Status { status: StatusCode::FORBIDDEN, .. })) {
+        let call = self.network.peers.call::<_, Result<A, RaftError<TypeConfig>>>(
+            &addr,
+            &target_path,
+            message,
+        );
+        let response = tokio::time::timeout(timeout, call)
+            .await
+            .map_err(|elapsed| NetworkError::new(&elapsed))?;
+        if path == paths::RAFT_VOTE
+            && matches!(response, Err(RpcError::Status { status: StatusCode::FORBIDDEN, .. }))
+        {
             self.network.vote_requests.record_removal();
         }
         match response {
@@ -147,30 +168,44 @@ impl PeerClient {
         }
     }
 
-    /// The request outlives the returned future, because HTTP/2 closes a connection with many cancelled requests.
-    pub(super) fn start_append(&self, request: AppendRequest) -> impl Future<Output = AppendOutcome> + use<> {
-        tokio::spawn(self.clone().append(request)).map(|joined| joined.map_err(|error| NetworkError::new(&error))?)
+    /// The request outlives the returned future, because HTTP/2 closes a connection with many
+    /// cancelled requests.
+    pub(super) fn start_append(
+        &self,
+        request: AppendRequest,
+    ) -> impl Future<Output = AppendOutcome> + use<> {
+        tokio::spawn(self.clone().append(request))
+            .map(|joined| joined.map_err(|error| NetworkError::new(&error))?)
     }
 
     async fn append(self, request: AppendRequest) -> AppendOutcome {
         if self.network.is_paused.load(Ordering::Relaxed) {
             return Err(Unreachable::from_string("this leader reaches no quorum").into());
         }
-        let timeout =
-            if request.entries.is_empty() { EMPTY_APPEND_TIMEOUT + self.network.peers.latency().margin() } else { ENTRIES_TIMEOUT };
+        let timeout = if request.entries.is_empty() {
+            EMPTY_APPEND_TIMEOUT + self.network.peers.latency().margin()
+        } else {
+            ENTRIES_TIMEOUT
+        };
         let response = self.call(paths::RAFT_APPEND, &request, timeout).await?;
         Ok(match require_possible(&request.vote, response)? {
             AppendResponse::Success => Ok(request.last_log_id()),
             AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
             AppendResponse::Conflict => {
-                let log_id = request.prev_log_id.ok_or_else(|| Unreachable::from_string("the start of a log cannot conflict"))?;
+                let log_id = request.prev_log_id.ok_or_else(|| {
+                    Unreachable::from_string("the start of a log cannot conflict")
+                })?;
                 Err(AppendError::Conflict { log_id, hint: None })
             }
         })
     }
 
     /// Sends `heartbeat` after each interval, until one of the requests ends.
-    async fn repeat_heartbeat(&self, heartbeat: AppendRequest, interval: Duration) -> AppendOutcome {
+    async fn repeat_heartbeat(
+        &self,
+        heartbeat: AppendRequest,
+        interval: Duration,
+    ) -> AppendOutcome {
         let mut outcomes = FuturesUnordered::new();
         loop {
             outcomes.push(self.start_append(heartbeat.clone()));
@@ -182,7 +217,10 @@ impl PeerClient {
 }
 
 /// Rejects a response with an impossible term, which this manager would otherwise adopt.
-fn require_possible<A: ResponseVote>(sent: &Vote, response: A) -> Result<A, Unreachable<TypeConfig>> {
+fn require_possible<A: ResponseVote>(
+    sent: &Vote,
+    response: A,
+) -> Result<A, Unreachable<TypeConfig>> {
     match response.check_response(sent) {
         Ok(()) => Ok(response),
         Err(error) => {
@@ -192,18 +230,27 @@ fn require_possible<A: ResponseVote>(sent: &Vote, response: A) -> Result<A, Unre
     }
 }
 
-/// Whether the peer is unreachable, has another Raft id, rejects this member, is starting, or has a full disk. Other errors, such as a
-/// broken connection, are retried at once.
+/// Whether the peer is unreachable, has another Raft id, rejects this member, is starting, or has a
+/// full disk. Other errors, such as a broken connection, are retried at once.
 fn must_back_off(error: &RpcError) -> bool {
-    const WAIT: [StatusCode; 4] =
-        [StatusCode::GONE, StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE, StatusCode::INSUFFICIENT_STORAGE];
-    error.is_unreachable() || matches!(error, RpcError::Status { status, .. } if WAIT.contains(status))
+    const WAIT: [StatusCode; 4] = [
+        StatusCode::GONE,
+        StatusCode::FORBIDDEN,
+        StatusCode::SERVICE_UNAVAILABLE,
+        StatusCode::INSUFFICIENT_STORAGE,
+    ];
+    error.is_unreachable()
+        || matches!(error, RpcError::Status { status, .. } if WAIT.contains(status))
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = StateSnapshot;
 
-    async fn append_entries(&mut self, request: AppendRequest, _option: RPCOption) -> AppendOutcome {
+    async fn append_entries(
+        &mut self,
+        request: AppendRequest,
+        _option: RPCOption,
+    ) -> AppendOutcome {
         self.start_append(request).await
     }
 
@@ -218,15 +265,25 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let client = &*self;
         let outcomes = if client.sends_heartbeats {
             // openraft passes its heartbeat interval as the timeout.
-            requests.then(move |heartbeat| client.repeat_heartbeat(heartbeat, option.hard_ttl())).boxed()
+            requests
+                .then(move |heartbeat| client.repeat_heartbeat(heartbeat, option.hard_ttl()))
+                .boxed()
         } else {
             pipeline::send_all(client.clone(), requests.boxed()).boxed()
         };
         Box::pin(std::future::ready(Ok(outcomes)))
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, _option: RPCOption) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = self.network.vote_requests.observe(&rpc, self.call(paths::RAFT_VOTE, &rpc, VOTE_TIMEOUT)).await?;
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let response = self
+            .network
+            .vote_requests
+            .observe(&rpc, self.call(paths::RAFT_VOTE, &rpc, VOTE_TIMEOUT))
+            .await?;
         Ok(require_possible(&rpc.vote, response)?)
     }
 
@@ -240,7 +297,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let header = SnapshotHeader { vote, meta: snapshot.meta };
         let path = path_to(paths::RAFT_SNAPSHOT, self.target);
         let peers = &self.network.peers;
-        let send = send_snapshot(Arc::clone(peers), peers.current_addr(self.target, &self.addr), path, header, snapshot.snapshot);
+        let send = send_snapshot(
+            Arc::clone(peers),
+            peers.current_addr(self.target, &self.addr),
+            path,
+            header,
+            snapshot.snapshot,
+        );
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = send => match sent {
@@ -252,7 +315,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         }
     }
 
-    /// A demoted leader asks for this. Release 0.1.0 has no such message, so the followers elect its successor after their timeout.
+    /// A demoted leader asks for this. Release 0.1.0 has no such message, so the followers elect
+    /// its successor after their timeout.
     async fn transfer_leader(
         &mut self,
         _request: TransferLeaderRequest<TypeConfig>,

@@ -1,12 +1,14 @@
 //! Encodes the payload of a log entry once.
 //!
-//! The leader's log, the messages and the followers' logs all hold the same bytes. So the proposing caller encodes its batch, and all later
-//! steps copy bytes. Applying consumes the decoded batches, so an entry that is kept for slow followers holds only its bytes.
+//! The leader's log, the messages and the followers' logs all hold the same bytes. So the proposing
+//! caller encodes its batch, and all later steps copy bytes. Applying consumes the decoded batches,
+//! so an entry that is kept for slow followers holds only its bytes.
 //!
-//! A large entry of the planner or the agents is compressed. Its tasks are nearly equal, and the disk costs more per byte than zstd does.
+//! A large entry of the planner or the agents is compressed. Its tasks are nearly equal, and the
+//! disk costs more per byte than zstd does.
 //!
-//! Deserializing decodes no batches, because the log also reads entries only to verify them or to send them. A follower calls
-//! `Proposal::decode` before it accepts an entry.
+//! Deserializing decodes no batches, because the log also reads entries only to verify them or to
+//! send them. A follower calls `Proposal::decode` before it accepts an entry.
 
 use crate::store::EncodedBatch;
 use bytes::Bytes;
@@ -41,13 +43,18 @@ pub struct Proposal {
 impl Proposal {
     pub(crate) fn new(batches: Vec<EncodedBatch>) -> Self {
         let count = u32::try_from(batches.len()).expect("an entry has a bounded number of batches");
-        let mut encoded = Vec::with_capacity(5 + batches.iter().map(|encoded| encoded.bytes.len()).sum::<usize>());
+        let mut encoded = Vec::with_capacity(
+            5 + batches.iter().map(|encoded| encoded.bytes.len()).sum::<usize>(),
+        );
         encoded.push(ARRAY_32);
         encoded.extend_from_slice(&count.to_be_bytes());
         batches.iter().for_each(|batch| encoded.extend_from_slice(&batch.bytes));
         // Operators write secrets, and a compressed size would reveal something about them.
-        if encoded.len() >= COMPRESSED_FROM_BYTES && batches.iter().all(|batch| batch.batch.by != Actor::Operator) {
-            encoded = zstd::bulk::compress(&encoded, ZSTD_LEVEL).expect("the level is valid, and the output buffer has the maximal size");
+        if encoded.len() >= COMPRESSED_FROM_BYTES
+            && batches.iter().all(|batch| batch.batch.by != Actor::Operator)
+        {
+            encoded = zstd::bulk::compress(&encoded, ZSTD_LEVEL)
+                .expect("the level is valid, and the output buffer has the maximal size");
             encoded.shrink_to_fit();
         }
         Self::of(encoded.into(), batches.into_iter().map(|batch| batch.batch).collect())
@@ -78,8 +85,12 @@ impl Proposal {
         match taken {
             Some(batches) => Ok(batches),
             None if self.is_compressed() => {
-                let size = zstd::zstd_safe::get_frame_content_size(&self.encoded).ok().flatten().and_then(|size| size.try_into().ok());
-                let plain = zstd::bulk::decompress(&self.encoded, size.unwrap_or(0).min(ENTRY_BYTES_MAX));
+                let size = zstd::zstd_safe::get_frame_content_size(&self.encoded)
+                    .ok()
+                    .flatten()
+                    .and_then(|size| size.try_into().ok());
+                let plain =
+                    zstd::bulk::decompress(&self.encoded, size.unwrap_or(0).min(ENTRY_BYTES_MAX));
                 rmp_serde::from_slice(&plain.map_err(rmp_serde::decode::Error::InvalidDataRead)?)
             }
             None => rmp_serde::from_slice(&self.encoded),
@@ -140,7 +151,11 @@ mod tests {
 
     fn batch(number: u8) -> Batch {
         let key = Key::Spec(SpecId::from_random([number; 16]));
-        Batch { by: Actor::Planner, guards: vec![], changes: vec![Change::Delete { replaces: Version { index: 7 }, key }] }
+        Batch {
+            by: Actor::Planner,
+            guards: vec![],
+            changes: vec![Change::Delete { replaces: Version { index: 7 }, key }],
+        }
     }
 
     #[test]
@@ -159,13 +174,25 @@ mod tests {
 
     #[test]
     fn only_large_entries_without_an_operator_are_compressed() {
-        for (by, count, is_compressed) in [(Actor::Planner, 1000, true), (Actor::Planner, 10, false), (Actor::Operator, 1000, false)] {
+        for (by, count, is_compressed) in [
+            (Actor::Planner, 1000, true),
+            (Actor::Planner, 10, false),
+            (Actor::Operator, 1000, false),
+        ] {
             let batches = vec![Batch { by, ..batch(1) }; count];
-            let proposal = Proposal::new(batches.iter().cloned().map(|batch| EncodedBatch::new(batch).expect("encodes")).collect());
+            let proposal = Proposal::new(
+                batches
+                    .iter()
+                    .cloned()
+                    .map(|batch| EncodedBatch::new(batch).expect("encodes"))
+                    .collect(),
+            );
             assert_eq!(proposal.encoded.len() < 10 * count, is_compressed, "{count} by {by:?}");
             let received = |encoded| Proposal { encoded, batches: Arc::default() };
             assert_eq!(received(proposal.encoded.clone()).take().expect("decodes"), batches);
-            assert!(received(proposal.encoded.slice(..proposal.encoded.len() - 1)).decode().is_err());
+            assert!(
+                received(proposal.encoded.slice(..proposal.encoded.len() - 1)).decode().is_err()
+            );
         }
     }
 

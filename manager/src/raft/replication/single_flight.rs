@@ -13,7 +13,8 @@ pub(crate) type ReadIndexQuery = SingleFlight<Result<u64, ReadError>>;
 /// One run of the query, shared by all callers that arrived before it started.
 type Flight<T> = Shared<BoxFuture<'static, T>>;
 
-/// Runs a query whose result must not be older than the call. Callers that arrive during a run share the next run.
+/// Runs a query whose result must not be older than the call. Callers that arrive during a run
+/// share the next run.
 pub(crate) struct SingleFlight<T> {
     query: Box<dyn Fn() -> BoxFuture<'static, T> + Send + Sync>,
     /// Weak handles: a run is cancelled when its last caller is dropped.
@@ -27,8 +28,13 @@ struct Flights<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> SingleFlight<T> {
-    pub(crate) fn new(query: impl Fn() -> BoxFuture<'static, T> + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { query: Box::new(query), flights: Mutex::new(Flights { last: None, next: None }) })
+    pub(crate) fn new(
+        query: impl Fn() -> BoxFuture<'static, T> + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            query: Box::new(query),
+            flights: Mutex::new(Flights { last: None, next: None }),
+        })
     }
 
     fn flights(&self) -> MutexGuard<'_, Flights<T>> {

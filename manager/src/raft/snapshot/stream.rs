@@ -30,7 +30,13 @@ pub(crate) async fn send_snapshot(
         encoded.map_err(|e| RpcError::codec(&addr, e))?;
         return post_snapshot(&peers, &addr, path, Body::from(bytes)).await;
     }
-    post_snapshot(&peers, &addr, path, write_body(move |out| write_snapshot(&header, &snapshot, out))).await
+    post_snapshot(
+        &peers,
+        &addr,
+        path,
+        write_body(move |out| write_snapshot(&header, &snapshot, out)),
+    )
+    .await
 }
 
 async fn post_snapshot(
@@ -45,7 +51,11 @@ async fn post_snapshot(
     rmp_serde::from_slice(&bytes).map_err(|e| RpcError::codec(addr, e))
 }
 
-fn write_snapshot(header: &SnapshotHeader, snapshot: &StateSnapshot, out: &mut impl io::Write) -> io::Result<()> {
+fn write_snapshot(
+    header: &SnapshotHeader,
+    snapshot: &StateSnapshot,
+    out: &mut impl io::Write,
+) -> io::Result<()> {
     let encoded = rmp_serde::to_vec_named(header).map_err(io::Error::other)?;
     let length = u32::try_from(encoded.len()).map_err(io::Error::other)?;
     out.write_all(&length.to_be_bytes())?;
@@ -72,7 +82,10 @@ pub(crate) async fn receive_snapshot(body: Body) -> io::Result<ReceivedSnapshot>
     }
     let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(CHUNKS_QUEUED_MAX);
     let decoder = tokio::task::spawn_blocking(move || {
-        let mut input = io::BufReader::with_capacity(CHUNK_BYTES, ChunkReader { receiver, chunk: Bytes::new() });
+        let mut input = io::BufReader::with_capacity(
+            CHUNK_BYTES,
+            ChunkReader { receiver, chunk: Bytes::new() },
+        );
         read_snapshot(&mut input)
     });
     let mut stream = body.into_data_stream();

@@ -42,8 +42,10 @@ fn member(dir: &Path, others: &[&str]) -> MemberFile {
 }
 
 fn known(dir: &Path, others: &[&str]) {
-    let others = others.iter().map(|addr| RemoteManager { node_id: id(9), addr: (*addr).into() }).collect();
-    member::save(&dir.join("manager"), "managers.json", &KnownManagers { node_id: id(1), others }).expect("writes");
+    let others =
+        others.iter().map(|addr| RemoteManager { node_id: id(9), addr: (*addr).into() }).collect();
+    member::save(&dir.join("manager"), "managers.json", &KnownManagers { node_id: id(1), others })
+        .expect("writes");
 }
 
 fn certs(dir: &Path) -> CertStore {
@@ -51,8 +53,10 @@ fn certs(dir: &Path) -> CertStore {
 }
 
 fn names(dir: &Path) -> Vec<String> {
-    let mut names: Vec<String> =
-        fs::read_dir(dir).expect("a directory").map(|e| e.expect("an entry").file_name().into_string().expect("text")).collect();
+    let mut names: Vec<String> = fs::read_dir(dir)
+        .expect("a directory")
+        .map(|e| e.expect("an entry").file_name().into_string().expect("text"))
+        .collect();
     names.sort();
     names
 }
@@ -84,17 +88,26 @@ fn an_interrupted_rebuild_continues_before_the_state_is_opened() {
         let mut begun = MemberFile::new(None);
         let aside = format!("set-aside-{}", begun.raft_id);
         let set_aside = Some(SetAsideTarget { directory: aside.clone(), keep: true });
-        begun.rebuild = Some(Rebuild { reason: "torn".into(), managers: vec!["10.0.0.2:2377".into()], set_aside });
+        begun.rebuild = Some(Rebuild {
+            reason: "torn".into(),
+            managers: vec!["10.0.0.2:2377".into()],
+            set_aside,
+        });
         begun.save(&config.state_dir).expect("writes");
         fs::create_dir(config.state_dir.join(&aside)).expect("a directory");
         for name in ["log", "snapshots", "log.mark"].iter().take(moved) {
-            fs::rename(config.state_dir.join(name), config.state_dir.join(&aside).join(name)).expect("moves");
+            fs::rename(config.state_dir.join(name), config.state_dir.join(&aside).join(name))
+                .expect("moves");
         }
         let found = ensure_member(&config, Some(id(1)), &certs(dir.path())).expect("continues");
         assert_eq!(found.raft_id, begun.raft_id);
         assert!(found.rebuild.as_ref().is_some_and(|r| r.set_aside.is_none()));
         assert_eq!(MemberFile::load(&config.state_dir).expect("reads"), Some(found));
-        assert_eq!(names(&config.state_dir), ["managers.json", "member.json", &aside], "{moved} moved before");
+        assert_eq!(
+            names(&config.state_dir),
+            ["managers.json", "member.json", &aside],
+            "{moved} moved before"
+        );
         assert_eq!(names(&config.state_dir.join(&aside)), ["log", "log.mark", "snapshots"]);
     }
 }
@@ -109,7 +122,10 @@ fn every_state_of_a_finished_member_is_kept() {
     // The state of the unfinished rebuild is damaged too.
     fs::create_dir(config.state_dir.join("log")).expect("a directory");
     let mut second = begin(&config, Some(&first), "torn again".into()).expect("begins");
-    assert_eq!(second.rebuild.as_ref().map(|r| r.managers.clone()), Some(vec!["10.0.0.2:2377".to_owned()]));
+    assert_eq!(
+        second.rebuild.as_ref().map(|r| r.managers.clone()),
+        Some(vec!["10.0.0.2:2377".to_owned()])
+    );
     assert_eq!(names(&config.state_dir), ["managers.json", "member.json", &kept]);
     finish(&config.state_dir, &mut second).expect("finishes");
     assert_eq!(MemberFile::load(&config.state_dir).expect("reads"), Some(second.clone()));
@@ -117,7 +133,11 @@ fn every_state_of_a_finished_member_is_kept() {
     assert!(config.state_dir.join(&kept).exists(), "the last finished state is kept");
     let mut third = begin(&config, Some(&second), "torn once more".into()).expect("begins");
     finish(&config.state_dir, &mut third).expect("finishes");
-    assert!([kept, format!("set-aside-{}", third.raft_id)].iter().all(|name| config.state_dir.join(name).exists()));
+    assert!(
+        [kept, format!("set-aside-{}", third.raft_id)]
+            .iter()
+            .all(|name| config.state_dir.join(name).exists())
+    );
 }
 
 #[test]
@@ -126,9 +146,15 @@ fn a_rebuild_without_another_manager_fails_and_changes_nothing() {
     let former = member(dir.path(), &[]);
     let config = config(dir.path(), &[]);
     let before = names(&config.state_dir);
-    let error = begin(&config, Some(&former), "log entry 7 in /x is incomplete".into()).expect_err("no other manager is known");
+    let error = begin(&config, Some(&former), "log entry 7 in /x is incomplete".into())
+        .expect_err("no other manager is known");
     let text = format!("{error:#}");
-    assert!(text.contains("log entry 7 in /x") && text.contains("no other manager") && text.contains("swarm leave"), "{text}");
+    assert!(
+        text.contains("log entry 7 in /x")
+            && text.contains("no other manager")
+            && text.contains("swarm leave"),
+        "{text}"
+    );
     assert_eq!(names(&config.state_dir), before);
     assert_eq!(MemberFile::load(&config.state_dir).expect("reads"), Some(former));
 }
@@ -150,7 +176,9 @@ fn a_lost_or_torn_member_file_is_damage_unless_it_was_another_nodes() {
     fs::remove_file(config.state_dir.join("member.json")).expect("removes");
     let found = ensure_member(&config, Some(id(2)), &certs(dir.path())).expect("starts empty");
     assert!(found.rebuild.is_none() && !found.finished);
-    assert!(!config.state_dir.join("log").exists() && !config.state_dir.join("managers.json").exists());
+    assert!(
+        !config.state_dir.join("log").exists() && !config.state_dir.join("managers.json").exists()
+    );
 }
 
 #[test]
@@ -161,7 +189,10 @@ fn the_state_of_a_newer_release_is_not_damage() {
     let path = config.state_dir.join(member::FILE);
     let before = names(&config.state_dir);
     fs::write(&path, r#"{"raft_id":7,"finished":true,"added":1}"#).expect("writes");
-    assert_eq!(ensure_member(&config, None, &certs(dir.path())).expect("ignores the field"), former);
+    assert_eq!(
+        ensure_member(&config, None, &certs(dir.path())).expect("ignores the field"),
+        former
+    );
     assert!(
         fs::read_to_string(&path).expect("reads").contains(r#""format":2"#),
         "a release that knows only format 1 must refuse the state"

@@ -1,6 +1,8 @@
-//! Observes what can move the next order of a name: its DNS records after a failed validation, and the renewal window of ARI.
+//! Observes what can move the next order of a name: its DNS records after a failed validation, and
+//! the renewal window of ARI.
 //!
-//! A check writes only a change, and the leader keeps the times of the checks in memory. An idle cluster therefore writes nothing.
+//! A check writes only a change, and the leader keeps the times of the checks in memory. An idle
+//! cluster therefore writes nothing.
 
 use super::{
     client::{AcmeClient, AcmeError, renewal_id},
@@ -21,8 +23,12 @@ const DNS_INTERVAL_MAX: Duration = Duration::from_secs(120);
 /// Let's Encrypt asks for two queries a day.
 const ARI_INTERVAL_MAX: Duration = Duration::from_secs(12 * 3600);
 
-/// Returns the time of the result that the checks follow, or `None` if the name needs no check. A new result restarts the checks.
-pub(in crate::routes) fn checked_result(certificate: &Certificate, directory: &str) -> Option<Timestamp> {
+/// Returns the time of the result that the checks follow, or `None` if the name needs no check. A
+/// new result restarts the checks.
+pub(in crate::routes) fn checked_result(
+    certificate: &Certificate,
+    directory: &str,
+) -> Option<Timestamp> {
     match failure_at(certificate, directory) {
         _ if certificate.order.is_some() => None,
         Some(failure) => failure.addresses.as_ref().map(|_| failure.at),
@@ -31,16 +37,30 @@ pub(in crate::routes) fn checked_result(certificate: &Certificate, directory: &s
 }
 
 /// Returns the delay until the next check.
-pub(in crate::routes) async fn run_check(client: &AcmeClient, certificate: &Certificate) -> Duration {
+pub(in crate::routes) async fn run_check(
+    client: &AcmeClient,
+    certificate: &Certificate,
+) -> Duration {
     let name = &certificate.name;
     let directory = directory_url(&client.spec);
-    let (result, interval_max) = match (failure_at(certificate, directory), issued_by(certificate, directory)) {
-        (Some(failure), _) => (check_dns(client, name).await.map(|()| crate::now().since(failure.at) / 10), DNS_INTERVAL_MAX),
-        (None, Some(acme)) => (check_renewal(client, name, acme).await, ARI_INTERVAL_MAX.min(lifetime(&acme.keyed) / 20)),
-        (None, None) => return ARI_INTERVAL_MAX,
-    };
+    let (result, interval_max) =
+        match (failure_at(certificate, directory), issued_by(certificate, directory)) {
+            (Some(failure), _) => (
+                check_dns(client, name).await.map(|()| crate::now().since(failure.at) / 10),
+                DNS_INTERVAL_MAX,
+            ),
+            (None, Some(acme)) => (
+                check_renewal(client, name, acme).await,
+                ARI_INTERVAL_MAX.min(lifetime(&acme.keyed) / 20),
+            ),
+            (None, None) => return ARI_INTERVAL_MAX,
+        };
     let interval = result.unwrap_or_else(|error| {
-        tracing::warn!(name, error = crate::chain(&error), "could not update the time of the next order; the previous time stays");
+        tracing::warn!(
+            name,
+            error = crate::chain(&error),
+            "could not update the time of the next order; the previous time stays"
+        );
         HOUR
     });
     interval.min(interval_max).max(INTERVAL_MIN)
@@ -49,28 +69,48 @@ pub(in crate::routes) async fn run_check(client: &AcmeClient, certificate: &Cert
 async fn check_dns(client: &AcmeClient, name: &str) -> Result<(), AcmeError> {
     let addresses = resolve(name).await;
     let nodes = node_addresses(&client.store.state()).into_keys().collect();
-    Ok(commit_certificate(&client.store, name, |certificate| record_addresses(certificate, &addresses, &nodes)).await?)
+    Ok(commit_certificate(&client.store, name, |certificate| {
+        record_addresses(certificate, &addresses, &nodes)
+    })
+    .await?)
 }
 
 /// Returns no address if the name does not resolve on this host, for any reason.
 pub(super) async fn resolve(name: &str) -> BTreeSet<IpAddr> {
-    let Ok(Ok(addresses)) = tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host((name, 0))).await else { return BTreeSet::new() };
-    addresses.map(|address| address.ip()).collect::<BTreeSet<_>>().into_iter().take(ADDRESSES_MAX).collect()
+    let Ok(Ok(addresses)) =
+        tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host((name, 0))).await
+    else {
+        return BTreeSet::new();
+    };
+    addresses
+        .map(|address| address.ip())
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .take(ADDRESSES_MAX)
+        .collect()
 }
 
-async fn check_renewal(client: &AcmeClient, name: &str, acme: &AcmeCertificate) -> Result<Duration, AcmeError> {
+async fn check_renewal(
+    client: &AcmeClient,
+    name: &str,
+    acme: &AcmeCertificate,
+) -> Result<Duration, AcmeError> {
     let Some(id) = renewal_id(&acme.keyed) else { return Ok(ARI_INTERVAL_MAX) };
-    let (info, retry_after) = match client.open_account(watch::Sender::default()).await?.renewal_info(&id).await {
-        Err(instant_acme::Error::Unsupported(_)) => return Ok(ARI_INTERVAL_MAX),
-        result => result?,
-    };
-    let window = Timestamp::from_system(info.suggested_window.start.into())..Timestamp::from_system(info.suggested_window.end.into());
+    let (info, retry_after) =
+        match client.open_account(watch::Sender::default()).await?.renewal_info(&id).await {
+            Err(instant_acme::Error::Unsupported(_)) => return Ok(ARI_INTERVAL_MAX),
+            result => result?,
+        };
+    let window = Timestamp::from_system(info.suggested_window.start.into())
+        ..Timestamp::from_system(info.suggested_window.end.into());
     let renew_at = suggested_renewal(&acme.keyed, &window);
     // RFC 9773 treats an empty window as no response.
     if !window.is_empty() && renew_at != acme.renew_at {
         tracing::info!(name, %renew_at, explanation = info.explanation_url, "the ACME server has set the time of a renewal");
         let edit = |certificate: &mut Certificate| {
-            if let Some(stored) = certificate.acme.as_mut().filter(|stored| stored.keyed == acme.keyed) {
+            if let Some(stored) =
+                certificate.acme.as_mut().filter(|stored| stored.keyed == acme.keyed)
+            {
                 stored.renew_at = renew_at;
             }
         };

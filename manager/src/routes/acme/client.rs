@@ -37,7 +37,9 @@ pub(in crate::routes) enum AcmeError {
     Timeout,
     #[error("the ACME server sent an unusable certificate")]
     Unusable(#[from] InvalidServerCertificate),
-    #[error("the certificate from the ACME server has another name, or has expired by the leader's clock")]
+    #[error(
+        "the certificate from the ACME server has another name, or has expired by the leader's clock"
+    )]
     WrongCertificate,
     #[error(transparent)]
     Protocol(instant_acme::Error),
@@ -85,30 +87,51 @@ pub(in crate::routes) struct AcmeClient {
 }
 
 impl AcmeClient {
-    pub(in crate::routes) fn new(store: Store, spec: AcmeSpec, wait_for_proxies: ProxyBarrier, records: Arc<RecordWriter>) -> Self {
+    pub(in crate::routes) fn new(
+        store: Store,
+        spec: AcmeSpec,
+        wait_for_proxies: ProxyBarrier,
+        records: Arc<RecordWriter>,
+    ) -> Self {
         Self { store, spec, wait_for_proxies, records, registration_lock: Mutex::default() }
     }
 
-    pub(super) async fn open_account(&self, retry_after_tx: watch::Sender<Timestamp>) -> Result<Account, AcmeError> {
-        let builder = Account::builder_with_http(Box::new(HttpsClient::new(&self.spec.ca_cert, retry_after_tx)?));
+    pub(super) async fn open_account(
+        &self,
+        retry_after_tx: watch::Sender<Timestamp>,
+    ) -> Result<Account, AcmeError> {
+        let builder = Account::builder_with_http(Box::new(HttpsClient::new(
+            &self.spec.ca_cert,
+            retry_after_tx,
+        )?));
         let directory = directory_url(&self.spec).to_owned();
         let guard = self.registration_lock.lock().await;
         let AcmeAccount { key, registration } = self.ensure_account_key().await?;
         let der = PrivatePkcs8KeyDer::from_pem_slice(key.0.as_bytes()).map_err(KeyError::Pem)?;
-        if let Some(current) = registration.filter(|stored| stored.directory == directory && stored.email == self.spec.email) {
+        if let Some(current) = registration
+            .filter(|stored| stored.directory == directory && stored.email == self.spec.email)
+        {
             drop(guard);
             return Ok(builder.from_parts(current.url, der, directory).await?);
         }
         // The server returns the existing account if it knows the key.
-        let (account, _) = builder.create_from_key((Key::from_pkcs8_der(der.clone_key())?, der.into()), directory.clone()).await?;
-        account.update_contacts(&[&format!("mailto:{}", self.spec.email)]).await?;
-        self.commit_registration(Some(AcmeRegistration { directory, email: self.spec.email.clone(), url: account.id().to_owned() }))
+        let (account, _) = builder
+            .create_from_key((Key::from_pkcs8_der(der.clone_key())?, der.into()), directory.clone())
             .await?;
+        account.update_contacts(&[&format!("mailto:{}", self.spec.email)]).await?;
+        self.commit_registration(Some(AcmeRegistration {
+            directory,
+            email: self.spec.email.clone(),
+            url: account.id().to_owned(),
+        }))
+        .await?;
         Ok(account)
     }
 
     async fn ensure_account_key(&self) -> Result<AcmeAccount, AcmeError> {
-        if let Some(account) = self.store.state().cluster().and_then(|cluster| cluster.acme_account.clone()) {
+        if let Some(account) =
+            self.store.state().cluster().and_then(|cluster| cluster.acme_account.clone())
+        {
             return Ok(account);
         }
         let account = AcmeAccount { key: generate_key()?, registration: None };
@@ -116,9 +139,13 @@ impl AcmeClient {
         Ok(account)
     }
 
-    pub(super) async fn commit_registration(&self, registration: Option<AcmeRegistration>) -> Result<(), ProposeError> {
+    pub(super) async fn commit_registration(
+        &self,
+        registration: Option<AcmeRegistration>,
+    ) -> Result<(), ProposeError> {
         let register = |account: &mut AcmeAccount| account.registration.clone_from(&registration);
-        commit_cluster(&self.store, |cluster| cluster.acme_account.iter_mut().for_each(register)).await
+        commit_cluster(&self.store, |cluster| cluster.acme_account.iter_mut().for_each(register))
+            .await
     }
 }
 
@@ -128,5 +155,6 @@ pub(super) fn generate_key() -> Result<PrivateKey, KeyError> {
 
 /// Returns the certificate's name in ARI, or `None` if it has no authority key identifier.
 pub(super) fn renewal_id(keyed: &KeyedChain) -> Option<CertificateIdentifier<'static>> {
-    CertificateIdentifier::try_from(&CertificateDer::from_pem_slice(keyed.chain.as_bytes()).ok()?).ok()
+    CertificateIdentifier::try_from(&CertificateDer::from_pem_slice(keyed.chain.as_bytes()).ok()?)
+        .ok()
 }

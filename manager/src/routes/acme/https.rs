@@ -1,4 +1,5 @@
-//! Sends the requests of `instant_acme`, with bounds on time and size, and keeps the `Retry-After` that its errors lack.
+//! Sends the requests of `instant_acme`, with bounds on time and size, and keeps the `Retry-After`
+//! that its errors lack.
 
 use crate::outbound_tls::{build_tls_config, load_host_roots};
 use bytes::Bytes;
@@ -21,7 +22,9 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub(in crate::routes) enum HttpsError {
-    #[error("the leader has no root certificates: install the package ca-certificates, or set --acme-ca-cert")]
+    #[error(
+        "the leader has no root certificates: install the package ca-certificates, or set --acme-ca-cert"
+    )]
     NoRoots,
     #[error("the request to {url} failed")]
     Request { url: String, source: BoxError },
@@ -35,19 +38,31 @@ pub(super) struct HttpsClient {
 }
 
 impl HttpsClient {
-    /// Trusts the PEM `ca_cert`, or the host's roots if it is empty. `retry_after_tx` receives the `Retry-After` of failed requests.
-    pub(super) fn new(ca_cert: &str, retry_after_tx: watch::Sender<Timestamp>) -> Result<Self, HttpsError> {
+    /// Trusts the PEM `ca_cert`, or the host's roots if it is empty. `retry_after_tx` receives the
+    /// `Retry-After` of failed requests.
+    pub(super) fn new(
+        ca_cert: &str,
+        retry_after_tx: watch::Sender<Timestamp>,
+    ) -> Result<Self, HttpsError> {
         let mut roots = if ca_cert.is_empty() { load_host_roots() } else { RootCertStore::empty() };
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_cert.as_bytes()).map_while(Result::ok));
+        roots.add_parsable_certificates(
+            CertificateDer::pem_slice_iter(ca_cert.as_bytes()).map_while(Result::ok),
+        );
         if roots.is_empty() {
             return Err(HttpsError::NoRoots);
         }
         Ok(Self { tls: Arc::new(build_tls_config(roots)).into(), retry_after_tx })
     }
 
-    async fn send(&self, mut request: Request<BodyWrapper<Bytes>>) -> Result<Response<Full<Bytes>>, BoxError> {
+    async fn send(
+        &self,
+        mut request: Request<BodyWrapper<Bytes>>,
+    ) -> Result<Response<Full<Bytes>>, BoxError> {
         let uri = request.uri().clone();
-        let authority = uri.authority().filter(|_| uri.scheme_str() == Some("https")).ok_or("the URL is not an HTTPS URL")?;
+        let authority = uri
+            .authority()
+            .filter(|_| uri.scheme_str() == Some("https"))
+            .ok_or("the URL is not an HTTPS URL")?;
         let name = ServerName::try_from(authority.host().trim_matches(['[', ']']).to_owned())?;
         request.headers_mut().insert(header::HOST, authority.as_str().parse()?);
         *request.uri_mut() = uri.path_and_query().map_or("/", |path| path.as_str()).parse()?;
@@ -56,26 +71,37 @@ impl HttpsClient {
         connector.enforce_http(false);
         connector.set_nodelay(true);
         let stream = self.tls.connect(name, connector.oneshot(uri).await?.into_inner()).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let exchange = async move {
             let (parts, body) = sender.send_request(request).await?.into_parts();
-            Ok::<_, BoxError>(Response::from_parts(parts, Full::new(Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes())))
+            Ok::<_, BoxError>(Response::from_parts(
+                parts,
+                Full::new(Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()),
+            ))
         };
         // The connection ends with the sender, and the exchange reports its errors.
         let (response, _) = tokio::join!(exchange, connection);
         self.check_response(response?, crate::now())
     }
 
-    fn check_response<B>(&self, mut response: Response<B>, now: Timestamp) -> Result<Response<B>, BoxError> {
+    fn check_response<B>(
+        &self,
+        mut response: Response<B>,
+        now: Timestamp,
+    ) -> Result<Response<B>, BoxError> {
         let status = response.status();
         let header = response.headers_mut().remove(header::RETRY_AFTER);
         if let Some(time) = header.and_then(|value| parse_retry_after(value.to_str().ok()?, now)) {
-            response.headers_mut().insert(header::RETRY_AFTER, time.since(now).as_secs().max(1).into());
+            response
+                .headers_mut()
+                .insert(header::RETRY_AFTER, time.since(now).as_secs().max(1).into());
             if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() {
                 self.retry_after_tx.send_replace(time);
             }
         }
-        let content_type = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let content_type =
+            response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         if status.is_success() || content_type.is_some_and(|text| text.contains("json")) {
             Ok(response)
         } else {
@@ -90,13 +116,20 @@ fn parse_retry_after(text: &str, now: Timestamp) -> Option<Timestamp> {
 }
 
 impl HttpClient for HttpsClient {
-    fn request(&self, request: Request<BodyWrapper<Bytes>>) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
         let client = self.clone();
         Box::pin(async move {
             let url = request.uri().to_string();
             let response = tokio::time::timeout(REQUEST_TIMEOUT, client.send(request)).await;
-            let response = response.unwrap_or_else(|_| Err(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()).into()));
-            response.map(BytesResponse::from).map_err(|source| instant_acme::Error::Other(Box::new(HttpsError::Request { url, source })))
+            let response = response.unwrap_or_else(|_| {
+                Err(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()).into())
+            });
+            response.map(BytesResponse::from).map_err(|source| {
+                instant_acme::Error::Other(Box::new(HttpsError::Request { url, source }))
+            })
         })
     }
 }
@@ -107,14 +140,25 @@ mod tests {
 
     #[test]
     fn retry_after_is_kept_only_for_a_failed_request() {
-        let root = swarm_pki::ServerCertificate::create_root("a", std::time::SystemTime::now()).unwrap();
+        let root =
+            swarm_pki::ServerCertificate::create_root("a", std::time::SystemTime::now()).unwrap();
         let retry_after = |status: u16, value: &str| {
             let client = HttpsClient::new(&root.chain, watch::Sender::default()).unwrap();
-            let response = Response::builder().status(status).header(header::RETRY_AFTER, value).body(()).unwrap();
-            assert_eq!(client.check_response(response, Timestamp::default()).is_ok(), status == 200);
+            let response = Response::builder()
+                .status(status)
+                .header(header::RETRY_AFTER, value)
+                .body(())
+                .unwrap();
+            assert_eq!(
+                client.check_response(response, Timestamp::default()).is_ok(),
+                status == 200
+            );
             client.retry_after_tx.borrow().since(Timestamp::default()).as_secs()
         };
-        assert_eq!([retry_after(429, "120"), retry_after(503, "Thu, 01 Jan 1970 01:00:00 GMT")], [120, 3600]);
+        assert_eq!(
+            [retry_after(429, "120"), retry_after(503, "Thu, 01 Jan 1970 01:00:00 GMT")],
+            [120, 3600]
+        );
         assert_eq!([retry_after(200, "120"), retry_after(429, "soon")], [0, 0]);
     }
 }

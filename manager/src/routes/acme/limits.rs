@@ -1,4 +1,5 @@
-//! Keeps the orders within the rate limits of Let's Encrypt. It counts only stored orders, so a new leader has the same counts.
+//! Keeps the orders within the rate limits of Let's Encrypt. It counts only stored orders, so a new
+//! leader has the same counts.
 
 use super::{schedule::issued_by, settings::LETS_ENCRYPT};
 use std::{collections::BTreeMap, time::Duration};
@@ -8,12 +9,16 @@ use swarm_types::Timestamp;
 pub(in crate::routes) const HOUR: Duration = Duration::from_secs(3600);
 pub(in crate::routes) const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
-const FAILURES_PER_NAME: Limit = Limit { count: 5, period: HOUR, text: "5 failed orders per name and hour" };
-const ORDERS: Limit = Limit { count: 300, period: Duration::from_secs(3 * 3600), text: "300 orders in 3 hours" };
+const FAILURES_PER_NAME: Limit =
+    Limit { count: 5, period: HOUR, text: "5 failed orders per name and hour" };
+const ORDERS: Limit =
+    Limit { count: 300, period: Duration::from_secs(3 * 3600), text: "300 orders in 3 hours" };
 /// Names that have only failed leave the rest to new names and to renewals.
 const ORDERS_FOR_RETRIES: Limit = Limit { count: 200, ..ORDERS };
-const CERTIFICATES_PER_NAME: Limit = Limit { count: 5, period: WEEK, text: "5 certificates per name and week" };
-const CERTIFICATES_PER_DOMAIN: Limit = Limit { count: 50, period: WEEK, text: "50 new certificates per domain and week" };
+const CERTIFICATES_PER_NAME: Limit =
+    Limit { count: 5, period: WEEK, text: "5 certificates per name and week" };
+const CERTIFICATES_PER_DOMAIN: Limit =
+    Limit { count: 50, period: WEEK, text: "50 new certificates per domain and week" };
 
 struct Limit {
     count: usize,
@@ -24,11 +29,19 @@ struct Limit {
 impl Limit {
     /// `times` is sorted.
     fn next_free(&self, times: &[Timestamp]) -> (Timestamp, &'static str) {
-        (times.iter().nth_back(self.count - 1).map(|time| time.after(self.period)).unwrap_or_default(), self.text)
+        (
+            times
+                .iter()
+                .nth_back(self.count - 1)
+                .map(|time| time.after(self.period))
+                .unwrap_or_default(),
+            self.text,
+        )
     }
 }
 
-/// The orders at one directory. An order in progress counts as a certificate of this moment. The lists are sorted.
+/// The orders at one directory. An order in progress counts as a certificate of this moment. The
+/// lists are sorted.
 pub(in crate::routes) struct RateLimits<'a> {
     directory: &'a str,
     orders: Vec<Timestamp>,
@@ -39,50 +52,80 @@ impl<'a> RateLimits<'a> {
     pub(in crate::routes) fn new(state: &'a State, directory: &'a str, now: Timestamp) -> Self {
         let mut limits = Self { directory, orders: Vec::new(), new_certificates: BTreeMap::new() };
         for certificate in state.certificates() {
-            for order in certificate.ended_orders.iter().filter(|order| order.directory == directory) {
-                limits.count_order(&certificate.name, order.ended_at, order.is_issued && !order.is_renewal);
+            for order in
+                certificate.ended_orders.iter().filter(|order| order.directory == directory)
+            {
+                limits.count_order(
+                    &certificate.name,
+                    order.ended_at,
+                    order.is_issued && !order.is_renewal,
+                );
             }
-            if let Some(order) = certificate.order.as_ref().filter(|order| order.directory == directory) {
+            if let Some(order) =
+                certificate.order.as_ref().filter(|order| order.directory == directory)
+            {
                 limits.count_order(&certificate.name, now, !order.is_renewal);
             }
         }
         limits
     }
 
-    pub(in crate::routes) fn count_order(&mut self, name: &'a str, at: Timestamp, is_new_certificate: bool) {
-        let insert = |times: &mut Vec<Timestamp>| times.insert(times.partition_point(|time| *time <= at), at);
+    pub(in crate::routes) fn count_order(
+        &mut self,
+        name: &'a str,
+        at: Timestamp,
+        is_new_certificate: bool,
+    ) {
+        let insert = |times: &mut Vec<Timestamp>| {
+            times.insert(times.partition_point(|time| *time <= at), at)
+        };
         insert(&mut self.orders);
         if is_new_certificate {
             insert(self.new_certificates.entry(registered_domain(name)).or_default());
         }
     }
 
-    /// Returns the time from which the name may order, and the limit that decides it. An order in progress may always continue.
-    pub(in crate::routes) fn earliest_order(&self, certificate: &Certificate) -> (Timestamp, &'static str) {
+    /// Returns the time from which the name may order, and the limit that decides it. An order in
+    /// progress may always continue.
+    pub(in crate::routes) fn earliest_order(
+        &self,
+        certificate: &Certificate,
+    ) -> (Timestamp, &'static str) {
         if certificate.order.is_some() {
             return Default::default();
         }
         let of_name = |is_issued: bool| -> Vec<_> {
-            let orders = certificate.ended_orders.iter().filter(|order| order.directory == self.directory && order.is_issued == is_issued);
+            let orders = certificate
+                .ended_orders
+                .iter()
+                .filter(|order| order.directory == self.directory && order.is_issued == is_issued);
             orders.map(|order| order.ended_at).collect()
         };
         let is_renewal = issued_by(certificate, self.directory).is_some();
-        let orders = if certificate.failure.is_some() && !is_renewal { ORDERS_FOR_RETRIES } else { ORDERS };
-        let hourly = FAILURES_PER_NAME.next_free(&of_name(false)).max(orders.next_free(&self.orders));
+        let orders =
+            if certificate.failure.is_some() && !is_renewal { ORDERS_FOR_RETRIES } else { ORDERS };
+        let hourly =
+            FAILURES_PER_NAME.next_free(&of_name(false)).max(orders.next_free(&self.orders));
         // The weekly limits would let the one-day certificates of a private CA expire.
         if self.directory != LETS_ENCRYPT {
             return hourly;
         }
-        let of_domain = self.new_certificates.get(registered_domain(&certificate.name)).filter(|_| !is_renewal);
+        let of_domain =
+            self.new_certificates.get(registered_domain(&certificate.name)).filter(|_| !is_renewal);
         let per_domain = CERTIFICATES_PER_DOMAIN.next_free(of_domain.map_or(&[], Vec::as_slice));
         hourly.max(per_domain).max(CERTIFICATES_PER_NAME.next_free(&of_name(true)))
     }
 }
 
-/// Approximates the public suffix list. Domains under another suffix with several labels share one count, which is the safe error.
+/// Approximates the public suffix list. Domains under another suffix with several labels share one
+/// count, which is the safe error.
 fn registered_domain(name: &str) -> &str {
     let mut labels = name.rsplit('.');
     let is_country = labels.next().is_some_and(|label| label.len() == 2);
-    let has_category = labels.next().is_some_and(|label| ["ac", "co", "com", "edu", "gov", "net", "org"].contains(&label));
-    name.rmatch_indices('.').nth(if is_country && has_category { 2 } else { 1 }).map_or(name, |(dot, _)| &name[dot + 1..])
+    let has_category = labels
+        .next()
+        .is_some_and(|label| ["ac", "co", "com", "edu", "gov", "net", "org"].contains(&label));
+    name.rmatch_indices('.')
+        .nth(if is_country && has_category { 2 } else { 1 })
+        .map_or(name, |(dot, _)| &name[dot + 1..])
 }

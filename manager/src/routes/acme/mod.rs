@@ -1,4 +1,5 @@
-//! Obtains certificates from an ACME server (RFC 8555). `settings`, `limits` and `schedule` decide without I/O, and the others act.
+//! Obtains certificates from an ACME server (RFC 8555). `settings`, `limits` and `schedule` decide
+//! without I/O, and the others act.
 
 pub(super) mod limits;
 pub(super) mod schedule;

@@ -1,9 +1,12 @@
-//! Runs a stored order from any of its steps. The server's status selects the step, so dropping the future is safe at any time.
+//! Runs a stored order from any of its steps. The server's status selects the step, so dropping the
+//! future is safe at any time.
 
 use super::{
     checks::resolve,
     client::{AcmeClient, AcmeError, generate_key, renewal_id},
-    schedule::{FailureKind, OrderFailure, choose_challenge, issued_by, record_failure, record_success},
+    schedule::{
+        FailureKind, OrderFailure, choose_challenge, issued_by, record_failure, record_success,
+    },
 };
 use crate::{
     routes::{
@@ -15,7 +18,10 @@ use crate::{
     },
     store::ProposeError,
 };
-use instant_acme::{Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy};
+use instant_acme::{
+    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order,
+    OrderStatus, RetryPolicy,
+};
 use std::time::{Duration, SystemTime};
 use swarm_pki::ServerCertificate;
 use swarm_state::{AcmeOrder, Certificate, ChallengeKind, ChallengeResponse, KeyedChain};
@@ -24,38 +30,75 @@ use tokio::sync::watch;
 
 /// A slower order continues after the back-off.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(120);
-const POLLING: RetryPolicy = RetryPolicy::new().initial_delay(Duration::from_secs(1)).backoff(1.0).timeout(ORDER_TIMEOUT);
+const POLLING: RetryPolicy =
+    RetryPolicy::new().initial_delay(Duration::from_secs(1)).backoff(1.0).timeout(ORDER_TIMEOUT);
 /// A message can quote the response of any host that the name resolves to.
 const MESSAGE_CHARS_MAX: usize = 500;
 
 /// Runs the order of `name`, and stores the certificate or the failure.
-pub(in crate::routes) async fn run_order(client: &AcmeClient, name: &str, spec_version: Version) -> Result<(), ProposeError> {
-    let Some(certificate) = client.store.state().certificate_named(name).cloned() else { return Ok(()) };
+pub(in crate::routes) async fn run_order(
+    client: &AcmeClient,
+    name: &str,
+    spec_version: Version,
+) -> Result<(), ProposeError> {
+    let Some(certificate) = client.store.state().certificate_named(name).cloned() else {
+        return Ok(());
+    };
     let Some(stored) = &certificate.order else { return Ok(()) };
-    tracing::info!(name, directory = stored.directory, continues = stored.url, "ordering a certificate");
+    tracing::info!(
+        name,
+        directory = stored.directory,
+        continues = stored.url,
+        "ordering a certificate"
+    );
     let retry_after_tx = watch::Sender::default();
     let account = client.open_account(retry_after_tx.clone()).await;
     let is_sent = account.is_ok();
     let has_zone = validating_zone(&client.store.state(), name).is_some();
     let preferred = choose_challenge(&certificate, has_zone);
-    let timeout = if preferred == ChallengeKind::Dns01 { ORDER_TIMEOUT + PROPAGATION_TIMEOUT } else { ORDER_TIMEOUT };
-    let attempt = async { OrderAttempt { client, account: account?, certificate: &certificate, stored, preferred }.obtain().await };
-    let error = match tokio::time::timeout(timeout, attempt).await.unwrap_or(Err(AcmeError::Timeout)) {
-        Ok(keyed) => {
-            tracing::info!(name, expires_at = %keyed.expires_at, "obtained a certificate");
-            return commit_certificate(&client.store, name, |certificate| record_success(certificate, keyed.clone())).await;
-        }
-        Err(AcmeError::Store(error) | AcmeError::Record(RecordError::Store(error))) => return Err(error),
-        Err(error) => error,
+    let timeout = if preferred == ChallengeKind::Dns01 {
+        ORDER_TIMEOUT + PROPAGATION_TIMEOUT
+    } else {
+        ORDER_TIMEOUT
     };
+    let attempt = async {
+        OrderAttempt { client, account: account?, certificate: &certificate, stored, preferred }
+            .obtain()
+            .await
+    };
+    let error =
+        match tokio::time::timeout(timeout, attempt).await.unwrap_or(Err(AcmeError::Timeout)) {
+            Ok(keyed) => {
+                tracing::info!(name, expires_at = %keyed.expires_at, "obtained a certificate");
+                return commit_certificate(&client.store, name, |certificate| {
+                    record_success(certificate, keyed.clone())
+                })
+                .await;
+            }
+            Err(AcmeError::Store(error) | AcmeError::Record(RecordError::Store(error))) => {
+                return Err(error);
+            }
+            Err(error) => error,
+        };
     if error.is_problem("accountDoesNotExist") {
         client.commit_registration(None).await?;
     }
     let kind = if is_sent { classify(&error, name, preferred).await } else { FailureKind::Unsent };
-    let message: String = crate::chain(&error).replace(char::is_control, " ").chars().take(MESSAGE_CHARS_MAX).collect();
-    tracing::warn!(name, error = message, "could not obtain a certificate; `swarm route ls` shows the next attempt");
+    let message: String = crate::chain(&error)
+        .replace(char::is_control, " ")
+        .chars()
+        .take(MESSAGE_CHARS_MAX)
+        .collect();
+    tracing::warn!(
+        name,
+        error = message,
+        "could not obtain a certificate; `swarm route ls` shows the next attempt"
+    );
     let failure = OrderFailure { kind, message, retry_after: *retry_after_tx.borrow(), has_zone };
-    commit_certificate(&client.store, name, |certificate| record_failure(certificate, failure.clone(), spec_version, crate::now())).await
+    commit_certificate(&client.store, name, |certificate| {
+        record_failure(certificate, failure.clone(), spec_version, crate::now())
+    })
+    .await
 }
 
 async fn classify(error: &AcmeError, name: &str, challenge: ChallengeKind) -> FailureKind {
@@ -63,10 +106,21 @@ async fn classify(error: &AcmeError, name: &str, challenge: ChallengeKind) -> Fa
         AcmeError::Record(_) => FailureKind::DnsRecord,
         AcmeError::Validation(_) if challenge == ChallengeKind::Dns01 => FailureKind::DnsValidation,
         AcmeError::Validation(_) => FailureKind::Validation(resolve(name).await),
-        AcmeError::Rejected(problem) if problem.status >= Some(500) || error.is_problem("badNonce") => FailureKind::Transient,
-        AcmeError::Rejected(_) | AcmeError::Cancelled | AcmeError::NoChallenge => FailureKind::Rejected,
-        AcmeError::Timeout | AcmeError::Unusable(_) | AcmeError::WrongCertificate | AcmeError::Protocol(_) => FailureKind::Transient,
-        AcmeError::Https(_) | AcmeError::Key(_) | AcmeError::Issue(_) | AcmeError::Store(_) => FailureKind::Transient,
+        AcmeError::Rejected(problem)
+            if problem.status >= Some(500) || error.is_problem("badNonce") =>
+        {
+            FailureKind::Transient
+        }
+        AcmeError::Rejected(_) | AcmeError::Cancelled | AcmeError::NoChallenge => {
+            FailureKind::Rejected
+        }
+        AcmeError::Timeout
+        | AcmeError::Unusable(_)
+        | AcmeError::WrongCertificate
+        | AcmeError::Protocol(_) => FailureKind::Transient,
+        AcmeError::Https(_) | AcmeError::Key(_) | AcmeError::Issue(_) | AcmeError::Store(_) => {
+            FailureKind::Transient
+        }
     }
 }
 
@@ -92,9 +146,11 @@ impl OrderAttempt<'_> {
                 self.start_validation(&mut order).await?;
                 Ok::<_, AcmeError>(order.poll_ready(&POLLING).await?)
             };
-            // Servers report a failed validation in different responses. The authorization always has the reason.
+            // Servers report a failed validation in different responses. The authorization always
+            // has the reason.
             if let Err(error) = result.await
-                && (!matches!(error, AcmeError::Rejected(_)) || order.refresh().await?.status == OrderStatus::Pending)
+                && (!matches!(error, AcmeError::Rejected(_))
+                    || order.refresh().await?.status == OrderStatus::Pending)
             {
                 return Err(error);
             }
@@ -104,7 +160,10 @@ impl OrderAttempt<'_> {
         }
         let key = self.stored.key.clone().map_or_else(generate_key, Ok)?;
         if order.state().status == OrderStatus::Ready {
-            self.commit(|stored| *stored = AcmeOrder { key: Some(key.clone()), challenge: None, ..stored.clone() }).await?;
+            self.commit(|stored| {
+                *stored = AcmeOrder { key: Some(key.clone()), challenge: None, ..stored.clone() }
+            })
+            .await?;
             order.finalize_csr(&ServerCertificate::signing_request(name, &key.0)?).await?;
         }
         let chain = match order.certificate().await? {
@@ -120,8 +179,15 @@ impl OrderAttempt<'_> {
 
     async fn create_order(&self) -> Result<Order, AcmeError> {
         let identifiers = [Identifier::Dns(self.certificate.name.clone())];
-        if let Some(id) = issued_by(self.certificate, &self.stored.directory).and_then(|acme| renewal_id(&acme.keyed)) {
-            match self.account.new_order(&NewOrder::new(&identifiers).replaces(id)).await.map_err(AcmeError::from) {
+        if let Some(id) = issued_by(self.certificate, &self.stored.directory)
+            .and_then(|acme| renewal_id(&acme.keyed))
+        {
+            match self
+                .account
+                .new_order(&NewOrder::new(&identifiers).replaces(id))
+                .await
+                .map_err(AcmeError::from)
+            {
                 Err(AcmeError::Protocol(instant_acme::Error::Unsupported(_))) => {}
                 // An unfinished order has replaced the certificate, or the server does not know it.
                 Err(error @ AcmeError::Rejected(_)) if !error.is_problem("rateLimited") => {
@@ -140,10 +206,16 @@ impl OrderAttempt<'_> {
         if authorization.status != AuthorizationStatus::Pending {
             return Ok(());
         }
-        let is_offered = |kind: &ChallengeKind| authorization.challenges.iter().any(|challenge| challenge.r#type == challenge_type(*kind));
+        let is_offered = |kind: &ChallengeKind| {
+            authorization
+                .challenges
+                .iter()
+                .any(|challenge| challenge.r#type == challenge_type(*kind))
+        };
         let kinds = [self.preferred, ChallengeKind::Http01, ChallengeKind::TlsAlpn01];
         let kind = kinds.into_iter().find(is_offered).ok_or(AcmeError::NoChallenge)?;
-        let mut challenge = authorization.challenge(challenge_type(kind)).ok_or(AcmeError::NoChallenge)?;
+        let mut challenge =
+            authorization.challenge(challenge_type(kind)).ok_or(AcmeError::NoChallenge)?;
         let key_authorization = challenge.key_authorization().as_str().to_owned();
         let response = match kind {
             ChallengeKind::Dns01 => {
@@ -154,15 +226,26 @@ impl OrderAttempt<'_> {
                 }
                 return Ok(());
             }
-            ChallengeKind::Http01 => ChallengeResponse::Http01 { token: challenge.token.clone(), key_authorization },
+            ChallengeKind::Http01 => {
+                ChallengeResponse::Http01 { token: challenge.token.clone(), key_authorization }
+            }
             ChallengeKind::TlsAlpn01 => {
-                let certificate = ServerCertificate::for_challenge(&self.certificate.name, &key_authorization, SystemTime::now())?;
+                let certificate = ServerCertificate::for_challenge(
+                    &self.certificate.name,
+                    &key_authorization,
+                    SystemTime::now(),
+                )?;
                 ChallengeResponse::TlsAlpn01(to_stored(certificate, crate::now()))
             }
         };
         self.commit(|stored| stored.challenge = Some(response.clone())).await?;
         if challenge.status == ChallengeStatus::Pending {
-            let index = self.client.store.state().certificate_named(&self.certificate.name).map_or(0, |stored| stored.version.index);
+            let index = self
+                .client
+                .store
+                .state()
+                .certificate_named(&self.certificate.name)
+                .map_or(0, |stored| stored.version.index);
             (self.client.wait_for_proxies)(index).await;
             challenge.set_ready().await?;
         }
@@ -170,7 +253,10 @@ impl OrderAttempt<'_> {
     }
 
     async fn commit(&self, edit: impl Fn(&mut AcmeOrder)) -> Result<(), ProposeError> {
-        commit_certificate(&self.client.store, &self.certificate.name, |certificate| certificate.order.iter_mut().for_each(&edit)).await
+        commit_certificate(&self.client.store, &self.certificate.name, |certificate| {
+            certificate.order.iter_mut().for_each(&edit)
+        })
+        .await
     }
 }
 
@@ -186,5 +272,9 @@ async fn explain_invalid(order: &mut Order) -> Result<AcmeError, instant_acme::E
     let of_order = order.state().error.clone().map_or(AcmeError::Cancelled, AcmeError::Rejected);
     let mut authorizations = order.authorizations();
     let Some(authorization) = authorizations.next().await.transpose()? else { return Ok(of_order) };
-    Ok(authorization.challenges.iter().find_map(|challenge| challenge.error.clone()).map_or(of_order, AcmeError::Validation))
+    Ok(authorization
+        .challenges
+        .iter()
+        .find_map(|challenge| challenge.error.clone())
+        .map_or(of_order, AcmeError::Validation))
 }

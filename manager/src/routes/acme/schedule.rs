@@ -2,14 +2,17 @@
 
 use super::limits::{HOUR, WEEK};
 use std::{collections::BTreeSet, net::IpAddr, ops::Range, time::Duration};
-use swarm_state::{AcmeCertificate, AcmeFailure, Certificate, ChallengeKind, EndedOrder, KeyedChain};
+use swarm_state::{
+    AcmeCertificate, AcmeFailure, Certificate, ChallengeKind, EndedOrder, KeyedChain,
+};
 use swarm_types::{Timestamp, Version};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 /// The step with a delay of 10 minutes.
 const SHORT_STEP_MAX: u32 = 3;
-/// The addresses of a CDN change all the time. Further changes reset the back-off only if the name starts to resolve to a node.
+/// The addresses of a CDN change all the time. Further changes reset the back-off only if the name
+/// starts to resolve to a node.
 const ADDRESS_CHANGES_MAX: u32 = 10;
 /// Prevents a loop of renewals if a server issues certificates that are about to expire.
 const RENEWAL_DELAY_MIN: Duration = Duration::from_secs(20);
@@ -37,18 +40,32 @@ pub(in crate::routes) struct OrderFailure {
     pub(in crate::routes) has_zone: bool,
 }
 
-pub(in crate::routes) fn issued_by<'a>(certificate: &'a Certificate, directory: &str) -> Option<&'a AcmeCertificate> {
+pub(in crate::routes) fn issued_by<'a>(
+    certificate: &'a Certificate,
+    directory: &str,
+) -> Option<&'a AcmeCertificate> {
     certificate.acme.as_ref().filter(|acme| acme.directory == directory)
 }
 
-pub(in crate::routes) fn failure_at<'a>(certificate: &'a Certificate, directory: &str) -> Option<&'a AcmeFailure> {
+pub(in crate::routes) fn failure_at<'a>(
+    certificate: &'a Certificate,
+    directory: &str,
+) -> Option<&'a AcmeFailure> {
     certificate.failure.as_ref().filter(|failure| failure.directory == directory)
 }
 
-/// Returns the time of the next attempt, apart from the rate limits. An update of the cluster or of the service ends the back-off.
-pub(in crate::routes) fn next_attempt(certificate: &Certificate, directory: &str, spec_version: Version) -> Timestamp {
+/// Returns the time of the next attempt, apart from the rate limits. An update of the cluster or of
+/// the service ends the back-off.
+pub(in crate::routes) fn next_attempt(
+    certificate: &Certificate,
+    directory: &str,
+    spec_version: Version,
+) -> Timestamp {
     let issued = issued_by(certificate, directory);
-    let due = issued.filter(|_| certificate.order.is_none()).map(|acme| acme.renew_at).unwrap_or_default();
+    let due = issued
+        .filter(|_| certificate.order.is_none())
+        .map(|acme| acme.renew_at)
+        .unwrap_or_default();
     let Some(failure) = failure_at(certificate, directory) else { return due };
     if failure.spec_version != spec_version {
         return due.max(failure.retry_after);
@@ -56,7 +73,8 @@ pub(in crate::routes) fn next_attempt(certificate: &Certificate, directory: &str
     // A short-lived certificate gets several attempts before it expires.
     let valid = issued.filter(|acme| failure.at < acme.keyed.expires_at);
     let delay_max = valid.map_or(DAY, |acme| (lifetime(&acme.keyed) / 20).max(MINUTE));
-    due.max(failure.retry_after).max(failure.at.after(backoff_delay(failure.backoff_step).min(delay_max)))
+    due.max(failure.retry_after)
+        .max(failure.at.after(backoff_delay(failure.backoff_step).min(delay_max)))
 }
 
 /// The delays that Let's Encrypt recommends. A step without a delay tries the next challenge.
@@ -71,23 +89,34 @@ fn backoff_delay(step: u32) -> Duration {
 }
 
 pub(in crate::routes) fn record_success(certificate: &mut Certificate, keyed: KeyedChain) {
-    let Some(directory) = certificate.order.as_ref().map(|order| order.directory.clone()) else { return };
+    let Some(directory) = certificate.order.as_ref().map(|order| order.directory.clone()) else {
+        return;
+    };
     end_order(certificate, true, keyed.issued_at);
-    certificate.acme = Some(AcmeCertificate { renew_at: default_renewal(&keyed), keyed, directory });
+    certificate.acme =
+        Some(AcmeCertificate { renew_at: default_renewal(&keyed), keyed, directory });
     certificate.cluster_signed = None;
     certificate.failure = None;
 }
 
-pub(in crate::routes) fn record_failure(certificate: &mut Certificate, failure: OrderFailure, spec_version: Version, now: Timestamp) {
+pub(in crate::routes) fn record_failure(
+    certificate: &mut Certificate,
+    failure: OrderFailure,
+    spec_version: Version,
+    now: Timestamp,
+) {
     let Some(order) = certificate.order.clone() else { return };
     let previous = failure_at(certificate, &order.directory).cloned().unwrap_or_default();
-    let mut backoff_step = if previous.spec_version == spec_version { previous.backoff_step + 1 } else { 1 };
-    if !matches!(failure.kind, FailureKind::Validation(_)) && backoff_delay(backoff_step).is_zero() {
+    let mut backoff_step =
+        if previous.spec_version == spec_version { previous.backoff_step + 1 } else { 1 };
+    if !matches!(failure.kind, FailureKind::Validation(_)) && backoff_delay(backoff_step).is_zero()
+    {
         backoff_step += 1;
     }
     let is_of_dns = matches!(failure.kind, FailureKind::DnsRecord | FailureKind::DnsValidation);
     if is_of_dns || matches!(failure.kind, FailureKind::Validation(_)) {
-        certificate.challenge_kind = next_challenge(choose_challenge(certificate, failure.has_zone), failure.has_zone);
+        certificate.challenge_kind =
+            next_challenge(choose_challenge(certificate, failure.has_zone), failure.has_zone);
     }
     let mut addresses = None;
     match failure.kind {
@@ -96,9 +125,12 @@ pub(in crate::routes) fn record_failure(certificate: &mut Certificate, failure: 
             certificate.order.take_if(|order| order.url.is_none());
             backoff_step = backoff_step.min(SHORT_STEP_MAX);
         }
-        FailureKind::Transient | FailureKind::DnsRecord if order.url.is_some() && backoff_step <= SHORT_STEP_MAX => {}
+        FailureKind::Transient | FailureKind::DnsRecord
+            if order.url.is_some() && backoff_step <= SHORT_STEP_MAX => {}
         FailureKind::Transient => end_order(certificate, order.key.is_some(), now),
-        FailureKind::Rejected | FailureKind::DnsRecord | FailureKind::DnsValidation => end_order(certificate, false, now),
+        FailureKind::Rejected | FailureKind::DnsRecord | FailureKind::DnsValidation => {
+            end_order(certificate, false, now)
+        }
         FailureKind::Validation(resolved) => {
             end_order(certificate, false, now);
             addresses = Some(resolved);
@@ -107,7 +139,11 @@ pub(in crate::routes) fn record_failure(certificate: &mut Certificate, failure: 
     certificate.failure = Some(AcmeFailure {
         directory: order.directory,
         at: now,
-        dns_message: if is_of_dns { Some(failure.message.clone()) } else { previous.dns_message.filter(|_| failure.has_zone) },
+        dns_message: if is_of_dns {
+            Some(failure.message.clone())
+        } else {
+            previous.dns_message.filter(|_| failure.has_zone)
+        },
         message: failure.message,
         count: previous.count + 1,
         backoff_step,
@@ -118,7 +154,10 @@ pub(in crate::routes) fn record_failure(certificate: &mut Certificate, failure: 
     });
 }
 
-pub(in crate::routes) fn choose_challenge(certificate: &Certificate, has_zone: bool) -> ChallengeKind {
+pub(in crate::routes) fn choose_challenge(
+    certificate: &Certificate,
+    has_zone: bool,
+) -> ChallengeKind {
     match certificate.challenge_kind {
         _ if certificate.name.starts_with('*') => ChallengeKind::Dns01,
         ChallengeKind::Dns01 if !has_zone => ChallengeKind::Http01,
@@ -137,16 +176,34 @@ fn next_challenge(failed: ChallengeKind, has_zone: bool) -> ChallengeKind {
 
 pub(in crate::routes) fn end_order(certificate: &mut Certificate, is_issued: bool, now: Timestamp) {
     let Some(order) = certificate.order.take() else { return };
-    let has_weekly_limit = |ended: &EndedOrder| ended.is_issued && ended.directory == super::settings::LETS_ENCRYPT;
-    certificate.ended_orders.retain(|ended| now.since(ended.ended_at) < if has_weekly_limit(ended) { WEEK } else { 3 * HOUR });
-    certificate.ended_orders.push(EndedOrder { directory: order.directory, ended_at: now, is_renewal: order.is_renewal, is_issued });
+    let has_weekly_limit =
+        |ended: &EndedOrder| ended.is_issued && ended.directory == super::settings::LETS_ENCRYPT;
+    certificate.ended_orders.retain(|ended| {
+        now.since(ended.ended_at) < if has_weekly_limit(ended) { WEEK } else { 3 * HOUR }
+    });
+    certificate.ended_orders.push(EndedOrder {
+        directory: order.directory,
+        ended_at: now,
+        is_renewal: order.is_renewal,
+        is_issued,
+    });
 }
 
 /// Ends the back-off if the name has other addresses than at its failed validation.
-pub(in crate::routes) fn record_addresses(certificate: &mut Certificate, addresses: &BTreeSet<IpAddr>, nodes: &BTreeSet<IpAddr>) {
+pub(in crate::routes) fn record_addresses(
+    certificate: &mut Certificate,
+    addresses: &BTreeSet<IpAddr>,
+    nodes: &BTreeSet<IpAddr>,
+) {
     let Some(failure) = &mut certificate.failure else { return };
-    let Some(old) = failure.addresses.as_ref().filter(|old| *old != addresses && !addresses.is_empty()) else { return };
-    if failure.address_changes < ADDRESS_CHANGES_MAX || (old.is_disjoint(nodes) && addresses.is_subset(nodes)) {
+    let Some(old) =
+        failure.addresses.as_ref().filter(|old| *old != addresses && !addresses.is_empty())
+    else {
+        return;
+    };
+    if failure.address_changes < ADDRESS_CHANGES_MAX
+        || (old.is_disjoint(nodes) && addresses.is_subset(nodes))
+    {
         failure.addresses = Some(addresses.clone());
         failure.address_changes += 1;
         failure.backoff_step = 0;
@@ -160,15 +217,23 @@ pub(in crate::routes) fn lifetime(keyed: &KeyedChain) -> Duration {
 /// The renewal without ARI: with a third of the lifetime left, or with half of a short one.
 pub(in crate::routes) fn default_renewal(keyed: &KeyedChain) -> Timestamp {
     let lifetime = lifetime(keyed);
-    keyed.issued_at.after(if lifetime < 10 * DAY { lifetime / 2 } else { lifetime / 3 * 2 }.max(RENEWAL_DELAY_MIN))
+    keyed.issued_at.after(
+        if lifetime < 10 * DAY { lifetime / 2 } else { lifetime / 3 * 2 }.max(RENEWAL_DELAY_MIN),
+    )
 }
 
-/// Chooses a time in the window that ARI suggests (RFC 9773). The same window gives the same time, so a repeated query writes nothing.
-pub(in crate::routes) fn suggested_renewal(keyed: &KeyedChain, window: &Range<Timestamp>) -> Timestamp {
+/// Chooses a time in the window that ARI suggests (RFC 9773). The same window gives the same time,
+/// so a repeated query writes nothing.
+pub(in crate::routes) fn suggested_renewal(
+    keyed: &KeyedChain,
+    window: &Range<Timestamp>,
+) -> Timestamp {
     // The milliseconds of the issue time spread the renewals over the window.
     let thousandths = keyed.issued_at.since(Timestamp::default()).subsec_millis();
     let suggested = window.start.after(window.end.since(window.start) / 1000 * thousandths);
     // A wrong window causes neither an expiry nor a loop of renewals.
     let tenth = lifetime(keyed) / 10;
-    suggested.min(keyed.issued_at.after(9 * tenth)).max(keyed.issued_at.after(tenth.clamp(RENEWAL_DELAY_MIN, HOUR)))
+    suggested
+        .min(keyed.issued_at.after(9 * tenth))
+        .max(keyed.issued_at.after(tenth.clamp(RENEWAL_DELAY_MIN, HOUR)))
 }

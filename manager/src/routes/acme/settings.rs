@@ -6,7 +6,8 @@ use swarm_state::{ExternalEffect, State};
 use swarm_types::AcmeSpec;
 
 pub(in crate::routes) const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
-const INTERNAL_SUFFIXES: [&str; 6] = [".localhost", ".localdomain", ".local", ".internal", ".lan", ".home.arpa"];
+const INTERNAL_SUFFIXES: [&str; 6] =
+    [".localhost", ".localdomain", ".local", ".internal", ".lan", ".home.arpa"];
 /// Only a private ACME server can validate these.
 const UNDELEGATED_SUFFIXES: [&str; 5] = [".test", ".example", ".invalid", ".corp", ".home"];
 
@@ -16,13 +17,17 @@ pub(in crate::routes) fn directory_url(acme: &AcmeSpec) -> &str {
 
 /// A wildcard needs the challenge DNS-01.
 pub(in crate::routes) fn uses_acme(state: &State, acme: &AcmeSpec, name: &str) -> bool {
-    let is_on = !acme.email.is_empty() && state.check_rehearsal(ExternalEffect::CertificateOrder).is_ok();
-    is_on && (!name.starts_with('*') || validating_zone(state, name).is_some()) && !is_internal(acme, name)
+    let is_on =
+        !acme.email.is_empty() && state.check_rehearsal(ExternalEffect::CertificateOrder).is_ok();
+    is_on
+        && (!name.starts_with('*') || validating_zone(state, name).is_some())
+        && !is_internal(acme, name)
 }
 
 pub(in crate::routes) fn is_internal(acme: &AcmeSpec, name: &str) -> bool {
     let ends_with_any = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
-    let is_public_ca = [LETS_ENCRYPT, instant_acme::LetsEncrypt::Staging.url()].contains(&directory_url(acme));
+    let is_public_ca =
+        [LETS_ENCRYPT, instant_acme::LetsEncrypt::Staging.url()].contains(&directory_url(acme));
     !name.contains('.')
         || name.parse::<IpAddr>().is_ok()
         || ends_with_any(&INTERNAL_SUFFIXES)

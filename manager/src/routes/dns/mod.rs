@@ -1,4 +1,5 @@
-//! Answers the challenge DNS-01. `zones` decides without I/O, `lookup` reads DNS, `provider` writes it, and `records` owns each record.
+//! Answers the challenge DNS-01. `zones` decides without I/O, `lookup` reads DNS, `provider` writes
+//! it, and `records` owns each record.
 
 pub(super) mod zones;
 

@@ -1,4 +1,5 @@
-//! Adds and removes TXT records at a provider. Only this file reads the credentials, and none of its errors has one.
+//! Adds and removes TXT records at a provider. Only this file reads the credentials, and none of
+//! its errors has one.
 
 use crate::outbound_tls::load_host_roots;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -32,7 +33,9 @@ pub(crate) struct ProviderError(String);
 /// Checks the values that have a syntax. It contacts no server.
 pub(crate) fn check_dns_variables(spec: &DnsZoneSpec) -> Result<(), ProviderError> {
     let result = match spec.provider {
-        DnsProvider::Rfc2136 => parse_primary(spec).and_then(|_| build_rfc2136(spec, ([0; 4], 0).into())).map(drop),
+        DnsProvider::Rfc2136 => {
+            parse_primary(spec).and_then(|_| build_rfc2136(spec, ([0; 4], 0).into())).map(drop)
+        }
         DnsProvider::Ovh => parse_ovh_endpoint(spec).map(drop),
         _ => Ok(()),
     };
@@ -40,16 +43,31 @@ pub(crate) fn check_dns_variables(spec: &DnsZoneSpec) -> Result<(), ProviderErro
 }
 
 /// Both changes can be repeated, and keep the other values of the name.
-pub(super) async fn change_record(spec: &DnsZoneSpec, record: &DnsChallengeRecord, change: RecordChange) -> Result<(), ProviderError> {
+pub(super) async fn change_record(
+    spec: &DnsZoneSpec,
+    record: &DnsChallengeRecord,
+    change: RecordChange,
+) -> Result<(), ProviderError> {
     let DnsChallengeRecord { zone, name, value, .. } = record.clone();
     let values = vec![DnsRecord::TXT(value)];
     // These providers reject a shorter time.
-    let ttl = if matches!(spec.provider, DnsProvider::Gandi | DnsProvider::GoDaddy | DnsProvider::Porkbun) { 600 } else { 60 };
+    let ttl = if matches!(
+        spec.provider,
+        DnsProvider::Gandi | DnsProvider::GoDaddy | DnsProvider::Porkbun
+    ) {
+        600
+    } else {
+        60
+    };
     let send = Box::pin(async {
         let updater = build_updater(spec).await?;
         match change {
-            RecordChange::Add => updater.add_to_rrset(name, DnsRecordType::TXT, ttl, values, zone).await,
-            RecordChange::Remove => updater.remove_from_rrset(name, DnsRecordType::TXT, values, zone).await,
+            RecordChange::Add => {
+                updater.add_to_rrset(name, DnsRecordType::TXT, ttl, values, zone).await
+            }
+            RecordChange::Remove => {
+                updater.remove_from_rrset(name, DnsRecordType::TXT, values, zone).await
+            }
         }
     });
     match tokio::time::timeout(TIMEOUT, send).await {
@@ -60,8 +78,12 @@ pub(super) async fn change_record(spec: &DnsZoneSpec, record: &DnsChallengeRecor
 
 async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
     // The HTTP client of the library requires the host's roots.
-    if spec.provider != DnsProvider::Rfc2136 && tokio::task::spawn_blocking(load_host_roots).await.is_ok_and(|roots| roots.is_empty()) {
-        return Err(Error::Client("the leader's host has no root certificates; install ca-certificates".into()));
+    if spec.provider != DnsProvider::Rfc2136
+        && tokio::task::spawn_blocking(load_host_roots).await.is_ok_and(|roots| roots.is_empty())
+    {
+        return Err(Error::Client(
+            "the leader's host has no root certificates; install ca-certificates".into(),
+        ));
     }
     let value = |name: &str| spec.variable(name).unwrap_or_default().to_owned();
     match spec.provider {
@@ -69,13 +91,23 @@ async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
         DnsProvider::Desec => DnsUpdater::new_desec(value("DESEC_TOKEN"), None),
         DnsProvider::DigitalOcean => DnsUpdater::new_digitalocean(value("DO_AUTH_TOKEN"), None),
         DnsProvider::Gandi => DnsUpdater::new_gandiv5(value("GANDIV5_PERSONAL_ACCESS_TOKEN"), None),
-        DnsProvider::GoDaddy => DnsUpdater::new_godaddy(value("GODADDY_API_KEY"), value("GODADDY_API_SECRET"), None),
+        DnsProvider::GoDaddy => {
+            DnsUpdater::new_godaddy(value("GODADDY_API_KEY"), value("GODADDY_API_SECRET"), None)
+        }
         DnsProvider::Hetzner => DnsUpdater::new_hetzner(value("HETZNER_API_TOKEN"), None),
         DnsProvider::Ovh => {
             let endpoint = parse_ovh_endpoint(spec)?;
-            DnsUpdater::new_ovh(value("OVH_APPLICATION_KEY"), value("OVH_APPLICATION_SECRET"), value("OVH_CONSUMER_KEY"), endpoint, None)
+            DnsUpdater::new_ovh(
+                value("OVH_APPLICATION_KEY"),
+                value("OVH_APPLICATION_SECRET"),
+                value("OVH_CONSUMER_KEY"),
+                endpoint,
+                None,
+            )
         }
-        DnsProvider::Porkbun => DnsUpdater::new_porkbun(value("PORKBUN_API_KEY"), value("PORKBUN_SECRET_API_KEY"), None),
+        DnsProvider::Porkbun => {
+            DnsUpdater::new_porkbun(value("PORKBUN_API_KEY"), value("PORKBUN_SECRET_API_KEY"), None)
+        }
         DnsProvider::Rfc2136 => build_rfc2136(spec, resolve_primary(spec).await?),
         DnsProvider::Route53 => DnsUpdater::new_route53(Route53Config {
             access_key_id: value("AWS_ACCESS_KEY_ID"),
@@ -91,37 +123,61 @@ async fn build_updater(spec: &DnsZoneSpec) -> Result<DnsUpdater, Error> {
 }
 
 fn parse_ovh_endpoint(spec: &DnsZoneSpec) -> Result<OvhEndpoint, Error> {
-    spec.variable("OVH_ENDPOINT").unwrap_or_default().parse().map_err(|_| Error::Parse("OVH_ENDPOINT must be a name such as ovh-eu".into()))
+    spec.variable("OVH_ENDPOINT")
+        .unwrap_or_default()
+        .parse()
+        .map_err(|_| Error::Parse("OVH_ENDPOINT must be a name such as ovh-eu".into()))
 }
 
 fn build_rfc2136(spec: &DnsZoneSpec, primary: SocketAddr) -> Result<DnsUpdater, Error> {
-    let algorithm = match spec.variable("RFC2136_TSIG_ALGORITHM").unwrap_or("hmac-sha256").to_ascii_lowercase().trim_end_matches('.') {
+    let algorithm = match spec
+        .variable("RFC2136_TSIG_ALGORITHM")
+        .unwrap_or("hmac-sha256")
+        .to_ascii_lowercase()
+        .trim_end_matches('.')
+    {
         "hmac-sha256" => TsigAlgorithm::HmacSha256,
         "hmac-sha384" => TsigAlgorithm::HmacSha384,
         "hmac-sha512" => TsigAlgorithm::HmacSha512,
-        _ => return Err(Error::Parse("RFC2136_TSIG_ALGORITHM must be hmac-sha256, hmac-sha384 or hmac-sha512".into())),
+        _ => {
+            return Err(Error::Parse(
+                "RFC2136_TSIG_ALGORITHM must be hmac-sha256, hmac-sha384 or hmac-sha512".into(),
+            ));
+        }
     };
     let secret = STANDARD.decode(spec.variable("RFC2136_TSIG_SECRET").unwrap_or_default());
-    let secret = secret.map_err(|_| Error::Parse("RFC2136_TSIG_SECRET must be in base64".into()))?;
-    DnsUpdater::new_rfc2136_tsig(DnsAddress::Tcp(primary), spec.variable("RFC2136_TSIG_KEY").unwrap_or_default(), secret, algorithm)
-        .map_err(|_| Error::Parse("RFC2136_TSIG_KEY must be the name of the key".into()))
+    let secret =
+        secret.map_err(|_| Error::Parse("RFC2136_TSIG_SECRET must be in base64".into()))?;
+    DnsUpdater::new_rfc2136_tsig(
+        DnsAddress::Tcp(primary),
+        spec.variable("RFC2136_TSIG_KEY").unwrap_or_default(),
+        secret,
+        algorithm,
+    )
+    .map_err(|_| Error::Parse("RFC2136_TSIG_KEY must be the name of the key".into()))
 }
 
 /// Returns the server that takes the updates of RFC 2136.
 pub(super) async fn resolve_primary(spec: &DnsZoneSpec) -> Result<SocketAddr, Error> {
     let (host, port) = parse_primary(spec)?;
-    let address = tokio::net::lookup_host((host, port)).await.ok().and_then(|mut addresses| addresses.next());
+    let address =
+        tokio::net::lookup_host((host, port)).await.ok().and_then(|mut addresses| addresses.next());
     address.ok_or_else(|| Error::Client(format!("the name server {host} does not resolve")))
 }
 
 fn parse_primary(spec: &DnsZoneSpec) -> Result<(&str, u16), Error> {
     let text = spec.variable("RFC2136_NAMESERVER").unwrap_or_default();
-    let (host, port) = text.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':')).unwrap_or((text, "53"));
+    let (host, port) = text
+        .rsplit_once(':')
+        .filter(|(host, _)| host.ends_with(']') || !host.contains(':'))
+        .unwrap_or((text, "53"));
     let host = Some(host.trim_matches(['[', ']', '.'])).filter(|host| is_api_host(host));
-    host.zip(port.parse().ok()).ok_or_else(|| Error::Parse("RFC2136_NAMESERVER must be HOST or HOST:PORT".into()))
+    host.zip(port.parse().ok())
+        .ok_or_else(|| Error::Parse("RFC2136_NAMESERVER must be HOST or HOST:PORT".into()))
 }
 
-/// A name server does not sign most refusals. The library then reports the signature, and drops the server's reason.
+/// A name server does not sign most refusals. The library then reports the signature, and drops the
+/// server's reason.
 fn explain(spec: &DnsZoneSpec, error: Error) -> ProviderError {
     let text = error.to_string();
     let mut cause = match error {
@@ -140,7 +196,12 @@ fn explain(spec: &DnsZoneSpec, error: Error) -> ProviderError {
         Error::Parse(detail) | Error::Client(detail) | Error::Api(detail) => detail,
         _ => text,
     };
-    for (_, value) in spec.variables.0.iter().filter(|(name, _)| !PUBLIC_VARIABLES.iter().any(|end| name.ends_with(end))) {
+    for (_, value) in spec
+        .variables
+        .0
+        .iter()
+        .filter(|(name, _)| !PUBLIC_VARIABLES.iter().any(|end| name.ends_with(end)))
+    {
         cause = cause.replace(value, REDACTED);
     }
     ProviderError(cause.replace(char::is_control, " ").chars().take(CAUSE_CHARS_MAX).collect())
@@ -153,9 +214,14 @@ mod tests {
 
     #[test]
     fn a_response_that_quotes_the_token_is_redacted() {
-        let variables = DnsVariables([("CLOUDFLARE_DNS_API_TOKEN".into(), "hunter2".into())].into());
-        let spec = DnsZoneSpec { provider: DnsProvider::Cloudflare, variables, ..DnsZoneSpec::default() };
-        assert_eq!(explain(&spec, Error::Api("HTTP 403:\nhunter2 has expired".into())).0, "HTTP 403: <redacted> has expired");
+        let variables =
+            DnsVariables([("CLOUDFLARE_DNS_API_TOKEN".into(), "hunter2".into())].into());
+        let spec =
+            DnsZoneSpec { provider: DnsProvider::Cloudflare, variables, ..DnsZoneSpec::default() };
+        assert_eq!(
+            explain(&spec, Error::Api("HTTP 403:\nhunter2 has expired".into())).0,
+            "HTTP 403: <redacted> has expired"
+        );
         assert!(!format!("{spec:?}").contains("hunter2"));
     }
 }

@@ -16,11 +16,18 @@ pub(in crate::routes) fn list_domains(state: &State) -> impl Iterator<Item = &St
 
 /// Returns the longest zone that contains `name`.
 pub(super) fn enclosing_zone<'a>(state: &'a State, name: &str) -> Option<NamedZone<'a>> {
-    let contains = |zone: &str| name.strip_suffix(zone).is_some_and(|labels| labels.is_empty() || labels.ends_with('.'));
+    let contains = |zone: &str| {
+        name.strip_suffix(zone).is_some_and(|labels| labels.is_empty() || labels.ends_with('.'))
+    };
     list_zones(state).filter(|(zone, _)| contains(zone)).max_by_key(|(zone, _)| zone.len())
 }
 
-/// An admin must list a name outside of the zones. The owner of any routed name could otherwise direct writes with a CNAME.
-pub(in crate::routes) fn validating_zone<'a>(state: &'a State, name: &str) -> Option<NamedZone<'a>> {
-    enclosing_zone(state, name).or_else(|| list_zones(state).find(|(_, spec)| spec.domains.contains(name)))
+/// An admin must list a name outside of the zones. The owner of any routed name could otherwise
+/// direct writes with a CNAME.
+pub(in crate::routes) fn validating_zone<'a>(
+    state: &'a State,
+    name: &str,
+) -> Option<NamedZone<'a>> {
+    enclosing_zone(state, name)
+        .or_else(|| list_zones(state).find(|(_, spec)| spec.domains.contains(name)))
 }

@@ -16,7 +16,10 @@ fn failed_validations_back_off_and_try_both_challenges() {
 fn a_rehearsal_serves_the_old_certificate_and_orders_none() {
     let mut world = World::with_routes(SHOP);
     world.run(MINUTE, &ISSUED);
-    let cluster = Cluster { rehearsal: Some(Default::default()), ..Cluster::clone(world.state.cluster().unwrap()) };
+    let cluster = Cluster {
+        rehearsal: Some(Default::default()),
+        ..Cluster::clone(world.state.cluster().unwrap())
+    };
     world.commit(vec![Change::update(Object::Cluster(cluster.into()))]);
     world.deploy("blog", "blog.example.com");
     world.run(70 * DAY, &ISSUED);
@@ -44,7 +47,9 @@ fn corrected_dns_ends_the_back_off_and_rotating_dns_does_not() {
     let nodes = BTreeSet::from([[192, 0, 2, 1].into()]);
     for host in 0..100 {
         world.run(HOUR, &wrong_dns());
-        world.edit(SHOP, |certificate| record_addresses(certificate, &[[198, 51, 100, host].into()].into(), &nodes));
+        world.edit(SHOP, |certificate| {
+            record_addresses(certificate, &[[198, 51, 100, host].into()].into(), &nodes)
+        });
     }
     assert_eq!(world.attempt_times(DAY).into_iter().filter(|day| *day == 3).count(), 2);
     world.edit(SHOP, |certificate| record_addresses(certificate, &nodes, &nodes));
@@ -54,7 +59,11 @@ fn corrected_dns_ends_the_back_off_and_rotating_dns_does_not() {
 
 #[test]
 fn an_update_ends_the_back_off_but_not_the_servers_delay() {
-    for (outcome, minute) in [(wrong_dns(), 240), (Outcome::Failed(FailureKind::Unsent), 240), (Outcome::RateLimited(DAY), 1440)] {
+    for (outcome, minute) in [
+        (wrong_dns(), 240),
+        (Outcome::Failed(FailureKind::Unsent), 240),
+        (Outcome::RateLimited(DAY), 1440),
+    ] {
         let mut world = World::with_routes(SHOP);
         world.run(4 * HOUR, &outcome);
         world.configure(|_| {});
@@ -86,7 +95,11 @@ fn world_with_names(count: usize, name: impl Fn(usize) -> String) -> World {
 fn a_domain_gets_fifty_new_certificates_a_week() {
     let mut world = world_with_names(110, |n| format!("h{n:03}.example.com"));
     world.run(DAY, &ISSUED);
-    assert!(world.describe("h109.example.com").ends_with("in 6 days, because of the limit of 50 new certificates per domain and week"));
+    assert!(
+        world.describe("h109.example.com").ends_with(
+            "in 6 days, because of the limit of 50 new certificates per domain and week"
+        )
+    );
     world.run(21 * DAY, &ISSUED);
     assert_eq!((world.attempts.len(), world.most_attempts_within(7 * DAY)), (110, 50));
 }
@@ -135,7 +148,15 @@ fn nothing_is_written_between_renewals() {
 
 #[test]
 fn a_renewal_window_applies_within_the_lifetime() {
-    let keyed = KeyedChain { chain: String::new(), key: PrivateKey(String::new()), issued_at: START, expires_at: START.after(90 * DAY) };
-    let renewal = |day: u32| suggested_renewal(&keyed, &(START.after(day * DAY)..START.after((day + 2) * DAY))).since(START);
+    let keyed = KeyedChain {
+        chain: String::new(),
+        key: PrivateKey(String::new()),
+        issued_at: START,
+        expires_at: START.after(90 * DAY),
+    };
+    let renewal = |day: u32| {
+        suggested_renewal(&keyed, &(START.after(day * DAY)..START.after((day + 2) * DAY)))
+            .since(START)
+    };
     assert_eq!([0, 30, 200].map(renewal), [HOUR, 30 * DAY, 81 * DAY]);
 }

@@ -13,12 +13,21 @@ async fn managers_with_slow_disks_elect_a_leader_and_warn() {
     let mut world = World::start(3, &[]).await;
     world.managers.iter_mut().for_each(Manager::kill);
     for manager in &mut world.managers {
-        manager.faults.insert(FaultInjector::new(&manager.dir).unwrap()).set_sync_delay(SYNC_DELAY).unwrap();
+        manager
+            .faults
+            .insert(FaultInjector::new(&manager.dir).unwrap())
+            .set_sync_delay(SYNC_DELAY)
+            .unwrap();
         manager.start();
     }
     for (n, manager) in world.managers.iter().enumerate() {
         manager.write(&format!("through-{n}"), b"x");
-        until("it warns of its disk", || manager.status()?["warnings"][0].as_str()?.contains("disk of this manager is slow").then_some(()));
+        until("it warns of its disk", || {
+            manager.status()?["warnings"][0]
+                .as_str()?
+                .contains("disk of this manager is slow")
+                .then_some(())
+        });
         assert!(manager.printed().contains("the disk of the log is slow"));
     }
 }

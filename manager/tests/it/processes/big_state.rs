@@ -1,4 +1,5 @@
-//! Tests that a state of 200 MB is streamed to new and lagging managers during writes, and that the log stays small.
+//! Tests that a state of 200 MB is streamed to new and lagging managers during writes, and that the
+//! log stays small.
 
 use super::world::{Manager, World, until};
 use std::{
@@ -10,11 +11,12 @@ use std::{
 
 const CONFIG_BYTES: usize = 1_000_000 - 1;
 const CONFIGS: usize = 200;
-/// Configs replaced while a manager is down. The snapshot after the one at 128 MB is due at 257 MB of log, and 32 MB of log are kept. More
-/// than 57 replacements therefore purge entries that the manager lacks.
+/// Configs replaced while a manager is down. The snapshot after the one at 128 MB is due at 257 MB
+/// of log, and 32 MB of log are kept. More than 57 replacements therefore purge entries that the
+/// manager lacks.
 const CHANGED: usize = 75;
-/// Covers the log until a snapshot is due (64 MB or the state's size), 32 MB of kept entries, writes during the snapshot, and sled's
-/// overhead.
+/// Covers the log until a snapshot is due (64 MB or the state's size), 32 MB of kept entries,
+/// writes during the snapshot, and sled's overhead.
 const LOG_DIR_BYTES_MAX: u64 = 700 << 20;
 /// Covers the state, a second copy while it is received, sled's cache, and the binary.
 const MEMORY_BYTES_MAX: u64 = 1200 << 20;
@@ -22,7 +24,15 @@ const MEMORY_BYTES_MAX: u64 = 1200 << 20;
 fn dir_bytes(dir: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else { return 0 };
     let entries = entries.filter_map(Result::ok);
-    entries.map(|e| if e.path().is_dir() { dir_bytes(&e.path()) } else { e.metadata().map_or(0, |m| m.len()) }).sum()
+    entries
+        .map(|e| {
+            if e.path().is_dir() {
+                dir_bytes(&e.path())
+            } else {
+                e.metadata().map_or(0, |m| m.len())
+            }
+        })
+        .sum()
 }
 
 fn report(what: &str, manager: &Manager) {
@@ -30,7 +40,13 @@ fn report(what: &str, manager: &Manager) {
     let mb = |bytes: u64| bytes >> 20;
     let log = dir_bytes(&manager.state().join("log"));
     let snapshots = dir_bytes(&manager.state().join("snapshots"));
-    println!("{what}: memory {} MB (at most {}), log {} MB, snapshots {} MB", mb(now), mb(most), mb(log), mb(snapshots));
+    println!(
+        "{what}: memory {} MB (at most {}), log {} MB, snapshots {} MB",
+        mb(now),
+        mb(most),
+        mb(log),
+        mb(snapshots)
+    );
     assert!(log < LOG_DIR_BYTES_MAX, "the log directory has {log} bytes");
     assert!(most < MEMORY_BYTES_MAX, "{most} bytes of memory");
 }
@@ -114,6 +130,8 @@ async fn a_state_of_200_mb_reaches_new_and_slow_managers_during_writes() {
         stop.store(true, Ordering::SeqCst);
         (longest, counted) = writes.join().unwrap();
     });
-    println!("the slow manager caught up after {caught_up:?}; {counted} writes meanwhile, the longest took {longest:?}");
+    println!(
+        "the slow manager caught up after {caught_up:?}; {counted} writes meanwhile, the longest took {longest:?}"
+    );
     report("the slow one", &slow_one);
 }

@@ -19,7 +19,8 @@ const NO_MEMBER: Option<i32> = Some(3);
 fn connections(manager: &Manager) -> (Peers, String) {
     let stored = CertStore::new(&manager.dir).load().unwrap().unwrap();
     let node_id = stored.credentials.identity().node_id.clone();
-    let config = swarm_pki::client_config(Arc::new(LiveIdentity::new(stored.credentials)), &stored.roots);
+    let config =
+        swarm_pki::client_config(Arc::new(LiveIdentity::new(stored.credentials)), &stored.roots);
     (Peers::new(Arc::new(config)), node_id)
 }
 
@@ -35,7 +36,9 @@ fn demote(by: &Manager, node_id: &str) {
 /// The node becomes a worker only after its removal from Raft.
 async fn until_refused(peers: &Peers, addr: &str) {
     loop {
-        let request = Request::get(format!("{}/swarm/unlockkey", paths::FORWARD_PREFIX)).body(Body::empty()).unwrap();
+        let request = Request::get(format!("{}/swarm/unlockkey", paths::FORWARD_PREFIX))
+            .body(Body::empty())
+            .unwrap();
         if peers.send(addr, request).await.unwrap().status() == StatusCode::FORBIDDEN {
             return;
         }
@@ -55,12 +58,20 @@ async fn a_demoted_manager_can_neither_read_keys_nor_stop_the_cluster() {
     assert_eq!(world.managers[former].wait_for_exit(), NO_MEMBER);
     for other in (0..3).filter(|n| *n != former) {
         let addr = &world.managers[other].addr;
-        tokio::time::timeout(WAIT_TIMEOUT, until_refused(&peers, addr)).await.expect("the manager applies the demotion");
+        tokio::time::timeout(WAIT_TIMEOUT, until_refused(&peers, addr))
+            .await
+            .expect("the manager applies the demotion");
         // The highest possible term would prevent all further elections.
         let to = MemberFile::load(&world.managers[other].state()).unwrap().unwrap().raft_id;
         let last = log_id(u64::MAX, own, u64::MAX);
-        let message = rmp_serde::to_vec_named(&VoteRequest::<TypeConfig>::new(Vote::new(u64::MAX, own), Some(last))).unwrap();
-        let request = Request::post(format!("{}?to={to}", paths::RAFT_VOTE)).body(Body::from(message)).unwrap();
+        let message = rmp_serde::to_vec_named(&VoteRequest::<TypeConfig>::new(
+            Vote::new(u64::MAX, own),
+            Some(last),
+        ))
+        .unwrap();
+        let request = Request::post(format!("{}?to={to}", paths::RAFT_VOTE))
+            .body(Body::from(message))
+            .unwrap();
         assert_eq!(peers.send(addr, request).await.unwrap().status(), StatusCode::FORBIDDEN);
     }
     // The two remaining managers must still be able to elect a leader.

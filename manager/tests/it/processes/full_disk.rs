@@ -1,4 +1,5 @@
-//! Tests that managers with a full disk reject writes, keep running, and recover when space is freed.
+//! Tests that managers with a full disk reject writes, keep running, and recover when space is
+//! freed.
 
 use super::{
     disk::Disk,
@@ -49,18 +50,28 @@ async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
         manager.write("before", b"content");
         let filler = fill(&mount, 8 << 20);
         let text = refusal(manager, "refused").expect("the disk is full");
-        assert!(text.contains(REASON) && text.contains("rpc error: code = ResourceExhausted"), "{text}");
+        assert!(
+            text.contains(REASON) && text.contains("rpc error: code = ResourceExhausted"),
+            "{text}"
+        );
         assert_eq!(manager.configs(), [("before".to_owned(), 7)], "reads still work");
         fs::remove_file(&filler).unwrap();
         manager.write("again", b"content");
-        assert!(manager.is_running() && !manager.printed().contains("cannot continue"), "{}", manager.printed());
+        assert!(
+            manager.is_running() && !manager.printed().contains("cannot continue"),
+            "{}",
+            manager.printed()
+        );
 
-        // After a restart without the ballast, the manager waits on a completely full disk instead of crash-looping.
+        // After a restart without the ballast, the manager waits on a completely full disk instead
+        // of crash-looping.
         manager.kill();
         fs::remove_file(manager.state().join("ballast")).unwrap();
         let filler = fill(&mount, 0);
         manager.start();
-        until("the manager logs that it waits", || manager.printed().contains("waits for disk space").then_some(()));
+        until("the manager logs that it waits", || {
+            manager.printed().contains("waits for disk space").then_some(())
+        });
         assert!(manager.is_running());
         fs::remove_file(&filler).unwrap();
         manager.ready();
@@ -78,12 +89,17 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     disk.mount();
     let mount = disk.mount_point();
     {
-        let mut world = World::start_in(3, &[], |dir, n| if n == 0 { mount.join("m0") } else { dir.join(format!("m{n}")) }).await;
+        let mut world = World::start_in(3, &[], |dir, n| {
+            if n == 0 { mount.join("m0") } else { dir.join(format!("m{n}")) }
+        })
+        .await;
         world.managers[1].write("before", &[7; 1000]);
         if !world.managers[0].is_leader() {
             let leader = world.leader();
             world.managers[leader].kill();
-            until("the one with the small disk leads, or the third", || world.managers.iter().position(|m| m.is_leader()));
+            until("the one with the small disk leads, or the third", || {
+                world.managers.iter().position(|m| m.is_leader())
+            });
             world.managers[leader].start();
             world.managers[leader].ready();
         }
@@ -100,8 +116,15 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
             }
             assert!(start.elapsed() < super::world::WAIT_TIMEOUT, "{refused:?}");
         }
-        println!("{} writes refused, the last one after {:?}", refused.len(), refused.last().map(|(at, _)| *at));
-        assert!(!led || refused.first().is_none_or(|(_, text)| text.contains(REASON)), "{refused:?}");
+        println!(
+            "{} writes refused, the last one after {:?}",
+            refused.len(),
+            refused.last().map(|(at, _)| *at)
+        );
+        assert!(
+            !led || refused.first().is_none_or(|(_, text)| text.contains(REASON)),
+            "{refused:?}"
+        );
         assert!(!world.managers[0].is_leader());
 
         // With no free byte the manager keeps running, and the cluster accepts writes.
@@ -123,7 +146,8 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
         world.managers[2].start();
         world.managers[0].start();
         world.managers[0].ready();
-        let mut found: Vec<String> = world.managers[0].configs().into_iter().map(|(name, _)| name).collect();
+        let mut found: Vec<String> =
+            world.managers[0].configs().into_iter().map(|(name, _)| name).collect();
         // A write that failed with an unknown outcome may have been stored.
         found.retain(|name| written.contains(name));
         written.sort();
@@ -139,20 +163,29 @@ async fn followers_with_full_disks_fail_writes_in_time_and_lose_nothing() {
     disk.mount();
     let mount = disk.mount_point();
     {
-        let dir_of = |dir: &Path, n: usize| if n == 0 { dir.join("m0") } else { mount.join(format!("m{n}")) };
+        let dir_of = |dir: &Path, n: usize| {
+            if n == 0 { dir.join("m0") } else { mount.join(format!("m{n}")) }
+        };
         let mut world = World::start_in(3, &[], dir_of).await;
         world.managers[0].write("before", b"content");
         let filler = fill(&mount, 8 << 20);
         let leader = world.leader();
         // The followers first use up the reserves of their logs.
         let write = |n| world.managers[leader].try_write(&format!("c{n}"), &[7; 900_000]).unwrap();
-        let (_, text) = (0..50).map(write).find(|(status, _)| *status != 201).expect("no quorum has disk space");
+        let (_, text) = (0..50)
+            .map(write)
+            .find(|(status, _)| *status != 201)
+            .expect("no quorum has disk space");
         println!("refused: {text}");
         assert!(world.managers.iter_mut().all(Manager::is_running));
         fs::remove_file(&filler).unwrap();
         world.managers[0].write("after", b"content");
-        let names: Vec<String> = world.managers[1].configs().into_iter().map(|(name, _)| name).collect();
-        assert!(names.contains(&"before".to_owned()) && names.contains(&"after".to_owned()), "{names:?}");
+        let names: Vec<String> =
+            world.managers[1].configs().into_iter().map(|(name, _)| name).collect();
+        assert!(
+            names.contains(&"before".to_owned()) && names.contains(&"after".to_owned()),
+            "{names:?}"
+        );
         let stopped = world.managers.iter().find(|m| m.printed().contains("cannot continue"));
         assert!(stopped.is_none(), "{}", stopped.map_or_else(String::new, Manager::printed));
     }
@@ -171,14 +204,23 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
             let mut write = |bytes: usize| {
                 let name = format!("r{round}-{:05}", written.len());
                 written.push(name.clone());
-                // The leader hands over when its disk gets full, and the outcome of a write is unknown then.
-                until("a write is stored or refused", || match world.managers[0].try_write(&name, &vec![b'a'; bytes])? {
-                    (201 | 409, _) => Some(true),
-                    (_, response) => response["message"].as_str()?.contains(REASON).then_some(false),
+                // The leader hands over when its disk gets full, and the outcome of a write is
+                // unknown then.
+                until("a write is stored or refused", || {
+                    match world.managers[0].try_write(&name, &vec![b'a'; bytes])? {
+                        (201 | 409, _) => Some(true),
+                        (_, response) => {
+                            response["message"].as_str()?.contains(REASON).then_some(false)
+                        }
+                    }
                 })
             };
-            // Smaller configs fill the space that the larger ones leave. A snapshot may free space meanwhile, and then the largest come again.
-            while [1_000_000 - 1, 100_000, 10_000, 1000].into_iter().any(|bytes| (0..20).all(|_| write(bytes))) {}
+            // Smaller configs fill the space that the larger ones leave. A snapshot may free space
+            // meanwhile, and then the largest come again.
+            while [1_000_000 - 1, 100_000, 10_000, 1000]
+                .into_iter()
+                .any(|bytes| (0..20).all(|_| write(bytes)))
+            {}
             println!("round {round}: {} configs fill the disk", written.len());
             if round == 1 {
                 world.managers.iter_mut().for_each(Manager::kill);
@@ -191,7 +233,10 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
             let name = format!("after-{round}");
             let start = Instant::now();
             world.managers[0].write(&name, &[b'a'; 1_000_000 - 1]);
-            println!("round {round}: all of them are removed, and writes succeed again after {:?}", start.elapsed());
+            println!(
+                "round {round}: all of them are removed, and writes succeed again after {:?}",
+                start.elapsed()
+            );
             assert_eq!(world.managers[0].configs().len(), 1);
             world.managers[0].delete(&name);
         }
@@ -228,16 +273,30 @@ async fn tasks_of_a_removed_service_are_deleted_on_a_full_disk() {
             assert_eq!(status, 201, "{response}");
         };
         create("removed", 1);
-        let task = until("its task is there", || manager.request("GET", "/tasks", None).1[0]["ID"].as_str().map(str::to_owned));
+        let task = until("its task is there", || {
+            manager.request("GET", "/tasks", None).1[0]["ID"].as_str().map(str::to_owned)
+        });
         fill(&mount, 44 << 20);
         create("large", 400_000);
-        // These tasks never fit. The ballast only shortens the way to the part of the reserve that is for removals.
-        let free = nix::sys::statvfs::statvfs(&mount).map(|disk| disk.blocks_available() * disk.fragment_size()).unwrap();
+        // These tasks never fit. The ballast only shortens the way to the part of the reserve that
+        // is for removals.
+        let free = nix::sys::statvfs::statvfs(&mount)
+            .map(|disk| disk.blocks_available() * disk.fragment_size())
+            .unwrap();
         let ballast = File::create(mount.join("ballast")).unwrap();
-        nix::fcntl::posix_fallocate(&ballast, 0, free.saturating_sub(23 << 20).max(1).try_into().unwrap()).unwrap();
-        until("the planner has no space", || manager.printed().contains("a pass of the leader has failed").then_some(()));
+        nix::fcntl::posix_fallocate(
+            &ballast,
+            0,
+            free.saturating_sub(23 << 20).max(1).try_into().unwrap(),
+        )
+        .unwrap();
+        until("the planner has no space", || {
+            manager.printed().contains("a pass of the leader has failed").then_some(())
+        });
         assert_eq!(manager.request("DELETE", "/services/removed", None).0, 200);
-        until("its task is gone", || (manager.request("GET", &format!("/tasks/{task}"), None).0 == 404).then_some(()));
+        until("its task is gone", || {
+            (manager.request("GET", &format!("/tasks/{task}"), None).0 == 404).then_some(())
+        });
     }
     disk.unmount();
 }

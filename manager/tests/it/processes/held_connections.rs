@@ -1,4 +1,5 @@
-//! Peers that keep connections and unfinished requests open, against a manager that may open few files.
+//! Peers that keep connections and unfinished requests open, against a manager that may open few
+//! files.
 
 use super::world::{Manager, World, certify, until};
 use bytes::Bytes;
@@ -34,7 +35,10 @@ const MEMORY_BYTES_MAX: u64 = 100 << 20;
 
 /// A connection from one of several hosts; `None` if the manager closes it.
 async fn connect(addr: &str, tls: &Arc<ClientConfig>, host: u8) -> Option<TlsStream<TcpStream>> {
-    TlsConnector::from(Arc::clone(tls)).connect(swarm_pki::manager_server_name(), connect_tcp(addr, host).await?).await.ok()
+    TlsConnector::from(Arc::clone(tls))
+        .connect(swarm_pki::manager_server_name(), connect_tcp(addr, host).await?)
+        .await
+        .ok()
 }
 
 async fn connect_tcp(addr: &str, host: u8) -> Option<TcpStream> {
@@ -43,29 +47,41 @@ async fn connect_tcp(addr: &str, host: u8) -> Option<TcpStream> {
     socket.connect(addr.parse().unwrap()).await.ok()
 }
 
-type RequestSender = http2::SendRequest<StreamBody<stream::BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
+type RequestSender =
+    http2::SendRequest<StreamBody<stream::BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
 
-/// Opens one connection from each host. Beside a flood, a handshake of this process could outlast the manager's time limit.
+/// Opens one connection from each host. Beside a flood, a handshake of this process could outlast
+/// the manager's time limit.
 async fn connect_all(addr: &str, tls: &Arc<ClientConfig>, hosts: &[u8]) -> Vec<RequestSender> {
     let mut senders = Vec::new();
     for host in hosts {
         let stream = connect(addr, tls, *host).await.expect("a few connections are taken");
-        let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+        let (sender, connection) =
+            http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
         senders.push(sender);
     }
     senders
 }
 
-/// Sends the first `bytes` of several requests and never finishes them. Counts the bytes that the manager accepts.
-fn begin_requests(sender: &RequestSender, path: &str, requests: usize, bytes: usize, accepted: &Arc<AtomicU64>) {
+/// Sends the first `bytes` of several requests and never finishes them. Counts the bytes that the
+/// manager accepts.
+fn begin_requests(
+    sender: &RequestSender,
+    path: &str,
+    requests: usize,
+    bytes: usize,
+    accepted: &Arc<AtomicU64>,
+) {
     for _ in 0..requests {
         let accepted = Arc::clone(accepted);
         let chunk = move |_| {
             accepted.fetch_add(CHUNK_BYTES as u64, Ordering::Relaxed);
             Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[b'x'; CHUNK_BYTES])))
         };
-        let body = StreamBody::new(stream::iter(0..bytes / CHUNK_BYTES).map(chunk).chain(stream::pending()).boxed());
+        let body = StreamBody::new(
+            stream::iter(0..bytes / CHUNK_BYTES).map(chunk).chain(stream::pending()).boxed(),
+        );
         let request = Request::post(format!("https://manager{path}")).body(body).unwrap();
         let mut sender = sender.clone();
         // The response is irrelevant.
@@ -84,7 +100,9 @@ fn growth(manager: &Manager, before: u64, accepted: &AtomicU64) -> u64 {
         (quiet >= QUIET_POLLS).then_some(())
     });
     let grown = manager.memory().0.saturating_sub(before);
-    println!("{last} bytes of unfinished requests were taken, and the memory grew by {grown} bytes");
+    println!(
+        "{last} bytes of unfinished requests were taken, and the memory grew by {grown} bytes"
+    );
     grown
 }
 
@@ -113,7 +131,8 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     let before = manager.memory().0;
     let accepted = Arc::default();
     for (index, sender) in connect_all(&manager.addr, &worker, &[7; 4]).await.iter().enumerate() {
-        let (requests, bytes) = if index == 0 { (20, 60 << 20) } else { (60, NODE_MESSAGE_BYTES_MAX) };
+        let (requests, bytes) =
+            if index == 0 { (20, 60 << 20) } else { (60, NODE_MESSAGE_BYTES_MAX) };
         begin_requests(sender, paths::NETWORKS_ATTACH, requests, bytes, &accepted);
     }
     assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
@@ -142,11 +161,16 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     // The containers of a host share its address. They stay silent, or stay anonymous.
     let mut held = Vec::new();
     for _ in 0..CONNECTIONS {
-        held.push((connect_tcp(&manager.addr, 7).await, connect(&manager.addr, &anonymous, 7).await));
+        held.push((
+            connect_tcp(&manager.addr, 7).await,
+            connect(&manager.addr, &anonymous, 7).await,
+        ));
     }
     let stream = connect(&manager.addr, &worker, 7).await.expect("the agent of that host connects");
-    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    let (mut sender, connection) =
+        http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
-    let request = Request::get(format!("https://manager{}", paths::CA_ROOT)).body(String::new()).unwrap();
+    let request =
+        Request::get(format!("https://manager{}", paths::CA_ROOT)).body(String::new()).unwrap();
     assert_eq!(sender.send_request(request).await.unwrap().status(), 200);
 }

@@ -21,11 +21,24 @@ async fn a_worker_cannot_store_oversized_attachments() {
     let node_dir = manager.dir.with_file_name("worker");
     certify(manager, &node_dir, "Worker").await;
     let node = CertStore::new(&node_dir).load().unwrap().unwrap();
-    let peers = Peers::new(Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(node.credentials)), &node.roots)));
+    let peers = Peers::new(Arc::new(swarm_pki::client_config(
+        Arc::new(LiveIdentity::new(node.credentials)),
+        &node.roots,
+    )));
     let name = "x".repeat(NAME_BYTES);
-    let attach = AttachRequest { container: "c".into(), name, network: "open".into(), addresses: vec![], aliases: vec![] };
-    let response = peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await;
-    assert!(!matches!(response, Ok(AttachResponse::Attached { .. })), "a name of {NAME_BYTES} bytes was stored");
+    let attach = AttachRequest {
+        container: "c".into(),
+        name,
+        network: "open".into(),
+        addresses: vec![],
+        aliases: vec![],
+    };
+    let response =
+        peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await;
+    assert!(
+        !matches!(response, Ok(AttachResponse::Attached { .. })),
+        "a name of {NAME_BYTES} bytes was stored"
+    );
     // Each name is within the limit, and the subnet has enough addresses.
     let mut responses = Vec::new();
     for n in 0..200 {
@@ -36,11 +49,17 @@ async fn a_worker_cannot_store_oversized_attachments() {
             addresses: vec![],
             aliases: vec![],
         };
-        responses.push(peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await.unwrap());
+        responses.push(
+            peers
+                .call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach)
+                .await
+                .unwrap(),
+        );
     }
     assert!(
         matches!(&responses[..], [AttachResponse::Attached { .. }, .., AttachResponse::Refused(text)] if text.contains("too many containers"))
     );
-    let (status, response) = manager.try_write("after", b"content").expect("the manager still responds");
+    let (status, response) =
+        manager.try_write("after", b"content").expect("the manager still responds");
     assert_eq!(status, 201, "{response}");
 }

@@ -1,4 +1,5 @@
-//! Tests that a manager detects and reports each kind of disk damage, and rebuilds from the other managers.
+//! Tests that a manager detects and reports each kind of disk damage, and rebuilds from the other
+//! managers.
 
 use super::world::{Manager, World, until};
 use serde_json::Value;
@@ -12,7 +13,8 @@ use std::{
 const SNAPSHOTS_OFTEN: [&str; 4] = ["--raft-snapshot-interval", "20", "--raft-entries-kept", "5"];
 
 fn raft_id(manager: &Manager) -> u64 {
-    let member: Value = serde_json::from_slice(&fs::read(manager.state().join("member.json")).unwrap()).unwrap();
+    let member: Value =
+        serde_json::from_slice(&fs::read(manager.state().join("member.json")).unwrap()).unwrap();
     assert_eq!(member["finished"], true, "{member}");
     member["raft_id"].as_u64().unwrap()
 }
@@ -52,7 +54,11 @@ struct Damage {
 const DAMAGES: &[Damage] = &[
     Damage {
         name: "the log is noise",
-        cause: |state, _| change(&state.join("log/db"), |bytes| bytes.iter_mut().enumerate().for_each(|(i, b)| *b ^= (i % 251) as u8)),
+        cause: |state, _| {
+            change(&state.join("log/db"), |bytes| {
+                bytes.iter_mut().enumerate().for_each(|(i, b)| *b ^= (i % 251) as u8)
+            })
+        },
         log_fragments: &["log"],
     },
     Damage {
@@ -80,12 +86,18 @@ const DAMAGES: &[Damage] = &[
     },
     Damage {
         name: "the snapshot is altered",
-        cause: |state, _| snapshots(state).iter().for_each(|path| change(path, |bytes| flip_middle(bytes))),
+        cause: |state, _| {
+            snapshots(state).iter().for_each(|path| change(path, |bytes| flip_middle(bytes)))
+        },
         log_fragments: &["chunk 0 of snapshot", "fails authentication"],
     },
     Damage {
         name: "the snapshot is torn",
-        cause: |state, _| snapshots(state).iter().for_each(|path| change(path, |bytes| bytes.truncate(bytes.len() - 3))),
+        cause: |state, _| {
+            snapshots(state)
+                .iter()
+                .for_each(|path| change(path, |bytes| bytes.truncate(bytes.len() - 3)))
+        },
         log_fragments: &["snapshot", "does not end with its last chunk"],
     },
     Damage {
@@ -113,7 +125,10 @@ const DAMAGES: &[Damage] = &[
 /// Usually one file; two if the kill preceded the removal of the older one.
 fn snapshots(state: &Path) -> Vec<PathBuf> {
     let Ok(files) = fs::read_dir(state.join("snapshots")) else { return Vec::new() };
-    files.map(|file| file.unwrap().path()).filter(|path| path.extension().is_some_and(|e| e == "snap")).collect()
+    files
+        .map(|file| file.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|e| e == "snap"))
+        .collect()
 }
 
 /// The number of managers that the leader reports.
@@ -147,7 +162,9 @@ async fn a_manager_with_a_damaged_state_rebuilds_from_its_peers() {
         world.managers[n].start();
         world.managers[n].ready();
         write(&world.managers[n], 45);
-        until("there is a snapshot", || (!snapshots(&world.managers[n].state()).is_empty()).then_some(()));
+        until("there is a snapshot", || {
+            (!snapshots(&world.managers[n].state()).is_empty()).then_some(())
+        });
         let former = raft_id(&world.managers[n]);
         let printed = world.managers[n].printed().len();
         world.managers[n].kill();
@@ -157,14 +174,19 @@ async fn a_manager_with_a_damaged_state_rebuilds_from_its_peers() {
         world.managers[n].start();
         world.managers[n].ready();
         let output = world.managers[n].printed()[printed..].to_owned();
-        let found = output.lines().find(|line| line.contains("ERROR") && line.contains("rejoins as a new member")).unwrap_or_default();
+        let found = output
+            .lines()
+            .find(|line| line.contains("ERROR") && line.contains("rejoins as a new member"))
+            .unwrap_or_default();
         let is_named = damage.log_fragments.iter().all(|words| found.contains(words));
         assert!(is_named, "{}: {:?} in {found:?}\n{output}", damage.name, damage.log_fragments);
         assert_ne!(raft_id(&world.managers[n]), former, "{}", damage.name);
         assert_eq!(world.managers[n].configs(), all, "{}", damage.name);
         assert_eq!(members(&world), 3, "{}: the old Raft id is removed", damage.name);
         let aside = fs::read_dir(world.managers[n].state()).unwrap();
-        let aside = aside.filter(|e| e.as_ref().unwrap().file_name().to_str().unwrap().starts_with("set-aside-")).count();
+        let aside = aside
+            .filter(|e| e.as_ref().unwrap().file_name().to_str().unwrap().starts_with("set-aside-"))
+            .count();
         assert_eq!(aside, round / 3 + 1, "{}: every damaged state is kept", damage.name);
         println!("{}: {found}", damage.name);
     }
@@ -219,7 +241,11 @@ async fn a_damaged_database_loses_no_data() {
     change(&world.managers[0].state().join("log/db"), |bytes| bytes.fill(7));
     world.managers[0].start();
     world.managers[0].ready();
-    assert_eq!(world.managers[0].configs(), all, "healed from the journal or rebuilt from the others, but whole");
+    assert_eq!(
+        world.managers[0].configs(),
+        all,
+        "healed from the journal or rebuilt from the others, but whole"
+    );
     assert_eq!(members(&world), 3);
     world.managers[2].kill();
     world.managers[0].write("after", b"content");
@@ -231,7 +257,9 @@ async fn a_single_manager_reports_a_damaged_state_and_changes_nothing() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];
     manager.write("c", b"content");
-    until("the list of managers is saved", || manager.state().join("managers.json").exists().then_some(()));
+    until("the list of managers is saved", || {
+        manager.state().join("managers.json").exists().then_some(())
+    });
     manager.kill();
     let original = fs::read(manager.state().join("log.mark")).unwrap();
     fs::write(manager.state().join("log.mark"), b"torn").unwrap();
@@ -242,7 +270,9 @@ async fn a_single_manager_reports_a_damaged_state_and_changes_nothing() {
         let output = manager.printed()[printed..].to_owned();
         let last = output.lines().last().unwrap();
         assert!(
-            last.contains("log.mark") && last.contains("no other manager is known") && last.contains("swarm leave --force"),
+            last.contains("log.mark")
+                && last.contains("no other manager is known")
+                && last.contains("swarm leave --force"),
             "{output}"
         );
     }

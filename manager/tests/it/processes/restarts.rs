@@ -1,4 +1,5 @@
-//! Tests that acknowledged writes survive stops, kills and power cuts. Without root and a loop device, kills replace the power cuts.
+//! Tests that acknowledged writes survive stops, kills and power cuts. Without root and a loop
+//! device, kills replace the power cuts.
 
 use super::{
     disk::Disk,
@@ -50,14 +51,18 @@ impl RestartTest<'_> {
         println!("{which:?} {end:?} with {} configs", self.acknowledged.len());
         let managers = &mut self.world.managers;
         match (end, self.disk) {
-            (StopKind::Terminated, _) => managers[which.clone()].iter_mut().for_each(|manager| manager.terminate()),
+            (StopKind::Terminated, _) => {
+                managers[which.clone()].iter_mut().for_each(|manager| manager.terminate())
+            }
             (StopKind::PowerCut, Some(disk)) => {
                 disk.cut_power();
                 managers.iter_mut().for_each(|manager| manager.kill());
                 disk.unmount();
                 disk.mount();
             }
-            (StopKind::Killed | StopKind::PowerCut, _) => managers[which.clone()].iter_mut().for_each(|manager| manager.kill()),
+            (StopKind::Killed | StopKind::PowerCut, _) => {
+                managers[which.clone()].iter_mut().for_each(|manager| manager.kill())
+            }
         }
         for manager in managers.iter_mut().filter(|manager| !manager.is_started()) {
             manager.start();
@@ -71,14 +76,21 @@ impl RestartTest<'_> {
 }
 
 async fn run_restarts(managers: usize, seed: u64) {
-    let disk = Disk::create(DISK_BYTES).inspect_err(|reason| println!("no power cuts: {reason}")).ok();
+    let disk =
+        Disk::create(DISK_BYTES).inspect_err(|reason| println!("no power cuts: {reason}")).ok();
     if let Some(disk) = &disk {
         disk.mount();
     }
     let mount = disk.as_ref().map(Disk::mount_point);
-    let dir_of = |dir: &std::path::Path, n: usize| mount.as_deref().unwrap_or(dir).join(format!("m{n}"));
+    let dir_of =
+        |dir: &std::path::Path, n: usize| mount.as_deref().unwrap_or(dir).join(format!("m{n}"));
     let world = World::start_in(managers, &[], dir_of).await;
-    let mut test = RestartTest { world, disk: disk.as_ref(), rng: StdRng::seed_from_u64(seed), acknowledged: BTreeMap::new() };
+    let mut test = RestartTest {
+        world,
+        disk: disk.as_ref(),
+        rng: StdRng::seed_from_u64(seed),
+        acknowledged: BTreeMap::new(),
+    };
     (0..LARGE_CONFIGS).for_each(|_| test.write(CONFIG_BYTES));
     (0..SMALL_CONFIGS).for_each(|_| test.write(10));
     test.restart(0..managers, StopKind::Terminated);

@@ -41,7 +41,9 @@ pub(crate) struct Manager {
 
 /// The manager of this build, or the optimized one of `scripts/test.sh`.
 fn binary() -> PathBuf {
-    std::env::var_os("SWARM_BIN_DIR").map_or(env!("CARGO_BIN_EXE_swarm-manager").into(), |dir| Path::new(&dir).join("swarm-manager"))
+    std::env::var_os("SWARM_BIN_DIR").map_or(env!("CARGO_BIN_EXE_swarm-manager").into(), |dir| {
+        Path::new(&dir).join("swarm-manager")
+    })
 }
 
 /// Polls until `check` returns a value.
@@ -130,7 +132,8 @@ impl Manager {
     /// Sends SIGTERM and waits for the exit.
     pub(crate) fn terminate(&mut self) {
         let pid = i32::try_from(self.child.as_ref().unwrap().id()).unwrap();
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGTERM).unwrap();
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGTERM)
+            .unwrap();
         assert_eq!(self.wait_for_exit(), Some(0), "{}", self.printed());
     }
 
@@ -168,7 +171,12 @@ impl Manager {
     }
 
     /// Returns the status and JSON body of the response; `None` if the connection fails.
-    pub(crate) fn try_request(&self, method: &str, path: &str, body: Option<&Value>) -> Option<(u16, Value)> {
+    pub(crate) fn try_request(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Option<(u16, Value)> {
         let mut socket = UnixStream::connect(self.dir.join("manager.sock")).ok()?;
         socket.set_read_timeout(Some(REQUEST_TIMEOUT)).unwrap();
         let text = body.map_or_else(String::new, Value::to_string);
@@ -185,12 +193,15 @@ impl Manager {
         assert!(!head.contains("chunked"), "responses have a content length: {head}");
         let status = head.split(' ').nth(1)?.parse().ok()?;
         let body = &response[split + 4..];
-        let value = serde_json::from_slice(body).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(body).into_owned()));
+        let value = serde_json::from_slice(body)
+            .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(body).into_owned()));
         Some((status, value))
     }
 
     pub(crate) fn request(&self, method: &str, path: &str, body: Option<&Value>) -> (u16, Value) {
-        self.try_request(method, path, body).unwrap_or_else(|| panic!("{}: no response to {method} {path}\n{}", self.addr, self.printed()))
+        self.try_request(method, path, body).unwrap_or_else(|| {
+            panic!("{}: no response to {method} {path}\n{}", self.addr, self.printed())
+        })
     }
 
     pub(crate) fn status(&self) -> Option<Value> {
@@ -202,11 +213,18 @@ impl Manager {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let status = self.status();
-            if let Some(status) = status.as_ref().filter(|s| s["state"] == "ready" && s["has_leader"] == true) {
+            if let Some(status) =
+                status.as_ref().filter(|s| s["state"] == "ready" && s["has_leader"] == true)
+            {
                 return status.clone();
             }
             let gone = !self.is_running();
-            assert!(!gone && Instant::now() < deadline, "{} is not ready: {status:?}\n{}", self.addr, self.printed());
+            assert!(
+                !gone && Instant::now() < deadline,
+                "{} is not ready: {status:?}\n{}",
+                self.addr,
+                self.printed()
+            );
             std::thread::sleep(POLL_INTERVAL);
         }
     }
@@ -218,7 +236,11 @@ impl Manager {
     /// Sends one request to create a config.
     pub(crate) fn try_write(&self, name: &str, bytes: &[u8]) -> Option<(u16, Value)> {
         let data = base64::engine::general_purpose::STANDARD.encode(bytes);
-        self.try_request("POST", "/configs/create", Some(&json!({"Name": name, "Data": data, "Labels": {}})))
+        self.try_request(
+            "POST",
+            "/configs/create",
+            Some(&json!({"Name": name, "Data": data, "Labels": {}})),
+        )
     }
 
     /// Creates a config, retrying on failure.
@@ -236,13 +258,16 @@ impl Manager {
     /// Deletes a config. Retries, because an election leaves the outcome unknown.
     pub(crate) fn delete(&self, name: &str) {
         let path = format!("/configs/{name}");
-        until(&format!("config {name} is deleted"), || matches!(self.request("DELETE", &path, None), (204 | 404, _)).then_some(()));
+        until(&format!("config {name} is deleted"), || {
+            matches!(self.request("DELETE", &path, None), (204 | 404, _)).then_some(())
+        });
     }
 
     /// Names and sizes of all configs, as this manager's own state has them.
     pub(crate) fn configs(&self) -> Vec<(String, usize)> {
-        let (_, list) =
-            until("the configs are listed", || Some(self.request("GET", "/configs", None)).filter(|(status, _)| *status == 200));
+        let (_, list) = until("the configs are listed", || {
+            Some(self.request("GET", "/configs", None)).filter(|(status, _)| *status == 200)
+        });
         let entry = |config: &Value| {
             let data = config["Spec"]["Data"].as_str().unwrap_or_default();
             let bytes = base64::engine::general_purpose::STANDARD.decode(data).unwrap();
@@ -278,7 +303,11 @@ impl World {
     }
 
     /// Starts managers in the directories that `dir_of` returns.
-    pub(crate) async fn start_in(count: usize, extra: &[&str], dir_of: impl Fn(&Path, usize) -> PathBuf) -> Self {
+    pub(crate) async fn start_in(
+        count: usize,
+        extra: &[&str],
+        dir_of: impl Fn(&Path, usize) -> PathBuf,
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         // A random loopback subnet separates concurrent tests.
         let [a, b] = rand::random::<[u8; 2]>();
@@ -288,7 +317,8 @@ impl World {
         fs::create_dir_all(&first).unwrap();
         let init = first.join("init.json");
         let node_id = NodeId::from_random(rand::random());
-        fs::write(&init, json!({"node_id": node_id, "hostname": "m0", "request": {}}).to_string()).unwrap();
+        fs::write(&init, json!({"node_id": node_id, "hostname": "m0", "request": {}}).to_string())
+            .unwrap();
         let begin = ["--init".to_owned(), init.display().to_string()];
         world.managers.push(Manager::new(first, addr(0), begin, extra));
         world.managers[0].start();
@@ -324,7 +354,10 @@ pub(crate) async fn certify(by: &Manager, node_dir: &Path, role: &str) {
     let key = NodeKey::generate().unwrap();
     let peers = Peers::new(Arc::new(swarm_pki::client_config_ca(&roots)));
     let body = json!({"csr": key.csr_pem().unwrap().to_string(), "token": token}).to_string();
-    let request = Request::post(paths::CA_ISSUE).header(header::CONTENT_TYPE, "application/json").body(Body::from(body)).unwrap();
+    let request = Request::post(paths::CA_ISSUE)
+        .header(header::CONTENT_TYPE, "application/json")
+        .body(Body::from(body))
+        .unwrap();
     let response = peers.send(&by.addr, request).await.unwrap();
     let status = response.status();
     let bytes = response.into_body().collect().await.unwrap().to_bytes();

@@ -38,8 +38,13 @@ async fn one_slow_clock_does_not_disturb_the_cluster() {
         world.managers[n % 3].write(&format!("restarted-{n}"), b"x");
     }
     until("another manager leads", || (world.leader() != behind).then_some(()));
-    let fault = until("it knows that its clock is wrong", || world.managers[behind].status()?["clock_fault"].as_str().map(str::to_owned));
-    assert!(fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"), "{fault}");
+    let fault = until("it knows that its clock is wrong", || {
+        world.managers[behind].status()?["clock_fault"].as_str().map(str::to_owned)
+    });
+    assert!(
+        fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"),
+        "{fault}"
+    );
 }
 
 #[tokio::test]
@@ -57,7 +62,9 @@ async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
         world.managers[n].write(&format!("after-{n}"), b"x");
     }
     world.managers[former].set_clock(0);
-    until("its clock is right again", || world.managers[former].status()?["clock_fault"].is_null().then_some(()));
+    until("its clock is right again", || {
+        world.managers[former].status()?["clock_fault"].is_null().then_some(())
+    });
 }
 
 #[tokio::test]
@@ -73,9 +80,16 @@ async fn a_manager_that_boots_a_year_ahead_reports_its_clock() {
     // By this manager's clock all certificates have expired, so it reaches no peer.
     let refusal = until("it says why it does not respond", || {
         let (status, response) = world.managers[2].try_request("GET", "/nodes", None)?;
-        response["message"].as_str().filter(|text| status >= 500 && text.contains("clock")).map(str::to_owned)
+        response["message"]
+            .as_str()
+            .filter(|text| status >= 500 && text.contains("clock"))
+            .map(str::to_owned)
     });
-    assert!(refusal.contains(", the swarm's certificates ended ") && refusal.ends_with(": set the clock"), "{refusal}");
+    assert!(
+        refusal.contains(", the swarm's certificates ended ")
+            && refusal.ends_with(": set the clock"),
+        "{refusal}"
+    );
     world.managers[2].set_clock(0);
     world.managers[2].ready();
     world.managers[2].write("with-it", b"x");
@@ -89,9 +103,12 @@ async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
     world.managers[2].kill();
     world.managers[1].set_clock(-60 * 24 * HOUR);
     let request = json!({"csr": swarm_pki::NodeKey::generate().unwrap().csr_pem().unwrap()});
-    let renew = |n: usize| world.managers[n].try_request("POST", paths::INTERNAL_RENEW, Some(&request));
+    let renew =
+        |n: usize| world.managers[n].try_request("POST", paths::INTERNAL_RENEW, Some(&request));
     until("the other manager signs", || renew(0).filter(|(status, _)| *status == 200));
-    until("it names its clock", || renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(()));
+    until("it names its clock", || {
+        renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(())
+    });
 }
 
 /// The planner's scenarios test that the timeouts then begin again.
@@ -104,11 +121,17 @@ async fn the_planner_notices_a_forward_step_of_the_clock() {
         let spec = json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "image:1"}}});
         let (status, created) = manager.request("POST", "/services/create", Some(&spec));
         assert_eq!(status, 201, "{created}");
-        let has_task = |tasks: Value| tasks.as_array()?.iter().any(|task| task["ServiceID"] == created["ID"]).then_some(());
-        until("the planner creates the task", || has_task(manager.request("GET", "/tasks", None).1));
+        let has_task = |tasks: Value| {
+            tasks.as_array()?.iter().any(|task| task["ServiceID"] == created["ID"]).then_some(())
+        };
+        until("the planner creates the task", || {
+            has_task(manager.request("GET", "/tasks", None).1)
+        });
     };
     create("web");
     manager.set_clock(2 * HOUR);
     create("later");
-    until("the planner logs the step", || manager.printed().contains("the clock has stepped").then_some(()));
+    until("the planner logs the step", || {
+        manager.printed().contains("the clock has stepped").then_some(())
+    });
 }

@@ -10,9 +10,17 @@ use swarm_types::{Actor, NodeState, SharedSpec, SpecId};
 async fn put_large_tasks(world: &World, numbers: std::ops::Range<u8>) {
     for number in numbers {
         let id = SpecId::from_random([number; 16]);
-        let spec = SharedSpec { service_labels: [("text".into(), "x".repeat(10 << 20))].into(), ..swarm_fixtures::spec(id) };
+        let spec = SharedSpec {
+            service_labels: [("text".into(), "x".repeat(10 << 20))].into(),
+            ..swarm_fixtures::spec(id)
+        };
         let task = Task { spec: id, ..task(number, node(1)) };
-        put(&world.store, Actor::Planner, vec![Object::Spec(Arc::new(spec)), Object::Task(Arc::new(task))]).await;
+        put(
+            &world.store,
+            Actor::Planner,
+            vec![Object::Spec(Arc::new(spec)), Object::Task(Arc::new(task))],
+        )
+        .await;
     }
 }
 
@@ -40,8 +48,18 @@ async fn an_older_agent_keeps_its_session_until_its_assignment_fits() {
         world.store.state().node(node(1)).expect("the node").api.status.message.clone()
     };
     assert!(status_after_a_retry().await.contains("upgrade the host"));
-    let changes = world.store.state().tasks().skip(1).map(|task| Change::delete(&Object::Task(Arc::clone(task)))).collect();
-    world.store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("stored");
+    let changes = world
+        .store
+        .state()
+        .tasks()
+        .skip(1)
+        .map(|task| Change::delete(&Object::Task(Arc::clone(task))))
+        .collect();
+    world
+        .store
+        .propose(Batch { by: Actor::Planner, guards: vec![], changes })
+        .await
+        .expect("stored");
     assert_eq!(status_after_a_retry().await, "");
     let assignment = agent.receive_assignment().await;
     assert_eq!((assignment.from, assignment.tasks.len()), (None, 1));

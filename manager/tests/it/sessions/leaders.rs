@@ -14,12 +14,19 @@ async fn reports_wait_for_a_leader() {
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
     world.leadership.send_replace(Leadership::None);
-    let running = TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
+    let running =
+        TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
     let id = TaskId::from_random([1; 16]);
-    agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
+    agent
+        .send(FromAgent::Statuses {
+            seq: 1,
+            reports: vec![StatusReport { task_id: id, status: running }],
+        })
+        .await;
     agent.send(FromAgent::Heartbeat).await;
     world.leadership.send_replace(Leadership::Local { term: 2 });
-    until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running)).await;
+    until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running))
+        .await;
 }
 
 /// Sends heartbeats for `time`, and returns the reason if the session closes meanwhile.
@@ -42,9 +49,16 @@ async fn a_manager_without_a_leader_redirects_its_agents() {
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
     world.leadership.send_replace(Leadership::None);
-    assert_eq!(closed_within(&mut agent, Duration::from_secs(3)).await, None, "a leader may still appear");
+    assert_eq!(
+        closed_within(&mut agent, Duration::from_secs(3)).await,
+        None,
+        "a leader may still appear"
+    );
     let closed = closed_within(&mut agent, Duration::from_secs(4)).await;
-    assert!(matches!(&closed, Some(CloseReason::TryAnotherManager(why)) if why.contains("no leader")), "{closed:?}");
+    assert!(
+        matches!(&closed, Some(CloseReason::TryAnotherManager(why)) if why.contains("no leader")),
+        "{closed:?}"
+    );
 }
 
 /// Digests must reach the leader more often than the grace period expires.
@@ -69,12 +83,19 @@ async fn agents_do_not_notice_an_election_however_long() {
     agent.receive_assignment().await;
     world.link.set_leaderless(true);
     world.leadership.send_replace(Leadership::None);
-    let running = TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
+    let running =
+        TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
     let id = TaskId::from_random([1; 16]);
-    agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
+    agent
+        .send(FromAgent::Statuses {
+            seq: 1,
+            reports: vec![StatusReport { task_id: id, status: running }],
+        })
+        .await;
     assert_eq!(closed_within(&mut agent, Duration::from_secs(120)).await, None);
     world.leadership.send_replace(Leadership::Local { term: 2 });
-    until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running)).await;
+    until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running))
+        .await;
     assert_eq!(closed_within(&mut agent, Duration::from_secs(30)).await, None);
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
 
@@ -91,14 +112,18 @@ async fn sessions_survive_a_series_of_short_lived_leaders() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
-    let other = |n| Leadership::Other(RemoteManager { node_id: node(n), addr: format!("10.0.0.{n}:2377") });
+    let other =
+        |n| Leadership::Other(RemoteManager { node_id: node(n), addr: format!("10.0.0.{n}:2377") });
     // Each leader is replaced before it accepts a digest.
     for n in (0..10).map(|round| 100 + round % 2) {
         world.leadership.send_replace(other(n));
         assert_eq!(closed_within(&mut agent, Duration::from_secs(2)).await, None);
     }
     let closed = closed_within(&mut agent, Duration::from_secs(6)).await;
-    assert!(matches!(closed, Some(CloseReason::TryAnotherManager(_))), "one that stays and cannot be reached: {closed:?}");
+    assert!(
+        matches!(closed, Some(CloseReason::TryAnotherManager(_))),
+        "one that stays and cannot be reached: {closed:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,7 +146,10 @@ async fn a_manager_without_a_leader_redirects_new_sessions_quickly() {
         let begun = tokio::time::Instant::now();
         let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
         let response = agent.receive().await;
-        assert!(matches!(response, FromManager::Close(CloseReason::TryAnotherManager(_))), "{response:?}");
+        assert!(
+            matches!(response, FromManager::Close(CloseReason::TryAnotherManager(_))),
+            "{response:?}"
+        );
         begun.elapsed()
     };
     // The first session waits, because an election may be in progress.

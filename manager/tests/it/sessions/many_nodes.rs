@@ -33,8 +33,16 @@ async fn connect_all(world: &World) -> Vec<Agent> {
 async fn a_full_plan_wakes_its_sessions_in_steps() {
     let world = world().await;
     let mut agents = connect_all(&world).await;
-    let numbered = |number: usize| Task { id: TaskId::from_random((number as u128).to_be_bytes()), ..task(0, node(number % NODES)) };
-    put(&world.store, Actor::Planner, (0..CHANGES_PER_PASS_MAX).map(numbered).map(Arc::new).map(Object::Task).collect()).await;
+    let numbered = |number: usize| Task {
+        id: TaskId::from_random((number as u128).to_be_bytes()),
+        ..task(0, node(number % NODES))
+    };
+    put(
+        &world.store,
+        Actor::Planner,
+        (0..CHANGES_PER_PASS_MAX).map(numbered).map(Arc::new).map(Object::Task).collect(),
+    )
+    .await;
     let receive = async |agent: &mut Agent| {
         sleep(Duration::from_millis(300)).await;
         agent.send(FromAgent::Heartbeat).await;
@@ -50,7 +58,10 @@ async fn reports_wait_in_their_sessions_while_the_leader_is_slow() {
     let world = world().await;
     let mut agents = connect_all(&world).await;
     let gate = world.link.report_gate.write().await;
-    join_all(agents.iter().map(|agent| agent.send(FromAgent::Statuses { seq: 1, reports: Vec::new() }))).await;
+    join_all(
+        agents.iter().map(|agent| agent.send(FromAgent::Statuses { seq: 1, reports: Vec::new() })),
+    )
+    .await;
     // Paused time advances only when all sessions are idle.
     sleep(Duration::from_millis(1)).await;
     let in_flight = world.link.report_count.load(Ordering::Relaxed);
@@ -66,9 +77,22 @@ async fn a_full_plan_waits_for_the_queued_reports() {
     let world = world().await;
     let mut agents = connect_all(&world).await;
     let gate = world.link.report_gate.write().await;
-    join_all(agents[1..].iter().map(|agent| agent.send(FromAgent::Statuses { seq: 1, reports: Vec::new() }))).await;
-    let numbered = |number: usize| Task { id: TaskId::from_random((number as u128).to_be_bytes()), ..task(0, node(number % NODES)) };
-    put(&world.store, Actor::Planner, (0..CHANGES_PER_PASS_MAX).map(numbered).map(Arc::new).map(Object::Task).collect()).await;
+    join_all(
+        agents[1..]
+            .iter()
+            .map(|agent| agent.send(FromAgent::Statuses { seq: 1, reports: Vec::new() })),
+    )
+    .await;
+    let numbered = |number: usize| Task {
+        id: TaskId::from_random((number as u128).to_be_bytes()),
+        ..task(0, node(number % NODES))
+    };
+    put(
+        &world.store,
+        Actor::Planner,
+        (0..CHANGES_PER_PASS_MAX).map(numbered).map(Arc::new).map(Object::Task).collect(),
+    )
+    .await;
     let started_at = Instant::now();
     let stall = Duration::from_millis(600);
     sleep(stall / 2).await;

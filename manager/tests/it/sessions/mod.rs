@@ -10,10 +10,14 @@ use axum::body::Bytes;
 use futures_util::StreamExt;
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{
-    CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, LeaderMessage, LeaderResponse, LogSubscription, StatusReport,
+    CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, LeaderMessage,
+    LeaderResponse, LogSubscription, StatusReport,
 };
 use swarm_state::{Batch, Change, Object, State};
-use swarm_types::{Actor, NodeDescription, NodeId, NodeState, RemoteManager, Role, SubscriptionId, TaskId, TaskState, TaskStatus};
+use swarm_types::{
+    Actor, NodeDescription, NodeId, NodeState, RemoteManager, Role, SubscriptionId, TaskId,
+    TaskState, TaskStatus,
+};
 use world::{Agent, at, node, node_state, put, task, until_state, world};
 
 #[tokio::test(start_paused = true)]
@@ -21,8 +25,13 @@ async fn a_session_registers_sends_assignments_and_records_reports() {
     let world = world().await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    assert!(matches!(agent.receive().await, FromManager::Welcome { heartbeat_period: 200_000_000, .. }));
-    assert!(matches!(agent.receive().await, FromManager::Node(config) if config.root_ca == "ROOT" && config.role == Role::Worker));
+    assert!(matches!(
+        agent.receive().await,
+        FromManager::Welcome { heartbeat_period: 200_000_000, .. }
+    ));
+    assert!(
+        matches!(agent.receive().await, FromManager::Node(config) if config.root_ca == "ROOT" && config.role == Role::Worker)
+    );
     let assign = agent.receive_assignment().await;
     assert_eq!((assign.from, assign.tasks.len(), assign.specs.len()), (None, 1, 1));
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
@@ -36,17 +45,22 @@ async fn a_session_registers_sends_assignments_and_records_reports() {
     assert_eq!(delta.tasks[0].id, task(3, node(1)).id);
 
     // The report about another node's task is ignored, but the batch is still acknowledged.
-    let running = TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
-    let report = |n| StatusReport { task_id: TaskId::from_random([n; 16]), status: running.clone() };
+    let running =
+        TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
+    let report =
+        |n| StatusReport { task_id: TaskId::from_random([n; 16]), status: running.clone() };
     agent.send(FromAgent::Statuses { seq: 1, reports: vec![report(1), report(2)] }).await;
     loop {
         match agent.receive().await {
             FromManager::StatusesAcked { seq } => break assert_eq!(seq, 1),
-            FromManager::Assign(echo) => panic!("its own report came back as an assignment: {echo:?}"),
+            FromManager::Assign(echo) => {
+                panic!("its own report came back as an assignment: {echo:?}")
+            }
             _ => {}
         }
     }
-    let observed = |n| world.store.state().task(TaskId::from_random([n; 16])).expect("the task").status.state;
+    let observed =
+        |n| world.store.state().task(TaskId::from_random([n; 16])).expect("the task").status.state;
     assert_eq!((observed(1), observed(2)), (TaskState::Running, TaskState::Assigned));
 }
 
@@ -82,7 +96,11 @@ async fn a_session_requires_the_certificate_of_an_existing_node() {
     agent.receive_assignment().await;
     let stored = world.store.state().get(swarm_state::Key::Node(node(1))).expect("the node");
     let delete = Change::delete(&stored);
-    world.store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![delete] }).await.expect("deleted");
+    world
+        .store
+        .propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![delete] })
+        .await
+        .expect("deleted");
     loop {
         match agent.receive().await {
             FromManager::Close(reason) => break assert_eq!(reason, CloseReason::Removed),
@@ -98,9 +116,23 @@ async fn no_node_sends_control_characters_to_the_terminals_of_operators() {
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
-    let status = TaskStatus { state: TaskState::Failed, timestamp: at(), err: "\u{1b}[2Jno\n\tdisk".into(), ..TaskStatus::default() };
-    agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: TaskId::from_random([1; 16]), status }] }).await;
-    until_state(&world.store, |s| s.task(TaskId::from_random([1; 16])).expect("the task").status.err == "\u{fffd}[2Jno\n\tdisk").await;
+    let status = TaskStatus {
+        state: TaskState::Failed,
+        timestamp: at(),
+        err: "\u{1b}[2Jno\n\tdisk".into(),
+        ..TaskStatus::default()
+    };
+    agent
+        .send(FromAgent::Statuses {
+            seq: 1,
+            reports: vec![StatusReport { task_id: TaskId::from_random([1; 16]), status }],
+        })
+        .await;
+    until_state(&world.store, |s| {
+        s.task(TaskId::from_random([1; 16])).expect("the task").status.err
+            == "\u{fffd}[2Jno\n\tdisk"
+    })
+    .await;
 
     let mut description = NodeDescription { hostname: "h1".into(), ..NodeDescription::default() };
     description.engine.labels.insert("rack".into(), "\u{9b}2J".into());
@@ -108,15 +140,31 @@ async fn no_node_sends_control_characters_to_the_terminals_of_operators() {
     loop {
         match agent.receive().await {
             FromManager::Close(CloseReason::Refused(why)) => {
-                break assert_eq!(why, "the label \"\\u{9b}2J\" of this host has control characters");
+                break assert_eq!(
+                    why,
+                    "the label \"\\u{9b}2J\" of this host has control characters"
+                );
             }
             FromManager::Close(other) => panic!("{other:?}"),
             _ => {}
         }
     }
-    assert!(world.store.state().node(node(1)).expect("the node").api.description.engine.labels.is_empty());
+    assert!(
+        world
+            .store
+            .state()
+            .node(node(1))
+            .expect("the node")
+            .api
+            .description
+            .engine
+            .labels
+            .is_empty()
+    );
     let mut agent = Agent::named(&world, node(1), "h1\r\n").await;
-    assert!(matches!(agent.receive().await, FromManager::Close(CloseReason::Refused(why)) if why.contains("host name")));
+    assert!(
+        matches!(agent.receive().await, FromManager::Close(CloseReason::Refused(why)) if why.contains("host name"))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,7 +222,8 @@ async fn agents_accept_a_newer_epoch_but_not_an_older_one() {
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let delta = agent.receive_assignment().await;
     assert_eq!((delta.from, delta.generation.epoch), (Some(assign.generation), 1));
-    let mut agent = Agent::with_generation(&world, node(2), node(2), Generation { epoch: 2, index: 1 }).await;
+    let mut agent =
+        Agent::with_generation(&world, node(2), node(2), Generation { epoch: 2, index: 1 }).await;
     assert!(matches!(agent.receive().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
 }
 
@@ -184,15 +233,37 @@ async fn a_node_of_a_newer_epoch_is_recorded_and_stays_up() {
     world.certified_epoch = 5;
     // The first refusal must precede the deadline of the node, which is short in this world.
     let epoch_claim = Some(swarm_types::EpochClaim { epoch: 4, certified_epoch: 0 });
-    world.dispatcher.handle_leader_message(node(100), LeaderMessage::Problems { node_id: node(1), problems: vec![], epoch_claim }).await;
-    let recorded = || world.store.state().node(node(1)).and_then(|node| node.epoch_claim).map(|it| (it.epoch, it.certified_epoch));
+    world
+        .dispatcher
+        .handle_leader_message(
+            node(100),
+            LeaderMessage::Problems { node_id: node(1), problems: vec![], epoch_claim },
+        )
+        .await;
+    let recorded = || {
+        world
+            .store
+            .state()
+            .node(node(1))
+            .and_then(|node| node.epoch_claim)
+            .map(|it| (it.epoch, it.certified_epoch))
+    };
     for epoch in [0, 5, 9] {
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let reply = Agent::with_generation(&world, node(1), node(1), Generation { epoch, index: 0 }).await.receive().await;
-        assert!(matches!(reply, FromManager::Close(CloseReason::TryAnotherManager(text)) if text.contains("--force-new-cluster")));
+        let reply =
+            Agent::with_generation(&world, node(1), node(1), Generation { epoch, index: 0 })
+                .await
+                .receive()
+                .await;
+        assert!(
+            matches!(reply, FromManager::Close(CloseReason::TryAnotherManager(text)) if text.contains("--force-new-cluster"))
+        );
         assert_eq!(recorded(), Some((epoch.max(5), 5)));
     }
-    assert_eq!([1, 2].map(|n| node_state(&world.store.state(), node(n))), [NodeState::Unknown, NodeState::Down]);
+    assert_eq!(
+        [1, 2].map(|n| node_state(&world.store.state(), node(n))),
+        [NodeState::Unknown, NodeState::Down]
+    );
     let mut cluster = (**world.store.state().cluster().expect("is there")).clone();
     assert_eq!(cluster.epoch, 0, "a node alone raises no epoch");
     cluster.epoch = 6;
@@ -202,12 +273,18 @@ async fn a_node_of_a_newer_epoch_is_recorded_and_stays_up() {
 }
 
 fn statuses_of(n: u8, seq: u64, state: TaskState, message: &str) -> FromAgent {
-    let status = TaskStatus { state, timestamp: at(), message: message.into(), ..TaskStatus::default() };
-    FromAgent::Statuses { seq, reports: vec![StatusReport { task_id: TaskId::from_random([n; 16]), status }] }
+    let status =
+        TaskStatus { state, timestamp: at(), message: message.into(), ..TaskStatus::default() };
+    FromAgent::Statuses {
+        seq,
+        reports: vec![StatusReport { task_id: TaskId::from_random([n; 16]), status }],
+    }
 }
 
 fn statuses_for_leader(n: u8, on: NodeId, state: TaskState, message: &str) -> LeaderMessage {
-    let FromAgent::Statuses { reports, .. } = statuses_of(n, 1, state, message) else { unreachable!() };
+    let FromAgent::Statuses { reports, .. } = statuses_of(n, 1, state, message) else {
+        unreachable!()
+    };
     LeaderMessage::Statuses { node_id: on, reports }
 }
 
@@ -215,8 +292,13 @@ fn statuses_for_leader(n: u8, on: NodeId, state: TaskState, message: &str) -> Le
 async fn of_two_reports_of_one_task_in_one_commit_the_later_counts() {
     let world = world().await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
-    let take = |state, message| world.dispatcher.handle_leader_message(node(100), statuses_for_leader(1, node(1), state, message));
-    let (first, second) = tokio::join!(take(TaskState::Preparing, "early"), take(TaskState::Preparing, "late"));
+    let take = |state, message| {
+        world
+            .dispatcher
+            .handle_leader_message(node(100), statuses_for_leader(1, node(1), state, message))
+    };
+    let (first, second) =
+        tokio::join!(take(TaskState::Preparing, "early"), take(TaskState::Preparing, "late"));
     assert_eq!((first, second), (LeaderResponse::Done, LeaderResponse::Done));
     let state = world.store.state();
     let status = &state.task(TaskId::from_random([1; 16])).expect("the task").status;
@@ -272,7 +354,9 @@ async fn a_frame_larger_than_agents_need_ends_the_session_unread() {
     agent.frames.as_ref().expect("open").send(Ok(header)).await.expect("the session reads");
     loop {
         match agent.receive().await {
-            FromManager::Close(CloseReason::Refused(why)) => break assert!(why.contains("too large"), "{why}"),
+            FromManager::Close(CloseReason::Refused(why)) => {
+                break assert!(why.contains("too large"), "{why}");
+            }
             FromManager::Close(other) => panic!("{other:?}"),
             _ => {}
         }
@@ -287,7 +371,9 @@ async fn a_session_does_not_outlive_its_certificate() {
     agent.receive_assignment().await;
     loop {
         match agent.receive().await {
-            FromManager::Close(CloseReason::TryAnotherManager(why)) => break assert!(why.contains("expired"), "{why}"),
+            FromManager::Close(CloseReason::TryAnotherManager(why)) => {
+                break assert!(why.contains("expired"), "{why}");
+            }
             FromManager::Close(other) => panic!("{other:?}"),
             _ => {}
         }
@@ -301,13 +387,18 @@ async fn a_node_reports_its_diagnosis_and_problems() {
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
     let dispatcher = world.dispatcher.clone();
-    let pending = tokio::spawn(async move { dispatcher.diagnose(DiagnoseRequest { network: None, run_checks: true }).await });
+    let pending = tokio::spawn(async move {
+        dispatcher.diagnose(DiagnoseRequest { network: None, run_checks: true }).await
+    });
     let request_id = loop {
-        if let FromManager::Diagnose { request_id, network: None, run_checks: true } = agent.receive().await {
+        if let FromManager::Diagnose { request_id, network: None, run_checks: true } =
+            agent.receive().await
+        {
             break request_id;
         }
     };
-    let response = NodeDiagnosis { node_id: Some(node(2)), repaired: 3, ..NodeDiagnosis::default() };
+    let response =
+        NodeDiagnosis { node_id: Some(node(2)), repaired: 3, ..NodeDiagnosis::default() };
     agent.send(FromAgent::Diagnosis { request_id, diagnosis: Box::new(response) }).await;
     let responses = pending.await.expect("ends");
     assert_eq!(
@@ -333,7 +424,8 @@ async fn long_task_errors_are_truncated() {
     agent.receive_assignment().await;
     for n in 1..=12 {
         let err = "x".repeat(NODE_MESSAGE_BYTES_MAX - 1024);
-        let status = TaskStatus { state: TaskState::Failed, timestamp: at(), err, ..TaskStatus::default() };
+        let status =
+            TaskStatus { state: TaskState::Failed, timestamp: at(), err, ..TaskStatus::default() };
         let reports = vec![StatusReport { task_id: TaskId::from_random([n; 16]), status }];
         agent.send(FromAgent::Statuses { seq: n.into(), reports }).await;
     }
@@ -345,9 +437,17 @@ async fn long_task_errors_are_truncated() {
 async fn put_full_plan(world: &world::World, number: u8) {
     let numbered = |index: usize| {
         let id = TaskId::from_random((u128::from(number) << 64 | index as u128).to_be_bytes());
-        Object::Task(Arc::new(swarm_state::Task { id, ..task(0, node(if index == 0 { 1 } else { 2 })) }))
+        Object::Task(Arc::new(swarm_state::Task {
+            id,
+            ..task(0, node(if index == 0 { 1 } else { 2 }))
+        }))
     };
-    put(&world.store, Actor::Planner, (0..swarm_planner::CHANGES_PER_PASS_MAX).map(numbered).collect()).await;
+    put(
+        &world.store,
+        Actor::Planner,
+        (0..swarm_planner::CHANGES_PER_PASS_MAX).map(numbered).collect(),
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -374,8 +474,14 @@ async fn full_plans_share_an_assignment_and_a_small_plan_does_not_wait() {
     put_full_plans(&agent, 2).await;
     let stored_at = tokio::time::Instant::now();
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(255, node(1))))]).await;
-    assert_eq!((agent.receive_assignment().await.tasks.len(), stored_at.elapsed()), (3, Duration::ZERO));
+    assert_eq!(
+        (agent.receive_assignment().await.tasks.len(), stored_at.elapsed()),
+        (3, Duration::ZERO)
+    );
 
     put_full_plans(&agent, 120).await;
-    assert!(agent.receive_assignment().await.tasks.len() < 120, "an endless change is sent in parts");
+    assert!(
+        agent.receive_assignment().await.tasks.len() < 120,
+        "an endless change is sent in parts"
+    );
 }

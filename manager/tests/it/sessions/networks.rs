@@ -20,7 +20,10 @@ async fn two_tasks_on_a_network(world: &World) -> swarm_types::NetworkId {
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(network))]).await;
     for n in [1, 2] {
         let addresses = vec![format!("10.0.1.{}/24", n + 1).parse().expect("an address")];
-        let mut task = Task { attachments: [swarm_state::Attachment { network: id, addresses }].into(), ..task(n, node(n)) };
+        let mut task = Task {
+            attachments: [swarm_state::Attachment { network: id, addresses }].into(),
+            ..task(n, node(n))
+        };
         task.status.state = TaskState::Running;
         put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task))]).await;
     }
@@ -36,7 +39,13 @@ async fn a_task_in_service_has_names_of_its_own() {
     let world = world().await;
     let network = two_tasks_on_a_network(&world).await;
     let mut agent = Agent::connect(&world, node(2), node(2), 0).await;
-    assert_eq!(endpoints(&agent.receive_assignment().await).iter().map(|e| e.task_aliases.len()).collect::<Vec<_>>(), [0, 0]);
+    assert_eq!(
+        endpoints(&agent.receive_assignment().await)
+            .iter()
+            .map(|e| e.task_aliases.len())
+            .collect::<Vec<_>>(),
+        [0, 0]
+    );
     let service = swarm_types::ServiceId::from_random([5; 16]);
     let state = world.store.state();
     let first = state.task(TaskId::from_random([1; 16])).expect("is stored");
@@ -44,26 +53,48 @@ async fn a_task_in_service_has_names_of_its_own() {
     spec.id = swarm_types::SpecId::from_random([6; 16]);
     spec.service_id = Some(service);
     let hostname = "kafka-{{.Task.Slot}}.{{.Service.Name}}".to_owned();
-    spec.template.container_spec = Some(swarm_types::ContainerSpec { hostname, ..Default::default() });
-    let mut third = Task { id: TaskId::from_random([3; 16]), spec: spec.id, service_id: Some(service), slot: 7, ..(**first).clone() };
-    third.attachments = [swarm_state::Attachment { network, addresses: vec!["10.0.1.9/24".parse().expect("an address")] }].into();
+    spec.template.container_spec =
+        Some(swarm_types::ContainerSpec { hostname, ..Default::default() });
+    let mut third = Task {
+        id: TaskId::from_random([3; 16]),
+        spec: spec.id,
+        service_id: Some(service),
+        slot: 7,
+        ..(**first).clone()
+    };
+    third.attachments = [swarm_state::Attachment {
+        network,
+        addresses: vec!["10.0.1.9/24".parse().expect("an address")],
+    }]
+    .into();
     third.version = Version::default();
     third.status.state = TaskState::Starting;
-    third.status.container_status = Some(swarm_types::ContainerStatus { container_id: "0123456789abcdef".repeat(4), ..Default::default() });
+    third.status.container_status = Some(swarm_types::ContainerStatus {
+        container_id: "0123456789abcdef".repeat(4),
+        ..Default::default()
+    });
     put(&world.store, Actor::Operator, vec![Object::Spec(Arc::new(spec))]).await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(third.clone()))]).await;
     assert_eq!(endpoints(&agent.receive_assignment().await)[0].task_aliases, Vec::<String>::new());
     third = (**world.store.state().task(third.id).expect("is stored")).clone();
     third.status.state = TaskState::Running;
     put(&world.store, Actor::Agent, vec![Object::Task(Arc::new(third))]).await;
-    assert_eq!(endpoints(&agent.receive_assignment().await)[0].task_aliases, ["0123456789ab", "kafka-7.web"]);
+    assert_eq!(
+        endpoints(&agent.receive_assignment().await)[0].task_aliases,
+        ["0123456789ab", "kafka-7.web"]
+    );
     // Services that share nothing but the routing mesh do not see each other.
     let mut mesh = (**world.store.state().network(network).expect("is stored")).clone();
     mesh.spec.ingress = true;
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(mesh))]).await;
     let mut other = Agent::connect(&world, node(1), node(1), 0).await;
     let assign = other.receive_assignment().await;
-    assert!(endpoints(&assign).len() == 3 && endpoints(&assign).iter().all(|e| e.task_aliases.is_empty()), "{:?}", endpoints(&assign));
+    assert!(
+        endpoints(&assign).len() == 3
+            && endpoints(&assign).iter().all(|e| e.task_aliases.is_empty()),
+        "{:?}",
+        endpoints(&assign)
+    );
 }
 
 async fn stop_tasks(world: &World, tasks: &[u8]) {
@@ -99,35 +130,49 @@ async fn a_task_stops_after_every_node_confirmed_its_removal() {
     assert!(early.is_err(), "the other node has not confirmed: {early:?}");
     other.send(FromAgent::Applied { generation: generations[1] }).await;
     let stop = own.receive_assignment().await;
-    assert_eq!(stop.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
+    assert_eq!(
+        stop.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(),
+        [TaskState::Shutdown]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_updated_sidecar_stops_after_its_primary_has_left_the_load_balancer() {
     let world = world().await;
     two_tasks_on_a_network(&world).await;
-    let stored = |n: u8| Task::clone(world.store.state().task(TaskId::from_random([n; 16])).expect("is stored"));
+    let stored = |n: u8| {
+        Task::clone(world.store.state().task(TaskId::from_random([n; 16])).expect("is stored"))
+    };
     let mut sidecar = Task { primary: Some(Box::new(stored(1).id)), ..task(3, node(1)) };
     sidecar.status.state = TaskState::Running;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(sidecar))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     let first = agent.receive_assignment().await;
     agent.send(FromAgent::Applied { generation: first.generation }).await;
-    let changed = [Task { awaits_sidecar: true, ..stored(1) }, Task { desired_state: TaskState::Shutdown, ..stored(3) }];
-    put(&world.store, Actor::Planner, changed.map(|task| Object::Task(Arc::new(task))).into()).await;
+    let changed = [
+        Task { awaits_sidecar: true, ..stored(1) },
+        Task { desired_state: TaskState::Shutdown, ..stored(3) },
+    ];
+    put(&world.store, Actor::Planner, changed.map(|task| Object::Task(Arc::new(task))).into())
+        .await;
     let change = agent.receive_assignment().await;
     assert_eq!(change.tasks, []);
     assert_eq!(endpoints(&change).iter().map(|e| e.in_service).collect::<Vec<_>>(), [false]);
     agent.send(FromAgent::Applied { generation: change.generation }).await;
     let stop = agent.receive_assignment().await;
-    assert_eq!(stop.tasks.iter().map(|t| (t.id, t.desired_state)).collect::<Vec<_>>(), [(stored(3).id, TaskState::Shutdown)]);
+    assert_eq!(
+        stop.tasks.iter().map(|t| (t.id, t.desired_state)).collect::<Vec<_>>(),
+        [(stored(3).id, TaskState::Shutdown)]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_drains_share_one_request() {
     let world = world().await;
     two_tasks_on_a_network(&world).await;
-    let mut agents = futures_util::future::join_all([1, 2].map(|n| Agent::connect(&world, node(n), node(n), 0))).await;
+    let mut agents =
+        futures_util::future::join_all([1, 2].map(|n| Agent::connect(&world, node(n), node(n), 0)))
+            .await;
     for agent in &mut agents {
         let first = agent.receive_assignment().await;
         agent.send(FromAgent::Applied { generation: first.generation }).await;
@@ -135,11 +180,23 @@ async fn concurrent_drains_share_one_request() {
     stop_tasks(&world, &[1, 2]).await;
     for agent in &mut agents {
         let change = agent.receive_assignment().await;
-        assert_eq!(endpoints(&change).iter().map(|e| e.in_service).collect::<Vec<_>>(), [false, false]);
+        assert_eq!(
+            endpoints(&change).iter().map(|e| e.in_service).collect::<Vec<_>>(),
+            [false, false]
+        );
         agent.send(FromAgent::Applied { generation: change.generation }).await;
     }
     for agent in &mut agents {
-        assert_eq!(agent.receive_assignment().await.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
+        assert_eq!(
+            agent
+                .receive_assignment()
+                .await
+                .tasks
+                .iter()
+                .map(|t| t.desired_state)
+                .collect::<Vec<_>>(),
+            [TaskState::Shutdown]
+        );
     }
     assert_eq!(world.link.drain_requests.load(Ordering::Relaxed), 1);
 }
@@ -158,7 +215,15 @@ async fn a_node_without_tasks_receives_changes_of_the_ingress_network() {
     let ingress: swarm_state::Network = serde_json::from_value(ingress).expect("a network");
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(ingress))]).await;
     let assignment = agent.receive_assignment().await;
-    assert_eq!(assignment.networks.parts().flat_map(|part| &part.networks).map(|n| n.id).collect::<Vec<_>>(), [id]);
+    assert_eq!(
+        assignment
+            .networks
+            .parts()
+            .flat_map(|part| &part.networks)
+            .map(|n| n.id)
+            .collect::<Vec<_>>(),
+        [id]
+    );
     let mut removed = (**world.store.state().network(id).expect("is stored")).clone();
     removed.removed_at = Some(at());
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(removed))]).await;
@@ -179,17 +244,25 @@ async fn nodes_that_never_confirm_do_not_block_a_shutdown() {
     assert_eq!(change.tasks, []);
     own.send(FromAgent::Applied { generation: change.generation }).await;
     let stop = own.receive_assignment().await;
-    assert_eq!(stop.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
+    assert_eq!(
+        stop.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(),
+        [TaskState::Shutdown]
+    );
     // A reconnecting agent that already received the shutdown gets it again without a drain.
     drop(own);
     let mut again = Agent::connect(&world, node(1), node(1), stop.generation.index).await;
     let whole = again.receive_assignment().await;
-    assert_eq!(whole.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
+    assert_eq!(
+        whole.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(),
+        [TaskState::Shutdown]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_standalone_container_keeps_its_address_until_it_is_detached() {
-    use swarm_protocol::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
+    use swarm_protocol::{
+        AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse,
+    };
     let world = world().await;
     let id = two_tasks_on_a_network(&world).await;
     let request = |container: &str, addresses: &[&str]| AttachRequest {
@@ -203,8 +276,13 @@ async fn a_standalone_container_keeps_its_address_until_it_is_detached() {
         AttachResponse::Refused(text) => text,
         other => panic!("is refused: {other:?}"),
     };
-    let find = async |text: &str| world.dispatcher.find_network(&FindNetworkRequest { network: text.into() }).await;
-    assert_eq!(find("blue").await, FindNetworkResponse::Refused("network blue not manually attachable".into()));
+    let find = async |text: &str| {
+        world.dispatcher.find_network(&FindNetworkRequest { network: text.into() }).await
+    };
+    assert_eq!(
+        find("blue").await,
+        FindNetworkResponse::Refused("network blue not manually attachable".into())
+    );
     assert_eq!(find("red").await, FindNetworkResponse::Missing);
     let denied = world.dispatcher.attach(node(1), request("c1", &[])).await;
     assert_eq!(refused(denied), "network blue not manually attachable");
@@ -212,22 +290,35 @@ async fn a_standalone_container_keeps_its_address_until_it_is_detached() {
     blue.spec.attachable = true;
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(blue))]).await;
 
-    assert!(matches!(find(&id.as_str()[..6]).await, FindNetworkResponse::Found(found) if found.id == id));
+    assert!(
+        matches!(find(&id.as_str()[..6]).await, FindNetworkResponse::Found(found) if found.id == id)
+    );
 
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     assert_eq!(agent.receive_assignment().await.tasks.len(), 1);
-    let AttachResponse::Attached { task, attachment, network } = world.dispatcher.attach(node(1), request("c1", &[])).await else {
+    let AttachResponse::Attached { task, attachment, network } =
+        world.dispatcher.attach(node(1), request("c1", &[])).await
+    else {
         panic!("is attached")
     };
-    assert_eq!((network.name.as_str(), attachment.addresses[0].to_string().as_str()), ("blue", "10.0.1.4/24"));
+    assert_eq!(
+        (network.name.as_str(), attachment.addresses[0].to_string().as_str()),
+        ("blue", "10.0.1.4/24")
+    );
     let assignment = agent.receive_assignment().await;
     assert_eq!(assignment.tasks, [], "the agent makes no container for it");
     let endpoint = endpoints(&assignment)[0];
-    assert_eq!((endpoint.task, endpoint.name.as_str(), endpoint.in_service), (task, "c1-name", true));
+    assert_eq!(
+        (endpoint.task, endpoint.name.as_str(), endpoint.in_service),
+        (task, "c1-name", true)
+    );
 
     let again = world.dispatcher.attach(node(1), request("c1", &[])).await;
     assert!(matches!(again, AttachResponse::Attached { task: same, .. } if same == task));
-    assert_eq!(refused(world.dispatcher.attach(node(2), request("c2", &["10.0.1.4"])).await), "Address already in use");
+    assert_eq!(
+        refused(world.dispatcher.attach(node(2), request("c2", &["10.0.1.4"])).await),
+        "Address already in use"
+    );
     assert_eq!(
         refused(world.dispatcher.attach(node(2), request("c2", &["10.9.9.9"])).await),
         "address 10.9.9.9 does not belong to network blue"
@@ -240,5 +331,9 @@ async fn a_standalone_container_keeps_its_address_until_it_is_detached() {
     assert!(world.store.state().task(task).is_some());
     world.dispatcher.detach(node(1), DetachRequest::AllBut(vec![])).await.expect("is noted");
     assert!(world.store.state().task(task).is_none());
-    assert_eq!(world.store.state().tasks().count(), 3, "tasks of services and other nodes' containers stay");
+    assert_eq!(
+        world.store.state().tasks().count(),
+        3,
+        "tasks of services and other nodes' containers stay"
+    );
 }

@@ -16,11 +16,14 @@ use swarm_manager::{
 };
 use swarm_pki::{NodeIdentity, StateIndex};
 use swarm_protocol::{
-    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello, LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse,
-    PROTOCOL_VERSION, encode,
+    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello,
+    LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
 };
 use swarm_state::{Batch, Change, Cluster, Object, State, Task};
-use swarm_types::{Actor, ClusterId, NodeDescription, NodeId, NodeState, SpecId, Swarm, TaskId, TaskState, TaskStatus, Timestamp, TlsInfo};
+use swarm_types::{
+    Actor, ClusterId, NodeDescription, NodeId, NodeState, SpecId, Swarm, TaskId, TaskState,
+    TaskStatus, Timestamp, TlsInfo,
+};
 use tokio::sync::{mpsc, watch};
 
 /// Messages to the leader come back to the same dispatcher.
@@ -102,7 +105,11 @@ pub(crate) fn stored_node(id: NodeId) -> Object {
 
 pub(crate) fn task(n: u8, on: NodeId) -> Task {
     let status = TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() };
-    Task { node_id: Some(on), status, ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(), at()) }
+    Task {
+        node_id: Some(on),
+        status,
+        ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(), at())
+    }
 }
 
 pub(crate) async fn world() -> World {
@@ -113,7 +120,12 @@ pub(crate) async fn world() -> World {
     };
     let cluster = Cluster::new(swarm, String::new());
     let spec = swarm_fixtures::spec(spec_id());
-    let objects = vec![Object::Cluster(Arc::new(cluster)), stored_node(node(1)), stored_node(node(2)), Object::Spec(Arc::new(spec))];
+    let objects = vec![
+        Object::Cluster(Arc::new(cluster)),
+        stored_node(node(1)),
+        stored_node(node(2)),
+        Object::Spec(Arc::new(spec)),
+    ];
     put(&store, Actor::Operator, objects).await;
     let link = Arc::new(LoopbackLink::default());
     let timing = Timing { period: Some(Duration::from_millis(400)) };
@@ -138,11 +150,21 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) async fn connect(world: &World, certificate: NodeId, hello: NodeId, index: u64) -> Self {
+    pub(crate) async fn connect(
+        world: &World,
+        certificate: NodeId,
+        hello: NodeId,
+        index: u64,
+    ) -> Self {
         Self::with_generation(world, certificate, hello, Generation::of(index)).await
     }
 
-    pub(crate) async fn with_generation(world: &World, certificate: NodeId, hello: NodeId, generation: Generation) -> Self {
+    pub(crate) async fn with_generation(
+        world: &World,
+        certificate: NodeId,
+        hello: NodeId,
+        generation: Generation,
+    ) -> Self {
         Self::open(world, certificate, hello, generation, "h1").await
     }
 
@@ -151,7 +173,13 @@ impl Agent {
         Self::open(world, node, node, Generation::default(), hostname).await
     }
 
-    async fn open(world: &World, certificate: NodeId, hello: NodeId, generation: Generation, hostname: &str) -> Self {
+    async fn open(
+        world: &World,
+        certificate: NodeId,
+        hello: NodeId,
+        generation: Generation,
+        hostname: &str,
+    ) -> Self {
         let now = SystemTime::now();
         let identity = NodeIdentity {
             node_id: certificate.to_string(),
@@ -164,10 +192,22 @@ impl Agent {
         };
         let (frames, receiver) = mpsc::channel(16);
         let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));
-        let response = world.dispatcher.session(identity, "127.0.0.1:1".parse().expect("an address"), body).await;
-        let decoder = if world.accepts_large_frames { FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX) } else { FrameDecoder::default() };
-        let agent = Self { frames: Some(frames), responses: response.into_body().into_data_stream(), decoder };
-        let description = NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
+        let response = world
+            .dispatcher
+            .session(identity, "127.0.0.1:1".parse().expect("an address"), body)
+            .await;
+        let decoder = if world.accepts_large_frames {
+            FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX)
+        } else {
+            FrameDecoder::default()
+        };
+        let agent = Self {
+            frames: Some(frames),
+            responses: response.into_body().into_data_stream(),
+            decoder,
+        };
+        let description =
+            NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
             node_id: hello,
@@ -195,7 +235,8 @@ impl Agent {
                 if let Some(message) = self.decoder.next_value().expect("a message") {
                     return message;
                 }
-                let bytes = self.responses.next().await.expect("the session stays open").expect("bytes");
+                let bytes =
+                    self.responses.next().await.expect("the session stays open").expect("bytes");
                 self.decoder.extend(&bytes);
             }
         };
@@ -215,7 +256,10 @@ impl Agent {
 pub(crate) async fn until_state(store: &Store, what: impl Fn(&State) -> bool) {
     let mut watch = store.watch_state();
     let wait = watch.wait_for(|s| what(s));
-    tokio::time::timeout(Duration::from_secs(10), wait).await.expect("in time").expect("the store lives");
+    tokio::time::timeout(Duration::from_secs(10), wait)
+        .await
+        .expect("in time")
+        .expect("the store lives");
 }
 
 pub(crate) fn node_state(state: &State, id: NodeId) -> NodeState {

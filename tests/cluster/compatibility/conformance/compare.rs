@@ -8,7 +8,8 @@ use serde_json::Value;
 use super::script::{Body, Case, StepResult, Variables, run};
 use super::side::Side;
 
-/// Both sides do work after they respond; for example, Docker allocates a service's addresses later. Reads may differ for this long.
+/// Both sides do work after they respond; for example, Docker allocates a service's addresses
+/// later. Reads may differ for this long.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn case(case: &Case, docker: &Side, ours: &Side) -> Vec<String> {
@@ -35,7 +36,11 @@ pub(crate) fn case(case: &Case, docker: &Side, ours: &Side) -> Vec<String> {
             thread::sleep(Duration::from_millis(200));
         };
         if step.must_differ() == differences.is_empty() {
-            let all = if differences.is_empty() { "should differ and does not".to_owned() } else { differences.join("\n    ") };
+            let all = if differences.is_empty() {
+                "should differ and does not".to_owned()
+            } else {
+                differences.join("\n    ")
+            };
             found.push(format!("{}\n    {all}", step.text));
         }
     }
@@ -52,7 +57,10 @@ fn diff_results(docker: &StepResult, ours: &StepResult) -> Vec<String> {
             diff_values("status", status, own_status, &mut found);
             diff_bodies(body, own_body, &mut found);
         }
-        (StepResult::Command(code, stdout, stderr), StepResult::Command(own_code, own_stdout, own_stderr)) => {
+        (
+            StepResult::Command(code, stdout, stderr),
+            StepResult::Command(own_code, own_stdout, own_stderr),
+        ) => {
             diff_values("exit code", code, own_code, &mut found);
             diff_bodies(stdout, own_stdout, &mut found);
             diff_values("stderr", stderr, own_stderr, &mut found);
@@ -69,7 +77,12 @@ fn diff_bodies(docker: &Body, ours: &Body, found: &mut Vec<String>) {
     }
 }
 
-fn diff_values<T: PartialEq + std::fmt::Debug>(what: &str, docker: &T, ours: &T, found: &mut Vec<String>) {
+fn diff_values<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    docker: &T,
+    ours: &T,
+    found: &mut Vec<String>,
+) {
     if docker != ours {
         found.push(format!("{what}: docker {docker:?}\n    {what}: ours   {ours:?}"));
     }
@@ -85,14 +98,18 @@ fn diff_json(pointer: &str, docker: &Value, ours: &Value, found: &mut Vec<String
                 }
             }
             let more = ours.iter().filter(|(name, _)| !docker.contains_key(*name));
-            found.extend(more.map(|(name, value)| format!("{pointer}/{name}: only ours has it: {value}")));
+            found.extend(
+                more.map(|(name, value)| format!("{pointer}/{name}: only ours has it: {value}")),
+            );
         }
         (Value::Array(docker), Value::Array(ours)) if docker.len() == ours.len() => {
             for (number, (value, own)) in docker.iter().zip(ours).enumerate() {
                 diff_json(&format!("{pointer}/{number}"), value, own, found);
             }
         }
-        (docker, ours) if docker != ours => found.push(format!("{pointer}: docker {docker}, ours {ours}")),
+        (docker, ours) if docker != ours => {
+            found.push(format!("{pointer}: docker {docker}, ours {ours}"))
+        }
         _ => {}
     }
 }

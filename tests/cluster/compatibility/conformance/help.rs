@@ -1,4 +1,5 @@
-//! Tests that our CLI has every command and flag in the help of the oldest and the newest docker client.
+//! Tests that our CLI has every command and flag in the help of the oldest and the newest docker
+//! client.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,9 +21,13 @@ pub(crate) fn every_command_and_flag_of_docker_is_there() -> Result<()> {
             for command in commands(&help(&client, &[group])?) {
                 let own = flags(&help(&ours, &[group, &command])?);
                 for (flag, form) in flags(&help(&client, &[group, &command])?) {
-                    // The syntax must match. Descriptions may differ, as they do between docker versions.
+                    // The syntax must match. Descriptions may differ, as they do between docker
+                    // versions.
                     if own.get(&flag) != Some(&form) && !REMOVED_FLAGS.contains(&flag.as_str()) {
-                        missing.push(format!("{group} {command}: {form:?} of {release:?}, ours is {:?}", own.get(&flag)));
+                        missing.push(format!(
+                            "{group} {command}: {form:?} of {release:?}, ours is {:?}",
+                            own.get(&flag)
+                        ));
                     }
                 }
             }
@@ -40,7 +45,11 @@ fn help(program: &Path, words: &[&str]) -> Result<String> {
 }
 
 fn commands(help: &str) -> Vec<String> {
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let listed = help
+        .lines()
+        .skip_while(|line| *line != "Commands:")
+        .skip(1)
+        .take_while(|line| !line.is_empty());
     listed.filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect()
 }
 

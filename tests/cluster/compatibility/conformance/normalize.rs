@@ -1,4 +1,5 @@
-//! Replaces values that differ between runs with placeholders: ids, times, versions, addresses and hostnames.
+//! Replaces values that differ between runs with placeholders: ids, times, versions, addresses and
+//! hostnames.
 
 use std::net::Ipv4Addr;
 
@@ -7,9 +8,16 @@ use serde_json::Value;
 use super::script::Body;
 use super::side::Side;
 
-/// Fields with arbitrary values. Only their presence is compared. Our VXLAN ids lie far from Docker's on purpose.
-const ARBITRARY_FIELDS: &[&str] =
-    &["PID", "TrustRoot", "CertIssuerSubject", "CertIssuerPublicKey", "UnlockKey", "com.docker.network.driver.overlay.vxlanid_list"];
+/// Fields with arbitrary values. Only their presence is compared. Our VXLAN ids lie far from
+/// Docker's on purpose.
+const ARBITRARY_FIELDS: &[&str] = &[
+    "PID",
+    "TrustRoot",
+    "CertIssuerSubject",
+    "CertIssuerPublicKey",
+    "UnlockKey",
+    "com.docker.network.driver.overlay.vxlanid_list",
+];
 /// Fields that only engines newer than the reference engine have.
 const NEWER_FIELDS: &[&str] = &["EnableIPv4"];
 
@@ -17,7 +25,9 @@ impl Side {
     /// Normalizes a response body or a command's output.
     pub(crate) fn normalize_body(&self, text: &str) -> Body {
         match serde_json::from_str(text) {
-            Ok(json @ (Value::Array(_) | Value::Object(_))) => Body::Json(self.normalize_json(json)),
+            Ok(json @ (Value::Array(_) | Value::Object(_))) => {
+                Body::Json(self.normalize_json(json))
+            }
             _ => Body::Text(self.normalize_text(text)),
         }
     }
@@ -33,7 +43,8 @@ impl Side {
             Value::String(text) if is_address(&text) => Value::String("<address>".to_owned()),
             Value::String(text) => Value::String(self.normalize_words(&text)),
             Value::Array(items) => {
-                let mut items: Vec<_> = items.into_iter().map(|item| self.normalize_json(item)).collect();
+                let mut items: Vec<_> =
+                    items.into_iter().map(|item| self.normalize_json(item)).collect();
                 // The API orders objects by their random ids.
                 if items.iter().all(Value::is_object) {
                     items.sort_by_key(Value::to_string);
@@ -42,11 +53,24 @@ impl Side {
             }
             Value::Object(fields) => {
                 let field = |(name, value): (String, Value)| {
-                    let any =
-                        ARBITRARY_FIELDS.contains(&name.as_str()) || (name == "Index" && value.as_u64().is_some_and(|index| index > 1));
-                    (self.normalize_words(&name), if any { Value::String("<any>".to_owned()) } else { self.normalize_json(value) })
+                    let any = ARBITRARY_FIELDS.contains(&name.as_str())
+                        || (name == "Index" && value.as_u64().is_some_and(|index| index > 1));
+                    (
+                        self.normalize_words(&name),
+                        if any {
+                            Value::String("<any>".to_owned())
+                        } else {
+                            self.normalize_json(value)
+                        },
+                    )
                 };
-                Value::Object(fields.into_iter().filter(|(name, _)| !NEWER_FIELDS.contains(&name.as_str())).map(field).collect())
+                Value::Object(
+                    fields
+                        .into_iter()
+                        .filter(|(name, _)| !NEWER_FIELDS.contains(&name.as_str()))
+                        .map(field)
+                        .collect(),
+                )
             }
             other => other,
         }
@@ -55,12 +79,17 @@ impl Side {
     fn normalize_words(&self, text: &str) -> String {
         let mut normalized = String::new();
         let mut word = String::new();
-        for c in self.mask_address(&without_times(without_pause_cause(text))).chars().chain(['\0']) {
+        for c in self.mask_address(&without_times(without_pause_cause(text))).chars().chain(['\0'])
+        {
             if c.is_ascii_alphanumeric() {
                 word.push(c);
                 continue;
             }
-            normalized.push_str(if word == self.hostname() { "$HOST" } else { placeholder(&word).unwrap_or(&word) });
+            normalized.push_str(if word == self.hostname() {
+                "$HOST"
+            } else {
+                placeholder(&word).unwrap_or(&word)
+            });
             word.clear();
             normalized.push(c);
         }
@@ -71,17 +100,21 @@ impl Side {
 
 /// Removes the task's error, which we append to Docker's message for a paused update.
 fn without_pause_cause(text: &str) -> &str {
-    let cause = text.find("early termination of task ").and_then(|start| Some(start + text[start..].find(": ")?));
+    let cause = text
+        .find("early termination of task ")
+        .and_then(|start| Some(start + text[start..].find(": ")?));
     &text[..cause.unwrap_or(text.len())]
 }
 
-/// Whether `text` is an allocated address in CIDR form. These differ, because Docker also allocates addresses to nodes.
+/// Whether `text` is an allocated address in CIDR form. These differ, because Docker also allocates
+/// addresses to nodes.
 fn is_address(text: &str) -> bool {
     let address = text.split_once('/').and_then(|(address, _)| address.parse::<Ipv4Addr>().ok());
     address.is_some_and(|address| address.octets()[3] != 0)
 }
 
-/// Returns the placeholder for an id or another random word. English words of the same length are replaced on both sides alike.
+/// Returns the placeholder for an id or another random word. English words of the same length are
+/// replaced on both sides alike.
 fn placeholder(word: &str) -> Option<&'static str> {
     match word.len() {
         _ if word.chars().any(|c| c.is_ascii_uppercase()) => None,
@@ -112,15 +145,21 @@ fn without_times(text: &str) -> String {
         let ago = format!(" {unit} ago");
         while let Some(at) = normalized.find(&ago) {
             let before = &normalized[..at];
-            let words = ["Less than a", "less than a", "About a", "about a"].into_iter().find(|words| before.ends_with(words));
-            let start = words.map_or(before.trim_end_matches(|c: char| c.is_ascii_digit()).len(), |words| at - words.len());
+            let words = ["Less than a", "less than a", "About a", "about a"]
+                .into_iter()
+                .find(|words| before.ends_with(words));
+            let start = words
+                .map_or(before.trim_end_matches(|c: char| c.is_ascii_digit()).len(), |words| {
+                    at - words.len()
+                });
             normalized.replace_range(start..at + ago.len(), "<ago>");
         }
     }
     normalized
 }
 
-/// Returns the length of a leading timestamp: `2006-01-02T15:04:05.999Z` or `2006-01-02 15:04:05.999 +0000 UTC`.
+/// Returns the length of a leading timestamp: `2006-01-02T15:04:05.999Z` or
+/// `2006-01-02 15:04:05.999 +0000 UTC`.
 fn time_at(text: &str) -> Option<usize> {
     const FORM: &[u8] = b"0000-00-00T00:00:00";
     let matches_form = |(form, byte): (&u8, &u8)| match form {
@@ -147,8 +186,10 @@ fn columns(line: &str) -> String {
 mod tests {
     #[test]
     fn times_are_all_the_same() {
-        let text =
-            "at 2026-12-17T07:02:05.94Z and 2026-12-17 07:02:05 +0000 utc, not 0001-01-01T00:00:00Z, 3 seconds ago, About a minute ago";
-        assert_eq!(super::without_times(text), "at <time> and <time>, not 0001-01-01T00:00:00Z, <ago>, <ago>");
+        let text = "at 2026-12-17T07:02:05.94Z and 2026-12-17 07:02:05 +0000 utc, not 0001-01-01T00:00:00Z, 3 seconds ago, About a minute ago";
+        assert_eq!(
+            super::without_times(text),
+            "at <time> and <time>, not 0001-01-01T00:00:00Z, <ago>, <ago>"
+        );
     }
 }

@@ -1,11 +1,15 @@
 //! Parses and runs conformance scripts.
 //!
-//! `== TITLE` starts a case. Each following line is a step. An indented line continues the previous one, and `#` starts a comment.
+//! `== TITLE` starts a case. Each following line is a step. An indented line continues the previous
+//! one, and `#` starts a comment.
 //!
-//! - `GET PATH`, `DELETE PATH`, `POST PATH JSON`: sends a request and compares the responses. The path is escaped as needed.
+//! - `GET PATH`, `DELETE PATH`, `POST PATH JSON`: sends a request and compares the responses. The
+//!   path is escaped as needed.
 //! - `docker …`: runs a shell command and compares the exit code and both outputs.
-//! - `until STEP => TEXT`: repeats the step until its output contains the text. Nothing is compared.
-//! - `let NAME = STEP => POINTER`: stores part of a JSON response as `$NAME` for later steps of the case.
+//! - `until STEP => TEXT`: repeats the step until its output contains the text. Nothing is
+//!   compared.
+//! - `let NAME = STEP => POINTER`: stores part of a JSON response as `$NAME` for later steps of the
+//!   case.
 //! - `must_differ REASON: STEP`: our result differs on purpose, and must differ.
 
 use std::collections::BTreeMap;
@@ -66,19 +70,28 @@ impl Step {
     pub(crate) fn is_read_only(&self) -> bool {
         const READS: [&str; 7] = ["inspect", "ls", "ps", "info", "version", "services", "logs"];
         let StepKind::Compare { call, .. } = &self.kind else { return false };
-        call.starts_with("GET ") || call.split_whitespace().take(3).any(|word| READS.contains(&word))
+        call.starts_with("GET ")
+            || call.split_whitespace().take(3).any(|word| READS.contains(&word))
     }
 
     fn read(text: &str) -> Result<Self> {
         let kind = if let Some(rest) = text.strip_prefix("until ") {
-            let (call, expected) = rest.rsplit_once(" => ").with_context(|| format!("no \"=>\" in {text}"))?;
+            let (call, expected) =
+                rest.rsplit_once(" => ").with_context(|| format!("no \"=>\" in {text}"))?;
             StepKind::Until { call: call.to_owned(), expected: expected.to_owned() }
         } else if let Some(rest) = text.strip_prefix("let ") {
-            let (name, rest) = rest.split_once(" = ").with_context(|| format!("no \"=\" in {text}"))?;
-            let (call, pointer) = rest.rsplit_once(" => ").with_context(|| format!("no \"=>\" in {text}"))?;
-            StepKind::Let { name: name.to_owned(), call: call.to_owned(), pointer: pointer.to_owned() }
+            let (name, rest) =
+                rest.split_once(" = ").with_context(|| format!("no \"=\" in {text}"))?;
+            let (call, pointer) =
+                rest.rsplit_once(" => ").with_context(|| format!("no \"=>\" in {text}"))?;
+            StepKind::Let {
+                name: name.to_owned(),
+                call: call.to_owned(),
+                pointer: pointer.to_owned(),
+            }
         } else if let Some(rest) = text.strip_prefix("otherwise ") {
-            let (_, call) = rest.split_once(": ").with_context(|| format!("no reason in {text}"))?;
+            let (_, call) =
+                rest.split_once(": ").with_context(|| format!("no reason in {text}"))?;
             StepKind::Compare { call: call.to_owned(), must_differ: true }
         } else {
             StepKind::Compare { call: text.to_owned(), must_differ: false }
@@ -102,7 +115,10 @@ impl Case {
             }
         }
         let case = |(title, lines): (String, Vec<String>)| {
-            Ok(Self { title, steps: lines.iter().map(|line| Step::read(line)).collect::<Result<_>>()? })
+            Ok(Self {
+                title,
+                steps: lines.iter().map(|line| Step::read(line)).collect::<Result<_>>()?,
+            })
         };
         cases.into_iter().map(case).collect()
     }
@@ -118,14 +134,18 @@ pub(crate) fn run(step: &Step, side: &Side, variables: &mut Variables) -> StepRe
 
 fn try_run(step: &Step, side: &Side, variables: &mut Variables) -> Result<StepResult> {
     let fill = |text: &str| {
-        variables.iter().rev().fold(side.expand_variables(text), |text, (name, value)| text.replace(&format!("${name}"), value))
+        variables.iter().rev().fold(side.expand_variables(text), |text, (name, value)| {
+            text.replace(&format!("${name}"), value)
+        })
     };
     match &step.kind {
         StepKind::Compare { call, .. } => Ok(match call_once(&fill(call), side)? {
             RawResult::Http(status, body) => StepResult::Http(status, side.normalize_body(&body)),
-            RawResult::Command(code, stdout, stderr) => {
-                StepResult::Command(code, side.normalize_body(&stdout), side.normalize_text(&stderr))
-            }
+            RawResult::Command(code, stdout, stderr) => StepResult::Command(
+                code,
+                side.normalize_body(&stdout),
+                side.normalize_text(&stderr),
+            ),
         }),
         StepKind::Until { call, expected } => {
             let call = fill(call);
@@ -139,7 +159,8 @@ fn try_run(step: &Step, side: &Side, variables: &mut Variables) -> Result<StepRe
         }
         StepKind::Let { name, call, pointer } => {
             let text = call_once(&fill(call), side)?.into_text();
-            let json: Value = serde_json::from_str(&text).with_context(|| format!("not JSON: {text}"))?;
+            let json: Value =
+                serde_json::from_str(&text).with_context(|| format!("not JSON: {text}"))?;
             let value = match json.pointer(pointer) {
                 Some(Value::String(value)) => value.clone(),
                 Some(value) => value.to_string(),

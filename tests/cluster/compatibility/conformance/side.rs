@@ -39,7 +39,9 @@ impl Side {
     /// Runs a line of shell in which `docker` is the oldest client.
     pub(crate) fn sh(&self, line: &str) -> Result<Output> {
         let mut command = self.host.command("sh");
-        command.env("DOCKER", &self.client).env("DOCKER_HOST", format!("unix://{}", self.socket.display()));
+        command
+            .env("DOCKER", &self.client)
+            .env("DOCKER_HOST", format!("unix://{}", self.socket.display()));
         command.args(["-c", &format!("docker() {{ \"$DOCKER\" \"$@\"; }}\n{line}")]);
         run(command)
     }

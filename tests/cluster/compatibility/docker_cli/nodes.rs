@@ -40,11 +40,26 @@ pub(crate) fn nodes_are_shown(setup: &Setup) -> Result<()> {
 
     for name in ["self", "h1", &manager, &manager[..20]] {
         let inspected = setup.docker(1, &["node", "inspect", name])?.json()?;
-        ensure!(inspected[0]["ID"] == manager && inspected.as_array().is_some_and(|all| all.len() == 1), "{inspected}");
+        ensure!(
+            inspected[0]["ID"] == manager && inspected.as_array().is_some_and(|all| all.len() == 1),
+            "{inspected}"
+        );
     }
     let pretty = setup.docker(1, &["node", "inspect", "--pretty", "h2"])?.ok()?;
-    for line in ["Hostname:", "Status:", " State:", " Availability:", "Platform:", "Resources:", "Plugins:", "TLS Info:"] {
-        ensure!(pretty.lines().any(|shown| shown.starts_with(line)), "{line:?} is missing:\n{pretty}");
+    for line in [
+        "Hostname:",
+        "Status:",
+        " State:",
+        " Availability:",
+        "Platform:",
+        "Resources:",
+        "Plugins:",
+        "TLS Info:",
+    ] {
+        ensure!(
+            pretty.lines().any(|shown| shown.starts_with(line)),
+            "{line:?} is missing:\n{pretty}"
+        );
     }
     ensure!(pretty.contains("-----BEGIN CERTIFICATE-----"), "{pretty}");
     // The list is printed even when it is empty.
@@ -56,19 +71,39 @@ pub(crate) fn nodes_are_shown(setup: &Setup) -> Result<()> {
 
 pub(crate) fn nodes_are_changed(setup: &Setup) -> Result<()> {
     let availability = |setup: &Setup| -> Result<String> {
-        setup.docker(1, &["node", "ls", "--filter", "name=h2", "--format", "{{.Availability}}"])?.ok()
+        setup
+            .docker(1, &["node", "ls", "--filter", "name=h2", "--format", "{{.Availability}}"])?
+            .ok()
     };
     for (expected, shown) in [("drain", "Drain"), ("pause", "Pause"), ("active", "Active")] {
-        expect_stdout(setup.docker(1, &["node", "update", "--availability", expected, "h2"])?, "h2")?;
+        expect_stdout(
+            setup.docker(1, &["node", "update", "--availability", expected, "h2"])?,
+            "h2",
+        )?;
         ensure!(availability(setup)? == shown, "not {shown}");
     }
-    expect_stdout(setup.docker(1, &["node", "update", "--label-add", "disk=ssd", "--label-add", "zone", "h2"])?, "h2")?;
+    expect_stdout(
+        setup.docker(
+            1,
+            &["node", "update", "--label-add", "disk=ssd", "--label-add", "zone", "h2"],
+        )?,
+        "h2",
+    )?;
     let node = setup.cluster.node(2)?;
     ensure!(node["Spec"]["Labels"] == json!({"disk": "ssd", "zone": ""}), "{node}");
-    expect_stdout(setup.docker(1, &["node", "ls", "-q", "--filter", "node.label=disk=ssd"])?, &node_id(setup.cluster.agent(2))?)?;
-    expect_stdout(setup.docker(1, &["node", "update", "--label-rm", "disk", "--label-rm", "zone", "h2"])?, "h2")?;
+    expect_stdout(
+        setup.docker(1, &["node", "ls", "-q", "--filter", "node.label=disk=ssd"])?,
+        &node_id(setup.cluster.agent(2))?,
+    )?;
+    expect_stdout(
+        setup.docker(1, &["node", "update", "--label-rm", "disk", "--label-rm", "zone", "h2"])?,
+        "h2",
+    )?;
     ensure!(setup.cluster.node(2)?["Spec"]["Labels"] == json!({}));
     let output = setup.docker(1, &["node", "update", "--label-rm", "disk", "h2"])?;
     expect_stderr(&output, 1, "key disk doesn't exist in node's labels")?;
-    expect_daemon_error(&setup.docker(1, &["node", "update", "--availability", "away", "h2"])?, "invalid Availability: \"away\"")
+    expect_daemon_error(
+        &setup.docker(1, &["node", "update", "--availability", "away", "h2"])?,
+        "invalid Availability: \"away\"",
+    )
 }

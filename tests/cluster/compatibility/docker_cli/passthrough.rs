@@ -11,15 +11,20 @@ use super::{Setup, table};
 
 pub(crate) fn containers_run(setup: &Setup) -> Result<()> {
     expect_stdout(setup.docker(1, &["run", "--rm", BUSYBOX, "echo", "a", "b"])?, "a b")?;
-    let output = setup.docker(1, &["run", "--rm", BUSYBOX, "sh", "-c", "echo to stderr >&2; exit 7"])?;
+    let output =
+        setup.docker(1, &["run", "--rm", BUSYBOX, "sh", "-c", "echo to stderr >&2; exit 7"])?;
     ensure!(output.code() == Some(7) && output.stderr == "to stderr\n", "{output}");
 
     let id = setup.docker(1, &["run", "--detach", "--name", "rest", SLEEP])?.ok()?;
-    let shown = setup.docker(1, &["ps", "--no-trunc", "--format", "{{.ID}} {{.Names}} {{.Image}}"])?;
+    let shown =
+        setup.docker(1, &["ps", "--no-trunc", "--format", "{{.ID}} {{.Names}} {{.Image}}"])?;
     expect_stdout(shown, &format!("{id} rest {SLEEP}"))?;
     // The container belongs to dockerd, not to a swarm.
     expect_stdout(setup.cluster.host(1).docker(&["ps", "--quiet", "--no-trunc"])?, &id)?;
-    expect_stdout(setup.docker(1, &["inspect", "--format", "{{.State.Status}}", "rest"])?, "running")?;
+    expect_stdout(
+        setup.docker(1, &["inspect", "--format", "{{.State.Status}}", "rest"])?,
+        "running",
+    )?;
     expect_stdout(setup.docker(1, &["stop", "rest"])?, "rest")?;
     expect_stdout(setup.docker(1, &["wait", "rest"])?, "0")?;
     expect_stdout(setup.docker(1, &["rm", "rest"])?, "rest")?;
@@ -35,14 +40,26 @@ pub(crate) fn images_are_built_and_files_copied(setup: &Setup) -> Result<()> {
     let host = setup.cluster.host(1);
     let context = host.dir().join("context");
     fs::create_dir_all(&context)?;
-    fs::write(context.join("Dockerfile"), "FROM scratch\nCOPY big /big\nLABEL made=here\nCMD [\"/big\"]\n")?;
-    let big: Vec<u8> = (0..5_u32 << 20).map(|index| (index.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+    fs::write(
+        context.join("Dockerfile"),
+        "FROM scratch\nCOPY big /big\nLABEL made=here\nCMD [\"/big\"]\n",
+    )?;
+    let big: Vec<u8> =
+        (0..5_u32 << 20).map(|index| (index.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     fs::write(context.join("big"), &big)?;
     // Without the buildx plugin the newer client has only the classic builder.
-    let built = setup.sh(1, &format!("DOCKER_BUILDKIT=0 $DOCKER build --tag built:1 {}", context.display()))?.ok()?;
+    let built = setup
+        .sh(1, &format!("DOCKER_BUILDKIT=0 $DOCKER build --tag built:1 {}", context.display()))?
+        .ok()?;
     ensure!(built.contains("Successfully tagged built:1"), "{built}");
-    expect_stdout(setup.docker(1, &["inspect", "--format", "{{.Config.Labels.made}}", "built:1"])?, "here")?;
-    expect_stdout(setup.docker(1, &["images", "--format", "{{.Repository}}:{{.Tag}}", "built"])?, "built:1")?;
+    expect_stdout(
+        setup.docker(1, &["inspect", "--format", "{{.Config.Labels.made}}", "built:1"])?,
+        "here",
+    )?;
+    expect_stdout(
+        setup.docker(1, &["images", "--format", "{{.Repository}}:{{.Tag}}", "built"])?,
+        "built:1",
+    )?;
 
     setup.docker(1, &["create", "--name", "source", "built:1"])?.ok()?;
     let out = context.join("out");
@@ -84,7 +101,8 @@ pub(crate) fn other_objects_pass_through(setup: &Setup) -> Result<()> {
 
 pub(crate) fn stats_are_shown(setup: &Setup) -> Result<()> {
     setup.docker(1, &["run", "--detach", "--name", "measured", SLEEP])?.ok()?;
-    let shown = setup.docker(1, &["stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}"])?.ok()?;
+    let shown =
+        setup.docker(1, &["stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}"])?.ok()?;
     ensure!(shown.starts_with("measured "), "{shown}");
     let top = setup.docker(1, &["top", "measured"])?.ok()?;
     ensure!(top.contains("sleep"), "{top}");
@@ -106,7 +124,10 @@ pub(crate) fn responses_equal_those_of_dockerd(setup: &Setup) -> Result<()> {
     ] {
         let ours = setup.cluster.api(1, &Request::get(path))?;
         let theirs = host.docker_api(&Request::get(path))?;
-        ensure!(ours.status == theirs.status && ours.body == theirs.body, "{path}: {ours}\nnot {theirs}");
+        ensure!(
+            ours.status == theirs.status && ours.body == theirs.body,
+            "{path}: {ours}\nnot {theirs}"
+        );
     }
     let mut ours = setup.cluster.api(1, &Request::get("/info"))?.json()?;
     let mut theirs = host.docker_api(&Request::get("/info"))?.json()?;
@@ -130,7 +151,10 @@ pub(crate) fn responses_equal_those_of_dockerd(setup: &Setup) -> Result<()> {
     host.stop_dockerd()?;
     let response = setup.cluster.api(1, &Request::get("/containers/json"))?;
     let message = error_message(&response)?;
-    ensure!(response.status == 503 && message.contains("Is the docker daemon running?"), "{response}");
+    ensure!(
+        response.status == 503 && message.contains("Is the docker daemon running?"),
+        "{response}"
+    );
     ensure!(setup.cluster.api(1, &Request::get("/_ping"))?.ok()? == "OK");
     host.start_dockerd()?;
     let back: Value = setup.cluster.api(1, &Request::get("/containers/json"))?.json()?;

@@ -36,7 +36,10 @@ pub(crate) fn a_cluster_is_formed(setup: &Setup) -> Result<()> {
     expect_daemon_error(&setup.docker(1, &["swarm", "init"])?, text::ALREADY_IN_SWARM)?;
 
     let manager = cluster.join_token(Role::Manager)?.1;
-    expect_stdout(setup.docker(1, &["swarm", "join-token", "manager"])?, &how_to_join("manager", &manager, &ip))?;
+    expect_stdout(
+        setup.docker(1, &["swarm", "join-token", "manager"])?,
+        &how_to_join("manager", &manager, &ip),
+    )?;
     expect_stdout(setup.docker(1, &["swarm", "join-token", "-q", "worker"])?, &worker)?;
     let output = setup.docker(1, &["swarm", "join-token", "--rotate", "worker"])?;
     let new = cluster.join_token(Role::Worker)?.1;
@@ -44,10 +47,16 @@ pub(crate) fn a_cluster_is_formed(setup: &Setup) -> Result<()> {
     expect_stdout(output, &format!("Successfully rotated worker join token.\n\n{how}"))?;
 
     let remote = format!("{ip}:2377");
-    expect_daemon_error(&setup.docker(2, &["swarm", "join", "--token", &worker, &remote])?, text::INVALID_TOKEN)?;
+    expect_daemon_error(
+        &setup.docker(2, &["swarm", "join", "--token", &worker, &remote])?,
+        text::INVALID_TOKEN,
+    )?;
     let output = setup.docker(2, &["swarm", "join", "--token", &new, &remote])?;
     expect_stdout(output, "This node joined a swarm as a worker.")?;
-    expect_daemon_error(&setup.docker(2, &["swarm", "join", "--token", &new, &remote])?, text::ALREADY_IN_SWARM)?;
+    expect_daemon_error(
+        &setup.docker(2, &["swarm", "join", "--token", &new, &remote])?,
+        text::ALREADY_IN_SWARM,
+    )?;
     expect_daemon_error(&setup.docker(2, &["node", "ls"])?, text::NOT_A_MANAGER)?;
     cluster.wait_ready(1, 1)
 }
@@ -106,7 +115,16 @@ pub(crate) fn info_has_a_swarm_section(setup: &Setup) -> Result<()> {
 }
 
 pub(crate) fn the_swarm_is_changed(setup: &Setup) -> Result<()> {
-    let args = ["swarm", "update", "--task-history-limit", "7", "--dispatcher-heartbeat", "6s", "--cert-expiry", "720h"];
+    let args = [
+        "swarm",
+        "update",
+        "--task-history-limit",
+        "7",
+        "--dispatcher-heartbeat",
+        "6s",
+        "--cert-expiry",
+        "720h",
+    ];
     expect_stdout(setup.docker(1, &args)?, "Swarm updated.")?;
     let spec = &setup.cluster.api(1, &Request::get("/swarm"))?.json()?["Spec"];
     ensure!(
@@ -116,25 +134,32 @@ pub(crate) fn the_swarm_is_changed(setup: &Setup) -> Result<()> {
         "{spec}"
     );
     let output = setup.docker(1, &["swarm", "update", "--cert-expiry", "10m"])?;
-    let expiry = "rpc error: code = InvalidArgument desc = minimum certificate expiry time is: 1h0m0s";
+    let expiry =
+        "rpc error: code = InvalidArgument desc = minimum certificate expiry time is: 1h0m0s";
     expect_daemon_error(&output, expiry)
 }
 
 pub(crate) fn nodes_leave(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     let id = node_id(cluster.agent(2))?;
-    let ready = format!("rpc error: code = FailedPrecondition desc = node {id} is not down and can't be removed");
+    let ready = format!(
+        "rpc error: code = FailedPrecondition desc = node {id} is not down and can't be removed"
+    );
     expect_daemon_error(&setup.docker(1, &["node", "rm", "h2"])?, &ready)?;
     expect_stdout(setup.docker(2, &["swarm", "leave"])?, "Node left the swarm.")?;
     cluster.until("a node that is down", LONG_TIMEOUT, || {
-        let state = setup.docker(1, &["node", "ls", "--filter", "name=h2", "--format", "{{.Status}}"])?.ok()?;
+        let state = setup
+            .docker(1, &["node", "ls", "--filter", "name=h2", "--format", "{{.Status}}"])?
+            .ok()?;
         ensure!(state == "Down", "{state}");
         Ok(())
     })?;
     expect_stdout(setup.docker(1, &["node", "rm", "h2"])?, "h2")?;
     let output = setup.docker(1, &["swarm", "leave"])?;
     ensure!(output.code() == Some(1), "{output}");
-    output.fails_with("Removing the last manager erases all current state of the swarm. Use `--force`")?;
+    output.fails_with(
+        "Removing the last manager erases all current state of the swarm. Use `--force`",
+    )?;
     expect_stdout(setup.docker(1, &["swarm", "leave", "--force"])?, "Node left the swarm.")?;
     let info = setup.docker(1, &["info", "--format", "{{.Swarm.LocalNodeState}}"])?.ok()?;
     ensure!(info == "inactive", "{info}");
@@ -142,5 +167,7 @@ pub(crate) fn nodes_leave(setup: &Setup) -> Result<()> {
 }
 
 fn how_to_join(word: &str, token: &str, ip: &str) -> String {
-    format!("To add a {word} to this swarm, run the following command:\n\n    docker swarm join --token {token} {ip}:2377")
+    format!(
+        "To add a {word} to this swarm, run the following command:\n\n    docker swarm join --token {token} {ip}:2377"
+    )
 }

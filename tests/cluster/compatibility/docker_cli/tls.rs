@@ -22,7 +22,8 @@ pub(crate) fn tls_requires_a_client_certificate(setup: &Setup) -> Result<()> {
     let host = setup.cluster.host(1);
     let directory = host.dir().join("tls");
     let directory = directory.to_str().context("a path that is not UTF-8")?;
-    host.exec("sh", &["-c", CREATE_CERTIFICATES, "make", directory, &host.ip().to_string()])?.ok()?;
+    host.exec("sh", &["-c", CREATE_CERTIFICATES, "make", directory, &host.ip().to_string()])?
+        .ok()?;
     let file = |name: &str| format!("{directory}/{name}");
     let address = format!("tcp://{}:2376", host.ip());
     let flags = [
@@ -38,7 +39,11 @@ pub(crate) fn tls_requires_a_client_certificate(setup: &Setup) -> Result<()> {
     ];
     let agent = AgentProcess::start(
         host,
-        AgentOptions { name: "with-tls".to_owned(), extra_args: flags.map(str::to_owned).to_vec(), ..AgentOptions::default() },
+        AgentOptions {
+            name: "with-tls".to_owned(),
+            extra_args: flags.map(str::to_owned).to_vec(),
+            ..AgentOptions::default()
+        },
     )?;
     let ca = file("ca.pem");
     let cert = file("client.pem");
@@ -46,8 +51,14 @@ pub(crate) fn tls_requires_a_client_certificate(setup: &Setup) -> Result<()> {
     let to = ["--host", &address, "--tlsverify", "--tlscacert", &ca];
     let with = [&to[..], &["--tlscert", &cert, "--tlskey", &key]].concat();
     let docker = |args: &[&str]| host.exec(&setup.client.display().to_string(), args);
-    expect_stdout(docker(&[&with[..], &["run", "--rm", BUSYBOX, "echo", "over TLS"]].concat())?, "over TLS")?;
-    expect_stdout(docker(&[&with[..], &["info", "--format", "{{.Swarm.LocalNodeState}}"]].concat())?, "inactive")?;
+    expect_stdout(
+        docker(&[&with[..], &["run", "--rm", BUSYBOX, "echo", "over TLS"]].concat())?,
+        "over TLS",
+    )?;
+    expect_stdout(
+        docker(&[&with[..], &["info", "--format", "{{.Swarm.LocalNodeState}}"]].concat())?,
+        "inactive",
+    )?;
 
     let without = docker(&[&to[..], &["ps"]].concat())?;
     ensure!(!without.status.success() && without.stdout.is_empty(), "{without}");

@@ -19,7 +19,15 @@ pub(crate) fn engine_calls_in_every_version(setup: &Setup) -> Result<()> {
     }
     let ping = setup.cluster.api(1, &Request::new("HEAD", "/_ping"))?;
     ensure!(ping.status == 200 && ping.body.is_empty(), "{ping}");
-    for header in ["api-version", "docker-experimental", "ostype", "server", "swarm", "cache-control", "pragma"] {
+    for header in [
+        "api-version",
+        "docker-experimental",
+        "ostype",
+        "server",
+        "swarm",
+        "cache-control",
+        "pragma",
+    ] {
         ensure!(ping.header(header).is_some(), "{header} is missing: {:?}", ping.headers);
     }
     let newest = ping.header("api-version").and_then(|version| version.strip_prefix("1."));
@@ -37,7 +45,9 @@ pub(crate) fn cluster_calls_in_every_version(setup: &Setup) -> Result<()> {
         }
     }
     for version in ["1.24", "1.30", "1.41"] {
-        let shown = setup.sh(1, &format!("DOCKER_API_VERSION={version} $DOCKER node ls --quiet"))?.lines()?;
+        let shown = setup
+            .sh(1, &format!("DOCKER_API_VERSION={version} $DOCKER node ls --quiet"))?
+            .lines()?;
         ensure!(shown.len() == 2, "{version}: {shown:?}");
     }
     Ok(())
@@ -46,9 +56,13 @@ pub(crate) fn cluster_calls_in_every_version(setup: &Setup) -> Result<()> {
 pub(crate) fn unsupported_versions_are_rejected(setup: &Setup) -> Result<()> {
     let engine = setup.cluster.host(1).docker_api(&Request::get("/version"))?.json()?;
     let oldest = engine["MinAPIVersion"].as_str().context("no minimum version")?.min("1.24");
-    let old = &*format!("is too old. Minimum supported API version is {oldest}, please upgrade your client to a newer version");
+    let old = &*format!(
+        "is too old. Minimum supported API version is {oldest}, please upgrade your client to a newer version"
+    );
     let new = "is too new. Maximum supported API version is 1.56";
-    for (version, rest) in [("1.11", old), ("1.0", old), ("0.9", old), ("1.57", new), ("1.99", new), ("2.0", new)] {
+    for (version, rest) in
+        [("1.11", old), ("1.0", old), ("0.9", old), ("1.57", new), ("1.99", new), ("2.0", new)]
+    {
         for path in ["info", "nodes", "containers/json"] {
             let response = setup.cluster.api(1, &Request::get(&format!("/v{version}/{path}")))?;
             expect_api_error(&response, 400, &format!("client version {version} {rest}"))?;

@@ -40,12 +40,21 @@ pub(crate) fn malformed_json_is_refused(setup: &Setup) -> Result<()> {
     setup.expect_no_change(|| {
         for path in PATHS {
             for (what, body) in cases {
-                // Go's decoder accepts invalid UTF-8, so that case may fail in validation instead of decoding.
-                let request = Request::new("POST", path).raw_body("application/json", body.to_vec());
-                let response = setup.cluster.api(1, &request).with_context(|| format!("{what} to {path}"))?;
+                // Go's decoder accepts invalid UTF-8, so that case may fail in validation instead
+                // of decoding.
+                let request =
+                    Request::new("POST", path).raw_body("application/json", body.to_vec());
+                let response =
+                    setup.cluster.api(1, &request).with_context(|| format!("{what} to {path}"))?;
                 let message = error_message(&response)?;
-                ensure!(response.status == 400 || what == "no UTF-8", "{what} to {path}: {response}");
-                ensure!(response.status >= 400 && message.len() < 500, "{what} to {path}: {response}");
+                ensure!(
+                    response.status == 400 || what == "no UTF-8",
+                    "{what} to {path}: {response}"
+                );
+                ensure!(
+                    response.status >= 400 && message.len() < 500,
+                    "{what} to {path}: {response}"
+                );
             }
             let request = Request::new("POST", path).raw_body("text/plain", b"{}".to_vec());
             let response = setup.cluster.api(1, &request)?;
@@ -53,7 +62,11 @@ pub(crate) fn malformed_json_is_refused(setup: &Setup) -> Result<()> {
                 // These endpoints ignore the content type, as Docker did before version 23.
                 expect_api_error(&response, 503, text::ALREADY_IN_SWARM)
             } else {
-                expect_api_error(&response, 400, "unsupported Content-Type header (text/plain): must be 'application/json'")
+                expect_api_error(
+                    &response,
+                    400,
+                    "unsupported Content-Type header (text/plain): must be 'application/json'",
+                )
             };
             checked.with_context(|| path.to_owned())?;
         }
@@ -71,7 +84,10 @@ pub(crate) fn wrong_types_are_named(setup: &Setup) -> Result<()> {
         ("Replicas", "{\"Mode\": {\"Replicated\": {\"Replicas\": \"3\"}}}".to_owned()),
         ("Replicas", "{\"Mode\": {\"Replicated\": {\"Replicas\": -1}}}".to_owned()),
         ("Replicas", "{\"Mode\": {\"Replicated\": {\"Replicas\": 1.5}}}".to_owned()),
-        ("Replicas", "{\"Mode\": {\"Replicated\": {\"Replicas\": 99999999999999999999999}}}".to_owned()),
+        (
+            "Replicas",
+            "{\"Mode\": {\"Replicated\": {\"Replicas\": 99999999999999999999999}}}".to_owned(),
+        ),
         ("TargetPort", "{\"EndpointSpec\": {\"Ports\": [{\"TargetPort\": \"80\"}]}}".to_owned()),
         ("Env", container("\"Env\": \"A=B\"")),
         ("Image", container("\"Image\": {}")),
@@ -82,36 +98,54 @@ pub(crate) fn wrong_types_are_named(setup: &Setup) -> Result<()> {
     setup.expect_no_change(|| {
         for (field, body) in &cases {
             for path in ["/services/create", "/services/web/update?version=1"] {
-                let request = Request::new("POST", path).raw_body("application/json", body.clone().into_bytes());
+                let request = Request::new("POST", path)
+                    .raw_body("application/json", body.clone().into_bytes());
                 let response = setup.cluster.api(1, &request)?;
                 let message = error_message(&response)?;
-                ensure!(response.status == 400 && message.contains(field), "{field} should be named for {body}: {response}");
+                ensure!(
+                    response.status == 400 && message.contains(field),
+                    "{field} should be named for {body}: {response}"
+                );
             }
         }
         for (field, path, body) in [
             ("Labels", "/nodes/h2/update?version=1", "{\"Labels\": 1}"),
-            ("HeartbeatPeriod", "/swarm/update?version=1", "{\"Dispatcher\": {\"HeartbeatPeriod\": \"5s\"}}"),
+            (
+                "HeartbeatPeriod",
+                "/swarm/update?version=1",
+                "{\"Dispatcher\": {\"HeartbeatPeriod\": \"5s\"}}",
+            ),
             ("RemoteAddrs", "/swarm/join", "{\"RemoteAddrs\": \"192.0.2.1\"}"),
             ("DataPathPort", "/swarm/init", "{\"DataPathPort\": -1}"),
         ] {
-            let request = Request::new("POST", path).raw_body("application/json", body.as_bytes().to_vec());
+            let request =
+                Request::new("POST", path).raw_body("application/json", body.as_bytes().to_vec());
             let response = setup.cluster.api(1, &request)?;
             let message = error_message(&response)?;
-            ensure!(response.status == 400 && message.contains(field), "{field} should be named for {body}: {response}");
+            ensure!(
+                response.status == 400 && message.contains(field),
+                "{field} should be named for {body}: {response}"
+            );
         }
         Ok(())
     })
 }
 
-/// Sends 100 MB of valid JSON to a member and to an agent outside a swarm. Both reject it without buffering it.
+/// Sends 100 MB of valid JSON to a member and to an agent outside a swarm. Both reject it without
+/// buffering it.
 pub(crate) fn huge_bodies_are_refused(setup: &Setup) -> Result<()> {
     let mut body = b"{\"Name\": \"".to_vec();
     body.resize(HUGE_BODY_BYTES, b'a');
     body.extend_from_slice(b"\"}");
-    let request = |path: &str| Request::new("POST", path).raw_body("application/json", body.clone());
+    let request =
+        |path: &str| Request::new("POST", path).raw_body("application/json", body.clone());
     let expect_rejected = |response: &Response| {
         let message = error_message(response)?;
-        ensure!(response.status == 413 && message.contains("request body") && message.contains("large"), "{} {message}", response.status);
+        ensure!(
+            response.status == 413 && message.contains("request body") && message.contains("large"),
+            "{} {message}",
+            response.status
+        );
         Ok(())
     };
     let agent = setup.cluster.agent(1);
@@ -127,7 +161,11 @@ pub(crate) fn huge_bodies_are_refused(setup: &Setup) -> Result<()> {
         ensure!(daemon.alive(), "{} died", daemon.program());
         let before = before?;
         let after = peak_memory_kib(daemon)?;
-        ensure!(after < before + GROWTH_KIB_MAX, "{} grew from {before} to {after} KiB", daemon.program());
+        ensure!(
+            after < before + GROWTH_KIB_MAX,
+            "{} grew from {before} to {after} KiB",
+            daemon.program()
+        );
     }
 
     let options = AgentOptions { name: "outsider".to_owned(), ..AgentOptions::default() };

@@ -16,12 +16,15 @@ pub(crate) fn bad_specs_get_dockers_errors(setup: &Setup) -> Result<()> {
         spec
     };
     let image = |image: &str| template("/TaskTemplate/ContainerSpec/Image", json!(image));
-    let container = |field: &str, value: Value| template(&format!("/TaskTemplate/ContainerSpec/{field}"), value);
-    let resources = |field: &str, value: Value| template(&format!("/TaskTemplate/Resources/{field}"), value);
+    let container = |field: &str, value: Value| {
+        template(&format!("/TaskTemplate/ContainerSpec/{field}"), value)
+    };
+    let resources =
+        |field: &str, value: Value| template(&format!("/TaskTemplate/Resources/{field}"), value);
     let named = |name: &str| service_spec(name, SLEEP, 1);
-    let host_port =
-        |target: u32, published: u32| json!({"TargetPort": target, "PublishedPort": published, "PublishMode": "host", "Protocol": "tcp"});
-    let constraint = |text: &str| template("/TaskTemplate/Placement", json!({"Constraints": [text]}));
+    let host_port = |target: u32, published: u32| json!({"TargetPort": target, "PublishedPort": published, "PublishMode": "host", "Protocol": "tcp"});
+    let constraint =
+        |text: &str| template("/TaskTemplate/Placement", json!({"Constraints": [text]}));
     let mount = json!({"Type": "tmpfs", "Target": "/x"});
     // These errors have Docker's RPC prefix.
     for (spec, message) in [
@@ -33,10 +36,22 @@ pub(crate) fn bad_specs_get_dockers_errors(setup: &Setup) -> Result<()> {
         (image("Upper"), "ContainerSpec: \"Upper\" is not a valid repository/tag"),
         (image("a b"), "ContainerSpec: \"a b\" is not a valid repository/tag"),
         (container("Mounts", json!([mount, mount])), "ContainerSpec: duplicate mount point: /x"),
-        (container("StopGracePeriod", json!(-1)), "ContainerSpec: stop-grace-period cannot be negative"),
-        (resources("Limits", json!({"NanoCPUs": 10})), "invalid cpu value 1e-08: Must be at least 0.001"),
-        (resources("Reservations", json!({"MemoryBytes": 1024})), "invalid memory value 1024: Must be at least 4MiB"),
-        (template("/TaskTemplate/RestartPolicy", json!({"Delay": -1})), "TaskSpec: restart-delay cannot be negative"),
+        (
+            container("StopGracePeriod", json!(-1)),
+            "ContainerSpec: stop-grace-period cannot be negative",
+        ),
+        (
+            resources("Limits", json!({"NanoCPUs": 10})),
+            "invalid cpu value 1e-08: Must be at least 0.001",
+        ),
+        (
+            resources("Reservations", json!({"MemoryBytes": 1024})),
+            "invalid memory value 1024: Must be at least 4MiB",
+        ),
+        (
+            template("/TaskTemplate/RestartPolicy", json!({"Delay": -1})),
+            "TaskSpec: restart-delay cannot be negative",
+        ),
         (constraint("node.role=worker"), "constraint expected one operator from ==, !="),
         (constraint("a b==c"), "key 'a b' is invalid"),
         (constraint("node.id=="), "value '' is invalid"),
@@ -51,7 +66,10 @@ pub(crate) fn bad_specs_get_dockers_errors(setup: &Setup) -> Result<()> {
     let both = json!({"Replicated": {"Replicas": 1}, "Global": {}});
     for (spec, message) in [
         (template("/Mode", both), "must specify only one service mode"),
-        (resources("SwapBytes", json!(1 << 20)), "memory swap provided, but no memory-limit was set"),
+        (
+            resources("SwapBytes", json!(1 << 20)),
+            "memory swap provided, but no memory-limit was set",
+        ),
     ] {
         expect_rejected(setup, &spec, 400, message)?;
     }
@@ -111,7 +129,11 @@ fn expect_rejected(setup: &Setup, spec: &Value, status: u16, message: &str) -> R
             if spec["Name"] == "bad" {
                 let mut spec = spec.clone();
                 spec["Name"] = json!(super::WEB);
-                expect_api_error(&setup.post(&format!("/services/web/update?{version}"), &spec)?, status, message)?;
+                expect_api_error(
+                    &setup.post(&format!("/services/web/update?{version}"), &spec)?,
+                    status,
+                    message,
+                )?;
             }
             Ok(())
         })

@@ -1,11 +1,14 @@
-//! Tests services that are accepted but cannot run. The task reports the reason, and the service can be corrected.
+//! Tests services that are accepted but cannot run. The task reports the reason, and the service
+//! can be corrected.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{SLEEP, WEB_1, until};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, inspect_container, remove_service, service_spec, text_at};
+use swarm_tests::{
+    LONG_TIMEOUT, TIMEOUT, create_service, inspect_container, remove_service, service_spec, text_at,
+};
 
 use super::Setup;
 
@@ -15,8 +18,14 @@ const SECOND_NS: u64 = 1_000_000_000;
 pub(crate) fn a_missing_image_rejects_the_task(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     // The client only warns, because only the node knows whether it has the image.
-    let output = cluster.swarm(1, &["service", "create", "--detach", "--name", "missing", "--restart-delay", "1s", MISSING])?;
-    ensure!(output.stderr.contains(&format!("image {MISSING} could not be accessed on a registry")), "{output}");
+    let output = cluster.swarm(
+        1,
+        &["service", "create", "--detach", "--name", "missing", "--restart-delay", "1s", MISSING],
+    )?;
+    ensure!(
+        output.stderr.contains(&format!("image {MISSING} could not be accessed on a registry")),
+        "{output}"
+    );
     let id = output.ok()?;
     let error = format!("No such image: {MISSING} (pull failed: ");
     cluster.until("a rejected task", LONG_TIMEOUT, || {
@@ -24,7 +33,8 @@ pub(crate) fn a_missing_image_rejects_the_task(setup: &Setup) -> Result<()> {
         let rejected = tasks.iter().find(|task| task["Status"]["State"] == "rejected");
         let rejected = rejected.with_context(|| format!("{tasks:?}"))?;
         ensure!(
-            text_at(rejected, "/Status/Err").is_some_and(|err| err.contains(&error)) && rejected["DesiredState"] == "shutdown",
+            text_at(rejected, "/Status/Err").is_some_and(|err| err.contains(&error))
+                && rejected["DesiredState"] == "shutdown",
             "{rejected}"
         );
         // The task is retried.
@@ -33,7 +43,12 @@ pub(crate) fn a_missing_image_rejects_the_task(setup: &Setup) -> Result<()> {
     })?;
     let shown = cluster.swarm(1, &["service", "ps", "--no-trunc", "missing"])?.ok()?;
     ensure!(shown.contains("Rejected") && shown.contains(&error), "{shown}");
-    let shown = cluster.swarm(1, &["service", "ls", "--filter", "name=missing", "--format", "{{.ID}} {{.Replicas}}"])?.ok()?;
+    let shown = cluster
+        .swarm(
+            1,
+            &["service", "ls", "--filter", "name=missing", "--format", "{{.ID}} {{.Replicas}}"],
+        )?
+        .ok()?;
     ensure!(shown == format!("{} 0/1", &id[..12]), "{shown}");
 
     cluster.swarm(1, &["service", "update", "--detach", "--image", SLEEP, "missing"])?.ok()?;
@@ -44,7 +59,8 @@ pub(crate) fn a_missing_image_rejects_the_task(setup: &Setup) -> Result<()> {
 pub(crate) fn a_port_taken_by_another_process(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     let host = cluster.host(2);
-    let pid = host.sh("busybox httpd -f -p 8085 -h /tmp >/dev/null 2>&1 </dev/null & echo $!")?.ok()?;
+    let pid =
+        host.sh("busybox httpd -f -p 8085 -h /tmp >/dev/null 2>&1 </dev/null & echo $!")?.ok()?;
     until("a listener", TIMEOUT, || host.connect((host.ip(), 8085), TIMEOUT))?;
 
     create_service(cluster, 1, &host_port_spec("taken", 8085))?;
@@ -77,7 +93,11 @@ pub(crate) fn a_port_taken_by_another_service(setup: &Setup) -> Result<()> {
         ensure!(tasks.len() == 1 && tasks[0]["Status"]["State"] == "pending", "{tasks:?}");
         let reported = text_at(&tasks[0], "/Status/Err").unwrap_or_default();
         let sorted = |text: &str| {
-            let mut parts: Vec<_> = text.trim_end_matches(')').split(['(', ';']).map(|part| part.trim().to_owned()).collect();
+            let mut parts: Vec<_> = text
+                .trim_end_matches(')')
+                .split(['(', ';'])
+                .map(|part| part.trim().to_owned())
+                .collect();
             parts.sort();
             parts
         };
@@ -85,7 +105,10 @@ pub(crate) fn a_port_taken_by_another_service(setup: &Setup) -> Result<()> {
         Ok(())
     })?;
     let shown = cluster.swarm(1, &["service", "ps", "--no-trunc", "waits"])?.ok()?;
-    ensure!(shown.contains("Pending") && shown.contains("host-mode port already in use on 1 node"), "{shown}");
+    ensure!(
+        shown.contains("Pending") && shown.contains("host-mode port already in use on 1 node"),
+        "{shown}"
+    );
     remove_service(cluster, 1, "taken")?;
     cluster.wait_running("waits", 1, TIMEOUT)?;
     remove_service(cluster, 1, "waits")
@@ -117,7 +140,10 @@ pub(crate) fn reserved_labels_cannot_be_overridden(setup: &Setup) -> Result<()> 
     ]
     .into();
     let mut labels = container["Config"]["Labels"].as_object().context("no labels")?.clone();
-    ensure!(labels.remove("com.docker.swarm.creator").is_some_and(|creator| creator != "mine"), "{labels:?}");
+    ensure!(
+        labels.remove("com.docker.swarm.creator").is_some_and(|creator| creator != "mine"),
+        "{labels:?}"
+    );
     ensure!(json!(labels) == json!(expected), "{labels:?}");
     ensure!(container["Name"] == format!("/labelled.1.{task_id}"), "{}", container["Name"]);
     remove_service(cluster, 1, "labelled")

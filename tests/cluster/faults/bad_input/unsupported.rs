@@ -9,7 +9,8 @@ use super::Setup;
 
 pub(crate) fn unknown_flags_are_named(setup: &Setup) -> Result<()> {
     for flag in ["--frobnicate", "--secrets"] {
-        let output = setup.cluster.swarm(1, &["service", "create", "--name", "later", flag, "x", SLEEP])?;
+        let output =
+            setup.cluster.swarm(1, &["service", "create", "--name", "later", flag, "x", SLEEP])?;
         ensure!(output.code() == Some(125), "{output}");
         output.fails_with(&format!("unknown flag: {flag}"))?;
     }

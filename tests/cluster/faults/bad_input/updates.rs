@@ -9,7 +9,8 @@ use swarm_tests::{TIMEOUT, expect_api_error, service_spec, text};
 
 use super::Setup;
 
-const OBJECTS: [(&str, &str); 3] = [("service", "/services/web"), ("node", "/nodes/h2"), ("swarm", "/swarm")];
+const OBJECTS: [(&str, &str); 3] =
+    [("service", "/services/web"), ("node", "/nodes/h2"), ("swarm", "/swarm")];
 
 pub(crate) fn a_stale_version_is_refused(setup: &Setup) -> Result<()> {
     for (kind, path) in OBJECTS {
@@ -40,7 +41,10 @@ pub(crate) fn a_stale_version_is_refused(setup: &Setup) -> Result<()> {
         ensure!(response.status == 200, "{response}");
         let changed = setup.get(path)?.json()?;
         ensure!(changed["Spec"]["Labels"]["touched"] == "yes", "{changed}");
-        ensure!(changed["Version"]["Index"].as_u64() > old["Version"]["Index"].as_u64(), "{changed}");
+        ensure!(
+            changed["Version"]["Index"].as_u64() > old["Version"]["Index"].as_u64(),
+            "{changed}"
+        );
         setup.expect_no_change(|| {
             let response = setup.post(&format!("{path}/update?{version}"), &old["Spec"])?;
             expect_api_error(&response, 500, text::OUT_OF_SEQUENCE)
@@ -55,22 +59,36 @@ pub(crate) fn of_many_creations_at_once_one_per_name_wins(setup: &Setup) -> Resu
     const CLIENTS_PER_NAME: usize = 8;
     let name = |number: usize| format!("contended-{}", number % NAMES);
     let create = |number: usize| {
-        let spec = json!({"Name": name(number), "Data": "YQ==", "Labels": {"by": number.to_string()}});
+        let spec =
+            json!({"Name": name(number), "Data": "YQ==", "Labels": {"by": number.to_string()}});
         setup.cluster.api(1, &Request::post("/configs/create", &spec))
     };
     let responses: Vec<Response> = thread::scope(|scope| {
-        let all: Vec<_> = (0..NAMES * CLIENTS_PER_NAME).map(|number| scope.spawn(move || create(number))).collect();
-        all.into_iter().map(|one| one.join().map_err(|_| anyhow!("a creating thread panicked"))?).collect::<Result<_>>()
+        let all: Vec<_> = (0..NAMES * CLIENTS_PER_NAME)
+            .map(|number| scope.spawn(move || create(number)))
+            .collect();
+        all.into_iter()
+            .map(|one| one.join().map_err(|_| anyhow!("a creating thread panicked"))?)
+            .collect::<Result<_>>()
     })?;
     for (number, response) in responses.iter().enumerate() {
         let stored = setup.get(&format!("/configs/{}", name(number)))?.json()?;
         if stored["Spec"]["Labels"]["by"].as_str() == Some(&number.to_string()) {
             ensure!(response.json()?["ID"] == stored["ID"], "{response}");
         } else {
-            ensure!(response.status == 409 && response.to_string().contains(&name(number)), "{response}");
+            ensure!(
+                response.status == 409 && response.to_string().contains(&name(number)),
+                "{response}"
+            );
         }
     }
-    (0..NAMES).try_for_each(|number| setup.cluster.api(1, &Request::new("DELETE", &format!("/configs/{}", name(number))))?.ok().map(drop))
+    (0..NAMES).try_for_each(|number| {
+        setup
+            .cluster
+            .api(1, &Request::new("DELETE", &format!("/configs/{}", name(number))))?
+            .ok()
+            .map(drop)
+    })
 }
 
 pub(crate) fn of_two_updates_at_once_one_wins(setup: &Setup) -> Result<()> {
@@ -83,7 +101,9 @@ pub(crate) fn of_two_updates_at_once_one_wins(setup: &Setup) -> Result<()> {
         };
         let responses: Vec<Response> = thread::scope(|scope| {
             let all = [0, 1, 2, 3].map(|number| scope.spawn(move || update(number)));
-            all.into_iter().map(|one| one.join().map_err(|_| anyhow!("an updating thread panicked"))?).collect::<Result<_>>()
+            all.into_iter()
+                .map(|one| one.join().map_err(|_| anyhow!("an updating thread panicked"))?)
+                .collect::<Result<_>>()
         })?;
         let winner = responses.iter().position(|response| response.status == 200);
         let winner = winner.ok_or_else(|| anyhow!("no update succeeded: {responses:?}"))?;

@@ -9,8 +9,8 @@ use swarm_tests::TIMEOUT;
 
 use super::writer::{WriteRecorder, expect_on_all_managers};
 use super::{
-    HOSTS, MANAGERS, WORKERS, expect_no_restarts, expect_sessions_kept, kill_agent_and_manager, leader, sessions, task_containers_on,
-    wait_for_sessions,
+    HOSTS, MANAGERS, WORKERS, expect_no_restarts, expect_sessions_kept, kill_agent_and_manager,
+    leader, sessions, task_containers_on, wait_for_sessions,
 };
 
 const ROUNDS: usize = 6;
@@ -33,13 +33,16 @@ pub(crate) fn leaders_are_killed(cluster: &Cluster) -> Result<()> {
             });
             let killed = kill_under_load(cluster, &written, leader_host);
             written.stop();
-            writers.into_iter().try_for_each(|writer| writer.join().map_err(|_| anyhow!("a writer panicked")))?;
+            writers
+                .into_iter()
+                .try_for_each(|writer| writer.join().map_err(|_| anyhow!("a writer panicked")))?;
             killed
         })?;
         times.push(written.longest_gap());
         expect_sessions_kept(cluster, &agents, leader_host)?;
         cluster.agent(leader_host).start_again()?;
-        // The node stays ready until its heartbeat expires, so its state does not prove that the agent is back.
+        // The node stays ready until its heartbeat expires, so its state does not prove that the
+        // agent is back.
         cluster.until("a session of the agent that was killed", TIMEOUT, || {
             let old = agents.get(&leader_host);
             let new = sessions(cluster)?;

@@ -32,14 +32,22 @@ impl WriteRecorder {
             // Each attempt has its own name, because a failed write may still have been committed.
             let name = format!("{prefix}-{through}-{number}");
             if write_one(cluster, through, &name).is_ok_and(|response| response.status == 201) {
-                self.acknowledged.lock().expect("the lock is not poisoned").push((Instant::now(), name));
+                self.acknowledged
+                    .lock()
+                    .expect("the lock is not poisoned")
+                    .push((Instant::now(), name));
             }
             thread::sleep(PAUSE);
         }
     }
 
     /// Runs `action` while one writer per manager writes.
-    pub(crate) fn during<T>(&self, cluster: &Cluster, prefix: &str, action: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub(crate) fn during<T>(
+        &self,
+        cluster: &Cluster,
+        prefix: &str,
+        action: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
         thread::scope(|scope| {
             for number in 1..=MANAGERS {
                 scope.spawn(move || self.write(cluster, number, prefix));
@@ -65,21 +73,36 @@ impl WriteRecorder {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the longest time between two acknowledged writes, which is the outage that a client sees.
+    /// Returns the longest time between two acknowledged writes, which is the outage that a client
+    /// sees.
     pub(crate) fn longest_gap(&self) -> Duration {
-        let mut times: Vec<_> = self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(at, _)| *at).collect();
+        let mut times: Vec<_> = self
+            .acknowledged
+            .lock()
+            .expect("the lock is not poisoned")
+            .iter()
+            .map(|(at, _)| *at)
+            .collect();
         times.sort();
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
     /// The names that were acknowledged.
     pub(crate) fn names(&self) -> BTreeSet<String> {
-        self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(_, name)| name.clone()).collect()
+        self.acknowledged
+            .lock()
+            .expect("the lock is not poisoned")
+            .iter()
+            .map(|(_, name)| name.clone())
+            .collect()
     }
 }
 
 pub(crate) fn write_one(cluster: &Cluster, through: u8, name: &str) -> Result<Response> {
-    cluster.api(through, &Request::post("/configs/create", &json!({"Name": name, "Data": "d3JpdHRlbg=="})))
+    cluster.api(
+        through,
+        &Request::post("/configs/create", &json!({"Name": name, "Data": "d3JpdHRlbg=="})),
+    )
 }
 
 /// Checks that every manager has these writes.

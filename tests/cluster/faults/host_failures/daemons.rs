@@ -6,7 +6,10 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use swarm_testkit::{Cluster, SLEEP};
-use swarm_tests::services::{all_containers, create, format_tasks, inspect, remove, service, swarm_stdout, wait_for_container};
+use swarm_tests::services::{
+    all_containers, create, format_tasks, inspect, remove, service, swarm_stdout,
+    wait_for_container,
+};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, service_spec, task_containers};
 
 use super::{expect_no_restarts, task_containers_on};
@@ -28,7 +31,8 @@ pub(crate) fn dockerd_stops_and_starts(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("engine", 6, TIMEOUT)?;
     expect_no_restarts(cluster, &[1, 2], &others)?;
 
-    // A killed dockerd leaves its containers running. They are adopted or replaced, but never duplicated.
+    // A killed dockerd leaves its containers running. They are adopted or replaced, but never
+    // duplicated.
     cluster.host(3).kill_dockerd()?;
     cluster.host(3).start_dockerd()?;
     cluster.wait_running("engine", 6, LONG_TIMEOUT)?;
@@ -48,7 +52,10 @@ pub(crate) fn dockerd_stays_down(cluster: &Cluster) -> Result<()> {
         let state = &node["Status"]["State"];
         let running = cluster.running_tasks("moves")?;
         let elsewhere = running.iter().filter(|task| task["NodeID"] != node["ID"]).count();
-        ensure!(state == "down" && elsewhere == 6, "it is {state}, {elsewhere} tasks are elsewhere");
+        ensure!(
+            state == "down" && elsewhere == 6,
+            "it is {state}, {elsewhere} tasks are elsewhere"
+        );
         Ok(())
     })?;
     cluster.host(3).start_dockerd()?;
@@ -62,7 +69,10 @@ pub(crate) fn dockerd_hangs_with_live_restore(cluster: &Cluster) -> Result<()> {
     let wait_for_engine = |field: &str, expected: serde_json::Value| {
         cluster.until("the description of the engine", LONG_TIMEOUT, || {
             let node = cluster.node(3)?;
-            ensure!(node["Description"]["Engine"][field] == expected, "{field} is not {expected}: {node}");
+            ensure!(
+                node["Description"]["Engine"][field] == expected,
+                "{field} is not {expected}: {node}"
+            );
             Ok(())
         })
     };
@@ -77,7 +87,11 @@ pub(crate) fn dockerd_hangs_with_live_restore(cluster: &Cluster) -> Result<()> {
     let avoided = wait_for_engine("Unresponsive", true.into()).and_then(|()| {
         create_service(cluster, 1, &service_spec("avoids", SLEEP, 3))?;
         cluster.until("three tasks on the other hosts", TIMEOUT, || {
-            ensure!(cluster.running_tasks("avoids")?.len() == 3, "{}", format_tasks(cluster, "avoids")?);
+            ensure!(
+                cluster.running_tasks("avoids")?.len() == 3,
+                "{}",
+                format_tasks(cluster, "avoids")?
+            );
             Ok(())
         })
     });
@@ -88,11 +102,15 @@ pub(crate) fn dockerd_hangs_with_live_restore(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["stays", "avoids"])
 }
 
-/// Kills the agent early, midway and late in a scale-up. No task gets two containers, and none is restarted.
+/// Kills the agent early, midway and late in a scale-up. No task gets two containers, and none is
+/// restarted.
 pub(crate) fn agent_killed_while_scaling_up(cluster: &Cluster) -> Result<()> {
     const COUNT: usize = 10;
     for enough in [1, 4, 8] {
-        create(cluster, &format!("--name grows --replicas 2 --constraint node.hostname==h3 {SLEEP}"))?;
+        create(
+            cluster,
+            &format!("--name grows --replicas 2 --constraint node.hostname==h3 {SLEEP}"),
+        )?;
         cluster.wait_running("grows", 2, TIMEOUT)?;
         let before = task_containers(cluster.host(3))?;
         swarm_stdout(cluster, &format!("service scale --detach grows={}", 2 + COUNT))?;
@@ -101,14 +119,18 @@ pub(crate) fn agent_killed_while_scaling_up(cluster: &Cluster) -> Result<()> {
             ensure!(created >= enough, "{created} containers");
             Ok(())
         })?;
-        // The manager gives a node three seconds to reconnect. Beside a busy engine the restart can take longer.
+        // The manager gives a node three seconds to reconnect. Beside a busy engine the restart can
+        // take longer.
         let manager = cluster.agent(1).manager().context("no manager")?;
         manager.signal(Signal::SIGSTOP)?;
         let created = cluster.agent(3).kill().and_then(|()| all_containers(cluster, 3, "grows"));
         let restarted = cluster.agent(3).start_again();
         manager.signal(Signal::SIGCONT)?;
         let created = restarted.and(created)?;
-        println!("killed the agent with {} of {COUNT} containers created", created.len() - before.len());
+        println!(
+            "killed the agent with {} of {COUNT} containers created",
+            created.len() - before.len()
+        );
         cluster.wait_running("grows", 2 + COUNT, LONG_TIMEOUT)?;
         let all = all_containers(cluster, 3, "grows")?;
         let tasks: BTreeSet<_> = all.iter().map(|(task, _)| task).collect();
@@ -156,7 +178,9 @@ pub(crate) fn only_manager_is_killed(cluster: &Cluster) -> Result<()> {
     let before = task_containers_on(cluster, [1, 2, 3])?;
     let start = Instant::now();
     cluster.agent(1).manager().context("no manager")?.kill()?;
-    let id = cluster.until("a write", LONG_TIMEOUT, || create_service(cluster, 1, &service_spec("after", SLEEP, 3)))?;
+    let id = cluster.until("a write", LONG_TIMEOUT, || {
+        create_service(cluster, 1, &service_spec("after", SLEEP, 3))
+    })?;
     println!("the only manager was killed, next write after {:?}", start.elapsed());
     cluster.wait_running("after", 3, LONG_TIMEOUT)?;
     ensure!(service(cluster, "after")?["ID"] == id.as_str());

@@ -8,10 +8,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Request, SLEEP, WEB_1, WEB_2};
-use swarm_tests::services::{create, expect_fields, format_tasks, node_id_of, remove, service, update, wait_for_no_containers};
+use swarm_tests::services::{
+    create, expect_fields, format_tasks, node_id_of, remove, service, update,
+    wait_for_no_containers,
+};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, service_spec, text_at, texts_at};
 
-use super::{boot, expect_no_restarts, expect_no_task_on_node, task_containers_on, wait_for_new_tasks, wait_for_tasks_off_node};
+use super::{
+    boot, expect_no_restarts, expect_no_task_on_node, task_containers_on, wait_for_new_tasks,
+    wait_for_tasks_off_node,
+};
 
 /// Returns the host numbers of the leader and of the other two managers.
 fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
@@ -33,7 +39,8 @@ fn services(cluster: &Cluster, number: u8) -> Result<BTreeSet<String>> {
     Ok(texts_at(list, "/Spec/Name"))
 }
 
-/// Creates services without tasks on alternating hosts until `stop` is set. Returns the acknowledged names and the longest gap.
+/// Creates services without tasks on alternating hosts until `stop` is set. Returns the
+/// acknowledged names and the longest gap.
 fn write(cluster: &Cluster, hosts: [u8; 2], stop: &AtomicBool) -> (Vec<String>, Duration) {
     let mut acknowledged = Vec::new();
     let mut gap = Duration::ZERO;
@@ -66,8 +73,9 @@ fn kill_under_load(cluster: &Cluster, leader_host: u8, other: u8) -> Result<Dura
     more_than(10)?;
     let start = Instant::now();
     cluster.agent(leader_host).manager().context("no manager")?.kill()?;
-    cluster
-        .until("a write under the next leader", LONG_TIMEOUT, || create_service(cluster, other, &service_spec("first-after", SLEEP, 0)))?;
+    cluster.until("a write under the next leader", LONG_TIMEOUT, || {
+        create_service(cluster, other, &service_spec("first-after", SLEEP, 0))
+    })?;
     let next = start.elapsed();
     let now = services(cluster, other)?.len();
     more_than(now + 10)?;
@@ -89,7 +97,9 @@ pub(crate) fn leader_is_killed(cluster: &Cluster) -> Result<()> {
     let (acknowledged, gap) = written.map_err(|_| anyhow!("the writer panicked"))?;
     let next = next?;
     let writes = acknowledged.len();
-    println!("the leader was killed: next write after {next:?}; {writes} writes, longest gap {gap:?}");
+    println!(
+        "the leader was killed: next write after {next:?}; {writes} writes, longest gap {gap:?}"
+    );
     ensure!(next < TIMEOUT, "the next write took {next:?}");
     cluster.wait_ready(3, 0)?;
     for number in 1..=3 {
@@ -180,7 +190,10 @@ pub(crate) fn host_is_killed(cluster: &Cluster) -> Result<()> {
     cluster.wait_ready(3, 0)?;
     let path = format!("/services/{created}");
     let back = cluster.api(leader_host, &Request::get(&path))?.json()?;
-    expect_fields(&back, &json!({"/Spec/Name": "two-of-three", "/Spec/Mode/Replicated/Replicas": 2}))?;
+    expect_fields(
+        &back,
+        &json!({"/Spec/Name": "two-of-three", "/Spec/Mode/Replicated/Replicas": 2}),
+    )?;
     expect_no_task_on_node(cluster, "three", 6, &node)?;
     let removed = cluster.swarm(leader_host, &["service", "rm", "three", "two-of-three"])?;
     removed.ok()?;

@@ -1,4 +1,5 @@
-//! Tests that the tasks of the worker keep serving, or get no requests, while its agent, its firewall or its engine recovers.
+//! Tests that the tasks of the worker keep serving, or get no requests, while its agent, its
+//! firewall or its engine recovers.
 
 use std::net::TcpListener;
 
@@ -29,11 +30,25 @@ pub(crate) fn agent_restarts(cluster: &Cluster) -> Result<()> {
     let task = wait_for_container(cluster, "named")?.id()?;
     agent.docker(&["run", "--detach", "--name", "later", WEB_1])?.ok()?;
     agent.docker(&["network", "connect", "back", "later"])?.ok()?;
-    let fetch = |container: &str| cluster.host(2).docker(&["exec", container, "wget", "-qO-", "http://named:8080/"])?.ok().map(drop);
+    let fetch = |container: &str| {
+        cluster
+            .host(2)
+            .docker(&["exec", container, "wget", "-qO-", "http://named:8080/"])?
+            .ok()
+            .map(drop)
+    };
     // Some resolvers send all queries from one port.
     let pid = agent.docker(&["inspect", "--format", "{{.State.Pid}}", "later"])?.ok()?;
-    let query =
-        || cluster.host(2).exec("nsenter", &["--net", "--target", &pid, "/usr/bin/python3", "-c", QUERY_FROM_ONE_PORT])?.ok().map(drop);
+    let query = || {
+        cluster
+            .host(2)
+            .exec(
+                "nsenter",
+                &["--net", "--target", &pid, "/usr/bin/python3", "-c", QUERY_FROM_ONE_PORT],
+            )?
+            .ok()
+            .map(drop)
+    };
     let fetch_in_both = || [&task, "later"].into_iter().try_for_each(fetch);
     cluster.until("the name", TIMEOUT, fetch_in_both)?;
     query()?;
@@ -45,14 +60,26 @@ pub(crate) fn agent_restarts(cluster: &Cluster) -> Result<()> {
         fetched?;
         cluster.until("the exit of the standby", TIMEOUT, || {
             let fetched = fetch_in_both();
-            ensure!(fetched.is_err() || cluster.host(2).exec("pgrep", &["--full", "dns-standby"])?.code() == Some(1), "it runs");
+            ensure!(
+                fetched.is_err()
+                    || cluster.host(2).exec("pgrep", &["--full", "dns-standby"])?.code() == Some(1),
+                "it runs"
+            );
             Ok(fetched)
         })??;
         fetch_in_both()?;
         query()?;
         // After a crash a query gets no refusal, so the resolver of the task keeps waiting.
         agent.kill()?;
-        let waited = cluster.host(2).docker(&["exec", &task, "timeout", "1", "wget", "-qO-", "http://named:8080/"]);
+        let waited = cluster.host(2).docker(&[
+            "exec",
+            &task,
+            "timeout",
+            "1",
+            "wget",
+            "-qO-",
+            "http://named:8080/",
+        ]);
         agent.start_again()?;
         ensure!(waited?.code() == Some(143), "the query has failed at once");
         Ok(())
@@ -67,9 +94,13 @@ pub(crate) fn firewall_is_flushed(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name attached --network back {ON_WORKER} {WEB_1}"))?;
     create(cluster, &format!("--name plain {ON_WORKER} {WEB_1}"))?;
     let tasks = [wait_for_container(cluster, "attached")?, wait_for_container(cluster, "plain")?];
-    let server = cluster.testbed().run_outside(|| Ok(TcpListener::bind((cluster.testbed().outside_address(), 0))?))?;
-    let connect = format!("nc -w 2 {} {} -e true", server.local_addr()?.ip(), server.local_addr()?.port());
-    let connect_all = || tasks.iter().try_for_each(|task| task.exec(cluster, &["sh", "-c", &connect]).map(drop));
+    let server = cluster
+        .testbed()
+        .run_outside(|| Ok(TcpListener::bind((cluster.testbed().outside_address(), 0))?))?;
+    let connect =
+        format!("nc -w 2 {} {} -e true", server.local_addr()?.ip(), server.local_addr()?.port());
+    let connect_all =
+        || tasks.iter().try_for_each(|task| task.exec(cluster, &["sh", "-c", &connect]).map(drop));
     let wait_for_doctor = |is_reported: bool| {
         cluster.until("the doctor", TIMEOUT, || {
             let findings = swarm(cluster, "doctor")?.stdout;
@@ -90,18 +121,33 @@ pub(crate) fn firewall_is_flushed(cluster: &Cluster) -> Result<()> {
 
 pub(crate) fn job_completes_unobserved(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
-    let program = format!("--entrypoint sh {WEB_1} -c 'until test -e /www/done; do sleep 0.1; done'");
+    let program =
+        format!("--entrypoint sh {WEB_1} -c 'until test -e /www/done; do sleep 0.1; done'");
     create(cluster, &format!("--name once --mode replicated-job {ON_WORKER} {program}"))?;
     let wait_for_task = |state: &str| {
-        cluster.until(state, TIMEOUT, || cluster.tasks("once")?.pop().filter(|task| task["Status"]["State"] == state).context("not yet"))
+        cluster.until(state, TIMEOUT, || {
+            cluster
+                .tasks("once")?
+                .pop()
+                .filter(|task| task["Status"]["State"] == state)
+                .context("not yet")
+        })
     };
     let task = wait_for_task("running")?;
-    cluster.until("the standby", TIMEOUT, || host.exec("pgrep", &["--full", "job-standby"])?.ok())?;
+    cluster
+        .until("the standby", TIMEOUT, || host.exec("pgrep", &["--full", "job-standby"])?.ok())?;
     cluster.agent(2).kill()?;
     let restart_engine_after_job = || {
-        host.sh(&format!("touch /proc/{}/root/www/done", task["Status"]["ContainerStatus"]["PID"]))?.ok()?;
+        host.sh(&format!(
+            "touch /proc/{}/root/www/done",
+            task["Status"]["ContainerStatus"]["PID"]
+        ))?
+        .ok()?;
         cluster.until("the exit of the job and of its standby", TIMEOUT, || {
-            ensure!(host.exec("pgrep", &["--full", "job-standby|www/done"])?.code() == Some(1), "one runs");
+            ensure!(
+                host.exec("pgrep", &["--full", "job-standby|www/done"])?.code() == Some(1),
+                "one runs"
+            );
             Ok(())
         })?;
         host.stop_dockerd()?;
@@ -119,20 +165,32 @@ pub(crate) fn node_returns(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     // A task becomes healthy only when the test creates this file in it.
     let health = "--health-cmd 'test -e /tmp/ready' --health-interval 1s --health-start-period 1h";
-    let mark_ready = || task_containers(host)?.keys().try_for_each(|id| host.docker(&["exec", id, "touch", "/tmp/ready"])?.ok().map(drop));
-    let run_one =
-        || cluster.until("one task", TIMEOUT, || mark_ready().and_then(|()| cluster.running_tasks("last")?.pop().context("none runs")));
+    let mark_ready = || {
+        task_containers(host)?
+            .keys()
+            .try_for_each(|id| host.docker(&["exec", id, "touch", "/tmp/ready"])?.ok().map(drop))
+    };
+    let run_one = || {
+        cluster.until("one task", TIMEOUT, || {
+            mark_ready().and_then(|()| cluster.running_tasks("last")?.pop().context("none runs"))
+        })
+    };
     create(cluster, &format!("--name last --publish 8081:8080 {health} {ON_WORKER} {WEB_1}"))?;
     run_one()?;
     let before = task_containers(host)?;
     host.disconnect()?;
     wait_for_node_state(cluster, 2, "down")?;
     host.reconnect()?;
-    cluster.until("the successor", TIMEOUT, || cluster.containers("last")?.get(1).map(drop).context("it has not started"))?;
+    cluster.until("the successor", TIMEOUT, || {
+        cluster.containers("last")?.get(1).map(drop).context("it has not started")
+    })?;
     wait_for_mesh(cluster, 8081)?;
     expect_no_restarts(cluster, &[2], &before)?;
     run_one()?;
-    ensure!(!before.contains_key(&wait_for_container(cluster, "last")?.id()?), "the old task has stayed");
+    ensure!(
+        !before.contains_key(&wait_for_container(cluster, "last")?.id()?),
+        "the old task has stayed"
+    );
     remove(cluster, &["last"])
 }
 
@@ -151,6 +209,8 @@ pub(crate) fn exit_is_unreported(cluster: &Cluster) -> Result<()> {
 
 /// Waits until many requests in a row succeed through the manager's host.
 fn wait_for_mesh(cluster: &Cluster, port: u16) -> Result<()> {
-    let get = |_| cluster.testbed().http_get_from_outside((cluster.host(1).ip(), port), "/")?.ok().map(drop);
+    let get = |_| {
+        cluster.testbed().http_get_from_outside((cluster.host(1).ip(), port), "/")?.ok().map(drop)
+    };
     cluster.until("only good responses", TIMEOUT, || (0..20).try_for_each(get))
 }

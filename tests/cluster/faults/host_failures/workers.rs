@@ -6,14 +6,14 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, SLEEP, WEB_1, WEB_2};
 use swarm_tests::services::{
-    all_containers, create, expect_fields, expect_lines, node_id_of, remove, service, swarm_stdout, tasks_per_host, update,
-    wait_for_no_containers,
+    all_containers, create, expect_fields, expect_lines, node_id_of, remove, service, swarm_stdout,
+    tasks_per_host, update, wait_for_no_containers,
 };
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers};
 
 use super::{
-    boot, expect_no_restarts, expect_no_task_on_node, task_containers_on, wait_for_cleanup, wait_for_new_tasks, wait_for_node_state,
-    wait_for_tasks_off_node,
+    boot, expect_no_restarts, expect_no_task_on_node, task_containers_on, wait_for_cleanup,
+    wait_for_new_tasks, wait_for_node_state, wait_for_tasks_off_node,
 };
 
 /// A partitioned worker keeps its containers, and catches up when it reconnects.

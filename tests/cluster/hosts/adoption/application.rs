@@ -36,7 +36,8 @@ pub(super) fn read_file(cluster: &Cluster, name: &str) -> Result<Vec<u8>> {
     Ok(fs::read(cluster.host(1).run_dir().join("migrate").join(name))?)
 }
 
-/// Checks that only `orchestrator` runs the application, that it works, and that it has lost nothing so far.
+/// Checks that only `orchestrator` runs the application, that it works, and that it has lost
+/// nothing so far.
 pub(super) fn expect_intact(cluster: &Cluster, orchestrator: Orchestrator) -> Result<()> {
     expect_containers_of(cluster, orchestrator)?;
     expect_no_loss(cluster)?;
@@ -60,13 +61,18 @@ pub(super) fn expect_intact(cluster: &Cluster, orchestrator: Orchestrator) -> Re
         {program} info --format '{{{{.Swarm.NodeID}}}}'"
     );
     let nodes = sh(cluster, 1, &script)?;
-    ensure!(nodes.split_once('\n').is_some_and(|(mounted, own)| mounted == own), "the mounted socket is not that of {program}: {nodes}");
+    ensure!(
+        nodes.split_once('\n').is_some_and(|(mounted, own)| mounted == own),
+        "the mounted socket is not that of {program}: {nodes}"
+    );
     Ok(())
 }
 
 /// Compares the secret that a task on h2 serves with its original value.
 pub(super) fn expect_secret(cluster: &Cluster, port: u16, name: &str) -> Result<()> {
-    let get = || cluster.testbed().http_get_from_outside((cluster.host(2).ip(), port), &format!("/{name}"));
+    let get = || {
+        cluster.testbed().http_get_from_outside((cluster.host(2).ip(), port), &format!("/{name}"))
+    };
     let response = cluster.until("the server of the secret", TIMEOUT, get)?;
     ensure!(response.body == read_file(cluster, name)?, "the secret {name} differs: {response}");
     Ok(())
@@ -79,11 +85,17 @@ fn expect_containers_of(cluster: &Cluster, orchestrator: Orchestrator) -> Result
         Orchestrator::Swarm => cluster.query(&request)?,
     };
     let tasks = tasks.as_array().context("no list of tasks")?;
-    let owned: BTreeSet<_> = tasks.iter().filter_map(|task| text_at(task, "/Status/ContainerStatus/ContainerID")).collect();
+    let owned: BTreeSet<_> = tasks
+        .iter()
+        .filter_map(|task| text_at(task, "/Status/ContainerStatus/ContainerID"))
+        .collect();
     for (service, count) in SERVICES {
         let containers = cluster.containers(service)?;
         let is_owned = containers.iter().all(|(_, id)| owned.contains(id));
-        ensure!(is_owned && containers.len() == count, "{service} should have {count} containers of {orchestrator:?}: {containers:?}");
+        ensure!(
+            is_owned && containers.len() == count,
+            "{service} should have {count} containers of {orchestrator:?}: {containers:?}"
+        );
     }
     Ok(())
 }
@@ -114,11 +126,17 @@ pub(super) fn expect_no_loss(cluster: &Cluster) -> Result<()> {
 pub(super) fn read_traffic(cluster: &Cluster, event: &str) -> Result<Vec<String>> {
     let log = String::from_utf8(read_file(cluster, "traffic")?)?;
     let marker = format!("]: {event} ");
-    Ok(log.split_inclusive('\n').filter_map(|line| Some(line.strip_suffix('\n')?.split_once(&marker)?.1.to_owned())).collect())
+    Ok(log
+        .split_inclusive('\n')
+        .filter_map(|line| Some(line.strip_suffix('\n')?.split_once(&marker)?.1.to_owned()))
+        .collect())
 }
 
 fn exec(cluster: &Cluster, number: u8, service: &str, command: &str) -> Result<String> {
     let containers = cluster.containers(service)?;
-    let (_, id) = containers.iter().find(|(host, _)| *host == number).with_context(|| format!("{service} does not run on h{number}"))?;
+    let (_, id) = containers
+        .iter()
+        .find(|(host, _)| *host == number)
+        .with_context(|| format!("{service} does not run on h{number}"))?;
     sh(cluster, number, &format!("docker exec {id} {command}"))
 }

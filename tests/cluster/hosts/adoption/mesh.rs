@@ -13,7 +13,8 @@ use super::application::sh;
 pub(super) const PORT: u16 = 8080;
 const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Without IPVS, dockerd publishes nothing. This does what it would do: it holds the port, and rewrites the destination of connections.
+/// Without IPVS, dockerd publishes nothing. This does what it would do: it holds the port, and
+/// rewrites the destination of connections.
 pub(super) fn start_stand_in(cluster: &Cluster) -> Result<()> {
     let script = format!(
         "[ ! -e /proc/net/ip_vs ] || exit 0
@@ -35,16 +36,21 @@ pub(super) fn stop_stand_in(cluster: &Cluster) -> Result<()> {
 }
 
 fn stand_in_rule(cluster: &Cluster) -> String {
-    format!("PREROUTING -i eth0 -p tcp --dport {PORT} -j DNAT --to-destination {}:8079", cluster.host(1).ip())
+    format!(
+        "PREROUTING -i eth0 -p tcp --dport {PORT} -j DNAT --to-destination {}:8079",
+        cluster.host(1).ip()
+    )
 }
 
-/// Runs `action` while a client outside connects to the port. Fails if a connection is not accepted.
+/// Runs `action` while a client outside connects to the port. Fails if a connection is not
+/// accepted.
 pub(super) fn with_client<T>(cluster: &Cluster, action: impl FnOnce() -> Result<T>) -> Result<T> {
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         let client = scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
-                // The server does not complete its requests when it is stopped, so only the connection counts.
+                // The server does not complete its requests when it is stopped, so only the
+                // connection counts.
                 cluster.testbed().connect_from_outside((cluster.host(1).ip(), PORT))?;
                 thread::sleep(REQUEST_PAUSE);
             }
@@ -60,7 +66,10 @@ pub(super) fn with_client<T>(cluster: &Cluster, action: impl FnOnce() -> Result<
 }
 
 pub(super) fn expect_page(cluster: &Cluster, number: u8, port: u16) -> Result<()> {
-    let page = cluster.testbed().http_get_from_outside((cluster.host(number).ip(), port), "/page.html")?.ok()?;
+    let page = cluster
+        .testbed()
+        .http_get_from_outside((cluster.host(number).ip(), port), "/page.html")?
+        .ok()?;
     ensure!(page.trim_end() == "Welcome to the shop.", "h{number}:{port} serves {page:?}");
     Ok(())
 }
@@ -71,7 +80,11 @@ pub(super) fn expect_served_by_tasks(cluster: &Cluster) -> Result<()> {
     for host in cluster.testbed().hosts() {
         for port in [PORT, 30000] {
             let reply = cluster.testbed().http_get_from_outside((host.ip(), port), "/")?.ok()?;
-            ensure!(containers.iter().any(|(_, id)| reply.starts_with(&id[..12])), "{}:{port} serves {reply:?}", host.hostname());
+            ensure!(
+                containers.iter().any(|(_, id)| reply.starts_with(&id[..12])),
+                "{}:{port} serves {reply:?}",
+                host.hostname()
+            );
         }
     }
     Ok(())

@@ -28,13 +28,16 @@ pub(crate) fn openssl_accepts_the_certificates(setup: &Setup) -> Result<()> {
         let cert = path("swarm-node.crt");
         let key = path("swarm-node.key");
 
-        let subject = openssl(&["x509", "-in", &cert, "-noout", "-subject", "-nameopt", "RFC2253"])?;
-        let subject: BTreeSet<_> = subject.trim_start_matches("subject=").trim().split(',').map(str::to_owned).collect();
+        let subject =
+            openssl(&["x509", "-in", &cert, "-noout", "-subject", "-nameopt", "RFC2253"])?;
+        let subject: BTreeSet<_> =
+            subject.trim_start_matches("subject=").trim().split(',').map(str::to_owned).collect();
         let expected = [format!("CN={id}"), format!("OU={unit}"), format!("O={cluster_id}")];
         ensure!(subject == expected.into(), "{subject:?}");
 
         let names = openssl(&["x509", "-in", &cert, "-noout", "-ext", "subjectAltName"])?;
-        let names: BTreeSet<_> = names.split(['\n', ',', ' ']).filter_map(|word| word.strip_prefix("DNS:")).collect();
+        let names: BTreeSet<_> =
+            names.split(['\n', ',', ' ']).filter_map(|word| word.strip_prefix("DNS:")).collect();
         let mut expected = BTreeSet::from([unit, &id]);
         if unit == "swarm-manager" {
             expected.insert("swarm-ca");
@@ -47,7 +50,8 @@ pub(crate) fn openssl_accepts_the_certificates(setup: &Setup) -> Result<()> {
             let verified = openssl(&["verify", "-purpose", purpose, "-CAfile", &root, &cert])?;
             ensure!(verified.ends_with(": OK"), "{verified}");
         }
-        let usages = openssl(&["x509", "-in", &cert, "-noout", "-ext", "keyUsage,extendedKeyUsage"])?;
+        let usages =
+            openssl(&["x509", "-in", &cert, "-noout", "-ext", "keyUsage,extendedKeyUsage"])?;
         for usage in ["Digital Signature", "Key Encipherment", "TLS Web Server", "TLS Web Client"] {
             ensure!(usages.contains(usage), "{usages}");
         }
@@ -55,12 +59,17 @@ pub(crate) fn openssl_accepts_the_certificates(setup: &Setup) -> Result<()> {
         // The certificate expires after three months.
         expect_lifetime(&cert, 90 * DAY_S - 600, 90 * DAY_S)?;
         let own_key = openssl(&["pkey", "-in", &key, "-pubout"])?;
-        ensure!(openssl(&["x509", "-in", &cert, "-noout", "-pubkey"])? == own_key, "key and certificate differ");
+        ensure!(
+            openssl(&["x509", "-in", &cert, "-noout", "-pubkey"])? == own_key,
+            "key and certificate differ"
+        );
         ensure!(openssl(&["pkey", "-in", &key, "-noout", "-text"])?.contains("prime256v1"));
         ensure!(fs::read_to_string(&key)?.starts_with("-----BEGIN PRIVATE KEY-----"), "not PKCS#8");
         ensure!(mode(&key)? == 0o600 && mode(&cert)? == 0o644 && mode(&root)? == 0o644);
 
-        let subject = openssl(&["x509", "-in", &root, "-noout", "-subject", "-issuer", "-nameopt", "RFC2253"])?;
+        let subject = openssl(&[
+            "x509", "-in", &root, "-noout", "-subject", "-issuer", "-nameopt", "RFC2253",
+        ])?;
         ensure!(subject == "subject=CN=swarm-ca\nissuer=CN=swarm-ca", "{subject}");
         // The root is valid for twenty years and is backdated by an hour.
         expect_lifetime(&root, 630_720_000 - 3600 - 600, 630_720_000)?;
@@ -86,11 +95,24 @@ pub(crate) fn the_cluster_port_speaks_tls(setup: &Setup) -> Result<()> {
     let key = path("swarm-node.key");
     for number in [1, 3] {
         let remote = setup.remote(number);
-        let connect = ["s_client", "-connect", &remote, "-CAfile", &root, "-alpn", "h2", "-verify_return_error"];
+        let connect = [
+            "s_client",
+            "-connect",
+            &remote,
+            "-CAfile",
+            &root,
+            "-alpn",
+            "h2",
+            "-verify_return_error",
+        ];
         for name in ["swarm-manager", "swarm-ca"] {
-            let named = [&connect[..], &["-verify_hostname", name, "-cert", &cert, "-key", &key]].concat();
+            let named =
+                [&connect[..], &["-verify_hostname", name, "-cert", &cert, "-key", &key]].concat();
             let shown = cluster.host(2).exec("openssl", &named)?.ok()?;
-            ensure!(shown.contains("Verify return code: 0 (ok)") && shown.contains("ALPN protocol: h2"), "{shown}");
+            ensure!(
+                shown.contains("Verify return code: 0 (ok)") && shown.contains("ALPN protocol: h2"),
+                "{shown}"
+            );
         }
         let other = [&connect[..], &["-verify_hostname", "swarm-worker"]].concat();
         cluster.host(2).exec("openssl", &other)?.fails_with("hostname mismatch")?;

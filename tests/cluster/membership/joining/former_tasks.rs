@@ -21,23 +21,39 @@ pub(crate) fn former_tasks_stop_before_their_replacements(setup: &Setup) -> Resu
     wait_for_log(cluster, "start")?;
     // A task of Docker Swarm has these labels.
     let former = node_id(agent)?;
-    let labels = ["node", "task"].map(|kind| format!("--label=com.docker.swarm.{kind}.id={former}"));
+    let labels =
+        ["node", "task"].map(|kind| format!("--label=com.docker.swarm.{kind}.id={former}"));
 
     agent.stop()?;
-    let foreign = host.docker(&["run", "--detach", "--network=none", &labels[0], &labels[1], SLEEP])?.ok()?;
+    let foreign =
+        host.docker(&["run", "--detach", "--network=none", &labels[0], &labels[1], SLEEP])?.ok()?;
     host.sh(&format!("rm -r {}", agent.state_dir().display()))?.ok()?;
     agent.start_again()?;
     let doctor = agent.swarm(&["doctor"])?;
-    ensure!(doctor.stdout.contains("tasks of a former node") && !doctor.stdout.contains(&foreign[..12]), "{doctor}");
+    ensure!(
+        doctor.stdout.contains("tasks of a former node") && !doctor.stdout.contains(&foreign[..12]),
+        "{doctor}"
+    );
 
     cluster.join(2, Role::Worker)?;
     wait_for_log(cluster, "start stop start")?;
-    let remaining = host.docker(&["ps", "--all", "--quiet", "--no-trunc", &labels[0].replacen("--", "--filter=", 1)])?.ok()?;
+    let remaining = host
+        .docker(&[
+            "ps",
+            "--all",
+            "--quiet",
+            "--no-trunc",
+            &labels[0].replacen("--", "--filter=", 1),
+        ])?
+        .ok()?;
     ensure!(remaining == foreign, "the containers with the former node id are {remaining:?}");
 
     cluster.swarm(2, &["leave", "--force"])?.ok()?;
     wait_for_log(cluster, "start stop start stop")?;
-    ensure!(host.docker(&["ps", "--quiet", "--no-trunc"])?.ok()? == foreign, "only the foreign container keeps running");
+    ensure!(
+        host.docker(&["ps", "--quiet", "--no-trunc"])?.ok()? == foreign,
+        "only the foreign container keeps running"
+    );
     Ok(())
 }
 
@@ -59,7 +75,16 @@ pub(crate) fn a_restore_in_place_stops_the_former_tasks(setup: &Setup) -> Result
     agent.manager().context("no manager runs")?.kill()?;
     host.sh(&format!("rm -r {}", agent.state_dir().display()))?.ok()?;
     agent.start_again()?;
-    agent.swarm(&["restore", "--identity", &key, "--advertise-addr", &host.ip().to_string(), &backup])?.ok()?;
+    agent
+        .swarm(&[
+            "restore",
+            "--identity",
+            &key,
+            "--advertise-addr",
+            &host.ip().to_string(),
+            &backup,
+        ])?
+        .ok()?;
     wait_for_log(cluster, "start stop start")
 }
 

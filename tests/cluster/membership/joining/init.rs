@@ -3,7 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::Request;
-use swarm_tests::{TIMEOUT, expect_api_error, expect_daemon_error, expect_stderr, expect_stdout, node_id, swarm_info, text, text_at};
+use swarm_tests::{
+    TIMEOUT, expect_api_error, expect_daemon_error, expect_stderr, expect_stdout, node_id,
+    swarm_info, text, text_at,
+};
 
 use super::Setup;
 
@@ -26,19 +29,40 @@ pub(crate) fn cluster_requests_fail_outside_a_swarm(setup: &Setup) -> Result<()>
         let output = cluster.swarm(1, command)?;
         let printed = output.stderr.trim_end();
         // Commands with several targets print the target first, as Docker's do.
-        ensure!(output.code() == Some(1) && printed.ends_with(&text::in_swarm_cli(text::NO_SWARM)), "{output}");
+        ensure!(
+            output.code() == Some(1) && printed.ends_with(&text::in_swarm_cli(text::NO_SWARM)),
+            "{output}"
+        );
     }
     for args in [&["leave"][..], &["leave", "--force"]] {
         expect_daemon_error(&cluster.swarm(1, args)?, text::NOT_IN_SWARM)?;
     }
-    for path in ["/swarm", "/nodes", "/nodes/x", "/services", "/services/x", "/tasks", "/tasks/x", "/v1.41/nodes"] {
+    for path in [
+        "/swarm",
+        "/nodes",
+        "/nodes/x",
+        "/services",
+        "/services/x",
+        "/tasks",
+        "/tasks/x",
+        "/v1.41/nodes",
+    ] {
         expect_api_error(&cluster.api(1, &Request::get(path))?, 503, text::NO_SWARM)?;
     }
     let empty = json!({});
-    for path in ["/services/create", "/swarm/update?version=1", "/nodes/x/update?version=1", "/swarm/unlock"] {
+    for path in [
+        "/services/create",
+        "/swarm/update?version=1",
+        "/nodes/x/update?version=1",
+        "/swarm/unlock",
+    ] {
         expect_api_error(&cluster.api(1, &Request::post(path, &empty))?, 503, text::NO_SWARM)?;
     }
-    expect_api_error(&cluster.api(1, &Request::new("POST", "/swarm/leave"))?, 503, text::NOT_IN_SWARM)?;
+    expect_api_error(
+        &cluster.api(1, &Request::new("POST", "/swarm/leave"))?,
+        503,
+        text::NOT_IN_SWARM,
+    )?;
     let ping = cluster.api(1, &Request::get("/_ping"))?;
     ensure!(ping.header("swarm") == Some("inactive"), "{:?}", ping.headers);
     setup.expect_not_in_swarm(cluster.agent(1))
@@ -47,7 +71,8 @@ pub(crate) fn cluster_requests_fail_outside_a_swarm(setup: &Setup) -> Result<()>
 pub(crate) fn a_bad_init_leaves_nothing(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     let advertise = "advertise address must be a non-zero IP address or network interface (with optional port number)";
-    let listen = "listen address must be an IP address or network interface (with optional port number)";
+    let listen =
+        "listen address must be an IP address or network interface (with optional port number)";
     let data_path = "data path address must be a non-zero IP address or network interface (without a port number)";
     let expiry = "error updating cluster settings: rpc error: code = InvalidArgument desc = \
         minimum certificate expiry time is: 1h0m0s";
@@ -56,17 +81,31 @@ pub(crate) fn a_bad_init_leaves_nothing(setup: &Setup) -> Result<()> {
         (&["--advertise-addr", "0.0.0.0"], advertise),
         (&["--listen-addr", "eth9"], listen),
         (&["--data-path-addr", "eth9"], data_path),
-        (&["--data-path-port", "80"], "Datapath port number is not in valid range (1024-49151) : 80"),
-        (&["--default-addr-pool", "10.0.0.0/8", "--default-addr-pool-mask-length", "30"], "subnet size is out of range: 30"),
+        (
+            &["--data-path-port", "80"],
+            "Datapath port number is not in valid range (1024-49151) : 80",
+        ),
+        (
+            &["--default-addr-pool", "10.0.0.0/8", "--default-addr-pool-mask-length", "30"],
+            "subnet size is out of range: 30",
+        ),
         (&["--cert-expiry", "10m"], expiry),
     ] {
         expect_daemon_error(&cluster.swarm(1, &[&["init"], args].concat())?, message)?;
-        setup.expect_not_in_swarm(cluster.agent(1)).with_context(|| format!("after init {args:?}"))?;
+        setup
+            .expect_not_in_swarm(cluster.agent(1))
+            .with_context(|| format!("after init {args:?}"))?;
     }
-    cluster.swarm(1, &["init", "--proxy-constraint", "edge"])?.fails_with("invalid constraint of the proxy")?;
+    cluster
+        .swarm(1, &["init", "--proxy-constraint", "edge"])?
+        .fails_with("invalid constraint of the proxy")?;
     setup.expect_not_in_swarm(cluster.agent(1)).context("after init with an invalid constraint")?;
     let output = cluster.swarm(1, &["init", "--availability", "away"])?;
-    expect_stderr(&output, 1, "invalid availability \"away\", only active, pause and drain are supported")?;
+    expect_stderr(
+        &output,
+        1,
+        "invalid availability \"away\", only active, pause and drain are supported",
+    )?;
     let output = cluster.swarm(1, &["init", "here"])?;
     ensure!(output.code() == Some(1), "{output}");
     output.fails_with("swarm: 'swarm init' accepts no arguments")?;
@@ -76,7 +115,8 @@ pub(crate) fn a_bad_init_leaves_nothing(setup: &Setup) -> Result<()> {
 
     // Another process listens on the port.
     let host = cluster.host(1);
-    let pid = host.sh("busybox httpd -f -p 2377 -h /tmp >/dev/null 2>&1 </dev/null & echo $!")?.ok()?;
+    let pid =
+        host.sh("busybox httpd -f -p 2377 -h /tmp >/dev/null 2>&1 </dev/null & echo $!")?.ok()?;
     let address = (host.ip(), 2377);
     swarm_testkit::until("a listener", TIMEOUT, || host.connect(address, TIMEOUT))?;
     let taken = "Error response from daemon: swarm component could not be started: the manager ended with exit code 1: \
@@ -108,7 +148,10 @@ pub(crate) fn init_prints_what_docker_prints(setup: &Setup) -> Result<()> {
             setup.remote(1)
         ),
     )?;
-    ensure!(id.len() == 25 && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()), "{id}");
+    ensure!(
+        id.len() == 25 && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()),
+        "{id}"
+    );
     ensure!(
         info["LocalNodeState"] == "active"
             && info["ControlAvailable"] == true

@@ -4,13 +4,15 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{Role, SLEEP};
 use swarm_tests::{
-    LONG_TIMEOUT, TIMEOUT, create_service, expect_daemon_error, expect_stdout, node_id, service_spec, task_containers, text_at,
+    LONG_TIMEOUT, TIMEOUT, create_service, expect_daemon_error, expect_stdout, node_id,
+    service_spec, task_containers, text_at,
 };
 
 use super::Setup;
 
 const LEFT_MESSAGE: &str = "Node left the swarm.";
-const ATTEMPT: &str = "You are attempting to leave the swarm on a node that is participating as a manager. ";
+const ATTEMPT: &str =
+    "You are attempting to leave the swarm on a node that is participating as a manager. ";
 const CONSENSUS: &str = "The only way to restore a swarm that has lost consensus is to reinitialize it with \
      `--force-new-cluster`. Use `--force` to suppress this message.";
 
@@ -41,7 +43,9 @@ pub(crate) fn a_worker_leaves_and_comes_back(setup: &Setup) -> Result<()> {
 pub(crate) fn a_worker_is_removed(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     let id = node_id(cluster.agent(2))?;
-    let ready = format!("rpc error: code = FailedPrecondition desc = node {id} is not down and can't be removed");
+    let ready = format!(
+        "rpc error: code = FailedPrecondition desc = node {id} is not down and can't be removed"
+    );
     expect_daemon_error(&cluster.swarm(1, &["node", "rm", "h2"])?, &ready)?;
     expect_daemon_error(&cluster.swarm(1, &["node", "rm", "nobody"])?, "node nobody not found")?;
     // The command removes the known node and reports the unknown one.
@@ -86,7 +90,8 @@ pub(crate) fn a_manager_leaves_with_force_only(setup: &Setup) -> Result<()> {
     cluster.wait_ready(2, 1)
 }
 
-/// Docker warns that this loses the quorum. Our manager removes itself from Raft first, so the swarm survives.
+/// Docker warns that this loses the quorum. Our manager removes itself from Raft first, so the
+/// swarm survives.
 pub(crate) fn the_last_but_one_manager_leaves(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     let quorum = "Removing this node leaves 1 managers out of 2. Without a Raft quorum your swarm will be inaccessible. ";

@@ -1,4 +1,5 @@
-//! Tests that three managers act as one control plane. Hosts 1, 3 and 4 are managers, and host 2 is a worker.
+//! Tests that three managers act as one control plane. Hosts 1, 3 and 4 are managers, and host 2 is
+//! a worker.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -7,8 +8,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Request, Role, SLEEP};
 use swarm_tests::{
-    LONG_TIMEOUT, TIMEOUT, create_service, expect_api_error, expect_daemon_error, expect_joined_as, expect_stdout, service_spec,
-    swarm_info, task_containers, text, text_at, texts_at,
+    LONG_TIMEOUT, TIMEOUT, create_service, expect_api_error, expect_daemon_error, expect_joined_as,
+    expect_stdout, service_spec, swarm_info, task_containers, text, text_at, texts_at,
 };
 
 use super::Setup;
@@ -48,8 +49,14 @@ pub(crate) fn every_manager_serves_every_request(setup: &Setup) -> Result<()> {
         let name = format!("by{number}");
         let id = create_service(cluster, number, &service_spec(&name, SLEEP, 1))?;
         // dockerode repeats the body of a write in its query, which a follower must forward.
-        let long = Request::new("POST", "/configs/none/update").query("padding", &"x".repeat(100_000)).query("version", "1");
-        expect_api_error(&cluster.api(number, &long.json(&serde_json::json!({})))?, 404, "config none not found")?;
+        let long = Request::new("POST", "/configs/none/update")
+            .query("padding", &"x".repeat(100_000))
+            .query("version", "1");
+        expect_api_error(
+            &cluster.api(number, &long.json(&serde_json::json!({})))?,
+            404,
+            "config none not found",
+        )?;
         // Every manager returns the new service at once.
         for other in MANAGERS {
             let service = cluster.api(other, &Request::get(&format!("/services/{id}")))?.json()?;
@@ -72,11 +79,13 @@ pub(crate) fn every_manager_serves_every_request(setup: &Setup) -> Result<()> {
         }
 
         let scaled = format!("{name} scaled to 2");
-        let output = cluster.swarm(next, &["service", "scale", "--detach", &format!("{name}=2")])?;
+        let output =
+            cluster.swarm(next, &["service", "scale", "--detach", &format!("{name}=2")])?;
         expect_stdout(output, &scaled)?;
         cluster.wait_running(&name, 2, TIMEOUT)?;
 
-        let labelled = cluster.swarm(number, &["node", "update", "--label-add", &format!("by={number}"), "h2"])?;
+        let labelled = cluster
+            .swarm(number, &["node", "update", "--label-add", &format!("by={number}"), "h2"])?;
         expect_stdout(labelled, "h2")?;
         let node = cluster.api(next, &Request::get(&format!("/nodes/{worker}")))?.json()?;
         ensure!(node["Spec"]["Labels"]["by"] == json!(number.to_string()), "{node}");
@@ -87,7 +96,11 @@ pub(crate) fn every_manager_serves_every_request(setup: &Setup) -> Result<()> {
         ensure!(old != new && observed["JoinTokens"]["Worker"] == new, "{old} {new} {observed}");
 
         swarm_tests::remove_service(cluster, next, &name)?;
-        expect_api_error(&cluster.api(number, &Request::get(&format!("/services/{name}")))?, 404, &format!("service {name} not found"))?;
+        expect_api_error(
+            &cluster.api(number, &Request::get(&format!("/services/{name}")))?,
+            404,
+            &format!("service {name} not found"),
+        )?;
     }
     Ok(())
 }
@@ -98,7 +111,11 @@ pub(crate) fn a_worker_rejects_cluster_requests(setup: &Setup) -> Result<()> {
         expect_api_error(&cluster.api(2, &Request::get(path))?, 503, text::NOT_A_MANAGER)?;
     }
     let spec = service_spec("of-a-worker", SLEEP, 1);
-    expect_api_error(&cluster.api(2, &Request::post("/services/create", &spec))?, 503, text::NOT_A_MANAGER)
+    expect_api_error(
+        &cluster.api(2, &Request::post("/services/create", &spec))?,
+        503,
+        text::NOT_A_MANAGER,
+    )
 }
 
 pub(crate) fn agents_learn_new_managers(setup: &Setup) -> Result<()> {
@@ -118,17 +135,22 @@ pub(crate) fn agents_learn_new_managers(setup: &Setup) -> Result<()> {
 pub(crate) fn a_killed_manager_is_back(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     for expected in [false, true] {
-        let number = MANAGERS.into_iter().find(|number| is_leader(setup, *number).is_ok_and(|leader_host| leader_host == expected));
+        let number = MANAGERS.into_iter().find(|number| {
+            is_leader(setup, *number).is_ok_and(|leader_host| leader_host == expected)
+        });
         let number = number.context("no such manager")?;
         let old = cluster.agent(number).manager().context("no manager process")?;
         old.kill()?;
-        let new = cluster.until("another manager process", TIMEOUT, || cluster.agent(number).manager().context("none yet"))?;
+        let new = cluster.until("another manager process", TIMEOUT, || {
+            cluster.agent(number).manager().context("none yet")
+        })?;
         ensure!(new.pid != old.pid, "it was not killed");
         // Only the manager was killed, not its agent.
         cluster.wait_ready(3, 1)?;
         let name = format!("after{number}");
-        let id = cluster
-            .until("a response from the manager", LONG_TIMEOUT, || create_service(cluster, number, &service_spec(&name, SLEEP, 1)))?;
+        let id = cluster.until("a response from the manager", LONG_TIMEOUT, || {
+            create_service(cluster, number, &service_spec(&name, SLEEP, 1))
+        })?;
         cluster.wait_running(&name, 1, LONG_TIMEOUT)?;
         for other in MANAGERS {
             cluster.api(other, &Request::get(&format!("/services/{id}")))?.json()?;
@@ -146,13 +168,22 @@ pub(crate) fn workers_get_tasks_without_the_first_manager(setup: &Setup) -> Resu
     let before = task_containers(cluster.host(2))?;
 
     cluster.host(1).power_off()?;
-    cluster.until("a leader that accepts a service", LONG_TIMEOUT, || create_service(cluster, 3, &worker_spec("without", 2)))?;
+    cluster.until("a leader that accepts a service", LONG_TIMEOUT, || {
+        create_service(cluster, 3, &worker_spec("without", 2))
+    })?;
     cluster.wait_running("without", 2, LONG_TIMEOUT)?;
     let now = task_containers(cluster.host(2))?;
-    ensure!(before.iter().all(|(id, run)| now.get(id) == Some(run)), "containers changed: {before:?} {now:?}");
+    ensure!(
+        before.iter().all(|(id, run)| now.get(id) == Some(run)),
+        "containers changed: {before:?} {now:?}"
+    );
     cluster.until("the dead manager reported as unreachable", LONG_TIMEOUT, || {
         let node = cluster.node(1)?;
-        ensure!(node["Status"]["State"] == "down" && node["ManagerStatus"]["Reachability"] == "unreachable", "{node}");
+        ensure!(
+            node["Status"]["State"] == "down"
+                && node["ManagerStatus"]["Reachability"] == "unreachable",
+            "{node}"
+        );
         Ok(())
     })
 }
@@ -170,7 +201,8 @@ pub(crate) fn the_first_host_comes_back(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
-/// Hosts 1 and 3 are managers, host 2 is a worker, and host 4 is outside the swarm. The quorum needs both managers.
+/// Hosts 1 and 3 are managers, host 2 is a worker, and host 4 is outside the swarm. The quorum
+/// needs both managers.
 pub(crate) fn a_join_waits_for_a_leader(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     create_service(cluster, 1, &worker_spec("steady", 2))?;
@@ -184,7 +216,11 @@ pub(crate) fn a_join_waits_for_a_leader(setup: &Setup) -> Result<()> {
         let joined = scope.spawn(|| cluster.swarm(4, &join));
         expect_api_error(&cluster.api(1, &Request::get("/nodes"))?, 500, text::NO_LEADER)?;
         let spec = service_spec("never", SLEEP, 1);
-        expect_api_error(&cluster.api(1, &Request::post("/services/create", &spec))?, 500, text::NO_LEADER)?;
+        expect_api_error(
+            &cluster.api(1, &Request::post("/services/create", &spec))?,
+            500,
+            text::NO_LEADER,
+        )?;
         let joined = joined.join().map_err(|_| anyhow!("the joining thread panicked"))??;
         expect_daemon_error(&joined, text::JOIN_TIMEOUT)
     })?;
@@ -207,7 +243,9 @@ pub(crate) fn a_join_waits_for_a_leader(setup: &Setup) -> Result<()> {
     swarm_tests::remove_service(cluster, 3, "steady")?;
     expect_stdout(cluster.swarm(4, &["leave"])?, "Node left the swarm.")?;
     setup.expect_not_in_swarm(cluster.agent(4))?;
-    cluster.until("a node that can be removed", LONG_TIMEOUT, || cluster.swarm(1, &["node", "rm", "h4"])?.ok())?;
+    cluster.until("a node that can be removed", LONG_TIMEOUT, || {
+        cluster.swarm(1, &["node", "rm", "h4"])?.ok()
+    })?;
     cluster.wait_ready(2, 1)
 }
 

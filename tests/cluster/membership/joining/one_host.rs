@@ -1,4 +1,5 @@
-//! Tests several agents that share one network namespace and one dockerd, with separate ports and directories.
+//! Tests several agents that share one network namespace and one dockerd, with separate ports and
+//! directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,7 +7,10 @@ use std::fs;
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{AgentOptions, AgentProcess, Host, Request, SLEEP, Testbed, WEB_1, until};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_joined_as, expect_not_in_swarm, expect_stdout, node_id, state_files, text_at};
+use swarm_tests::{
+    LONG_TIMEOUT, TIMEOUT, expect_joined_as, expect_not_in_swarm, expect_stdout, node_id,
+    state_files, text_at,
+};
 
 /// A port that all agents publish.
 const PUBLISHED_PORT: u16 = 18_082;
@@ -18,7 +22,10 @@ pub(crate) fn three_agents_are_a_cluster() -> Result<()> {
         .into_iter()
         .map(|name| {
             let hostname = Some(format!("node-{name}"));
-            AgentProcess::start(host, AgentOptions { name: name.to_owned(), hostname, ..AgentOptions::default() })
+            AgentProcess::start(
+                host,
+                AgentOptions { name: name.to_owned(), hostname, ..AgentOptions::default() },
+            )
         })
         .collect::<Result<_>>()?;
     let checked = three_agents(host, &agents);
@@ -32,10 +39,12 @@ fn three_agents(host: &Host, agents: &[AgentProcess]) -> Result<()> {
     let [one, two, three] = agents else { unreachable!("three agents were started") };
     let fresh = state_files(one)?;
     let address = |port: u16| format!("{}:{port}", host.ip());
-    one.swarm(&["init", "--listen-addr", &address(2378), "--advertise-addr", &address(2378)])?.ok()?;
+    one.swarm(&["init", "--listen-addr", &address(2378), "--advertise-addr", &address(2378)])?
+        .ok()?;
     let swarm = one.api(&Request::get("/swarm"))?.json()?;
     let token = |role: &str| text_at(&swarm, &format!("/JoinTokens/{role}")).context("no token");
-    let join = ["join", "--listen-addr", &address(2379), "--advertise-addr", &address(2379), "--token"];
+    let join =
+        ["join", "--listen-addr", &address(2379), "--advertise-addr", &address(2379), "--token"];
     let manager = two.swarm(&[&join[..], &[&token("Manager")?, &address(2378)]].concat())?;
     expect_joined_as(manager, "manager")?;
     // A worker does not listen, so it needs no port.
@@ -66,7 +75,10 @@ fn three_agents(host: &Host, agents: &[AgentProcess]) -> Result<()> {
     let observed = until("three tasks run", LONG_TIMEOUT, || {
         let tasks = one.api(&Request::get("/tasks"))?.json()?;
         let tasks = tasks.as_array().context("not a list")?.clone();
-        ensure!(tasks.len() == 3 && tasks.iter().all(|task| task["Status"]["State"] == "running"), "{tasks:?}");
+        ensure!(
+            tasks.len() == 3 && tasks.iter().all(|task| task["Status"]["State"] == "running"),
+            "{tasks:?}"
+        );
         Ok(tasks)
     })?;
     ensure!(containers_by_node(host, 3)? == before, "containers changed");
@@ -82,19 +94,25 @@ fn three_agents(host: &Host, agents: &[AgentProcess]) -> Result<()> {
     expect_stdout(three.swarm(&["leave"])?, "Node left the swarm.")?;
     expect_not_in_swarm(three, &fresh)?;
     let left = prefixes_on(host)?;
-    ensure!(left.len() == 2 && left.is_subset(&prefixes), "networks of {left:?} are left, of {prefixes:?}");
+    ensure!(
+        left.len() == 2 && left.is_subset(&prefixes),
+        "networks of {left:?} are left, of {prefixes:?}"
+    );
     let mut expected = before;
     expected.remove(&gone);
     ensure!(containers_by_node(host, 2)? == expected, "containers of others changed");
     Ok(())
 }
 
-/// Puts all agents on the same network and published port, and returns the prefixes of their namespaces.
+/// Puts all agents on the same network and published port, and returns the prefixes of their
+/// namespaces.
 ///
-/// Only one agent can have the VXLAN port and the routing mesh. The others log that, and their tasks still run.
+/// Only one agent can have the VXLAN port and the routing mesh. The others log that, and their
+/// tasks still run.
 fn networks_do_not_clash(host: &Host, agents: &[AgentProcess]) -> Result<BTreeSet<String>> {
     let one = &agents[0];
-    one.api(&Request::post("/networks/create", &json!({"Name": "shared", "Driver": "overlay"})))?.ok()?;
+    one.api(&Request::post("/networks/create", &json!({"Name": "shared", "Driver": "overlay"})))?
+        .ok()?;
     let spec = json!({
         "Name": "talks",
         "TaskTemplate": {"ContainerSpec": {"Image": WEB_1, "StopGracePeriod": 0}, "Networks": [{"Target": "shared"}]},
@@ -112,12 +130,21 @@ fn networks_do_not_clash(host: &Host, agents: &[AgentProcess]) -> Result<BTreeSe
         Ok(tasks)
     })?;
     for task in &tasks {
-        let container = text_at(task, "/Status/ContainerStatus/ContainerID").context("a container")?;
-        until("names resolve", TIMEOUT, || host.docker(&["exec", &container, "nslookup", "tasks.talks"])?.ok())?;
+        let container =
+            text_at(task, "/Status/ContainerStatus/ContainerID").context("a container")?;
+        until("names resolve", TIMEOUT, || {
+            host.docker(&["exec", &container, "nslookup", "tasks.talks"])?.ok()
+        })?;
     }
-    until("the agent with the routing mesh opens the port", TIMEOUT, || host.http_get((host.ip(), PUBLISHED_PORT), "/")?.ok())?;
-    let complaining =
-        |what: &str| agents.iter().filter(|agent| fs::read_to_string(agent.log()).is_ok_and(|log| log.contains(what))).count();
+    until("the agent with the routing mesh opens the port", TIMEOUT, || {
+        host.http_get((host.ip(), PUBLISHED_PORT), "/")?.ok()
+    })?;
+    let complaining = |what: &str| {
+        agents
+            .iter()
+            .filter(|agent| fs::read_to_string(agent.log()).is_ok_and(|log| log.contains(what)))
+            .count()
+    };
     until("two agents log the conflicts", TIMEOUT, || {
         let device = complaining(" on port 4789: ");
         let mesh = complaining("another agent on this host runs the routing mesh");
@@ -141,11 +168,18 @@ fn prefixes_on(host: &Host) -> Result<BTreeSet<String>> {
 fn containers_by_node(host: &Host, count: usize) -> Result<BTreeMap<String, Value>> {
     let filters = json!({"label": ["com.docker.swarm.node.id"]}).to_string();
     until("containers", TIMEOUT, || {
-        let list = host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?;
+        let list = host
+            .docker_api(&Request::get("/containers/json").query("filters", &filters))?
+            .json()?;
         let list = list.as_array().context("not a list")?;
         let found: BTreeMap<_, _> = list
             .iter()
-            .filter_map(|one| Some((one["Labels"]["com.docker.swarm.node.id"].as_str()?.to_owned(), one["Id"].clone())))
+            .filter_map(|one| {
+                Some((
+                    one["Labels"]["com.docker.swarm.node.id"].as_str()?.to_owned(),
+                    one["Id"].clone(),
+                ))
+            })
             .collect();
         ensure!(list.len() == count && found.len() == count, "{list:?}");
         Ok(found)

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use swarm_pki::JoinToken;
 use swarm_testkit::{Cluster, Request, Response, Role};
 use swarm_tests::{
-    TIMEOUT, error_message, expect_api_error, expect_daemon_error, expect_joined_as, expect_stderr, expect_stdout, node_id, swarm_info,
-    text,
+    TIMEOUT, error_message, expect_api_error, expect_daemon_error, expect_joined_as, expect_stderr,
+    expect_stdout, node_id, swarm_info, text,
 };
 
 use super::Setup;
@@ -65,10 +65,14 @@ pub(crate) fn a_refused_join_leaves_nothing(setup: &Setup) -> Result<()> {
     }
     for (wrong, message) in cases {
         let response = join(setup, 2, &setup.remote(1), &wrong)?;
-        let checked = expect_api_error(&response, 400, &message).and_then(|()| expect_not_joined(setup));
+        let checked =
+            expect_api_error(&response, 400, &message).and_then(|()| expect_not_joined(setup));
         checked.with_context(|| format!("token {wrong:?}"))?;
     }
-    expect_daemon_error(&cluster.swarm(2, &["join", "--token", &foreign, &setup.remote(1)])?, &mismatch(&foreign)?)?;
+    expect_daemon_error(
+        &cluster.swarm(2, &["join", "--token", &foreign, &setup.remote(1)])?,
+        &mismatch(&foreign)?,
+    )?;
     expect_not_joined(setup)?;
 
     // One port is closed, and a web server listens on the other.
@@ -91,12 +95,17 @@ pub(crate) fn a_refused_join_leaves_nothing(setup: &Setup) -> Result<()> {
         })?;
         expect_stdout(cluster.swarm(2, &["leave"])?, "Node left the swarm.")?;
         let joined = joined.join().map_err(|_| anyhow!("the joining thread panicked"))??;
-        ensure!(joined.status == 503 && error_message(&joined)?.contains("is leaving the swarm"), "{joined}");
+        ensure!(
+            joined.status == 503 && error_message(&joined)?.contains("is leaving the swarm"),
+            "{joined}"
+        );
         expect_not_joined(setup)
     })?;
     let response = join(setup, 2, "", &token)?;
     expect_api_error(&response, 400, "invalid remoteAddr \"\": invalid empty address")?;
-    cluster.swarm(2, &["join", "--token", &token])?.fails_with("swarm: 'swarm join' requires 1 argument")?;
+    cluster
+        .swarm(2, &["join", "--token", &token])?
+        .fails_with("swarm: 'swarm join' requires 1 argument")?;
     expect_not_joined(setup)
 }
 
@@ -132,7 +141,10 @@ pub(crate) fn a_rotated_token_is_refused_and_the_new_one_works(setup: &Setup) ->
     let ping = cluster.api(2, &Request::get("/_ping"))?;
     ensure!(ping.header("swarm") == Some("active/worker"), "{:?}", ping.headers);
     let node = cluster.node(2)?;
-    ensure!(node["Spec"]["Role"] == "worker" && node.get("ManagerStatus").is_none_or(Value::is_null), "{node}");
+    ensure!(
+        node["Spec"]["Role"] == "worker" && node.get("ManagerStatus").is_none_or(Value::is_null),
+        "{node}"
+    );
     ensure!(node["Status"]["Addr"] == cluster.host(2).ip().to_string(), "{node}");
     Ok(())
 }
@@ -142,15 +154,23 @@ pub(crate) fn a_member_cannot_join_again(setup: &Setup) -> Result<()> {
     let (_, token) = cluster.join_token(Role::Manager)?;
     for number in [1, 2] {
         expect_daemon_error(&cluster.swarm(number, &["init"])?, text::ALREADY_IN_SWARM)?;
-        expect_daemon_error(&cluster.swarm(number, &["join", "--token", &token, &setup.remote(1)])?, text::ALREADY_IN_SWARM)?;
-        expect_api_error(&join(setup, number, &setup.remote(1), &token)?, 503, text::ALREADY_IN_SWARM)?;
+        expect_daemon_error(
+            &cluster.swarm(number, &["join", "--token", &token, &setup.remote(1)])?,
+            text::ALREADY_IN_SWARM,
+        )?;
+        expect_api_error(
+            &join(setup, number, &setup.remote(1), &token)?,
+            503,
+            text::ALREADY_IN_SWARM,
+        )?;
     }
     expect_daemon_error(&cluster.swarm(2, &["node", "ls"])?, text::NOT_A_MANAGER)?;
     expect_daemon_error(&cluster.swarm(2, &["join-token", "worker"])?, text::NOT_A_MANAGER)?;
     cluster.wait_ready(1, 1)
 }
 
-/// The third host leaves its own swarm and joins the first as a manager. The manager token was not rotated.
+/// The third host leaves its own swarm and joins the first as a manager. The manager token was not
+/// rotated.
 pub(crate) fn of_two_joins_at_once_one_wins(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     expect_stdout(cluster.swarm(3, &["leave", "--force"])?, "Node left the swarm.")?;
@@ -159,25 +179,34 @@ pub(crate) fn of_two_joins_at_once_one_wins(setup: &Setup) -> Result<()> {
     let remote = setup.remote(1);
     let responses: Vec<Response> = thread::scope(|scope| {
         let both = [(); 2].map(|()| scope.spawn(|| join(setup, 3, &remote, &token)));
-        both.into_iter().map(|one| one.join().map_err(|_| anyhow!("a joining thread panicked"))?).collect::<Result<_>>()
+        both.into_iter()
+            .map(|one| one.join().map_err(|_| anyhow!("a joining thread panicked"))?)
+            .collect::<Result<_>>()
     })?;
-    let (won, lost): (Vec<_>, Vec<_>) = responses.iter().partition(|response| response.status == 200);
+    let (won, lost): (Vec<_>, Vec<_>) =
+        responses.iter().partition(|response| response.status == 200);
     ensure!(won.len() == 1, "{responses:?}");
     expect_api_error(lost[0], 503, text::ALREADY_IN_SWARM)?;
     cluster.wait_ready(2, 1)?;
     let info = swarm_info(cluster.agent(3))?;
-    ensure!(info["ControlAvailable"] == true && info["Nodes"] == 3 && info["Managers"] == 2, "{info}");
+    ensure!(
+        info["ControlAvailable"] == true && info["Nodes"] == 3 && info["Managers"] == 2,
+        "{info}"
+    );
     let warnings = info["Warnings"].to_string();
     ensure!(warnings.contains("two-manager configuration"), "{info}");
     Ok(())
 }
 
 fn how_to_join(word: &str, token: &str, address: &str) -> String {
-    format!("To add a {word} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n")
+    format!(
+        "To add a {word} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n"
+    )
 }
 
 fn join(setup: &Setup, number: u8, remote: &str, token: &str) -> Result<Response> {
-    let request = json!({"ListenAddr": "0.0.0.0:2377", "RemoteAddrs": [remote], "JoinToken": token});
+    let request =
+        json!({"ListenAddr": "0.0.0.0:2377", "RemoteAddrs": [remote], "JoinToken": token});
     setup.cluster.api(number, &Request::post("/swarm/join", &request))
 }
 
@@ -191,7 +220,8 @@ fn expect_not_joined(setup: &Setup) -> Result<()> {
 
 /// The worker token of the swarm of one host.
 fn swarm_token(cluster: &Cluster, number: u8) -> Result<String> {
-    let swarm = cluster.until("a swarm", TIMEOUT, || cluster.api(number, &Request::get("/swarm"))?.json())?;
+    let swarm = cluster
+        .until("a swarm", TIMEOUT, || cluster.api(number, &Request::get("/swarm"))?.json())?;
     swarm_tests::text_at(&swarm, "/JoinTokens/Worker").context("no token")
 }
 

@@ -23,7 +23,21 @@ pub(super) fn containers_attach(cluster: &Cluster) -> Result<()> {
     }
     swarm_tests::create_service(cluster, 1, &spec("served", 1, &["open"], &[]))?;
     run(cluster, 2, "on-worker", &["--restart", "always", "--network", "open"])?;
-    run(cluster, 1, "on-manager", &["--network", "open", "--ip", "10.98.0.77", "--network-alias", "uno", "--hostname", "eins"])?;
+    run(
+        cluster,
+        1,
+        "on-manager",
+        &[
+            "--network",
+            "open",
+            "--ip",
+            "10.98.0.77",
+            "--network-alias",
+            "uno",
+            "--hostname",
+            "eins",
+        ],
+    )?;
     cluster.wait_running("served", 1, TIMEOUT)?;
 
     let worker = container_endpoint(cluster, 2, "on-worker")?;
@@ -50,7 +64,10 @@ fn on_two_networks(cluster: &Cluster, other: &Endpoint) -> Result<()> {
     let two = container_endpoint(cluster, 3, "two")?;
     ensure!(two.addresses.len() == 2, "{two:?}");
     for (name, address) in [("on-manager", other.addresses[0]), ("zwei", TINY_ADDRESS)] {
-        ensure!(look_up_address(cluster, &two, name)? == address, "{name} from a container on two networks");
+        ensure!(
+            look_up_address(cluster, &two, name)? == address,
+            "{name} from a container on two networks"
+        );
     }
     http_get(cluster, other, look_up_address(cluster, other, "two")?, "/")?;
     cluster.docker(3, &["rm", "--force", "two"])?.ok().map(drop)
@@ -62,9 +79,11 @@ pub(super) fn later_connections_resolve_names(cluster: &Cluster) -> Result<()> {
     let manager = container_endpoint(cluster, 1, "on-manager")?;
     let expect_names = |container: &str, names: &[&str]| {
         let from = container_endpoint(cluster, 3, container)?;
-        names
-            .iter()
-            .try_for_each(|name| look_up_address(cluster, &from, name).map(drop).with_context(|| format!("{name} from {container}")))
+        names.iter().try_for_each(|name| {
+            look_up_address(cluster, &from, name)
+                .map(drop)
+                .with_context(|| format!("{name} from {container}"))
+        })
     };
     docker("network create side")?;
     run(cluster, 3, "local", &["--network", "side", "--network-alias", "beside"])?;
@@ -76,12 +95,18 @@ pub(super) fn later_connections_resolve_names(cluster: &Cluster) -> Result<()> {
         expect_names(container, &["on-manager", "served"])?;
     }
     expect_names("local", &["beside"])?;
-    cluster.until("the host name resolves on another node", TIMEOUT, || look_up_address(cluster, &manager, "drei"))?;
+    cluster.until("the host name resolves on another node", TIMEOUT, || {
+        look_up_address(cluster, &manager, "drei")
+    })?;
     docker("restart --time 0 default")?;
-    cluster.until("names resolve after a restart of the container", TIMEOUT, || expect_names("default", &["on-manager"]))?;
+    cluster.until("names resolve after a restart of the container", TIMEOUT, || {
+        expect_names("default", &["on-manager"])
+    })?;
     cluster.agent(3).kill()?;
     cluster.agent(3).start_again()?;
-    cluster.until("names resolve after a restart of the agent", TIMEOUT, || expect_names("local", &["on-manager", "beside"]))?;
+    cluster.until("names resolve after a restart of the agent", TIMEOUT, || {
+        expect_names("local", &["on-manager", "beside"])
+    })?;
     docker("network disconnect open local")?;
     expect_names("local", &["beside"])?;
     docker("rm --force local default moved")?;
@@ -90,24 +115,35 @@ pub(super) fn later_connections_resolve_names(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn invalid_attachments_are_rejected(cluster: &Cluster) -> Result<()> {
     for number in [1, 2] {
-        let refused = cluster.docker(number, &["run", "--rm", "--network", "back", BUSYBOX, "true"])?;
+        let refused =
+            cluster.docker(number, &["run", "--rm", "--network", "back", BUSYBOX, "true"])?;
         ensure!(refused.stderr.contains("network back not manually attachable"), "{refused}");
-        let unknown = cluster.docker(number, &["run", "--rm", "--network", "nowhere", BUSYBOX, "true"])?;
+        let unknown =
+            cluster.docker(number, &["run", "--rm", "--network", "nowhere", BUSYBOX, "true"])?;
         ensure!(unknown.stderr.contains("network nowhere not found"), "{unknown}");
     }
-    let taken = cluster.docker(3, &["run", "--rm", "--network", "open", "--ip", "10.98.0.77", BUSYBOX, "true"])?;
+    let taken = cluster
+        .docker(3, &["run", "--rm", "--network", "open", "--ip", "10.98.0.77", BUSYBOX, "true"])?;
     ensure!(taken.stderr.contains("Address already in use"), "{taken}");
     Ok(())
 }
 
-/// A network with one address serves containers in turn, whether they exit, are killed or are disconnected.
+/// A network with one address serves containers in turn, whether they exit, are killed or are
+/// disconnected.
 pub(super) fn no_address_leaks(cluster: &Cluster) -> Result<()> {
     let id = text_at(&cluster.query(&Request::get("/networks/tiny"))?, "/Id").context("an id")?;
     let only = &TINY_ADDRESS.to_string();
-    cluster.docker(3, &["create", "--name", "idle", "--network", &id, BUSYBOX, "sleep", "600"])?.ok()?;
+    cluster
+        .docker(3, &["create", "--name", "idle", "--network", &id, BUSYBOX, "sleep", "600"])?
+        .ok()?;
     for network in ["tiny", &id] {
         cluster.until("the address is free", TIMEOUT, || {
-            let shown = cluster.docker(3, &["run", "--rm", "--network", network, BUSYBOX, "ip", "-o", "-4", "address"])?.ok()?;
+            let shown = cluster
+                .docker(
+                    3,
+                    &["run", "--rm", "--network", network, BUSYBOX, "ip", "-o", "-4", "address"],
+                )?
+                .ok()?;
             ensure!(shown.contains(only), "{shown}");
             Ok(())
         })?;
@@ -115,7 +151,9 @@ pub(super) fn no_address_leaks(cluster: &Cluster) -> Result<()> {
     // The network of a container that never ran survives a kill of the agent.
     cluster.agent(3).kill()?;
     cluster.agent(3).start_again()?;
-    cluster.until("a container that was created earlier starts", TIMEOUT, || cluster.docker(3, &["start", "idle"])?.ok().map(drop))?;
+    cluster.until("a container that was created earlier starts", TIMEOUT, || {
+        cluster.docker(3, &["start", "idle"])?.ok().map(drop)
+    })?;
     ensure!(container_endpoint(cluster, 3, "idle")?.addresses == [TINY_ADDRESS], "another address");
     cluster.docker(3, &["kill", "idle"])?.ok()?;
     cluster.docker(3, &["run", "--detach", "--name", "later", BUSYBOX, "sleep", "600"])?.ok()?;
@@ -125,12 +163,15 @@ pub(super) fn no_address_leaks(cluster: &Cluster) -> Result<()> {
     let later = cluster.docker(3, &["exec", "later", "ip", "-o", "-4", "address"])?.ok()?;
     ensure!(later.contains(only), "{later}");
     cluster.docker(3, &["network", "disconnect", "tiny", "later"])?.ok()?;
-    cluster.until("the address is free", TIMEOUT, || cluster.docker(3, &["start", "idle"])?.ok().map(drop))?;
+    cluster.until("the address is free", TIMEOUT, || {
+        cluster.docker(3, &["start", "idle"])?.ok().map(drop)
+    })?;
     cluster.docker(3, &["rm", "--force", "idle", "later"])?.ok()?;
     Ok(())
 }
 
-/// After agents and a dockerd were killed, the names of running and restarted containers resolve to their current addresses.
+/// After agents and a dockerd were killed, the names of running and restarted containers resolve to
+/// their current addresses.
 pub(super) fn containers_are_still_attached(cluster: &Cluster) -> Result<()> {
     cluster.docker(2, &["restart", "--time", "0", "on-worker"])?.ok()?;
     let manager = container_endpoint(cluster, 1, "on-manager")?;
@@ -145,7 +186,11 @@ pub(super) fn containers_are_still_attached(cluster: &Cluster) -> Result<()> {
     cluster.docker(2, &["network", "disconnect", "open", "renamed"])?.ok()?;
     cluster.docker(2, &["network", "connect", "open", "renamed"])?.ok()?;
     cluster.until("the container is found by its new name", TIMEOUT, || {
-        ensure!(container_endpoint(cluster, 2, "renamed")?.addresses == [look_up_address(cluster, &manager, "renamed")?], "not yet");
+        ensure!(
+            container_endpoint(cluster, 2, "renamed")?.addresses
+                == [look_up_address(cluster, &manager, "renamed")?],
+            "not yet"
+        );
         Ok(())
     })?;
     cluster.docker(2, &["rm", "--force", "renamed"])?.ok()?;
@@ -157,38 +202,60 @@ pub(super) fn containers_are_still_attached(cluster: &Cluster) -> Result<()> {
     cluster.docker(1, &["rm", "--force", "on-manager"])?.ok()?;
     swarm_tests::remove_service(cluster, 1, "served")?;
     for network in ["open", "tiny"] {
-        cluster.until("the network can be removed", TIMEOUT, || cluster.docker(1, &["network", "rm", network])?.ok().map(drop))?;
+        cluster.until("the network can be removed", TIMEOUT, || {
+            cluster.docker(1, &["network", "rm", network])?.ok().map(drop)
+        })?;
     }
     Ok(())
 }
 
 /// The container keeps running without the cluster network, which is removed from the host.
 pub(super) fn leaving_disconnects_containers(cluster: &Cluster) -> Result<()> {
-    cluster.docker(1, &["network", "create", "--driver", "overlay", "--attachable", "last"])?.ok()?;
+    cluster
+        .docker(1, &["network", "create", "--driver", "overlay", "--attachable", "last"])?
+        .ok()?;
     run(cluster, 3, "stays", &["--network", "last"])?;
     cluster.swarm(3, &["leave"])?.ok()?;
     cluster.until("the engine has nothing of the cluster", TIMEOUT, || {
         let host = cluster.host(3);
-        let engine_networks = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
+        let engine_networks = host
+            .docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?
+            .lines()?;
         let namespaces = host.sh("ls /run/netns")?.lines()?;
-        ensure!(engine_networks.is_empty() && namespaces.is_empty(), "{engine_networks:?} {namespaces:?}");
+        ensure!(
+            engine_networks.is_empty() && namespaces.is_empty(),
+            "{engine_networks:?} {namespaces:?}"
+        );
         Ok(())
     })?;
-    let running = cluster.host(3).docker(&["inspect", "--format", "{{.State.Running}}", "stays"])?.ok()?;
+    let running =
+        cluster.host(3).docker(&["inspect", "--format", "{{.State.Running}}", "stays"])?.ok()?;
     ensure!(running == "true", "{running}");
     Ok(())
 }
 
 fn run(cluster: &Cluster, host: u8, name: &str, options: &[&str]) -> Result<()> {
-    let arguments: Vec<_> = ["run", "--detach", "--name", name].into_iter().chain(options.iter().copied()).chain([WEB_1]).collect();
+    let arguments: Vec<_> = ["run", "--detach", "--name", name]
+        .into_iter()
+        .chain(options.iter().copied())
+        .chain([WEB_1])
+        .collect();
     cluster.docker(host, &arguments)?.ok().map(drop)
 }
 
 fn container_endpoint(cluster: &Cluster, host: u8, name: &str) -> Result<Endpoint> {
     let shown = cluster.api(host, &Request::get(&format!("/containers/{name}/json")))?.json()?;
     let networks = shown["NetworkSettings"]["Networks"].as_object().context("networks")?;
-    let addresses = networks.values().filter_map(|network| network["IPAddress"].as_str()?.parse().ok()).collect();
-    Ok(Endpoint { host, container: text_at(&shown, "/Id").context("an id")?, addresses, ipv6: vec![] })
+    let addresses = networks
+        .values()
+        .filter_map(|network| network["IPAddress"].as_str()?.parse().ok())
+        .collect();
+    Ok(Endpoint {
+        host,
+        container: text_at(&shown, "/Id").context("an id")?,
+        addresses,
+        ipv6: vec![],
+    })
 }
 
 fn look_up(cluster: &Cluster, from: &Endpoint, name: &str) -> Result<String> {

@@ -1,4 +1,5 @@
-//! Tests every cell of the isolation table in `docs/concepts/networking.md`. The expectations come from that file.
+//! Tests every cell of the isolation table in `docs/concepts/networking.md`. The expectations come
+//! from that file.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,7 +8,9 @@ use std::net::Ipv4Addr;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 use swarm_testkit::{Cluster, Request, WEB_1};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, networks::task_endpoints, remove_service, text_at};
+use swarm_tests::{
+    LONG_TIMEOUT, TIMEOUT, create_service, networks::task_endpoints, remove_service, text_at,
+};
 
 use super::{PORT, PUBLISHED_PORT, spec};
 
@@ -39,8 +42,15 @@ pub(super) fn the_isolation_table_holds(cluster: &Cluster) -> Result<()> {
     set_up(cluster)?;
     let probes = plan_probes(cluster)?;
     let reached = run_probes(cluster, &probes)?;
-    let wrong = probes.iter().enumerate().filter(|(index, probe)| probe.is_allowed != reached.contains(index));
-    let wrong: Vec<_> = wrong.map(|(_, probe)| format!("{} to {} at {:?}", probe.sender, probe.receiver, probe.destination)).collect();
+    let wrong = probes
+        .iter()
+        .enumerate()
+        .filter(|(index, probe)| probe.is_allowed != reached.contains(index));
+    let wrong: Vec<_> = wrong
+        .map(|(_, probe)| {
+            format!("{} to {} at {:?}", probe.sender, probe.receiver, probe.destination)
+        })
+        .collect();
     SERVICES.iter().try_for_each(|service| remove_service(cluster, 1, service))?;
     cluster.docker(1, &["network", "rm", "shared", "inner"])?.ok()?;
     cluster.host(NEAR).docker(&["rm", "--force", "bridged", "neighbour"])?.ok()?;
@@ -51,7 +61,15 @@ pub(super) fn the_isolation_table_holds(cluster: &Cluster) -> Result<()> {
 
 fn set_up(cluster: &Cluster) -> Result<()> {
     for (name, is_internal) in [("shared", false), ("inner", true)] {
-        cluster.api(1, &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay", "Internal": is_internal})))?.ok()?;
+        cluster
+            .api(
+                1,
+                &Request::post(
+                    "/networks/create",
+                    &json!({"Name": name, "Driver": "overlay", "Internal": is_internal}),
+                ),
+            )?
+            .ok()?;
     }
     let on_near = format!("node.hostname=={}", cluster.host(NEAR).hostname());
     for (mut spec, constraint) in [
@@ -74,9 +92,15 @@ fn set_up(cluster: &Cluster) -> Result<()> {
 }
 
 fn plan_probes(cluster: &Cluster) -> Result<Vec<Probe>> {
-    let rows = GUIDE.lines().skip_while(|line| *line != "## Isolation").skip_while(|line| !line.starts_with('|'));
-    let mut rows = rows.take_while(|line| line.starts_with('|')).map(|line| line.trim_matches('|').split('|').map(str::trim));
-    let senders: Vec<_> = rows.next().context("the guide has no isolation table")?.skip(1).collect();
+    let rows = GUIDE
+        .lines()
+        .skip_while(|line| *line != "## Isolation")
+        .skip_while(|line| !line.starts_with('|'));
+    let mut rows = rows
+        .take_while(|line| line.starts_with('|'))
+        .map(|line| line.trim_matches('|').split('|').map(str::trim));
+    let senders: Vec<_> =
+        rows.next().context("the guide has no isolation table")?.skip(1).collect();
     let mut probes = Vec::new();
     for mut row in rows.skip(1) {
         let receiver = row.next().context("an empty row")?;
@@ -88,7 +112,12 @@ fn plan_probes(cluster: &Cluster) -> Result<Vec<Probe>> {
             };
             let destinations = destinations(cluster, receiver, sender)?;
             ensure!(!destinations.is_empty(), "no destination for {receiver}");
-            probes.extend(destinations.into_iter().map(|destination| Probe { sender, receiver, destination, is_allowed }));
+            probes.extend(destinations.into_iter().map(|destination| Probe {
+                sender,
+                receiver,
+                destination,
+                is_allowed,
+            }));
         }
     }
     Ok(probes)
@@ -96,19 +125,32 @@ fn plan_probes(cluster: &Cluster) -> Result<Vec<Probe>> {
 
 fn destinations(cluster: &Cluster, receiver: &str, sender: &str) -> Result<Vec<Destination>> {
     let addresses = match receiver {
-        "A published port" => return Ok([NEAR, FAR].map(|host| Destination::Tcp(cluster.host(host).ip(), PUBLISHED_PORT)).into()),
-        "The VXLAN port of a node" => return Ok([NEAR, FAR].map(Destination::Vxlan).into()),
-        "A task or VIP on an overlay of the sending tasks" => {
-            service_addresses(cluster, "peer", if sender == "Internal task" { "inner" } else { "shared" })?
+        "A published port" => {
+            return Ok([NEAR, FAR]
+                .map(|host| Destination::Tcp(cluster.host(host).ip(), PUBLISHED_PORT))
+                .into());
         }
+        "The VXLAN port of a node" => return Ok([NEAR, FAR].map(Destination::Vxlan).into()),
+        "A task or VIP on an overlay of the sending tasks" => service_addresses(
+            cluster,
+            "peer",
+            if sender == "Internal task" { "inner" } else { "shared" },
+        )?,
         "A task or VIP on another overlay" => service_addresses(cluster, "web", "front")?,
         "A task or VIP on the ingress network" => service_addresses(cluster, "peer", "ingress")?,
         "A task's address on `docker_gwbridge`" => {
             let container = near_container(cluster, "web")?;
             let format = format!("{{{{(index .Containers \"{container}\").IPv4Address}}}}");
-            vec![parse_address(&cluster.host(NEAR).docker(&["network", "inspect", "--format", &format, "docker_gwbridge"])?.ok()?)?]
+            vec![parse_address(
+                &cluster
+                    .host(NEAR)
+                    .docker(&["network", "inspect", "--format", &format, "docker_gwbridge"])?
+                    .ok()?,
+            )?]
         }
-        "A container on another bridge" => vec![parse_address(&inspect(cluster, "neighbour", "IPAddress")?)?],
+        "A container on another bridge" => {
+            vec![parse_address(&inspect(cluster, "neighbour", "IPAddress")?)?]
+        }
         _ => bail!("unknown row {receiver:?}"),
     };
     Ok(addresses.into_iter().map(|address| Destination::Tcp(address, PORT)).collect())
@@ -119,28 +161,47 @@ fn service_addresses(cluster: &Cluster, service: &str, network: &str) -> Result<
     let id = cluster.query(&Request::get(&format!("/networks/{network}")))?["Id"].clone();
     let tasks = cluster.running_tasks(service)?;
     let service = cluster.query(&Request::get(&format!("/services/{service}")))?;
-    let attachments = tasks.iter().filter_map(|task| task["NetworksAttachments"].as_array()).flatten();
-    let of_tasks = attachments.filter(|attachment| attachment["Network"]["ID"] == id).map(|attachment| text_at(attachment, "/Addresses/0"));
-    let vips = service["Endpoint"]["VirtualIPs"].as_array().into_iter().flatten().filter(|vip| vip["NetworkID"] == id);
-    let addresses: Vec<_> = of_tasks.chain(vips.map(|vip| text_at(vip, "/Addr"))).flatten().collect();
+    let attachments =
+        tasks.iter().filter_map(|task| task["NetworksAttachments"].as_array()).flatten();
+    let of_tasks = attachments
+        .filter(|attachment| attachment["Network"]["ID"] == id)
+        .map(|attachment| text_at(attachment, "/Addresses/0"));
+    let vips = service["Endpoint"]["VirtualIPs"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|vip| vip["NetworkID"] == id);
+    let addresses: Vec<_> =
+        of_tasks.chain(vips.map(|vip| text_at(vip, "/Addr"))).flatten().collect();
     ensure!(addresses.len() == tasks.len() + 1, "{addresses:?} on {network}");
     addresses.iter().map(|address| parse_address(address)).collect()
 }
 
 fn parse_address(text: &str) -> Result<Ipv4Addr> {
-    text.split('/').next().unwrap_or_default().parse().with_context(|| format!("no address: {text:?}"))
+    text.split('/')
+        .next()
+        .unwrap_or_default()
+        .parse()
+        .with_context(|| format!("no address: {text:?}"))
 }
 
 fn near_container(cluster: &Cluster, service: &str) -> Result<String> {
-    Ok(task_endpoints(cluster, service)?.into_iter().find(|task| task.host == NEAR).context("no task on the host")?.container)
+    Ok(task_endpoints(cluster, service)?
+        .into_iter()
+        .find(|task| task.host == NEAR)
+        .context("no task on the host")?
+        .container)
 }
 
 fn inspect(cluster: &Cluster, container: &str, field: &str) -> Result<String> {
-    cluster.host(NEAR).docker(&["inspect", "--format", &format!("{{{{.NetworkSettings.{field}}}}}"), container])?.ok()
+    cluster
+        .host(NEAR)
+        .docker(&["inspect", "--format", &format!("{{{{.NetworkSettings.{field}}}}}"), container])?
+        .ok()
 }
 
-/// Returns the indexes of the probes that arrived. The length of a datagram encodes its index, and the receiving host records it after
-/// the agent's rules.
+/// Returns the indexes of the probes that arrived. The length of a datagram encodes its index, and
+/// the receiving host records it after the agent's rules.
 fn run_probes(cluster: &Cluster, probes: &[Probe]) -> Result<BTreeSet<usize>> {
     let recorder = "add table ip probes; add set ip probes lengths { typeof udp length; flags dynamic; }; \
                     add chain ip probes late { type filter hook input priority 10; }; \
@@ -150,14 +211,26 @@ fn run_probes(cluster: &Cluster, probes: &[Probe]) -> Result<BTreeSet<usize>> {
     }
     let senders: BTreeSet<_> = probes.iter().map(|probe| probe.sender).collect();
     let outputs: Vec<_> = std::thread::scope(|scope| {
-        let threads: Vec<_> = senders.iter().map(|sender| scope.spawn(|| send_probes(cluster, sender, probes))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("a sender that does not panic")).collect::<Result<_>>()
+        let threads: Vec<_> = senders
+            .iter()
+            .map(|sender| scope.spawn(|| send_probes(cluster, sender, probes)))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a sender that does not panic"))
+            .collect::<Result<_>>()
     })?;
-    let mut reached: BTreeSet<usize> = outputs.iter().flat_map(|output| output.lines()).map(str::parse).collect::<Result<_, _>>()?;
+    let mut reached: BTreeSet<usize> = outputs
+        .iter()
+        .flat_map(|output| output.lines())
+        .map(str::parse)
+        .collect::<Result<_, _>>()?;
     for host in [NEAR, FAR] {
         let listing =
             cluster.host(host).sh("nft list set ip probes lengths | sed -n '/elements/,$p' && nft delete table ip probes")?.ok()?;
-        let lengths = listing.split(|c: char| !c.is_ascii_digit()).filter_map(|number| number.parse::<usize>().ok());
+        let lengths = listing
+            .split(|c: char| !c.is_ascii_digit())
+            .filter_map(|number| number.parse::<usize>().ok());
         reached.extend(lengths.map(|length| length - 8 - PAYLOAD_BYTES_MIN));
     }
     Ok(reached)
@@ -170,7 +243,12 @@ fn send_probes(cluster: &Cluster, sender: &str, probes: &[Probe]) -> Result<Stri
     for (index, probe) in probes.iter().enumerate().filter(|(_, probe)| probe.sender == sender) {
         match probe.destination {
             Destination::Vxlan(host) => {
-                writeln!(script, "printf %{}s >/dev/udp/{}/4789", PAYLOAD_BYTES_MIN + index, cluster.host(host).ip())?;
+                writeln!(
+                    script,
+                    "printf %{}s >/dev/udp/{}/4789",
+                    PAYLOAD_BYTES_MIN + index,
+                    cluster.host(host).ip()
+                )?;
             }
             Destination::Tcp(address, port) => {
                 if sender == "Other machine" && port == PORT {
@@ -178,7 +256,8 @@ fn send_probes(cluster: &Cluster, sender: &str, probes: &[Probe]) -> Result<Stri
                 }
                 // A server may not listen yet, and a node may not have a new task yet.
                 let seconds = if probe.is_allowed { TIMEOUT.as_secs() } else { BLOCKED_AFTER_S };
-                let connect = format!("until true 3<>/dev/tcp/{address}/{port}; do sleep 0.2; done");
+                let connect =
+                    format!("until true 3<>/dev/tcp/{address}/{port}; do sleep 0.2; done");
                 writeln!(script, "timeout {seconds} bash -c '{connect}' && echo {index} &")?;
             }
         }
@@ -197,5 +276,9 @@ fn send_probes(cluster: &Cluster, sender: &str, probes: &[Probe]) -> Result<Stri
         }
         _ => bail!("unknown column {sender:?}"),
     };
-    near.exec("nsenter", &[&format!("--net={}", inspect(cluster, &container, "SandboxKey")?), "bash", "-c", &script])?.ok()
+    near.exec(
+        "nsenter",
+        &[&format!("--net={}", inspect(cluster, &container, "SandboxKey")?), "bash", "-c", &script],
+    )?
+    .ok()
 }

@@ -8,21 +8,47 @@ use swarm_tests::{TIMEOUT, expect_stdout};
 use super::sh;
 
 pub(super) fn service_commands_reach_all_tasks(cluster: &Cluster) -> Result<()> {
-    let flags = format!("--replicas 2 --replicas-max-per-node 1 --constraint node.hostname!={}", cluster.host(1).hostname());
-    create(cluster, &format!("--name pair {flags} --env SLOT={{{{.Task.Slot}}}} --stop-grace-period 0s {BUSYBOX} sleep infinity"))?;
+    let flags = format!(
+        "--replicas 2 --replicas-max-per-node 1 --constraint node.hostname!={}",
+        cluster.host(1).hostname()
+    );
+    create(
+        cluster,
+        &format!(
+            "--name pair {flags} --env SLOT={{{{.Task.Slot}}}} --stop-grace-period 0s {BUSYBOX} sleep infinity"
+        ),
+    )?;
     cluster.wait_running("pair", 2, TIMEOUT)?;
     let script = "$SWARM service exec pair sh -c 'echo $SLOT'; $SWARM service exec pair.2 sh -c 'echo $SLOT'
         seq 100000 | $SWARM service exec -i -u 1000 -w /tmp -e A=b web sh -c 'wc -l; echo $(id -u) $PWD $A'";
     expect_stdout(sh(cluster, script)?, "1\n2\n100000\n1000 /tmp b")?;
-    let output = sh(cluster, "$SWARM service exec --all pair sh -c 'printf slot$SLOT; exit $((SLOT * 3 - 3))'")?;
-    let has_line =
-        |slot| output.stdout.lines().any(|line| line.starts_with(&format!("pair.{slot}@")) && line.ends_with(&format!(" | slot{slot}")));
-    ensure!(output.code() == Some(3) && has_line(1) && has_line(2) && output.stderr.ends_with(": exit code 3\n"), "{output}");
+    let output = sh(
+        cluster,
+        "$SWARM service exec --all pair sh -c 'printf slot$SLOT; exit $((SLOT * 3 - 3))'",
+    )?;
+    let has_line = |slot| {
+        output.stdout.lines().any(|line| {
+            line.starts_with(&format!("pair.{slot}@")) && line.ends_with(&format!(" | slot{slot}"))
+        })
+    };
+    ensure!(
+        output.code() == Some(3)
+            && has_line(1)
+            && has_line(2)
+            && output.stderr.ends_with(": exit code 3\n"),
+        "{output}"
+    );
     sh(cluster, "$SWARM service exec pair.3 true")?.fails_with("pair.3 has no running task")?;
     sh(cluster, "$SWARM service exec pear true")?.fails_with("no such task or service: pear")?;
 
-    expect_stdout(sh(cluster, "$SWARM service top pair -o pid,comm | awk '{print $1, $4}'")?, "TASK COMMAND\npair.1 sleep\npair.2 sleep")?;
-    expect_stdout(sh(cluster, "$SWARM service stats --no-stream --format '{{.Name}} {{.PIDs}}' pair web")?, "pair.1 1\npair.2 1\nweb.1 1")?;
+    expect_stdout(
+        sh(cluster, "$SWARM service top pair -o pid,comm | awk '{print $1, $4}'")?,
+        "TASK COMMAND\npair.1 sleep\npair.2 sleep",
+    )?;
+    expect_stdout(
+        sh(cluster, "$SWARM service stats --no-stream --format '{{.Name}} {{.PIDs}}' pair web")?,
+        "pair.1 1\npair.2 1\nweb.1 1",
+    )?;
 
     let script = "mkdir -p tree/sub; seq 100000 >tree/sub/file; ln -s sub/file tree/link
         $SWARM service cp --all tree pair:/tmp; $SWARM service cp pair.2:/tmp/tree renamed; diff -r --no-dereference tree renamed
@@ -51,15 +77,22 @@ pub(super) fn root_follows_no_link_of_another_user(cluster: &Cluster) -> Result<
     let followed = sh(cluster, script)?.ok()?;
 
     let host = cluster.host(2);
-    let mount = format!("type=bind,source={}/shared/link/created,target=/x,bind-create-src", host.dir().display());
-    let placement = format!("--constraint node.hostname=={} --restart-condition none", host.hostname());
+    let mount = format!(
+        "type=bind,source={}/shared/link/created,target=/x,bind-create-src",
+        host.dir().display()
+    );
+    let placement =
+        format!("--constraint node.hostname=={} --restart-condition none", host.hostname());
     sh(cluster, &format!("$SWARM service create --detach --name creator {placement} --mount {mount} {BUSYBOX} true"))?.ok()?;
     let state = cluster.until("the end of the task", TIMEOUT, || {
         sh(cluster, "$SWARM service ps --no-trunc --format '{{.CurrentState}} {{.Error}}' creator | grep -E '^(Rejected|Complete)'")?.ok()
     })?;
 
     let files = sh(cluster, "ls -A protected")?.ok()?;
-    ensure!(followed.is_empty() && state.contains("use the real path") && files == "file", "{followed}\n{state}\n{files}");
+    ensure!(
+        followed.is_empty() && state.contains("use the real path") && files == "file",
+        "{followed}\n{state}\n{files}"
+    );
     sh(cluster, "$DOCKER volume rm exported")?.ok()?;
     remove(cluster, &["creator"])
 }

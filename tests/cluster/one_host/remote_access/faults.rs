@@ -1,4 +1,5 @@
-//! Tests that a stream which cannot continue ends with an error. The docker CLI would otherwise report the success of an exec.
+//! Tests that a stream which cannot continue ends with an error. The docker CLI would otherwise
+//! report the success of an exec.
 
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
@@ -18,13 +19,16 @@ fn start_session<'a>(cluster: &'a Cluster, number: u8, exec: &str) -> Result<Cli
 }
 
 fn wait_for_access(cluster: &Cluster) -> Result<()> {
-    cluster.until("the access to the task", LONG_TIMEOUT, || sh(cluster, "$SWARM service exec web true")?.ok().map(drop))
+    cluster.until("the access to the task", LONG_TIMEOUT, || {
+        sh(cluster, "$SWARM service exec web true")?.ok().map(drop)
+    })
 }
 
 pub(super) fn settings_forbid_the_access(cluster: &Cluster) -> Result<()> {
     run_standalone(cluster, 1, "private", &[], "exec sleep infinity")?;
     let hostname = cluster.host(1).hostname();
-    sh(cluster, "$NEW_DOCKER exec private true")?.fails_with(&format!("node {hostname} forbids remote access"))?;
+    sh(cluster, "$NEW_DOCKER exec private true")?
+        .fails_with(&format!("node {hostname} forbids remote access"))?;
 
     let session = start_session(cluster, 2, "$DOCKER exec -i web.1")?;
     swarm_stdout(cluster, "update --remote-access=off")?;
@@ -32,14 +36,20 @@ pub(super) fn settings_forbid_the_access(cluster: &Cluster) -> Result<()> {
     // Docker's client does not know the setting, and must not reset it.
     sh(cluster, "$DOCKER swarm update --task-history-limit 4")?.ok()?;
     sh(cluster, "$DOCKER exec web.1 true")?.fails_with("remote access is off in this swarm")?;
-    expect_stdout(sh(cluster, "$DOCKER inspect -f '{{.Slot}}' $($DOCKER service ps -q web)")?, "1")?;
+    expect_stdout(
+        sh(cluster, "$DOCKER inspect -f '{{.Slot}}' $($DOCKER service ps -q web)")?,
+        "1",
+    )?;
     swarm_stdout(cluster, "update --remote-access=on")?;
     wait_for_access(cluster)
 }
 
 pub(super) fn a_killed_manager_breaks_only_its_streams(cluster: &Cluster) -> Result<()> {
     let mut surviving = start_session(cluster, 1, "$DOCKER exec -i web.1")?;
-    let broken = [start_session(cluster, 2, "$NEW_DOCKER exec -i web.1")?, start_session(cluster, 2, "$DOCKER exec -i web.1")?];
+    let broken = [
+        start_session(cluster, 2, "$NEW_DOCKER exec -i web.1")?,
+        start_session(cluster, 2, "$DOCKER exec -i web.1")?,
+    ];
     let follower = Client::start(cluster, 2, "$DOCKER logs --follow web.1")?;
     follower.wait_for("started")?;
     cluster.agent(2).manager().context("no manager")?.kill()?;
@@ -54,7 +64,10 @@ pub(super) fn a_killed_manager_breaks_only_its_streams(cluster: &Cluster) -> Res
 }
 
 pub(super) fn a_lost_node_ends_its_streams(cluster: &Cluster) -> Result<()> {
-    let sessions = [start_session(cluster, 2, "$DOCKER exec -i web.1")?, start_session(cluster, 2, "$SWARM service exec -i web")?];
+    let sessions = [
+        start_session(cluster, 2, "$DOCKER exec -i web.1")?,
+        start_session(cluster, 2, "$SWARM service exec -i web")?,
+    ];
     cluster.host(3).disconnect()?;
     let hostname = cluster.host(3).hostname();
     expect_stdout(sh(cluster, &on_cluster(cluster, "$DOCKER ps -q -f name=web"))?, "")?;

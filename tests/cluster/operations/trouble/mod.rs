@@ -1,5 +1,5 @@
-//! Breaks services and nodes in the ways of `faults.rs`. The doctor, the web UI, the metrics, a deployment and the alerts must agree on
-//! each fault, and its advice must cure it.
+//! Breaks services and nodes in the ways of `faults.rs`. The doctor, the web UI, the metrics, a
+//! deployment and the alerts must agree on each fault, and its advice must cure it.
 
 mod faults;
 
@@ -17,8 +17,12 @@ use swarm_tests::webhook::Webhook;
 const CONCURRENT_FAULTS: usize = 6;
 
 const CHECKS: &[Check<Watched>] = &[
-    ("all views agree on a broken service, and the advice cures it", |watched| watched.run(faults::of_services(), CONCURRENT_FAULTS)),
-    ("all views agree on a broken node, and the advice cures it", |watched| watched.run(faults::of_nodes(), 1)),
+    ("all views agree on a broken service, and the advice cures it", |watched| {
+        watched.run(faults::of_services(), CONCURRENT_FAULTS)
+    }),
+    ("all views agree on a broken node, and the advice cures it", |watched| {
+        watched.run(faults::of_nodes(), 1)
+    }),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -30,7 +34,8 @@ struct Fault {
     stack: &'static str,
     breaks: Vec<Step>,
     check: &'static str,
-    /// A part of the problem's cause. A failed deployment must print it too, unless the fault is one of a node.
+    /// A part of the problem's cause. A failed deployment must print it too, unless the fault is
+    /// one of a node.
     cause: &'static str,
     /// A part of the problem's text, which `cures` follows.
     advice: &'static str,
@@ -70,7 +75,8 @@ impl Fixture for Watched {
 
 impl Watched {
     fn set_up() -> Result<Self> {
-        let cluster = Cluster::with_options(Testbed::up(2)?, |_| AgentOptions::with_metrics())?.form(1, 1)?;
+        let cluster =
+            Cluster::with_options(Testbed::up(2)?, |_| AgentOptions::with_metrics())?.form(1, 1)?;
         let webhook = Webhook::start(cluster.testbed())?;
         swarm_stdout(&cluster, "update --api=on")?;
         swarm_stdout(&cluster, &format!("alert add ops {} --after 1s", webhook.url))?;
@@ -81,7 +87,8 @@ impl Watched {
         let queue = Mutex::new(faults.into_iter());
         let next = || queue.lock().expect("no thread panics").next();
         let work = || {
-            let errors = std::iter::from_fn(next).filter_map(|fault| self.break_and_cure(&fault).context(fault.stack).err());
+            let errors = std::iter::from_fn(next)
+                .filter_map(|fault| self.break_and_cure(&fault).context(fault.stack).err());
             errors.map(|error| format!("{error:#}\n")).collect::<String>()
         };
         let errors: String = thread::scope(|scope| {
@@ -104,7 +111,9 @@ impl Watched {
         let cured = fault.cures.iter().try_for_each(|step| self.take_step(&stack, fault, step));
         let problem = listed?;
         cured.context("the cure")?;
-        self.cluster.until("the end of the problem", TIMEOUT, || self.expect_in_all_views(&problem["Key"], &Value::Null))
+        self.cluster.until("the end of the problem", TIMEOUT, || {
+            self.expect_in_all_views(&problem["Key"], &Value::Null)
+        })
     }
 
     fn take_step(&self, stack: &TestStack<'_>, fault: &Fault, step: &Step) -> Result<()> {
@@ -116,14 +125,19 @@ impl Watched {
             Step::Stall(changes) => expect_exit(&deploy(changes, "--timeout 3s")?, 1, &[cause]),
             Step::Swarm(line) => expect_exit(&stack.swarm(line)?, 0, &[]),
             Step::Exit(code, line) => expect_exit(&stack.swarm(line)?, *code, &[]),
-            Step::FollowAdvice => expect_exit(&stack.swarm(fault.advice.trim_matches('`').trim_start_matches("swarm "))?, 0, &[]),
+            Step::FollowAdvice => expect_exit(
+                &stack.swarm(fault.advice.trim_matches('`').trim_start_matches("swarm "))?,
+                0,
+                &[],
+            ),
             Step::Host(action) => action(&self.cluster),
         }
     }
 
     /// Reads the list of the web UI.
     fn list_problems(&self) -> Result<Vec<Value>> {
-        let mut page = self.cluster.agent(1).api(&Request::get("/swarm/summaries/problems"))?.json()?;
+        let mut page =
+            self.cluster.agent(1).api(&Request::get("/swarm/summaries/problems"))?.json()?;
         Ok(serde_json::from_value(page["Rows"].take())?)
     }
 
@@ -137,26 +151,50 @@ impl Watched {
                 && text("Cause").contains(&fault.cause.to_lowercase())
                 && (text("Cause") + &text("Advice")).contains(&fault.advice.to_lowercase())
         };
-        problems.iter().find(matches).cloned().with_context(|| format!("the UI lists {}", json!(problems)))
+        problems
+            .iter()
+            .find(matches)
+            .cloned()
+            .with_context(|| format!("the UI lists {}", json!(problems)))
     }
 
     /// A `severity` of null expects that the problem has ended.
     fn expect_in_all_views(&self, key: &Value, severity: &Value) -> Result<()> {
         let expect = |view: &str, rows: &[Value]| {
-            let found = rows.iter().find(|row| row["Key"] == *key).map_or(&Value::Null, |row| &row["Severity"]);
-            ensure!(found == severity, "{view}: {key} has the severity {found} instead of {severity}");
+            let found = rows
+                .iter()
+                .find(|row| row["Key"] == *key)
+                .map_or(&Value::Null, |row| &row["Severity"]);
+            ensure!(
+                found == severity,
+                "{view}: {key} has the severity {found} instead of {severity}"
+            );
             Ok(())
         };
         expect("the UI", &self.list_problems()?)?;
         let state = self.webhook.last_state(key);
-        ensure!(state == if severity.is_null() { "resolved" } else { "firing" }, "the last alert of {key} has the state {state}");
+        ensure!(
+            state == if severity.is_null() { "resolved" } else { "firing" },
+            "the last alert of {key} has the state {state}"
+        );
         let address = (self.cluster.host(1).ip(), METRICS_PORT);
-        let metrics = self.cluster.testbed().http_get_from_outside(address, "/metrics/manager")?.ok()?;
+        let metrics =
+            self.cluster.testbed().http_get_from_outside(address, "/metrics/manager")?.ok()?;
         let series = metrics.lines().find(|line| line.contains(&format!("key={key}")));
-        ensure!(series.map_or(severity.is_null(), |line| line.contains(&format!("severity={severity}"))), "the metric is {series:?}");
+        ensure!(
+            series
+                .map_or(severity.is_null(), |line| line.contains(&format!("severity={severity}"))),
+            "the metric is {series:?}"
+        );
         let doctor = swarm(&self.cluster, "doctor --all --format json")?;
-        ensure!(!doctor.stdout.is_empty() && (severity != "error" || doctor.code() == Some(1)), "{doctor}");
-        expect("the doctor", &doctor.stdout.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?)
+        ensure!(
+            !doctor.stdout.is_empty() && (severity != "error" || doctor.code() == Some(1)),
+            "{doctor}"
+        );
+        expect(
+            "the doctor",
+            &doctor.stdout.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?,
+        )
     }
 }
 

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, HEALTH, Request, SLEEP, run};
 use swarm_tests::services::{
-    TaskContainer, create, expect_empty, expect_fields, expect_strings, mount_at, node_id_of, remove, service, update, wait_for_container,
-    wait_for_replacement, words,
+    TaskContainer, create, expect_empty, expect_fields, expect_strings, mount_at, node_id_of,
+    remove, service, update, wait_for_container, wait_for_replacement, words,
 };
 use swarm_tests::text_at;
 
@@ -69,7 +69,13 @@ pub(crate) fn flags(cluster: &Cluster) -> Result<()> {
         "/Labels/tier": null,
     });
     expect_fields(config, &expected)?;
-    let env = ["FROM_FILE=file", "TWICE=flag", "FROM_CLIENT=client", "CLIENT_BY_FILE=client too", "EMPTY="];
+    let env = [
+        "FROM_FILE=file",
+        "TWICE=flag",
+        "FROM_CLIENT=client",
+        "CLIENT_BY_FILE=client too",
+        "EMPTY=",
+    ];
     expect_strings(&config["Env"], &env, &["TWICE=file", "NOWHERE", "NOWHERE="])?;
     check_host_config(&all)?;
 
@@ -118,7 +124,10 @@ fn check_host_config(all: &TaskContainer) -> Result<()> {
     expect_fields(config, &expected)?;
     // The cluster handles reservations and restarts, so the engine gets neither.
     let restart_policy = &config["RestartPolicy"]["Name"];
-    ensure!(restart_policy == "" || restart_policy == "no", "the engine has the restart policy {restart_policy}");
+    ensure!(
+        restart_policy == "" || restart_policy == "no",
+        "the engine has the restart policy {restart_policy}"
+    );
     expect_empty(config, &["/MemoryReservation", "/CpuShares"])
 }
 
@@ -157,7 +166,10 @@ fn check_inside_container(cluster: &Cluster, all: &TaskContainer) -> Result<()> 
         ("awk '$2 == \"db\" {print $1}' /etc/hosts", "10.1.2.3"),
         ("awk '$2 == \"db6\" {print $1}' /etc/hosts", "fd00::1"),
         // Docker 26 adds comments, and has another order.
-        ("grep '^[a-z]' /etc/resolv.conf | sort", "nameserver 192.0.2.1\nnameserver 192.0.2.2\noptions ndots:2\nsearch example.test"),
+        (
+            "grep '^[a-z]' /etc/resolv.conf | sort",
+            "nameserver 192.0.2.1\nnameserver 192.0.2.2\noptions ndots:2\nsearch example.test",
+        ),
     ] {
         let found = all.exec(cluster, &["sh", "-c", script])?;
         ensure!(found == expected, "{script} should print {expected:?}: {found:?}");

@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{Cluster, Request, SLEEP};
 use swarm_tests::services::{
-    create, expect_fields, format_tasks, mount_at, remove, swarm, update, wait_for_container, wait_for_pending, wait_for_replacement,
+    create, expect_fields, format_tasks, mount_at, remove, swarm, update, wait_for_container,
+    wait_for_pending, wait_for_replacement,
 };
 use swarm_tests::{TIMEOUT, text_at};
 
@@ -38,13 +39,22 @@ pub(crate) fn mounts(cluster: &Cluster) -> Result<()> {
 
 /// Volumes are local: a later task sees the data only on the same host.
 pub(crate) fn volumes_keep_data(cluster: &Cluster) -> Result<()> {
-    create(cluster, &format!("--name keeper --constraint node.hostname==h2 --mount source=kept,target=/data {SLEEP}"))?;
+    create(
+        cluster,
+        &format!(
+            "--name keeper --constraint node.hostname==h2 --mount source=kept,target=/data {SLEEP}"
+        ),
+    )?;
     let first = wait_for_container(cluster, "keeper")?;
     first.exec(cluster, &["sh", "-c", "echo written >/data/file"])?;
     swarm(cluster, "service update --detach --no-resolve-image --force keeper")?.ok()?;
     let second = wait_for_replacement(cluster, "keeper", &first)?;
     ensure!(second.exec(cluster, &["cat", "/data/file"])? == "written");
-    update(cluster, "keeper", "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3")?;
+    update(
+        cluster,
+        "keeper",
+        "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3",
+    )?;
     let elsewhere = wait_for_replacement(cluster, "keeper", &second)?;
     ensure!(elsewhere.host == 3 && elsewhere.exec(cluster, &["ls", "/data"])?.is_empty());
     remove(cluster, &["keeper"])
@@ -52,7 +62,10 @@ pub(crate) fn volumes_keep_data(cluster: &Cluster) -> Result<()> {
 
 /// A task with an unsupported mount reports the reason.
 pub(crate) fn unsupported_mounts(cluster: &Cluster) -> Result<()> {
-    create(cluster, &format!("--name driven --mount source=x,target=/x,volume-driver=nobodys {SLEEP}"))?;
+    create(
+        cluster,
+        &format!("--name driven --mount source=x,target=/x,volume-driver=nobodys {SLEEP}"),
+    )?;
     wait_for_pending(cluster, "driven", 1, "no suitable node (missing plugin on 3 nodes)")?;
     // Each host has its own /run. Elsewhere the engine would create the directory on the machine.
     let line = "--name newer --restart-condition none --mount type=bind,source=/run/created,target=/x,bind-create-src";

@@ -3,7 +3,9 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, WEB_1};
-use swarm_tests::services::{create, expect_fields, format_tasks, remove, swarm_stdout, update, wait_for_pending};
+use swarm_tests::services::{
+    create, expect_fields, format_tasks, remove, swarm_stdout, update, wait_for_pending,
+};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
 pub(crate) fn published(cluster: &Cluster) -> Result<()> {
@@ -28,7 +30,8 @@ pub(crate) fn published(cluster: &Cluster) -> Result<()> {
     }
     for task in &tasks {
         let port = port(task, "tcp")?;
-        let expected = json!({"/TargetPort": 8080, "/PublishedPort": 18090, "/PublishMode": "host"});
+        let expected =
+            json!({"/TargetPort": 8080, "/PublishedPort": 18090, "/PublishMode": "host"});
         expect_fields(port, &expected)?;
         // The engine chooses the port if the spec has none.
         let chosen = port_number(task, "udp")?;
@@ -53,7 +56,8 @@ fn port_number(task: &Value, protocol: &str) -> Result<u64> {
 
 /// On every host the new container needs the port that the old one still holds.
 pub(crate) fn updated(cluster: &Cluster) -> Result<()> {
-    let line = format!("--name next --replicas 3 --publish mode=host,target=8080,published=18090 {WEB_1}");
+    let line =
+        format!("--name next --replicas 3 --publish mode=host,target=8080,published=18090 {WEB_1}");
     create(cluster, &line)?;
     cluster.wait_running("next", 3, TIMEOUT)?;
     update(cluster, "next", "--env-add NEW=1")?;
@@ -70,7 +74,8 @@ pub(crate) fn updated(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["next"])
 }
 
-/// An ingress port is open on every host, a host-mode port only on the task's host. Both preserve the client's address.
+/// An ingress port is open on every host, a host-mode port only on the task's host. Both preserve
+/// the client's address.
 pub(crate) fn both_modes(cluster: &Cluster) -> Result<()> {
     let line = format!(
         "--name both --constraint node.hostname==h2 --publish 18091:8080
@@ -78,18 +83,33 @@ pub(crate) fn both_modes(cluster: &Cluster) -> Result<()> {
     );
     create(cluster, &line)?;
     let tasks = cluster.wait_running("both", 1, TIMEOUT)?;
-    let ports = tasks[0]["Status"]["PortStatus"]["Ports"].as_array().context("no ports in the status")?;
-    let chosen = ports.iter().filter_map(|port| port["PublishedPort"].as_u64()).find(|number| *number != 18092);
+    let ports =
+        tasks[0]["Status"]["PortStatus"]["Ports"].as_array().context("no ports in the status")?;
+    let chosen = ports
+        .iter()
+        .filter_map(|port| port["PublishedPort"].as_u64())
+        .find(|number| *number != 18092);
     let chosen = u16::try_from(chosen.context("no number was chosen")?)?;
     let outside = cluster.testbed().outside_address().to_string();
-    let client_address =
-        |host: u8, port: u16| cluster.testbed().http_get_from_outside((cluster.host(host).ip(), port), "/cgi-bin/client")?.ok();
+    let client_address = |host: u8, port: u16| {
+        cluster
+            .testbed()
+            .http_get_from_outside((cluster.host(host).ip(), port), "/cgi-bin/client")?
+            .ok()
+    };
     for (host, port) in [(1, 18091), (2, 18091), (2, 18092), (2, chosen)] {
-        cluster.until(&format!("the client's address at port {port} of host {host}"), TIMEOUT, || {
-            let observed = client_address(host, port)?;
-            ensure!(observed.trim_end_matches(']').ends_with(&outside), "the client is {observed}");
-            Ok(())
-        })?;
+        cluster.until(
+            &format!("the client's address at port {port} of host {host}"),
+            TIMEOUT,
+            || {
+                let observed = client_address(host, port)?;
+                ensure!(
+                    observed.trim_end_matches(']').ends_with(&outside),
+                    "the client is {observed}"
+                );
+                Ok(())
+            },
+        )?;
     }
     ensure!(client_address(1, 18092).is_err(), "a port of one task is open on another host");
     remove(cluster, &["both"])

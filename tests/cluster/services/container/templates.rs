@@ -48,7 +48,9 @@ pub(crate) fn replicated(cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) fn global(cluster: &Cluster) -> Result<()> {
-    let line = format!("--name tplg --mode global --hostname {{{{.Node.Hostname}}}} --env SLOT={{{{.Task.Slot}}}} {SLEEP}");
+    let line = format!(
+        "--name tplg --mode global --hostname {{{{.Node.Hostname}}}} --env SLOT={{{{.Task.Slot}}}} {SLEEP}"
+    );
     create(cluster, &line)?;
     for task in cluster.wait_running("tplg", 3, TIMEOUT)? {
         let found = inspect(cluster, &task)?;
@@ -63,7 +65,11 @@ pub(crate) fn global(cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) fn invalid_templates(cluster: &Cluster) -> Result<()> {
-    for flag in ["--env 'A={{.Nothing}}'", "--hostname '{{.Node.Hostname'", "--env 'A={{.Task.Slot | nope}}'"] {
+    for flag in [
+        "--env 'A={{.Nothing}}'",
+        "--hostname '{{.Node.Hostname'",
+        "--env 'A={{.Task.Slot | nope}}'",
+    ] {
         let line = format!("service create --detach --no-resolve-image --name bad {flag} {SLEEP}");
         let refused = swarm(cluster, &line)?;
         let reported = refused.stderr.starts_with("Error response from daemon: ");

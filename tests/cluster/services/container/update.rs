@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, SLEEP};
 use swarm_tests::services::{
-    TaskContainer, create, expect_empty, expect_failure, expect_fields, expect_strings, format_tasks, mount_at, remove, service, update,
-    wait_for_container, wait_for_replacement,
+    TaskContainer, create, expect_empty, expect_failure, expect_fields, expect_strings,
+    format_tasks, mount_at, remove, service, update, wait_for_container, wait_for_replacement,
 };
 
 use super::{MIB, SECOND};
@@ -172,7 +172,8 @@ pub(crate) fn labels_of_the_service(cluster: &Cluster) -> Result<()> {
     update(cluster, "same", "--label-add a=b --env-rm NEVER_SET")?;
     update(cluster, "same", "--label-rm never-set")?;
     expect_fields(&service(cluster, "same")?, &json!({"/Spec/Labels": {"a": "b"}}))?;
-    // The forced update is a barrier: any replacement by the earlier updates would have happened before it.
+    // The forced update is a barrier: any replacement by the earlier updates would have happened
+    // before it.
     update(cluster, "same", "--force")?;
     wait_for_replacement(cluster, "same", &before)?;
     let tasks = cluster.tasks("same")?.len();

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Request, SLEEP, WEB_1, WEB_2};
 use swarm_tests::services::{
-    create, expect_failure, expect_fields, expect_lines, format_tasks, remove, service, swarm, swarm_lines, swarm_stdout, tasks_per_host,
-    update,
+    create, expect_failure, expect_fields, expect_lines, format_tasks, remove, service, swarm,
+    swarm_lines, swarm_stdout, tasks_per_host, update,
 };
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, texts_at};
 
@@ -17,8 +17,14 @@ pub(crate) fn scale(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name two {SLEEP}"))?;
     cluster.wait_running("one", 1, TIMEOUT)?;
     let shown = swarm_lines(cluster, "service scale one=4 two=2")?;
-    let expected = ["one scaled to 4", "two scaled to 2", "overall progress: 4 out of 4 tasks", "overall progress: 2 out of 2 tasks"];
-    let missing: Vec<_> = expected.iter().filter(|line| !shown.contains(&(**line).to_owned())).collect();
+    let expected = [
+        "one scaled to 4",
+        "two scaled to 2",
+        "overall progress: 4 out of 4 tasks",
+        "overall progress: 2 out of 2 tasks",
+    ];
+    let missing: Vec<_> =
+        expected.iter().filter(|line| !shown.contains(&(**line).to_owned())).collect();
     ensure!(missing.is_empty(), "{missing:?} not in {shown:?}");
     let before = texts_at(&cluster.wait_running("one", 4, TIMEOUT)?, "/ID");
     // Scaling up replaces no task, and scaling down stops only the surplus tasks.
@@ -61,10 +67,17 @@ fn is_up(task: &Value) -> bool {
     task["DesiredState"] == "running" && task["Status"]["State"] == "running"
 }
 
-/// Polls a service until every slot has a task that satisfies `is_new`, and returns the number of polls.
+/// Polls a service until every slot has a task that satisfies `is_new`, and returns the number of
+/// polls.
 ///
-/// At each poll at most one slot may be down, at most one container may be missing, and no extra container may run.
-fn watch_update(cluster: &Cluster, name: &str, slots: usize, is_new: impl Fn(&Value) -> bool) -> Result<usize> {
+/// At each poll at most one slot may be down, at most one container may be missing, and no extra
+/// container may run.
+fn watch_update(
+    cluster: &Cluster,
+    name: &str,
+    slots: usize,
+    is_new: impl Fn(&Value) -> bool,
+) -> Result<usize> {
     let start = Instant::now();
     let mut polls = 0;
     while start.elapsed() < LONG_TIMEOUT {
@@ -150,7 +163,8 @@ pub(crate) fn update_that_fails(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name stops --replicas 3 --restart-delay 1s {WEB_1}"))?;
     let before = texts_at(&cluster.wait_running("stops", 3, TIMEOUT)?, "/ID");
     let line = "service update --no-resolve-image --image swarm-test/nowhere:1 stops";
-    let reason = "service update paused: update paused due to failure or early termination of a task: ";
+    let reason =
+        "service update paused: update paused due to failure or early termination of a task: ";
     expect_failure(cluster, line, 1, reason)?;
     let expected = json!({"/UpdateStatus/State": "paused"});
     expect_fields(&service(cluster, "stops")?, &expected)?;
@@ -188,7 +202,8 @@ pub(crate) fn removal(cluster: &Cluster) -> Result<()> {
     // The name is free at once, though the old containers may still be stopping.
     create(cluster, &format!("--name gone --replicas 2 {SLEEP}"))?;
     cluster.wait_running("gone", 2, TIMEOUT)?;
-    let ended = json!({"label": ["com.docker.swarm.task"], "status": ["exited", "created", "dead"]});
+    let ended =
+        json!({"label": ["com.docker.swarm.task"], "status": ["exited", "created", "dead"]});
     let ended = Request::get("/containers/json?all=1").query("filters", &ended.to_string());
     cluster.until("the end of the old tasks", TIMEOUT, || {
         for task in &tasks {

@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use swarm_testkit::{Cluster, SLEEP};
 use swarm_tests::services::{
-    create, expect_failure, expect_lines, format_tasks, hostnames, remove, service, swarm, swarm_lines, swarm_stdout, update,
-    wait_for_container, words,
+    create, expect_failure, expect_lines, format_tasks, hostnames, remove, service, swarm,
+    swarm_lines, swarm_stdout, update, wait_for_container, words,
 };
 use swarm_tests::{TIMEOUT, text_at};
 
@@ -70,11 +70,17 @@ pub(crate) fn quiet(cluster: &Cluster) -> Result<()> {
 
 /// The progress shows the reason. Interrupting the client does not affect the service.
 pub(crate) fn progress_of_a_pending_task(cluster: &Cluster) -> Result<()> {
-    let line = format!("service create --no-resolve-image --name stuck --constraint node.hostname==none {SLEEP}");
+    let line = format!(
+        "service create --no-resolve-image --name stuck --constraint node.hostname==none {SLEEP}"
+    );
     let directory = cluster.host(1).dir();
     let log = directory.join("stuck.out");
     let mut command = cluster.agent(1).swarm_command()?;
-    command.args(words(&line)).stdin(Stdio::null()).stdout(File::create(&log)?).stderr(File::create(directory.join("stuck.err"))?);
+    command
+        .args(words(&line))
+        .stdin(Stdio::null())
+        .stdout(File::create(&log)?)
+        .stderr(File::create(directory.join("stuck.err"))?);
     let mut child = command.spawn()?;
     let reason = "1/1: no suitable node (scheduling constraints not satisfied on 3 nodes)";
     let shown = cluster.until("the reason in the progress", TIMEOUT, || {
@@ -83,14 +89,18 @@ pub(crate) fn progress_of_a_pending_task(cluster: &Cluster) -> Result<()> {
         Ok(())
     });
     let mut processes = cluster.host(1).processes().into_iter();
-    let client = processes.find(|process| process.program() == "swarm" && process.args.iter().any(|word| word == "stuck"));
+    let client = processes.find(|process| {
+        process.program() == "swarm" && process.args.iter().any(|word| word == "stuck")
+    });
     client.context("the client is gone")?.signal(Signal::SIGINT)?;
     let status = child.wait()?;
     shown?;
     let text = fs::read_to_string(&log)?;
     ensure!(status.success(), "{status}: {text}");
     let id = text_at(&service(cluster, "stuck")?, "/ID").context("no id")?;
-    let words = format!("Operation continuing in background.\nUse `swarm service ps {id}` to check progress.\n");
+    let words = format!(
+        "Operation continuing in background.\nUse `swarm service ps {id}` to check progress.\n"
+    );
     ensure!(text.ends_with(&words), "{text}");
     remove(cluster, &["stuck"])
 }
@@ -122,8 +132,15 @@ pub(crate) fn global(cluster: &Cluster) -> Result<()> {
 }
 
 /// Creates a service on `h2` and waits for its tasks.
-pub(crate) fn create_on_h2(cluster: &Cluster, name: &str, replicas: usize, more: &str) -> Result<String> {
-    let line = format!("--name {name} --replicas {replicas} --constraint node.hostname==h2 {more} {SLEEP}");
+pub(crate) fn create_on_h2(
+    cluster: &Cluster,
+    name: &str,
+    replicas: usize,
+    more: &str,
+) -> Result<String> {
+    let line = format!(
+        "--name {name} --replicas {replicas} --constraint node.hostname==h2 {more} {SLEEP}"
+    );
     let id = create(cluster, &line)?;
     cluster.wait_running(name, replicas, TIMEOUT)?;
     Ok(id)

@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, SLEEP, WEB_1};
 use swarm_tests::services::{
-    create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of, remove, service, swarm, swarm_lines, swarm_stdout,
+    create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of, remove, service,
+    swarm, swarm_lines, swarm_stdout,
 };
 use swarm_tests::{TIMEOUT, expect_stderr, text_at};
 
@@ -60,7 +61,8 @@ pub(crate) fn table_of_tasks(cluster: &Cluster) -> Result<()> {
     let tasks = cluster.running_tasks("slots")?;
     let first = tasks.iter().find(|task| task["Slot"] == 1);
     let first = first.context("no slot 1")?;
-    let container = text_at(first, "/Status/ContainerStatus/ContainerID").context("no container")?;
+    let container =
+        text_at(first, "/Status/ContainerStatus/ContainerID").context("no container")?;
     cluster.host(2).docker(&["kill", &container])?.ok()?;
     cluster.until("a successor", TIMEOUT, || {
         let tasks = cluster.running_tasks("slots")?;
@@ -68,7 +70,8 @@ pub(crate) fn table_of_tasks(cluster: &Cluster) -> Result<()> {
         ensure!(tasks.len() == 2 && is_new, "{}", format_tasks(cluster, "slots")?);
         Ok(())
     })?;
-    let headings = ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
+    let headings =
+        ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
     let rows = cells(&swarm_lines(cluster, "service ps slots")?, &headings)?;
     // A finished task is listed below its replacement.
     let expected = [
@@ -102,7 +105,8 @@ pub(crate) fn table_of_tasks(cluster: &Cluster) -> Result<()> {
 pub(crate) fn formats(cluster: &Cluster) -> Result<()> {
     let id = create_on_h2(cluster, "front", 2, "")?;
     let of_front = "--filter name=front --format";
-    let line = format!("service ls {of_front} '{{{{.Name}}}}:\\t{{{{.Replicas}}}} {{{{upper .Mode}}}}'");
+    let line =
+        format!("service ls {of_front} '{{{{.Name}}}}:\\t{{{{.Replicas}}}} {{{{upper .Mode}}}}'");
     expect_lines(cluster, &line, &["front:\t2/2 REPLICATED"])?;
     let line = format!("service ls {of_front} 'table {{{{.Name}}}}\\t{{{{.Image}}}}'");
     expect_lines(cluster, &line, &["NAME      IMAGE", &format!("front     {SLEEP}")])?;
@@ -162,7 +166,8 @@ pub(crate) fn filters_of_tasks(cluster: &Cluster) -> Result<()> {
         ("desired-state=shutdown", &[]),
         (&format!("id={second}"), &["front.2 h2"]),
     ] {
-        let line = format!("service ps --format '{{{{.Name}}}} {{{{.Node}}}}' --filter {filter} front");
+        let line =
+            format!("service ps --format '{{{{.Name}}}} {{{{.Node}}}}' --filter {filter} front");
         expect_lines(cluster, &line, expected)?;
     }
     remove(cluster, &["front"])

@@ -1,4 +1,5 @@
-//! Tests that `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` stops the agent from pulling images that the host has.
+//! Tests that `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` stops the agent from pulling images that the
+//! host has.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -32,7 +33,9 @@ impl FakeRegistry {
             .stdout(Stdio::null())
             .stderr(File::create(&log)?)
             .spawn()?;
-        until("the fake registry", TIMEOUT, || host.connect(([127, 0, 0, 1], 5000), Duration::from_secs(1)))?;
+        until("the fake registry", TIMEOUT, || {
+            host.connect(([127, 0, 0, 1], 5000), Duration::from_secs(1))
+        })?;
         Ok(Self { server, log })
     }
 
@@ -59,7 +62,8 @@ pub(crate) fn offline_images_can_be_preferred() -> Result<()> {
     let testbed = Testbed::up(2)?;
     let env = vec![("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE".to_owned(), "1".to_owned())];
     let prefer_offline = AgentOptions { env, ..AgentOptions::default() };
-    for (number, options, pulls) in [(1, prefer_offline, false), (2, AgentOptions::default(), true)] {
+    for (number, options, pulls) in [(1, prefer_offline, false), (2, AgentOptions::default(), true)]
+    {
         let host = testbed.host(number);
         let agent = AgentProcess::start(host, options)?;
         host.docker(&["tag", BUSYBOX, IMAGE])?.ok()?;

@@ -6,8 +6,9 @@ use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, SLEEP};
 use swarm_tests::TIMEOUT;
 use swarm_tests::services::{
-    all_containers, create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of, remove, service, swarm_stdout,
-    tasks_per_host, update, wait_for_container, wait_for_no_containers, wait_for_pending, wait_for_replacement,
+    all_containers, create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of,
+    remove, service, swarm_stdout, tasks_per_host, update, wait_for_container,
+    wait_for_no_containers, wait_for_pending, wait_for_replacement,
 };
 
 use super::expect_tasks_per_host;
@@ -37,7 +38,8 @@ pub(crate) fn constraints(cluster: &Cluster) -> Result<()> {
         (&[&format!("node.ip!={address}/32"), "node.role==worker"], &["h3"]),
     ] {
         let name = format!("placed-{}", services.len());
-        let flags: String = constraints.iter().map(|text| format!("--constraint '{text}' ")).collect();
+        let flags: String =
+            constraints.iter().map(|text| format!("--constraint '{text}' ")).collect();
         create(cluster, &format!("--name {name} --replicas 2 {flags} {SLEEP}"))?;
         cluster.wait_running(&name, 2, TIMEOUT)?;
         let found = tasks_per_host(cluster, &name)?;
@@ -51,7 +53,8 @@ pub(crate) fn constraints(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Removing a label evicts the tasks that need it. Their replacements stay pending, with the reason, until a node matches.
+/// Removing a label evicts the tasks that need it. Their replacements stay pending, with the
+/// reason, until a node matches.
 pub(crate) fn labels_that_change(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "node update --label-add disk=ssd h3")?;
     create(cluster, &format!("--name follows --constraint node.labels.disk==ssd {SLEEP}"))?;
@@ -88,7 +91,9 @@ pub(crate) fn refused_constraints(cluster: &Cluster) -> Result<()> {
         ("node.hostname==", "value '' is invalid"),
         ("node.ip==nowhere", "value 'nowhere' is invalid"),
     ] {
-        let line = format!("service create --detach --no-resolve-image --name bad --constraint '{constraint}' {SLEEP}");
+        let line = format!(
+            "service create --detach --no-resolve-image --name bad --constraint '{constraint}' {SLEEP}"
+        );
         expect_failure(cluster, &line, 1, reason)?;
     }
     create(cluster, &format!("--name good --replicas 0 {SLEEP}"))?;
@@ -149,7 +154,9 @@ pub(crate) fn reservations(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "service scale --detach big=2")?;
     cluster.wait_running("next", 1, TIMEOUT)?;
     cluster.wait_running("big", 2, TIMEOUT)?;
-    let of = |name| Ok::<_, anyhow::Error>(BTreeSet::from_iter(tasks_per_host(cluster, name)?.into_keys()));
+    let of = |name| {
+        Ok::<_, anyhow::Error>(BTreeSet::from_iter(tasks_per_host(cluster, name)?.into_keys()))
+    };
     ensure!(of("big")?.is_disjoint(&of("next")?));
     remove(cluster, &["big", "next", "never", "light"])
 }

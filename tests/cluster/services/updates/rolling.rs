@@ -30,7 +30,12 @@ pub(crate) fn stop_first(cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) fn start_first(cluster: &Cluster) -> Result<()> {
-    create(cluster, &format!("--name start --replicas 3 --update-order start-first --update-parallelism 2 {FAST} {WEB_1}"))?;
+    create(
+        cluster,
+        &format!(
+            "--name start --replicas 3 --update-order start-first --update-parallelism 2 {FAST} {WEB_1}"
+        ),
+    )?;
     cluster.wait_running("start", 3, TIMEOUT)?;
     update(cluster, "start", &format!("--image {WEB_2}"))?;
     wait_for_update_state(cluster, "start", &["completed"], 3)?;
@@ -43,7 +48,10 @@ pub(crate) fn force(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("forced", 2, TIMEOUT)?;
     let before = running_task_ids(cluster, "forced")?;
     update(cluster, "forced", "--label-add nothing=new")?;
-    ensure!(running_task_ids(cluster, "forced")? == before, "a label of the service touched a task");
+    ensure!(
+        running_task_ids(cluster, "forced")? == before,
+        "a label of the service touched a task"
+    );
     update(cluster, "forced", "--force")?;
     wait_for_update_state(cluster, "forced", &["completed"], 0)?;
     let after = running_task_ids(cluster, "forced")?;
@@ -52,7 +60,10 @@ pub(crate) fn force(cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) fn drain(cluster: &Cluster) -> Result<()> {
-    create(cluster, &format!("--name moved --replicas 3 --update-order start-first {FAST} {WEB_1}"))?;
+    create(
+        cluster,
+        &format!("--name moved --replicas 3 --update-order start-first {FAST} {WEB_1}"),
+    )?;
     cluster.wait_running("moved", 3, TIMEOUT)?;
     swarm_stdout(cluster, "node update --availability drain h3")?;
     let drained = node_id_of(cluster, 3)?;
@@ -60,13 +71,21 @@ pub(crate) fn drain(cluster: &Cluster) -> Result<()> {
     let left = cluster.until("h3 is empty", TIMEOUT, || {
         fewest = fewest.min(running_task_ids(cluster, "moved")?.len());
         let tasks = cluster.tasks("moved")?;
-        let there = tasks.iter().filter(|task| task["NodeID"] == drained.as_str() && task["Status"]["State"] == "running").count();
+        let there = tasks
+            .iter()
+            .filter(|task| {
+                task["NodeID"] == drained.as_str() && task["Status"]["State"] == "running"
+            })
+            .count();
         ensure!(there == 0, "{there} tasks are there");
         Ok(())
     });
     swarm_stdout(cluster, "node update --availability active h3")?;
     left?;
     ensure!(fewest >= 3, "only {fewest} ran at a time");
-    ensure!(service(cluster, "moved")?["UpdateStatus"].is_null(), "a drain must not set the update status");
+    ensure!(
+        service(cluster, "moved")?["UpdateStatus"].is_null(),
+        "a drain must not set the update status"
+    );
     remove(cluster, &["moved"])
 }

@@ -23,21 +23,39 @@ impl Incident {
         let cluster = &installation.cluster;
         let host = cluster.host(target);
         let block_registry = |verdict| {
-            let chain = format!("chain input {{ type filter hook input priority 0; tcp dport 5000 {verdict}; }}");
-            cluster.testbed().outside_sh(&format!("nft 'table ip {self:?} {{ {chain}; }}'")).map(drop)
+            let chain = format!(
+                "chain input {{ type filter hook input priority 0; tcp dport 5000 {verdict}; }}"
+            );
+            cluster
+                .testbed()
+                .outside_sh(&format!("nft 'table ip {self:?} {{ {chain}; }}'"))
+                .map(drop)
         };
         match self {
-            Self::ManagerCrash => Fault { host: target, kind: FaultKind::ManagerKilled }.inject(cluster).map(drop),
-            Self::AgentCrash => Fault { host: target, kind: FaultKind::BothKilled }.inject(cluster).map(drop),
+            Self::ManagerCrash => {
+                Fault { host: target, kind: FaultKind::ManagerKilled }.inject(cluster).map(drop)
+            }
+            Self::AgentCrash => {
+                Fault { host: target, kind: FaultKind::BothKilled }.inject(cluster).map(drop)
+            }
             Self::EngineCrash => host.kill_dockerd(),
             // A container may end by itself meanwhile.
-            Self::ContainerCrash => {
-                host.sh(&format!("export DOCKER_HOST={}; docker kill $(docker ps --quiet)", host.docker_url())).map(drop)
-            }
+            Self::ContainerCrash => host
+                .sh(&format!(
+                    "export DOCKER_HOST={}; docker kill $(docker ps --quiet)",
+                    host.docker_url()
+                ))
+                .map(drop),
             Self::HostPartition => host.disconnect(),
             Self::SitePartition => cluster.testbed().set_site_link(&installation.site_link, false),
-            Self::HostReboot | Self::SiteReboot => self.affected_hosts(target).iter().try_for_each(|host| cluster.host(*host).power_off()),
-            Self::FullDisk => host.sh(&format!("cd {}/disk || exit; {FILL_DISK}", host.dir().display()))?.ok().map(drop),
+            Self::HostReboot | Self::SiteReboot => self
+                .affected_hosts(target)
+                .iter()
+                .try_for_each(|host| cluster.host(*host).power_off()),
+            Self::FullDisk => host
+                .sh(&format!("cd {}/disk || exit; {FILL_DISK}", host.dir().display()))?
+                .ok()
+                .map(drop),
             Self::RegistryRefuses => block_registry("reject with tcp reset"),
             Self::RegistrySilent => block_registry("drop"),
         }
@@ -53,8 +71,12 @@ impl Incident {
             Self::EngineCrash => host.start_dockerd(),
             Self::HostPartition => host.reconnect(),
             Self::SitePartition => cluster.testbed().set_site_link(&installation.site_link, true),
-            Self::HostReboot | Self::SiteReboot => self.affected_hosts(target).iter().try_for_each(|host| boot(installation, *host)),
-            Self::FullDisk => host.sh(&format!("rm -r {}/disk/filler", host.dir().display()))?.ok().map(drop),
+            Self::HostReboot | Self::SiteReboot => {
+                self.affected_hosts(target).iter().try_for_each(|host| boot(installation, *host))
+            }
+            Self::FullDisk => {
+                host.sh(&format!("rm -r {}/disk/filler", host.dir().display()))?.ok().map(drop)
+            }
             Self::RegistryRefuses | Self::RegistrySilent => {
                 cluster.testbed().outside_sh(&format!("nft delete table ip {self:?}")).map(drop)
             }

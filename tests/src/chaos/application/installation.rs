@@ -38,7 +38,8 @@ impl Installation {
         let started_at = Instant::now();
         let cluster = cluster_with_image_gc(MANAGERS + WORKERS)?;
         let testbed = cluster.testbed();
-        // A bridge otherwise takes the MAC address of a port, so a reboot would cut all hosts off from the webhook.
+        // A bridge otherwise takes the MAC address of a port, so a reboot would cut all hosts off
+        // from the webhook.
         testbed.outside_sh("ip link set br0 address 02:77:00:00:00:fe")?;
         let site_link = testbed.move_away(cluster.host(FAR_SITE[0]), SITE_DELAY, 0.0)?;
         testbed.join_site(cluster.host(FAR_SITE[1]), &site_link)?;
@@ -80,7 +81,8 @@ impl Installation {
                 self.cluster.host(1).docker_url(),
                 RELEASES - 1
             );
-            run_with_timeout(host_command(&self.cluster, 1, &script), 2 * LONG_TIMEOUT, None)?.ok()?;
+            run_with_timeout(host_command(&self.cluster, 1, &script), 2 * LONG_TIMEOUT, None)?
+                .ok()?;
         }
         Ok(())
     }
@@ -108,11 +110,22 @@ impl Installation {
         println!("{:>5} s  {text}", self.started_at.elapsed().as_secs());
     }
 
-    /// Copies the logs of the managers from the hosts' own disks to where [`Cluster::logs`] finds them.
+    /// Copies the logs of the managers from the hosts' own disks to where [`Cluster::logs`] finds
+    /// them.
     pub(super) fn collect_logs(&self) -> Result<()> {
-        (1..=MANAGERS).map(|host| self.cluster.agent(host)).filter(|agent| agent.host().is_on()).try_for_each(|agent| {
-            agent.host().exec("cp", &[agent.state_dir().join("manager.log").as_path(), agent.host().dir()])?.ok().map(drop)
-        })
+        (1..=MANAGERS)
+            .map(|host| self.cluster.agent(host))
+            .filter(|agent| agent.host().is_on())
+            .try_for_each(|agent| {
+                agent
+                    .host()
+                    .exec(
+                        "cp",
+                        &[agent.state_dir().join("manager.log").as_path(), agent.host().dir()],
+                    )?
+                    .ok()
+                    .map(drop)
+            })
     }
 
     /// Returns what an operator would look at after a failure.
@@ -121,7 +134,8 @@ impl Installation {
             'service runs shop_report' 'volume ls' 'backup ls' 'service logs --tail 10 shop_db' doctor; do
                 echo \"---- swarm $view\"; timeout 10 swarm $view 2>&1 || echo \"exit code $?\"
             done";
-        let views = run_on_host(&self.cluster, 1, script).map_or_else(|error| format!("{error:#}\n"), |output| output.stdout);
+        let views = run_on_host(&self.cluster, 1, script)
+            .map_or_else(|error| format!("{error:#}\n"), |output| output.stdout);
         views + &self.cluster.logs()
     }
 }

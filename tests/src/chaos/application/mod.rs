@@ -1,9 +1,10 @@
 //! Takes an application through random operations and incidents, on two sites with encryption.
 //!
-//! `shop.yml` has a web tier with a route, PostgreSQL, a migration, a sidecar and a nightly job. A deployer owns `blog.yml`. An operation may
-//! fail during an incident. Three verdicts must hold:
+//! `shop.yml` has a web tier with a route, PostgreSQL, a migration, a sidecar and a nightly job. A
+//! deployer owns `blog.yml`. An operation may fail during an incident. Three verdicts must hold:
 //!
-//! 1. The database has every row whose commit a client has seen, also after a restore from the bucket.
+//! 1. The database has every row whose commit a client has seen, also after a restore from the
+//!    bucket.
 //! 2. After the last incident everything works without a command. Each operation then succeeds.
 //! 3. Each lasting outage of a host or a stack has sent an alert.
 //!
@@ -55,9 +56,12 @@ struct History {
 pub fn run(duration: Duration, seed: u64) -> Result<()> {
     swarm_testkit::back_off_slow_probes();
     let installation = Installation::set_up()?;
-    installation.log(&format!("the cluster is ready at {}", admin(&installation.cluster, "date -u +%T")?));
+    installation
+        .log(&format!("the cluster is ready at {}", admin(&installation.cluster, "date -u +%T")?));
     let result = run_application(&installation, duration, seed);
-    result.and(installation.collect_logs()).map_err(|error| anyhow!("{error:#}\n{}", installation.describe()))
+    result
+        .and(installation.collect_logs())
+        .map_err(|error| anyhow!("{error:#}\n{}", installation.describe()))
 }
 
 fn run_application(installation: &Installation, duration: Duration, seed: u64) -> Result<()> {
@@ -74,43 +78,80 @@ fn run_application(installation: &Installation, duration: Duration, seed: u64) -
     let recovery = thread::scope(|scope| {
         let visitors = STACKS.map(|stack| scope.spawn(move || visit(stack)));
         let recovery = run_rounds(installation, &operator, duration, seed, &mut history)
-            .and_then(|()| verdicts::check_recovery(installation, &traffic).context("the cluster needs an operator"))
+            .and_then(|()| {
+                verdicts::check_recovery(installation, &traffic)
+                    .context("the cluster needs an operator")
+            })
             .and_then(|()| verdicts::check_operations(installation, &operator, &traffic));
         stop.store(true, Ordering::Relaxed);
-        history.outages.extend(visitors.into_iter().flat_map(|visitor| visitor.join().expect("a visitor does not panic")));
+        history.outages.extend(
+            visitors
+                .into_iter()
+                .flat_map(|visitor| visitor.join().expect("a visitor does not panic")),
+        );
         recovery
     });
-    let results = [verdicts::check_rows(installation, &traffic), alerts::check_alerts(installation, &history.outages), recovery];
-    let errors = Vec::from_iter(results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
+    let results = [
+        verdicts::check_rows(installation, &traffic),
+        alerts::check_alerts(installation, &history.outages),
+        recovery,
+    ];
+    let errors = Vec::from_iter(
+        results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")),
+    );
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     verdicts::check_restore(installation, &traffic)
 }
 
-fn run_rounds(installation: &Installation, operator: &Operator<'_>, duration: Duration, seed: u64, history: &mut History) -> Result<()> {
+fn run_rounds(
+    installation: &Installation,
+    operator: &Operator<'_>,
+    duration: Duration,
+    seed: u64,
+    history: &mut History,
+) -> Result<()> {
     let started_at = Instant::now();
     let rounds_min = if duration >= FULL_RUN { INCIDENTS.len() } else { 0 };
-    for (_, round) in plan::plan_rounds(seed).enumerate().take_while(|(index, _)| *index < rounds_min || started_at.elapsed() < duration) {
+    for (_, round) in plan::plan_rounds(seed)
+        .enumerate()
+        .take_while(|(index, _)| *index < rounds_min || started_at.elapsed() < duration)
+    {
         run_round(installation, operator, &round, history).with_context(|| format!("{round:?}"))?;
         thread::sleep(round.pause);
     }
     installation.log(&format!("the incidents are over: {:?}", history.incidents));
     for (operation, attempts) in &history.operations {
-        installation.log(&format!("{operation:?}: {} of {} succeeded", attempts.iter().filter(|is_ok| **is_ok).count(), attempts.len()));
+        installation.log(&format!(
+            "{operation:?}: {} of {} succeeded",
+            attempts.iter().filter(|is_ok| **is_ok).count(),
+            attempts.len()
+        ));
     }
     Ok(())
 }
 
-fn run_round(installation: &Installation, operator: &Operator<'_>, round: &Round, history: &mut History) -> Result<()> {
+fn run_round(
+    installation: &Installation,
+    operator: &Operator<'_>,
+    round: &Round,
+    history: &mut History,
+) -> Result<()> {
     let leader = wait_for_leader(&installation.cluster)?;
     let database = find_database(&installation.cluster)?;
-    let incidents = Vec::from_iter(round.incidents.iter().map(|&(incident, target)| match target {
-        Target::Leader => (incident, leader),
-        Target::Database => (incident, database),
-        Target::Host(host) => (incident, host),
-    }));
-    let affected = Vec::from_iter(incidents.iter().flat_map(|(incident, target)| incident.affected_hosts(*target)));
+    let incidents =
+        Vec::from_iter(round.incidents.iter().map(|&(incident, target)| match target {
+            Target::Leader => (incident, leader),
+            Target::Database => (incident, database),
+            Target::Host(host) => (incident, host),
+        }));
+    let affected = Vec::from_iter(
+        incidents.iter().flat_map(|(incident, target)| incident.affected_hosts(*target)),
+    );
     let manager = (1..=MANAGERS).find(|manager| !affected.contains(manager)).unwrap_or(MANAGERS);
-    installation.log(&format!("h{leader} leads, h{database} has the database, and a drain or a move takes h{}", round.operated_host));
+    installation.log(&format!(
+        "h{leader} leads, h{database} has the database, and a drain or a move takes h{}",
+        round.operated_host
+    ));
     let operate = |operation| {
         let is_home = operation == Operation::MoveDatabase && round.operated_host == database;
         let host = if is_home { next_host(database) } else { round.operated_host };
@@ -120,7 +161,10 @@ fn run_round(installation: &Installation, operator: &Operator<'_>, round: &Round
         let first = scope.spawn(|| operate(round.operations[0]));
         thread::sleep(round.head_start);
         for &(incident, target) in &incidents {
-            installation.log(&format!("{incident:?} begins on the hosts {:?}", incident.affected_hosts(target)));
+            installation.log(&format!(
+                "{incident:?} begins on the hosts {:?}",
+                incident.affected_hosts(target)
+            ));
             incident.begin(installation, target)?;
             *history.incidents.entry(incident).or_default() += 1;
         }
@@ -133,13 +177,20 @@ fn run_round(installation: &Installation, operator: &Operator<'_>, round: &Round
             installation.log(&format!("{incident:?} has ended"));
         }
         for (operation, client) in round.operations.into_iter().zip([first, second]) {
-            history.operations.entry(operation).or_default().push(client.join().expect("an operation does not panic"));
+            history
+                .operations
+                .entry(operation)
+                .or_default()
+                .push(client.join().expect("an operation does not panic"));
         }
-        let was_drained = round.operations.contains(&Operation::Drain) && operator.end_drain(round.operated_host)?;
+        let was_drained = round.operations.contains(&Operation::Drain)
+            && operator.end_drain(round.operated_host)?;
         let drained = was_drained.then_some(round.operated_host);
         for &(incident, target) in &incidents {
             let hosts = incident.affected_hosts(target).into_iter();
-            history.outages.extend(hosts.filter_map(|host| Outage::of_host(incident, host, drained == Some(host), period.clone())));
+            history.outages.extend(hosts.filter_map(|host| {
+                Outage::of_host(incident, host, drained == Some(host), period.clone())
+            }));
         }
         Ok(())
     })

@@ -26,22 +26,41 @@ pub(super) struct Operator<'a> {
 impl<'a> Operator<'a> {
     pub(super) fn new(installation: &'a Installation) -> Result<Self> {
         let deployer = User::create(&installation.cluster, "ci", "--role deployer --stack blog")?;
-        Ok(Self { installation, deployer, shop_deployments: AtomicUsize::new(0), blog_deployments: AtomicUsize::new(0) })
+        Ok(Self {
+            installation,
+            deployer,
+            shop_deployments: AtomicUsize::new(0),
+            blog_deployments: AtomicUsize::new(0),
+        })
     }
 
-    /// `host` is drained or gets the database. After `timeout` the client is killed, and the cluster may continue its work.
-    pub(super) fn run(&self, operation: Operation, manager: u8, host: u8, timeout: Duration) -> Result<()> {
+    /// `host` is drained or gets the database. After `timeout` the client is killed, and the
+    /// cluster may continue its work.
+    pub(super) fn run(
+        &self,
+        operation: Operation,
+        manager: u8,
+        host: u8,
+        timeout: Duration,
+    ) -> Result<()> {
         let installation = self.installation;
         let as_admin = |script: &str| host_command(&installation.cluster, manager, script);
         let deploy = |stack, count: &AtomicUsize| {
             let release = count.fetch_add(1, Ordering::Relaxed) % RELEASES;
-            format!("REGISTRY={} RELEASE={release} swarm stack deploy --quiet -c {stack}.yml {stack}", installation.registry_address)
+            format!(
+                "REGISTRY={} RELEASE={release} swarm stack deploy --quiet -c {stack}.yml {stack}",
+                installation.registry_address
+            )
         };
         let command = match operation {
             Operation::DeployShop => as_admin(&deploy("shop", &self.shop_deployments)),
             Operation::RollBackShop => as_admin("swarm stack rollback --quiet shop"),
-            Operation::DeployBlog => self.deployer.command_at(manager, &deploy("blog", &self.blog_deployments)),
-            Operation::RollBackBlog => self.deployer.command_at(manager, "swarm stack rollback --quiet blog"),
+            Operation::DeployBlog => {
+                self.deployer.command_at(manager, &deploy("blog", &self.blog_deployments))
+            }
+            Operation::RollBackBlog => {
+                self.deployer.command_at(manager, "swarm stack rollback --quiet blog")
+            }
             Operation::RotateSecret => as_admin("date +%s%N | swarm secret update --quiet token -"),
             Operation::RotateCa => as_admin("swarm ca --rotate --quiet"),
             Operation::Drain => as_admin(&format!("swarm node drain --move-volumes h{host}")),
@@ -63,7 +82,9 @@ impl<'a> Operator<'a> {
     pub(super) fn end_drain(&self, host: u8) -> Result<bool> {
         let node = until("the node", LONG_TIMEOUT, || self.installation.cluster.node(host))?;
         let activate = format!("swarm node update --availability active h{host}");
-        until("the end of the drain", LONG_TIMEOUT, || admin(&self.installation.cluster, &activate))?;
+        until("the end of the drain", LONG_TIMEOUT, || {
+            admin(&self.installation.cluster, &activate)
+        })?;
         Ok(node["Spec"]["Availability"] == "drain")
     }
 }
@@ -74,8 +95,13 @@ pub(super) fn find_database(cluster: &Cluster) -> Result<u8> {
         let nodes = cluster.nodes()?;
         let mut tasks = cluster.tasks(DATABASE)?;
         tasks.sort_by_key(|task| task["CreatedAt"].to_string());
-        let node = tasks.iter().rev().find_map(|task| nodes.iter().find(|node| node["ID"] == task["NodeID"]));
-        let name = node.and_then(|node| node["Description"]["Hostname"].as_str()).context("no task has a node")?;
+        let node = tasks
+            .iter()
+            .rev()
+            .find_map(|task| nodes.iter().find(|node| node["ID"] == task["NodeID"]));
+        let name = node
+            .and_then(|node| node["Description"]["Hostname"].as_str())
+            .context("no task has a node")?;
         Ok(name.trim_start_matches('h').parse()?)
     })
 }

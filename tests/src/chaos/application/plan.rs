@@ -57,10 +57,21 @@ pub(super) struct Round {
 
 pub(super) const OPERATIONS: [Operation; 9] = {
     use Operation::*;
-    [DeployShop, RollBackShop, DeployBlog, RollBackBlog, RotateSecret, RotateCa, Drain, MoveDatabase, BackUp]
+    [
+        DeployShop,
+        RollBackShop,
+        DeployBlog,
+        RollBackBlog,
+        RotateSecret,
+        RotateCa,
+        Drain,
+        MoveDatabase,
+        BackUp,
+    ]
 };
 
-/// Each row has a target, unless that is random, and whether the incident lasts until an alert is due.
+/// Each row has a target, unless that is random, and whether the incident lasts until an alert is
+/// due.
 pub(super) const INCIDENTS: [(Incident, Option<Target>, bool); 15] = [
     (Incident::ManagerCrash, Some(Target::Leader), false),
     (Incident::AgentCrash, None, false),
@@ -87,7 +98,10 @@ pub(super) fn plan_rounds(seed: u64) -> impl Iterator<Item = Round> {
     iter::repeat_with(move || {
         let (incident, target, is_lasting) = draw(&mut rng, &mut incidents_left, &INCIDENTS);
         let host = Target::Host(rng.choose(&HOSTS));
-        let mut incidents = vec![(incident, target.unwrap_or(rng.choose(&[Target::Leader, Target::Database, host])))];
+        let mut incidents = vec![(
+            incident,
+            target.unwrap_or(rng.choose(&[Target::Leader, Target::Database, host])),
+        )];
         let additional = rng.choose(&[Incident::ManagerCrash, Incident::RegistryRefuses]);
         if rng.below(3) == 0 && additional != incident {
             incidents.insert(0, (additional, Target::Leader));
@@ -97,7 +111,11 @@ pub(super) fn plan_rounds(seed: u64) -> impl Iterator<Item = Round> {
             head_start: rng.duration(0..=8_000),
             operated_host: rng.choose(&HOSTS),
             incidents,
-            duration: if is_lasting { LASTING_OUTAGE + rng.duration(2_000..=10_000) } else { rng.duration(2_000..=25_000) },
+            duration: if is_lasting {
+                LASTING_OUTAGE + rng.duration(2_000..=10_000)
+            } else {
+                rng.duration(2_000..=25_000)
+            },
             pause: rng.duration(2_000..=15_000),
         }
     })
@@ -121,8 +139,14 @@ mod tests {
         assert_eq!(plan(7), plan(7));
         assert_ne!(plan(7), plan(8));
         for rounds in (0..20).map(plan) {
-            assert!(OPERATIONS.iter().all(|kind| rounds.iter().any(|round| round.operations.contains(kind))));
-            assert!(INCIDENTS.iter().all(|row| rounds.iter().flat_map(|round| &round.incidents).any(|(kind, _)| *kind == row.0)));
+            assert!(
+                OPERATIONS
+                    .iter()
+                    .all(|kind| rounds.iter().any(|round| round.operations.contains(kind)))
+            );
+            assert!(INCIDENTS.iter().all(|row| {
+                rounds.iter().flat_map(|round| &round.incidents).any(|(kind, _)| *kind == row.0)
+            }));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Adds the devices and the privileges of a task to the body of `POST /containers/create`. Performs no I/O.
+//! Adds the devices and the privileges of a task to the body of `POST /containers/create`. Performs
+//! no I/O.
 
 use bollard::models::{ContainerCreateBody, DeviceMapping, DeviceRequest};
 use swarm_types::host_access::{CUSTOM_SECCOMP, HostSettings};
@@ -8,8 +9,19 @@ const UNCONFINED_PATHS: &str = "systempaths=unconfined";
 
 /// Ignores `settings.gpus`, because the scheduler has turned them into CDI devices.
 pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostSettings) {
-    let HostSettings { paths, cdi_devices, gpus: _, cgroup_rules, privileged, shm_bytes, pid, ipc, userns, runtime, security_options } =
-        settings;
+    let HostSettings {
+        paths,
+        cdi_devices,
+        gpus: _,
+        cgroup_rules,
+        privileged,
+        shm_bytes,
+        pid,
+        ipc,
+        userns,
+        runtime,
+        security_options,
+    } = settings;
     let host = body.host_config.get_or_insert_default();
     for device in paths {
         host.devices.get_or_insert_default().push(DeviceMapping {
@@ -20,13 +32,19 @@ pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostS
     }
     if !cdi_devices.is_empty() {
         let device_ids = Some(cdi_devices.iter().cloned().collect());
-        host.device_requests = Some(vec![DeviceRequest { driver: Some("cdi".to_owned()), device_ids, ..DeviceRequest::default() }]);
+        host.device_requests = Some(vec![DeviceRequest {
+            driver: Some("cdi".to_owned()),
+            device_ids,
+            ..DeviceRequest::default()
+        }]);
     }
     host.device_cgroup_rules = (!cgroup_rules.is_empty()).then(|| cgroup_rules.clone());
     host.privileged = privileged.then_some(true);
     host.shm_size = *shm_bytes;
     host.runtime.clone_from(runtime);
-    for (mode, value) in [(&mut host.pid_mode, pid), (&mut host.ipc_mode, ipc), (&mut host.userns_mode, userns)] {
+    for (mode, value) in
+        [(&mut host.pid_mode, pid), (&mut host.ipc_mode, ipc), (&mut host.userns_mode, userns)]
+    {
         *mode = value.map(str::to_owned);
     }
     for option in security_options {
@@ -37,7 +55,8 @@ pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostS
             host.security_opt.get_or_insert_default().push(option.clone());
         }
     }
-    // CUDA images set this variable to `all`, and NVIDIA's runtime would then add the GPUs of other tasks.
+    // CUDA images set this variable to `all`, and NVIDIA's runtime would then add the GPUs of other
+    // tasks.
     if cdi_devices.iter().any(|name| name.starts_with("nvidia.com/gpu=")) {
         let env = body.env.get_or_insert_default();
         env.retain(|entry| entry.split('=').next() != Some("NVIDIA_VISIBLE_DEVICES"));

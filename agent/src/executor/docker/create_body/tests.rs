@@ -3,8 +3,9 @@
 use super::*;
 use serde_json::{Value, json};
 use swarm_types::{
-    AppArmorOpts, BindOptions, ContainerSpec, DnsConfig, Driver, Limits, MountType as Kind, NodeId, PortProtocol, PublishMode,
-    ResourceRequirements, Resources, SeLinuxContext, SeccompOpts, ServiceId, TaskId, TmpfsOptions, Ulimit, VolumeOptions,
+    AppArmorOpts, BindOptions, ContainerSpec, DnsConfig, Driver, Limits, MountType as Kind, NodeId,
+    PortProtocol, PublishMode, ResourceRequirements, Resources, SeLinuxContext, SeccompOpts,
+    ServiceId, TaskId, TmpfsOptions, Ulimit, VolumeOptions,
 };
 
 const API_20_10: ApiVersion = ApiVersion::new(1, 41);
@@ -40,7 +41,10 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
 }
 
 fn setup(config: &ContainerConfig) -> NetworkSetup {
-    NetworkSetup { names: config.attachments.iter().map(|attachment| attachment.name.clone()).collect(), ..NetworkSetup::default() }
+    NetworkSetup {
+        names: config.attachments.iter().map(|attachment| attachment.name.clone()).collect(),
+        ..NetworkSetup::default()
+    }
 }
 
 fn sent(config: &ContainerConfig, api: ApiVersion) -> Value {
@@ -109,7 +113,11 @@ fn process_options_reach_the_engine() {
         open_stdin: true,
         read_only: true,
         hosts: words(&["10.0.0.1 db db.local", "10.0.0.2"]),
-        dns_config: Some(DnsConfig { nameservers: words(&["9.9.9.9"]), search: words(&["local"]), options: words(&["ndots:1"]) }),
+        dns_config: Some(DnsConfig {
+            nameservers: words(&["9.9.9.9"]),
+            search: words(&["local"]),
+            options: words(&["ndots:1"]),
+        }),
         sysctls: pairs(&[("net.core.somaxconn", "512")]),
         capability_add: words(&["CAP_NET_ADMIN"]),
         capability_drop: words(&["ALL"]),
@@ -166,14 +174,21 @@ fn process_options_reach_the_engine() {
 #[test]
 fn a_check_of_none_is_kept_and_turns_the_images_check_off() {
     let healthcheck = swarm_types::HealthConfig { test: words(&["NONE"]), ..Default::default() };
-    let config = config(ContainerSpec { healthcheck: Some(healthcheck), ..ContainerSpec::default() });
+    let config =
+        config(ContainerSpec { healthcheck: Some(healthcheck), ..ContainerSpec::default() });
     assert_eq!(sent_but_labels(&config)["Healthcheck"], json!({"Test": ["NONE"]}));
 }
 
 #[test]
 fn limits_reach_the_engine_and_reservations_do_not() {
-    let limits = Limits { nano_cpus: 500_000_000, memory_bytes: 64 << 20, pids: 50, generic_resources: vec![] };
-    let reservations = Resources { nano_cpus: 1_000_000_000, memory_bytes: 1 << 30, generic_resources: vec![] };
+    let limits = Limits {
+        nano_cpus: 500_000_000,
+        memory_bytes: 64 << 20,
+        pids: 50,
+        generic_resources: vec![],
+    };
+    let reservations =
+        Resources { nano_cpus: 1_000_000_000, memory_bytes: 1 << 30, generic_resources: vec![] };
     let mut config = config(ContainerSpec::default());
     let mut resources = ResourceRequirements {
         limits: Some(limits),
@@ -192,7 +207,10 @@ fn limits_reach_the_engine_and_reservations_do_not() {
     resources.memory_swappiness = Some(-1);
     config.resources = Some(resources.clone());
     let got = sent(&config, API_20_10);
-    assert_eq!((&got["HostConfig"]["MemorySwap"], &got["HostConfig"]["MemorySwappiness"]), (&json!(-1), &Value::Null));
+    assert_eq!(
+        (&got["HostConfig"]["MemorySwap"], &got["HostConfig"]["MemorySwappiness"]),
+        (&json!(-1), &Value::Null)
+    );
     resources.limits = None;
     config.resources = Some(resources);
     assert_eq!(sent(&config, API_20_10)["HostConfig"], json!({}));
@@ -225,15 +243,26 @@ fn mounts_with_all_their_options() {
                     no_copy: true,
                     labels: pairs(&[("a", "b")]),
                     subpath: "x".into(),
-                    driver_config: Some(Driver { name: "local".into(), options: pairs(&[("o", "uid=1")]) }),
+                    driver_config: Some(Driver {
+                        name: "local".into(),
+                        options: pairs(&[("o", "uid=1")]),
+                    }),
                 }),
                 ..Default::default()
             },
-            swarm_types::Mount { kind: Kind::Volume, target: "/anonymous".into(), ..Default::default() },
+            swarm_types::Mount {
+                kind: Kind::Volume,
+                target: "/anonymous".into(),
+                ..Default::default()
+            },
             swarm_types::Mount {
                 kind: Kind::Tmpfs,
                 target: "/t".into(),
-                tmpfs_options: Some(TmpfsOptions { size_bytes: 1 << 20, mode: 0o1770, options: vec![words(&["noexec"])] }),
+                tmpfs_options: Some(TmpfsOptions {
+                    size_bytes: 1 << 20,
+                    mode: 0o1770,
+                    options: vec![words(&["noexec"])],
+                }),
                 ..Default::default()
             },
         ],
@@ -265,17 +294,27 @@ fn options_that_an_old_engine_ignores_are_rejected() {
         let mount = swarm_types::Mount { target: "/x".into(), ..mount };
         let config = config(ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
         assert!(create_body(&config, &NetworkSetup::default(), API_NEW).is_ok());
-        create_body(&config, &NetworkSetup::default(), API_20_10).err().map(|error| error.to_string())
+        create_body(&config, &NetworkSetup::default(), API_20_10)
+            .err()
+            .map(|error| error.to_string())
     };
     let volume_options = Some(VolumeOptions { subpath: "a".into(), ..Default::default() });
     assert_eq!(
         refusal(swarm_types::Mount { volume_options, ..Default::default() }).as_deref(),
-        Some("mount /x: a path inside the volume needs Docker API 1.45, the engine of this node has 1.41")
+        Some(
+            "mount /x: a path inside the volume needs Docker API 1.45, the engine of this node has 1.41"
+        )
     );
     let bind_options = Some(BindOptions { create_mountpoint: true, ..Default::default() });
-    assert!(refusal(swarm_types::Mount { kind: Kind::Bind, bind_options, ..Default::default() }).is_none());
+    assert!(
+        refusal(swarm_types::Mount { kind: Kind::Bind, bind_options, ..Default::default() })
+            .is_none()
+    );
     let bind_options = Some(BindOptions { read_only_non_recursive: true, ..Default::default() });
-    assert!(refusal(swarm_types::Mount { kind: Kind::Bind, bind_options, ..Default::default() }).is_some());
+    assert!(
+        refusal(swarm_types::Mount { kind: Kind::Bind, bind_options, ..Default::default() })
+            .is_some()
+    );
     assert_eq!(refusal(swarm_types::Mount { kind: Kind::Tmpfs, ..Default::default() }), None);
 }
 
@@ -289,7 +328,11 @@ fn host_ports_are_exposed_and_bound_and_zero_is_left_to_the_engine() {
         ..PortConfig::default()
     };
     let mut config = config(ContainerSpec::default());
-    config.host_ports = vec![port(80, 8080, PortProtocol::Tcp), port(80, 8081, PortProtocol::Tcp), port(53, 0, PortProtocol::Udp)];
+    config.host_ports = vec![
+        port(80, 8080, PortProtocol::Tcp),
+        port(80, 8081, PortProtocol::Tcp),
+        port(53, 0, PortProtocol::Udp),
+    ];
     let got = sent(&config, API_20_10);
     assert_eq!(got["ExposedPorts"], json!({"80/tcp": {}, "53/udp": {}}));
     assert_eq!(
@@ -305,7 +348,8 @@ fn host_ports_are_exposed_and_bound_and_zero_is_left_to_the_engine() {
 fn network_and_log_driver() {
     let mut config = config(ContainerSpec::default());
     config.network = Some("host".into());
-    config.log_driver = Some(Driver { name: "json-file".into(), options: pairs(&[("max-size", "1m")]) });
+    config.log_driver =
+        Some(Driver { name: "json-file".into(), options: pairs(&[("max-size", "1m")]) });
     assert_eq!(
         sent(&config, API_20_10)["HostConfig"],
         json!({
@@ -318,13 +362,23 @@ fn network_and_log_driver() {
 #[test]
 fn privileges_become_security_options() {
     let options = |privileges: Privileges| {
-        let config = config(ContainerSpec { privileges: Some(privileges), ..ContainerSpec::default() });
+        let config =
+            config(ContainerSpec { privileges: Some(privileges), ..ContainerSpec::default() });
         create_body(&config, &NetworkSetup::default(), API_20_10)
             .map(|body| body.host_config.and_then(|config| config.security_opt).unwrap_or_default())
     };
     let got = options(Privileges {
-        selinux_context: Some(SeLinuxContext { disable: false, user: "u".into(), role: "r".into(), kind: "t".into(), level: "l".into() }),
-        seccomp: Some(SeccompOpts { mode: "custom".into(), profile: BASE64.encode(r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#) }),
+        selinux_context: Some(SeLinuxContext {
+            disable: false,
+            user: "u".into(),
+            role: "r".into(),
+            kind: "t".into(),
+            level: "l".into(),
+        }),
+        seccomp: Some(SeccompOpts {
+            mode: "custom".into(),
+            profile: BASE64.encode(r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#),
+        }),
         app_armor: Some(AppArmorOpts { mode: "disabled".into() }),
         no_new_privileges: true,
         credential_spec: None,
@@ -364,21 +418,33 @@ fn old_engines_take_one_network_at_first_and_new_ones_all() {
     };
     let attachments = vec![attachment(1, "front"), attachment(2, "back")];
     let config = ContainerConfig { attachments, ..config(ContainerSpec::default()) };
-    let settings = |n: u8| json!({"DriverOpts": {"x": "y", "swarm.address": format!("10.0.{n}.3/24")}});
+    let settings =
+        |n: u8| json!({"DriverOpts": {"x": "y", "swarm.address": format!("10.0.{n}.3/24")}});
     let old = sent(&config, API_20_10);
     assert_eq!(old["HostConfig"], json!({"NetworkMode": "front"}));
     assert_eq!(old["NetworkingConfig"], json!({"EndpointsConfig": {"front": settings(1)}}));
     let new = sent(&config, API_NEW);
     let mut back = settings(2);
     back["DriverOpts"]["swarm.address.ipv6"] = "fd00::3/64".into();
-    assert_eq!(new["NetworkingConfig"], json!({"EndpointsConfig": {"front": settings(1), "back": back}}));
+    assert_eq!(
+        new["NetworkingConfig"],
+        json!({"EndpointsConfig": {"front": settings(1), "back": back}})
+    );
 }
 
 #[test]
 fn the_cluster_resolver_overrides_the_dns_settings() {
-    let dns_config = Some(DnsConfig { nameservers: words(&["192.0.2.1"]), search: words(&["a.example"]), options: words(&["ndots:2"]) });
+    let dns_config = Some(DnsConfig {
+        nameservers: words(&["192.0.2.1"]),
+        search: words(&["a.example"]),
+        options: words(&["ndots:2"]),
+    });
     let config = config(ContainerSpec { dns_config, ..ContainerSpec::default() });
-    let resolver = crate::network::Resolver { servers: words(&["10.0.1.1"]), search: words(&["a.example"]), ..Default::default() };
+    let resolver = crate::network::Resolver {
+        servers: words(&["10.0.1.1"]),
+        search: words(&["a.example"]),
+        ..Default::default()
+    };
     let setup = NetworkSetup {
         names: words(&["front"]),
         default_network: None,
@@ -387,7 +453,10 @@ fn the_cluster_resolver_overrides_the_dns_settings() {
     };
     let body = create_body(&config, &setup, API_20_10).expect("the engine can do it");
     let host = serde_json::to_value(body).expect("serializes")["HostConfig"].clone();
-    assert_eq!((&host["Dns"], &host["DnsSearch"], &host["DnsOptions"]), (&json!(["10.0.1.1"]), &json!(["a.example"]), &Value::Null));
+    assert_eq!(
+        (&host["Dns"], &host["DnsSearch"], &host["DnsOptions"]),
+        (&json!(["10.0.1.1"]), &json!(["a.example"]), &Value::Null)
+    );
     let mount = json!([{"Target": "/etc/resolv.conf", "Source": "/state/resolv/x", "Type": "bind", "ReadOnly": true}]);
     assert_eq!(host["Mounts"], mount);
 }
@@ -399,16 +468,31 @@ fn a_bound_port_has_its_address() {
     config.bound_ports.extend(swarm_types::bound_ports::BoundPort::of(&labels));
     let got = sent(&config, API_20_10);
     assert_eq!(got["ExposedPorts"], json!({"80/tcp": {}}));
-    assert_eq!(got["HostConfig"]["PortBindings"], json!({"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "8080"}, {"HostIp": "::1"}]}));
+    assert_eq!(
+        got["HostConfig"]["PortBindings"],
+        json!({"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "8080"}, {"HostIp": "::1"}]})
+    );
 }
 
 #[test]
 fn a_tmpfs_has_its_owner_on_any_engine() {
-    let tmpfs_options = Some(TmpfsOptions { size_bytes: 4096, mode: 0o700, options: vec![words(&["exec"]), words(&["uid", "7"])] });
-    let mount = swarm_types::Mount { kind: Kind::Tmpfs, target: "/t".into(), tmpfs_options, ..Default::default() };
+    let tmpfs_options = Some(TmpfsOptions {
+        size_bytes: 4096,
+        mode: 0o700,
+        options: vec![words(&["exec"]), words(&["uid", "7"])],
+    });
+    let mount = swarm_types::Mount {
+        kind: Kind::Tmpfs,
+        target: "/t".into(),
+        tmpfs_options,
+        ..Default::default()
+    };
     let config = config(ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
     for api in [API_20_10, API_NEW] {
         let host = &sent(&config, api)["HostConfig"];
-        assert_eq!((&host["Tmpfs"], &host["Mounts"]), (&json!({"/t": "exec,uid=7,size=4096,mode=700"}), &json!(null)));
+        assert_eq!(
+            (&host["Tmpfs"], &host["Mounts"]),
+            (&json!({"/t": "exec,uid=7,size=4096,mode=700"}), &json!(null))
+        );
     }
 }

@@ -1,8 +1,10 @@
-//! Writes a tmpfs in the notation of `docker run --tmpfs`. The engine's mounts have no owner, and no options at all before API 1.46.
+//! Writes a tmpfs in the notation of `docker run --tmpfs`. The engine's mounts have no owner, and
+//! no options at all before API 1.46.
 
 use swarm_types::{ApiVersion, Mount, MountType};
 
-/// Returns `None` if a mount can express the options, or if one of them is unknown. The engine would pass any text to the kernel.
+/// Returns `None` if a mount can express the options, or if one of them is unknown. The engine
+/// would pass any text to the kernel.
 pub(super) fn option_text(mount: &Mount, api: ApiVersion) -> Option<String> {
     let tmpfs = mount.tmpfs_options.as_ref().filter(|_| mount.kind == MountType::Tmpfs)?;
     let is_known = |option: &Vec<String>| match &option[..] {
@@ -10,7 +12,8 @@ pub(super) fn option_text(mount: &Mount, api: ApiVersion) -> Option<String> {
         [key, id] => (key == "uid" || key == "gid") && id.parse::<u32>().is_ok(),
         _ => false,
     };
-    let needs_text = tmpfs.options.iter().any(|option| option.len() > 1 || api < ApiVersion::new(1, 46));
+    let needs_text =
+        tmpfs.options.iter().any(|option| option.len() > 1 || api < ApiVersion::new(1, 46));
     (needs_text && tmpfs.options.iter().all(is_known)).then(|| {
         let mut words = Vec::from_iter(tmpfs.options.iter().map(|option| option.join("=")));
         words.extend(mount.read_only.then(|| "ro".to_owned()));

@@ -1,6 +1,8 @@
-//! Limits the size of a new container's log, unless its service or the engine does. Only `json-file` has no limit of its own.
+//! Limits the size of a new container's log, unless its service or the engine does. Only
+//! `json-file` has no limit of its own.
 //!
-//! The engine shows its default options only in a container. The agent therefore creates an empty one, once per connection.
+//! The engine shows its default options only in a container. The agent therefore creates an empty
+//! one, once per connection.
 
 use super::super::client::{Engine, EngineClient, status_of};
 use crate::{chain, executor::ExecutorError};
@@ -27,7 +29,8 @@ impl LogLimit {
         Self { probe_name: format!("log-check-{driver}"), of_engine: Mutex::default() }
     }
 
-    /// Leaves the body unchanged if the engine refuses to show its defaults, because a limit could override the operator's.
+    /// Leaves the body unchanged if the engine refuses to show its defaults, because a limit could
+    /// override the operator's.
     pub(in crate::executor::docker) async fn apply(
         &self,
         client: &EngineClient,
@@ -50,36 +53,66 @@ impl LogLimit {
         Ok(())
     }
 
-    async fn observe_defaults(&self, client: &EngineClient, engine: &Engine) -> Result<HostConfigLogConfig, ExecutorError> {
+    async fn observe_defaults(
+        &self,
+        client: &EngineClient,
+        engine: &Engine,
+    ) -> Result<HostConfigLogConfig, ExecutorError> {
         let docker = engine.docker();
-        let remove = async || match docker.remove_container(&self.probe_name, None::<RemoveContainerOptions>).await {
-            Err(error) if status_of(&error) != Some(404) => Err(client.classify_error(engine, error)),
+        let remove = async || match docker
+            .remove_container(&self.probe_name, None::<RemoveContainerOptions>)
+            .await
+        {
+            Err(error) if status_of(&error) != Some(404) => {
+                Err(client.classify_error(engine, error))
+            }
             _ => Ok(()),
         };
         // A crash may have left the container behind.
         remove().await?;
-        let host_config = HostConfig { network_mode: Some("none".to_owned()), ..HostConfig::default() };
-        let body =
-            ContainerCreateBody { cmd: Some(vec!["none".to_owned()]), host_config: Some(host_config), ..ContainerCreateBody::default() };
+        let host_config =
+            HostConfig { network_mode: Some("none".to_owned()), ..HostConfig::default() };
+        let body = ContainerCreateBody {
+            cmd: Some(vec!["none".to_owned()]),
+            host_config: Some(host_config),
+            ..ContainerCreateBody::default()
+        };
         let options = CreateContainerOptionsBuilder::new().name(&self.probe_name).build();
-        docker.create_container(Some(options), body).await.map_err(|error| client.classify_error(engine, error))?;
+        docker
+            .create_container(Some(options), body)
+            .await
+            .map_err(|error| client.classify_error(engine, error))?;
         let inspected = client.inspect_container(engine, &self.probe_name).await;
         remove().await?;
         let defaults = inspected?.and_then(|container| container.host_config?.log_config);
-        defaults.ok_or_else(|| ExecutorError::Rejected(format!("the container {} vanished", self.probe_name)))
+        defaults.ok_or_else(|| {
+            ExecutorError::Rejected(format!("the container {} vanished", self.probe_name))
+        })
     }
 }
 
 /// The engine adds its default options only to a container with its default driver.
 fn add_limit(of_service: &mut Option<HostConfigLogConfig>, of_engine: &HostConfigLogConfig) {
-    let driver = of_service.as_ref().and_then(|log| log.typ.as_deref()).filter(|name| !name.is_empty()).or(of_engine.typ.as_deref());
+    let driver = of_service
+        .as_ref()
+        .and_then(|log| log.typ.as_deref())
+        .filter(|name| !name.is_empty())
+        .or(of_engine.typ.as_deref());
     let inherited = Some(of_engine).filter(|_| driver == of_engine.typ.as_deref());
-    let is_set =
-        |key: &str| of_service.iter().chain(inherited).filter_map(|log| log.config.as_ref()).any(|options| options.contains_key(key));
+    let is_set = |key: &str| {
+        of_service
+            .iter()
+            .chain(inherited)
+            .filter_map(|log| log.config.as_ref())
+            .any(|options| options.contains_key(key))
+    };
     if driver != Some(JSON_FILE) || is_set(MAX_SIZE) {
         return;
     }
-    let missing = DEFAULT_OPTIONS.into_iter().filter(|(key, _)| !is_set(key)).map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let missing = DEFAULT_OPTIONS
+        .into_iter()
+        .filter(|(key, _)| !is_set(key))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let missing = Vec::from_iter(missing);
     let log = of_service.get_or_insert_default();
     log.typ = Some(JSON_FILE.to_owned());
@@ -92,8 +125,14 @@ mod tests {
 
     /// Parses `DRIVER KEY=VALUE…`.
     fn log(text: &str) -> HostConfigLogConfig {
-        let options = text.split(' ').filter_map(|word| word.split_once('=')).map(|(key, value)| (key.to_owned(), value.to_owned()));
-        HostConfigLogConfig { typ: text.split(' ').next().map(str::to_owned), config: Some(options.collect()) }
+        let options = text
+            .split(' ')
+            .filter_map(|word| word.split_once('='))
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        HostConfigLogConfig {
+            typ: text.split(' ').next().map(str::to_owned),
+            config: Some(options.collect()),
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Searches the log of a container, and hands its end to the archive. Both read the files of `json-file` directly, because the engine needs
-//! ten microseconds per line. They ask the engine for other drivers, for compressed files, and if the files are out of reach.
+//! Searches the log of a container, and hands its end to the archive. Both read the files of
+//! `json-file` directly, because the engine needs ten microseconds per line. They ask the engine
+//! for other drivers, for compressed files, and if the files are out of reach.
 
 use super::{super::client::EngineClient, limit::JSON_FILE, read};
 use crate::{
@@ -7,8 +8,8 @@ use crate::{
     chain,
     executor::{ContainerId, ExecutorError, LogChunks},
     log_files::{
-        EndedTask, EntryFilter, JsonLines, KEPT_BYTES_PER_LOG, LogArchive, filter_chunks, open_json_files, read_json_lines, read_tail,
-        timed_entries, write_json_lines,
+        EndedTask, EntryFilter, JsonLines, KEPT_BYTES_PER_LOG, LogArchive, filter_chunks,
+        open_json_files, read_json_lines, read_tail, timed_entries, write_json_lines,
     },
     task_labels::{LABEL_NODE_ID, LABEL_STACK, LABEL_TASK_ID, parse_stack},
 };
@@ -43,28 +44,49 @@ pub(in crate::executor::docker) async fn search(
         return search_existing(client, id, options).await;
     }
     let all = LogOptions { since: Timestamp::default(), ..options.clone() };
-    let followed = read(client, id, &LogOptions { tail: Some(FOLLOW_OVERLAP_LINES), ..all.clone() }).await?;
+    let followed =
+        read(client, id, &LogOptions { tail: Some(FOLLOW_OVERLAP_LINES), ..all.clone() }).await?;
     // The engine counts both streams for the tail.
     let last = LogOptions { follow: false, tail: Some(1), stdout: true, stderr: true, ..all };
     let last = read(client, id, &last).await?.try_collect::<Vec<_>>().await?.concat();
-    let Some(newest) = timed_entries(&last).filter_map(|(_, time, _)| Timestamp::parse(time).ok()).max() else {
+    let Some(newest) =
+        timed_entries(&last).filter_map(|(_, time, _)| Timestamp::parse(time).ok()).max()
+    else {
         return Ok(filter_chunks(followed, EntryFilter::new(options)?));
     };
-    let existing = search_existing(client, id, &LogOptions { follow: false, until: newest, ..options.clone() }).await?;
-    let later = LogOptions { since: options.since.max(newest.after(Duration::from_nanos(1))), ..options.clone() };
+    let existing = search_existing(
+        client,
+        id,
+        &LogOptions { follow: false, until: newest, ..options.clone() },
+    )
+    .await?;
+    let later = LogOptions {
+        since: options.since.max(newest.after(Duration::from_nanos(1))),
+        ..options.clone()
+    };
     Ok(existing.chain(filter_chunks(followed, EntryFilter::new(&later)?)).boxed())
 }
 
-async fn search_existing(client: &EngineClient, id: &ContainerId, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+async fn search_existing(
+    client: &EngineClient,
+    id: &ContainerId,
+    options: &LogOptions,
+) -> Result<LogChunks, ExecutorError> {
     let filter = &EntryFilter::new(options)?;
-    let Some(container) = &client.inspect_container(&client.engine().await?, id.as_str()).await? else {
+    let Some(container) = &client.inspect_container(&client.engine().await?, id.as_str()).await?
+    else {
         return Ok(stream::empty().boxed());
     };
     read_tail(options.tail, || async move {
         Ok(match open_files(client, container, u64::MAX).await {
             Some(lines) => read_json_lines(lines, filter.clone()),
             None => filter_chunks(
-                read(client, id, &LogOptions { tail: None, tty: has_tty(container), ..options.clone() }).await?,
+                read(
+                    client,
+                    id,
+                    &LogOptions { tail: None, tty: has_tty(container), ..options.clone() },
+                )
+                .await?,
                 filter.clone(),
             ),
         })
@@ -73,23 +95,44 @@ async fn search_existing(client: &EngineClient, id: &ContainerId, options: &LogO
 }
 
 /// Only logs a failure, because the container must be removed anyway.
-pub(in crate::executor::docker) async fn keep(client: &EngineClient, id: &ContainerId, archive: &LogArchive) {
-    if let Err(error) = timeout(KEEP_TIMEOUT, try_keep(client, id, archive)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+pub(in crate::executor::docker) async fn keep(
+    client: &EngineClient,
+    id: &ContainerId,
+    archive: &LogArchive,
+) {
+    if let Err(error) = timeout(KEEP_TIMEOUT, try_keep(client, id, archive))
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+    {
         tracing::warn!(container = ?id, error = %chain(&*error), "could not keep the log of a task");
     }
 }
 
-async fn try_keep(client: &EngineClient, id: &ContainerId, archive: &LogArchive) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn try_keep(
+    client: &EngineClient,
+    id: &ContainerId,
+    archive: &LogArchive,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     let container = client.inspect_container(&client.engine().await?, id.as_str()).await?;
-    let Some((container, task)) = container.as_ref().and_then(|container| Some((container, describe_task(container)?))) else {
+    let Some((container, task)) =
+        container.as_ref().and_then(|container| Some((container, describe_task(container)?)))
+    else {
         return Ok(());
     };
     if let Some(lines) = open_files(client, container, KEPT_BYTES_PER_LOG).await {
         return Ok(archive.keep(task, lines).await?);
     }
-    let options = LogOptions { stdout: true, stderr: true, tail: Some(KEPT_LINES_MAX), tty: has_tty(container), ..LogOptions::default() };
+    let options = LogOptions {
+        stdout: true,
+        stderr: true,
+        tail: Some(KEPT_LINES_MAX),
+        tty: has_tty(container),
+        ..LogOptions::default()
+    };
     let mut chunks = match read(client, id, &options).await {
-        Err(ExecutorError::Rejected(text)) if text.contains("does not support reading") => return Ok(()),
+        Err(ExecutorError::Rejected(text)) if text.contains("does not support reading") => {
+            return Ok(());
+        }
         chunks => chunks?,
     };
     let mut lines = Vec::new();
@@ -104,20 +147,39 @@ async fn try_keep(client: &EngineClient, id: &ContainerId, archive: &LogArchive)
 fn describe_task(container: &ContainerInspectResponse) -> Option<EndedTask> {
     let labels = container.config.as_ref()?.labels.as_ref()?;
     let state = container.state.as_ref()?;
-    let time_of = |text: &Option<String>| Timestamp::parse(text.as_deref()?).ok().filter(|time| !time.is_zero());
+    let time_of = |text: &Option<String>| {
+        Timestamp::parse(text.as_deref()?).ok().filter(|time| !time.is_zero())
+    };
     time_of(&state.started_at)?;
-    let ended_at = time_of(&state.finished_at).unwrap_or_else(|| Timestamp::from_system(SystemTime::now()));
+    let ended_at =
+        time_of(&state.finished_at).unwrap_or_else(|| Timestamp::from_system(SystemTime::now()));
     let node = NodeId::parse(labels.get(LABEL_NODE_ID)?).ok()?;
-    Some(EndedTask { log: describe_log(labels)?, node, exit_code: state.exit_code.unwrap_or(0), ended_at })
+    Some(EndedTask {
+        log: describe_log(labels)?,
+        node,
+        exit_code: state.exit_code.unwrap_or(0),
+        ended_at,
+    })
 }
 
-pub(in crate::executor::docker) async fn list(client: &EngineClient, node: NodeId) -> Result<Vec<KeptLog>, ExecutorError> {
+pub(in crate::executor::docker) async fn list(
+    client: &EngineClient,
+    node: NodeId,
+) -> Result<Vec<KeptLog>, ExecutorError> {
     let engine = client.engine().await?;
     let filters = HashMap::from([("label".to_owned(), vec![format!("{LABEL_NODE_ID}={node}")])]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let listed = engine.docker().list_containers(Some(options)).await.map_err(|error| client.classify_error(&engine, error))?;
+    let listed = engine
+        .docker()
+        .list_containers(Some(options))
+        .await
+        .map_err(|error| client.classify_error(&engine, error))?;
     // The engine lists the newest container first.
-    Ok(listed.iter().rev().filter_map(|container| describe_log(container.labels.as_ref()?)).collect())
+    Ok(listed
+        .iter()
+        .rev()
+        .filter_map(|container| describe_log(container.labels.as_ref()?))
+        .collect())
 }
 
 fn describe_log(labels: &HashMap<String, String>) -> Option<KeptLog> {
@@ -126,7 +188,8 @@ fn describe_log(labels: &HashMap<String, String>) -> Option<KeptLog> {
         task,
         service: ServiceId::parse(labels.get("com.docker.swarm.service.id")?).ok()?,
         service_name: labels.get("com.docker.swarm.service.name")?.clone(),
-        // The name is `SERVICE.SLOT.TASK`. A global task has the id of its node in place of the slot.
+        // The name is `SERVICE.SLOT.TASK`. A global task has the id of its node in place of the
+        // slot.
         slot: labels.get("com.docker.swarm.task.name")?.rsplit('.').nth(1)?.parse().unwrap_or(0),
         stack: labels.get(LABEL_STACK).and_then(|text| parse_stack(task, text)).map(str::to_owned),
     })
@@ -137,12 +200,24 @@ fn has_tty(container: &ContainerInspectResponse) -> bool {
 }
 
 /// Returns `None` if the engine must read the log.
-async fn open_files(client: &EngineClient, container: &ContainerInspectResponse, bytes_max: u64) -> Option<JsonLines> {
+async fn open_files(
+    client: &EngineClient,
+    container: &ContainerInspectResponse,
+    bytes_max: u64,
+) -> Option<JsonLines> {
     let log = container.host_config.as_ref()?.log_config.as_ref()?;
     let option = |key: &str| log.config.as_ref()?.get(key).map(String::as_str);
     let file_count = option("max-file").map_or(Some(1), |count| count.parse().ok())?;
-    let is_plain = log.typ.as_deref() == Some(JSON_FILE) && matches!(option("compress"), None | Some("false"));
-    let path = container.log_path.clone().filter(|_| client.is_local() && is_plain && file_count <= FILES_MAX)?;
+    let is_plain =
+        log.typ.as_deref() == Some(JSON_FILE) && matches!(option("compress"), None | Some("false"));
+    let path = container
+        .log_path
+        .clone()
+        .filter(|_| client.is_local() && is_plain && file_count <= FILES_MAX)?;
     let opened = run_blocking(move || open_json_files(&path, file_count, bytes_max)).await;
-    opened.inspect_err(|error| tracing::debug!(%error, "could not open the files of a log; asking the engine")).ok()
+    opened
+        .inspect_err(
+            |error| tracing::debug!(%error, "could not open the files of a log; asking the engine"),
+        )
+        .ok()
 }

@@ -1,16 +1,23 @@
-//! Stores secrets and configs in a tmpfs, with one directory per task. The engine bind-mounts the files read-only.
+//! Stores secrets and configs in a tmpfs, with one directory per task. The engine bind-mounts the
+//! files read-only.
 //!
-//! The contents never reach a disk. The agent mounts the tmpfs before it writes the first file, and disables swapping for it if the kernel
-//! supports that.
+//! The contents never reach a disk. The agent mounts the tmpfs before it writes the first file, and
+//! disables swapping for it if the kernel supports that.
 //!
-//! The engine mounts the source of a bind again for `--volumes-from` and `docker cp`, which would reveal the contents. The sources
-//! therefore lead through a symbolic link, which points at the contents only while the agent starts the task's container. At other times
-//! it points at *stand-ins*. They are sockets, so that a program fails to open them instead of running with an empty password.
+//! The engine mounts the source of a bind again for `--volumes-from` and `docker cp`, which would
+//! reveal the contents. The sources therefore lead through a symbolic link, which points at the
+//! contents only while the agent starts the task's container. At other times it points at
+//! *stand-ins*. They are sockets, so that a program fails to open them instead of running with an
+//! empty password.
 //!
-//! A reload overwrites the contents in place, because a bind mount of a file does not show a rename. It leaves the link alone, and opens
-//! only paths in the task's directory, which no container can change.
+//! A reload overwrites the contents in place, because a bind mount of a file does not show a
+//! rename. It leaves the link alone, and opens only paths in the task's directory, which no
+//! container can change.
 
-#![expect(clippy::disallowed_methods, reason = "the directories are private, and a container gets only single files")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the directories are private, and a container gets only single files"
+)]
 
 use crate::executor::{ExecutorError, TaskFile};
 use bollard::models::{Mount, MountType};
@@ -22,7 +29,9 @@ use nix::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink},
+    os::unix::fs::{
+        DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink,
+    },
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
@@ -41,8 +50,8 @@ const SIGNAL_DUE: &str = "signal-due";
 #[derive(Debug, Clone)]
 pub(crate) struct TaskFiles {
     root: PathBuf,
-    /// The tasks whose files this process wrote and has not removed. The lock also guards the directory, so that a write never races with
-    /// an unmount or with the cleanup of stale files.
+    /// The tasks whose files this process wrote and has not removed. The lock also guards the
+    /// directory, so that a write never races with an unmount or with the cleanup of stale files.
     written: Arc<Mutex<BTreeSet<TaskId>>>,
     /// The lock also guards the links.
     starts: Arc<Mutex<Starts>>,
@@ -69,9 +78,13 @@ impl TaskFiles {
         self.root.exists()
     }
 
-    /// Reveals the contents to the engine while `start` runs. Dropping the future leaves them revealed until the next [`Self::conceal`],
-    /// because the engine goes on with the start.
-    pub(crate) async fn reveal_during<T>(&self, task: TaskId, start: impl Future<Output = T>) -> Result<T, ExecutorError> {
+    /// Reveals the contents to the engine while `start` runs. Dropping the future leaves them
+    /// revealed until the next [`Self::conceal`], because the engine goes on with the start.
+    pub(crate) async fn reveal_during<T>(
+        &self,
+        task: TaskId,
+        start: impl Future<Output = T>,
+    ) -> Result<T, ExecutorError> {
         let in_progress = {
             let mut starts = self.starts.lock().expect("the lock is not poisoned");
             self.point_link(task, CONTENTS)?;
@@ -92,8 +105,11 @@ impl TaskFiles {
     /// Whether the process has the stand-ins, because its container was started without the agent.
     pub(crate) fn has_stand_ins(&self, task: TaskId, pid: i64) -> bool {
         // A process that has just exited has no mount table.
-        let is_mounted = |table: Vec<u8>| String::from_utf8_lossy(&table).contains(&format!(" /{task}/{STAND_INS}/"));
-        self.root.join(task.as_str()).exists() && fs::read(format!("/proc/{pid}/mountinfo")).is_ok_and(is_mounted)
+        let is_mounted = |table: Vec<u8>| {
+            String::from_utf8_lossy(&table).contains(&format!(" /{task}/{STAND_INS}/"))
+        };
+        self.root.join(task.as_str()).exists()
+            && fs::read(format!("/proc/{pid}/mountinfo")).is_ok_and(is_mounted)
     }
 
     /// Never blocks, because the link is in memory.
@@ -111,12 +127,18 @@ impl TaskFiles {
         match fs::read_link(&link).and_then(replace) {
             // Most tasks have no files.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result.map_err(|source| transient("could not switch the files of a task", source)),
+            result => {
+                result.map_err(|source| transient("could not switch the files of a task", source))
+            }
         }
     }
 
     /// Writes or replaces the files of a task, and returns their bind mounts.
-    pub(crate) async fn write(&self, task: TaskId, files: &[TaskFile]) -> Result<Vec<Mount>, ExecutorError> {
+    pub(crate) async fn write(
+        &self,
+        task: TaskId,
+        files: &[TaskFile],
+    ) -> Result<Vec<Mount>, ExecutorError> {
         let files = files.to_vec();
         let starts = Arc::clone(&self.starts);
         let writing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
@@ -127,7 +149,11 @@ impl TaskFiles {
     }
 
     /// Writes the files of a task unless they exist, because a container may be mounting them.
-    pub(crate) async fn restore(&self, task: TaskId, files: &[TaskFile]) -> Result<(), ExecutorError> {
+    pub(crate) async fn restore(
+        &self,
+        task: TaskId,
+        files: &[TaskFile],
+    ) -> Result<(), ExecutorError> {
         let adopting = move |root: &Path, written: &mut BTreeSet<TaskId>| {
             written.insert(task);
             root.join(task.as_str()).try_exists()
@@ -138,21 +164,30 @@ impl TaskFiles {
         Ok(())
     }
 
-    /// Overwrites the files whose contents differ. Returns whether any has changed since the last [`Self::confirm_signal`].
-    pub(crate) async fn overwrite(&self, task: TaskId, files: &[TaskFile]) -> Result<bool, ExecutorError> {
+    /// Overwrites the files whose contents differ. Returns whether any has changed since the last
+    /// [`Self::confirm_signal`].
+    pub(crate) async fn overwrite(
+        &self,
+        task: TaskId,
+        files: &[TaskFile],
+    ) -> Result<bool, ExecutorError> {
         let files = files.to_vec();
-        let writing = move |root: &Path, _: &mut BTreeSet<TaskId>| overwrite_all(&root.join(task.as_str()), &files);
+        let writing = move |root: &Path, _: &mut BTreeSet<TaskId>| {
+            overwrite_all(&root.join(task.as_str()), &files)
+        };
         self.with_lock("could not overwrite the files of a task", writing).await
     }
 
     pub(crate) async fn confirm_signal(&self, task: TaskId) -> Result<(), ExecutorError> {
-        let removing =
-            move |root: &Path, _: &mut BTreeSet<TaskId>| ignore_not_found(fs::remove_file(root.join(task.as_str()).join(SIGNAL_DUE)));
+        let removing = move |root: &Path, _: &mut BTreeSet<TaskId>| {
+            ignore_not_found(fs::remove_file(root.join(task.as_str()).join(SIGNAL_DUE)))
+        };
         self.with_lock("could not record the signal to a task", removing).await.map(drop)
     }
 
     pub(crate) async fn has(&self, task: TaskId) -> Result<bool, ExecutorError> {
-        let checking = move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
+        let checking =
+            move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
         self.with_lock("could not check the files of a task", checking).await
     }
 
@@ -198,7 +233,9 @@ impl TaskFiles {
         act: impl FnOnce(&Path, &mut BTreeSet<TaskId>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ExecutorError> {
         let Self { root, written, .. } = self.clone();
-        let acting = tokio::task::spawn_blocking(move || act(&root, &mut written.lock().expect("the lock is not poisoned")));
+        let acting = tokio::task::spawn_blocking(move || {
+            act(&root, &mut written.lock().expect("the lock is not poisoned"))
+        });
         let done = acting.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         done.map_err(|source| transient(what, source))
     }
@@ -214,7 +251,10 @@ fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
     let mut found = Vec::new();
     for entry in entries {
         let path = entry?.path();
-        let task = path.file_stem().and_then(|name| name.to_str()).and_then(|name| TaskId::parse(name).ok());
+        let task = path
+            .file_stem()
+            .and_then(|name| name.to_str())
+            .and_then(|name| TaskId::parse(name).ok());
         found.extend(task.map(|task| (task, path)));
     }
     Ok(found)
@@ -225,7 +265,12 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
     ignore_not_found(fs::remove_dir_all(directory)).map(drop)
 }
 
-fn write_all(root: &Path, task: TaskId, files: &[TaskFile], starts: &Mutex<Starts>) -> io::Result<Vec<Mount>> {
+fn write_all(
+    root: &Path,
+    task: TaskId,
+    files: &[TaskFile],
+    starts: &Mutex<Starts>,
+) -> io::Result<Vec<Mount>> {
     if tmpfs::ensure_mounted(root)? {
         tracing::info!(path = %root.display(), "mounted a tmpfs for secrets and configs");
     }
@@ -238,21 +283,33 @@ fn write_all(root: &Path, task: TaskId, files: &[TaskFile], starts: &Mutex<Start
     fs::create_dir(unfinished.join(STAND_INS))?;
     for (number, file) in number_files(files) {
         write_one(&unfinished.join(CONTENTS).join(number.to_string()), file)?;
-        mknod(&unfinished.join(STAND_INS).join(number.to_string()), SFlag::S_IFSOCK, Mode::empty(), 0)?;
+        mknod(
+            &unfinished.join(STAND_INS).join(number.to_string()),
+            SFlag::S_IFSOCK,
+            Mode::empty(),
+            0,
+        )?;
     }
-    // `docker restart` ends the task, so the agent may remove and restore its files during that start.
+    // `docker restart` ends the task, so the agent may remove and restore its files during that
+    // start.
     let mut starts = starts.lock().expect("the lock is not poisoned");
     symlink(starts.link_target(task), unfinished.join(LINK))?;
     remove_directory(&directory)?;
     fs::rename(&unfinished, &directory)?;
-    Ok(number_files(files).map(|(number, file)| mount(&directory.join(LINK).join(number.to_string()), file)).collect())
+    Ok(number_files(files)
+        .map(|(number, file)| mount(&directory.join(LINK).join(number.to_string()), file))
+        .collect())
 }
 
-/// Numbers the files by their targets, because the template of a reload may list them in another order.
+/// Numbers the files by their targets, because the template of a reload may list them in another
+/// order.
 fn number_files(files: &[TaskFile]) -> impl Iterator<Item = (usize, &TaskFile)> {
-    let mut sorted: Vec<_> = files.iter().enumerate().map(|(index, file)| (&file.target, index)).collect();
+    let mut sorted: Vec<_> =
+        files.iter().enumerate().map(|(index, file)| (&file.target, index)).collect();
     sorted.sort_unstable();
-    files.iter().enumerate().map(move |(index, file)| (sorted.partition_point(|other| *other < (&file.target, index)), file))
+    files.iter().enumerate().map(move |(index, file)| {
+        (sorted.partition_point(|other| *other < (&file.target, index)), file)
+    })
 }
 
 fn overwrite_all(directory: &Path, files: &[TaskFile]) -> io::Result<bool> {
@@ -262,8 +319,14 @@ fn overwrite_all(directory: &Path, files: &[TaskFile]) -> io::Result<bool> {
     for (number, file) in number_files(files) {
         let path = directory.join(CONTENTS).join(number.to_string());
         let contents = file.contents.bytes();
-        if !has_contents(&fs::OpenOptions::new().read(true).custom_flags(flags).open(&path)?, contents)? {
-            changed.push((fs::OpenOptions::new().write(true).custom_flags(flags).open(&path)?, contents));
+        if !has_contents(
+            &fs::OpenOptions::new().read(true).custom_flags(flags).open(&path)?,
+            contents,
+        )? {
+            changed.push((
+                fs::OpenOptions::new().write(true).custom_flags(flags).open(&path)?,
+                contents,
+            ));
         }
     }
     if !changed.is_empty() {
@@ -328,8 +391,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let files = TaskFiles::new(dir.path().join("files"));
         let old = [file("/b", 5, 0o400), file("/a", 5, 0o400)];
-        let source = files.write(task(1), &old).await.expect("written").remove(0).source.expect("a source");
-        let mounted = files.reveal_during(task(1), async { fs::File::open(&source) }).await.expect("revealed").expect("opened");
+        let source =
+            files.write(task(1), &old).await.expect("written").remove(0).source.expect("a source");
+        let mounted = files
+            .reveal_during(task(1), async { fs::File::open(&source) })
+            .await
+            .expect("revealed")
+            .expect("opened");
         assert!(!files.overwrite(task(1), &old).await.expect("compared"));
         let new = [old[1].clone(), TaskFile { contents: b"new".to_vec().into(), ..old[0].clone() }];
         assert!(files.overwrite(task(1), &new).await.expect("written"));
@@ -348,7 +416,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let files = TaskFiles::new(dir.path().join("files"));
         files.clear().await.expect("nothing to clear");
-        let mounts = files.write(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)]).await.expect("written");
+        let mounts = files
+            .write(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)])
+            .await
+            .expect("written");
         let source = PathBuf::from(mounts[0].source.as_deref().expect("a source"));
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
         assert!(fs::read(&source).is_err());
@@ -356,16 +427,27 @@ mod tests {
             files.reveal_during(task(1), async {}).await.expect("another start");
             assert!(fs::read(&source).is_ok());
             files.remove(task(1)).await.expect("removed");
-            files.restore(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)]).await.expect("restored");
+            files
+                .restore(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)])
+                .await
+                .expect("restored");
             let metadata = fs::metadata(&source).expect("a file");
             assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o7777), (5, 7, 0o400));
-            assert_eq!(fs::metadata(mounts[1].source.as_deref().expect("a source")).expect("a file").mode() & 0o7777, 0o4755);
+            assert_eq!(
+                fs::metadata(mounts[1].source.as_deref().expect("a source"))
+                    .expect("a file")
+                    .mode()
+                    & 0o7777,
+                0o4755
+            );
             assert_eq!(fs::read(&source).expect("readable"), b"hidden");
         };
         files.reveal_during(task(1), start).await.expect("started");
         assert!(fs::read(&source).is_err());
         // The engine completes a start that the agent abandoned.
-        assert!(files.reveal_during(task(1), std::future::pending::<()>()).now_or_never().is_none());
+        assert!(
+            files.reveal_during(task(1), std::future::pending::<()>()).now_or_never().is_none()
+        );
         assert!(fs::read(&source).is_ok());
         files.conceal(task(1)).expect("concealed");
         assert!(fs::read(&source).is_err());
@@ -376,11 +458,21 @@ mod tests {
         later.write(task(3), &[file("/a", 0, 0o444)]).await.expect("written");
         later.remove(task(3)).await.expect("removed");
         assert!(has_directory(&later, task(1)) && !has_directory(&later, task(3)));
-        assert!(later.has(task(1)).await.expect("readable") && !later.has(task(3)).await.expect("readable"));
-        fs::create_dir(later.root.join(task(3).as_str()).with_extension(TEMP_EXTENSION)).expect("a directory");
-        assert!(!later.has(task(3)).await.expect("readable"), "an unfinished directory does not count");
+        assert!(
+            later.has(task(1)).await.expect("readable")
+                && !later.has(task(3)).await.expect("readable")
+        );
+        fs::create_dir(later.root.join(task(3).as_str()).with_extension(TEMP_EXTENSION))
+            .expect("a directory");
+        assert!(
+            !later.has(task(3)).await.expect("readable"),
+            "an unfinished directory does not count"
+        );
         later.retain(&BTreeSet::new()).await.expect("cleaned");
-        assert_eq!(task_directories(&later.root).expect("readable"), [(task(2), later.root.join(task(2).as_str()))]);
+        assert_eq!(
+            task_directories(&later.root).expect("readable"),
+            [(task(2), later.root.join(task(2).as_str()))]
+        );
         later.clear().await.expect("cleared");
         assert!(!files.root.exists());
     }

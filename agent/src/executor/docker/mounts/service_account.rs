@@ -13,33 +13,56 @@ use bollard::models::{ContainerInspectResponse, Mount, MountType};
 use std::{io, path::Path};
 use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
 
-pub(crate) fn socket_mount(executor: &DockerExecutor, config: &ContainerConfig) -> Result<Option<Mount>, ExecutorError> {
+pub(crate) fn socket_mount(
+    executor: &DockerExecutor,
+    config: &ContainerConfig,
+) -> Result<Option<Mount>, ExecutorError> {
     match &executor.task_sockets {
         _ if !config.has_service_account => Ok(None),
         Some(sockets) if executor.client.is_local() => {
-            sockets.ensure_listening(config.task_id, config.stack.as_deref(), false).map_err(|error| transient("create", error))?;
+            sockets
+                .ensure_listening(config.task_id, config.stack.as_deref(), false)
+                .map_err(|error| transient("create", error))?;
             let source = Some(sockets.path(config.task_id).display().to_string());
             let target = Some(TASK_SOCKET_TARGET.to_owned());
-            Ok(Some(Mount { typ: Some(MountType::BIND), source, target, read_only: Some(true), ..Mount::default() }))
+            Ok(Some(Mount {
+                typ: Some(MountType::BIND),
+                source,
+                target,
+                read_only: Some(true),
+                ..Mount::default()
+            }))
         }
-        _ => Err(ExecutorError::Rejected("a service account needs an engine on the agent's own host".into())),
+        _ => Err(ExecutorError::Rejected(
+            "a service account needs an engine on the agent's own host".into(),
+        )),
     }
 }
 
-/// Serves the container of a previous agent process. If the container cannot get the new socket, its task is replaced.
+/// Serves the container of a previous agent process. If the container cannot get the new socket,
+/// its task is replaced.
 pub(crate) async fn restore_socket(
     executor: &DockerExecutor,
     inspected: &ContainerInspectResponse,
     container: &mut Container,
 ) -> Result<(), ExecutorError> {
-    let Some((sockets, task)) = executor.task_sockets.as_ref().zip(task_of(inspected)) else { return Ok(()) };
+    let Some((sockets, task)) = executor.task_sockets.as_ref().zip(task_of(inspected)) else {
+        return Ok(());
+    };
     let mut sources = inspected.mounts.iter().flatten().filter_map(|mount| mount.source.as_ref());
-    if matches!(container.phase, Phase::Exited(_)) || !sources.any(|source| Path::new(source) == sockets.path(task)) {
+    if matches!(container.phase, Phase::Exited(_))
+        || !sources.any(|source| Path::new(source) == sockets.path(task))
+    {
         return Ok(());
     }
-    let stack = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(crate::task_labels::LABEL_STACK));
+    let stack = inspected
+        .config
+        .as_ref()
+        .and_then(|config| config.labels.as_ref()?.get(crate::task_labels::LABEL_STACK));
     let listening = sockets.ensure_listening(task, stack.map(String::as_str), true);
-    let Phase::Running(running) = &mut container.phase else { return listening.map_err(|error| transient("create", error)) };
+    let Phase::Running(running) = &mut container.phase else {
+        return listening.map_err(|error| transient("create", error));
+    };
     let mounted = match listening {
         Ok(()) => sockets.ensure_mounted(task, container.id.as_str(), running.pid).await,
         failed => failed,
@@ -54,10 +77,20 @@ pub(crate) async fn restore_socket(
     Ok(())
 }
 
-pub(crate) fn remove_sockets(executor: &DockerExecutor, remove: impl FnOnce(&TaskSockets) -> io::Result<()>) -> Result<(), ExecutorError> {
-    executor.task_sockets.as_deref().map_or(Ok(()), remove).map_err(|error| transient("remove", error))
+pub(crate) fn remove_sockets(
+    executor: &DockerExecutor,
+    remove: impl FnOnce(&TaskSockets) -> io::Result<()>,
+) -> Result<(), ExecutorError> {
+    executor
+        .task_sockets
+        .as_deref()
+        .map_or(Ok(()), remove)
+        .map_err(|error| transient("remove", error))
 }
 
 fn transient(verb: &str, source: io::Error) -> ExecutorError {
-    ExecutorError::Transient { what: format!("could not {verb} the socket of a service account: {source}"), source: Some(source.into()) }
+    ExecutorError::Transient {
+        what: format!("could not {verb} the socket of a service account: {source}"),
+        source: Some(source.into()),
+    }
 }

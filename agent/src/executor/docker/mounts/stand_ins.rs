@@ -1,4 +1,5 @@
-//! Gives a task's container the contents of its secrets and configs, and everything else their stand-ins. `files` explains the layout.
+//! Gives a task's container the contents of its secrets and configs, and everything else their
+//! stand-ins. `files` explains the layout.
 
 use crate::executor::{
     Container, ContainerId, ExecutorError, Health, Phase,
@@ -17,16 +18,25 @@ impl DockerExecutor {
         id: &ContainerId,
         start: impl Future<Output = T>,
     ) -> Result<T, ExecutorError> {
-        let Some(files) = self.files.as_ref().filter(|files| files.is_used()) else { return Ok(start.await) };
+        let Some(files) = self.files.as_ref().filter(|files| files.is_used()) else {
+            return Ok(start.await);
+        };
         match self.client.inspect_container(engine, id.as_str()).await?.as_ref().and_then(task_of) {
             Some(task) => files.reveal_during(task, start).await,
             None => Ok(start.await),
         }
     }
 
-    /// Conceals the contents after a start that the agent did not see to its end. A container that runs with the stand-ins is unhealthy.
-    pub(crate) fn check_files(&self, inspected: &ContainerInspectResponse, mut container: Container) -> Result<Container, ExecutorError> {
-        let Some((files, task)) = self.files.as_ref().zip(task_of(inspected)) else { return Ok(container) };
+    /// Conceals the contents after a start that the agent did not see to its end. A container that
+    /// runs with the stand-ins is unhealthy.
+    pub(crate) fn check_files(
+        &self,
+        inspected: &ContainerInspectResponse,
+        mut container: Container,
+    ) -> Result<Container, ExecutorError> {
+        let Some((files, task)) = self.files.as_ref().zip(task_of(inspected)) else {
+            return Ok(container);
+        };
         if !matches!(container.phase, Phase::Created) {
             files.conceal(task)?;
         }

@@ -15,8 +15,13 @@ impl EngineDriver {
         Self { name: name.to_owned(), is_verified: AtomicBool::new(false) }
     }
 
-    /// Requests a network that the driver rejects. The call therefore reaches the driver, but creates no object and no event.
-    pub(crate) async fn verify(&self, client: &EngineClient, force: bool) -> Result<(), ExecutorError> {
+    /// Requests a network that the driver rejects. The call therefore reaches the driver, but
+    /// creates no object and no event.
+    pub(crate) async fn verify(
+        &self,
+        client: &EngineClient,
+        force: bool,
+    ) -> Result<(), ExecutorError> {
         if !force && self.is_verified.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -37,7 +42,8 @@ impl EngineDriver {
         }
     }
 
-    /// Makes the fault a temporary error, so that the task waits until the next check takes this node out of service.
+    /// Makes the fault a temporary error, so that the task waits until the next check takes this
+    /// node out of service.
     pub(crate) fn detect_fault(&self, error: ExecutorError) -> ExecutorError {
         match error {
             ExecutorError::Rejected(text) if self.is_unreachable_in(&text) => {
@@ -50,7 +56,9 @@ impl EngineDriver {
 
     /// Matches dockerd's errors for a plugin that it cannot find or connect to.
     pub(crate) fn is_unreachable_in(&self, error: &str) -> bool {
-        [format!("plugin \"{}\" not found", self.name), format!("{}.sock", self.name)].iter().any(|pattern| error.contains(pattern))
+        [format!("plugin \"{}\" not found", self.name), format!("{}.sock", self.name)]
+            .iter()
+            .any(|pattern| error.contains(pattern))
     }
 }
 
@@ -65,10 +73,18 @@ mod tests {
     async fn a_failed_start_repeats_the_check() {
         let is_broken = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_broken);
-        let (dir, address) = stub_dockerd::engine(move |request| match (request.starts_with("POST"), flag.load(Ordering::Relaxed)) {
-            (true, true) => (500, r#"{"message":"dial unix /run/docker/plugins/sw1.sock: connection refused"}"#.to_owned()),
-            (true, false) => (500, r#"{"message":"remote: rejected driver-check-sw1"}"#.to_owned()),
-            (false, _) => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
+        let (dir, address) = stub_dockerd::engine(move |request| {
+            match (request.starts_with("POST"), flag.load(Ordering::Relaxed)) {
+                (true, true) => (
+                    500,
+                    r#"{"message":"dial unix /run/docker/plugins/sw1.sock: connection refused"}"#
+                        .to_owned(),
+                ),
+                (true, false) => {
+                    (500, r#"{"message":"remote: rejected driver-check-sw1"}"#.to_owned())
+                }
+                (false, _) => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
+            }
         });
         let executor = DockerExecutor::connect(&address, "sw1", dir.path()).expect("an address");
         executor.check_network_driver(false).await.expect("the driver responds");
@@ -76,10 +92,17 @@ mod tests {
         executor.check_network_driver(false).await.expect("the result is cached");
         assert!(
             executor
-                .start(swarm_types::TaskId::from_random([1; 16]), &ContainerId::new("c"), Default::default())
+                .start(
+                    swarm_types::TaskId::from_random([1; 16]),
+                    &ContainerId::new("c"),
+                    Default::default()
+                )
                 .await
                 .is_err_and(|error| error.is_temporary())
         );
-        assert!(matches!(executor.check_network_driver(false).await, Err(ExecutorError::DriverUnreachable(_))));
+        assert!(matches!(
+            executor.check_network_driver(false).await,
+            Err(ExecutorError::DriverUnreachable(_))
+        ));
     }
 }

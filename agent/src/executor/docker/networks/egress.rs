@@ -1,4 +1,5 @@
-//! Creates the engine's bridges with IPv6 on a host that has no other way out. The engine's own bridges have only IPv4.
+//! Creates the engine's bridges with IPv6 on a host that has no other way out. The engine's own
+//! bridges have only IPv4.
 
 use crate::{
     blocking::run_blocking,
@@ -19,31 +20,59 @@ pub(super) async fn ensure_egress(
     engine: &Engine,
     config: &ContainerConfig,
 ) -> Result<Option<String>, ExecutorError> {
-    let (Some(egress), Some(bridge)) = (executor.egress.get().cloned(), choose_bridge(config)) else { return Ok(None) };
-    let failed = |source| ExecutorError::Transient { what: "could not prepare IPv6 for the task".into(), source: Some(Box::new(source)) };
+    let (Some(egress), Some(bridge)) = (executor.egress.get().cloned(), choose_bridge(config))
+    else {
+        return Ok(None);
+    };
+    let failed = |source| ExecutorError::Transient {
+        what: "could not prepare IPv6 for the task".into(),
+        source: Some(Box::new(source)),
+    };
     if !run_blocking(move || egress.prepare_host()).await.map_err(failed)? {
         return Ok(None);
     }
     let _guard = executor.network_lock.lock().await;
-    // An existing bridge may have settings of the operator. `swarm doctor` names one that lacks IPv6.
-    if !executor.list_networks(engine).await?.iter().any(|network| network.name.as_deref() == Some(bridge.network)) {
-        let option = |(name, value): (&str, &str)| (format!("com.docker.network.bridge.{name}"), value.to_owned());
+    // An existing bridge may have settings of the operator. `swarm doctor` names one that lacks
+    // IPv6.
+    if !executor
+        .list_networks(engine)
+        .await?
+        .iter()
+        .any(|network| network.name.as_deref() == Some(bridge.network))
+    {
+        let option = |(name, value): (&str, &str)| {
+            (format!("com.docker.network.bridge.{name}"), value.to_owned())
+        };
         let subnet = IpamConfig { subnet: Some(bridge.subnet.into()), ..IpamConfig::default() };
         let request = NetworkCreateRequest {
             name: bridge.network.into(),
             enable_ipv6: Some(true),
-            ipam: Some(Ipam { driver: Some("default".into()), config: Some(vec![subnet]), ..Ipam::default() }),
+            ipam: Some(Ipam {
+                driver: Some("default".into()),
+                config: Some(vec![subnet]),
+                ..Ipam::default()
+            }),
             options: Some([("name", bridge.device), ("enable_icc", "false")].map(option).into()),
             labels: Some([(LABEL_EGRESS.to_owned(), executor.driver.name.clone())].into()),
             ..NetworkCreateRequest::default()
         };
-        engine.docker().create_network(request).await.map_err(|error| executor.client.classify_error(engine, error))?;
+        engine
+            .docker()
+            .create_network(request)
+            .await
+            .map_err(|error| executor.client.classify_error(engine, error))?;
     }
     Ok((bridge == EgressBridge::DEFAULT).then(|| bridge.network.into()))
 }
 
-pub(super) fn select_egress_bridges(executor: &DockerExecutor, networks: &[Network]) -> Vec<String> {
-    let is_ours = |network: &&Network| network.labels.as_ref().and_then(|labels| labels.get(LABEL_EGRESS)) == Some(&executor.driver.name);
+pub(super) fn select_egress_bridges(
+    executor: &DockerExecutor,
+    networks: &[Network],
+) -> Vec<String> {
+    let is_ours = |network: &&Network| {
+        network.labels.as_ref().and_then(|labels| labels.get(LABEL_EGRESS))
+            == Some(&executor.driver.name)
+    };
     networks.iter().filter(is_ours).filter_map(|network| network.id.clone()).collect()
 }
 
@@ -53,5 +82,6 @@ fn choose_bridge(config: &ContainerConfig) -> Option<EgressBridge> {
     }
     // The engine would resolve the hostname for the tasks of other stacks.
     let has_untrusted_hostname = config.restriction.is_some() && !config.spec.hostname.is_empty();
-    (config.network.is_none() && config.node_local.is_empty() && !has_untrusted_hostname).then_some(EgressBridge::DEFAULT)
+    (config.network.is_none() && config.node_local.is_empty() && !has_untrusted_hostname)
+        .then_some(EgressBridge::DEFAULT)
 }

@@ -1,8 +1,9 @@
 //! Creates the engine network that backs a cluster network when the first local container needs it.
 //!
-//! Overlay networks use our network driver and the `null` IPAM driver. The managers assign the addresses, several agents can share one
-//! engine, and the engine's own subnets cannot conflict. The `null` driver rejects IPv6, so IPv6 is off on the engine network and our
-//! driver assigns IPv6 addresses itself.
+//! Overlay networks use our network driver and the `null` IPAM driver. The managers assign the
+//! addresses, several agents can share one engine, and the engine's own subnets cannot conflict.
+//! The `null` driver rejects IPv6, so IPv6 is off on the engine network and our driver assigns IPv6
+//! addresses itself.
 
 pub(super) mod driver_check;
 mod egress;
@@ -17,14 +18,18 @@ use super::{
 };
 use crate::{
     executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
-    network::{EngineNetworks, OPTION_NETWORK, ObservedNetwork, ObservedNetworks, RESOLV_CONF, TaskNamespaces, resolver},
+    network::{
+        EngineNetworks, OPTION_NETWORK, ObservedNetwork, ObservedNetworks, RESOLV_CONF,
+        TaskNamespaces, resolver,
+    },
     task_labels::LABEL_TASK_ID,
 };
 use bollard::{
     errors::Error::DockerResponseServerError,
     models::{
-        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, Ipam, Network,
-        NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
+        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary,
+        ContainerSummaryStateEnum, Ipam, Network, NetworkConnectRequest, NetworkCreateRequest,
+        NetworkDisconnectRequest,
     },
     query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions},
 };
@@ -45,16 +50,23 @@ const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY_AFTER: Duration = Duration::from_secs(5);
 /// Marks the engine networks that back cluster networks.
 const LABEL: &str = "com.docker.swarm.network";
-/// Marks a further engine network of a cluster network, which only the restricted stack in its value uses.
+/// Marks a further engine network of a cluster network, which only the restricted stack in its
+/// value uses.
 const LABEL_STACK: &str = "com.docker.swarm.network.stack";
 
 impl DockerExecutor {
     /// Creates the engine networks and the `resolv.conf` that a container needs.
     #[expect(clippy::disallowed_methods, reason = "only root writes these directories")]
-    pub(super) async fn ensure_network_setup(&self, engine: &Engine, config: &ContainerConfig) -> Result<NetworkSetup, ExecutorError> {
+    pub(super) async fn ensure_network_setup(
+        &self,
+        engine: &Engine,
+        config: &ContainerConfig,
+    ) -> Result<NetworkSetup, ExecutorError> {
         let names = self.ensure_networks(engine, config).await?;
         let default_network = egress::ensure_egress(self, engine, config).await?;
-        let Some(first) = config.attachments.first() else { return Ok(NetworkSetup { names, default_network, ..NetworkSetup::default() }) };
+        let Some(first) = config.attachments.first() else {
+            return Ok(NetworkSetup { names, default_network, ..NetworkSetup::default() });
+        };
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver = resolver(&config.spec, first.gateway.into(), &host_file);
         let resolv_conf = match &resolver.file {
@@ -64,17 +76,29 @@ impl DockerExecutor {
         Ok(NetworkSetup { names, default_network, resolver: Some(resolver), resolv_conf })
     }
 
-    /// Rejects a container whose encrypted network this host cannot set up. There is no unencrypted fallback.
-    pub(super) async fn check_encrypted_networks(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
+    /// Rejects a container whose encrypted network this host cannot set up. There is no unencrypted
+    /// fallback.
+    pub(super) async fn check_encrypted_networks(
+        &self,
+        config: &ContainerConfig,
+    ) -> Result<(), ExecutorError> {
         let Some(applied) = self.network_status_rx.get() else { return Ok(()) };
         for attachment in config.attachments.iter().filter(|attachment| attachment.encrypted) {
             let id = attachment.network.to_string();
             let mut applied = applied.clone();
-            let status = applied.wait_for(|applied| applied.refused.contains_key(&id) || applied.present.contains(&id));
-            // A timeout has another cause than encryption. The network driver reports it when the container starts.
-            let Ok(Ok(status)) = tokio::time::timeout(NETWORK_READY_TIMEOUT, status).await else { continue };
+            let status = applied.wait_for(|applied| {
+                applied.refused.contains_key(&id) || applied.present.contains(&id)
+            });
+            // A timeout has another cause than encryption. The network driver reports it when the
+            // container starts.
+            let Ok(Ok(status)) = tokio::time::timeout(NETWORK_READY_TIMEOUT, status).await else {
+                continue;
+            };
             if let Some(reason) = status.refused.get(&id) {
-                return Err(ExecutorError::Rejected(format!("network {}: {reason}", attachment.name)));
+                return Err(ExecutorError::Rejected(format!(
+                    "network {}: {reason}",
+                    attachment.name
+                )));
             }
         }
         Ok(())
@@ -99,14 +123,20 @@ impl DockerExecutor {
             std::fs::create_dir_all(dir)?;
             replace_file(&target, content.as_bytes(), FileMode::Public, Durability::Unsynced)
         });
-        let failed =
-            |source| ExecutorError::Transient { what: format!("could not write {}", path.display()), source: Some(Box::new(source)) };
+        let failed = |source| ExecutorError::Transient {
+            what: format!("could not write {}", path.display()),
+            source: Some(Box::new(source)),
+        };
         written.await.unwrap_or_else(|error| Err(error.into())).map_err(failed)?;
         Ok(path)
     }
 
     /// Returns the names of the engine networks in the order of the attachments.
-    async fn ensure_networks(&self, engine: &Engine, config: &ContainerConfig) -> Result<Vec<String>, ExecutorError> {
+    async fn ensure_networks(
+        &self,
+        engine: &Engine,
+        config: &ContainerConfig,
+    ) -> Result<Vec<String>, ExecutorError> {
         let mut names = Vec::new();
         if config.network_count() == 0 {
             return Ok(names);
@@ -116,35 +146,59 @@ impl DockerExecutor {
         let present = self.list_networks(engine).await?;
         for Attachment { network, name, internal, .. } in &config.attachments {
             let stack = hostname_scope(config, *network);
-            let desired = DesiredNetwork { id: *network, name, internal: *internal, node_local: None, stack };
+            let desired =
+                DesiredNetwork { id: *network, name, internal: *internal, node_local: None, stack };
             names.push(self.ensure_one(engine, desired, &present).await?);
         }
-        for (id, network) in config.node_local.iter().filter_map(|a| Some((a.network, a.node_local.as_deref()?))) {
-            let desired = DesiredNetwork { id, name: &network.name, internal: network.internal, node_local: Some(network), stack: None };
+        for (id, network) in
+            config.node_local.iter().filter_map(|a| Some((a.network, a.node_local.as_deref()?)))
+        {
+            let desired = DesiredNetwork {
+                id,
+                name: &network.name,
+                internal: network.internal,
+                node_local: Some(network),
+                stack: None,
+            };
             names.push(self.ensure_one(engine, desired, &present).await?);
         }
         Ok(names)
     }
 
-    async fn ensure_one(&self, engine: &Engine, desired: DesiredNetwork<'_>, present: &[Network]) -> Result<String, ExecutorError> {
-        let mut candidates = present
-            .iter()
-            .filter(|network| network.labels.as_ref().and_then(|labels| labels.get(LABEL_STACK)).map(String::as_str) == desired.stack);
-        let ours = candidates.find(|network| self.as_managed(network).is_some_and(|managed| managed.network == Some(desired.id)));
+    async fn ensure_one(
+        &self,
+        engine: &Engine,
+        desired: DesiredNetwork<'_>,
+        present: &[Network],
+    ) -> Result<String, ExecutorError> {
+        let mut candidates = present.iter().filter(|network| {
+            network.labels.as_ref().and_then(|labels| labels.get(LABEL_STACK)).map(String::as_str)
+                == desired.stack
+        });
+        let ours = candidates.find(|network| {
+            self.as_managed(network).is_some_and(|managed| managed.network == Some(desired.id))
+        });
         match ours.and_then(|network| network.name.clone()) {
             Some(name) => Ok(name),
             None if desired.node_local.is_some() => {
                 self.remove_predecessors(engine, desired.name, present).await;
-                self.create_uniquely_named(engine, desired, &self.list_networks(engine).await?).await
+                self.create_uniquely_named(engine, desired, &self.list_networks(engine).await?)
+                    .await
             }
             None => self.create_uniquely_named(engine, desired, present).await,
         }
     }
 
-    /// A removed node-local network of the same name would keep its subnet and its parent interface from the new one.
+    /// A removed node-local network of the same name would keep its subnet and its parent interface
+    /// from the new one.
     async fn remove_predecessors(&self, engine: &Engine, name: &str, present: &[Network]) {
-        let namesakes = present.iter().filter(|network| network.name.as_deref().and_then(|name| name.split('.').next()) == Some(name));
-        for old in namesakes.filter_map(|network| self.as_managed(network)).filter(|managed| managed.is_node_local) {
+        let namesakes = present.iter().filter(|network| {
+            network.name.as_deref().and_then(|name| name.split('.').next()) == Some(name)
+        });
+        for old in namesakes
+            .filter_map(|network| self.as_managed(network))
+            .filter(|managed| managed.is_node_local)
+        {
             if let Err(error) = engine.docker().remove_network(&old.id).await {
                 tracing::info!(network = name, %error, "could not remove the previous network of this name");
             }
@@ -157,18 +211,28 @@ impl DockerExecutor {
         desired: DesiredNetwork<'_>,
         present: &[Network],
     ) -> Result<String, ExecutorError> {
-        let is_other = |network: &Network, id: &str| network.name.as_deref() == Some(desired.name) && network.id.as_deref() != Some(id);
-        let is_name_free = desired.stack.is_none() && !present.iter().any(|network| is_other(network, ""));
-        // A worker of Docker's swarm creates an overlay only when a task needs it, and then needs its name.
+        let is_other = |network: &Network, id: &str| {
+            network.name.as_deref() == Some(desired.name) && network.id.as_deref() != Some(id)
+        };
+        let is_name_free =
+            desired.stack.is_none() && !present.iter().any(|network| is_other(network, ""));
+        // A worker of Docker's swarm creates an overlay only when a task needs it, and then needs
+        // its name.
         if is_name_free && !self.is_in_swarm_mode(engine, present).await? {
             let id = self.create_network(engine, &desired, desired.name).await?;
-            // Another agent may have created the same name concurrently. The engine then resolves neither network by name.
+            // Another agent may have created the same name concurrently. The engine then resolves
+            // neither network by name.
             if !self.list_networks(engine).await?.iter().any(|network| is_other(network, &id)) {
                 return Ok(desired.name.to_owned());
             }
-            engine.docker().remove_network(&id).await.map_err(|error| self.client.classify_error(engine, error))?;
+            engine
+                .docker()
+                .remove_network(&id)
+                .await
+                .map_err(|error| self.client.classify_error(engine, error))?;
         }
-        // A local network, a removed cluster network, Docker's swarm or another agent has the name, so ours gets a unique suffix.
+        // A local network, a removed cluster network, Docker's swarm or another agent has the name,
+        // so ours gets a unique suffix.
         let stack = desired.stack.map(|stack| format!(".{stack}")).unwrap_or_default();
         let name = format!("{}.{}.{}{stack}", desired.name, self.driver.name, desired.id);
         self.create_network(engine, &desired, &name).await?;
@@ -176,22 +240,38 @@ impl DockerExecutor {
     }
 
     /// Avoids `/info`, which runs several programs and would delay the first task of each network.
-    async fn is_in_swarm_mode(&self, engine: &Engine, present: &[Network]) -> Result<bool, ExecutorError> {
+    async fn is_in_swarm_mode(
+        &self,
+        engine: &Engine,
+        present: &[Network],
+    ) -> Result<bool, ExecutorError> {
         if present.iter().any(|network| network.scope.as_deref() == Some(SCOPE_SWARM)) {
             return Ok(true);
         }
         match engine.docker().inspect_swarm().await {
             Ok(_) => Ok(true),
-            // A worker and a locked manager respond with the same status as an engine outside a swarm, but with other advice.
-            Err(DockerResponseServerError { status_code, message }) => Ok(status_code == 503 && !message.contains("swarm init")),
+            // A worker and a locked manager respond with the same status as an engine outside a
+            // swarm, but with other advice.
+            Err(DockerResponseServerError { status_code, message }) => {
+                Ok(status_code == 503 && !message.contains("swarm init"))
+            }
             Err(error) => Err(self.client.classify_error(engine, error)),
         }
     }
 
     /// Returns the id of the new network.
-    async fn create_network(&self, engine: &Engine, desired: &DesiredNetwork<'_>, name: &str) -> Result<String, ExecutorError> {
+    async fn create_network(
+        &self,
+        engine: &Engine,
+        desired: &DesiredNetwork<'_>,
+        name: &str,
+    ) -> Result<String, ExecutorError> {
         let mut request = match desired.node_local {
-            Some(network) => node_local::create_request(network, &self.driver.name, &self.list_networks(engine).await?)?,
+            Some(network) => node_local::create_request(
+                network,
+                &self.driver.name,
+                &self.list_networks(engine).await?,
+            )?,
             None => NetworkCreateRequest {
                 driver: Some(self.driver.name.clone()),
                 ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
@@ -199,13 +279,20 @@ impl DockerExecutor {
             },
         };
         (request.name, request.internal) = (name.to_owned(), Some(desired.internal));
-        request.options.get_or_insert_default().insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
+        request
+            .options
+            .get_or_insert_default()
+            .insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
         request.labels.get_or_insert_default().insert(LABEL.to_owned(), desired.id.to_string());
-        request.labels.get_or_insert_default().extend(desired.stack.map(|stack| (LABEL_STACK.to_owned(), stack.to_owned())));
+        request
+            .labels
+            .get_or_insert_default()
+            .extend(desired.stack.map(|stack| (LABEL_STACK.to_owned(), stack.to_owned())));
         let driver = request.driver.clone().unwrap_or_default();
         let created = engine.docker().create_network(request).await.map_err(|error| {
             let refusal = crate::engine_error::explain_global_plugin(&driver, &error.to_string());
-            refusal.map_or_else(|| self.client.classify_error(engine, error), ExecutorError::Rejected)
+            refusal
+                .map_or_else(|| self.client.classify_error(engine, error), ExecutorError::Rejected)
         });
         Ok(created?.id)
     }
@@ -222,49 +309,88 @@ impl DockerExecutor {
         if state != Some(ContainerStateStatusEnum::CREATED) {
             return Ok(());
         }
-        let settings = present.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
+        let settings =
+            present.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
         let id = present.id.clone().unwrap_or_default();
         for (name, endpoint) in endpoints(config, names) {
             if settings.is_some_and(|networks| networks.contains_key(&name)) {
                 continue;
             }
-            let request = NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
-            engine.docker().connect_network(&name, request).await.map_err(|error| self.client.classify_error(engine, error))?;
+            let request =
+                NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
+            engine
+                .docker()
+                .connect_network(&name, request)
+                .await
+                .map_err(|error| self.client.classify_error(engine, error))?;
         }
         Ok(())
     }
 
-    /// Returns whether no standalone container depends on the network. With `evict`, disconnects the running ones and returns true.
-    async fn release_network(&self, engine: &Engine, id: &str, evict: bool) -> Result<bool, ExecutorError> {
+    /// Returns whether no standalone container depends on the network. With `evict`, disconnects
+    /// the running ones and returns true.
+    async fn release_network(
+        &self,
+        engine: &Engine,
+        id: &str,
+        evict: bool,
+    ) -> Result<bool, ExecutorError> {
         let networks = self.list_networks(engine).await?;
-        let Some(network) = networks.iter().find(|network| network.id.as_deref() == Some(id)) else { return Ok(true) };
+        let Some(network) = networks.iter().find(|network| network.id.as_deref() == Some(id))
+        else {
+            return Ok(true);
+        };
         let options = ListContainersOptionsBuilder::new().all(!evict).build();
-        let containers = engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(engine, error))?;
+        let containers = engine
+            .docker()
+            .list_containers(Some(options))
+            .await
+            .map_err(|error| self.client.classify_error(engine, error))?;
         let mut dependents = containers.iter().filter(|container| depends_on(container, network));
         if !evict {
             return Ok(dependents.next().is_none());
         }
-        // A container that was disconnected from its first network still names it as its network mode.
-        for container in dependents.filter(|container| is_connected(container, network)).filter_map(|container| container.id.clone()) {
-            tracing::info!(container, network = id, "disconnecting a container from a cluster network that this host removes");
+        // A container that was disconnected from its first network still names it as its network
+        // mode.
+        for container in dependents
+            .filter(|container| is_connected(container, network))
+            .filter_map(|container| container.id.clone())
+        {
+            tracing::info!(
+                container,
+                network = id,
+                "disconnecting a container from a cluster network that this host removes"
+            );
             let request = NetworkDisconnectRequest { container, force: Some(true) };
             self.ignore_not_found(engine, engine.docker().disconnect_network(id, request).await)?;
         }
         Ok(true)
     }
 
-    pub(super) async fn list_networks(&self, engine: &Engine) -> Result<Vec<Network>, ExecutorError> {
-        engine.docker().list_networks(None::<ListNetworksOptions>).await.map_err(|error| self.client.classify_error(engine, error))
+    pub(super) async fn list_networks(
+        &self,
+        engine: &Engine,
+    ) -> Result<Vec<Network>, ExecutorError> {
+        engine
+            .docker()
+            .list_networks(None::<ListNetworksOptions>)
+            .await
+            .map_err(|error| self.client.classify_error(engine, error))
     }
 
     /// Returns `None` unless this agent has created the network.
     fn as_managed(&self, network: &Network) -> Option<ObservedNetwork> {
-        let is_node_local = network.labels.as_ref().and_then(|labels| labels.get(LABEL_OWNER)) == Some(&self.driver.name);
+        let is_node_local = network.labels.as_ref().and_then(|labels| labels.get(LABEL_OWNER))
+            == Some(&self.driver.name);
         if !is_node_local && network.driver.as_ref() != Some(&self.driver.name) {
             return None;
         }
         let option = network.options.as_ref().and_then(|options| options.get(OPTION_NETWORK));
-        Some(ObservedNetwork { id: network.id.clone()?, network: option.and_then(|id| NetworkId::parse(id).ok()), is_node_local })
+        Some(ObservedNetwork {
+            id: network.id.clone()?,
+            network: option.and_then(|id| NetworkId::parse(id).ok()),
+            is_node_local,
+        })
     }
 }
 
@@ -272,14 +398,27 @@ impl TaskNamespaces for DockerExecutor {
     fn observe_namespace(&self, task: TaskId) -> ExecutorFuture<'_, Option<PathBuf>> {
         Box::pin(async move {
             let engine = self.client.engine().await?;
-            // The list has the newest container first. The containers of a committed image inherit the label.
-            let Some(listed) = self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.pop() else { return Ok(None) };
-            let Some(inspected) = self.client.inspect_container(&engine, listed.id.as_str()).await? else { return Ok(None) };
+            // The list has the newest container first. The containers of a committed image inherit
+            // the label.
+            let Some(listed) = self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.pop()
+            else {
+                return Ok(None);
+            };
+            let Some(inspected) =
+                self.client.inspect_container(&engine, listed.id.as_str()).await?
+            else {
+                return Ok(None);
+            };
             let is_running = inspected.state.is_some_and(|state| state.running == Some(true));
-            let mode = inspected.host_config.and_then(|config| config.network_mode).unwrap_or_default();
-            // The rules of a primary cover its sidecars, and the engine removes the links when the primary ends.
+            let mode =
+                inspected.host_config.and_then(|config| config.network_mode).unwrap_or_default();
+            // The rules of a primary cover its sidecars, and the engine removes the links when the
+            // primary ends.
             let has_own_namespace = mode != HOST_NETWORK && !mode.starts_with("container:");
-            let path = inspected.network_settings.and_then(|settings| settings.sandbox_key).unwrap_or_default();
+            let path = inspected
+                .network_settings
+                .and_then(|settings| settings.sandbox_key)
+                .unwrap_or_default();
             Ok((is_running && has_own_namespace).then(|| path.into()))
         })
     }
@@ -291,30 +430,53 @@ impl EngineNetworks for DockerExecutor {
             let engine = self.client.engine().await?;
             let present = self.list_networks(&engine).await?;
             let egress_bridges = egress::select_egress_bridges(self, &present);
-            let networks: Vec<_> = present.iter().filter_map(|network| self.as_managed(network)).collect();
+            let networks: Vec<_> =
+                present.iter().filter_map(|network| self.as_managed(network)).collect();
             if networks.is_empty() {
                 return Ok(ObservedNetworks { egress_bridges, ..ObservedNetworks::default() });
             }
             let options = ListContainersOptionsBuilder::new().all(true).build();
-            let containers =
-                engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
+            let containers = engine
+                .docker()
+                .list_containers(Some(options))
+                .await
+                .map_err(|error| self.client.classify_error(&engine, error))?;
             // The engine still lists the endpoints of containers that exited while it was down.
-            let ended = |state| matches!(state, Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD));
+            let ended = |state| {
+                matches!(
+                    state,
+                    Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD)
+                )
+            };
             let live = containers.into_iter().filter(|container| !ended(container.state));
-            let settings = live.filter_map(|container| container.network_settings?.networks).flatten();
-            let on_ours = settings.filter(|(_, endpoint)| networks.iter().any(|n| endpoint.network_id.as_ref() == Some(&n.id)));
+            let settings =
+                live.filter_map(|container| container.network_settings?.networks).flatten();
+            let on_ours = settings.filter(|(_, endpoint)| {
+                networks.iter().any(|n| endpoint.network_id.as_ref() == Some(&n.id))
+            });
             let endpoints = on_ours.filter_map(|(_, endpoint)| endpoint.endpoint_id).collect();
             Ok(ObservedNetworks { networks, endpoints, egress_bridges })
         })
     }
 
-    /// The engine holds the lock of a container during such an operation, and an inspection waits for that lock.
+    /// The engine holds the lock of a container during such an operation, and an inspection waits
+    /// for that lock.
     fn has_busy_container(&self) -> ExecutorFuture<'_, bool> {
         Box::pin(async {
             let engine = self.client.engine().await?;
-            let list = engine.docker().list_containers(Some(ListContainersOptionsBuilder::new().all(true).build())).await;
-            for id in list.map_err(|error| self.client.classify_error(&engine, error))?.into_iter().filter_map(|container| container.id) {
-                let Ok(inspected) = tokio::time::timeout(BUSY_AFTER, self.client.inspect_container(&engine, &id)).await else {
+            let list = engine
+                .docker()
+                .list_containers(Some(ListContainersOptionsBuilder::new().all(true).build()))
+                .await;
+            for id in list
+                .map_err(|error| self.client.classify_error(&engine, error))?
+                .into_iter()
+                .filter_map(|container| container.id)
+            {
+                let Ok(inspected) =
+                    tokio::time::timeout(BUSY_AFTER, self.client.inspect_container(&engine, &id))
+                        .await
+                else {
                     return Ok(true);
                 };
                 inspected?;
@@ -343,7 +505,12 @@ impl EngineNetworks for DockerExecutor {
         Box::pin(self.write_resolv_conf(content))
     }
 
-    fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), evict: bool) -> ExecutorFuture<'a, bool> {
+    fn remove_network<'a>(
+        &'a self,
+        id: &'a str,
+        is_needed: &'a (dyn Fn() -> bool + Sync),
+        evict: bool,
+    ) -> ExecutorFuture<'a, bool> {
         Box::pin(async move {
             let engine = self.client.engine().await?;
             // The lock excludes a concurrent creation that is about to reuse this network.
@@ -374,9 +541,15 @@ pub(super) fn depends_on(container: &ContainerSummary, network: &Network) -> boo
 }
 
 fn is_connected(container: &ContainerSummary, network: &Network) -> bool {
-    let mut endpoints = container.network_settings.iter().filter_map(|settings| settings.networks.as_ref()).flatten();
+    let mut endpoints = container
+        .network_settings
+        .iter()
+        .filter_map(|settings| settings.networks.as_ref())
+        .flatten();
     // For a container that never ran, the engine reports only the network's name.
-    endpoints.any(|(name, endpoint)| names_network(Some(name), network) || names_network(endpoint.network_id.as_ref(), network))
+    endpoints.any(|(name, endpoint)| {
+        names_network(Some(name), network) || names_network(endpoint.network_id.as_ref(), network)
+    })
 }
 
 fn names_network(text: Option<&String>, network: &Network) -> bool {

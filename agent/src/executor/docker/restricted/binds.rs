@@ -1,9 +1,12 @@
 //! Checks that no restricted task has chosen, or can change, where the source of a bind leads.
 //!
-//! A source may pass symbolic links only within the directories of the operating system. Elsewhere a task may have left the link under an
-//! earlier grant.
+//! A source may pass symbolic links only within the directories of the operating system. Elsewhere
+//! a task may have left the link under an earlier grant.
 
-#![expect(clippy::disallowed_methods, reason = "this only observes the path that the engine resolves, and opens no file")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this only observes the path that the engine resolves, and opens no file"
+)]
 
 use std::{
     io::{self, ErrorKind},
@@ -17,21 +20,34 @@ const LINKS_MAX: usize = 40;
 const WRITABLE_BY_GROUP_OR_OTHERS: u32 = 0o022;
 
 /// The engine resolves the path again at the start and for each `docker cp`. Blocks.
-pub(super) fn check_bind(source: &Path, restriction: &Restriction, is_system_path: impl Fn(&Path) -> bool) -> Result<(), String> {
+pub(super) fn check_bind(
+    source: &Path,
+    restriction: &Restriction,
+    is_system_path: impl Fn(&Path) -> bool,
+) -> Result<(), String> {
     if source.components().any(|component| component == Component::ParentDir) {
         return Err("a restricted stack cannot use `..`".to_owned());
     }
-    let resolve = |path: &Path| ResolvedPath::of(path).map_err(|error| format!("cannot resolve {}: {error}", path.display()));
+    let resolve = |path: &Path| {
+        ResolvedPath::of(path)
+            .map_err(|error| format!("cannot resolve {}: {error}", path.display()))
+    };
     let ResolvedPath { real, links, entries } = resolve(source)?;
     for granted in &restriction.writable_binds {
         // A task cannot mount a path that does not resolve.
-        let parent = resolve(Path::new(granted)).map_or_else(|_| granted.into(), |resolved| resolved.real);
+        let parent =
+            resolve(Path::new(granted)).map_or_else(|_| granted.into(), |resolved| resolved.real);
         if entries.iter().any(|entry| entry.starts_with(&parent) && *entry != parent) {
-            return Err(format!("a restricted stack may write to {granted}, and could replace the source with a symbolic link"));
+            return Err(format!(
+                "a restricted stack may write to {granted}, and could replace the source with a symbolic link"
+            ));
         }
     }
-    let is_protected = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & WRITABLE_BY_GROUP_OR_OTHERS == 0);
-    let may_follow = |link: &Path| is_system_path(link) && is_system_path(&real) && link.parent().is_some_and(is_protected);
+    let is_protected =
+        |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & WRITABLE_BY_GROUP_OR_OTHERS == 0);
+    let may_follow = |link: &Path| {
+        is_system_path(link) && is_system_path(&real) && link.parent().is_some_and(is_protected)
+    };
     links.iter().find(|link| !may_follow(link)).map_or(Ok(()), |link| {
         Err(format!(
             "{} is a symbolic link, which a restricted stack cannot follow; the real path is {}: grant and mount that one",
@@ -65,14 +81,17 @@ impl ResolvedPath {
             self.real.push(component);
             self.entries.push(self.real.clone());
             match self.real.read_link() {
-                Ok(_) if self.links.len() == LINKS_MAX => return Err(io::Error::other("too many levels of symbolic links")),
+                Ok(_) if self.links.len() == LINKS_MAX => {
+                    return Err(io::Error::other("too many levels of symbolic links"));
+                }
                 Ok(target) => {
                     self.links.push(self.real.clone());
                     self.real.pop();
                     self.append(&target)?;
                 }
                 // The entry is missing, or no link.
-                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput) => {}
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -89,19 +108,31 @@ mod tests {
     fn a_bind_follows_only_the_links_of_the_system_and_has_no_writable_parent() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().canonicalize().unwrap();
-        for (path, mode) in [("real/inner", 0o755), ("etc", 0o755), ("etc/shop", 0o755), ("etc/open", 0o777)] {
+        for (path, mode) in
+            [("real/inner", 0o755), ("etc", 0o755), ("etc/shop", 0o755), ("etc/open", 0o777)]
+        {
             fs::create_dir_all(root.join(path)).unwrap();
             fs::set_permissions(root.join(path), fs::Permissions::from_mode(mode)).unwrap();
         }
-        let links =
-            "link=real in=etc etc/localtime=../etc/utc etc/utc=./zone etc/out=../real etc/alias=shop etc/loop=loop etc/open/a=../zone";
+        let links = "link=real in=etc etc/localtime=../etc/utc etc/utc=./zone etc/out=../real etc/alias=shop etc/loop=loop etc/open/a=../zone";
         for (link, target) in links.split(' ').filter_map(|pair| pair.split_once('=')) {
             std::os::unix::fs::symlink(target, root.join(link)).unwrap();
         }
-        let writable_binds = ["data", "etc/alias"].map(|path| root.join(path).display().to_string()).into();
+        let writable_binds =
+            ["data", "etc/alias"].map(|path| root.join(path).display().to_string()).into();
         let restriction = Restriction { writable_binds, ..Restriction::default() };
-        let check = |path| check_bind(&root.join(path), &restriction, |path| path.starts_with(root.join("etc")));
-        for path in ["real/inner", "real/missing", "data", "data/", "database", "etc/localtime", "etc/alias"] {
+        let check = |path| {
+            check_bind(&root.join(path), &restriction, |path| path.starts_with(root.join("etc")))
+        };
+        for path in [
+            "real/inner",
+            "real/missing",
+            "data",
+            "data/",
+            "database",
+            "etc/localtime",
+            "etc/alias",
+        ] {
             assert_eq!(check(path), Ok(()), "{path}");
         }
         for path in
@@ -109,6 +140,10 @@ mod tests {
         {
             assert!(check(path).is_err(), "{path}");
         }
-        assert!(check("link/inner").unwrap_err().contains(&format!("the real path is {}/real/inner", root.display())));
+        assert!(
+            check("link/inner")
+                .unwrap_err()
+                .contains(&format!("the real path is {}/real/inner", root.display()))
+        );
     }
 }

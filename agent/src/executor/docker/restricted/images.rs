@@ -1,10 +1,12 @@
-//! Chooses the image of a restricted task: a copy that its stack may use, or else the digest that the registry confirms.
+//! Chooses the image of a restricted task: a copy that its stack may use, or else the digest that
+//! the registry confirms.
 //!
 //! Invariants:
 //! - The task pulls only by digest, so it moves no tag.
 //! - If the registry fails, only a node that has run the task's service confirms a digest.
 //! - A copy comes before the registry, where a stranger may own the name.
-//! - The agent asks the registry itself, because the engine may answer a pull by digest from its cache.
+//! - The agent asks the registry itself, because the engine may answer a pull by digest from its
+//!   cache.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -58,12 +60,20 @@ struct Confirmation {
 impl ConfirmedImages {
     /// The file is a cache, so an unreadable one counts as empty.
     pub(crate) fn load(path: PathBuf) -> Self {
-        let entries = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let entries = std::fs::read(&path)
+            .ok()
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+            .unwrap_or_default();
         Self { path: Some(path), entries: Mutex::new(entries) }
     }
 
     async fn get(&self, stack: &str, name: &ImageName) -> Option<String> {
-        self.entries.lock().await.iter().find(|entry| entry.stack == stack && entry.name == *name).map(|entry| entry.pinned.to_string())
+        self.entries
+            .lock()
+            .await
+            .iter()
+            .find(|entry| entry.stack == stack && entry.name == *name)
+            .map(|entry| entry.pinned.to_string())
     }
 
     async fn insert(&self, new: Confirmation) {
@@ -78,7 +88,11 @@ impl ConfirmedImages {
         entries.push(new);
         let Some(path) = self.path.clone() else { return };
         let content = serde_json::to_vec(&*entries).expect("the entries are plain JSON");
-        if let Err(error) = run_blocking(move || replace_file(&path, &content, FileMode::Private, Durability::Unsynced)).await {
+        if let Err(error) = run_blocking(move || {
+            replace_file(&path, &content, FileMode::Private, Durability::Unsynced)
+        })
+        .await
+        {
             tracing::warn!(%error, "could not save the confirmed images; after a restart of the agent they need their registries");
         }
     }
@@ -100,27 +114,45 @@ pub(in crate::executor::docker) struct RestrictedImage<'a> {
 }
 
 impl<'a> RestrictedImage<'a> {
-    pub(crate) fn new(sources: ImageSources<'a>, config: &'a ContainerConfig, restriction: &'a Restriction) -> Result<Self, ExecutorError> {
+    pub(crate) fn new(
+        sources: ImageSources<'a>,
+        config: &'a ContainerConfig,
+        restriction: &'a Restriction,
+    ) -> Result<Self, ExecutorError> {
         let Restriction { stack, grants, .. } = restriction;
         let image = &config.spec.image;
         let unnamed = || {
-            ExecutorError::Rejected(format!("invalid image {image}: a restricted stack needs a repository with a tag or a SHA-256 digest"))
+            ExecutorError::Rejected(format!(
+                "invalid image {image}: a restricted stack needs a repository with a tag or a SHA-256 digest"
+            ))
         };
         let name = ImageName::parse(image).ok_or_else(unnamed)?;
-        Ok(Self { sources, config, stack, may_use_copy: may_use_image_copy(stack, grants, &name), name })
+        Ok(Self {
+            sources,
+            config,
+            stack,
+            may_use_copy: may_use_image_copy(stack, grants, &name),
+            name,
+        })
     }
 
-    /// Returns the reason of a failed pull, which matters only if [`Self::reference`] finds no image.
+    /// Returns the reason of a failed pull, which matters only if [`Self::reference`] finds no
+    /// image.
     pub(crate) async fn ensure(&self) -> Result<Option<PullFailure>, ExecutorError> {
         let mut fetch_error = None;
         if let Some(shared) = self.sources.images.shared.as_ref().filter(|_| self.may_use_copy) {
             if shared.has_name(&self.name).await.map_err(|error| lookup_error(&self.name, error))? {
                 return Ok(None);
             }
-            match shared.ensure(&FindImageRequest::new(&self.name, SearchKind::ForRestrictedTask)).await {
+            match shared
+                .ensure(&FindImageRequest::new(&self.name, SearchKind::ForRestrictedTask))
+                .await
+            {
                 Ok(true) => return Ok(None),
                 Ok(false) => {}
-                Err(error) if error.is_temporary() && self.confirmed().await?.is_none() => return Err(lookup_error(&self.name, error)),
+                Err(error) if error.is_temporary() && self.confirmed().await?.is_none() => {
+                    return Err(lookup_error(&self.name, error));
+                }
                 Err(error) => fetch_error = Some(chain(&error)),
             }
         }
@@ -128,9 +160,14 @@ impl<'a> RestrictedImage<'a> {
         if has_image && (self.name.digest().is_some() || self.config.prefer_offline_image) {
             return Ok(None);
         }
-        let failure = match self.pull(if has_image { TIMEOUT_WITH_IMAGE } else { TIMEOUT_WITHOUT_IMAGE }).await? {
+        let failure = match self
+            .pull(if has_image { TIMEOUT_WITH_IMAGE } else { TIMEOUT_WITHOUT_IMAGE })
+            .await?
+        {
             Ok(()) => return Ok(None),
-            Err(PullError::EngineLost(error)) => return Err(ExecutorError::Transient { what: error.to_string(), source: None }),
+            Err(PullError::EngineLost(error)) => {
+                return Err(ExecutorError::Transient { what: error.to_string(), source: None });
+            }
             Err(error) => error.to_string(),
         };
         if !has_image {
@@ -142,25 +179,37 @@ impl<'a> RestrictedImage<'a> {
             }
         }
         tracing::warn!(task = %self.config.task_id, image = %self.name, error = failure, has_image, "image cannot be pulled");
-        Ok(Some(fetch_error.into_iter().fold(PullFailure::new(failure).with_local_copy(has_image), PullFailure::with_cause)))
+        Ok(Some(
+            fetch_error.into_iter().fold(
+                PullFailure::new(failure).with_local_copy(has_image),
+                PullFailure::with_cause,
+            ),
+        ))
     }
 
-    /// Returns the reference for the container. The error does not reveal whether the node has a foreign image of that name.
+    /// Returns the reference for the container. The error does not reveal whether the node has a
+    /// foreign image of that name.
     pub(crate) async fn reference(&self) -> Result<String, ExecutorError> {
         let name = &self.name;
         if let Some(shared) = self.sources.images.shared.as_ref().filter(|_| self.may_use_copy) {
             if shared.has_name(name).await.map_err(|error| lookup_error(name, error))? {
                 return Ok(name.to_string());
             }
-            if let Some(copy) =
-                shared.container_reference(name, SearchKind::ForRestrictedTask).await.map_err(|error| lookup_error(name, error))?
+            if let Some(copy) = shared
+                .container_reference(name, SearchKind::ForRestrictedTask)
+                .await
+                .map_err(|error| lookup_error(name, error))?
             {
                 return Ok(copy);
             }
         }
         self.confirmed().await?.ok_or_else(|| {
             let hint = grant_hint(self.stack, GrantKind::Image, name.repository());
-            let rule = if self.may_use_copy { String::new() } else { format!("; the stack may not use a node's copy; {hint}") };
+            let rule = if self.may_use_copy {
+                String::new()
+            } else {
+                format!("; the stack may not use a node's copy; {hint}")
+            };
             ExecutorError::NoImage(format!("No such image: {name}{rule}"))
         })
     }
@@ -168,14 +217,25 @@ impl<'a> RestrictedImage<'a> {
     /// Returns the reference of the last confirmation, if the engine still has that image.
     async fn confirmed(&self) -> Result<Option<String>, ExecutorError> {
         let client = self.sources.client;
-        let Some(pinned) = self.sources.confirmed_images.get(self.stack, &self.name).await else { return Ok(None) };
+        let Some(pinned) = self.sources.confirmed_images.get(self.stack, &self.name).await else {
+            return Ok(None);
+        };
         Ok(has_copy(client, &client.engine().await?, &pinned).await?.then_some(pinned))
     }
 
     async fn fetch_from_service(&self) -> Result<bool, crate::images::ImageError> {
-        let is_fetched = self.sources.images.fetch_from_service(self.config, SearchKind::ForRestrictedTask).await?;
-        let Some(pinned) = ImageName::parse(&self.name.agent_tag()).filter(|_| is_fetched) else { return Ok(false) };
-        self.sources.confirmed_images.insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned }).await;
+        let is_fetched = self
+            .sources
+            .images
+            .fetch_from_service(self.config, SearchKind::ForRestrictedTask)
+            .await?;
+        let Some(pinned) = ImageName::parse(&self.name.agent_tag()).filter(|_| is_fetched) else {
+            return Ok(false);
+        };
+        self.sources
+            .confirmed_images
+            .insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned })
+            .await;
         Ok(true)
     }
 
@@ -191,16 +251,25 @@ impl<'a> RestrictedImage<'a> {
             return Ok(Err(PullError::Stalled(time_limit)));
         };
         let response = response.map_err(|error| client.connection_lost(&engine, error))?;
-        let distribution = serde_json::from_slice::<Distribution>(&response.body).ok().filter(|_| response.status.is_success());
-        let pinned = distribution.and_then(|it| ImageName::parse(&format!("{}@{}", self.name.repository(), it.descriptor.digest)));
-        let Some(pinned) = pinned else { return Ok(Err(PullError::Rejected(response.error_message()))) };
+        let distribution = serde_json::from_slice::<Distribution>(&response.body)
+            .ok()
+            .filter(|_| response.status.is_success());
+        let pinned = distribution.and_then(|it| {
+            ImageName::parse(&format!("{}@{}", self.name.repository(), it.descriptor.digest))
+        });
+        let Some(pinned) = pinned else {
+            return Ok(Err(PullError::Rejected(response.error_message())));
+        };
         let pinned = if self.name.digest().is_some() { self.name.clone() } else { pinned };
         if !has_copy(client, &engine, &pinned.to_string()).await?
-            && let Err(error) = images.pull(client, &engine, (pinned.to_string(), auth), false).await
+            && let Err(error) =
+                images.pull(client, &engine, (pinned.to_string(), auth), false).await
         {
             return Ok(Err(error));
         }
-        confirmed_images.insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned }).await;
+        confirmed_images
+            .insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned })
+            .await;
         Ok(Ok(()))
     }
 
@@ -209,7 +278,8 @@ impl<'a> RestrictedImage<'a> {
         auth: Option<&RegistryAuth>,
     ) -> Result<backend::BufferedResponse, Box<dyn std::error::Error + Send + Sync>> {
         let endpoint = self.sources.client.endpoint.clone();
-        let mut request = Request::get(format!("/distribution/{}/json", self.name)).header(header::HOST, "docker");
+        let mut request = Request::get(format!("/distribution/{}/json", self.name))
+            .header(header::HOST, "docker");
         if let Some(auth) = auth {
             request = request.header(REGISTRY_AUTH, auth.header());
         }

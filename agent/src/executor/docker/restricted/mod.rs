@@ -1,6 +1,8 @@
-//! Enforces for the tasks of restricted stacks what admission cannot see in a spec: the host's files, volumes, images and networks.
+//! Enforces for the tasks of restricted stacks what admission cannot see in a spec: the host's
+//! files, volumes, images and networks.
 //!
-//! Invariant: the assignment says which stack a task belongs to. The labels of containers and images never do.
+//! Invariant: the assignment says which stack a task belongs to. The labels of containers and
+//! images never do.
 
 mod binds;
 mod grant_hint;
@@ -17,18 +19,25 @@ use crate::{
 };
 use bollard::models::ContainerCreateBody;
 
-/// Checks the networks and the mounts. For a task that is not restricted, checks only that it gets no volume of a restricted stack.
-pub(super) async fn check_task(client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
+/// Checks the networks and the mounts. For a task that is not restricted, checks only that it gets
+/// no volume of a restricted stack.
+pub(super) async fn check_task(
+    client: &EngineClient,
+    config: &ContainerConfig,
+) -> Result<(), ExecutorError> {
     if let Some(restriction) = &config.restriction {
         if !client.is_local() {
-            return Err(ExecutorError::Rejected("a restricted stack needs an engine on the agent's own host".into()));
+            return Err(ExecutorError::Rejected(
+                "a restricted stack needs an engine on the agent's own host".into(),
+            ));
         }
         networks::check_networks(config, restriction)?;
     }
     mounts::ensure_mounts(client, config).await
 }
 
-/// Sets the image that a restricted task may run, and overrides the settings that it must not inherit.
+/// Sets the image that a restricted task may run, and overrides the settings that it must not
+/// inherit.
 pub(super) async fn restrict_body(
     sources: images::ImageSources<'_>,
     config: &ContainerConfig,
@@ -37,7 +46,12 @@ pub(super) async fn restrict_body(
     let Some(restriction) = &config.restriction else { return Ok(()) };
     let reference = images::RestrictedImage::new(sources, config, restriction)?.reference().await?;
     let engine = sources.client.engine().await?;
-    let image = image_settings::read_image_settings(engine.docker(), &reference, &format!("{}.image", config.name)).await;
+    let image = image_settings::read_image_settings(
+        engine.docker(),
+        &reference,
+        &format!("{}.image", config.name),
+    )
+    .await;
     let image = image.map_err(|error| sources.client.classify_error(&engine, error))?;
     let requested = body.image.replace(reference).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), requested);

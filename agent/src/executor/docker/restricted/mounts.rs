@@ -1,4 +1,5 @@
-//! Checks that the source of a bind is one that no restricted task controls, and that a volume belongs to the stack that mounts it.
+//! Checks that the source of a bind is one that no restricted task controls, and that a volume
+//! belongs to the stack that mounts it.
 
 use super::{binds::check_bind, grant_hint::grant_hint};
 use crate::{
@@ -17,24 +18,42 @@ use swarm_volumes::had_driver_options;
 
 const LOCAL_DRIVER: &str = "local";
 
-/// Also creates the stack's volumes. The engine responds to that with the existing volume, so no other stack can come in between.
-pub(super) async fn ensure_mounts(client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
-    // The primary of a sidecar may be older than the restriction, so that no check has seen its mounts.
+/// Also creates the stack's volumes. The engine responds to that with the existing volume, so no
+/// other stack can come in between.
+pub(super) async fn ensure_mounts(
+    client: &EngineClient,
+    config: &ContainerConfig,
+) -> Result<(), ExecutorError> {
+    // The primary of a sidecar may be older than the restriction, so that no check has seen its
+    // mounts.
     let of_primary: &[Mount] = match &config.primary {
         Some(primary) => &primary.mounts_in_proc,
         None => &[],
     };
 
     for mount in config.spec.mounts.iter().chain(of_primary) {
-        if let Some(restriction) = config.restriction.clone().filter(|_| mount.kind == MountType::Bind) {
+        if let Some(restriction) =
+            config.restriction.clone().filter(|_| mount.kind == MountType::Bind)
+        {
             let source = mount.source.clone();
-            let checked = run_blocking(move || check_bind(Path::new(&source), &restriction, is_system_path)).await;
-            checked.map_err(|reason| ExecutorError::Rejected(format!("invalid bind mount source {}: {reason}", mount.source)))?;
+            let checked =
+                run_blocking(move || check_bind(Path::new(&source), &restriction, is_system_path))
+                    .await;
+            checked.map_err(|reason| {
+                ExecutorError::Rejected(format!(
+                    "invalid bind mount source {}: {reason}",
+                    mount.source
+                ))
+            })?;
         }
-        if let Some(claim) = VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref()) {
+        if let Some(claim) =
+            VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref())
+        {
             let engine = client.engine().await?;
             let volume = engine.docker().create_volume(claim.request.clone()).await;
-            claim.check(&volume.map_err(|error| client.classify_error(&engine, error))?).map_err(ExecutorError::Rejected)?;
+            claim
+                .check(&volume.map_err(|error| client.classify_error(&engine, error))?)
+                .map_err(ExecutorError::Rejected)?;
         }
     }
     Ok(())
@@ -48,12 +67,20 @@ struct VolumeClaim<'a> {
 }
 
 impl<'a> VolumeClaim<'a> {
-    /// Returns `None` if the mount needs no check. Admission decides on the names without the stack's prefix.
-    fn of(mount: &Mount, stack: Option<&'a str>, restriction: Option<&'a Restriction>) -> Option<Self> {
+    /// Returns `None` if the mount needs no check. Admission decides on the names without the
+    /// stack's prefix.
+    fn of(
+        mount: &Mount,
+        stack: Option<&'a str>,
+        restriction: Option<&'a Restriction>,
+    ) -> Option<Self> {
         let stack = match restriction {
-            Some(restriction) if restriction.grants.has(GrantKind::Volume, &mount.source) => return None,
+            Some(restriction) if restriction.grants.has(GrantKind::Volume, &mount.source) => {
+                return None;
+            }
             Some(restriction) => &restriction.stack,
-            // Only the volumes of a stack such as `shop_x` have names that a restricted stack may use.
+            // Only the volumes of a stack such as `shop_x` have names that a restricted stack may
+            // use.
             None => stack.filter(|stack| stack.contains('_'))?,
         };
         if mount.kind != MountType::Volume || !has_stack_prefix(stack, &mount.source) {
@@ -83,18 +110,22 @@ impl<'a> VolumeClaim<'a> {
         }
 
         let has_requested_options = if had_driver_options(&labels) {
-            // The restore has dropped the options. Only a service that may set options could mount the original.
+            // The restore has dropped the options. Only a service that may set options could mount
+            // the original.
             self.request.driver_opts.as_ref().is_some_and(|requested| !requested.is_empty())
         } else {
             options.is_empty() || Some(options) == self.request.driver_opts.as_ref()
         };
-        let has_requested_driver = driver == self.request.driver.as_deref().unwrap_or(LOCAL_DRIVER) && has_requested_options;
+        let has_requested_driver = driver == self.request.driver.as_deref().unwrap_or(LOCAL_DRIVER)
+            && has_requested_options;
 
         // A volume from before the restriction has only the label of `stack deploy`.
         let reason = match creator.or(stack_of(&labels)) {
             Some(owner) if owner == self.stack && has_requested_driver => return Ok(()),
             _ if had_driver_options(&labels) => "was restored from one with driver options",
-            Some(owner) if owner == self.stack => "has a driver or driver options that the service does not set",
+            Some(owner) if owner == self.stack => {
+                "has a driver or driver options that the service does not set"
+            }
             _ => "exists on this node and does not belong to the stack",
         };
         Err(format!("volume {name} {reason}; {}", grant_hint(self.stack, GrantKind::Volume, name)))
@@ -123,10 +154,20 @@ mod tests {
             ("backup", "shop_db", (LABEL_VOLUME_OWNER, "shop"), false, true),
         ] {
             let mount = Mount { kind: MountType::Volume, source: name.into(), ..Mount::default() };
-            let options = has_options.then(|| ("type".into(), "tmpfs".into())).into_iter().collect();
-            let volume = Volume { driver: LOCAL_DRIVER.into(), labels: [(key.into(), owner.into())].into(), options, ..Volume::default() };
+            let options =
+                has_options.then(|| ("type".into(), "tmpfs".into())).into_iter().collect();
+            let volume = Volume {
+                driver: LOCAL_DRIVER.into(),
+                labels: [(key.into(), owner.into())].into(),
+                options,
+                ..Volume::default()
+            };
             let claim = VolumeClaim::of(&mount, Some(stack), (stack == "shop").then_some(&shop));
-            assert_eq!(claim.is_none_or(|claim| claim.check(&volume).is_ok()), is_allowed, "{stack} {name} {key} {has_options}");
+            assert_eq!(
+                claim.is_none_or(|claim| claim.check(&volume).is_ok()),
+                is_allowed,
+                "{stack} {name} {key} {has_options}"
+            );
         }
     }
 }

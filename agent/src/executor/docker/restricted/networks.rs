@@ -11,14 +11,27 @@ use swarm_types::{NetworkId, TaskId, access::GrantKind};
 pub(crate) const HOST_NETWORK: &str = "host";
 
 /// Rejects the networks whose packets or names the agent does not control.
-pub(crate) fn check_networks(config: &ContainerConfig, Restriction { stack, grants, .. }: &Restriction) -> Result<(), ExecutorError> {
-    let node_local = || config.node_local.iter().filter_map(|attachment| Some((attachment.network, attachment.node_local.as_deref()?)));
-    let unfiltered = node_local().find(|(_, network)| network.driver != "bridge").map(|(_, network)| network.name.as_str());
-    if let Some(name) = unfiltered.or(config.network.as_deref().filter(|name| *name == HOST_NETWORK))
+pub(crate) fn check_networks(
+    config: &ContainerConfig,
+    Restriction { stack, grants, .. }: &Restriction,
+) -> Result<(), ExecutorError> {
+    let node_local = || {
+        config
+            .node_local
+            .iter()
+            .filter_map(|attachment| Some((attachment.network, attachment.node_local.as_deref()?)))
+    };
+    let unfiltered = node_local()
+        .find(|(_, network)| network.driver != "bridge")
+        .map(|(_, network)| network.name.as_str());
+    if let Some(name) =
+        unfiltered.or(config.network.as_deref().filter(|name| *name == HOST_NETWORK))
         && !grants.has(GrantKind::HostAccess, "")
     {
         let hint = grant_hint(stack, GrantKind::HostAccess, "");
-        return Err(ExecutorError::Rejected(format!("network {name} cannot be isolated from the hosts; {hint}")));
+        return Err(ExecutorError::Rejected(format!(
+            "network {name} cannot be isolated from the hosts; {hint}"
+        )));
     }
     match node_local().find(|(id, _)| hostname_scope(config, *id).is_some()) {
         Some((_, network)) => Err(ExecutorError::Rejected(format!(
@@ -29,8 +42,9 @@ pub(crate) fn check_networks(config: &ContainerConfig, Restriction { stack, gran
     }
 }
 
-/// Returns the task's stack if other stacks on the network must not learn the hostname from the engine. The engine resolves a hostname for
-/// all containers of one engine network, before it asks the agent.
+/// Returns the task's stack if other stacks on the network must not learn the hostname from the
+/// engine. The engine resolves a hostname for all containers of one engine network, before it asks
+/// the agent.
 pub(crate) fn hostname_scope(config: &ContainerConfig, network: NetworkId) -> Option<&str> {
     let restriction = config.restriction.as_ref().filter(|_| !config.spec.hostname.is_empty())?;
     restriction.foreign_networks.contains(&network).then_some(&restriction.stack)
@@ -47,13 +61,19 @@ pub(in crate::executor::docker) async fn permit_start(
     let mut joins_any_bridge = true;
     if isolation.restriction(task)?.is_some() {
         let inspected = client.inspect_container(&client.engine().await?, id.as_str()).await?;
-        let mode = inspected.as_ref().and_then(|inspected| inspected.host_config.as_ref()?.network_mode.as_ref());
+        let mode = inspected
+            .as_ref()
+            .and_then(|inspected| inspected.host_config.as_ref()?.network_mode.as_ref());
         let is_sidecar = mode.is_some_and(|mode| mode.starts_with("container:"));
-        let networks = inspected.and_then(|inspected| inspected.network_settings?.networks).unwrap_or_default();
-        let linked = networks.iter().filter(|(name, _)| ![HOST_NETWORK, "none"].contains(&name.as_str()));
+        let networks = inspected
+            .and_then(|inspected| inspected.network_settings?.networks)
+            .unwrap_or_default();
+        let linked =
+            networks.iter().filter(|(name, _)| ![HOST_NETWORK, "none"].contains(&name.as_str()));
         let mut options = linked.map(|(_, endpoint)| endpoint.driver_opts.as_ref());
         joins_any_bridge = networks.is_empty() && !is_sidecar
-            || !options.all(|options| options.is_some_and(|options| options.contains_key(OPTION_ADDRESS)));
+            || !options
+                .all(|options| options.is_some_and(|options| options.contains_key(OPTION_ADDRESS)));
     }
     isolation.permit_start(task, joins_any_bridge).await.map(Some)
 }

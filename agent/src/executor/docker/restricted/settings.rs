@@ -1,4 +1,5 @@
-//! Overrides the defaults of the engine and of the image that would give a restricted container rights. Does no I/O.
+//! Overrides the defaults of the engine and of the image that would give a restricted container
+//! rights. Does no I/O.
 
 use bollard::models::{ContainerCreateBody, ImageConfig};
 
@@ -13,22 +14,32 @@ const RESERVED_LABELS: [&str; 3] = ["com.docker.", "swarm.", "traefik."];
 /// Keeps what `body` sets, because admission has checked the spec.
 pub(crate) fn restrict_settings(body: &mut ContainerCreateBody, image: &ImageConfig) {
     let host = body.host_config.get_or_insert_default();
-    let has_raw_sockets = |name: &String| ["NET_RAW", "CAP_NET_RAW", "ALL"].iter().any(|raw| name.eq_ignore_ascii_case(raw));
+    let has_raw_sockets = |name: &String| {
+        ["NET_RAW", "CAP_NET_RAW", "ALL"].iter().any(|raw| name.eq_ignore_ascii_case(raw))
+    };
     if !host.cap_add.iter().chain(&host.cap_drop).flatten().any(has_raw_sockets) {
         host.cap_drop.get_or_insert_default().push("CAP_NET_RAW".to_owned());
     }
     let inherited = || image.env.iter().flatten().map(|entry| variable_name(entry));
     // The engine removes a variable that has no `=`.
-    let removals = inherited().filter(|name| has_prefix(name, &RUNTIME_VARIABLES) && !has_prefix(name, &HARMLESS_VARIABLES));
+    let removals = inherited().filter(|name| {
+        has_prefix(name, &RUNTIME_VARIABLES) && !has_prefix(name, &HARMLESS_VARIABLES)
+    });
     let env = body.env.get_or_insert_default();
     // Without the variable, the runtime gives all GPUs to a container with `CUDA_VERSION`.
-    for entry in [format!("{VISIBLE_DEVICES}=void")].into_iter().chain(removals.map(str::to_owned)) {
+    for entry in [format!("{VISIBLE_DEVICES}=void")].into_iter().chain(removals.map(str::to_owned))
+    {
         if !env.iter().any(|present| variable_name(present) == variable_name(&entry)) {
             env.push(entry);
         }
     }
     // The engine cannot remove a label of the image.
-    for (key, _) in image.labels.iter().flatten().filter(|(key, _)| has_prefix(&key.to_ascii_lowercase(), &RESERVED_LABELS)) {
+    for (key, _) in image
+        .labels
+        .iter()
+        .flatten()
+        .filter(|(key, _)| has_prefix(&key.to_ascii_lowercase(), &RESERVED_LABELS))
+    {
         body.labels.get_or_insert_default().entry(key.clone()).or_default();
     }
 }
@@ -63,7 +74,10 @@ mod tests {
             "Labels": {"com.docker.swarm.networks": "", "com.docker.stack.namespace": "shop"},
             "HostConfig": {"CapDrop": ["CAP_NET_RAW"]},
         });
-        assert_eq!(restricted(json!({"Labels": {"com.docker.stack.namespace": "shop"}}), image), expected);
+        assert_eq!(
+            restricted(json!({"Labels": {"com.docker.stack.namespace": "shop"}}), image),
+            expected
+        );
     }
 
     #[test]

@@ -1,13 +1,18 @@
-//! Attaches standalone containers (containers that are not tasks) to cluster networks. The managers allocate an address at each start of
-//! such a container and release it when the container stops.
+//! Attaches standalone containers (containers that are not tasks) to cluster networks. The managers
+//! allocate an address at each start of such a container and release it when the container stops.
 //!
-//! dockerd stores the [`AttachRequest`] with the container, so the request survives restarts of the container and of the agent.
+//! dockerd stores the [`AttachRequest`] with the container, so the request survives restarts of the
+//! container and of the agent.
 //!
 //! Invariants:
-//! - An allocated address is saved in the [`DriverState`] before dockerd receives it, or else it is released.
-//! - The agent reports the full set of attachments, not the removals. The next report therefore repairs any interrupted operation.
-//! - An address is released only while dockerd responds. The containers that stop with dockerd therefore keep theirs across a reboot.
-//! - A container whose address was not released starts without a manager. The next report verifies the address.
+//! - An allocated address is saved in the [`DriverState`] before dockerd receives it, or else it is
+//!   released.
+//! - The agent reports the full set of attachments, not the removals. The next report therefore
+//!   repairs any interrupted operation.
+//! - An address is released only while dockerd responds. The containers that stop with dockerd
+//!   therefore keep theirs across a reboot.
+//! - A container whose address was not released starts without a manager. The next report verifies
+//!   the address.
 
 use super::container_recovery::StandaloneContainers;
 use crate::network::{
@@ -34,7 +39,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How long an attach waits for a session, for example after the agent starts. dockerd times out each driver call after 15 s.
+/// How long an attach waits for a session, for example after the agent starts. dockerd times out
+/// each driver call after 15 s.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an attach waits for the new endpoint to appear in this node's [`NetworkConfig`].
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(4);
@@ -54,9 +60,15 @@ pub struct ManagersUnavailable {
 /// The manager requests for standalone containers. Any manager can serve them.
 pub trait AttachmentApi: Send + Sync + 'static {
     /// Resolves a network name, id or id prefix.
-    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>>;
+    fn find(
+        &self,
+        network: String,
+    ) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>>;
     /// Allocates addresses for a container. Idempotent.
-    fn attach(&self, request: swarm_protocol::AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>>;
+    fn attach(
+        &self,
+        request: swarm_protocol::AttachRequest,
+    ) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>>;
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>>;
 }
 
@@ -64,7 +76,8 @@ pub trait AttachmentApi: Send + Sync + 'static {
 #[derive(Clone, Default)]
 pub(crate) struct ManagerLink {
     pub(crate) managers: Option<Arc<dyn AttachmentApi>>,
-    /// Counts the sessions. After each new session, the managers' set of attachments may differ from this host's.
+    /// Counts the sessions. After each new session, the managers' set of attachments may differ
+    /// from this host's.
     pub(crate) session_count: u64,
 }
 
@@ -138,7 +151,8 @@ impl Attachments {
         Arc::new(attachments)
     }
 
-    /// Allocates addresses for a container. The caller must hold the guard until the attachment is saved in the [`DriverState`].
+    /// Allocates addresses for a container. The caller must hold the guard until the attachment is
+    /// saved in the [`DriverState`].
     pub(in crate::network) async fn attach(
         &self,
         network: NetworkId,
@@ -146,7 +160,8 @@ impl Attachments {
     ) -> Result<(Attachment, RwLockReadGuard<'_, ()>), AttachError> {
         let request: AttachRequest = serde_json::from_str(request)?;
         let guard = self.attach_lock.read().await;
-        // Insert the servers first: the config update that contains the container rebuilds the DNS tables.
+        // Insert the servers first: the config update that contains the container rebuilds the DNS
+        // tables.
         self.servers().insert(request.name.clone(), request.servers.clone());
         // At boot dockerd may call before the worker has read the config from disk.
         self.wait_for_config(|config| !matches!(config, NetworkConfig::Unknown)).await?;
@@ -157,11 +172,16 @@ impl Attachments {
                 self.request_attach(network, request, addresses).await?
             }
         };
-        self.wait_for_config(|config| is_configured(config, network, &attachment)).await.inspect_err(|_| self.request_report())?;
+        self.wait_for_config(|config| is_configured(config, network, &attachment))
+            .await
+            .inspect_err(|_| self.request_report())?;
         Ok((attachment, guard))
     }
 
-    async fn wait_for_config(&self, predicate: impl FnMut(&NetworkConfig) -> bool) -> Result<(), AttachError> {
+    async fn wait_for_config(
+        &self,
+        predicate: impl FnMut(&NetworkConfig) -> bool,
+    ) -> Result<(), AttachError> {
         let mut config = self.config.clone();
         match timeout(CONFIG_TIMEOUT, config.wait_for(predicate)).await {
             Ok(Ok(_)) => Ok(()),
@@ -169,17 +189,39 @@ impl Attachments {
         }
     }
 
-    /// Finds the attachment of the container's last run. After a power failure it still belongs to the old endpoint.
-    fn previous_attachment(&self, network: NetworkId, request: &AttachRequest) -> Option<Attachment> {
+    /// Finds the attachment of the container's last run. After a power failure it still belongs to
+    /// the old endpoint.
+    fn previous_attachment(
+        &self,
+        network: NetworkId,
+        request: &AttachRequest,
+    ) -> Option<Attachment> {
         let held = self.state().held_attachments();
         let config = self.config.borrow();
-        held.into_iter().map(|(_, attachment)| attachment).find(|held| held.request == *request && is_configured(&config, network, held))
+        held.into_iter()
+            .map(|(_, attachment)| attachment)
+            .find(|held| held.request == *request && is_configured(&config, network, held))
     }
 
-    async fn reuse_attachment(&self, network: NetworkId, previous: Attachment) -> Result<Attachment, AttachError> {
-        let may_be_released = self.state().pending_detaches().iter().any(|detach| detach.may_have_applied && detach.attachment == previous);
+    async fn reuse_attachment(
+        &self,
+        network: NetworkId,
+        previous: Attachment,
+    ) -> Result<Attachment, AttachError> {
+        let may_be_released = self
+            .state()
+            .pending_detaches()
+            .iter()
+            .any(|detach| detach.may_have_applied && detach.attachment == previous);
         if may_be_released {
-            match self.request_attach(network, previous.request.clone(), previous.addresses.iter().map(IpNet::addr).collect()).await {
+            match self
+                .request_attach(
+                    network,
+                    previous.request.clone(),
+                    previous.addresses.iter().map(IpNet::addr).collect(),
+                )
+                .await
+            {
                 Err(AttachError::NoManagers | AttachError::ManagersUnavailable(_)) => {}
                 result => return result,
             }
@@ -189,12 +231,18 @@ impl Attachments {
         Ok(previous)
     }
 
-    async fn request_attach(&self, network: NetworkId, request: AttachRequest, addresses: Vec<IpAddr>) -> Result<Attachment, AttachError> {
+    async fn request_attach(
+        &self,
+        network: NetworkId,
+        request: AttachRequest,
+        addresses: Vec<IpAddr>,
+    ) -> Result<Attachment, AttachError> {
         let mut link = self.link.clone();
-        let managers = match timeout(SESSION_TIMEOUT, link.wait_for(|link| link.managers.is_some())).await {
-            Ok(Ok(link)) => link.managers.clone(),
-            _ => None,
-        };
+        let managers =
+            match timeout(SESSION_TIMEOUT, link.wait_for(|link| link.managers.is_some())).await {
+                Ok(Ok(link)) => link.managers.clone(),
+                _ => None,
+            };
         let managers = managers.ok_or(AttachError::NoManagers)?;
         self.release_conflicts(&*managers, network, &request).await?;
         let response = managers.attach(wire_request(network, &request, addresses)).await;
@@ -203,7 +251,9 @@ impl Attachments {
                 return Ok(Attachment { task, addresses: attachment.addresses, request });
             }
             Ok(AttachResponse::Refused(reason)) => return Err(AttachError::Refused(reason)),
-            Ok(AttachResponse::Unavailable(reason)) => ManagersUnavailable { reason, may_have_applied: true },
+            Ok(AttachResponse::Unavailable(reason)) => {
+                ManagersUnavailable { reason, may_have_applied: true }
+            }
             Err(unavailable) => unavailable,
         };
         // The managers may have allocated the address despite the error.
@@ -211,7 +261,8 @@ impl Attachments {
         Err(unavailable.into())
     }
 
-    /// Releases the stopped attachments that hold a requested address, or that the managers would return for the changed request.
+    /// Releases the stopped attachments that hold a requested address, or that the managers would
+    /// return for the changed request.
     async fn release_conflicts(
         &self,
         managers: &dyn AttachmentApi,
@@ -219,8 +270,9 @@ impl Attachments {
         request: &AttachRequest,
     ) -> Result<(), AttachError> {
         let pending = self.state().pending_detaches().to_vec();
-        for PendingDetach { attachment, .. } in
-            pending.iter().filter(|detach| detach.network == network && detach.attachment.request != *request)
+        for PendingDetach { attachment, .. } in pending
+            .iter()
+            .filter(|detach| detach.network == network && detach.attachment.request != *request)
         {
             if attachment.request.container == request.container
                 || attachment.addresses.iter().any(|held| request.addresses.contains(&held.addr()))
@@ -232,29 +284,36 @@ impl Attachments {
         Ok(())
     }
 
-    /// The endpoints that started with an address which the managers had released. Also notifies when the managers become reachable.
+    /// The endpoints that started with an address which the managers had released. Also notifies
+    /// when the managers become reachable.
     pub(crate) fn released_endpoints(&self) -> watch::Receiver<BTreeSet<String>> {
         self.released_endpoints.subscribe()
     }
 
-    /// Schedules a report, because the managers may hold an attachment that is not in the [`DriverState`].
+    /// Schedules a report, because the managers may hold an attachment that is not in the
+    /// [`DriverState`].
     pub(in crate::network) fn request_report(&self) {
         self.needs_report.store(true, Ordering::Release);
         self.report_wake.notify_one();
     }
 
-    /// Waits until the managers have released the attachments of stopped containers, so that the client's next command can reuse the
-    /// address or remove the network. Does not wait while the managers are unreachable.
+    /// Waits until the managers have released the attachments of stopped containers, so that the
+    /// client's next command can reuse the address or remove the network. Does not wait while the
+    /// managers are unreachable.
     pub(in crate::network) async fn wait_for_release(&self) {
         let mut is_reported = self.is_reported.subscribe();
-        let released = is_reported.wait_for(|is_reported| !is_reported || self.state().pending_detaches().is_empty());
+        let released = is_reported
+            .wait_for(|is_reported| !is_reported || self.state().pending_detaches().is_empty());
         if timeout(RELEASE_TIMEOUT, released).await.is_err() {
-            tracing::debug!("the managers have not released the addresses of a stopped container yet");
+            tracing::debug!(
+                "the managers have not released the addresses of a stopped container yet"
+            );
             self.is_reported.send_replace(false);
         }
     }
 
-    /// Reports the attachments whenever a container stops or a new session opens. Runs until dropped.
+    /// Reports the attachments whenever a container stops or a new session opens. Runs until
+    /// dropped.
     pub(crate) async fn run(self: Arc<Self>, engine: &dyn StandaloneContainers) {
         let mut link = self.link.clone();
         let mut session_count = 0;
@@ -268,8 +327,8 @@ impl Attachments {
                 _ => true,
             };
             self.is_reported.send_replace(is_done && now.managers.is_some());
-            // A manager may apply a failed report late and release a container that has started since. The next report therefore attaches
-            // all containers again.
+            // A manager may apply a failed report late and release a container that has started
+            // since. The next report therefore attaches all containers again.
             session_count = if is_done { now.session_count } else { 0 };
             tokio::select! {
                 () = self.report_wake.notified() => {}
@@ -280,19 +339,35 @@ impl Attachments {
     }
 
     /// Sends the set of attachments to the managers and returns whether that succeeded.
-    async fn report(&self, managers: &dyn AttachmentApi, engine: &dyn StandaloneContainers, is_new_session: bool) -> bool {
+    async fn report(
+        &self,
+        managers: &dyn AttachmentApi,
+        engine: &dyn StandaloneContainers,
+        is_new_session: bool,
+    ) -> bool {
         self.needs_report.store(false, Ordering::Release);
-        let stopped: BTreeSet<TaskId> = self.state().pending_detaches().iter().map(|detach| detach.attachment.task).collect();
-        // The ping precedes the lock, because a booting dockerd responds only after its containers have attached.
+        let stopped: BTreeSet<TaskId> =
+            self.state().pending_detaches().iter().map(|detach| detach.attachment.task).collect();
+        // The ping precedes the lock, because a booting dockerd responds only after its containers
+        // have attached.
         if !stopped.is_empty() && engine.ping().await.is_err() {
             return false;
         }
         let _no_attach_in_flight = self.attach_lock.write().await;
         let live = self.state().attachments();
-        let mut tasks: BTreeSet<TaskId> = live.iter().map(|(_, attachment)| attachment.task).collect();
-        tasks.extend(self.state().pending_detaches().iter().map(|detach| detach.attachment.task).filter(|task| !stopped.contains(task)));
+        let mut tasks: BTreeSet<TaskId> =
+            live.iter().map(|(_, attachment)| attachment.task).collect();
+        tasks.extend(
+            self.state()
+                .pending_detaches()
+                .iter()
+                .map(|detach| detach.attachment.task)
+                .filter(|task| !stopped.contains(task)),
+        );
         self.unverified().retain(|task| tasks.contains(task));
-        if let Err(unavailable) = managers.detach(DetachRequest::AllBut(tasks.into_iter().collect())).await {
+        if let Err(unavailable) =
+            managers.detach(DetachRequest::AllBut(tasks.into_iter().collect())).await
+        {
             tracing::debug!(error = %unavailable, "could not report the container attachments to the managers");
             self.needs_report.store(true, Ordering::Release);
             if unavailable.may_have_applied {
@@ -309,13 +384,21 @@ impl Attachments {
             }
         }
         if is_new_session {
-            self.released_endpoints.send_modify(|released| released.retain(|id| self.state().endpoints().contains_key(id)));
+            self.released_endpoints.send_modify(|released| {
+                released.retain(|id| self.state().endpoints().contains_key(id))
+            });
         }
         true
     }
 
-    /// Attaches a running container again with the same addresses. The managers release the attachments of a node that stays down.
-    async fn reattach(&self, managers: &dyn AttachmentApi, network: NetworkId, attachment: &Attachment) -> bool {
+    /// Attaches a running container again with the same addresses. The managers release the
+    /// attachments of a node that stays down.
+    async fn reattach(
+        &self,
+        managers: &dyn AttachmentApi,
+        network: NetworkId,
+        attachment: &Attachment,
+    ) -> bool {
         let addresses = attachment.addresses.iter().map(IpNet::addr).collect();
         match managers.attach(wire_request(network, &attachment.request, addresses)).await {
             Ok(AttachResponse::Attached { task, .. }) => {
@@ -335,18 +418,24 @@ impl Attachments {
         }
     }
 
-    /// A container that started with a released attachment needs a restart, because it has lost its address or its network's namespace.
+    /// A container that started with a released attachment needs a restart, because it has lost its
+    /// address or its network's namespace.
     fn record_verification(&self, task: TaskId, was_held: bool) {
         if self.unverified().remove(&task) && !was_held {
             let mut endpoints = self.state().endpoints().clone();
-            endpoints.retain(|_, endpoint| endpoint.attachment.as_ref().is_some_and(|attachment| attachment.task == task));
+            endpoints.retain(|_, endpoint| {
+                endpoint.attachment.as_ref().is_some_and(|attachment| attachment.task == task)
+            });
             self.released_endpoints.send_modify(|released| released.extend(endpoints.into_keys()));
         }
     }
 
     fn prune_name_servers(&self) {
         let held = self.state().held_attachments();
-        *self.servers() = held.into_iter().map(|(_, attachment)| (attachment.request.name, attachment.request.servers)).collect();
+        *self.servers() = held
+            .into_iter()
+            .map(|(_, attachment)| (attachment.request.name, attachment.request.servers))
+            .collect();
     }
 
     fn state(&self) -> MutexGuard<'_, DriverState> {
@@ -363,8 +452,12 @@ impl Attachments {
 }
 
 fn is_configured(config: &NetworkConfig, network: NetworkId, attachment: &Attachment) -> bool {
-    let endpoint = config.member().and_then(|member| member.view.tables.get(&network)?.endpoints.get(&attachment.task));
-    endpoint.is_some_and(|endpoint| attachment.addresses.iter().all(|address| endpoint.addresses.contains(&address.addr())))
+    let endpoint = config
+        .member()
+        .and_then(|member| member.view.tables.get(&network)?.endpoints.get(&attachment.task));
+    endpoint.is_some_and(|endpoint| {
+        attachment.addresses.iter().all(|address| endpoint.addresses.contains(&address.addr()))
+    })
 }
 
 /// Losing this write is harmless, because each report contains the full set of attachments.
@@ -374,10 +467,20 @@ fn warn_if_unsaved(written: io::Result<()>) {
     }
 }
 
-fn wire_request(network: NetworkId, request: &AttachRequest, addresses: Vec<IpAddr>) -> swarm_protocol::AttachRequest {
+fn wire_request(
+    network: NetworkId,
+    request: &AttachRequest,
+    addresses: Vec<IpAddr>,
+) -> swarm_protocol::AttachRequest {
     let AttachRequest { container, name, mut aliases, hostname, .. } = request.clone();
     aliases.extend((!hostname.is_empty()).then_some(hostname));
-    swarm_protocol::AttachRequest { container, name, network: network.to_string(), addresses, aliases }
+    swarm_protocol::AttachRequest {
+        container,
+        name,
+        network: network.to_string(),
+        addresses,
+        aliases,
+    }
 }
 
 #[cfg(test)]

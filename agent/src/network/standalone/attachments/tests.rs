@@ -7,7 +7,9 @@ use crate::{
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use swarm_protocol::{Generation, NetworkEndpoint, NetworkTable, NetworkView, NodeNetwork, TaskAttachment};
+use swarm_protocol::{
+    Generation, NetworkEndpoint, NetworkTable, NetworkView, NodeNetwork, TaskAttachment,
+};
 use swarm_types::NodeId;
 use tokio::{sync::mpsc, task::JoinHandle};
 
@@ -16,7 +18,10 @@ fn network() -> NetworkId {
 }
 
 fn node_network() -> NodeNetwork {
-    serde_json::from_value(json!({"id": network(), "name": "blue", "subnets": [], "vni": 4097, "attachable": true})).expect("a network")
+    serde_json::from_value(
+        json!({"id": network(), "name": "blue", "subnets": [], "vni": 4097, "attachable": true}),
+    )
+    .expect("a network")
 }
 
 /// Allocates 10.0.1.2, 10.0.1.3 and so on, and updates the node's config immediately.
@@ -30,23 +35,27 @@ struct FakeManagers {
 impl FakeManagers {
     fn publish(&self) {
         let allocated = self.allocated.lock().expect("the lock is not poisoned");
-        let endpoint = |(task, (container, address)): (&TaskId, &(String, IpNet))| NetworkEndpoint {
-            network: network(),
-            task: *task,
-            addresses: vec![address.addr()],
-            node: NodeId::from_random([1; 16]),
-            service: None,
-            service_name: String::new(),
-            name: container.clone(),
-            aliases: vec![],
-            task_aliases: vec![],
-            is_proxy_only: false,
-            in_service: true,
-            host_ports: vec![],
-        };
+        let endpoint =
+            |(task, (container, address)): (&TaskId, &(String, IpNet))| NetworkEndpoint {
+                network: network(),
+                task: *task,
+                addresses: vec![address.addr()],
+                node: NodeId::from_random([1; 16]),
+                service: None,
+                service_name: String::new(),
+                name: container.clone(),
+                aliases: vec![],
+                task_aliases: vec![],
+                is_proxy_only: false,
+                in_service: true,
+                host_ports: vec![],
+            };
         let mut table = NetworkTable::new(node_network());
         table.endpoints.extend(allocated.iter().map(|entry| (*entry.0, Arc::new(endpoint(entry)))));
-        let view = NetworkView { tables: BTreeMap::from([(network(), Arc::new(table))]), ..NetworkView::default() };
+        let view = NetworkView {
+            tables: BTreeMap::from([(network(), Arc::new(table))]),
+            ..NetworkView::default()
+        };
         let member = MemberConfig {
             tasks: Arc::default(),
             task_networks: [].into(),
@@ -78,7 +87,10 @@ impl AttachmentApi for FakeManagers {
         Box::pin(async { Ok(FindNetworkResponse::Found(Box::new(node_network()))) })
     }
 
-    fn attach(&self, request: swarm_protocol::AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>> {
+    fn attach(
+        &self,
+        request: swarm_protocol::AttachRequest,
+    ) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>> {
         Box::pin(async move {
             self.check_up()?;
             let known = self
@@ -91,10 +103,19 @@ impl AttachmentApi for FakeManagers {
             let (task, address) = known.unwrap_or_else(|| {
                 let mut count = self.count.lock().expect("the lock is not poisoned");
                 *count += 1;
-                let address = request.addresses.first().map_or_else(|| format!("10.0.1.{}", *count + 1), ToString::to_string);
-                (TaskId::from_random([*count; 16]), format!("{address}/24").parse().expect("an address"))
+                let address = request
+                    .addresses
+                    .first()
+                    .map_or_else(|| format!("10.0.1.{}", *count + 1), ToString::to_string);
+                (
+                    TaskId::from_random([*count; 16]),
+                    format!("{address}/24").parse().expect("an address"),
+                )
             });
-            self.allocated.lock().expect("the lock is not poisoned").insert(task, (request.container, address));
+            self.allocated
+                .lock()
+                .expect("the lock is not poisoned")
+                .insert(task, (request.container, address));
             self.publish();
             let attachment = TaskAttachment {
                 network: network(),
@@ -111,10 +132,12 @@ impl AttachmentApi for FakeManagers {
         Box::pin(async move {
             self.check_up()?;
 
-            self.allocated.lock().expect("the lock is not poisoned").retain(|task, _| match &request {
-                DetachRequest::AllBut(kept) => kept.contains(task),
-                DetachRequest::One(removed) => task != removed,
-            });
+            self.allocated.lock().expect("the lock is not poisoned").retain(
+                |task, _| match &request {
+                    DetachRequest::AllBut(kept) => kept.contains(task),
+                    DetachRequest::One(removed) => task != removed,
+                },
+            );
             self.publish();
             Ok(())
         })
@@ -128,7 +151,13 @@ struct FakeDockerd {
 
 impl StandaloneContainers for FakeDockerd {
     fn ping(&self) -> ExecutorFuture<'_, ()> {
-        Box::pin(async { if self.is_down.load(Ordering::Relaxed) { Err(ExecutorError::Rejected("down".into())) } else { Ok(()) } })
+        Box::pin(async {
+            if self.is_down.load(Ordering::Relaxed) {
+                Err(ExecutorError::Rejected("down".into()))
+            } else {
+                Ok(())
+            }
+        })
     }
 
     fn recover<'a>(&'a self, _: &'a BTreeSet<String>) -> ExecutorFuture<'a, ()> {
@@ -149,7 +178,12 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let config = watch::Sender::new(NetworkConfig::Unknown);
-        let managers = FakeManagers { config, allocated: Mutex::default(), count: Mutex::default(), is_down: AtomicBool::new(false) };
+        let managers = FakeManagers {
+            config,
+            allocated: Mutex::default(),
+            count: Mutex::default(),
+            is_down: AtomicBool::new(false),
+        };
         managers.publish();
         let fixture = Self::start(tempfile::tempdir().expect("a directory"), Arc::new(managers));
         fixture.driver.state().add_network("n", network()).expect("writes");
@@ -162,7 +196,12 @@ impl Fixture {
         let link = watch::Sender::default();
         let engine = Arc::new(FakeDockerd::default());
         let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
-        let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), managers.config.subscribe(), NameServers::default());
+        let attachments = Attachments::new(
+            Arc::clone(&state),
+            link.subscribe(),
+            managers.config.subscribe(),
+            NameServers::default(),
+        );
         let (requests, requests_rx) = mpsc::channel(1);
         let redirects = crate::network::dns::redirects::DnsRedirects::without_config(&state);
         let driver = Driver::new(state, requests, Arc::clone(&attachments), redirects);
@@ -182,7 +221,9 @@ impl Fixture {
 
     fn accept(&self) {
         let managers = Arc::clone(&self.managers) as Arc<dyn AttachmentApi>;
-        self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 });
+        self.link.send_modify(|link| {
+            *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 }
+        });
     }
 
     /// Returns the container's address, or the error text.
@@ -196,7 +237,10 @@ impl Fixture {
         self.driver
             .call("/NetworkDriver.CreateEndpoint", call.to_string().as_bytes())
             .await
-            .map_or_else(|error| error.to_string().into(), |created| created["Interface"]["Address"].clone())
+            .map_or_else(
+                |error| error.to_string().into(),
+                |created| created["Interface"]["Address"].clone(),
+            )
     }
 
     async fn stop_container(&self, endpoint: &str) {
@@ -206,7 +250,10 @@ impl Fixture {
     async fn until(&self, expected: &[&str]) {
         let mut config = self.managers.config.subscribe();
         let there = config.wait_for(|_| self.managers.containers() == expected);
-        timeout(Duration::from_secs(60), there).await.map(drop).unwrap_or_else(|_| panic!("{:?}", self.managers.containers()));
+        timeout(Duration::from_secs(60), there)
+            .await
+            .map(drop)
+            .unwrap_or_else(|_| panic!("{:?}", self.managers.containers()));
     }
 }
 
@@ -215,7 +262,11 @@ async fn an_address_is_free_when_dockerd_has_deleted_the_endpoint() {
     let fixture = Fixture::new();
     sleep(RETRY_AFTER).await;
     assert_eq!(fixture.start_container("e1", "a").await, "10.0.1.2/24");
-    fixture.driver.call("/NetworkDriver.DeleteEndpoint", br#"{"EndpointID": "e1"}"#).await.expect("deletes");
+    fixture
+        .driver
+        .call("/NetworkDriver.DeleteEndpoint", br#"{"EndpointID": "e1"}"#)
+        .await
+        .expect("deletes");
     assert!(fixture.managers.containers().is_empty());
 }
 
@@ -249,7 +300,8 @@ async fn a_container_keeps_its_address_when_it_restarts_without_managers() {
 async fn a_new_session_repairs_interrupted_attachments() {
     let mut fixture = Fixture::new();
     fixture.start_container("e1", "a").await;
-    // The agent was killed after the managers allocated an address and before it saved that address.
+    // The agent was killed after the managers allocated an address and before it saved that
+    // address.
     let lost = swarm_protocol::AttachRequest {
         container: "lost".into(),
         name: "lost".into(),
@@ -300,7 +352,10 @@ async fn a_reboot_keeps_the_addresses_of_the_containers_that_return() {
     assert_eq!(fixture.start_container("b2", "b").await, "10.0.1.3/24");
     fixture.accept();
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(BTreeSet::from_iter(fixture.managers.containers()), ["a 10.0.1.2/24".to_owned(), "b 10.0.1.3/24".to_owned()].into());
+    assert_eq!(
+        BTreeSet::from_iter(fixture.managers.containers()),
+        ["a 10.0.1.2/24".to_owned(), "b 10.0.1.3/24".to_owned()].into()
+    );
     assert!(fixture.released.borrow().is_empty());
 }
 

@@ -1,6 +1,7 @@
 //! Converts `container_name` and `links` into aliases.
 //!
-//! The alias of a link holds for a whole network, and in Compose only for one container. So it must not name a second service there.
+//! The alias of a link holds for a whole network, and in Compose only for one container. So it must
+//! not name a second service there.
 
 use crate::budget::{VALUE_COST, text_cost};
 use crate::error::Result;
@@ -19,44 +20,81 @@ pub(in crate::stack) struct Alias<'a> {
 }
 
 /// Returns nothing without `--compose`.
-pub(in crate::stack) fn read_links<'a>(context: &StackContext<'_>, service: &Node<'a>) -> Result<Vec<Alias<'a>>> {
-    let entries = service.get("links").filter(|_| context.is_compose()).map_or_else(|| Ok(Vec::new()), |links| links.items())?;
+pub(in crate::stack) fn read_links<'a>(
+    context: &StackContext<'_>,
+    service: &Node<'a>,
+) -> Result<Vec<Alias<'a>>> {
+    let entries = service
+        .get("links")
+        .filter(|_| context.is_compose())
+        .map_or_else(|| Ok(Vec::new()), |links| links.items())?;
     let parse = |node: Node<'a>| {
         let text = node.text()?;
         let (key, name) = text.split_once(':').unwrap_or((&text, &text));
-        context.object("services", key).ok_or_else(|| node.invalid("names a service that is undefined or whose profile is not enabled"))?;
+        context.object("services", key).ok_or_else(|| {
+            node.invalid("names a service that is undefined or whose profile is not enabled")
+        })?;
         Ok(Alias { service_key: key.to_owned(), name: name.to_owned(), node })
     };
     entries.into_iter().map(parse).collect()
 }
 
 /// `services` has the order of the keys.
-pub(in crate::stack) fn add_to_services(context: &StackContext<'_>, services: &mut [StackServiceSpec]) -> Result<()> {
+pub(in crate::stack) fn add_to_services(
+    context: &StackContext<'_>,
+    services: &mut [StackServiceSpec],
+) -> Result<()> {
     if !context.is_compose() {
         return Ok(());
     }
     let nodes = context.section("services");
-    let mut attachments: BTreeMap<&str, &mut Vec<NetworkAttachmentConfig>> =
-        nodes.keys().map(String::as_str).zip(services.iter_mut().map(|service| &mut service.spec.task_template.networks)).collect();
+    let mut attachments: BTreeMap<&str, &mut Vec<NetworkAttachmentConfig>> = nodes
+        .keys()
+        .map(String::as_str)
+        .zip(services.iter_mut().map(|service| &mut service.spec.task_template.networks))
+        .collect();
     let mut owners = BTreeMap::new();
-    for (key, attachment) in attachments.iter().flat_map(|(key, list)| list.iter().map(move |attachment| (*key, attachment))) {
-        context.load_options.budget.charge(|| attachment.aliases.len() * (attachment.target.len() + key.len()))?;
-        owners.extend(attachment.aliases.iter().map(|name| ((attachment.target.clone(), name.clone()), key.to_owned())));
+    for (key, attachment) in attachments
+        .iter()
+        .flat_map(|(key, list)| list.iter().map(move |attachment| (*key, attachment)))
+    {
+        context
+            .load_options
+            .budget
+            .charge(|| attachment.aliases.len() * (attachment.target.len() + key.len()))?;
+        owners.extend(
+            attachment
+                .aliases
+                .iter()
+                .map(|name| ((attachment.target.clone(), name.clone()), key.to_owned())),
+        );
     }
     for (key, service) in nodes {
         let mut aliases = read_links(context, service)?;
         if let Some(node) = service.get("container_name") {
             aliases.push(Alias { service_key: key.clone(), name: node.text()?, node });
         }
-        let mut networks = BTreeSet::from_iter(attachments[key.as_str()].iter().map(|attachment| attachment.target.clone()));
+        let mut networks = BTreeSet::from_iter(
+            attachments[key.as_str()].iter().map(|attachment| attachment.target.clone()),
+        );
         networks.retain(|network| !PREDEFINED_NETWORKS.contains(&network.as_str()));
-        for Alias { service_key, node, name } in aliases.into_iter().filter(|alias| !alias.name.is_empty()) {
-            for attachment in attachments.get_mut(service_key.as_str()).expect("a link names a defined service").iter_mut() {
-                context.load_options.budget.charge(|| VALUE_COST + text_cost(&name) + attachment.target.len())?;
+        for Alias { service_key, node, name } in
+            aliases.into_iter().filter(|alias| !alias.name.is_empty())
+        {
+            for attachment in attachments
+                .get_mut(service_key.as_str())
+                .expect("a link names a defined service")
+                .iter_mut()
+            {
+                context
+                    .load_options
+                    .budget
+                    .charge(|| VALUE_COST + text_cost(&name) + attachment.target.len())?;
                 if !networks.contains(&attachment.target) {
                     continue;
                 }
-                match owners.insert((attachment.target.clone(), name.clone()), service_key.clone()) {
+                match owners.insert((attachment.target.clone(), name.clone()), service_key.clone())
+                {
                     None => attachment.aliases.push(name.clone()),
                     Some(owner) if owner == service_key => {}
                     Some(owner) => {

@@ -1,6 +1,7 @@
 //! Applies the keys of a service that `docker stack` ignores and Compose does not.
 //!
-//! Invariant: each key becomes a field or a label that any client could send, so admission checks it against the grants as usual.
+//! Invariant: each key becomes a field or a label that any client could send, so admission checks
+//! it against the grants as usual.
 
 pub(super) mod aliases;
 mod route_labels;
@@ -18,35 +19,52 @@ pub(super) fn converts(context: &StackContext<'_>, service: &Node<'_>, key: &str
     let Some(node) = service.get(key) else { return false };
     let is_allowed = |option: HostOption| context.project.host_options.contains(&option);
     // With host access, the key has the same effect without the flag.
-    let replaces = |option: HostOption| if is_allowed(option) { context.is_compose() } else { context.follows_compose(key) };
+    let replaces = |option: HostOption| {
+        if is_allowed(option) { context.is_compose() } else { context.follows_compose(key) }
+    };
     // Only the engine's own `/dev/shm` follows the IPC namespace.
-    let shares_ipc = || service.get("ipc").is_some() && (is_allowed(HostOption::Ipc) || super::sidecar::converts(service, "ipc"));
+    let shares_ipc = || {
+        service.get("ipc").is_some()
+            && (is_allowed(HostOption::Ipc) || super::sidecar::converts(service, "ipc"))
+    };
     match key {
         "container_name" | "links" | "tmpfs" => context.follows_compose(key),
         "expose" => context.is_compose(),
         "network_mode" => networks::exclusive_network(context, service).is_some(),
         "shm_size" => !shares_ipc() && replaces(HostOption::ShmSize),
         "security_opt" => {
-            node.texts().is_ok_and(|options| options.iter().all(|it| parse_no_new_privileges(it).is_some()))
+            node.texts()
+                .is_ok_and(|options| options.iter().all(|it| parse_no_new_privileges(it).is_some()))
                 && replaces(HostOption::SecurityOpt)
         }
         _ => false,
     }
 }
 
-pub(super) fn apply(context: &StackContext<'_>, service: &Node<'_>, spec: &mut ServiceSpec) -> Result<()> {
+pub(super) fn apply(
+    context: &StackContext<'_>,
+    service: &Node<'_>,
+    spec: &mut ServiceSpec,
+) -> Result<()> {
     route_labels::move_to_service(context, service, spec)?;
     if !context.is_compose() {
         return Ok(());
     }
-    // Compose restarts nothing by default. Here only `no` says so, because the service would not survive a drain.
-    let condition =
-        if runs_once(service) { Some(RestartCondition::None) } else { (!spec.mode.is_job()).then_some(RestartCondition::OnFailure) };
+    // Compose restarts nothing by default. Here only `no` says so, because the service would not
+    // survive a drain.
+    let condition = if runs_once(service) {
+        Some(RestartCondition::None)
+    } else {
+        (!spec.mode.is_job()).then_some(RestartCondition::OnFailure)
+    };
     if let Some(condition) = condition {
-        spec.task_template.restart_policy.get_or_insert(RestartPolicy { condition, ..RestartPolicy::default() });
+        spec.task_template
+            .restart_policy
+            .get_or_insert(RestartPolicy { condition, ..RestartPolicy::default() });
     }
     let container = spec.task_template.container_spec.get_or_insert_default();
-    let options = service.get("security_opt").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
+    let options =
+        service.get("security_opt").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
     if options.iter().rev().find_map(|option| parse_no_new_privileges(option)) == Some(true) {
         container.privileges.get_or_insert_default().no_new_privileges = true;
     }
@@ -61,7 +79,8 @@ pub(super) fn ignored_keys(context: &StackContext<'_>, service: &Node<'_>) -> Re
 
 /// YAML may parse a bare `no` as a boolean.
 pub(super) fn runs_once(Node { value, .. }: &Node<'_>) -> bool {
-    (value["restart"] == "no" || value["restart"] == false) && value["deploy"]["restart_policy"].is_null()
+    (value["restart"] == "no" || value["restart"] == false)
+        && value["deploy"]["restart_policy"].is_null()
 }
 
 /// Returns `None` for another security option.

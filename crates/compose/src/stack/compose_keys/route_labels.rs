@@ -1,4 +1,5 @@
-//! Moves Traefik's labels from the container to the service, where the proxy reads them, and adds the port that Traefik would detect.
+//! Moves Traefik's labels from the container to the service, where the proxy reads them, and adds
+//! the port that Traefik would detect.
 
 use crate::error::Result;
 use crate::node::Node;
@@ -12,10 +13,15 @@ const SERVICES: &str = "traefik.http.services.";
 const PORT: &str = "loadbalancer.server.port";
 
 /// A label under `deploy.labels` wins.
-pub(super) fn move_to_service(context: &StackContext<'_>, service: &Node<'_>, spec: &mut ServiceSpec) -> Result<()> {
+pub(super) fn move_to_service(
+    context: &StackContext<'_>,
+    service: &Node<'_>,
+    spec: &mut ServiceSpec,
+) -> Result<()> {
     let is_traefiks = |name: &String| name.to_ascii_lowercase().starts_with("traefik.");
     let of_container = &mut spec.task_template.container_spec.get_or_insert_default().labels;
-    let has_new_label = of_container.keys().any(|name| is_traefiks(name) && !spec.labels.contains_key(name));
+    let has_new_label =
+        of_container.keys().any(|name| is_traefiks(name) && !spec.labels.contains_key(name));
     if !has_new_label || !context.follows_compose("Traefik's labels under labels") {
         return Ok(());
     }
@@ -27,34 +33,60 @@ pub(super) fn move_to_service(context: &StackContext<'_>, service: &Node<'_>, sp
     }
     if let Some(port) = find_only_port(service, spec)? {
         let names = list_portless_services(&spec.labels, &spec.name);
-        spec.labels.extend(names.into_iter().map(|name| (format!("{SERVICES}{name}.{PORT}"), port.to_string())));
+        spec.labels.extend(
+            names.into_iter().map(|name| (format!("{SERVICES}{name}.{PORT}"), port.to_string())),
+        );
     }
     Ok(())
 }
 
 /// A Traefik of the project reads the labels of the containers.
 fn runs_traefik(context: &StackContext<'_>) -> bool {
-    let mut images = context.section("services").values().filter_map(|service| service.value["image"].as_str());
-    images.any(|image| image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()) == Some("traefik"))
+    let mut images =
+        context.section("services").values().filter_map(|service| service.value["image"].as_str());
+    images.any(|image| {
+        image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()) == Some("traefik")
+    })
 }
 
 /// Looks at the TCP ports of `ports` and `expose`.
 fn find_only_port(service: &Node<'_>, spec: &ServiceSpec) -> Result<Option<u32>> {
-    let mut ports =
-        BTreeSet::from_iter(spec.claimed_ports().filter(|port| port.protocol == PortProtocol::Tcp).map(|port| port.target_port));
+    let mut ports = BTreeSet::from_iter(
+        spec.claimed_ports()
+            .filter(|port| port.protocol == PortProtocol::Tcp)
+            .map(|port| port.target_port),
+    );
     let exposed = service.get("expose").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
-    ports.extend(exposed.iter().filter_map(|text| range(text.trim_end_matches("/tcp"))).flat_map(|numbers| numbers.take(2)));
+    ports.extend(
+        exposed
+            .iter()
+            .filter_map(|text| range(text.trim_end_matches("/tcp")))
+            .flat_map(|numbers| numbers.take(2)),
+    );
     Ok(ports.first().copied().filter(|_| ports.len() == 1))
 }
 
-/// Returns the names of Traefik's services that lack a port. If the labels define none, a router without a target gets `default_name`.
+/// Returns the names of Traefik's services that lack a port. If the labels define none, a router
+/// without a target gets `default_name`.
 fn list_portless_services(labels: &Labels, default_name: &str) -> Vec<String> {
     let keys = BTreeSet::from_iter(labels.keys().map(|key| key.to_ascii_lowercase()));
-    let names_below = |prefix: &str| BTreeSet::from_iter(keys.iter().filter_map(|key| key.strip_prefix(prefix)?.split('.').next()));
+    let names_below = |prefix: &str| {
+        BTreeSet::from_iter(
+            keys.iter().filter_map(|key| key.strip_prefix(prefix)?.split('.').next()),
+        )
+    };
     let mut names = names_below(SERVICES);
-    if names.is_empty() && names_below(ROUTERS).iter().any(|name| !keys.contains(&format!("{ROUTERS}{name}.service"))) {
+    if names.is_empty()
+        && names_below(ROUTERS)
+            .iter()
+            .any(|name| !keys.contains(&format!("{ROUTERS}{name}.service")))
+    {
         names.insert(default_name);
     }
-    let has_target = |name: &str| [PORT, "loadbalancer.server.url"].iter().any(|key| keys.contains(&format!("{SERVICES}{name}.{key}")));
+    let has_target = |name: &str| {
+        [PORT, "loadbalancer.server.url"]
+            .iter()
+            .any(|key| keys.contains(&format!("{SERVICES}{name}.{key}")))
+    };
     names.into_iter().filter(|name| !has_target(name)).map(str::to_owned).collect()
 }

@@ -17,7 +17,10 @@ fn convert(dialect: Dialect, text: &str) -> Result<Stack, String> {
         budget: Default::default(),
     };
     let source = Source { name: "a.yml".into(), dir: "/app".into(), text: text.into() };
-    load(&[source], &options).map_err(|error| error.to_string())?.stack("s", &options).map_err(|error| error.to_string())
+    load(&[source], &options)
+        .map_err(|error| error.to_string())?
+        .stack("s", &options)
+        .map_err(|error| error.to_string())
 }
 
 fn file(keys: &str) -> String {
@@ -31,7 +34,11 @@ fn each_key_has_its_effect_and_no_warning() {
     const CREATES: &str = "/TaskTemplate/ContainerSpec/Mounts/0/BindOptions/CreateMountpoint";
     const PORT: &str = "/Labels/traefik.http.services.s_a.loadbalancer.server.port";
     for (keys, pointer, expected) in [
-        ("ports: ['127.0.0.1:1:2', '[::1]::3/udp']", "/Labels/swarm.publish", json!("127.0.0.1:1:2/tcp,[::1]:0:3/udp")),
+        (
+            "ports: ['127.0.0.1:1:2', '[::1]::3/udp']",
+            "/Labels/swarm.publish",
+            json!("127.0.0.1:1:2/tcp,[::1]:0:3/udp"),
+        ),
         ("ports: [{host_ip: 127.0.0.1, target: 2}]", "/EndpointSpec/Ports", Value::Null),
         ("ports: ['0.0.0.0:1:2']", "/EndpointSpec/Ports/0/PublishMode", json!("ingress")),
         ("restart: 'no'", RESTART, json!("none")),
@@ -41,58 +48,109 @@ fn each_key_has_its_effect_and_no_warning() {
         ("network_mode: host", "/TaskTemplate/Networks", json!([{"Target": "host"}])),
         ("network_mode: none", "/TaskTemplate/Networks", json!([{"Target": "none"}])),
         ("container_name: my.app", "/TaskTemplate/Networks/0/Aliases", json!(["a", "my.app"])),
-        ("tmpfs: '/t:rw,noexec,size=1k,mode=700,uid=7'", TMPFS, json!({"SizeBytes": 1024, "Mode": 0o700, "Options": [["uid", "7"]]})),
-        ("volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 0700}}]", TMPFS, json!({"Mode": 0o700})),
+        (
+            "tmpfs: '/t:rw,noexec,size=1k,mode=700,uid=7'",
+            TMPFS,
+            json!({"SizeBytes": 1024, "Mode": 0o700, "Options": [["uid", "7"]]}),
+        ),
+        (
+            "volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 0700}}]",
+            TMPFS,
+            json!({"Mode": 0o700}),
+        ),
         ("volumes: ['/run/postgresql:/a']", CREATES, json!(true)),
         ("volumes: ['/var/run/docker.sock:/a']", CREATES, Value::Null),
         ("volumes: ['/run/dbus/system_bus_socket:/a']", CREATES, Value::Null),
         ("shm_size: 1gb", TMPFS, json!({"SizeBytes": 1 << 30, "Mode": 0o1777})),
-        ("security_opt: ['no-new-privileges:true']", "/TaskTemplate/ContainerSpec/Privileges/NoNewPrivileges", json!(true)),
-        ("labels: [traefik.http.routers.r.rule=x], expose: [81, 53/udp], ports: ['127.0.0.1:1:81']", PORT, json!("81")),
+        (
+            "security_opt: ['no-new-privileges:true']",
+            "/TaskTemplate/ContainerSpec/Privileges/NoNewPrivileges",
+            json!(true),
+        ),
+        (
+            "labels: [traefik.http.routers.r.rule=x], expose: [81, 53/udp], ports: ['127.0.0.1:1:81']",
+            PORT,
+            json!("81"),
+        ),
         ("labels: [traefik.http.routers.r.rule=x], expose: [81], ports: [82]", PORT, Value::Null),
         ("labels: [traefik.http.routers.r.service=other], expose: [81]", PORT, Value::Null),
-        ("labels: [traefik.http.services.s_a.loadBalancer.server.port=1], expose: [81]", PORT, Value::Null),
-        ("labels: [traefik.http.services.s_a.loadbalancer.server.scheme=h2c], expose: [81]", PORT, json!("81")),
-        ("labels: [traefik.a=1, traefik.b=1], deploy: {labels: [traefik.a=2]}", "/Labels/traefik.a", json!("2")),
+        (
+            "labels: [traefik.http.services.s_a.loadBalancer.server.port=1], expose: [81]",
+            PORT,
+            Value::Null,
+        ),
+        (
+            "labels: [traefik.http.services.s_a.loadbalancer.server.scheme=h2c], expose: [81]",
+            PORT,
+            json!("81"),
+        ),
+        (
+            "labels: [traefik.a=1, traefik.b=1], deploy: {labels: [traefik.a=2]}",
+            "/Labels/traefik.a",
+            json!("2"),
+        ),
         ("labels: [traefik.a=1, swarm.privileged=true]", "/Labels/swarm.privileged", Value::Null),
     ] {
         let stack = convert(Dialect::Compose, &file(keys)).expect(keys);
-        assert_eq!(json!(stack.spec.services[0].spec).pointer(pointer).unwrap_or(&Value::Null), &expected, "{keys}");
-        assert!(stack.warnings.is_empty() && !stack.has_host_addresses(), "{keys}: {:?}", stack.warnings);
+        assert_eq!(
+            json!(stack.spec.services[0].spec).pointer(pointer).unwrap_or(&Value::Null),
+            &expected,
+            "{keys}"
+        );
+        assert!(
+            stack.warnings.is_empty() && !stack.has_host_addresses(),
+            "{keys}: {:?}",
+            stack.warnings
+        );
     }
 }
 
 #[test]
 fn a_remaining_difference_is_a_warning_or_an_error() {
-    let with_option =
-        |option: &str| format!("{}\nnetworks: {{default: {{driver_opts: {{com.docker.network.bridge.{option}}}}}}}", file("init: true"));
+    let with_option = |option: &str| {
+        format!(
+            "{}\nnetworks: {{default: {{driver_opts: {{com.docker.network.bridge.{option}}}}}}}",
+            file("init: true")
+        )
+    };
     for (text, expected) in [
         ("include: [s/c.yml]".into(), "the included .env fills A"),
-        ("services: {a: {image: x, ports: ['1:2']}, b: {extends: a, ports: ['1:3']}}".into(), "Compose keeps both"),
+        (
+            "services: {a: {image: x, ports: ['1:2']}, b: {extends: a, ports: ['1:3']}}".into(),
+            "Compose keeps both",
+        ),
         (file("ports: ['127.0.0.1:1:2', '3:4']"), "only on the node of each task"),
         (file("network_mode: host, ports: ['3:4']"), "Ignoring services.a.ports"),
         (file("network_mode: host, networks: [default]"), "both network_mode and networks"),
         (file("tmpfs: ['/t:suid']"), "options: tmpfs.suid"),
         (file("tmpfs: ['/t:uid=me']"), "invalid option uid=me"),
-        (file("security_opt: [no-new-privileges, 'seccomp:unconfined']"), "--host-option security-opt"),
+        (
+            file("security_opt: [no-new-privileges, 'seccomp:unconfined']"),
+            "--host-option security-opt",
+        ),
         (file("links: ['b:c']"), "makes c a name of both c and b"),
         (file("links: [d]"), "is undefined"),
         (with_option("name: br0"), "driver_opts.com.docker.network.bridge.name"),
         (with_option("host_binding_ipv4: 127.0.0.1"), "write the address before each port"),
         ("services: {a.b: {image: x}, a-b: {image: x}}".to_owned(), "a dash replaces each dot"),
     ] {
-        let message = convert(Dialect::Compose, &text).map_or_else(|error| error, |stack| stack.warnings.concat());
+        let message = convert(Dialect::Compose, &text)
+            .map_or_else(|error| error, |stack| stack.warnings.concat());
         assert!(message.contains(expected), "{text}: {message}");
     }
 }
 
 #[test]
 fn the_relative_device_of_a_volume_starts_at_the_project() {
-    let text = file("volumes: ['v:/v']") + "\nvolumes: {v: {driver: local, driver_opts: {o: bind, device: ./data}}}";
+    let text = file("volumes: ['v:/v']")
+        + "\nvolumes: {v: {driver: local, driver_opts: {o: bind, device: ./data}}}";
     for (dialect, expected) in [(Dialect::Compose, "/app/data"), (Dialect::Stack, "./data")] {
         let stack = convert(dialect, &text).unwrap();
         let container = json!(stack.spec.services[0].spec.task_template.container_spec);
-        assert_eq!(container["Mounts"][0]["VolumeOptions"]["DriverConfig"]["Options"]["device"], expected);
+        assert_eq!(
+            container["Mounts"][0]["VolumeOptions"]["DriverConfig"]["Options"]["device"],
+            expected
+        );
     }
 }
 
@@ -101,7 +159,10 @@ fn a_link_orders_and_names_a_service_with_dots() {
     let text = "services: {a: {image: x, links: ['b.c:db'], networks: [n.1]}, b.c: {image: x, networks: [default, n.1]}}
 networks: {n.1: {driver: bridge}}";
     let spec = convert(Dialect::Compose, text).unwrap().spec;
-    assert_eq!([&spec.services[0].depends_on[0].service, &spec.services[1].spec.name], ["s_b-c"; 2]);
+    assert_eq!(
+        [&spec.services[0].depends_on[0].service, &spec.services[1].spec.name],
+        ["s_b-c"; 2]
+    );
     assert_eq!([&spec.networks[1].name, &spec.networks[1].driver], ["s_n-1", "overlay"]);
     let expected = json!([{"Target": "s_default", "Aliases": ["b.c"]}, {"Target": "s_n-1", "Aliases": ["b.c", "db"]}]);
     assert_eq!(json!(spec.services[1].spec.task_template.networks), expected);
@@ -109,10 +170,10 @@ networks: {n.1: {driver: bridge}}";
 
 #[test]
 fn without_the_flag_the_keys_change_nothing_and_one_warning_names_them() {
-    let keys =
-        "container_name: y, links: [b], network_mode: host, restart: 'no', security_opt: [no-new-privileges], shm_size: 1m, tmpfs: /t";
+    let keys = "container_name: y, links: [b], network_mode: host, restart: 'no', security_opt: [no-new-privileges], shm_size: 1m, tmpfs: /t";
     let [plain, stack] = ["", keys].map(|keys| convert(Dialect::Stack, &file(keys)).unwrap());
     assert_eq!(json!(stack.spec), json!(plain.spec));
-    let subjects = "container_name; links; network_mode; restart: \"no\"; security_opt; shm_size; tmpfs";
+    let subjects =
+        "container_name; links; network_mode; restart: \"no\"; security_opt; shm_size; tmpfs";
     assert!(stack.warnings.last().unwrap().ends_with(subjects), "{:?}", stack.warnings);
 }

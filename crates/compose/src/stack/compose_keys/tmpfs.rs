@@ -1,4 +1,5 @@
-//! Converts `tmpfs` and `shm_size` into mounts. Their memory counts against the limit of the task, so they need no host access.
+//! Converts `tmpfs` and `shm_size` into mounts. Their memory counts against the limit of the task,
+//! so they need no host access.
 
 use crate::error::Result;
 use crate::node::Node;
@@ -7,11 +8,24 @@ use swarm_types::{Mount, MountType, TmpfsOptions};
 
 const SHM_TARGET: &str = "/dev/shm";
 
-pub(super) fn add_mounts(service: &Node<'_>, shm_bytes: i64, mounts: &mut Vec<Mount>) -> Result<()> {
+pub(super) fn add_mounts(
+    service: &Node<'_>,
+    shm_bytes: i64,
+    mounts: &mut Vec<Mount>,
+) -> Result<()> {
     // The last entry of a target wins, as when one file overrides another.
-    mounts.extend(BTreeMap::from_iter(parse_entries(service)?.into_iter().map(|(mount, _)| (mount.target.clone(), mount))).into_values());
-    if shm_bytes > 0 && mounts.iter().all(|mount| mount.target.trim_end_matches('/') != SHM_TARGET) {
-        mounts.push(new_mount(SHM_TARGET, TmpfsOptions { size_bytes: shm_bytes, mode: 0o1777, options: Vec::new() }));
+    mounts.extend(
+        BTreeMap::from_iter(
+            parse_entries(service)?.into_iter().map(|(mount, _)| (mount.target.clone(), mount)),
+        )
+        .into_values(),
+    );
+    if shm_bytes > 0 && mounts.iter().all(|mount| mount.target.trim_end_matches('/') != SHM_TARGET)
+    {
+        mounts.push(new_mount(
+            SHM_TARGET,
+            TmpfsOptions { size_bytes: shm_bytes, mode: 0o1777, options: Vec::new() },
+        ));
     }
     Ok(())
 }
@@ -42,8 +56,13 @@ fn parse_entry(node: &Node<'_>) -> Result<(Mount, Vec<String>)> {
             ("ro" | "rw", "") => read_only = word == "ro",
             ("exec", "") => tmpfs.options.push(vec![word.to_owned()]),
             ("noexec", "") => tmpfs.options.retain(|option| option[0] != "exec"),
-            (key @ ("uid" | "gid"), id) => tmpfs.options.push(vec![key.to_owned(), id.parse::<u32>().map_err(|_| invalid())?.to_string()]),
-            ("size", size) if !size.ends_with('%') => tmpfs.size_bytes = swarm_template::size::memory_bytes(size).map_err(|_| invalid())?,
+            (key @ ("uid" | "gid"), id) => tmpfs
+                .options
+                .push(vec![key.to_owned(), id.parse::<u32>().map_err(|_| invalid())?.to_string()]),
+            ("size", size) if !size.ends_with('%') => {
+                tmpfs.size_bytes =
+                    swarm_template::size::memory_bytes(size).map_err(|_| invalid())?
+            }
             ("mode", mode) => tmpfs.mode = u32::from_str_radix(mode, 8).map_err(|_| invalid())?,
             (key, _) => ignored.push(format!("tmpfs.{key}")),
         }
@@ -52,5 +71,10 @@ fn parse_entry(node: &Node<'_>) -> Result<(Mount, Vec<String>)> {
 }
 
 fn new_mount(target: &str, options: TmpfsOptions) -> Mount {
-    Mount { kind: MountType::Tmpfs, target: target.to_owned(), tmpfs_options: Some(options), ..Mount::default() }
+    Mount {
+        kind: MountType::Tmpfs,
+        target: target.to_owned(),
+        tmpfs_options: Some(options),
+        ..Mount::default()
+    }
 }

@@ -1,4 +1,5 @@
-//! Passes the sockets and the tables of a server to another process of the same build. The sockets stay open, so no query is refused.
+//! Passes the sockets and the tables of a server to another process of the same build. The sockets
+//! stay open, so no query is refused.
 
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
@@ -24,13 +25,22 @@ enum InheritedOrigin {
 type Handover = (Arc<Tables>, Vec<(InheritedOrigin, [RawFd; 2])>);
 
 impl Server {
-    /// Starts `command`, which must call [`Server::take_over`]. Both processes then answer queries. Blocks.
+    /// Starts `command`, which must call [`Server::take_over`]. Both processes then answer queries.
+    /// Blocks.
     pub fn hand_over(&self, mut command: Command) -> io::Result<()> {
-        let all = Vec::from_iter(self.sockets.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade));
+        let all = Vec::from_iter(
+            self.sockets
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .iter()
+                .filter_map(Weak::upgrade),
+        );
         let describe = |sockets: &Arc<Sockets>| {
             let origin = match &sockets.origin {
                 QueryOrigin::Gateway(network) => InheritedOrigin::Gateway(network.clone()),
-                QueryOrigin::Container(redirect, namespace) => InheritedOrigin::Container(redirect.clone(), namespace.path().to_owned()),
+                QueryOrigin::Container(redirect, namespace) => {
+                    InheritedOrigin::Container(redirect.clone(), namespace.path().to_owned())
+                }
             };
             (origin, [sockets.datagrams.as_raw_fd(), sockets.streams.as_raw_fd()])
         };
@@ -68,7 +78,11 @@ impl Server {
                 },
             };
             let datagrams = UdpSocket::from_std(datagrams.into())?;
-            loops.push(self.serve(Sockets { origin, datagrams, streams: TcpListener::from_std(streams.into())? }));
+            loops.push(self.serve(Sockets {
+                origin,
+                datagrams,
+                streams: TcpListener::from_std(streams.into())?,
+            }));
         }
         Ok(loops)
     }

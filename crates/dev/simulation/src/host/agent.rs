@@ -84,12 +84,21 @@ pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
         prefer_offline_images: true,
         networks: Arc::new(network_config),
     };
-    let worker = WorkerHandle::open(config, setup.engine.executor()).await.expect("a worker without records opens");
+    let worker = WorkerHandle::open(config, setup.engine.executor())
+        .await
+        .expect("a worker without records opens");
     let description = NodeDescription {
         hostname,
         platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
-        resources: Resources { nano_cpus: NANO_CPUS, memory_bytes: MEMORY_BYTES, ..Resources::default() },
-        devices: Vec::from_iter(has_gpu.then(|| NodeDevice { name: "sim/gpu=uuid".into(), aliases: vec!["sim/gpu=0".into()] })),
+        resources: Resources {
+            nano_cpus: NANO_CPUS,
+            memory_bytes: MEMORY_BYTES,
+            ..Resources::default()
+        },
+        devices: Vec::from_iter(has_gpu.then(|| NodeDevice {
+            name: "sim/gpu=uuid".into(),
+            aliases: vec!["sim/gpu=0".into()],
+        })),
         ..NodeDescription::default()
     };
     let persisted = setup.persisted.lock().expect("the lock is not poisoned").clone();
@@ -158,10 +167,19 @@ async fn persist_managers(
     }
 }
 
-async fn stop_container_on_session_loss(mut session: watch::Receiver<SessionState>, engine: Engine) {
-    while session.wait_for(|s| s.manager.is_some()).await.is_ok() && session.wait_for(|s| s.manager.is_none()).await.is_ok() {
+async fn stop_container_on_session_loss(
+    mut session: watch::Receiver<SessionState>,
+    engine: Engine,
+) {
+    while session.wait_for(|s| s.manager.is_some()).await.is_ok()
+        && session.wait_for(|s| s.manager.is_none()).await.is_ok()
+    {
         if let Some(task) = engine.running().first() {
-            engine.executor().stop(&ContainerId::new(task.as_str()), Duration::ZERO).await.expect("it stops");
+            engine
+                .executor()
+                .stop(&ContainerId::new(task.as_str()), Duration::ZERO)
+                .await
+                .expect("it stops");
         }
     }
 }
@@ -169,30 +187,48 @@ async fn stop_container_on_session_loss(mut session: watch::Receiver<SessionStat
 struct SimulatedDialer(Connector);
 
 impl Dialer for SimulatedDialer {
-    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<SessionStream, SessionEnd>> {
+    fn open<'a>(
+        &'a self,
+        addr: &'a str,
+        first: Bytes,
+    ) -> BoxFuture<'a, Result<SessionStream, SessionEnd>> {
         Box::pin(async move {
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
             let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
             let request = Request::post(paths::SESSION).body(body).expect("a request");
-            let response = self.0.send_one(addr, request).await.map_err(|error| SessionEnd::TryAnotherManager(error.to_string()))?;
+            let response = self
+                .0
+                .send_one(addr, request)
+                .await
+                .map_err(|error| SessionEnd::TryAnotherManager(error.to_string()))?;
             if response.status() == StatusCode::FORBIDDEN {
                 return Err(SessionEnd::Removed);
             }
-            let incoming = response.into_body().into_data_stream().map(|chunk| chunk.map_err(|error| error.to_string()));
+            let incoming = response
+                .into_body()
+                .into_data_stream()
+                .map(|chunk| chunk.map_err(|error| error.to_string()));
             Ok(SessionStream { outgoing, incoming: incoming.boxed() })
         })
     }
 }
 
 pub(crate) fn connector(net: &crate::net::Net, host_index: usize) -> Connector {
-    let peer = swarm_pki::Peer::Worker(identity(host_index, swarm_pki::Role::Worker, StateIndex::default()));
+    let peer = swarm_pki::Peer::Worker(identity(
+        host_index,
+        swarm_pki::Role::Worker,
+        StateIndex::default(),
+    ));
     Connector { net: net.clone(), host: crate::topology::host_ip(host_index), peer }
 }
 
 impl UsageSource for AgentSetup {
     fn sample(&self) -> BoxFuture<'_, Option<UsageReport>> {
-        let usage = ResourceUsage { nano_cpus: self.task_nano_cpus.load(Ordering::Relaxed), memory_bytes: 0 };
+        let usage = ResourceUsage {
+            nano_cpus: self.task_nano_cpus.load(Ordering::Relaxed),
+            memory_bytes: 0,
+        };
         let tasks = self.engine.running().into_iter().map(|task| (task, usage)).collect();
         Box::pin(std::future::ready(Some(UsageReport { tasks, ..UsageReport::default() })))
     }

@@ -15,7 +15,8 @@ pub(crate) struct Bucket(Mutex<BucketContents>);
 
 #[derive(Default)]
 pub(crate) struct BucketContents {
-    /// The repository and the snapshot, by id. `files` is the number of the last write to the volume.
+    /// The repository and the snapshot, by id. `files` is the number of the last write to the
+    /// volume.
     pub(crate) snapshots: BTreeMap<String, (String, Snapshot)>,
     /// The name of the volume or the bind, by the id of its snapshot.
     pub(super) origins: BTreeMap<String, String>,
@@ -31,16 +32,32 @@ impl Bucket {
     /// Fails if a restore from the cluster, or from the bucket alone, would miss a snapshot.
     pub(crate) fn check(&self, state: &State) -> Result<(), String> {
         let contents = self.contents();
-        let saved = contents.latest_state.1.sources().filter(|source| source.subject != BackupSubject::State);
+        let saved = contents
+            .latest_state
+            .1
+            .sources()
+            .filter(|source| source.subject != BackupSubject::State);
         let mut named = state.backups().sources().chain(saved).flat_map(|source| &source.snapshots);
         let missing = named.find(|snapshot| !contents.snapshots.contains_key(&snapshot.id));
         missing.map_or(Ok(()), |snapshot| Err(format!("the bucket lacks {snapshot:?}")))
     }
 
-    async fn add(&self, order: &RepositoryOrder, time: Timestamp, files: u64) -> Result<Snapshot, CopyError> {
+    async fn add(
+        &self,
+        order: &RepositoryOrder,
+        time: Timestamp,
+        files: u64,
+    ) -> Result<Snapshot, CopyError> {
         transfer().await?;
-        let snapshot = Snapshot { id: format!("{:064x}", rand::random::<u128>()), time, files, ..Snapshot::default() };
-        self.contents().snapshots.insert(snapshot.id.clone(), (order.repository.path.clone(), snapshot.clone()));
+        let snapshot = Snapshot {
+            id: format!("{:064x}", rand::random::<u128>()),
+            time,
+            files,
+            ..Snapshot::default()
+        };
+        self.contents()
+            .snapshots
+            .insert(snapshot.id.clone(), (order.repository.path.clone(), snapshot.clone()));
         Ok(snapshot)
     }
 }
@@ -50,12 +67,21 @@ impl BackupRunner for SimulatedVolumes {
         Box::pin(async move {
             let mut snapshots = Vec::new();
             for data in &order.data {
-                let writes = self.read(&data.name, order.node).ok_or_else(|| CopyError::Refused("no such volume".to_owned()))?;
+                let writes = self
+                    .read(&data.name, order.node)
+                    .ok_or_else(|| CopyError::Refused("no such volume".to_owned()))?;
                 check_scope(&data.name, data.proof.scope())?;
                 self.record_effect(match (&data.dump, &order.freeze) {
-                    (Some(dump), _) => NodeEffect::Dump { task: dump.entry().task(), command: dump.command().to_owned() },
-                    (None, Some(freeze)) => NodeEffect::Freeze { name: data.name.clone(), limit: freeze.limit() },
-                    (None, None) => panic!("the backup of {} has neither a dump nor a freeze", data.name),
+                    (Some(dump), _) => NodeEffect::Dump {
+                        task: dump.entry().task(),
+                        command: dump.command().to_owned(),
+                    },
+                    (None, Some(freeze)) => {
+                        NodeEffect::Freeze { name: data.name.clone(), limit: freeze.limit() }
+                    }
+                    (None, None) => {
+                        panic!("the backup of {} has neither a dump nor a freeze", data.name)
+                    }
                 });
 
                 let snapshot = self.bucket.add(&data.destination, order.time, writes).await?;
@@ -66,11 +92,20 @@ impl BackupRunner for SimulatedVolumes {
         })
     }
 
-    fn save_images<'a>(&'a self, order: &'a RepositoryOrder, time: Timestamp) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)> {
+    fn save_images<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        time: Timestamp,
+    ) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)> {
         Box::pin(async move { Ok((self.bucket.add(order, time, 0).await?, Vec::new())) })
     }
 
-    fn save_state<'a>(&'a self, order: &'a RepositoryOrder, state: State, time: Timestamp) -> BackupFuture<'a, Snapshot> {
+    fn save_state<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        state: State,
+        time: Timestamp,
+    ) -> BackupFuture<'a, Snapshot> {
         Box::pin(async move {
             let snapshot = self.bucket.add(order, time, 0).await?;
             if self.bucket.contents().latest_state.0 <= time {
@@ -80,19 +115,32 @@ impl BackupRunner for SimulatedVolumes {
         })
     }
 
-    fn find_latest_time<'a>(&'a self, _: &'a RepositoryOrder) -> BackupFuture<'a, Option<Timestamp>> {
+    fn find_latest_time<'a>(
+        &'a self,
+        _: &'a RepositoryOrder,
+    ) -> BackupFuture<'a, Option<Timestamp>> {
         Box::pin(async move { Ok(Some(self.bucket.contents().latest_state.0)) })
     }
 
-    fn maintain<'a>(&'a self, order: &'a RepositoryOrder, operation: Operation) -> BackupFuture<'a, Report> {
+    fn maintain<'a>(
+        &'a self,
+        order: &'a RepositoryOrder,
+        operation: Operation,
+    ) -> BackupFuture<'a, Report> {
         Box::pin(async move {
             transfer().await?;
             let mut contents = self.bucket.contents();
             if let Operation::Forget(ids) = operation {
                 contents.snapshots.retain(|id, _| !ids.contains(id));
             }
-            let own = contents.snapshots.values().filter(|(repository, _)| *repository == order.repository.path);
-            Ok(Report { snapshots: own.map(|(_, snapshot)| snapshot.clone()).collect(), ..Report::default() })
+            let own = contents
+                .snapshots
+                .values()
+                .filter(|(repository, _)| *repository == order.repository.path);
+            Ok(Report {
+                snapshots: own.map(|(_, snapshot)| snapshot.clone()).collect(),
+                ..Report::default()
+            })
         })
     }
 }

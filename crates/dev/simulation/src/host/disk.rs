@@ -1,4 +1,5 @@
-//! An in-memory disk for the Raft log. A power failure loses unsynced writes, and a sync can take seconds.
+//! An in-memory disk for the Raft log. A power failure loses unsynced writes, and a sync can take
+//! seconds.
 
 use crate::system::Rng;
 use std::{
@@ -179,8 +180,12 @@ mod tests {
 
     impl Disk {
         fn copy(&self) -> Self {
-            let copy =
-                self.with(|p| DiskState { written: p.written.clone(), synced: p.synced.clone(), unsynced: p.unsynced.clone(), lies: None });
+            let copy = self.with(|p| DiskState {
+                written: p.written.clone(),
+                synced: p.synced.clone(),
+                unsynced: p.unsynced.clone(),
+                lies: None,
+            });
             Self { state: Arc::new(Mutex::new(copy)), ..self.clone() }
         }
     }

@@ -1,6 +1,7 @@
 //! The container engine of a simulated host. It outlives its agent.
 //!
-//! This module adds random latency to the agent's fake engine, and checks that no running containers share a host port, a device or an address.
+//! This module adds random latency to the agent's fake engine, and checks that no running
+//! containers share a host port, a device or an address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -93,7 +94,12 @@ pub(crate) struct EngineMonitor {
 impl Hooks for EngineMonitor {
     const EMITS_EVENTS: bool = true;
 
-    fn before(&mut self, operation: Operation<'_>, task: TaskId, phase: Option<&Phase>) -> Option<Duration> {
+    fn before(
+        &mut self,
+        operation: Operation<'_>,
+        task: TaskId,
+        phase: Option<&Phase>,
+    ) -> Option<Duration> {
         if let (Operation::Stop, Some(Phase::Running(_))) = (operation, phase) {
             self.stopping.push(task);
         }
@@ -109,10 +115,27 @@ impl Hooks for EngineMonitor {
     fn after(&mut self, operation: Operation<'_>, task: TaskId) {
         match operation {
             Operation::Create(config) => {
-                self.registry_users.extend(config.registry_auth.as_ref().and_then(|auth| Some((task, auth.field("username")?))));
-                let ports = config.host_ports.iter().map(|p| (p.protocol, p.published_port)).collect();
-                let addresses = config.attachments.iter().map(|a| (a.network, a.address.addr().into())).collect();
-                self.resources.insert(task, ContainerResources { ports, devices: config.host_settings.cdi_devices.clone(), addresses });
+                self.registry_users.extend(
+                    config
+                        .registry_auth
+                        .as_ref()
+                        .and_then(|auth| Some((task, auth.field("username")?))),
+                );
+                let ports =
+                    config.host_ports.iter().map(|p| (p.protocol, p.published_port)).collect();
+                let addresses = config
+                    .attachments
+                    .iter()
+                    .map(|a| (a.network, a.address.addr().into()))
+                    .collect();
+                self.resources.insert(
+                    task,
+                    ContainerResources {
+                        ports,
+                        devices: config.host_settings.cdi_devices.clone(),
+                        addresses,
+                    },
+                );
             }
             Operation::Start => self.record_start(task),
             Operation::Stop | Operation::Remove => {
@@ -126,15 +149,29 @@ impl Hooks for EngineMonitor {
 impl EngineMonitor {
     fn record_start(&mut self, task: TaskId) {
         let ContainerResources { ports, devices, addresses } = &self.resources[&task];
-        if let Some(other) = self.running.iter().find(|other| self.resources[*other].ports.iter().any(|port| ports.contains(port))) {
-            self.violation.get_or_insert(format!("{task} was started while {other} still had its port of the host"));
+        if let Some(other) = self
+            .running
+            .iter()
+            .find(|other| self.resources[*other].ports.iter().any(|port| ports.contains(port)))
+        {
+            self.violation.get_or_insert(format!(
+                "{task} was started while {other} still had its port of the host"
+            ));
         }
-        if let Some(other) = self.running.iter().find(|other| !self.resources[*other].devices.is_disjoint(devices)) {
-            self.violation.get_or_insert(format!("{task} was started while {other} still had its device"));
+        if let Some(other) =
+            self.running.iter().find(|other| !self.resources[*other].devices.is_disjoint(devices))
+        {
+            self.violation
+                .get_or_insert(format!("{task} was started while {other} still had its device"));
         }
         for address in addresses {
-            if let Some(other) = self.addresses.lock().expect("the lock is not poisoned").insert(*address, task) {
-                self.violation.get_or_insert(format!("{task} was started while {other} still ran with its address {}", address.1));
+            if let Some(other) =
+                self.addresses.lock().expect("the lock is not poisoned").insert(*address, task)
+            {
+                self.violation.get_or_insert(format!(
+                    "{task} was started while {other} still ran with its address {}",
+                    address.1
+                ));
             }
         }
         self.running.insert(task);
@@ -144,7 +181,10 @@ impl EngineMonitor {
     fn record_exit(&mut self, task: TaskId) -> bool {
         let was_running = self.running.remove(&task);
         if was_running {
-            self.addresses.lock().expect("the lock is not poisoned").retain(|_, holder| *holder != task);
+            self.addresses
+                .lock()
+                .expect("the lock is not poisoned")
+                .retain(|_, holder| *holder != task);
         }
         was_running
     }

@@ -25,11 +25,16 @@ impl Kernel {
     }
 
     /// Applies each config after a random delay and confirms its generation.
-    pub(crate) async fn follow(self, mut network_config: watch::Receiver<NetworkConfig>, applied_generation: watch::Sender<Generation>) {
+    pub(crate) async fn follow(
+        self,
+        mut network_config: watch::Receiver<NetworkConfig>,
+        applied_generation: watch::Sender<Generation>,
+    ) {
         loop {
             let member = network_config.borrow_and_update().member().cloned();
             if let Some(member) = member {
-                tokio::time::sleep(Duration::from_millis(rand::random_range(1..APPLY_MS_MAX))).await;
+                tokio::time::sleep(Duration::from_millis(rand::random_range(1..APPLY_MS_MAX)))
+                    .await;
                 *self.0.lock().expect("the lock is not poisoned") = member.view;
                 applied_generation.send_replace(member.generation);
             }
@@ -42,6 +47,8 @@ impl Kernel {
     /// Whether new connections may go to the task from here.
     pub(crate) fn routes_to(&self, task: TaskId) -> bool {
         let view = self.0.lock().expect("the lock is not poisoned");
-        view.tables.values().any(|table| table.endpoints.get(&task).is_some_and(|endpoint| endpoint.in_service))
+        view.tables
+            .values()
+            .any(|table| table.endpoints.get(&task).is_some_and(|endpoint| endpoint.in_service))
     }
 }

@@ -49,7 +49,8 @@ pub(crate) struct RunningManager {
 pub(crate) struct ManagerSetup {
     /// `None` follows the cluster spec.
     pub(crate) heartbeat_period: Option<Duration>,
-    /// The first value of the setting. The API cannot change it, because the simulated cluster has no CA.
+    /// The first value of the setting. The API cannot change it, because the simulated cluster has
+    /// no CA.
     pub(crate) host_access: Option<bool>,
     pub(crate) host_index: usize,
     pub(crate) raft_id: u64,
@@ -62,7 +63,8 @@ pub(crate) struct ManagerSetup {
     pub(crate) bug: Option<Bug>,
     /// The addresses of the managers to join through.
     pub(crate) join: Vec<String>,
-    /// Set only for the manager that creates the cluster: the host index and role of every other node.
+    /// Set only for the manager that creates the cluster: the host index and role of every other
+    /// node.
     pub(crate) initial_nodes: Option<Vec<(usize, Role)>>,
     pub(crate) running: Arc<Mutex<Option<RunningManager>>>,
     /// Set once the manager is a Raft member. Replaces the daemon's member file.
@@ -79,18 +81,37 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let own = addr(host_index);
     let mut deliveries = setup.net.listen(&own);
     let identity = identity(host_index, swarm_pki::Role::Manager, setup.certificate_from);
-    let connector = Connector { net: setup.net.clone(), host: host_ip(host_index), peer: Peer::Manager(identity) };
+    let connector = Connector {
+        net: setup.net.clone(),
+        host: host_ip(host_index),
+        peer: Peer::Manager(identity),
+    };
     let peers = Arc::new(Peers::with_transport(Arc::new(connector)));
     let keys = Keys::open(&setup.dir, None).expect("keys");
     let disk = setup.disk.clone();
-    let log = RaftLog::open_in_place(Box::new(setup.disk.clone()), &keys, move || disk.sync_time()).expect("a log");
-    let raft = RaftNode::open_on(log, &setup.dir, &keys, setup.raft_id, Arc::clone(&peers), &raft_tuning()).await.expect("consensus");
+    let log = RaftLog::open_in_place(Box::new(setup.disk.clone()), &keys, move || disk.sync_time())
+        .expect("a log");
+    let raft = RaftNode::open_on(
+        log,
+        &setup.dir,
+        &keys,
+        setup.raft_id,
+        Arc::clone(&peers),
+        &raft_tuning(),
+    )
+    .await
+    .expect("consensus");
     if *setup.joined.lock().expect("the lock is not poisoned") {
         raft.suspend();
     }
     let store = raft.store();
     let membership = Membership::new(raft.clone());
-    let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(&peers), node_id(host_index), membership.clone()));
+    let leader_client = Arc::new(LeaderClient::new(
+        store.clone(),
+        Arc::clone(&peers),
+        node_id(host_index),
+        membership.clone(),
+    ));
     let timing = Timing { period: setup.heartbeat_period };
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
     leader_client.set_dispatcher(dispatcher.clone());
@@ -103,7 +124,9 @@ pub(crate) async fn run(setup: ManagerSetup) {
         logs.clone(),
     );
     let webhook = setup.webhook.clone();
-    let context = context.with_alert_sender(Arc::new(move |_, message| Box::pin(webhook.clone().receive(serde_json::json!(message)))));
+    let context = context.with_alert_sender(Arc::new(move |_, message| {
+        Box::pin(webhook.clone().receive(serde_json::json!(message)))
+    }));
     let docker_api = api::router(context.clone());
     let controllers = controllers::Dependencies {
         context: context.clone(),
@@ -119,11 +142,19 @@ pub(crate) async fn run(setup: ManagerSetup) {
         planner_metrics: Default::default(),
     };
     let handlers = Handlers {
-        raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
+        raft: RaftRoutes {
+            node: raft.clone(),
+            membership: membership.clone(),
+            node_id: node_id(host_index),
+        },
         ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),
         dispatcher,
         logs,
-        streams: swarm_manager::node_streams::NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, Default::default()),
+        streams: swarm_manager::node_streams::NodeStreams::new(
+            store.clone(),
+            Arc::clone(&leader_client) as Arc<_>,
+            Default::default(),
+        ),
         api: docker_api.clone(),
         port: api::Port::new(context),
         store: store.clone(),
@@ -135,10 +166,17 @@ pub(crate) async fn run(setup: ManagerSetup) {
     controllers.start_controllers(&Loops::default(), &store);
     tokio::spawn(membership.run_reconciler());
     tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));
-    *setup.running.lock().expect("the lock is not poisoned") = Some(RunningManager { raft: raft.clone(), store });
+    *setup.running.lock().expect("the lock is not poisoned") =
+        Some(RunningManager { raft: raft.clone(), store });
     tokio::spawn(panic_on_failure(host_index, raft));
     while let Some(delivery) = deliveries.recv().await {
-        tokio::spawn(serve(delivery, router.clone(), docker_api.clone(), setup.net.clone(), host_ip(host_index)));
+        tokio::spawn(serve(
+            delivery,
+            router.clone(),
+            docker_api.clone(),
+            setup.net.clone(),
+            host_ip(host_index),
+        ));
     }
 }
 
@@ -192,7 +230,11 @@ async fn serve(delivery: Delivery, port: Router, docker_api: Router, net: Net, o
 /// Joins Raft if necessary, then waits until this manager is removed.
 async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) {
     let is_member = *setup.joined.lock().expect("the lock is not poisoned");
-    let is_member = if is_member { raft.resume_if_member().await } else { become_member(&setup, &raft, &peers).await };
+    let is_member = if is_member {
+        raft.resume_if_member().await
+    } else {
+        become_member(&setup, &raft, &peers).await
+    };
     if is_member {
         wait_until_removed(raft).await;
     }
@@ -203,19 +245,31 @@ async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) 
 async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> bool {
     let own = addr(setup.host_index);
     if let Some(others) = &setup.initial_nodes {
-        raft.initialize(Member { node_id: node_id(setup.host_index), addr: own.clone() }).await.expect("a group of one");
+        raft.initialize(Member { node_id: node_id(setup.host_index), addr: own.clone() })
+            .await
+            .expect("a group of one");
         let store = raft.store();
         store.leadership().wait_for(Leadership::is_own).await.expect("consensus");
         if store.state().cluster().is_none() {
             let batch = Batch {
                 by: Actor::Operator,
                 guards: vec![],
-                changes: first_objects(setup.host_index, setup.raft_id, &own, others, setup.host_access),
+                changes: first_objects(
+                    setup.host_index,
+                    setup.raft_id,
+                    &own,
+                    others,
+                    setup.host_access,
+                ),
             };
             store.propose(batch).await.expect("the cluster is stored");
         }
     } else {
-        let request = RaftJoinRequest { node_id: node_id(setup.host_index), raft_id: setup.raft_id, addr: own };
+        let request = RaftJoinRequest {
+            node_id: node_id(setup.host_index),
+            raft_id: setup.raft_id,
+            addr: own,
+        };
         let mut targets = setup.join.clone();
         loop {
             let first = targets.remove(0);
@@ -226,7 +280,9 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
                 Err(_) => {}
             }
             targets.push(first);
-            let unknown = Vec::from_iter(raft.other_member_addrs().into_iter().filter(|addr| !targets.contains(addr)));
+            let unknown = Vec::from_iter(
+                raft.other_member_addrs().into_iter().filter(|addr| !targets.contains(addr)),
+            );
             targets.extend(unknown);
             tokio::time::sleep(JOIN_RETRY).await;
         }
@@ -243,14 +299,23 @@ async fn wait_until_removed(raft: RaftNode) {
     }
 }
 
-fn first_objects(founder: usize, raft_id: u64, addr: &str, others: &[(usize, Role)], host_access: Option<bool>) -> Vec<Change> {
+fn first_objects(
+    founder: usize,
+    raft_id: u64,
+    addr: &str,
+    others: &[(usize, Role)],
+    host_access: Option<bool>,
+) -> Vec<Change> {
     let now = Timestamp::from_system(SystemTime::now());
     let api = Swarm {
         id: cluster_id(),
         version: Version::default(),
         created_at: now,
         updated_at: now,
-        spec: swarm_types::validate::complete_swarm(SwarmSpec { host_access, ..SwarmSpec::default() }),
+        spec: swarm_types::validate::complete_swarm(SwarmSpec {
+            host_access,
+            ..SwarmSpec::default()
+        }),
         tls_info: TlsInfo::default(),
         root_rotation_in_progress: false,
         data_path_port: 4789,
@@ -260,10 +325,14 @@ fn first_objects(founder: usize, raft_id: u64, addr: &str, others: &[(usize, Rol
     };
     let cluster = Cluster::new(api, String::new());
     let first = ca::first_node(node_id(founder), raft_id, addr, Availability::Active, now);
-    let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster))), Change::create(Object::Node(Arc::new(first)))];
+    let mut changes = vec![
+        Change::create(Object::Cluster(Arc::new(cluster))),
+        Change::create(Object::Node(Arc::new(first))),
+    ];
     for (host_index, role) in others {
         let mut node: Node = ca::first_node(node_id(*host_index), 0, "", Availability::Active, now);
-        (node.raft_id, node.manager_addr, node.role, node.api.spec.role) = (None, None, *role, *role);
+        (node.raft_id, node.manager_addr, node.role, node.api.spec.role) =
+            (None, None, *role, *role);
         changes.push(Change::create(Object::Node(Arc::new(node))));
     }
     changes

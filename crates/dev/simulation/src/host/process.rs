@@ -1,4 +1,5 @@
-//! A simulated process: a separate tokio runtime with a paused clock. A crash drops the runtime and everything on it.
+//! A simulated process: a separate tokio runtime with a paused clock. A crash drops the runtime and
+//! everything on it.
 
 use std::{future::Future, time::Duration};
 use tokio::runtime::{Builder, Runtime};
@@ -10,7 +11,11 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(&mut self, future: impl Future<Output = ()> + Send + 'static) {
-        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
+        let runtime = Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .expect("a runtime");
         runtime.spawn(future);
         self.runtime = Some(runtime);
     }

@@ -1,6 +1,7 @@
 //! Writes, copies and prunes the volumes in the engines of all hosts.
 //!
-//! The content of a copy is the number of its last write. A writer that finds another number than the newest has missed a write.
+//! The content of a copy is the number of its last write. A writer that finds another number than
+//! the newest has missed a write.
 
 use super::{bucket::Bucket, engine::Engine};
 use futures_util::future::BoxFuture;
@@ -9,11 +10,14 @@ use std::{
     sync::{Mutex, MutexGuard, atomic::AtomicU64},
     time::Duration,
 };
-use swarm_manager::volumes::{CopyError, CopyOrder, RestoreOrder, UndoOrder, VolumeCopier, VolumeRestorer};
+use swarm_manager::volumes::{
+    CopyError, CopyOrder, RestoreOrder, UndoOrder, VolumeCopier, VolumeRestorer,
+};
 use swarm_state::{CopyState, State};
 use swarm_types::{NodeId, TaskId, access::MountScope, claims::is_bind_path, volumes::MovePhase};
 
-/// On each node this volume has the option `o=bind`, so its files are those of a folder of the host.
+/// On each node this volume has the option `o=bind`, so its files are those of a folder of the
+/// host.
 pub(crate) const PATH_VOLUME: &str = "blog_host";
 
 /// What a node has done for a backup or a restore.
@@ -65,8 +69,15 @@ impl SimulatedVolumes {
 
     /// Returns the running containers that write the volume.
     pub(crate) fn writers(&self, name: &str) -> Vec<(NodeId, TaskId)> {
-        let running = self.engines.iter().flat_map(|(node, engine)| engine.running().into_iter().map(|task| (*node, task)));
-        running.filter(|(node, task)| self.engines[node].executor().written_volumes(*task).iter().any(|own| own == name)).collect()
+        let running = self
+            .engines
+            .iter()
+            .flat_map(|(node, engine)| engine.running().into_iter().map(|task| (*node, task)));
+        running
+            .filter(|(node, task)| {
+                self.engines[node].executor().written_volumes(*task).iter().any(|own| own == name)
+            })
+            .collect()
     }
 
     /// Fails unless the task finds all earlier writes.
@@ -74,7 +85,9 @@ impl SimulatedVolumes {
         let own = self.read(name, node);
         let total = self.total_writes(name);
         if own != Some(total) {
-            return Err(format!("task {task} on node {node} finds {own:?} of {total} writes in volume {name}"));
+            return Err(format!(
+                "task {task} on node {node} finds {own:?} of {total} writes in volume {name}"
+            ));
         }
         self.overwrite(name, node);
         Ok(())
@@ -109,24 +122,38 @@ impl SimulatedVolumes {
         self.history().last_writes.get(name).map(|(node, _)| *node)
     }
 
-    /// Prunes on the agent's socket. Fails if that removes a newest copy, except one that a failed move has left on its target.
+    /// Prunes on the agent's socket. Fails if that removes a newest copy, except one that a failed
+    /// move has left on its target.
     pub(crate) fn prune(&self, node: NodeId, state: &State) -> Result<(), String> {
         let history = self.history();
-        let is_target = state.volumes().active_moves().any(|moving| history.installed.get(&node) == Some(&moving.attempt));
-        let needed = Vec::from_iter(history.last_writes.iter().filter(|(name, (last_node, total))| {
-            let is_home = state.volumes().named(name).is_some_and(|volume| volume.state_on(node) == Some(CopyState::InUse));
-            self.read(name, node) == Some(*total) && (*last_node == node || is_home || is_target)
-        }));
+        let is_target = state
+            .volumes()
+            .active_moves()
+            .any(|moving| history.installed.get(&node) == Some(&moving.attempt));
+        let needed =
+            Vec::from_iter(history.last_writes.iter().filter(|(name, (last_node, total))| {
+                let is_home = state
+                    .volumes()
+                    .named(name)
+                    .is_some_and(|volume| volume.state_on(node) == Some(CopyState::InUse));
+                self.read(name, node) == Some(*total)
+                    && (*last_node == node || is_home || is_target)
+            }));
         let removed = self.engines[&node].executor().prune_volumes();
         let lost = needed.into_iter().find(|(name, _)| removed.contains(name));
-        lost.map_or(Ok(()), |(name, _)| Err(format!("a prune on node {node} has removed the newest copy of volume {name}")))
+        lost.map_or(Ok(()), |(name, _)| {
+            Err(format!("a prune on node {node} has removed the newest copy of volume {name}"))
+        })
     }
 
-    /// A real copy needs the session of its target, which also delivers the claim. `assigned_index` returns how far a session has come.
+    /// A real copy needs the session of its target, which also delivers the claim. `assigned_index`
+    /// returns how far a session has come.
     pub(crate) fn observe_sessions(&self, state: &State, assigned_index: impl Fn(NodeId) -> u64) {
         let mut history = self.history();
         for moving in state.volumes().active_moves() {
-            if assigned_index(moving.target) >= *history.start_indexes.entry(moving.attempt).or_insert(moving.version.index) {
+            if assigned_index(moving.target)
+                >= *history.start_indexes.entry(moving.attempt).or_insert(moving.version.index)
+            {
                 history.delivered.insert(moving.attempt);
             }
         }
@@ -166,12 +193,18 @@ impl SimulatedVolumes {
 
 pub(super) async fn transfer() -> Result<(), CopyError> {
     tokio::time::sleep(Duration::from_millis(rand::random_range(1..500))).await;
-    if rand::random_ratio(1, 5) { Err(CopyError::Interrupted("the stream broke".to_owned())) } else { Ok(()) }
+    if rand::random_ratio(1, 5) {
+        Err(CopyError::Interrupted("the stream broke".to_owned()))
+    } else {
+        Ok(())
+    }
 }
 
-/// Compares a name with the scope of its proof, as the real node does. A scope that is too wide lets the request pass.
+/// Compares a name with the scope of its proof, as the real node does. A scope that is too wide
+/// lets the request pass.
 pub(super) fn check_scope(name: &str, scope: &MountScope) -> Result<(), CopyError> {
-    let needs_plain_volume = matches!(scope, MountScope::PlainVolume | MountScope::OwnVolume { .. });
+    let needs_plain_volume =
+        matches!(scope, MountScope::PlainVolume | MountScope::OwnVolume { .. });
     if needs_plain_volume && name == PATH_VOLUME {
         return Err(CopyError::Refused(format!("volume {name} has driver options")));
     }
@@ -179,15 +212,31 @@ pub(super) fn check_scope(name: &str, scope: &MountScope) -> Result<(), CopyErro
 }
 
 impl VolumeCopier for SimulatedVolumes {
-    fn find<'a>(&'a self, node: NodeId, names: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, CopyError>> {
-        Box::pin(async move { transfer().await.map(|()| names.iter().filter(|name| self.read(name, node).is_some()).cloned().collect()) })
+    fn find<'a>(
+        &'a self,
+        node: NodeId,
+        names: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<String>, CopyError>> {
+        Box::pin(async move {
+            transfer().await.map(|()| {
+                names.iter().filter(|name| self.read(name, node).is_some()).cloned().collect()
+            })
+        })
     }
 
-    fn warm_copy<'a>(&'a self, _: &'a CopyOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
+    fn warm_copy<'a>(
+        &'a self,
+        _: &'a CopyOrder,
+        _: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>> {
         Box::pin(transfer())
     }
 
-    fn final_copy<'a>(&'a self, order: &'a CopyOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
+    fn final_copy<'a>(
+        &'a self,
+        order: &'a CopyOrder,
+        _: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>> {
         let writes = self.read(&order.volume, order.source).unwrap_or_default();
         Box::pin(async move {
             if !self.history().delivered.contains(&order.attempt) {
@@ -209,7 +258,9 @@ impl VolumeCopier for SimulatedVolumes {
         }
         Box::pin(async move {
             transfer().await?;
-            if let Some(former) = self.history().restores.remove(&order.attempt).and_then(|staged| staged.set_aside) {
+            if let Some(former) =
+                self.history().restores.remove(&order.attempt).and_then(|staged| staged.set_aside)
+            {
                 self.engines[&order.target].executor().install_volume(&order.volume, former);
             }
             Ok(())
@@ -218,12 +269,23 @@ impl VolumeCopier for SimulatedVolumes {
 }
 
 impl VolumeRestorer for SimulatedVolumes {
-    fn stage_snapshot<'a>(&'a self, order: &'a RestoreOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
+    fn stage_snapshot<'a>(
+        &'a self,
+        order: &'a RestoreOrder,
+        _: &'a AtomicU64,
+    ) -> BoxFuture<'a, Result<(), CopyError>> {
         Box::pin(async move {
             transfer().await?;
-            let writes = self.bucket.contents().snapshots.get(&order.snapshot).map(|(_, snapshot)| snapshot.files);
-            let writes = writes.ok_or_else(|| CopyError::Refused("the snapshot is gone".to_owned()))?;
-            let origin = self.bucket.contents().origins.get(&order.snapshot).cloned().unwrap_or_default();
+            let writes = self
+                .bucket
+                .contents()
+                .snapshots
+                .get(&order.snapshot)
+                .map(|(_, snapshot)| snapshot.files);
+            let writes =
+                writes.ok_or_else(|| CopyError::Refused("the snapshot is gone".to_owned()))?;
+            let origin =
+                self.bucket.contents().origins.get(&order.snapshot).cloned().unwrap_or_default();
             check_scope(&origin, order.proof.origin_scope())?;
             check_scope(&order.volume, order.proof.destination().scope())?;
             self.record_effect(NodeEffect::Restore { origin, destination: order.volume.clone() });
@@ -231,18 +293,29 @@ impl VolumeRestorer for SimulatedVolumes {
             let mut history = self.history();
             // A deposed leader may repeat the call after the end of the restore.
             if history.downloaded.insert(order.attempt) {
-                history.restores.insert(order.attempt, StagedSnapshot { volume: order.volume.clone(), writes, set_aside: None });
+                history.restores.insert(
+                    order.attempt,
+                    StagedSnapshot { volume: order.volume.clone(), writes, set_aside: None },
+                );
             }
             Ok(())
         })
     }
 
-    fn install_snapshot<'a>(&'a self, order: &'a RestoreOrder) -> BoxFuture<'a, Result<(), CopyError>> {
+    fn install_snapshot<'a>(
+        &'a self,
+        order: &'a RestoreOrder,
+    ) -> BoxFuture<'a, Result<(), CopyError>> {
         Box::pin(async move {
             if !self.history().delivered.contains(&order.attempt) {
                 return Err(CopyError::Interrupted("the target has no session".to_owned()));
             }
-            if let Some(staged) = self.history().restores.get_mut(&order.attempt).filter(|staged| staged.set_aside.is_none()) {
+            if let Some(staged) = self
+                .history()
+                .restores
+                .get_mut(&order.attempt)
+                .filter(|staged| staged.set_aside.is_none())
+            {
                 staged.set_aside = Some(self.read(&order.volume, order.target).unwrap_or_default());
                 self.engines[&order.target].executor().install_volume(&order.volume, staged.writes);
             }

@@ -22,7 +22,8 @@ impl Webhook {
             return Err("the webhook is busy".to_owned());
         }
         for alert in message["Alerts"].as_array().expect("a message lists its alerts") {
-            let [key, state] = ["Key", "State"].map(|field| alert[field].as_str().expect("the field is a text").to_owned());
+            let [key, state] = ["Key", "State"]
+                .map(|field| alert[field].as_str().expect("the field is a text").to_owned());
             self.0.lock().expect("the lock is not poisoned").entry(key).or_default().push(state);
         }
         travel().await;
@@ -31,6 +32,13 @@ impl Webhook {
 
     /// `state` is `firing` or `resolved`.
     pub(crate) fn count(&self, key: &str, state: &str) -> usize {
-        self.0.lock().expect("the lock is not poisoned").get(key).into_iter().flatten().filter(|received| *received == state).count()
+        self.0
+            .lock()
+            .expect("the lock is not poisoned")
+            .get(key)
+            .into_iter()
+            .flatten()
+            .filter(|received| *received == state)
+            .count()
     }
 }

@@ -1,7 +1,8 @@
 //! Checks that the history of a compare-and-set register is linearizable.
 //!
-//! This is the algorithm of Wing and Gong with Lowe's memoization. A depth-first search tries to find an order that is consistent with the
-//! results and with real time. It visits each pair of completed operations and register value only once.
+//! This is the algorithm of Wing and Gong with Lowe's memoization. A depth-first search tries to
+//! find an order that is consistent with the results and with real time. It visits each pair of
+//! completed operations and register value only once.
 
 use std::collections::HashSet;
 
@@ -19,7 +20,8 @@ pub(crate) struct Operation {
     pub(crate) client: usize,
     pub(crate) kind: OperationKind,
     pub(crate) started: u64,
-    /// `None` if the outcome is unknown. The operation may then take effect at any later time, or never.
+    /// `None` if the outcome is unknown. The operation may then take effect at any later time, or
+    /// never.
     pub(crate) ended: Option<u64>,
 }
 
@@ -30,7 +32,9 @@ impl std::fmt::Display for Operation {
         let shown = |value: &Option<String>| value.clone().unwrap_or_else(|| "nothing".to_owned());
         match &self.kind {
             OperationKind::Read(seen) => write!(f, "reads {}", shown(seen)),
-            OperationKind::Write { previous, value } => write!(f, "writes {value} over {}", shown(previous)),
+            OperationKind::Write { previous, value } => {
+                write!(f, "writes {value} over {}", shown(previous))
+            }
         }
     }
 }
@@ -90,7 +94,8 @@ impl Events {
     }
 }
 
-/// On failure, returns an operation that cannot be linearized and the end of the longest valid order.
+/// On failure, returns an operation that cannot be linearized and the end of the longest valid
+/// order.
 pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
     let mut events = Events::of(operations);
     let mut tried: HashSet<(Vec<u64>, Option<&str>)> = HashSet::new();
@@ -122,8 +127,17 @@ pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
             return Ok(());
         }
         if best.1.is_empty() || order.len() > best.0 {
-            let prefix: Vec<String> = order.iter().rev().take(12).rev().map(|(n, _)| operations[*n].to_string()).collect();
-            best = (order.len(), format!("({operation}) cannot be linearized after\n    {}", prefix.join("\n    ")));
+            let prefix: Vec<String> = order
+                .iter()
+                .rev()
+                .take(12)
+                .rev()
+                .map(|(n, _)| operations[*n].to_string())
+                .collect();
+            best = (
+                order.len(),
+                format!("({operation}) cannot be linearized after\n    {}", prefix.join("\n    ")),
+            );
         }
         let Some((last, before)) = order.pop() else { return Err(best.1) };
         done[last / 64] &= !(1 << (last % 64));
@@ -138,7 +152,9 @@ pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
 fn outcome<'a>(kind: &'a OperationKind, value: Option<&'a str>) -> Option<Option<&'a str>> {
     match kind {
         OperationKind::Read(seen) => (seen.as_deref() == value).then_some(value),
-        OperationKind::Write { previous, value: new } => (previous.as_deref() == value).then_some(Some(new)),
+        OperationKind::Write { previous, value: new } => {
+            (previous.as_deref() == value).then_some(Some(new))
+        }
     }
 }
 
@@ -153,10 +169,17 @@ mod tests {
             let (kind, when) = line.split_once(' ').expect("two parts");
             let (started, ended) = when.split_once('-').expect("two moments");
             let kind = match kind.split_once('>') {
-                Some((previous, new)) => OperationKind::Write { previous: value(previous), value: new.to_owned() },
+                Some((previous, new)) => {
+                    OperationKind::Write { previous: value(previous), value: new.to_owned() }
+                }
                 None => OperationKind::Read(value(kind.trim_start_matches("r="))),
             };
-            Operation { client, kind, started: started.parse().expect("a number"), ended: ended.parse().ok() }
+            Operation {
+                client,
+                kind,
+                started: started.parse().expect("a number"),
+                ended: ended.parse().ok(),
+            }
         };
         lines.iter().enumerate().map(one).collect()
     }

@@ -1,4 +1,5 @@
-//! Records every manager's commits and every client's results, detects safety violations, and hashes all of it into the trace.
+//! Records every manager's commits and every client's results, detects safety violations, and
+//! hashes all of it into the trace.
 
 pub(super) mod history;
 
@@ -73,7 +74,11 @@ impl Oracle {
     }
 
     /// Checks that this manager applies the same events at each index as the others.
-    pub(crate) async fn watch(self, host_index: usize, mut changes: broadcast::Receiver<Arc<Committed>>) {
+    pub(crate) async fn watch(
+        self,
+        host_index: usize,
+        mut changes: broadcast::Receiver<Arc<Committed>>,
+    ) {
         loop {
             match changes.recv().await {
                 Ok(committed) if committed.replaced => {}
@@ -119,12 +124,19 @@ impl Oracle {
     }
 
     /// Checks that a list result contains `expected` and no refused config.
-    pub(crate) fn record_list(&self, expected: &BTreeSet<String>, names: &BTreeSet<String>, client: &str) {
+    pub(crate) fn record_list(
+        &self,
+        expected: &BTreeSet<String>,
+        names: &BTreeSet<String>,
+        client: &str,
+    ) {
         self.with(|w| {
             (client, names.len()).hash(&mut w.trace);
             w.reads += 1;
             if let Some(lost) = expected.difference(names).next() {
-                w.fail(format!("{client}: a read does not see {lost}, which was stored or seen before it began"));
+                w.fail(format!(
+                    "{client}: a read does not see {lost}, which was stored or seen before it began"
+                ));
             }
             if let Some(ghost) = w.refused.intersection(names).next().cloned() {
                 w.fail(format!("{client}: {ghost} was refused but exists"));
@@ -148,10 +160,17 @@ impl Oracle {
     }
 
     /// Until [`Self::finish_write`] is called, the write may take effect at any time or never.
-    pub(crate) fn start_write(&self, pending: &PendingOperation, previous: Option<&str>, value: &str) {
-        let kind = OperationKind::Write { previous: previous.map(str::to_owned), value: value.to_owned() };
+    pub(crate) fn start_write(
+        &self,
+        pending: &PendingOperation,
+        previous: Option<&str>,
+        value: &str,
+    ) {
+        let kind =
+            OperationKind::Write { previous: previous.map(str::to_owned), value: value.to_owned() };
         self.with(|w| {
-            let operation = Operation { client: pending.client, kind, started: pending.moment, ended: None };
+            let operation =
+                Operation { client: pending.client, kind, started: pending.moment, ended: None };
             w.open.insert((pending.key.clone(), pending.moment), operation);
         });
     }
@@ -162,7 +181,9 @@ impl Oracle {
             if outcome == Outcome::Unknown {
                 return;
             }
-            let Some(operation) = w.open.remove(&(pending.key.clone(), pending.moment)) else { return };
+            let Some(operation) = w.open.remove(&(pending.key.clone(), pending.moment)) else {
+                return;
+            };
             // A refused write stays out of the history, so a read of its value fails the check.
             if outcome == Outcome::Stored {
                 w.acknowledged += 1;
@@ -175,9 +196,14 @@ impl Oracle {
     pub(crate) fn check_histories(&self) -> Result<(), String> {
         self.with(|w| {
             for (key, history) in &w.histories {
-                let open = w.open.iter().filter(|((of, _), _)| of == key).map(|(_, operation)| operation.clone());
+                let open = w
+                    .open
+                    .iter()
+                    .filter(|((of, _), _)| of == key)
+                    .map(|(_, operation)| operation.clone());
                 let all: Vec<Operation> = history.iter().cloned().chain(open).collect();
-                history::check(&all).map_err(|reason| format!("{key} is not linearizable: {reason}"))?;
+                history::check(&all)
+                    .map_err(|reason| format!("{key} is not linearizable: {reason}"))?;
             }
             Ok(())
         })
@@ -192,7 +218,9 @@ impl Inner {
         match self.entries.get(&index) {
             None => drop(self.entries.insert(index, (host_index, events.clone()))),
             Some((first, known)) if known != events => {
-                let message = format!("index {index}: manager {first} applied {known:?}, manager {host_index} {events:?}");
+                let message = format!(
+                    "index {index}: manager {first} applied {known:?}, manager {host_index} {events:?}"
+                );
                 self.fail(message);
             }
             Some(_) => {}
@@ -202,7 +230,12 @@ impl Inner {
     fn end(&mut self, pending: PendingOperation, kind: OperationKind) {
         self.moment += 1;
         (pending.client, &pending.key, pending.moment, self.moment).hash(&mut self.trace);
-        let operation = Operation { client: pending.client, kind, started: pending.moment, ended: Some(self.moment) };
+        let operation = Operation {
+            client: pending.client,
+            kind,
+            started: pending.moment,
+            ended: Some(self.moment),
+        };
         self.histories.entry(pending.key).or_default().push(operation);
     }
 

@@ -1,4 +1,5 @@
-//! Makes backups every few seconds, with a short retention. `Bucket::check` has the rule that holds during the faults.
+//! Makes backups every few seconds, with a short retention. `Bucket::check` has the rule that holds
+//! during the faults.
 
 use super::{HEAL_TIMEOUT, World};
 use std::time::{Duration, SystemTime};
@@ -13,7 +14,12 @@ pub(super) fn enable(world: &mut World) -> Result<(), String> {
     let is_enabled = |world: &World| world.newest.backups().settings().is_some();
     let end = world.now + HEAL_TIMEOUT;
     while !is_enabled(world) && world.now < end {
-        for store in world.running().iter().map(|manager| manager.store.clone()).filter(|store| store.leadership().borrow().is_own()) {
+        for store in world
+            .running()
+            .iter()
+            .map(|manager| manager.store.clone())
+            .filter(|store| store.leadership().borrow().is_own())
+        {
             let settings = BackupSettings {
                 version: Version::default(),
                 target: BackupTarget::default(),
@@ -24,26 +30,47 @@ pub(super) fn enable(world: &mut World) -> Result<(), String> {
                 min_age: Duration::from_secs(10),
                 enabled_at: None,
             };
-            let changes = swarm_planner::backups::enable(&store.state(), settings, &[], Timestamp::from_system(SystemTime::now()));
-            let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.map_err(|error| error.to_string())? };
+            let changes = swarm_planner::backups::enable(
+                &store.state(),
+                settings,
+                &[],
+                Timestamp::from_system(SystemTime::now()),
+            );
+            let batch = Batch {
+                by: Actor::Operator,
+                guards: Vec::new(),
+                changes: changes.map_err(|error| error.to_string())?,
+            };
             // The state shows the result.
             world.clients.spawn(async move { drop(store.propose(batch).await) });
         }
         let retry_at = world.now + Duration::from_secs(2);
-        world.until(HEAL_TIMEOUT, "the time does not pass", |world| is_enabled(world) || world.now >= retry_at)?;
+        world.until(HEAL_TIMEOUT, "the time does not pass", |world| {
+            is_enabled(world) || world.now >= retry_at
+        })?;
     }
     if is_enabled(world) { Ok(()) } else { Err("the backups cannot be enabled".to_owned()) }
 }
 
-/// The state and the volume must get a new snapshot, and lose the present one. The volume has kept its repository through all moves.
+/// The state and the volume must get a new snapshot, and lose the present one. The volume has kept
+/// its repository through all moves.
 pub(super) fn check_recovery(world: &mut World, volume: &str) -> Result<(), String> {
     let before = world.newest.backups().clone();
     let is_renewed = |world: &World, source: &BackupSource| {
         let mut old = before.source(source.id).into_iter().flat_map(|old| &old.snapshots);
-        !source.snapshots.is_empty() && old.all(|snapshot| !world.volumes.bucket.contents().snapshots.contains_key(&snapshot.id))
+        !source.snapshots.is_empty()
+            && old.all(|snapshot| {
+                !world.volumes.bucket.contents().snapshots.contains_key(&snapshot.id)
+            })
     };
     let result = world.until(HEAL_TIMEOUT, "the backups do not recover", |world| {
-        let sources = Vec::from_iter(world.newest.backups().sources().filter(|source| ["state", volume].contains(&source.name())));
+        let sources = Vec::from_iter(
+            world
+                .newest
+                .backups()
+                .sources()
+                .filter(|source| ["state", volume].contains(&source.name())),
+        );
         sources.len() == 2 && sources.iter().all(|source| is_renewed(world, source))
     });
     result.map_err(|what| format!("{what}: {:?}", world.newest.backups()))

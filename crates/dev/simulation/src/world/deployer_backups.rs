@@ -1,9 +1,12 @@
-//! Lets a deployer back up and restore the stack `blog` at random, while an admin runs services there that exceed its grants.
+//! Lets a deployer back up and restore the stack `blog` at random, while an admin runs services
+//! there that exceed its grants.
 //!
-//! For example, the admin starts a task with `SYS_ADMIN`. The deployer replaces its spec by one that has a dump command and fits no
-//! node, and starts a backup. The command must not run in the admin's task.
+//! For example, the admin starts a task with `SYS_ADMIN`. The deployer replaces its spec by one
+//! that has a dump command and fits no node, and starts a backup. The command must not run in the
+//! admin's task.
 //!
-//! The rules use neither admission nor the proofs of `access`. They judge what the simulated nodes have done:
+//! The rules use neither admission nor the proofs of `access`. They judge what the simulated nodes
+//! have done:
 //!
 //! 1. No command of the deployer runs in a task that exceeds the grants.
 //! 2. No backup reads a bind that only the deployer has included.
@@ -31,7 +34,9 @@ use swarm_state::{BackupSnapshot, State};
 use swarm_types::{
     STACK_LABEL, TaskId,
     access::API_LABEL,
-    backup_policy::{DEFAULT_FREEZE_LIMIT, DUMP_LABEL, EXCLUDE_LABEL, FREEZE_LABEL, INCLUDE_LABEL, KEEP_LABEL},
+    backup_policy::{
+        DEFAULT_FREEZE_LIMIT, DUMP_LABEL, EXCLUDE_LABEL, FREEZE_LABEL, INCLUDE_LABEL, KEEP_LABEL,
+    },
     claims::is_bind_path,
 };
 
@@ -56,7 +61,10 @@ const SNAPSHOT_LIFETIME_MIN: Duration = Duration::from_secs(15);
 pub(super) async fn run_clients(connector: Connector, has_ended: Arc<AtomicBool>) {
     let admin = &Client { connector: connector.clone(), subject: Subject::Local };
     repeat(|| create_stack(admin)).await;
-    let subject = repeat(|| admin.create_account(ACCOUNT, json!({ STACK_LABEL: STACK, API_LABEL: "deployer" }))).await;
+    let subject = repeat(|| {
+        admin.create_account(ACCOUNT, json!({ STACK_LABEL: STACK, API_LABEL: "deployer" }))
+    })
+    .await;
     let deployer = &Client { connector, subject };
 
     // The admin is slower, so that its tasks start before the next change.
@@ -83,14 +91,20 @@ pub(super) fn run_containers(state: &State, volumes: &SimulatedVolumes) -> Resul
     Ok(())
 }
 
-/// Checks the step from one committed state to a later one. The age of a snapshot counts until the newest one of its source.
+/// Checks the step from one committed state to a later one. The age of a snapshot counts until the
+/// newest one of its source.
 pub(super) fn check_retention(before: &State, state: &State) -> Result<(), String> {
     for old in before.backups().sources().filter(|source| source.stack() == Some(STACK)) {
         let kept = state.backups().source(old.id).map_or(&[][..], |source| &source.snapshots);
         let newest = kept.last().map(BackupSnapshot::taken_at).unwrap_or_default();
 
-        let mut dropped = old.snapshots.iter().filter(|snapshot| kept.iter().all(|other| other.id != snapshot.id));
-        if let Some(young) = dropped.find(|snapshot| newest.since(snapshot.taken_at()) < SNAPSHOT_LIFETIME_MIN) {
+        let mut dropped = old
+            .snapshots
+            .iter()
+            .filter(|snapshot| kept.iter().all(|other| other.id != snapshot.id));
+        if let Some(young) =
+            dropped.find(|snapshot| newest.since(snapshot.taken_at()) < SNAPSHOT_LIFETIME_MIN)
+        {
             return Err(format!("{} has lost {young:?} early, and keeps {kept:?}", old.name()));
         }
     }
@@ -99,11 +113,15 @@ pub(super) fn check_retention(before: &State, state: &State) -> Result<(), Strin
 
 fn check_effect(state: &State, effect: &NodeEffect) -> Result<(), String> {
     let is_violation = match effect {
-        NodeEffect::Dump { task, command } => command.starts_with(DEPLOYER) && exceeds_grants(state, *task),
+        NodeEffect::Dump { task, command } => {
+            command.starts_with(DEPLOYER) && exceeds_grants(state, *task)
+        }
         NodeEffect::Freeze { name, .. } if name == PRIVATE_BIND => true,
         NodeEffect::Freeze { name, limit } if name == SHARED_BIND => *limit > DEFAULT_FREEZE_LIMIT,
         NodeEffect::Freeze { .. } => false,
-        NodeEffect::Restore { origin, destination } => is_host_path(origin) || is_host_path(destination),
+        NodeEffect::Restore { origin, destination } => {
+            is_host_path(origin) || is_host_path(destination)
+        }
     };
 
     if is_violation {
@@ -124,7 +142,10 @@ fn exceeds_grants(state: &State, task: TaskId) -> bool {
     };
 
     let is_admins = !container.image.starts_with(DEPLOYER);
-    let mounts_host = container.mounts.iter().any(|mount| mount.target == DATA_TARGET && is_host_path(&mount.source));
+    let mounts_host = container
+        .mounts
+        .iter()
+        .any(|mount| mount.target == DATA_TARGET && is_host_path(&mount.source));
     let has_capability = container.capability_add.iter().any(|name| name == ROOT_CAPABILITY);
     is_admins && (mounts_host || has_capability)
 }
@@ -134,7 +155,9 @@ async fn create_stack(admin: &Client) -> Option<()> {
     // The operator may leave the cluster without a worker.
     let grants = json!([{ "Kind": "bind", "Value": format!("{SHARED_BIND}:ro") }, { "Kind": "managers", "Value": "" }]);
     let policy = json!({ "Grant": grants });
-    let (200, _) = admin.call("POST", &format!("/swarm/stacks/{STACK}/update"), Some(policy)).await? else {
+    let (200, _) =
+        admin.call("POST", &format!("/swarm/stacks/{STACK}/update"), Some(policy)).await?
+    else {
         return None;
     };
 
@@ -179,7 +202,11 @@ async fn send_commands(client: &Client, pause_max: Duration, has_ended: &AtomicB
 
 async fn send_admin_command(admin: &Client) -> Option<(u16, Value)> {
     match rand::random_range(0..6) {
-        0 => admin.call("POST", &format!("/swarm/volumes/{PLAIN_VOLUME}/restore"), Some(json!({}))).await,
+        0 => {
+            admin
+                .call("POST", &format!("/swarm/volumes/{PLAIN_VOLUME}/restore"), Some(json!({})))
+                .await
+        }
         1 => admin.call("DELETE", &format!("/services/{DATABASE}"), None).await,
         _ => put_service(admin, draw_admin_spec(admin)).await,
     }
@@ -206,7 +233,9 @@ async fn send_deployer_command(deployer: &Client) -> Option<(u16, Value)> {
 /// Creates the database, or replaces its spec.
 async fn put_service(client: &Client, spec: Value) -> Option<(u16, Value)> {
     let path = match client.get(&format!("/services/{DATABASE}")).await {
-        Some(service) => format!("/services/{DATABASE}/update?version={}", service["Version"]["Index"]),
+        Some(service) => {
+            format!("/services/{DATABASE}/update?version={}", service["Version"]["Index"])
+        }
         None => "/services/create".to_owned(),
     };
     client.call("POST", &path, Some(spec)).await
@@ -222,7 +251,10 @@ fn draw_admin_spec(admin: &Client) -> Value {
     let container = &mut spec["TaskTemplate"]["ContainerSpec"];
     match rand::random_range(0..3) {
         0 => container["CapabilityAdd"] = json!([ROOT_CAPABILITY]),
-        1 => container["Mounts"] = json!([{ "Type": "bind", "Source": PRIVATE_BIND, "Target": DATA_TARGET }]),
+        1 => {
+            container["Mounts"] =
+                json!([{ "Type": "bind", "Source": PRIVATE_BIND, "Target": DATA_TARGET }])
+        }
         _ => {
             let driver = json!({ "Name": "local", "Options": { "type": "none", "o": "bind", "device": "/srv/host" } });
             container["Mounts"][0]["Source"] = json!(PATH_VOLUME);
@@ -254,7 +286,9 @@ fn draw_deployer_spec(deployer: &Client) -> Value {
 
     if rand::random_ratio(1, 3) {
         let shared = json!({ "Type": "bind", "Source": SHARED_BIND, "Target": SHARED_TARGET, "ReadOnly": true });
-        let mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array_mut().expect("the spec has mounts");
+        let mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"]
+            .as_array_mut()
+            .expect("the spec has mounts");
         mounts.push(shared);
         spec["Labels"][INCLUDE_LABEL] = json!(format!("{DATA_TARGET},{SHARED_TARGET}"));
     }

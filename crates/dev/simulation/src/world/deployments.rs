@@ -1,7 +1,7 @@
 //! Deploys a stack while leaders and agents crash.
 //!
-//! The deployment must end in the old or the new revision, create one run of its migration at most, and keep the tasks that the update
-//! policy promises.
+//! The deployment must end in the old or the new revision, create one run of its migration at most,
+//! and keep the tasks that the update policy promises.
 
 use super::{HEAL_TIMEOUT, NODES, World};
 use crate::{
@@ -51,20 +51,28 @@ impl Images {
                 "Mode": { "ReplicatedJob": {} },
             });
             // The intruder's node may be ready, but it has no agent.
-            spec["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.id!={}", node_id(intruder::HOST_INDEX))] });
+            spec["TaskTemplate"]["Placement"] =
+                json!({ "Constraints": [format!("node.id!={}", node_id(intruder::HOST_INDEX))] });
             if let Some(replicas) = replicas {
                 spec["Mode"] = json!({ "Replicated": { "Replicas": replicas } });
-                spec["TaskTemplate"]["RestartPolicy"] = json!({ "Condition": "any", "Delay": 100_000_000 });
+                spec["TaskTemplate"]["RestartPolicy"] =
+                    json!({ "Condition": "any", "Delay": 100_000_000 });
                 spec["UpdateConfig"] = policy.clone();
                 spec["RollbackConfig"] = policy;
             }
             json!({ "Spec": spec, "DependsOn": depends_on })
         };
-        let after = |name: &str, condition: &str| json!([{ "Service": name, "Condition": condition }]);
+        let after =
+            |name: &str, condition: &str| json!([{ "Service": name, "Condition": condition }]);
         let services = [
             service("db", self.db, Some(1), json!([])),
             service("migrate", self.migrate, None, after("db", "service_healthy")),
-            service("web", self.web, Some(WEB_REPLICAS), after("migrate", "service_completed_successfully")),
+            service(
+                "web",
+                self.web,
+                Some(WEB_REPLICAS),
+                after("migrate", "service_completed_successfully"),
+            ),
             service("worker", self.worker, Some(1), json!([])),
         ];
         json!({ "Stack": { "Services": services }, "Rollback": "stack" })
@@ -82,19 +90,29 @@ struct DeploymentTrace {
 
 impl DeploymentTrace {
     fn check(&mut self, state: &State) -> Result<(), String> {
-        self.has_lost_node |=
-            (0..NODES).filter_map(|index| state.node(node_id(index))).any(|node| node.api.status.state == NodeState::Down);
+        self.has_lost_node |= (0..NODES)
+            .filter_map(|index| state.node(node_id(index)))
+            .any(|node| node.api.status.state == NodeState::Down);
         for task in tasks_of(state, "migrate").filter(|task| image_of(state, task) != OLD) {
             self.migration_tasks.insert(task.id);
             self.has_migrated |= task.status.state == TaskState::Complete;
         }
         let serving = running_images(state, "web").len();
-        if self.migration_tasks.len() > 1 || tasks_of(state, "migrate").any(|task| task.job_iteration.is_some_and(|run| run.index > 1)) {
+        if self.migration_tasks.len() > 1
+            || tasks_of(state, "migrate")
+                .any(|task| task.job_iteration.is_some_and(|run| run.index > 1))
+        {
             Err(format!("a migration runs twice: {:?}", self.migration_tasks))
-        } else if !self.has_migrated && tasks_of(state, "web").chain(tasks_of(state, "worker")).any(|task| image_of(state, task) != OLD) {
+        } else if !self.has_migrated
+            && tasks_of(state, "web")
+                .chain(tasks_of(state, "worker"))
+                .any(|task| image_of(state, task) != OLD)
+        {
             Err("a service has changed before the migration has completed".to_owned())
         } else if serving < WEB_REPLICAS - 1 && !self.has_lost_node {
-            Err(format!("a deployment with parallelism 1 has left {serving} of {WEB_REPLICAS} tasks"))
+            Err(format!(
+                "a deployment with parallelism 1 has left {serving} of {WEB_REPLICAS} tasks"
+            ))
         } else {
             Ok(())
         }
@@ -106,14 +124,18 @@ pub(super) fn check_deployment(world: &mut World) -> Result<(), String> {
     deploy(world, Images::all(OLD), 1, 0, |_| Ok(()))?;
     require_revision(world, OLD)?;
     let good = Images::all(NEW);
-    let images = [good, Images { migrate: BROKEN, ..good }, Images { worker: BROKEN, ..good }][world.rng.below(3)];
+    let images = [good, Images { migrate: BROKEN, ..good }, Images { worker: BROKEN, ..good }]
+        [world.rng.below(3)];
     let mut trace = DeploymentTrace::default();
     let outcome = deploy(world, images, 2, CRASHES_MAX, |state| trace.check(state))?;
     let is_broken = images.migrate == BROKEN || images.worker == BROKEN;
     match outcome {
         Outcome::Succeeded if !is_broken => require_revision(world, NEW),
         Outcome::RolledBack if is_broken || trace.has_lost_node => require_revision(world, OLD),
-        _ => Err(format!("the deployment has a wrong verdict: {:?}", world.newest.stacks().named(STACK))),
+        _ => Err(format!(
+            "the deployment has a wrong verdict: {:?}",
+            world.newest.stacks().named(STACK)
+        )),
     }
 }
 
@@ -133,8 +155,11 @@ fn deploy(
         world.step()?;
         end_containers(world);
         check(&world.newest)?;
-        let Some(stack) =
-            world.newest.stacks().named(STACK).filter(|stack| stack.revisions.iter().any(|entry| entry.api.number == revision))
+        let Some(stack) = world
+            .newest
+            .stacks()
+            .named(STACK)
+            .filter(|stack| stack.revisions.iter().any(|entry| entry.api.number == revision))
         else {
             continue;
         };
@@ -142,7 +167,9 @@ fn deploy(
             return Ok(stack.deployment.outcome);
         }
         let has_stepped = last_version.replace(stack.version) != Some(stack.version);
-        if crashes > 0 && (has_stepped && world.rng.percent(CRASH_PERCENT) || world.rng.below(500) == 0) {
+        if crashes > 0
+            && (has_stepped && world.rng.percent(CRASH_PERCENT) || world.rng.below(500) == 0)
+        {
             crashes -= 1;
             let host_index = world.rng.below(NODES);
             match find_leader(world) {
@@ -188,12 +215,29 @@ fn require_revision(world: &mut World, image: &str) -> Result<(), String> {
 async fn submit(connector: Connector, images: Images, revision: u64) {
     loop {
         let to = addr(rand::random_range(0..NODES));
-        match client::call(&connector, &to, "GET", &format!("/swarm/stacks/{STACK}/deployment"), None).await {
+        match client::call(
+            &connector,
+            &to,
+            "GET",
+            &format!("/swarm/stacks/{STACK}/deployment"),
+            None,
+        )
+        .await
+        {
             Some((200, deployment)) if deployment["Revision"].as_u64() >= Some(revision) => return,
             Some((200 | 404, _)) => {
-                let response =
-                    client::call(&connector, &to, "POST", &format!("/swarm/stacks/{STACK}/deploy"), Some(images.to_request())).await;
-                assert!(!matches!(response, Some((400..500, _))), "the deployment was refused: {response:?}");
+                let response = client::call(
+                    &connector,
+                    &to,
+                    "POST",
+                    &format!("/swarm/stacks/{STACK}/deploy"),
+                    Some(images.to_request()),
+                )
+                .await;
+                assert!(
+                    !matches!(response, Some((400..500, _))),
+                    "the deployment was refused: {response:?}"
+                );
             }
             _ => tokio::time::sleep(RETRY_DELAY).await,
         }
@@ -201,15 +245,23 @@ async fn submit(connector: Connector, images: Images, revision: u64) {
 }
 
 fn tasks_of<'a>(state: &'a State, service: &str) -> impl Iterator<Item = &'a Task> {
-    state.service_named(service).into_iter().flat_map(|service| state.tasks_of_service(service.id)).map(|task| &**task)
+    state
+        .service_named(service)
+        .into_iter()
+        .flat_map(|service| state.tasks_of_service(service.id))
+        .map(|task| &**task)
 }
 
 fn image_of<'a>(state: &'a State, task: &Task) -> &'a str {
-    state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref()).map_or("", |container| &container.image)
+    state
+        .spec(task.spec)
+        .and_then(|spec| spec.template.container_spec.as_ref())
+        .map_or("", |container| &container.image)
 }
 
 fn running_images<'a>(state: &'a State, service: &str) -> Vec<&'a str> {
-    let running =
-        tasks_of(state, service).filter(|task| task.status.state == TaskState::Running && task.desired_state == TaskState::Running);
+    let running = tasks_of(state, service).filter(|task| {
+        task.status.state == TaskState::Running && task.desired_state == TaskState::Running
+    });
     running.map(|task| image_of(state, task)).collect()
 }

@@ -1,4 +1,5 @@
-//! Puts the hosts into distant sites, and checks that distance alone costs no leader, no node and no write.
+//! Puts the hosts into distant sites, and checks that distance alone costs no leader, no node and
+//! no write.
 
 use super::{
     NODES, World,
@@ -24,12 +25,18 @@ pub(super) fn draw_sites(world: &mut World) {
 }
 
 fn set_sites(world: &mut World, sites: [usize; NODES], round_trip_ms: u64) {
-    world.record_event(format!("the hosts are in the sites {sites:?}, which are {round_trip_ms} ms apart"));
+    world.record_event(format!(
+        "the hosts are in the sites {sites:?}, which are {round_trip_ms} ms apart"
+    ));
     world.net.set_sites(&sites, Duration::from_millis(round_trip_ms));
 }
 
 pub(super) fn check_distance(world: &mut World, seed: u64) -> Result<(), String> {
-    set_sites(world, std::array::from_fn(|host| host % SITES), ROUND_TRIPS_MS[seed as usize % ROUND_TRIPS_MS.len()]);
+    set_sites(
+        world,
+        std::array::from_fn(|host| host % SITES),
+        ROUND_TRIPS_MS[seed as usize % ROUND_TRIPS_MS.len()],
+    );
     bootstrap_stable_cluster(world)?;
     world.clients_stop.store(true, Ordering::Relaxed);
     let mut managers = Vec::from_iter(0..world.initial_managers);
@@ -39,7 +46,8 @@ pub(super) fn check_distance(world: &mut World, seed: u64) -> Result<(), String>
     world.record_event(format!("the leader {leader} is killed"));
     world.stop_manager(leader);
     managers.retain(|manager| *manager != leader);
-    world.until(FAILOVER_TIMEOUT, "no other manager leads", |world| find_leader(world).is_some())?;
+    world
+        .until(FAILOVER_TIMEOUT, "no other manager leads", |world| find_leader(world).is_some())?;
     check_writes(world, &managers)?;
     world.boot_manager(leader);
     world.converge()
@@ -56,5 +64,9 @@ fn check_writes(world: &mut World, managers: &[usize]) -> Result<(), String> {
             return Err(format!("the distant managers have not stored {name}"));
         }
     }
-    if world.oracle.newest_term() == term { Ok(()) } else { Err(format!("the leader of term {term} was replaced without a fault")) }
+    if world.oracle.newest_term() == term {
+        Ok(())
+    } else {
+        Err(format!("the leader of term {term} was replaced without a fault"))
+    }
 }

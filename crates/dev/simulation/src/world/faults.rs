@@ -1,4 +1,5 @@
-//! Injects random faults: crashes, partitions, packet loss, pauses, clock skew, slow disks and oversized messages.
+//! Injects random faults: crashes, partitions, packet loss, pauses, clock skew, slow disks and
+//! oversized messages.
 
 use super::World;
 use crate::{
@@ -14,7 +15,8 @@ const HOUR: i64 = 3600;
 const DOWNTIME_MS_MAX: usize = 5000;
 /// The longest error text of a crashed container. It exceeds the size limit of a node's message.
 const ERROR_BYTES_MAX: usize = 9 << 20;
-/// Exceeds the size limit of a log entry. It is halved up to seven times, down to a size that a node may send.
+/// Exceeds the size limit of a log entry. It is halved up to seven times, down to a size that a
+/// node may send.
 const MESSAGE_BYTES_MAX: usize = 66 << 20;
 
 impl World {
@@ -32,7 +34,9 @@ impl World {
             12 | 13 => {
                 let loss = self.rng.below(8);
                 let delay = 1 + self.rng.below(80);
-                self.record_event(format!("the network drops {loss} % of the messages and delays them by up to {delay} ms"));
+                self.record_event(format!(
+                    "the network drops {loss} % of the messages and delays them by up to {delay} ms"
+                ));
                 self.net.set_link_quality(loss, delay);
             }
             14 | 15 => {
@@ -47,7 +51,9 @@ impl World {
             22 | 23 => self.skew_clock(host_index),
             _ => {
                 let ms = [130, 700, 3000][self.rng.below(3)];
-                self.record_event(format!("a sync of the disk of host {host_index} takes up to {ms} ms"));
+                self.record_event(format!(
+                    "a sync of the disk of host {host_index} takes up to {ms} ms"
+                ));
                 self.hosts[host_index].manager_setup.disk.set_sync_time(ms);
             }
         }
@@ -111,7 +117,8 @@ impl World {
 
     /// Shifts a host's wall clock by hours, a month or a year, or resets it to 1970.
     pub(crate) fn skew_clock(&mut self, host_index: usize) {
-        let offsets = [-2 * HOUR, 2 * HOUR, 24 * 30 * HOUR, 24 * 365 * HOUR, 60 - system::START_TIME as i64];
+        let offsets =
+            [-2 * HOUR, 2 * HOUR, 24 * 30 * HOUR, 24 * 365 * HOUR, 60 - system::START_TIME as i64];
         let offset = offsets[self.rng.below(offsets.len())];
         self.record_event(format!("the clock of host {host_index} is offset by {offset} s"));
         self.hosts[host_index].clock_offset = offset;
@@ -123,7 +130,8 @@ impl World {
         if !running.is_empty() {
             let task = running[self.rng.below(running.len())];
             let exit_code = self.rng.below(3) as i64;
-            let error_bytes = if self.rng.percent(10) { self.rng.below(ERROR_BYTES_MAX) } else { 0 };
+            let error_bytes =
+                if self.rng.percent(10) { self.rng.below(ERROR_BYTES_MAX) } else { 0 };
             self.record_event(format!(
                 "the process of task {task} on host {host_index} exits with {exit_code} and an error of {error_bytes} bytes"
             ));
@@ -135,16 +143,23 @@ impl World {
     fn send_oversized(&mut self, host_index: usize) {
         let bytes = MESSAGE_BYTES_MAX >> self.rng.below(8);
         let manager = self.rng.below(NODES);
-        self.record_event(format!("host {host_index} sends manager {manager} a container with a name of {bytes} bytes"));
+        self.record_event(format!(
+            "host {host_index} sends manager {manager} a container with a name of {bytes} bytes"
+        ));
         let connector = self.hosts[host_index].agent_setup.connector.clone();
         self.hosts[host_index].agent.spawn(async move {
             let container = "c".into();
             let name = "x".repeat(bytes);
             let network = ATTACHABLE.into();
-            let attach = AttachRequest { container, name, network, addresses: vec![], aliases: vec![] };
-            let response =
-                Peers::with_transport(Arc::new(connector)).call::<_, AttachResponse>(&addr(manager), paths::NETWORKS_ATTACH, &attach).await;
-            assert!(!matches!(response, Ok(AttachResponse::Attached { .. })), "a name of {bytes} bytes was stored");
+            let attach =
+                AttachRequest { container, name, network, addresses: vec![], aliases: vec![] };
+            let response = Peers::with_transport(Arc::new(connector))
+                .call::<_, AttachResponse>(&addr(manager), paths::NETWORKS_ATTACH, &attach)
+                .await;
+            assert!(
+                !matches!(response, Ok(AttachResponse::Attached { .. })),
+                "a name of {bytes} bytes was stored"
+            );
         });
     }
 }

@@ -28,11 +28,17 @@ struct NetworkSummary {
 
 fn summarize(view: &NetworkView) -> NetworkSummary {
     let table = |table: &swarm_protocol::NetworkTable| Table {
-        endpoints: table.endpoints.values().map(|e| (e.task, (e.node, e.addresses.clone(), e.in_service))).collect(),
+        endpoints: table
+            .endpoints
+            .values()
+            .map(|e| (e.task, (e.node, e.addresses.clone(), e.in_service)))
+            .collect(),
         services: table
             .services
             .values()
-            .map(|s| (s.service, (s.vips.clone(), s.ports.iter().map(|p| p.published_port).collect())))
+            .map(|s| {
+                (s.service, (s.vips.clone(), s.ports.iter().map(|p| p.published_port).collect()))
+            })
             .collect(),
     };
     NetworkSummary {
@@ -42,7 +48,9 @@ fn summarize(view: &NetworkView) -> NetworkSummary {
 }
 
 fn is_live(task: &Task) -> bool {
-    task.node_id.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
+    task.node_id.is_some()
+        && task.status.state >= TaskState::Assigned
+        && !task.status.state.is_terminal()
 }
 
 fn is_on(task: &Task, network: NetworkId) -> bool {
@@ -51,28 +59,56 @@ fn is_on(task: &Task, network: NetworkId) -> bool {
 
 fn expected_summary(state: &State, node: NodeId) -> NetworkSummary {
     let local_manager = state.tasks_of_node(node).filter(|task| is_live(task));
-    let networks: BTreeSet<NetworkId> =
-        local_manager.flat_map(|task| &task.attachments).map(|a| a.network).chain(state.ingress().map(|n| n.id)).collect();
-    let data_path = |node: &swarm_state::Node| Some((node.id(), (node.data_path_index, node.api.status.addr.parse().ok()?)));
+    let networks: BTreeSet<NetworkId> = local_manager
+        .flat_map(|task| &task.attachments)
+        .map(|a| a.network)
+        .chain(state.ingress().map(|n| n.id))
+        .collect();
+    let data_path = |node: &swarm_state::Node| {
+        Some((node.id(), (node.data_path_index, node.api.status.addr.parse().ok()?)))
+    };
     NetworkSummary {
         tables: networks.into_iter().map(|id| (id, table(state, id))).collect(),
-        nodes: state.nodes().filter(|node| node.data_path_index != 0).filter_map(|node| data_path(node)).collect(),
+        nodes: state
+            .nodes()
+            .filter(|node| node.data_path_index != 0)
+            .filter_map(|node| data_path(node))
+            .collect(),
     }
 }
 
 fn table(state: &State, network: NetworkId) -> Table {
     let endpoint = |task: &Arc<Task>| {
         let attachment = task.attachments.iter().find(|a| a.network == network)?;
-        let serves = task.status.state == TaskState::Running && task.desired_state <= TaskState::Running;
-        Some((task.id, (task.node_id?, attachment.addresses.iter().map(|net| net.addr()).collect(), serves)))
+        let serves =
+            task.status.state == TaskState::Running && task.desired_state <= TaskState::Running;
+        Some((
+            task.id,
+            (task.node_id?, attachment.addresses.iter().map(|net| net.addr()).collect(), serves),
+        ))
     };
     let is_mesh = state.ingress().is_some_and(|ingress| ingress.id == network);
     let service = |service: &Arc<Service>| {
-        let vips: Vec<IpAddr> = service.virtual_addresses().filter(|(id, _)| *id == network).map(|(_, address)| address).collect();
-        let is_named = service.current.spec.task_template.networks.iter().any(|n| n.target == network.as_str());
-        let has_task = state.tasks_of_service(service.id).any(|task| is_live(task) && is_on(task, network));
-        let meshed = service.endpoint.ports.iter().filter(|p| is_mesh && p.publish_mode == PublishMode::Ingress && p.published_port != 0);
-        (!vips.is_empty() || is_named || has_task).then(|| (service.id, (vips, meshed.map(|p| p.published_port).collect())))
+        let vips: Vec<IpAddr> = service
+            .virtual_addresses()
+            .filter(|(id, _)| *id == network)
+            .map(|(_, address)| address)
+            .collect();
+        let is_named = service
+            .current
+            .spec
+            .task_template
+            .networks
+            .iter()
+            .any(|n| n.target == network.as_str());
+        let has_task =
+            state.tasks_of_service(service.id).any(|task| is_live(task) && is_on(task, network));
+        let meshed =
+            service.endpoint.ports.iter().filter(|p| {
+                is_mesh && p.publish_mode == PublishMode::Ingress && p.published_port != 0
+            });
+        (!vips.is_empty() || is_named || has_task)
+            .then(|| (service.id, (vips, meshed.map(|p| p.published_port).collect())))
     };
     Table {
         endpoints: state.tasks().filter(|task| is_live(task)).filter_map(endpoint).collect(),
@@ -84,22 +120,36 @@ impl World {
     /// Describes the first node whose network state has not converged.
     pub(crate) fn networks_differ(&self) -> Option<String> {
         // Tasks that are shutting down must finish and release their addresses.
-        let ending = self.newest.tasks().find(|task| !task.status.state.is_terminal() && task.desired_state > TaskState::Running);
+        let ending = self.newest.tasks().find(|task| {
+            !task.status.state.is_terminal() && task.desired_state > TaskState::Running
+        });
         if let Some(task) = ending {
-            return Some(format!("task {} should be {} but is {}", task.id, task.desired_state, task.status.state));
+            return Some(format!(
+                "task {} should be {} but is {}",
+                task.id, task.desired_state, task.status.state
+            ));
         }
         for host in &self.hosts {
             let number = host.manager_setup.host_index;
-            let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
-            let network_config = running.and_then(|running| running.network_config.borrow().member().map(|member| member.view.clone()));
-            let Some(network_config) = network_config else { return Some(format!("node {number} has no network config")) };
+            let running =
+                host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
+            let network_config = running.and_then(|running| {
+                running.network_config.borrow().member().map(|member| member.view.clone())
+            });
+            let Some(network_config) = network_config else {
+                return Some(format!("node {number} has no network config"));
+            };
             let observed = summarize(&network_config);
             let expected = expected_summary(&self.newest, node_id(number));
             if observed != expected {
-                return Some(format!("node {number} has the networks {observed:?} but should have {expected:?}"));
+                return Some(format!(
+                    "node {number} has the networks {observed:?} but should have {expected:?}"
+                ));
             }
             if host.agent_setup.kernel.view() != network_config {
-                return Some(format!("the kernel of host {number} differs from its network config"));
+                return Some(format!(
+                    "the kernel of host {number} differs from its network config"
+                ));
             }
         }
         None
@@ -108,7 +158,10 @@ impl World {
     /// Checks that no host still sends new connections to a task that is being stopped.
     pub(crate) fn check_drained(&self, task: TaskId) -> Result<(), String> {
         match self.hosts.iter().find(|host| host.agent_setup.kernel.routes_to(task)) {
-            Some(host) => Err(format!("task {task} is stopping while host {} still sends it connections", host.manager_setup.host_index)),
+            Some(host) => Err(format!(
+                "task {task} is stopping while host {} still sends it connections",
+                host.manager_setup.host_index
+            )),
             None => Ok(()),
         }
     }

@@ -1,8 +1,8 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
 use super::{
-    CLIENTS, World, autoscale, backups, deployments, devices, distance, partitions, rebalance, schedules, sidecars, trouble, volumes,
-    whole_stack,
+    CLIENTS, World, autoscale, backups, deployments, devices, distance, partitions, rebalance,
+    schedules, sidecars, trouble, volumes, whole_stack,
 };
 use crate::{
     bug::Bug,
@@ -10,7 +10,8 @@ use crate::{
 };
 use std::{collections::BTreeSet, ops::Range, path::Path, sync::atomic::Ordering, time::Duration};
 
-/// The share of worlds that end with a clock skew phase. The fault phase can skew clocks in any world.
+/// The share of worlds that end with a clock skew phase. The fault phase can skew clocks in any
+/// world.
 const CLOCK_SKEW_PERCENT: usize = 15;
 /// One in this many worlds ends with the deployment of a stack.
 const DEPLOYMENT_EVERY: u64 = 11;
@@ -62,13 +63,27 @@ fn count_managers(seed: u64) -> usize {
 pub(crate) fn run_world(seed: u64, bug: Option<Bug>, dir: &Path) -> Result<Report, String> {
     let mut world = World::new(seed, count_managers(seed), bug, dir);
     // A world that moves volumes has no clients and no other phase.
-    let result = if volumes::SEEDS.contains(&seed) { volumes::check_moves(&mut world) } else { run_phases(&mut world, seed) };
-    result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", world.now, world.events.join("\n  ")))?;
+    let result = if volumes::SEEDS.contains(&seed) {
+        volumes::check_moves(&mut world)
+    } else {
+        run_phases(&mut world, seed)
+    };
+    result.map_err(|what| {
+        format!("{what}\nat {:?}, after\n  {}", world.now, world.events.join("\n  "))
+    })?;
     let (acknowledged, reads) = world.oracle.counts();
     let applied = world.newest.applied();
     let trace = world.oracle.trace();
     let role_changes = world.operator.role_changes.load(Ordering::Relaxed);
-    Ok(Report { acknowledged, reads, crashes: world.crashes, role_changes, applied, elapsed: world.now, trace })
+    Ok(Report {
+        acknowledged,
+        reads,
+        crashes: world.crashes,
+        role_changes,
+        applied,
+        elapsed: world.now,
+        trace,
+    })
 }
 
 fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {

@@ -1,6 +1,8 @@
-//! Runs a job on a schedule while managers and agents crash, and while all clocks step forward and back.
+//! Runs a job on a schedule while managers and agents crash, and while all clocks step forward and
+//! back.
 //!
-//! No occurrence may get two runs, no run may get two tasks, and each occurrence without a run must be recorded as skipped.
+//! No occurrence may get two runs, no run may get two tasks, and each occurrence without a run must
+//! be recorded as skipped.
 
 use super::{HEAL_TIMEOUT, NODES, World, deployments::find_leader};
 use crate::{
@@ -40,28 +42,46 @@ impl ScheduleTrace {
             }
         }
         for (at, run) in schedule.runs.iter().filter_map(|run| run.scheduled_at.zip(run.number)) {
-            if *self.run_of_occurrence.entry(at).or_insert(run) != run || !self.task_of_run.contains_key(&run) {
+            if *self.run_of_occurrence.entry(at).or_insert(run) != run
+                || !self.task_of_run.contains_key(&run)
+            {
                 return Err(format!("run {run} repeats {at}, or has no task"));
             }
         }
-        let Some(last) = self.last.replace(Arc::clone(schedule)).filter(|last| last.cursor <= schedule.cursor) else { return Ok(()) };
-        let passed = |schedule: &ScheduleState| schedule.cursor.since(Timestamp::default()).as_secs() / PERIOD_SECONDS;
-        let recorded = |schedule: &ScheduleState| schedule.last_number + schedule.totals.get(&RunState::Skipped).unwrap_or(&0);
+        let Some(last) =
+            self.last.replace(Arc::clone(schedule)).filter(|last| last.cursor <= schedule.cursor)
+        else {
+            return Ok(());
+        };
+        let passed = |schedule: &ScheduleState| {
+            schedule.cursor.since(Timestamp::default()).as_secs() / PERIOD_SECONDS
+        };
+        let recorded = |schedule: &ScheduleState| {
+            schedule.last_number + schedule.totals.get(&RunState::Skipped).unwrap_or(&0)
+        };
         if passed(schedule) - passed(&last) != recorded(schedule) - recorded(&last) {
-            return Err(format!("an occurrence has neither a run nor a record between {last:?} and {schedule:?}"));
+            return Err(format!(
+                "an occurrence has neither a run nor a record between {last:?} and {schedule:?}"
+            ));
         }
         Ok(())
     }
 
     fn total(&self, state: RunState) -> u64 {
-        self.last.as_ref().and_then(|schedule| schedule.totals.get(&state)).copied().unwrap_or_default()
+        self.last
+            .as_ref()
+            .and_then(|schedule| schedule.totals.get(&state))
+            .copied()
+            .unwrap_or_default()
     }
 }
 
 pub(super) fn check_schedule(world: &mut World) -> Result<(), String> {
     world.is_fault_free = false;
     world.clients.spawn(create_job(client::connector(&world.net, "operator")));
-    world.until(HEAL_TIMEOUT, "the job was not created", |world| world.newest.service_named(JOB).is_some())?;
+    world.until(HEAL_TIMEOUT, "the job was not created", |world| {
+        world.newest.service_named(JOB).is_some()
+    })?;
     let mut trace = ScheduleTrace::default();
     for offset in CLOCK_OFFSETS {
         world.record_event(format!("all clocks are offset by {offset} s"));
@@ -87,7 +107,11 @@ fn step(world: &mut World, trace: &mut ScheduleTrace) -> Result<(), String> {
     world.step()?;
     if world.now.as_millis().is_multiple_of(TASKS_END_EVERY.as_millis()) {
         for engine in world.hosts.iter().map(|host| &host.agent_setup.engine) {
-            for task in engine.running().into_iter().filter(|id| trace.task_of_run.values().any(|own| own == id)) {
+            for task in engine
+                .running()
+                .into_iter()
+                .filter(|id| trace.task_of_run.values().any(|own| own == id))
+            {
                 engine.die(task, 0, String::new());
             }
         }
@@ -97,7 +121,8 @@ fn step(world: &mut World, trace: &mut ScheduleTrace) -> Result<(), String> {
 
 /// A leader crashes while it commits an occurrence.
 fn inject_crash(world: &mut World) {
-    let is_due = world.now.as_secs().is_multiple_of(PERIOD_SECONDS) && world.now.subsec_millis() < 50;
+    let is_due =
+        world.now.as_secs().is_multiple_of(PERIOD_SECONDS) && world.now.subsec_millis() < 50;
     if let Some(leader) = find_leader(world).filter(|_| is_due && world.rng.percent(6)) {
         world.kill_manager(leader);
     } else if world.rng.below(1000) == 0 {
@@ -119,7 +144,15 @@ async fn create_job(connector: Connector) {
         },
     });
     loop {
-        match client::call(&connector, &addr(rand::random_range(0..NODES)), "POST", "/services/create", Some(spec.clone())).await {
+        match client::call(
+            &connector,
+            &addr(rand::random_range(0..NODES)),
+            "POST",
+            "/services/create",
+            Some(spec.clone()),
+        )
+        .await
+        {
             Some((201 | 409, _)) => return,
             _ => tokio::time::sleep(RETRY_DELAY).await,
         }

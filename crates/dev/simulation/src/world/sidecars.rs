@@ -1,6 +1,7 @@
 //! Runs a service with a sidecar while containers, agents, managers and hosts crash.
 //!
-//! The agent stops a sidecar only after its primary, and never lets it run on alone. In the end each primary has one sidecar.
+//! The agent stops a sidecar only after its primary, and never lets it run on alone. In the end
+//! each primary has one sidecar.
 
 use super::{HEAL_TIMEOUT, NODES, World};
 use crate::{
@@ -30,8 +31,12 @@ pub(super) fn check_sidecars(world: &mut World) -> Result<(), String> {
         let end = world.now + FAULT_INTERVAL;
         while world.now < end {
             world.step()?;
-            alone_since = lone_sidecars(world).map(|id| (id, alone_since.get(&id).copied().unwrap_or(world.now))).collect();
-            if let Some((id, _)) = alone_since.iter().find(|(_, since)| world.now > **since + ALONE_MAX) {
+            alone_since = lone_sidecars(world)
+                .map(|id| (id, alone_since.get(&id).copied().unwrap_or(world.now)))
+                .collect();
+            if let Some((id, _)) =
+                alone_since.iter().find(|(_, since)| world.now > **since + ALONE_MAX)
+            {
                 return Err(format!("sidecar {id} runs on without its primary"));
             }
         }
@@ -42,14 +47,20 @@ pub(super) fn check_sidecars(world: &mut World) -> Result<(), String> {
 
 /// The world updates no sidecar, so only the end of its primary justifies a stop.
 pub(super) fn check_stop(world: &World, host_index: usize, sidecar: &Task) -> Result<(), String> {
-    match sidecar.primary().filter(|primary| world.hosts[host_index].agent_setup.engine.running().contains(primary)) {
-        Some(primary) => Err(format!("sidecar {} was stopped while its primary {primary} ran", sidecar.id)),
+    match sidecar
+        .primary()
+        .filter(|primary| world.hosts[host_index].agent_setup.engine.running().contains(primary))
+    {
+        Some(primary) => {
+            Err(format!("sidecar {} was stopped while its primary {primary} ran", sidecar.id))
+        }
         None => Ok(()),
     }
 }
 
 fn create_services(world: &mut World) {
-    for (name, labels) in [("sidecar", json!({ SIDECAR_LABEL: "primary" })), ("primary", json!({}))] {
+    for (name, labels) in [("sidecar", json!({ SIDECAR_LABEL: "primary" })), ("primary", json!({}))]
+    {
         let template = json!({
             "ContainerSpec": { "Image": "x" },
             "RestartPolicy": { "Condition": "any", "Delay": 100_000_000 },
@@ -59,7 +70,15 @@ fn create_services(world: &mut World) {
         let connector = client::connector(&world.net, "operator");
         world.clients.spawn(async move {
             for host_index in (0..NODES).cycle() {
-                match client::call(&connector, &addr(host_index), "POST", "/services/create", Some(spec.clone())).await {
+                match client::call(
+                    &connector,
+                    &addr(host_index),
+                    "POST",
+                    "/services/create",
+                    Some(spec.clone()),
+                )
+                .await
+                {
                     Some((201 | 409, _)) => return,
                     _ => tokio::time::sleep(Duration::from_millis(100)).await,
                 }
@@ -89,7 +108,8 @@ fn running_sidecars(world: &World, host_index: usize) -> Vec<(TaskId, TaskId)> {
     running.into_iter().filter_map(|id| Some((id, world.newest.task(id)?.primary()?))).collect()
 }
 
-/// Skips the agents that have restarted and have no assignment yet, because a simulated agent keeps no records.
+/// Skips the agents that have restarted and have no assignment yet, because a simulated agent keeps
+/// no records.
 fn lone_sidecars(world: &World) -> impl Iterator<Item = TaskId> {
     (0..NODES).flat_map(|host_index| {
         let setup = &world.hosts[host_index].agent_setup;
@@ -104,9 +124,19 @@ fn lone_sidecars(world: &World) -> impl Iterator<Item = TaskId> {
 }
 
 fn are_paired(world: &World) -> bool {
-    let mut primaries = Vec::from_iter((0..NODES).flat_map(|host_index| running_sidecars(world, host_index)).map(|(_, primary)| primary));
-    let tasks = world.newest.service_named("primary").into_iter().flat_map(|service| world.newest.tasks_of_service(service.id));
-    let mut running = Vec::from_iter(tasks.filter(|task| task.status.state == TaskState::Running).map(|task| task.id));
+    let mut primaries = Vec::from_iter(
+        (0..NODES)
+            .flat_map(|host_index| running_sidecars(world, host_index))
+            .map(|(_, primary)| primary),
+    );
+    let tasks = world
+        .newest
+        .service_named("primary")
+        .into_iter()
+        .flat_map(|service| world.newest.tasks_of_service(service.id));
+    let mut running = Vec::from_iter(
+        tasks.filter(|task| task.status.state == TaskState::Running).map(|task| task.id),
+    );
     primaries.sort();
     running.sort();
     running.len() == REPLICAS && primaries == running

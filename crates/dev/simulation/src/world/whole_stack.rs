@@ -1,7 +1,9 @@
-//! Uses all features together on one stack, while random faults strike and the operator drains nodes and changes their roles.
+//! Uses all features together on one stack, while random faults strike and the operator drains
+//! nodes and changes their roles.
 //!
-//! The volumes follow the rules in `data.rs`, the singleton never runs twice, and the stack stays within its quota. After the
-//! faults, everything that has begun must end. A new feature gets a row in [`send_command`], and its rule in [`run_containers`].
+//! The volumes follow the rules in `data.rs`, the singleton never runs twice, and the stack stays
+//! within its quota. After the faults, everything that has begun must end. A new feature gets a row
+//! in [`send_command`], and its rule in [`run_containers`].
 
 use super::{HEAL_TIMEOUT, NODES, World, deployer_backups};
 use crate::{
@@ -42,13 +44,21 @@ const FAULT_PHASES: usize = 3;
 const CALM_PHASE: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn check_all_features(world: &mut World, before_faults: fn(&mut World) -> Result<(), String>) -> Result<(), String> {
+pub(super) fn check_all_features(
+    world: &mut World,
+    before_faults: fn(&mut World) -> Result<(), String>,
+) -> Result<(), String> {
     let connector = client::connector(&world.net, "deployer");
     let has_ended = Arc::clone(&world.operator.heal);
     let (start_tx, start_rx) = tokio::sync::oneshot::channel::<()>();
     world.clients.spawn(async move {
         let to = || addr(rand::random_range(0..NODES));
-        while tokio::time::timeout(REQUEST_TIMEOUT, create_stack(&connector, &to())).await.ok().flatten().is_none() {
+        while tokio::time::timeout(REQUEST_TIMEOUT, create_stack(&connector, &to()))
+            .await
+            .ok()
+            .flatten()
+            .is_none()
+        {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         start_rx.await.expect("a failed world runs no client");
@@ -61,11 +71,20 @@ pub(super) fn check_all_features(world: &mut World, before_faults: fn(&mut World
     world.until(HEAL_TIMEOUT, "the stack has written no data", has_data)?;
     before_faults(world)?;
     start_tx.send(()).expect("the deployer waits");
-    world.clients.spawn(super::deployer::run_clients(client::connector(&world.net, "wiki"), Arc::clone(&world.operator.heal)));
-    world.clients.spawn(deployer_backups::run_clients(client::connector(&world.net, "blog"), Arc::clone(&world.operator.heal)));
+    world.clients.spawn(super::deployer::run_clients(
+        client::connector(&world.net, "wiki"),
+        Arc::clone(&world.operator.heal),
+    ));
+    world.clients.spawn(deployer_backups::run_clients(
+        client::connector(&world.net, "blog"),
+        Arc::clone(&world.operator.heal),
+    ));
     for _ in 0..FAULT_PHASES {
         let nano_cpus = [10_000_000, 2_000_000_000][world.rng.below(2)];
-        world.hosts.iter().for_each(|host| host.agent_setup.task_nano_cpus.store(nano_cpus, Ordering::Relaxed));
+        world
+            .hosts
+            .iter()
+            .for_each(|host| host.agent_setup.task_nano_cpus.store(nano_cpus, Ordering::Relaxed));
         // The features make progress between the faults.
         let end = world.now + Duration::from_secs(8);
         world.until(HEAL_TIMEOUT, "the time does not pass", |world| world.now >= end)?;
@@ -73,30 +92,48 @@ pub(super) fn check_all_features(world: &mut World, before_faults: fn(&mut World
         world.end_faults();
     }
     world.heal()?;
-    let rests = world.until(HEAL_TIMEOUT, "the stack does not come to rest", |world| describe_open_work(&world.newest).is_none());
-    rests.map_err(|what| format!("{what}: {}", describe_open_work(&world.newest).unwrap_or_default()))
+    let rests = world.until(HEAL_TIMEOUT, "the stack does not come to rest", |world| {
+        describe_open_work(&world.newest).is_none()
+    });
+    rests.map_err(|what| {
+        format!("{what}: {}", describe_open_work(&world.newest).unwrap_or_default())
+    })
 }
 
-/// Runs the clients of `deployer_backups.rs` again in the healed cluster. During the faults few of their restores find a snapshot.
+/// Runs the clients of `deployer_backups.rs` again in the healed cluster. During the faults few of
+/// their restores find a snapshot.
 pub(super) fn check_backups_of_deployer(world: &mut World) -> Result<(), String> {
     let has_no_services = |world: &World| !deployer_backups::has_services(&world.newest);
-    world.until(HEAL_TIMEOUT, "the admin has not removed the services of the blog", has_no_services)?;
+    world.until(
+        HEAL_TIMEOUT,
+        "the admin has not removed the services of the blog",
+        has_no_services,
+    )?;
 
     world.record_event("a deployer uses backups and restores".to_owned());
     let has_ended = Arc::new(AtomicBool::new(false));
-    world.clients.spawn(deployer_backups::run_clients(client::connector(&world.net, "blog"), Arc::clone(&has_ended)));
+    world.clients.spawn(deployer_backups::run_clients(
+        client::connector(&world.net, "blog"),
+        Arc::clone(&has_ended),
+    ));
     let end = world.now + CALM_PHASE;
     world.until(HEAL_TIMEOUT, "the time does not pass", |world| world.now >= end)?;
 
     has_ended.store(true, Ordering::Relaxed);
-    let is_idle = |world: &World| has_no_services(world) && world.newest.volumes().active_moves().count() == 0;
+    let is_idle = |world: &World| {
+        has_no_services(world) && world.newest.volumes().active_moves().count() == 0
+    };
     world.until(HEAL_TIMEOUT, "the restores of the blog do not end", is_idle)
 }
 
-/// Lets the containers of the stack work for one tick, and checks its rules. Other worlds have no such stack.
+/// Lets the containers of the stack work for one tick, and checks its rules. Other worlds have no
+/// such stack.
 pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
     let Some(job) = world.newest.service_named(JOB).map(|job| job.id) else { return Ok(()) };
-    check_data(&DataWorld { newest: &world.newest, volumes: &world.volumes }, &mut world.placements)?;
+    check_data(
+        &DataWorld { newest: &world.newest, volumes: &world.volumes },
+        &mut world.placements,
+    )?;
     world.volumes.bucket.check(&world.newest)?;
     deployer_backups::run_containers(&world.newest, &world.volumes)?;
     // A volume is rarely without a container, so only frequent prunes find a gap.
@@ -114,47 +151,74 @@ pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
             }
         }
     }
-    let started = tasks_of(state, SINGLETON).filter(|task| task.desired_state == TaskState::Running && !task.status.state.is_terminal());
+    let started = tasks_of(state, SINGLETON).filter(|task| {
+        task.desired_state == TaskState::Running && !task.status.state.is_terminal()
+    });
     // The sidecar has the count of its primary.
-    let services =
-        [WEB, WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON].into_iter().filter_map(|name| state.service_named(name));
+    let services = [WEB, WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON]
+        .into_iter()
+        .filter_map(|name| state.service_named(name));
     match services.map(|service| replicas(service)).sum::<u64>() {
         _ if started.count() > 1 => Err("the singleton runs twice".to_owned()),
-        _ if state.service_named(DATABASE).or(state.service_named(RENAMED_DATABASE)).is_none() => Err("the database is gone".to_owned()),
+        _ if state.service_named(DATABASE).or(state.service_named(RENAMED_DATABASE)).is_none() => {
+            Err("the database is gone".to_owned())
+        }
         count @ REPLICAS_QUOTA.. => Err(format!("the stack has {count} replicas beside its job")),
         _ => Ok(()),
     }
 }
 
-/// Whether the sticky volume may lose its label, and both volumes have data to lose. The operator may have drained the node of the
-/// database before its first write, and may leave it so until the faults end.
+/// Whether the sticky volume may lose its label, and both volumes have data to lose. The operator
+/// may have drained the node of the database before its first write, and may leave it so until the
+/// faults end.
 fn has_data(world: &World) -> bool {
     let state = &world.newest;
     let is_written = |name| world.volumes.last_written_node(name).is_some();
-    let is_inactive = |id| state.node(id).is_some_and(|node| node.api.spec.availability != Availability::Active);
-    let sticky = state.volumes().named(STICKY_VOLUME).filter(|volume| volume.sticky_service.is_some());
-    is_written(UNLABELLED_VOLUME) && sticky.is_some_and(|it| is_written(STICKY_VOLUME) || it.homes().any(|(id, _)| is_inactive(id)))
+    let is_inactive =
+        |id| state.node(id).is_some_and(|node| node.api.spec.availability != Availability::Active);
+    let sticky =
+        state.volumes().named(STICKY_VOLUME).filter(|volume| volume.sticky_service.is_some());
+    is_written(UNLABELLED_VOLUME)
+        && sticky.is_some_and(|it| {
+            is_written(STICKY_VOLUME) || it.homes().any(|(id, _)| is_inactive(id))
+        })
 }
 
 fn describe_open_work(state: &State) -> Option<String> {
-    let deployment = state.stacks().named("shop").map(|stack| &stack.deployment).filter(|deployment| !deployment.outcome.is_final());
-    if deployment.is_some() || rebalance_status(state).is_running() || state.volumes().active_moves().count() > 0 {
+    let deployment = state
+        .stacks()
+        .named("shop")
+        .map(|stack| &stack.deployment)
+        .filter(|deployment| !deployment.outcome.is_final());
+    if deployment.is_some()
+        || rebalance_status(state).is_running()
+        || state.volumes().active_moves().count() > 0
+    {
         return Some(format!("{deployment:?} {:?} {:?}", rebalance_status(state), state.volumes()));
     }
-    [WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON, SIDECAR].into_iter().find_map(|name| {
-        let service = state.service_named(name)?;
-        let count = replicas(state.primary_of(&service.current.spec).unwrap_or(service));
-        let desired = Vec::from_iter(tasks_of(state, name).filter(|task| is_desired(task)));
-        let is_settled = service.rollout.is_none()
-            && service.canary.is_none()
-            && desired.len() as u64 == count
-            && desired.iter().all(|task| task.status.state == TaskState::Running && is_up_to_date(state, task));
-        (!is_settled).then(|| format!("{name} needs {count} tasks, {:?}: {desired:?}", service.update))
-    })
+    [WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON, SIDECAR].into_iter().find_map(
+        |name| {
+            let service = state.service_named(name)?;
+            let count = replicas(state.primary_of(&service.current.spec).unwrap_or(service));
+            let desired = Vec::from_iter(tasks_of(state, name).filter(|task| is_desired(task)));
+            let is_settled = service.rollout.is_none()
+                && service.canary.is_none()
+                && desired.len() as u64 == count
+                && desired.iter().all(|task| {
+                    task.status.state == TaskState::Running && is_up_to_date(state, task)
+                });
+            (!is_settled)
+                .then(|| format!("{name} needs {count} tasks, {:?}: {desired:?}", service.update))
+        },
+    )
 }
 
 fn tasks_of<'a>(state: &'a State, service: &str) -> impl Iterator<Item = &'a Task> {
-    state.service_named(service).into_iter().flat_map(|service| state.tasks_of_service(service.id)).map(|task| &**task)
+    state
+        .service_named(service)
+        .into_iter()
+        .flat_map(|service| state.tasks_of_service(service.id))
+        .map(|task| &**task)
 }
 
 /// Returns `None` if a request has failed. A repetition skips what is stored.
@@ -165,8 +229,14 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
         matches!(status, 200 | 201 | 409).then_some(())
     };
     post("/swarm/stacks/shop/update", json!({ "Quota": { "replicas": REPLICAS_QUOTA } })).await?;
-    post("/secrets/create", json!({ "Name": "shop_key", "Labels": { STACK_LABEL: "shop" }, "Data": "AAAA" })).await?;
-    let (200, secret) = call(connector, to, "GET", "/secrets/shop_key", None).await? else { return None };
+    post(
+        "/secrets/create",
+        json!({ "Name": "shop_key", "Labels": { STACK_LABEL: "shop" }, "Data": "AAAA" }),
+    )
+    .await?;
+    let (200, secret) = call(connector, to, "GET", "/secrets/shop_key", None).await? else {
+        return None;
+    };
     let databases = format!("{DATABASE},{RENAMED_DATABASE}");
     for (name, count, mut labels) in [
         (WEB, 2, json!({ "swarm.canary": "1", "swarm.canary.auto": "2s" })),
@@ -176,7 +246,11 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
         (SINGLETON, 1, json!({})),
         (JOB, 1, json!({ "swarm.schedule": "*/5 * * * * *" })),
         // It comes last, because its scaling may use up the quota.
-        (API, 2, json!({ "swarm.autoscale": "min=2,max=6,cpu=1,warmup=0s,down-after=4s", "swarm.placement.never-with": databases })),
+        (
+            API,
+            2,
+            json!({ "swarm.autoscale": "min=2,max=6,cpu=1,warmup=0s,down-after=4s", "swarm.placement.never-with": databases }),
+        ),
     ] {
         labels[STACK_LABEL] = json!("shop");
         let template = json!({
@@ -196,7 +270,8 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
         let container = &mut spec["TaskTemplate"]["ContainerSpec"];
         if matches!(name, DATABASE | UNLABELLED) {
             let volume = if name == DATABASE { STICKY_VOLUME } else { UNLABELLED_VOLUME };
-            container["Mounts"] = json!([{ "Type": "volume", "Source": volume, "Target": "/data" }]);
+            container["Mounts"] =
+                json!([{ "Type": "volume", "Source": volume, "Target": "/data" }]);
         }
         if matches!(name, API | SINGLETON | UNLABELLED) {
             container["Secrets"] = json!([{ "SecretID": secret["ID"], "SecretName": "shop_key", "File": { "Name": "key" } }]);
@@ -208,7 +283,10 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
 
 /// Returns a deployment of the whole stack in which the database has its other name.
 fn plan_rename(services: &[Value]) -> Value {
-    let specs = services.iter().map(|service| service["Spec"].clone()).filter(|spec| spec["Labels"][STACK_LABEL] == "shop");
+    let specs = services
+        .iter()
+        .map(|service| service["Spec"].clone())
+        .filter(|spec| spec["Labels"][STACK_LABEL] == "shop");
     let renamed = specs.map(|mut spec| {
         match spec["Name"].as_str() {
             Some(DATABASE) => spec["Name"] = json!(RENAMED_DATABASE),
@@ -222,16 +300,26 @@ fn plan_rename(services: &[Value]) -> Value {
 
 /// Sends one random command. Returns `None` if a response is missing.
 async fn send_command(connector: &Connector, to: &str) -> Option<()> {
-    let get = async |path: String| call(connector, to, "GET", &path, None).await.filter(|(status, _)| *status == 200).map(|(_, body)| body);
+    let get = async |path: String| {
+        call(connector, to, "GET", &path, None)
+            .await
+            .filter(|(status, _)| *status == 200)
+            .map(|(_, body)| body)
+    };
     let name = [WEB, API, DATABASE, UNLABELLED, SINGLETON][rand::random_range(0..5)];
     let service = match get(format!("/services/{name}")).await {
         None if name == DATABASE => get(format!("/services/{RENAMED_DATABASE}")).await?,
         service => service?,
     };
-    let update = format!("/services/{}/update?version={}", service["ID"].as_str()?, service["Version"]["Index"]);
+    let update = format!(
+        "/services/{}/update?version={}",
+        service["ID"].as_str()?,
+        service["Version"]["Index"]
+    );
     let mut spec = service["Spec"].clone();
     let mut changed = spec.clone();
-    changed["TaskTemplate"]["ContainerSpec"]["Image"] = json!(format!("x:{}", rand::random::<u32>()));
+    changed["TaskTemplate"]["ContainerSpec"]["Image"] =
+        json!(format!("x:{}", rand::random::<u32>()));
     let (path, body) = match rand::random_range(0..16) {
         0 => (update, changed),
         1 => (update + "&rollback=previous", spec),
@@ -240,14 +328,23 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
             (update, spec)
         }
         2 | 3 if name == UNLABELLED => (update, changed),
-        2..=4 if name == DATABASE => ("/swarm/stacks/shop/deploy".to_owned(), plan_rename(get("/services".to_owned()).await?.as_array()?)),
+        2..=4 if name == DATABASE => (
+            "/swarm/stacks/shop/deploy".to_owned(),
+            plan_rename(get("/services".to_owned()).await?.as_array()?),
+        ),
         5 => (format!("/swarm/services/{WEB}/promote"), json!({})),
-        6 => ("/swarm/stacks/shop/deploy".to_owned(), json!({ "Stack": { "Services": [{ "Spec": changed }] }, "Rollback": "stack" })),
+        6 => (
+            "/swarm/stacks/shop/deploy".to_owned(),
+            json!({ "Stack": { "Services": [{ "Spec": changed }] }, "Rollback": "stack" }),
+        ),
         7 => ("/swarm/stacks/shop/rollback".to_owned(), json!({})),
         8 if name == API => {
             let mut secret = get("/secrets/shop_key".to_owned()).await?;
             secret["Spec"]["Data"] = json!(Payload::from(rand::random::<[u8; 4]>().to_vec()));
-            (format!("/secrets/shop_key/update?version={}", secret["Version"]["Index"]), secret["Spec"].take())
+            (
+                format!("/secrets/shop_key/update?version={}", secret["Version"]["Index"]),
+                secret["Spec"].take(),
+            )
         }
         8 if name == DATABASE => {
             if spec["Labels"].as_object_mut()?.remove(STICKY_LABEL).is_none() {
@@ -258,12 +355,17 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
             (update, spec)
         }
         9 => (format!("/swarm/volumes/{STICKY_VOLUME}/move"), json!({})),
-        10 if name == DATABASE => (format!("/swarm/volumes/{STICKY_VOLUME}/cancel-move"), json!({})),
+        10 if name == DATABASE => {
+            (format!("/swarm/volumes/{STICKY_VOLUME}/cancel-move"), json!({}))
+        }
         11 => (format!("/swarm/services/{JOB}/run"), json!({})),
         12 => {
-            // A restore on another node would let a task behind a partition run beside its successor.
+            // A restore on another node would let a task behind a partition run beside its
+            // successor.
             let uses = get("/swarm/volume-uses".to_owned()).await?;
-            let node = uses.as_array()?.iter().find(|used| used["Volume"] == STICKY_VOLUME)?["Node"].as_str()?;
+            let node =
+                uses.as_array()?.iter().find(|used| used["Volume"] == STICKY_VOLUME)?["Node"]
+                    .as_str()?;
             (format!("/swarm/volumes/{STICKY_VOLUME}/restore?node={node}"), json!({}))
         }
         _ => ("/swarm/rebalance".to_owned(), json!({})),

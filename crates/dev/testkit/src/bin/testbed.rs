@@ -64,7 +64,10 @@ fn parse_options(words: &[&str]) -> Result<UpOptions> {
         match *word {
             "--ssh" => options.ssh = true,
             "--bare" => options.bare = true,
-            "--engine" => options.engine = Some(std::path::absolute(words.next().context("--engine needs a directory")?)?),
+            "--engine" => {
+                options.engine =
+                    Some(std::path::absolute(words.next().context("--engine needs a directory")?)?)
+            }
             _ => bail!("{word:?} is not an option of `up`"),
         }
     }
@@ -91,15 +94,17 @@ fn up(hosts: &str, options: &[&str]) -> Result<()> {
         println!("\nNo agents.");
     } else if bin_dir().is_ok() {
         let first = testbed.host(1).ip();
-        let cluster =
-            Cluster::with_options(testbed, |_| AgentOptions::with_metrics()).context("the hosts are up (`testbed down` removes them)")?;
+        let cluster = Cluster::with_options(testbed, |_| AgentOptions::with_metrics())
+            .context("the hosts are up (`testbed down` removes them)")?;
         if options.ssh {
             cluster.start_sshd()?;
         }
         cluster.persist();
         println!("\nEvery host has an agent. On h1 (`testbed shell h1`):");
         println!("  swarm init --advertise-addr {first}");
-        println!("Then run the printed join command on the other hosts, each with its own `--advertise-addr`.");
+        println!(
+            "Then run the printed join command on the other hosts, each with its own `--advertise-addr`."
+        );
     } else {
         println!("\nNo agents: the binaries are not built.");
     }

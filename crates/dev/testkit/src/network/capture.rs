@@ -5,7 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use nix::errno::Errno;
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
+};
 
 use crate::network::switch::enter;
 
@@ -24,7 +26,12 @@ pub struct Frame(Vec<u8>);
 impl Capture {
     pub(crate) fn new(netns: &Path) -> Result<Self> {
         let open = || {
-            let all = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)?;
+            let all = socket(
+                AddressFamily::Packet,
+                SockType::Raw,
+                SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC,
+                SockProtocol::EthAll,
+            )?;
             setsockopt(&all, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES)?;
             Ok(all)
         };

@@ -53,7 +53,8 @@ impl Switch {
         self.ipv6(OUTSIDE)
     }
 
-    /// Adds IPv6 addresses to these hosts and the switch. They skip duplicate address detection, so they are usable at once.
+    /// Adds IPv6 addresses to these hosts and the switch. They skip duplicate address detection, so
+    /// they are usable at once.
     pub(crate) fn add_ipv6(&self, hosts: impl Iterator<Item = u8>) -> Result<()> {
         let hosts = hosts.map(|host| (self.host_netns(host), "eth0", self.ipv6(host)));
         for (netns, device, address) in hosts.chain([(self.netns(), "br0", self.outside_ipv6())]) {
@@ -93,15 +94,19 @@ impl Switch {
         )
     }
 
-    /// Creates a host's namespace and links it to the switch. The default route is `unreachable`, so connections out of the testbed fail at
-    /// once. As in a cloud, the addresses of the default pool have a route to the switch.
+    /// Creates a host's namespace and links it to the switch. The default route is `unreachable`,
+    /// so connections out of the testbed fail at once. As in a cloud, the addresses of the default
+    /// pool have a route to the switch.
     pub(crate) fn attach_host(&self, host: u8) -> Result<()> {
         let netns = self.host_netns(host);
         let switch = self.netns();
         let port = port(host);
         ip(&["netns", "add", &netns])?;
         ip(&["-n", &netns, "link", "set", "lo", "up"])?;
-        ip(&["-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &netns])?;
+        ip(&[
+            "-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns",
+            &netns,
+        ])?;
         ip(&["-n", &switch, "link", "set", &port, "master", "br0", "up"])?;
         // The MAC address is stable across reboots, so that neighbour caches stay valid.
         let mac = format!("02:77:00:00:{:02x}:{host:02x}", self.number);
@@ -109,7 +114,15 @@ impl Switch {
         let address = format!("{}/24", self.address(host));
         ip(&["-n", &netns, "addr", "add", &address, "dev", "eth0"])?;
         ip(&["-n", &netns, "link", "set", "eth0", "up"])?;
-        ip(&["-n", &netns, "route", "add", "10.0.0.0/8", "via", &self.outside_address().to_string()])?;
+        ip(&[
+            "-n",
+            &netns,
+            "route",
+            "add",
+            "10.0.0.0/8",
+            "via",
+            &self.outside_address().to_string(),
+        ])?;
         ip(&["-n", &netns, "route", "add", "unreachable", "default"])?;
         self.record_routes(host)
     }
@@ -127,7 +140,8 @@ impl Switch {
         Ok(())
     }
 
-    /// Returns the main table without the subnets of bridges and of the mesh's link, and the way to the neighbour if there is one.
+    /// Returns the main table without the subnets of bridges and of the mesh's link, and the way to
+    /// the neighbour if there is one.
     fn observe_routes(&self, host: u8) -> Result<String> {
         let route = |args: &[&str]| {
             let mut command = Command::new("ip");
@@ -139,12 +153,14 @@ impl Switch {
         if lines.iter().any(|line| line.starts_with("10.0.0.0/8 ")) {
             lines.extend(route(&["get", NEIGHBOUR])?.into_iter().take(1));
         }
-        Ok(Vec::from_iter(lines.iter().map(|line| line.trim().trim_end_matches(" linkdown"))).join("\n"))
+        Ok(Vec::from_iter(lines.iter().map(|line| line.trim().trim_end_matches(" linkdown")))
+            .join("\n"))
     }
 
     /// Removes a host's namespace and its link.
     pub(crate) fn detach_host(&self, host: u8) -> Result<()> {
-        // This deletes both ends. Otherwise the veth would exist for as long as a process holds the namespace.
+        // This deletes both ends. Otherwise the veth would exist for as long as a process holds the
+        // namespace.
         ip(&["-n", &self.netns(), "link", "del", &port(host)])?;
         ip(&["netns", "del", &self.host_netns(host)])
     }
@@ -155,7 +171,8 @@ impl Switch {
         ip(&["-n", &self.netns(), "link", "set", &port(host), state])
     }
 
-    /// Starts or stops dropping the frames from `from` to `to`. The other direction is not affected.
+    /// Starts or stops dropping the frames from `from` to `to`. The other direction is not
+    /// affected.
     pub(crate) fn set_blocked(&self, from: u8, to: u8, blocked: bool) -> Result<()> {
         self.update_set("blocked", from, to, blocked)
     }
@@ -186,18 +203,29 @@ pub(crate) fn netns_path(name: &str) -> PathBuf {
 }
 
 /// Connects from within a network namespace. The stream stays in it.
-pub(crate) fn connect_from(netns: &Path, address: SocketAddr, timeout: Duration) -> Result<TcpStream> {
-    enter(netns, || TcpStream::connect_timeout(&address, timeout)).with_context(|| format!("could not connect to {address}"))
+pub(crate) fn connect_from(
+    netns: &Path,
+    address: SocketAddr,
+    timeout: Duration,
+) -> Result<TcpStream> {
+    enter(netns, || TcpStream::connect_timeout(&address, timeout))
+        .with_context(|| format!("could not connect to {address}"))
 }
 
-/// Runs `work` in a network namespace. Entering one changes a thread permanently, so it gets its own thread.
-pub(crate) fn enter<T: Send>(netns: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> Result<T> {
-    let file = std::fs::File::open(netns).with_context(|| format!("could not open {}", netns.display()))?;
+/// Runs `work` in a network namespace. Entering one changes a thread permanently, so it gets its
+/// own thread.
+pub(crate) fn enter<T: Send>(
+    netns: &Path,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> Result<T> {
+    let file = std::fs::File::open(netns)
+        .with_context(|| format!("could not open {}", netns.display()))?;
     let work_inside = || {
         setns(&file, CloneFlags::CLONE_NEWNET)?;
         work()
     };
-    Ok(thread::scope(|scope| scope.spawn(work_inside).join()).map_err(|_| anyhow!("the thread in the namespace panicked"))??)
+    Ok(thread::scope(|scope| scope.spawn(work_inside).join())
+        .map_err(|_| anyhow!("the thread in the namespace panicked"))??)
 }
 
 /// Name of a host's port on the switch.

@@ -18,12 +18,18 @@ use crate::{
 use swarm_state::Task;
 
 /// `eligibility` is that of the slot's node in a global mode, and otherwise `Eligible`.
-pub(crate) fn reconcile_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, eligibility: NodeEligibility) {
+pub(crate) fn reconcile_task(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+    eligibility: NodeEligibility,
+) {
     if !is_desired(task) {
         return pass.finish_stopping(key, task);
     }
     if pass.is_job {
-        let is_replaceable = !pass.is_global && !pass.service().is_cancelled() && should_restart(pass, task);
+        let is_replaceable =
+            !pass.is_global && !pass.service().is_cancelled() && should_restart(pass, task);
         if awaits_node(pass, key, task, is_replaceable) {
             return;
         }

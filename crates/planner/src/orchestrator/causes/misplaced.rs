@@ -1,4 +1,5 @@
-//! Wants a replacement for each replica whose node breaks a rule about another service, or cannot hold a new sidecar.
+//! Wants a replacement for each replica whose node breaks a rule about another service, or cannot
+//! hold a new sidecar.
 
 use crate::{
     orchestrator::{

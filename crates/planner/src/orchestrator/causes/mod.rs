@@ -1,7 +1,8 @@
-//! Finds the slots that want a replacement, and begins those that the budget admits. A cause changes no task.
+//! Finds the slots that want a replacement, and begins those that the budget admits. A cause
+//! changes no task.
 //!
-//! Two causes need no budget, and are not in [`CAUSES`]. `ended.rs` replaces a task that serves no longer. `volume_move.rs` replaces all
-//! users of a volume together.
+//! Two causes need no budget, and are not in [`CAUSES`]. `ended.rs` replaces a task that serves no
+//! longer. `volume_move.rs` replaces all users of a volume together.
 
 pub(super) mod drain;
 pub(super) mod ended;
@@ -21,7 +22,8 @@ use super::{
 };
 use crate::plan::Progress;
 
-/// Returns the wanted replacements, in the order in which they should begin. It may set a timer for a slot that wants one later.
+/// Returns the wanted replacements, in the order in which they should begin. It may set a timer for
+/// a slot that wants one later.
 type Cause = fn(&mut ServicePass<'_, '_>) -> Vec<Replacement>;
 
 /// An earlier cause gets the budget first.

@@ -41,13 +41,31 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             continue;
         }
         let tasks = pass.tasks(key);
-        let running = tasks.iter().find(|task| is_desired(task) && !is_draining(task) && task.status.state == TaskState::Running);
-        let urgency = if running.is_some_and(|task| may_outstay_drain(pass, task)) { Urgency::Eviction } else { Urgency::Update };
-        // A slot that is already deliberately down costs no further replica, so it may exceed the parallelism.
+        let running = tasks.iter().find(|task| {
+            is_desired(task) && !is_draining(task) && task.status.state == TaskState::Running
+        });
+        let urgency = if running.is_some_and(|task| may_outstay_drain(pass, task)) {
+            Urgency::Eviction
+        } else {
+            Urgency::Update
+        };
+        // A slot that is already deliberately down costs no further replica, so it may exceed the
+        // parallelism.
         let parallelism = if down_until(pass, key).is_some() { usize::MAX } else { parallelism };
-        ranked.push((running.is_some(), Replacement { key, urgency, parallelism, start_first, on_failure: OnFailure::FailUpdate }));
+        ranked.push((
+            running.is_some(),
+            Replacement {
+                key,
+                urgency,
+                parallelism,
+                start_first,
+                on_failure: OnFailure::FailUpdate,
+            },
+        ));
     }
-    ranked.sort_by_key(|(runs, replacement)| (*runs, Reverse((replacement.parallelism, replacement.urgency))));
+    ranked.sort_by_key(|(runs, replacement)| {
+        (*runs, Reverse((replacement.parallelism, replacement.urgency)))
+    });
     ranked.into_iter().map(|(_, replacement)| replacement).collect()
 }
 
@@ -56,19 +74,31 @@ pub(crate) fn is_rolling(service: &Service) -> bool {
     !service.is_paused() && service.canary.is_none()
 }
 
-/// Whether an update changes the slot and waits for it. It skips the slots that are free, excluded or those of canary tasks.
+/// Whether an update changes the slot and waits for it. It skips the slots that are free, excluded
+/// or those of canary tasks.
 pub(crate) fn is_part_of_update(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     pass.is_taken(key) && !pass.is_canary(key) && !is_excluded(pass, key)
 }
 
-pub(crate) fn remaining_work(pass: &ServicePass<'_, '_>, key: SlotKey, service: &Service) -> Option<UpdateWork> {
+pub(crate) fn remaining_work(
+    pass: &ServicePass<'_, '_>,
+    key: SlotKey,
+    service: &Service,
+) -> Option<UpdateWork> {
     let tasks = pass.tasks(key);
     let is_current = |task: &Task| task.spec == service.current.template;
     let is_outdated = |task: &Task| !is_current(task) && pass.is_outdated(task);
     let desired = || tasks.iter().filter(|task| is_desired(task) && !is_draining(task));
     let last = tasks.last()?;
-    let is_unstarted = if desired().next().is_some() { desired().all(|task| is_outdated(task)) } else { is_outdated(last) };
-    if !(is_unstarted || desired().count() > 1) || !is_part_of_update(pass, key) || pass.is_held_by_volume_move(key) {
+    let is_unstarted = if desired().next().is_some() {
+        desired().all(|task| is_outdated(task))
+    } else {
+        is_outdated(last)
+    };
+    if !(is_unstarted || desired().count() > 1)
+        || !is_part_of_update(pass, key)
+        || pass.is_held_by_volume_move(key)
+    {
         return None;
     }
     // A removed successor has not failed.

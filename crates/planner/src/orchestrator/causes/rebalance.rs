@@ -18,7 +18,8 @@ use swarm_types::placement::TaskMoveState;
 pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
     let service = pass.service();
     let replace = |key: &SlotKey| {
-        let task = movable_task(pass, *key).filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))?;
+        let task = movable_task(pass, *key)
+            .filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))?;
         Some(Replacement {
             key: *key,
             urgency: Urgency::Optional,
@@ -27,5 +28,10 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             on_failure: OnFailure::KeepOld(Some(rebalance_move(&task)?)),
         })
     };
-    pass.view.into_iter().filter(|_| service.rollout.is_none()).flat_map(|view| view.relocations()).filter_map(replace).collect()
+    pass.view
+        .into_iter()
+        .filter(|_| service.rollout.is_none())
+        .flat_map(|view| view.relocations())
+        .filter_map(replace)
+        .collect()
 }

@@ -1,12 +1,16 @@
-//! Replaces the tasks of a moving volume. A successor waits on the target, with its image and its resources, before the old task stops.
+//! Replaces the tasks of a moving volume. A successor waits on the target, with its image and its
+//! resources, before the old task stops.
 //!
-//! Invariant: from the preparation to the end of a move, no other part of the orchestrator starts or replaces a task of its slots.
-//! Invariant: only a pass declares that all tasks have ended, because only a pass assigns tasks.
+//! Invariant: from the preparation to the end of a move, no other part of the orchestrator starts
+//! or replaces a task of its slots. Invariant: only a pass declares that all tasks have ended,
+//! because only a pass assigns tasks.
 
 use crate::{
     orchestrator::{replacement::step, service_pass::ServicePass},
     planning_pass::PlanningPass,
-    predicates::{is_desired, is_live, is_node_gone, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
+    predicates::{
+        is_desired, is_live, is_node_gone, is_on_node, is_unplaced, is_unschedulable, may_run_tasks,
+    },
     sidecars::sidecar_tasks,
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
@@ -16,7 +20,9 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{RestoreKind, Task, Volume, VolumeMove};
-use swarm_types::{NodeId, NodeState, ServiceId, TaskState, Timestamp, claims::is_bind_path, volumes::MovePhase};
+use swarm_types::{
+    NodeId, NodeState, ServiceId, TaskState, Timestamp, claims::is_bind_path, volumes::MovePhase,
+};
 
 /// A successor may need another one on its node first, for an affinity.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,12 +35,24 @@ pub(crate) fn advance_moves(planning: &mut PlanningPass<'_>) {
         if let Some(restore) = &moving.restore {
             match pass.advance_restore(restore.kind) {
                 Ok(phase) if phase == moving.phase => {}
-                Ok(phase) => planning.volumes.put_move(VolumeMove { phase, phase_since: planning.now, ..(**moving).clone() }),
-                Err(error) => fail_restore(&mut planning.volumes, planning.state, moving, &printable(&error), planning.now),
+                Ok(phase) => planning.volumes.put_move(VolumeMove {
+                    phase,
+                    phase_since: planning.now,
+                    ..(**moving).clone()
+                }),
+                Err(error) => fail_restore(
+                    &mut planning.volumes,
+                    planning.state,
+                    moving,
+                    &printable(&error),
+                    planning.now,
+                ),
             }
             continue;
         }
-        for (service, task) in [moving.source, moving.target].map(|node| pass.replicas_on(node)).concat() {
+        for (service, task) in
+            [moving.source, moving.target].map(|node| pass.replicas_on(node)).concat()
+        {
             pass.planning.dirty_set.mark_slot(service, SlotKey::of(task));
         }
         let (phase, error) = match pass.advance() {
@@ -42,7 +60,12 @@ pub(crate) fn advance_moves(planning: &mut PlanningPass<'_>) {
             Err(error) => (pass.return_to_source(), printable(&error)),
         };
         if phase != moving.phase {
-            planning.volumes.put_move(VolumeMove { phase, error, phase_since: planning.now, ..(**moving).clone() });
+            planning.volumes.put_move(VolumeMove {
+                phase,
+                error,
+                phase_since: planning.now,
+                ..(**moving).clone()
+            });
         }
     }
 }
@@ -69,18 +92,28 @@ impl<'a> MovePass<'_, 'a> {
         let old_tasks = Vec::from_iter(old_nodes().flat_map(|node| self.replicas_on(node)));
         let successors = self.successors();
         let live = old_tasks.iter().filter(|(_, task)| is_live(task));
-        self.planning.moving_slots.extend(live.chain(&successors).map(|(service, task)| (*service, SlotKey::of(task))));
+        self.planning
+            .moving_slots
+            .extend(live.chain(&successors).map(|(service, task)| (*service, SlotKey::of(task))));
         if *phase == MovePhase::Finishing {
             return Ok(*phase);
         }
         require_no_global_user(state, volumes, *source).map_err(|error| error.to_string())?;
-        let mut running = old_nodes().flat_map(|node| group_users(state, volumes, node)).filter(|task| is_on_node(task));
+        let mut running = old_nodes()
+            .flat_map(|node| group_users(state, volumes, node))
+            .filter(|task| is_on_node(task));
         if *phase == MovePhase::Stopping {
-            return running.next().map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
+            return running
+                .next()
+                .map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
         }
         // A successor without a container does not wait for the images of its sidecars.
-        let sidecars = successors.iter().flat_map(|(_, task)| sidecar_tasks(self.planning, task)).filter(|task| is_desired(task));
-        let arriving: Vec<_> = successors.iter().map(|(_, task)| Arc::clone(task)).chain(sidecars).collect();
+        let sidecars = successors
+            .iter()
+            .flat_map(|(_, task)| sidecar_tasks(self.planning, task))
+            .filter(|task| is_desired(task));
+        let arriving: Vec<_> =
+            successors.iter().map(|(_, task)| Arc::clone(task)).chain(sidecars).collect();
         arriving.iter().try_for_each(|task| self.check_successor(task))?;
         if let Some(task) = arriving.iter().find(|task| task.status.state < TaskState::Ready) {
             return self.wait_for(task, "did not become ready on the target");
@@ -88,7 +121,14 @@ impl<'a> MovePass<'_, 'a> {
         if let Some(job) = running.find(|task| task.job_iteration.is_some()) {
             return self.wait_for(job, "did not complete");
         }
-        if old_tasks.iter().filter(|(service, task)| !is_replacing && is_live(task) && self.ensure_successor(*service, task)).count() > 0 {
+        if old_tasks
+            .iter()
+            .filter(|(service, task)| {
+                !is_replacing && is_live(task) && self.ensure_successor(*service, task)
+            })
+            .count()
+            > 0
+        {
             return Ok(*phase);
         }
         for (service, task) in old_tasks {
@@ -119,29 +159,46 @@ impl<'a> MovePass<'_, 'a> {
             return Ok(phase);
         }
         let nodes = [source].into_iter().chain((source != target).then_some(target));
-        let users = Vec::from_iter(nodes.flat_map(|node| mounting_tasks(state, &self.moving.volumes, node)));
+        let users = Vec::from_iter(
+            nodes.flat_map(|node| mounting_tasks(state, &self.moving.volumes, node)),
+        );
         // A task on a dead node can write only to the copy that becomes a kept one.
-        let mut running = users.iter().filter(|task| is_on_node(task) && task.node_id.is_some_and(|node| !is_node_gone(state, node)));
+        let mut running = users.iter().filter(|task| {
+            is_on_node(task) && task.node_id.is_some_and(|node| !is_node_gone(state, node))
+        });
         if phase == MovePhase::Stopping {
-            return running.next().map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
+            return running
+                .next()
+                .map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
         }
-        if let Some(job) = users.iter().find(|task| task.job_iteration.is_some() && is_on_node(task) && is_desired(task)) {
+        if let Some(job) = users
+            .iter()
+            .find(|task| task.job_iteration.is_some() && is_on_node(task) && is_desired(task))
+        {
             return self.wait_for(job, "did not complete");
         }
-        for task in users.iter().filter(|task| task.job_iteration.is_none() && task.primary().is_none() && !is_unplaced(task)) {
+        for task in users.iter().filter(|task| {
+            task.job_iteration.is_none() && task.primary().is_none() && !is_unplaced(task)
+        }) {
             self.restart_slot(task);
         }
         Ok(MovePhase::Stopping)
     }
 
-    /// Ignores the restart policy, also for a slot whose last task has ended with its node or its damaged files.
+    /// Ignores the restart policy, also for a slot whose last task has ended with its node or its
+    /// damaged files.
     fn restart_slot(&mut self, task: &Task) {
-        let Some(service) = task.service_id.filter(|id| self.planning.state.service(*id).is_some()) else { return };
+        let Some(service) = task.service_id.filter(|id| self.planning.state.service(*id).is_some())
+        else {
+            return;
+        };
         let key = SlotKey::of(task);
         self.planning.dirty_set.mark_all_slots(service);
         let mut pass = ServicePass::new(self.planning, service, task.slot == 0);
         let tasks = pass.tasks(key);
-        if is_desired(task) || pass.is_taken(key) && tasks.last().is_some_and(|last| last.id == task.id) {
+        if is_desired(task)
+            || pass.is_taken(key) && tasks.last().is_some_and(|last| last.id == task.id)
+        {
             pass.stop(key, task.id, true);
             if task.slot > 0 && !pass.is_taken(key) {
                 step::fill(&mut pass, key);
@@ -153,8 +210,9 @@ impl<'a> MovePass<'_, 'a> {
     fn check_nodes(&self) -> Result<(), String> {
         let state = self.planning.state;
         let VolumeMove { source, target, .. } = *self.moving;
-        if let Some(lost) =
-            [source, target].into_iter().find(|id| state.node(*id).is_none_or(|node| node.api.status.state == NodeState::Down))
+        if let Some(lost) = [source, target]
+            .into_iter()
+            .find(|id| state.node(*id).is_none_or(|node| node.api.status.state == NodeState::Down))
         {
             return Err(format!("node {} is down", state.hostname(lost)));
         }
@@ -165,30 +223,42 @@ impl<'a> MovePass<'_, 'a> {
         }
     }
 
-    /// Returns the desired tasks of replicated services that use the volumes. Their sidecars follow them.
+    /// Returns the desired tasks of replicated services that use the volumes. Their sidecars follow
+    /// them.
     fn replicas_on(&self, node: NodeId) -> Vec<(ServiceId, &'a Arc<Task>)> {
         let state = self.planning.state;
         let users = group_users(state, &self.moving.volumes, node).into_iter();
-        let replicas = users.filter(|task| is_desired(task) && task.slot > 0 && task.job_iteration.is_none() && task.primary().is_none());
+        let replicas = users.filter(|task| {
+            is_desired(task)
+                && task.slot > 0
+                && task.job_iteration.is_none()
+                && task.primary().is_none()
+        });
         replicas.filter_map(|task| Some((state.service(task.service_id?)?.id, task))).collect()
     }
 
     fn successors(&self) -> Vec<(ServiceId, &'a Arc<Task>)> {
-        if replaces_used_copy(self.planning.state, self.moving) { Vec::new() } else { self.replicas_on(self.moving.target) }
+        if replaces_used_copy(self.planning.state, self.moving) {
+            Vec::new()
+        } else {
+            self.replicas_on(self.moving.target)
+        }
     }
 
     fn service_pass(&mut self, service: ServiceId) -> ServicePass<'_, 'a> {
         ServicePass::new(self.planning, service, false)
     }
 
-    /// Returns whether it created a task. A slot whose next task mounts none of the volumes needs no successor on the target.
+    /// Returns whether it created a task. A slot whose next task mounts none of the volumes needs
+    /// no successor on the target.
     fn ensure_successor(&mut self, service: ServiceId, old: &Task) -> bool {
         let VolumeMove { volumes, target, .. } = self.moving;
         let key = SlotKey::of(old);
         let mut pass = self.service_pass(service);
         let tasks = pass.tasks(key);
         if tasks.iter().any(|task| is_desired(task) && task.node_id == Some(*target))
-            || slot_data(pass.planning.state, pass.template_for(old).spec.id, old.slot).is_disjoint(volumes)
+            || slot_data(pass.planning.state, pass.template_for(old).spec.id, old.slot)
+                .is_disjoint(volumes)
         {
             return false;
         }
@@ -201,8 +271,14 @@ impl<'a> MovePass<'_, 'a> {
     }
 
     fn check_successor(&mut self, task: &Task) -> Result<(), String> {
-        if task.status.state.is_terminal() || is_unschedulable(task) && self.has_passed(task.created_at.after(PLACEMENT_TIMEOUT)) {
-            return Err(format!("{} cannot run on the target: {}", self.slot_name(task), task.status.err));
+        if task.status.state.is_terminal()
+            || is_unschedulable(task) && self.has_passed(task.created_at.after(PLACEMENT_TIMEOUT))
+        {
+            return Err(format!(
+                "{} cannot run on the target: {}",
+                self.slot_name(task),
+                task.status.err
+            ));
         }
         // An update may have added a volume since the start of the move.
         let state = self.planning.state;
@@ -212,16 +288,31 @@ impl<'a> MovePass<'_, 'a> {
                 && volume.current_copies().all(|(node, _)| node != self.moving.target)
         };
         let names = slot_data(state, task.spec, task.slot);
-        let absent = names.difference(&self.moving.volumes).filter_map(|name| state.volumes().named(name)).find(is_elsewhere);
-        absent
-            .map_or(Ok(()), |volume| Err(format!("{} also needs volume {}, which is not on the target", self.slot_name(task), volume.name)))
+        let absent = names
+            .difference(&self.moving.volumes)
+            .filter_map(|name| state.volumes().named(name))
+            .find(is_elsewhere);
+        absent.map_or(Ok(()), |volume| {
+            Err(format!(
+                "{} also needs volume {}, which is not on the target",
+                self.slot_name(task),
+                volume.name
+            ))
+        })
     }
 
     fn wait_for(&mut self, task: &Task, failure: &str) -> Result<MovePhase, String> {
-        let grace = self.planning.template(task.spec).map_or(Duration::ZERO, |template| template.stop_grace);
+        let grace = self
+            .planning
+            .template(task.spec)
+            .map_or(Duration::ZERO, |template| template.stop_grace);
         let timeout = PROGRESS_DEADLINE.max(grace.saturating_mul(3));
         if self.has_passed(self.moving.phase_since.max(self.planning.leader_since).after(timeout)) {
-            return Err(format!("{} {failure} within {} s", self.slot_name(task), timeout.as_secs()));
+            return Err(format!(
+                "{} {failure} within {} s",
+                self.slot_name(task),
+                timeout.as_secs()
+            ));
         }
         Ok(self.moving.phase)
     }
@@ -236,10 +327,15 @@ impl<'a> MovePass<'_, 'a> {
     }
 
     fn slot_name(&self, task: &Task) -> String {
-        format!("{}.{}", self.planning.state.spec(task.spec).map_or("", |spec| &spec.service_name), task.slot)
+        format!(
+            "{}.{}",
+            self.planning.state.spec(task.spec).map_or("", |spec| &spec.service_name),
+            task.slot
+        )
     }
 
-    /// Removes the successors, and gives each stopped slot a new task regardless of its restart policy.
+    /// Removes the successors, and gives each stopped slot a new task regardless of its restart
+    /// policy.
     fn return_to_source(&mut self) -> MovePhase {
         let successors = self.successors();
         for (service, successor) in &successors {

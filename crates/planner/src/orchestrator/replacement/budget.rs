@@ -1,9 +1,11 @@
 //! Counts the slots of a service against its parallelism, for all causes together.
 //!
-//! A slot is *busy* from the beginning of its replacement until the new task runs, and then for the update delay. It is *down* while the
-//! planner has stopped its old task and the new one does not run yet.
+//! A slot is *busy* from the beginning of its replacement until the new task runs, and then for the
+//! update delay. It is *down* while the planner has stopped its old task and the new one does not
+//! run yet.
 //!
-//! Invariant: no more slots are deliberately down than the update's parallelism, whatever the causes.
+//! Invariant: no more slots are deliberately down than the update's parallelism, whatever the
+//! causes.
 
 use super::{
     request::{Replacement, Urgency},
@@ -11,7 +13,10 @@ use super::{
 };
 use crate::{
     orchestrator::{eligibility::is_excluded, service_pass::ServicePass},
-    predicates::{ended_by_itself, is_created_by_update, is_desired, is_draining, is_live, is_on_node, is_unschedulable, relocation_state},
+    predicates::{
+        ended_by_itself, is_created_by_update, is_desired, is_draining, is_live, is_on_node,
+        is_unschedulable, relocation_state,
+    },
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
 };
@@ -22,14 +27,21 @@ use swarm_types::{
     placement::TaskMoveState::{Moved, Moving},
 };
 
-/// The busy slots, by the highest urgency that each holds back. They are counted when the first replacement has a limit.
+/// The busy slots, by the highest urgency that each holds back. They are counted when the first
+/// replacement has a limit.
 #[derive(Default)]
 pub(crate) struct Budget(Option<[usize; 3]>);
 
 impl Budget {
-    pub(crate) fn admits(&mut self, pass: &mut ServicePass<'_, '_>, replacement: &Replacement) -> bool {
+    pub(crate) fn admits(
+        &mut self,
+        pass: &mut ServicePass<'_, '_>,
+        replacement: &Replacement,
+    ) -> bool {
         replacement.parallelism == usize::MAX
-            || self.0.get_or_insert_with(|| count_busy(pass))[replacement.urgency as usize..].iter().sum::<usize>()
+            || self.0.get_or_insert_with(|| count_busy(pass))[replacement.urgency as usize..]
+                .iter()
+                .sum::<usize>()
                 < replacement.parallelism
     }
 
@@ -50,8 +62,14 @@ fn count_busy(pass: &mut ServicePass<'_, '_>) -> [usize; 3] {
     counts
 }
 
-/// Returns the highest urgency that the slot holds back, and schedules a pass for each time at which that may change.
-fn held_urgency(pass: &mut ServicePass<'_, '_>, key: SlotKey, service: &Service, settings: UpdateSettings) -> Option<Urgency> {
+/// Returns the highest urgency that the slot holds back, and schedules a pass for each time at
+/// which that may change.
+fn held_urgency(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    service: &Service,
+    settings: UpdateSettings,
+) -> Option<Urgency> {
     if pass.is_held_by_volume_move(key) {
         return Some(Urgency::Eviction);
     }
@@ -64,12 +82,23 @@ fn held_urgency(pass: &mut ServicePass<'_, '_>, key: SlotKey, service: &Service,
         let is_starting = is_live(task) && task.status.state < TaskState::Running;
         let is_of_update = is_updating && task.by_update && task.spec == service.current.template;
         let is_moved = relocation_state(task) == Some(Moved);
-        let done_at = task.running_since.or(task.status.state.is_terminal().then_some(task.updated_at));
+        let done_at =
+            task.running_since.or(task.status.state.is_terminal().then_some(task.updated_at));
         let delay_end = done_at.map(|at| at.after(settings.delay));
         let periods = [
-            (Urgency::Eviction, task.drain_deadline.filter(|_| has_node && (is_starting || is_draining(task)))),
-            (Urgency::Eviction, (is_of_update && is_starting).then(|| settings.progress_deadline(task, pass.planning))),
-            (Urgency::Update, delay_end.filter(|_| is_updating && is_created_by_update(task, service))),
+            (
+                Urgency::Eviction,
+                task.drain_deadline.filter(|_| has_node && (is_starting || is_draining(task))),
+            ),
+            (
+                Urgency::Eviction,
+                (is_of_update && is_starting)
+                    .then(|| settings.progress_deadline(task, pass.planning)),
+            ),
+            (
+                Urgency::Update,
+                delay_end.filter(|_| is_updating && is_created_by_update(task, service)),
+            ),
             (Urgency::Optional, delay_end.filter(|_| is_moved && task.running_since.is_some())),
         ];
         for (urgency, until) in periods {
@@ -85,8 +114,8 @@ fn held_urgency(pass: &mut ServicePass<'_, '_>, key: SlotKey, service: &Service,
     held
 }
 
-/// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the slots that the parallelism allows to be
-/// down.
+/// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the
+/// slots that the parallelism allows to be down.
 pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task) -> bool {
     if old.status.state != TaskState::Running {
         return true;
@@ -101,21 +130,24 @@ pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task) -
     is_allowed
 }
 
-/// Returns the time until which the slot counts as deliberately down, and schedules a pass for that time. A slot is deliberately down while
-/// the planner has stopped its old task and the new one does not run yet.
+/// Returns the time until which the slot counts as deliberately down, and schedules a pass for that
+/// time. A slot is deliberately down while the planner has stopped its old task and the new one
+/// does not run yet.
 pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option<Timestamp> {
     let tasks = pass.tasks(key);
     if tasks.iter().any(|t| is_desired(t) && t.status.state == TaskState::Running) {
         return None;
     }
     let new = tasks.iter().rfind(|t| is_live(t))?;
-    // Both tasks are checked: the reaper may have deleted the old one, and the flags of the new one do not cover every cause.
+    // Both tasks are checked: the reaper may have deleted the old one, and the flags of the new one
+    // do not cover every cause.
     let ran_last = tasks.iter().rfind(|t| t.running_since.is_some() && t.id != new.id);
     let was_stopped = ran_last.is_some_and(|old| match old.status.state {
         TaskState::Shutdown => !has_failed_since(&tasks, old),
         state => !state.is_terminal(),
     });
-    let is_deliberate = new.by_update || (new.drain_deadline.is_some() || was_stopped) && !is_unschedulable(new);
+    let is_deliberate =
+        new.by_update || (new.drain_deadline.is_some() || was_stopped) && !is_unschedulable(new);
     let until = new.created_at.after(PROGRESS_DEADLINE);
     let is_down = is_deliberate && pass.planning.now < until;
     is_down.then(|| {
@@ -124,8 +156,11 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
     })
 }
 
-/// Whether a successor of `old` failed after `old` had ended. The slot is then down because of the failure, and an update that tolerates
-/// failures does not wait for it. Compares log indexes, because clocks may differ.
+/// Whether a successor of `old` failed after `old` had ended. The slot is then down because of the
+/// failure, and an update that tolerates failures does not wait for it. Compares log indexes,
+/// because clocks may differ.
 fn has_failed_since(tasks: &[Arc<Task>], old: &Task) -> bool {
-    tasks.iter().any(|t| t.created_at > old.created_at && ended_by_itself(t) && t.version > old.version)
+    tasks
+        .iter()
+        .any(|t| t.created_at > old.created_at && ended_by_itself(t) && t.version > old.version)
 }

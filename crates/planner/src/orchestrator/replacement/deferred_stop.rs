@@ -1,7 +1,8 @@
 //! Lets a task whose node was down serve again until its successor runs.
 //!
-//! The planner replaces the tasks of a node that is down, although they may still run. If the node returns before the successors run,
-//! these tasks may be the last that can serve. Their desired state is `shutdown`, as in Docker, and the dispatcher withholds it.
+//! The planner replaces the tasks of a node that is down, although they may still run. If the node
+//! returns before the successors run, these tasks may be the last that can serve. Their desired
+//! state is `shutdown`, as in Docker, and the dispatcher withholds it.
 //!
 //! Invariant: the stop of a task that must not run twice is never deferred.
 
@@ -19,11 +20,18 @@ use crate::{
     volumes::mounts::{group_claims, has_anonymous_data},
 };
 use swarm_state::{DeferredStop, Task};
-use swarm_types::{Availability, NodeState, ServiceSpec, TaskState, claims::Storage, host_access::HostOption};
+use swarm_types::{
+    Availability, NodeState, ServiceSpec, TaskState, claims::Storage, host_access::HostOption,
+};
 
-/// Marks a desired task that this pass stops. [`advance_slot`] must follow, because it checks the other conditions.
+/// Marks a desired task that this pass stops. [`advance_slot`] must follow, because it checks the
+/// other conditions.
 pub(crate) fn defer_if_node_is_down(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
-    if task.status.state == TaskState::Running && !pass.is_node_alive(task.node_id) && !pass.is_job && should_restart(pass, task) {
+    if task.status.state == TaskState::Running
+        && !pass.is_node_alive(task.node_id)
+        && !pass.is_job
+        && should_restart(pass, task)
+    {
         pass.edit(key, task.id, |task| task.deferred_stop = Some(DeferredStop::NodeDown));
     }
 }
@@ -38,14 +46,22 @@ pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 }
 
 /// Returns `None` if the task must stop now.
-fn plan_deferral(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> Option<DeferredStop> {
+fn plan_deferral(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+) -> Option<DeferredStop> {
     let node = pass.planning.node(task.node_id)?.clone();
-    let awaits_update = task.deferred_stop == Some(DeferredStop::Serving) && UpdateSettings::of(&pass.service()).start_first;
+    let awaits_update = task.deferred_stop == Some(DeferredStop::Serving)
+        && UpdateSettings::of(&pass.service()).start_first;
     let may_stay = node.api.spec.availability != Availability::Drain
         && (awaits_update || !pass.is_outdated(task))
         && pass.template_for(task).fits(&node);
     let tasks = pass.tasks(key);
-    if !may_stay || !may_run_twice(pass, task) || tasks.iter().any(|other| is_desired(other) && other.status.state == TaskState::Running) {
+    if !may_stay
+        || !may_run_twice(pass, task)
+        || tasks.iter().any(|other| is_desired(other) && other.status.state == TaskState::Running)
+    {
         return None;
     }
     if node.api.status.state == NodeState::Down {
@@ -56,9 +72,12 @@ fn plan_deferral(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> O
         return (pass.is_global && !is_ready(&node)).then_some(DeferredStop::Serving);
     };
     if is_unschedulable(successor) {
-        // The deadline ends a wait for anything else that such tasks hold, for example the last addresses of a network.
+        // The deadline ends a wait for anything else that such tasks hold, for example the last
+        // addresses of a network.
         let deadline = node.state_since.after(PROGRESS_DEADLINE);
-        if deadline <= pass.planning.now || fits_in_place_of(pass, successor, task) && !fits_anywhere(pass, successor) {
+        if deadline <= pass.planning.now
+            || fits_in_place_of(pass, successor, task) && !fits_anywhere(pass, successor)
+        {
             return None;
         }
         pass.recheck_at(deadline, key);
@@ -72,7 +91,8 @@ fn may_run_twice(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let service = pass.service();
     let spec = &service.current.spec;
     let uses_host = |spec: &ServiceSpec| {
-        spec.labels.contains_key(HostOption::Device.label()) || spec.task_template.networks.iter().any(|network| network.target == "host")
+        spec.labels.contains_key(HostOption::Device.label())
+            || spec.task_template.networks.iter().any(|network| network.target == "host")
     };
     let sidecars = state.sidecars_of(spec).map(|sidecar| &sidecar.current);
     let is_exclusive = is_stop_first_singleton(&service)

@@ -1,7 +1,8 @@
 //! Decides when an old task stops and its successor starts.
 //!
-//! A successor that must wait has the desired state `ready`: its agent pulls the image and creates the container. In a *handover*, the
-//! old task keeps running until then. The successor starts when the old task has ended.
+//! A successor that must wait has the desired state `ready`: its agent pulls the image and creates
+//! the container. In a *handover*, the old task keeps running until then. The successor starts when
+//! the old task has ended.
 
 use super::{
     budget::{down_until, try_reserve_downtime},
@@ -22,7 +23,8 @@ use swarm_types::TaskState;
 /// Performs the slot's handover if that is possible, and starts the tasks whose wait is over.
 pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     // A sidecar starts with its primary.
-    let may_start = pass.primary(key).is_none_or(|primary| primary.desired_state > TaskState::Ready);
+    let may_start =
+        pass.primary(key).is_none_or(|primary| primary.desired_state > TaskState::Ready);
     if let SlotPhase::Preparing { old, new } = SlotPhase::of(&pass.tasks(key))
         && may_start
     {
@@ -46,8 +48,8 @@ fn try_stop_old_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, n
     if try_reserve_downtime(pass, old) {
         pass.stop(key, old.id, true);
     } else if new.by_update && !is_draining(old) && blocks_down_slot(pass, new) {
-        // A slot that is down may need this task's node, while this task waits for that slot to run. Removing the task ends that
-        // deadlock. The update creates another successor later.
+        // A slot that is down may need this task's node, while this task waits for that slot to
+        // run. Removing the task ends that deadlock. The update creates another successor later.
         pass.remove(key, new);
     }
 }
@@ -73,7 +75,10 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         match waits_until(pass, key, &task) {
             Some(at) => pass.recheck_at(at, key),
             None if awaits_displaced_task(pass, &task) => {}
-            None if task.node_id.is_some_and(|node| pass.planning.explain_former_writer(&task, node).is_some()) => {}
+            None if task
+                .node_id
+                .is_some_and(|node| pass.planning.explain_former_writer(&task, node).is_some()) => {
+            }
             None => pass.edit(key, task.id, |task| {
                 task.desired_state = target_state;
                 task.start_after = None;
@@ -83,13 +88,18 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
 }
 
-/// Turns a start-first replacement into a handover if the new task fits only in the place of the old one, which would otherwise wait for it
-/// forever. A task of the service that is being stopped may still free another place.
+/// Turns a start-first replacement into a handover if the new task fits only in the place of the
+/// old one, which would otherwise wait for it forever. A task of the service that is being stopped
+/// may still free another place.
 pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let tasks = pass.tasks(key);
-    let is_blocked = |t: &&Arc<Task>| is_live(t) && is_unschedulable(t) && !awaits_handover(t) && !pass.is_outdated(t);
+    let is_blocked = |t: &&Arc<Task>| {
+        is_live(t) && is_unschedulable(t) && !awaits_handover(t) && !pass.is_outdated(t)
+    };
     let Some(new) = tasks.iter().find(is_blocked) else { return };
-    let Some(old) = tasks.iter().find(|t| is_live(t) && t.replaced && t.id != new.id) else { return };
+    let Some(old) = tasks.iter().find(|t| is_live(t) && t.replaced && t.id != new.id) else {
+        return;
+    };
     if !fits_in_place_of(pass, new, old) || fits_anywhere(pass, new) {
         return;
     }
@@ -115,42 +125,55 @@ pub(super) fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let loads = &*pass.planning.loads;
     let binding = pass.planning.volumes.binding(task, pass.planning.templates);
     loads.nodes().any(|(node, _)| {
-        binding.allows(node) && task.node_id.or(binding.home()).is_none_or(|own| own == node) && request.check(node, loads).is_ok()
+        binding.allows(node)
+            && task.node_id.or(binding.home()).is_none_or(|own| own == node)
+            && request.check(node, loads).is_ok()
     })
 }
 
-/// Whether `task` is ready, or is unschedulable and fits once `old` stops, alone or as part of a swap.
+/// Whether `task` is ready, or is unschedulable and fits once `old` stops, alone or as part of a
+/// swap.
 fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
     if task.status.state >= TaskState::Ready
-        || is_unschedulable(task) && pass.planning.swappable.contains(&task.id) && has_volumes_at(pass, task, old)
+        || is_unschedulable(task)
+            && pass.planning.swappable.contains(&task.id)
+            && has_volumes_at(pass, task, old)
     {
         return true;
     }
     fits_in_place_of(pass, task, old)
 }
 
-/// Whether a slot that is deliberately down has an unschedulable task that fits on the node of `holder` without `holder`.
+/// Whether a slot that is deliberately down has an unschedulable task that fits on the node of
+/// `holder` without `holder`.
 fn blocks_down_slot(pass: &mut ServicePass<'_, '_>, holder: &Task) -> bool {
     let unplaced = pass.planning.unplaced(pass.id);
-    unplaced.iter().any(|(key, task)| down_until(pass, *key).is_some() && fits_in_place_of(pass, task, holder))
+    unplaced
+        .iter()
+        .any(|(key, task)| down_until(pass, *key).is_some() && fits_in_place_of(pass, task, holder))
 }
 
 /// Whether `task` is unschedulable, and fits on the node of `old` without `old`.
 pub(super) fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
-    let (Some(template), Some(node)) = (pass.planning.template(task.spec).filter(|_| is_unschedulable(task)), old.node_id) else {
+    let (Some(template), Some(node)) =
+        (pass.planning.template(task.spec).filter(|_| is_unschedulable(task)), old.node_id)
+    else {
         return false;
     };
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let templates = pass.planning.templates;
     let sidecars = sidecar_tasks(pass.planning, old);
     has_volumes_at(pass, task, old)
-        && pass
-            .planning
-            .loads
-            .without(sidecars.iter().map(|task| &**task).chain([old]), templates, |loads| request.check(node, loads).is_ok())
+        && pass.planning.loads.without(
+            sidecars.iter().map(|task| &**task).chain([old]),
+            templates,
+            |loads| request.check(node, loads).is_ok(),
+        )
 }
 
 /// Whether the volumes of `task` allow the node of `old`.
 fn has_volumes_at(pass: &ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
-    old.node_id.is_some_and(|node| pass.planning.volumes.binding(task, pass.planning.templates).allows(node))
+    old.node_id.is_some_and(|node| {
+        pass.planning.volumes.binding(task, pass.planning.templates).allows(node)
+    })
 }

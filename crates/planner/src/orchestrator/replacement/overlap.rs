@@ -1,4 +1,5 @@
-//! Decides which task stays while a slot has two. `relocation.rs` does so for a replacement that may keep the old task.
+//! Decides which task stays while a slot has two. `relocation.rs` does so for a replacement that
+//! may keep the old task.
 
 use super::{
     phase::SlotPhase,
@@ -11,7 +12,10 @@ use super::{
 use crate::{
     orchestrator::service_pass::ServicePass,
     plan::Progress,
-    predicates::{has_open_relocation, is_desired, is_drained, is_draining, is_live, is_unschedulable, may_run_tasks, task_to_replace},
+    predicates::{
+        has_open_relocation, is_desired, is_drained, is_draining, is_live, is_unschedulable,
+        may_run_tasks, task_to_replace,
+    },
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
 };
@@ -19,20 +23,27 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::Task;
 use swarm_types::TaskState;
 
-/// Advances a move to another node. It precedes the restart policy, which would replace a failed successor.
+/// Advances a move to another node. It precedes the restart policy, which would replace a failed
+/// successor.
 pub(crate) fn advance_move(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     relocation::advance_slot(pass, key);
     let tasks = pass.tasks(key);
-    let Some((old, new)) = SlotPhase::of(&tasks).pair().filter(|(old, _)| is_live(old) && !has_open_relocation(old)) else { return };
+    let Some((old, new)) =
+        SlotPhase::of(&tasks).pair().filter(|(old, _)| is_live(old) && !has_open_relocation(old))
+    else {
+        return;
+    };
     let new = new.map(|new| &**new);
     if may_outstay_drain(pass, old) {
         advance_eviction(pass, key, old, new.filter(|new| is_live(new)));
-    } else if is_draining(old) && may_run_tasks(pass.planning.node(old.node_id).map(|node| &**node)) {
+    } else if is_draining(old) && may_run_tasks(pass.planning.node(old.node_id).map(|node| &**node))
+    {
         cancel_eviction(pass, key, old, new);
     }
 }
 
-/// Whether the task is on a drained node, and serves there until its successor can. The tasks of other modes stop at once.
+/// Whether the task is on a drained node, and serves there until its successor can. The tasks of
+/// other modes stop at once.
 pub(crate) fn may_outstay_drain(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     !pass.is_global
         && !pass.is_job
@@ -46,13 +57,20 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
         // An update has created the successor already.
         let until = pass.planning.now.after(PROGRESS_DEADLINE);
         if new.is_some() {
-            pass.edit(key, old.id, |task| (task.replaced, task.drain_deadline) = (true, Some(until)));
+            pass.edit(key, old.id, |task| {
+                (task.replaced, task.drain_deadline) = (true, Some(until))
+            });
         }
         return;
     }
-    let until = old.drain_deadline.unwrap_or_default().max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
+    let until = old
+        .drain_deadline
+        .unwrap_or_default()
+        .max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
     match new {
-        Some(new) if new.status.state == TaskState::Running || is_unschedulable(new) => pass.stop(key, old.id, true),
+        Some(new) if new.status.state == TaskState::Running || is_unschedulable(new) => {
+            pass.stop(key, old.id, true)
+        }
         _ if pass.planning.now < until => pass.recheck_at(until, key),
         Some(_) => pass.stop(key, old.id, true),
         None => restart(pass, key, old),
@@ -71,25 +89,46 @@ fn cancel_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new
     }
 }
 
-/// Stops all tasks of the slot except the most advanced up-to-date one. With start-first, waits until that task runs.
-pub(crate) fn stop_superseded_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey, start_first: bool) {
+/// Stops all tasks of the slot except the most advanced up-to-date one. With start-first, waits
+/// until that task runs.
+pub(crate) fn stop_superseded_tasks(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    start_first: bool,
+) {
     let tasks = pass.tasks(key);
     let clean = tasks.iter().filter(|t| is_live(t) && !pass.is_outdated(t));
-    let Some(kept) = clean.max_by_key(|t| (t.status.state, t.desired_state, t.created_at)).cloned() else { return };
-    let is_starting = start_first || task_to_replace(&tasks, &kept).is_some() || kept.desired_state == TaskState::Running;
+    let Some(kept) = clean.max_by_key(|t| (t.status.state, t.desired_state, t.created_at)).cloned()
+    else {
+        return;
+    };
+    let is_starting = start_first
+        || task_to_replace(&tasks, &kept).is_some()
+        || kept.desired_state == TaskState::Running;
     let runs = |t: &Arc<Task>| is_desired(t) && t.status.state == TaskState::Running;
-    if is_starting && kept.status.state != TaskState::Running && (start_first || tasks.iter().any(runs)) {
+    if is_starting
+        && kept.status.state != TaskState::Running
+        && (start_first || tasks.iter().any(runs))
+    {
         return;
     }
-    // A cancelled drain can leave a waiting successor beside a running task. A handover makes that slot respect the parallelism.
-    if let Some(old) = tasks.iter().find(|t| runs(t)).filter(|_| kept.status.state != TaskState::Running) {
-        return pass.edit(key, kept.id, |task| task.predecessor = Some(Box::new(running_predecessor(old))));
+    // A cancelled drain can leave a waiting successor beside a running task. A handover makes that
+    // slot respect the parallelism.
+    if let Some(old) =
+        tasks.iter().find(|t| runs(t)).filter(|_| kept.status.state != TaskState::Running)
+    {
+        return pass.edit(key, kept.id, |task| {
+            task.predecessor = Some(Box::new(running_predecessor(old)))
+        });
     }
     for task in tasks.iter().filter(|t| is_desired(t) && t.id != kept.id) {
         pass.stop(key, task.id, true);
     }
-    let predecessor =
-        if kept.desired_state == TaskState::Ready { kept.predecessor().or_else(|| stopping_predecessor(pass, key)) } else { None };
+    let predecessor = if kept.desired_state == TaskState::Ready {
+        kept.predecessor().or_else(|| stopping_predecessor(pass, key))
+    } else {
+        None
+    };
     if kept.replaced || predecessor != kept.predecessor() {
         pass.edit(key, kept.id, |task| {
             task.replaced = false;
@@ -98,15 +137,33 @@ pub(crate) fn stop_superseded_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey
     }
 }
 
-/// Leaves one running task in each slot during a pause or a canary: the newest, or an up-to-date one if there is one. That task must first
-/// run for the monitor period, so that a task in a crash loop does not replace one that works.
-pub(crate) fn stop_duplicate_tasks(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>, settings: UpdateSettings) -> Progress {
+/// Leaves one running task in each slot during a pause or a canary: the newest, or an up-to-date
+/// one if there is one. That task must first run for the monitor period, so that a task in a crash
+/// loop does not replace one that works.
+pub(crate) fn stop_duplicate_tasks(
+    pass: &mut ServicePass<'_, '_>,
+    reconciled: &BTreeSet<SlotKey>,
+    settings: UpdateSettings,
+) -> Progress {
     for &key in reconciled {
         let tasks = pass.tasks(key);
-        let running = || tasks.iter().filter(|t| is_desired(t) && !is_draining(t) && t.status.state == TaskState::Running);
-        let Some(kept) = running().max_by_key(|t| (!pass.is_outdated(t), t.created_at)).filter(|_| running().count() > 1) else { continue };
+        let running = || {
+            tasks.iter().filter(|t| {
+                is_desired(t) && !is_draining(t) && t.status.state == TaskState::Running
+            })
+        };
+        let Some(kept) = running()
+            .max_by_key(|t| (!pass.is_outdated(t), t.created_at))
+            .filter(|_| running().count() > 1)
+        else {
+            continue;
+        };
         // An agent cannot report a failure while there is no leader.
-        let monitor_end = kept.running_since.unwrap_or_default().max(pass.planning.leader_since).after(settings.monitor);
+        let monitor_end = kept
+            .running_since
+            .unwrap_or_default()
+            .max(pass.planning.leader_since)
+            .after(settings.monitor);
         if pass.planning.now < monitor_end {
             pass.recheck_at(monitor_end, key);
             continue;

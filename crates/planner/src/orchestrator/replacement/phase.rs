@@ -14,7 +14,8 @@ use swarm_types::TaskState;
 pub(crate) enum SlotPhase<'t> {
     /// No task is desired. The slot is free, or its restart policy has given up.
     Empty,
-    /// The only desired task does not run. It may wait for a node, for its restart delay, or for the end of the old task.
+    /// The only desired task does not run. It may wait for a node, for its restart delay, or for
+    /// the end of the old task.
     Starting,
     /// The only desired task runs.
     Steady(&'t Arc<Task>),
@@ -39,7 +40,9 @@ impl<'t> SlotPhase<'t> {
             (Some(only), None) if runs(only) => Self::Steady(only),
             (Some(_), None) => Self::Starting,
             (Some(old), Some(new)) if runs(new) => Self::Monitoring { old, new },
-            (Some(old), Some(new)) if task_to_replace(tasks, new).is_some() => Self::Preparing { old, new },
+            (Some(old), Some(new)) if task_to_replace(tasks, new).is_some() => {
+                Self::Preparing { old, new }
+            }
             (Some(old), Some(new)) => Self::Overlapping { old, new },
         }
     }
@@ -47,7 +50,9 @@ impl<'t> SlotPhase<'t> {
     /// Returns the task that is being replaced, and its successor.
     pub(crate) fn pair(self) -> Option<(&'t Arc<Task>, Option<&'t Arc<Task>>)> {
         match self {
-            Self::Preparing { old, new } | Self::Overlapping { old, new } | Self::Monitoring { old, new } => Some((old, Some(new))),
+            Self::Preparing { old, new }
+            | Self::Overlapping { old, new }
+            | Self::Monitoring { old, new } => Some((old, Some(new))),
             Self::Abandoned(old) => Some((old, None)),
             Self::Empty | Self::Starting | Self::Steady(_) => None,
         }

@@ -20,21 +20,32 @@ pub(crate) fn running_predecessor(old: &Task) -> Predecessor {
     Predecessor { task: old.id, until: Timestamp::default() }
 }
 
-/// Returns the task that a new task must wait for: the newest of the slot that is stopping on a live node.
+/// Returns the task that a new task must wait for: the newest of the slot that is stopping on a
+/// live node.
 ///
-/// Docker starts the new task after at most a minute, even during the old task's stop grace period. The planner waits for the whole period,
-/// so that a short timeout never gives a volume two writers.
-pub(crate) fn stopping_predecessor(pass: &ServicePass<'_, '_>, key: SlotKey) -> Option<Predecessor> {
+/// Docker starts the new task after at most a minute, even during the old task's stop grace period.
+/// The planner waits for the whole period, so that a short timeout never gives a volume two
+/// writers.
+pub(crate) fn stopping_predecessor(
+    pass: &ServicePass<'_, '_>,
+    key: SlotKey,
+) -> Option<Predecessor> {
     let tasks = pass.tasks(key);
     let stopping = tasks.iter().rfind(|t| is_stopping(pass, t))?;
-    Some(Predecessor { task: stopping.id, until: pass.planning.now.after(stop_timeout(pass, stopping)) })
+    Some(Predecessor {
+        task: stopping.id,
+        until: pass.planning.now.after(stop_timeout(pass, stopping)),
+    })
 }
 
 /// Returns how long a successor waits for the task to stop.
 fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
-    let grace_of = |task: &Task| pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
+    let grace_of =
+        |task: &Task| pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
     // The sidecars stop after the task.
-    let grace = grace_of(task).saturating_add(sidecar_tasks(pass.planning, task).iter().map(|t| grace_of(t)).max().unwrap_or_default());
+    let grace = grace_of(task).saturating_add(
+        sidecar_tasks(pass.planning, task).iter().map(|t| grace_of(t)).max().unwrap_or_default(),
+    );
     // The open requests of a routed task get one more period, before the stop signal.
     let periods = if pass.planning.state.proxy().is_some() { 2 } else { 1 };
     PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_mul(periods).saturating_add(KILL_MARGIN))
@@ -42,17 +53,31 @@ fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
 
 /// Whether the task is being stopped on a node that can report its end.
 fn is_stopping(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    !is_desired(task) && is_on_node(task) && pass.is_node_alive(task.node_id) && task.deferred_stop().is_none()
+    !is_desired(task)
+        && is_on_node(task)
+        && pass.is_node_alive(task.node_id)
+        && task.deferred_stop().is_none()
 }
 
-/// Returns the time until which the task may be neither started nor replaced, or `None` if it need not wait.
-pub(crate) fn waits_until(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task) -> Option<Timestamp> {
+/// Returns the time until which the task may be neither started nor replaced, or `None` if it need
+/// not wait.
+pub(crate) fn waits_until(
+    pass: &ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+) -> Option<Timestamp> {
     let now = pass.planning.now;
     if let Some(after) = task.start_after.filter(|after| now < *after) {
         return Some(after);
     }
     let predecessor = task.predecessor().filter(|predecessor| !predecessor.until.is_zero())?;
-    let timeout = pass.tasks(key).iter().filter(|t| t.id != task.id && is_stopping(pass, t)).map(|t| stop_timeout(pass, t)).max()?;
+    let timeout = pass
+        .tasks(key)
+        .iter()
+        .filter(|t| t.id != task.id && is_stopping(pass, t))
+        .map(|t| stop_timeout(pass, t))
+        .max()?;
     // The agent may have learned of the stop only from this leader.
-    Some(predecessor.until.max(pass.planning.leader_since.after(timeout))).filter(|until| now < *until)
+    Some(predecessor.until.max(pass.planning.leader_since.after(timeout)))
+        .filter(|until| now < *until)
 }

@@ -1,4 +1,5 @@
-//! Advances a *relocation*: a replacement that keeps the old task if the new one fails or has no node.
+//! Advances a *relocation*: a replacement that keeps the old task if the new one fails or has no
+//! node.
 //!
 //! The old task holds the record of the relocation, and passes it to the new one after a success.
 
@@ -10,7 +11,10 @@ use super::{
 };
 use crate::{
     orchestrator::{affinity::conflicting_services, service_pass::ServicePass},
-    predicates::{has_open_relocation, is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks, relocation_state},
+    predicates::{
+        has_open_relocation, is_desired, is_live, is_on_node, is_unplaced, is_unschedulable,
+        may_run_tasks, relocation_state,
+    },
     scheduler::filters::{FilterFailures, PlacementRequest},
     sidecars::outgrown_slots,
     slots::SlotKey,
@@ -42,7 +46,9 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let tasks = pass.tasks(key);
     let Some(old) = tasks.iter().find(|task| has_open_relocation(task)) else { return };
     if relocation_state(old) == Some(Waiting) {
-        if rebalance_move(old).is_some_and(|planned| pass.service().spec_version.index > planned.planned_at) {
+        if rebalance_move(old)
+            .is_some_and(|planned| pass.service().spec_version.index > planned.planned_at)
+        {
             end(pass, key, old, Cancelled, SERVICE_CHANGED.to_owned());
         } else if movable_task(pass, key).is_none_or(|task| task.id != old.id) {
             end(pass, key, old, Cancelled, TASK_REPLACED.to_owned());
@@ -50,14 +56,20 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         return;
     }
     let successor = tasks.iter().rfind(|task| task.id != old.id && is_desired(task));
-    let step = successor.map_or_else(|| RelocationStep::End(Cancelled, TASK_REPLACED.to_owned()), |new| next_step(pass, old, new));
+    let step = successor.map_or_else(
+        || RelocationStep::End(Cancelled, TASK_REPLACED.to_owned()),
+        |new| next_step(pass, old, new),
+    );
     match step {
-        RelocationStep::Wait(until) => until.into_iter().for_each(|until| pass.recheck_at(until, key)),
+        RelocationStep::Wait(until) => {
+            until.into_iter().for_each(|until| pass.recheck_at(until, key))
+        }
         RelocationStep::Complete | RelocationStep::HandOver => {
             if matches!(step, RelocationStep::Complete) {
                 pass.stop(key, old.id, true);
             }
-            let record = Relocation { state: Moved, rebalance: rebalance_move(old), error: String::new() };
+            let record =
+                Relocation { state: Moved, rebalance: rebalance_move(old), error: String::new() };
             pass.edit(key, old.id, |task| task.relocation = None);
             if let Some(new) = successor {
                 pass.edit(key, new.id, |task| task.relocation = Some(Box::new(record)));
@@ -90,8 +102,11 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     if new.node_id.is_some() && is_unschedulable(new) {
         return End(Failed, detail.clone());
     }
-    // The operator waits for the result of a rebalance, so a move that stops first still has to see its new task run.
-    let has_stopped_first = rebalance_move(old).is_some() && !is_desired(old) && is_stop_first_singleton(&pass.service());
+    // The operator waits for the result of a rebalance, so a move that stops first still has to see
+    // its new task run.
+    let has_stopped_first = rebalance_move(old).is_some()
+        && !is_desired(old)
+        && is_stop_first_singleton(&pass.service());
     if !has_stopped_first && (!is_live(old) || !has_usable_node(pass, old)) {
         return HandOver;
     }
@@ -99,19 +114,36 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
         return End(Cancelled, SERVICE_CHANGED.to_owned());
     }
     if new.node_id.is_none() {
-        let is_needed = old.node_id.is_some_and(|node| !conflicting_services(pass, node).is_empty())
-            || outgrown_slots(planning, &pass.service()).contains_key(&SlotKey::of(old));
-        return if is_needed { Wait(None) } else { End(Cancelled, "the task may stay on its node".to_owned()) };
+        let is_needed =
+            old.node_id.is_some_and(|node| !conflicting_services(pass, node).is_empty())
+                || outgrown_slots(planning, &pass.service()).contains_key(&SlotKey::of(old));
+        return if is_needed {
+            Wait(None)
+        } else {
+            End(Cancelled, "the task may stay on its node".to_owned())
+        };
     }
     let service = pass.service();
     let (since, period, step) = if let Some(running_since) = new.running_since {
-        let monitor = duration(service.current.spec.update_config.as_ref().and_then(|config| config.monitor));
-        (running_since, monitor.filter(|monitor| !monitor.is_zero()).unwrap_or(UPDATE_MONITOR), Complete)
+        let monitor =
+            duration(service.current.spec.update_config.as_ref().and_then(|config| config.monitor));
+        (
+            running_since,
+            monitor.filter(|monitor| !monitor.is_zero()).unwrap_or(UPDATE_MONITOR),
+            Complete,
+        )
     } else {
         let timeout = UpdateSettings::of(&service).progress_timeout;
         // Outside a rebalance, the task may have waited long for its node.
         let since = if rebalance_move(old).is_some() { new.created_at } else { new.updated_at };
-        (since, timeout, End(Failed, format!("the new task did not run within {} s: {detail}", timeout.as_secs())))
+        (
+            since,
+            timeout,
+            End(
+                Failed,
+                format!("the new task did not run within {} s: {detail}", timeout.as_secs()),
+            ),
+        )
     };
     // An agent cannot report while there is no leader.
     let until = since.max(planning.leader_since).after(period);
@@ -122,19 +154,29 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
 pub(crate) fn movable_task(pass: &ServicePass<'_, '_>, key: SlotKey) -> Option<Arc<Task>> {
     let tasks = pass.tasks(key);
     let SlotPhase::Steady(task) = SlotPhase::of(&tasks) else { return None };
-    (has_usable_node(pass, task) && !pass.is_outdated(task) && should_restart(pass, task)).then(|| Arc::clone(task))
+    (has_usable_node(pass, task) && !pass.is_outdated(task) && should_restart(pass, task))
+        .then(|| Arc::clone(task))
 }
 
 /// Whether the planned node takes the task now. Ends the move if waiting cannot help.
-pub(crate) fn confirm_target(pass: &mut ServicePass<'_, '_>, key: SlotKey, RebalanceMove { from, to, .. }: RebalanceMove) -> bool {
+pub(crate) fn confirm_target(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    RebalanceMove { from, to, .. }: RebalanceMove,
+) -> bool {
     let Some(task) = &movable_task(pass, key) else { return false };
     let loads = &*pass.planning.loads;
     let template = pass.template_for(task);
-    if template.spread.is_empty() && loads.of_service_on(pass.id, to).staying >= loads.of_service_on(pass.id, from).staying {
+    if template.spread.is_empty()
+        && loads.of_service_on(pass.id, to).staying >= loads.of_service_on(pass.id, from).staying
+    {
         end(pass, key, task, Cancelled, "the move no longer improves the spread".to_owned());
         return false;
     }
-    let Err(filter) = PlacementRequest::of(pass.planning.state, pass.id, template).check(to, loads) else { return true };
+    let Err(filter) = PlacementRequest::of(pass.planning.state, pass.id, template).check(to, loads)
+    else {
+        return true;
+    };
     let until = task.updated_at.max(pass.planning.leader_since).after(PROGRESS_DEADLINE);
     if pass.planning.now < until && may_fit_later(pass, to) {
         pass.recheck_at(until, key);
@@ -150,12 +192,21 @@ pub(crate) fn confirm_target(pass: &mut ServicePass<'_, '_>, key: SlotKey, Rebal
 /// Whether the node reconnects, as after an election, or a task is about to leave it.
 fn may_fit_later(pass: &ServicePass<'_, '_>, id: NodeId) -> bool {
     let state = pass.planning.state;
-    let is_leaving = |task: &Arc<Task>| is_on_node(task) && (!is_desired(task) || has_open_relocation(task));
+    let is_leaving =
+        |task: &Arc<Task>| is_on_node(task) && (!is_desired(task) || has_open_relocation(task));
     let node = state.node(id).filter(|node| may_run_tasks(Some(node)));
-    node.is_some_and(|node| node.api.status.state != NodeState::Ready || state.tasks_of_node(id).any(is_leaving))
+    node.is_some_and(|node| {
+        node.api.status.state != NodeState::Ready || state.tasks_of_node(id).any(is_leaving)
+    })
 }
 
-fn end(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, state: TaskMoveState, error: String) {
+fn end(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+    state: TaskMoveState,
+    error: String,
+) {
     let record = Relocation { state, rebalance: rebalance_move(task), error };
     pass.edit(key, task.id, |task| task.relocation = Some(Box::new(record)));
 }

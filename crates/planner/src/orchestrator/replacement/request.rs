@@ -9,12 +9,14 @@ pub(crate) struct Replacement {
     pub(crate) urgency: Urgency,
     /// The replacement begins only while fewer slots are busy.
     pub(crate) parallelism: usize,
-    /// Otherwise the old task stops as soon as the new one is ready, and the new one starts after that.
+    /// Otherwise the old task stops as soon as the new one is ready, and the new one starts after
+    /// that.
     pub(crate) start_first: bool,
     pub(crate) on_failure: OnFailure,
 }
 
-/// A slot that only waits holds back no replacement of a higher urgency. For example, a drain ignores the delay of an update.
+/// A slot that only waits holds back no replacement of a higher urgency. For example, a drain
+/// ignores the delay of an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
     /// The old task may stay.

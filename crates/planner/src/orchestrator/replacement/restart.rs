@@ -1,4 +1,5 @@
-//! Decides whether a task that ended or lost its node is restarted, and how long its replacement waits.
+//! Decides whether a task that ended or lost its node is restarted, and how long its replacement
+//! waits.
 
 use super::predecessor::{running_predecessor, stopping_predecessor};
 use crate::{
@@ -16,7 +17,8 @@ const LOST_PROCESS_EXIT_CODE: i64 = 255;
 /// The length of a slot's failure history. It suffices to detect a node with too many failures.
 const FAILURE_HISTORY_MAX: usize = 10;
 
-/// Whether the restart policy allows a replacement. The condition `none` forbids one even after the loss of a node.
+/// Whether the restart policy allows a replacement. The condition `none` forbids one even after the
+/// loss of a node.
 fn policy_allows_restart(rules: &RestartRules, task: &Task) -> bool {
     match rules.condition {
         RestartCondition::None => return false,
@@ -42,7 +44,9 @@ fn uses_attempt(task: &Task) -> bool {
 
 /// Applies the restart policy of the task's own template.
 pub(crate) fn should_restart(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    pass.planning.template(task.spec).is_none_or(|template| policy_allows_restart(&template.restart, task))
+    pass.planning
+        .template(task.spec)
+        .is_none_or(|template| policy_allows_restart(&template.restart, task))
         || is_misassigned(task)
         || is_lost_with_cluster(pass, task)
 }
@@ -51,14 +55,19 @@ pub(crate) fn should_restart(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
 fn is_lost_with_cluster(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let state = pass.planning.state;
     let restored_at = state.backups().settings().and_then(|_| state.cluster()?.restored_at);
-    restored_at.is_some_and(|at| task.created_at < at) && !pass.is_job && !ended_by_itself(task) && !pass.is_node_alive(task.node_id)
+    restored_at.is_some_and(|at| task.created_at < at)
+        && !pass.is_job
+        && !ended_by_itself(task)
+        && !pass.is_node_alive(task.node_id)
 }
 
 /// Stops a task that ended or lost its node, and creates a replacement if the policy allows it.
 pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     let allowed = should_restart(pass, task);
     let tasks = pass.tasks(key);
-    let has_successor = tasks.iter().any(|t| t.id != task.id && is_live(t) && !is_draining(t) && !pass.is_outdated(t));
+    let has_successor = tasks
+        .iter()
+        .any(|t| t.id != task.id && is_live(t) && !is_draining(t) && !pass.is_outdated(t));
     let predecessor = task_to_replace(&tasks, task).map(|old| running_predecessor(old));
     let rolled_back = pass.is_rolled_back(task);
     pass.stop(key, task.id, allowed || has_successor);
@@ -70,16 +79,23 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     let caused_by_node = !ended_by_itself(task);
     let node = pass.planning.node(task.node_id);
     let leaves_node = task.node_id.is_some()
-        && node.is_none_or(|n| n.api.spec.availability == Availability::Drain || !pass.is_node_alive(Some(n.api.id)));
-    let delay =
-        if caused_by_node || leaves_node || rolled_back || has_lost_power(pass, task) { Duration::ZERO } else { template.restart.delay };
+        && node.is_none_or(|n| {
+            n.api.spec.availability == Availability::Drain || !pass.is_node_alive(Some(n.api.id))
+        });
+    let delay = if caused_by_node || leaves_node || rolled_back || has_lost_power(pass, task) {
+        Duration::ZERO
+    } else {
+        template.restart.delay
+    };
     let predecessor = predecessor.or_else(|| stopping_predecessor(pass, key));
     let same_template = task.spec == pass.service().spec_for(task).template;
     let (restarts, failures) = inherited_history(pass, task);
-    // An update waits for the replacement of its task if that task lost its node before it ran. A rollback waits for the replacement of the
-    // task that caused it.
-    let by_update = rolled_back || caused_by_node && same_template && task.by_update && task.running_since.is_none();
-    let drain_deadline = task.drain_deadline.filter(|until| now < *until && task.running_since.is_none());
+    // An update waits for the replacement of its task if that task lost its node before it ran. A
+    // rollback waits for the replacement of the task that caused it.
+    let by_update = rolled_back
+        || caused_by_node && same_template && task.by_update && task.running_since.is_none();
+    let drain_deadline =
+        task.drain_deadline.filter(|until| now < *until && task.running_since.is_none());
     pass.create(key, |new| {
         new.drain_deadline = drain_deadline;
         new.start_after = (!delay.is_zero()).then(|| now.after(delay));
@@ -90,15 +106,22 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     });
 }
 
-/// Whether the task probably ended together with the previous leader, which therefore never declared its node down. A program that exits
-/// with the same code skips its restart delay once per election.
+/// Whether the task probably ended together with the previous leader, which therefore never
+/// declared its node down. A program that exits with the same code skips its restart delay once per
+/// election.
 fn has_lost_power(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    task.status.container_status.as_ref().is_some_and(|container| container.exit_code == LOST_PROCESS_EXIT_CODE)
+    task.status
+        .container_status
+        .as_ref()
+        .is_some_and(|container| container.exit_code == LOST_PROCESS_EXIT_CODE)
         && task.running_since.is_some_and(|since| since < pass.planning.leader_since)
 }
 
 /// Returns the restart and failure history that the task's successor inherits.
-pub(crate) fn inherited_history(pass: &ServicePass<'_, '_>, task: &Task) -> (Vec<Timestamp>, Vec<NodeFailure>) {
+pub(crate) fn inherited_history(
+    pass: &ServicePass<'_, '_>,
+    task: &Task,
+) -> (Vec<Timestamp>, Vec<NodeFailure>) {
     let now = pass.planning.now;
     let same_template = task.spec == pass.service().spec_for(task).template;
     let mut restarts = if same_template { task.restarts.to_vec() } else { Vec::new() };
@@ -106,9 +129,13 @@ pub(crate) fn inherited_history(pass: &ServicePass<'_, '_>, task: &Task) -> (Vec
     if uses_attempt(task) {
         restarts.push(now);
     }
-    keep_newest(&mut restarts, usize::try_from(pass.template_for(task).restart.max_attempts).unwrap_or(usize::MAX));
+    keep_newest(
+        &mut restarts,
+        usize::try_from(pass.template_for(task).restart.max_attempts).unwrap_or(usize::MAX),
+    );
     failures.retain(|f| now.since(f.at) < FAILURE_WINDOW);
-    if let (TaskState::Failed | TaskState::Rejected, Some(node)) = (task.status.state, task.node_id) {
+    if let (TaskState::Failed | TaskState::Rejected, Some(node)) = (task.status.state, task.node_id)
+    {
         failures.push(NodeFailure { node, at: now });
     }
     keep_newest(&mut failures, FAILURE_HISTORY_MAX);

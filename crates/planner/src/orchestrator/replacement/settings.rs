@@ -1,10 +1,13 @@
-//! Resolves a service's update or rollback configuration into the limits and timeouts that all replacements follow.
+//! Resolves a service's update or rollback configuration into the limits and timeouts that all
+//! replacements follow.
 
 use crate::{
     planning_pass::PlanningPass,
     predicates::is_live,
     service_status::replicas,
-    specs::defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration},
+    specs::defaults::{
+        PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration,
+    },
     volumes::mounts::group_claims,
 };
 use std::time::Duration;
@@ -32,35 +35,50 @@ pub struct UpdateSettings {
 impl UpdateSettings {
     pub fn of(service: &Service) -> Self {
         let spec = &service.current.spec;
-        let config = if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
+        let config =
+            if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
         let config = config.clone();
         let parallelism = config.as_ref().map_or(UPDATE_PARALLELISM, |c| c.parallelism);
         let config = config.unwrap_or_default();
         let delay = duration(Some(config.delay)).unwrap_or_default();
         let container = spec.task_template.container_spec.as_ref();
-        let health = container.and_then(|c| c.healthcheck.as_ref()).filter(|h| h.test.first().is_none_or(|word| word != "NONE"));
+        let health = container
+            .and_then(|c| c.healthcheck.as_ref())
+            .filter(|h| h.test.first().is_none_or(|word| word != "NONE"));
         let detection_time = health.map_or(Duration::ZERO, failure_detection_time);
-        // The first passed check ends the start period, and only then the task runs and its monitor period begins.
-        let start_time = duration(health.map(|h| h.start_period)).unwrap_or_default().saturating_add(detection_time);
-        // The docker CLI sends the default as soon as any update flag is set, so the default value counts as unset.
+        // The first passed check ends the start period, and only then the task runs and its monitor
+        // period begins.
+        let start_time = duration(health.map(|h| h.start_period))
+            .unwrap_or_default()
+            .saturating_add(detection_time);
+        // The docker CLI sends the default as soon as any update flag is set, so the default value
+        // counts as unset.
         let chosen = duration(config.monitor).filter(|m| !m.is_zero() && *m != UPDATE_MONITOR);
         let monitor = chosen.unwrap_or_else(|| UPDATE_MONITOR.max(detection_time));
         let grace = duration(container.and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE);
         Self {
-            parallelism: if parallelism == 0 { usize::MAX } else { usize::try_from(parallelism).unwrap_or(usize::MAX) },
+            parallelism: if parallelism == 0 {
+                usize::MAX
+            } else {
+                usize::try_from(parallelism).unwrap_or(usize::MAX)
+            },
             delay,
             // A monitor period shorter than the delay would miss failures during the delay.
             monitor: if delay >= monitor { delay + Duration::from_secs(1) } else { monitor },
             failure_action: config.failure_action.unwrap_or_default(),
             max_failure_ratio: config.max_failure_ratio,
             start_first: config.order == Some(UpdateOrder::StartFirst),
-            // The old task may take two periods: one for its open requests, and one after its stop signal.
-            progress_timeout: PROGRESS_DEADLINE.max(grace.saturating_mul(2)).saturating_add(start_time).saturating_add(grace),
+            // The old task may take two periods: one for its open requests, and one after its stop
+            // signal.
+            progress_timeout: PROGRESS_DEADLINE
+                .max(grace.saturating_mul(2))
+                .saturating_add(start_time)
+                .saturating_add(grace),
         }
     }
 
-    /// Returns the settings for a task that only changes its node. Without an update policy all successors start at once, unless a slot
-    /// is the only writer of its storage.
+    /// Returns the settings for a task that only changes its node. Without an update policy all
+    /// successors start at once, unless a slot is the only writer of its storage.
     pub(crate) fn for_move(state: &State, service: &Service) -> Self {
         let settings = Self::of(service);
         if service.current.spec.update_config.is_some()
@@ -71,27 +89,37 @@ impl UpdateSettings {
         Self { parallelism: usize::MAX, start_first: true, ..settings }
     }
 
-    /// Returns the time by which the task must run. It counts from the start of this leadership at the earliest.
+    /// Returns the time by which the task must run. It counts from the start of this leadership at
+    /// the earliest.
     pub(crate) fn progress_deadline(self, task: &Task, planning: &PlanningPass<'_>) -> Timestamp {
         task.created_at.max(planning.leader_since).after(self.progress_timeout)
     }
 
     pub(crate) fn is_overdue(self, task: &Task, planning: &PlanningPass<'_>) -> bool {
-        is_live(task) && task.status.state < TaskState::Running && planning.now >= self.progress_deadline(task, planning)
+        is_live(task)
+            && task.status.state < TaskState::Running
+            && planning.now >= self.progress_deadline(task, planning)
     }
 }
 
-/// Whether the update policy says `stop-first`, and each task has an identity of its own: it is the only replica, the task of a node,
-/// or has a template such as `{{.Task.Slot}}` in its environment. Such a task never runs beside its successor.
+/// Whether the update policy says `stop-first`, and each task has an identity of its own: it is the
+/// only replica, the task of a node, or has a template such as `{{.Task.Slot}}` in its environment.
+/// Such a task never runs beside its successor.
 pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
     let spec = &service.current.spec;
-    let mut identities = spec.task_template.container_spec.iter().flat_map(|container| container.env.iter().chain([&container.hostname]));
-    let is_singleton = spec.mode.replicated.is_none() || replicas(service) == 1 || identities.any(|text| text.contains("{{"));
+    let mut identities = spec
+        .task_template
+        .container_spec
+        .iter()
+        .flat_map(|container| container.env.iter().chain([&container.hostname]));
+    let is_singleton = spec.mode.replicated.is_none()
+        || replicas(service) == 1
+        || identities.any(|text| text.contains("{{"));
     is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
 }
 
-/// Returns the time that the spec's health check needs to declare a healthy container unhealthy. The planner does not know the health check
-/// of the image.
+/// Returns the time that the spec's health check needs to declare a healthy container unhealthy.
+/// The planner does not know the health check of the image.
 fn failure_detection_time(health: &HealthConfig) -> Duration {
     let or = |span, default| duration(Some(span)).filter(|s| !s.is_zero()).unwrap_or(default);
     let retries = u32::try_from(health.retries).ok().filter(|n| *n > 0).unwrap_or(HEALTH_RETRIES);

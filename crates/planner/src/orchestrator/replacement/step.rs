@@ -16,24 +16,38 @@ use std::sync::Arc;
 use swarm_state::{Relocation, Task};
 use swarm_types::{TaskState, placement::TaskMoveState};
 
-/// Creates the successor. The most advanced task of the slot stays until the successor runs or is ready, and the others stop.
-pub(crate) fn begin(pass: &mut ServicePass<'_, '_>, Replacement { key, start_first, on_failure, .. }: Replacement) {
+/// Creates the successor. The most advanced task of the slot stays until the successor runs or is
+/// ready, and the others stop.
+pub(crate) fn begin(
+    pass: &mut ServicePass<'_, '_>,
+    Replacement { key, start_first, on_failure, .. }: Replacement,
+) {
     let now = pass.planning.now;
     let (deadline, relocation) = match on_failure {
         OnFailure::FailUpdate => (None, None),
         OnFailure::Retry => (Some(now.after(PROGRESS_DEADLINE)), None),
         OnFailure::KeepOld(rebalance) => {
             let settings = UpdateSettings::of(&pass.service());
-            let relocation = Relocation { state: TaskMoveState::Moving, rebalance, error: String::new() };
-            (Some(now.after(settings.progress_timeout.saturating_add(settings.monitor))), Some(Box::new(relocation)))
+            let relocation =
+                Relocation { state: TaskMoveState::Moving, rebalance, error: String::new() };
+            (
+                Some(now.after(settings.progress_timeout.saturating_add(settings.monitor))),
+                Some(Box::new(relocation)),
+            )
         }
     };
-    let target = relocation.as_ref().and_then(|relocation| relocation.rebalance).map(|planned| planned.to);
+    let target =
+        relocation.as_ref().and_then(|relocation| relocation.rebalance).map(|planned| planned.to);
     let tasks = pass.tasks(key);
-    // With stop-first, only a running task is worth keeping while the new one pulls its image. A task without a node never is.
-    let is_worth_keeping = |t: &&Arc<Task>| is_live(t) && (start_first && is_on_node(t) || t.status.state == TaskState::Running);
+    // With stop-first, only a running task is worth keeping while the new one pulls its image. A
+    // task without a node never is.
+    let is_worth_keeping = |t: &&Arc<Task>| {
+        is_live(t) && (start_first && is_on_node(t) || t.status.state == TaskState::Running)
+    };
     let old = tasks.iter().filter(is_worth_keeping).max_by_key(|t| (t.status.state, t.created_at));
-    for task in tasks.iter().filter(|task| is_desired(task) && old.is_none_or(|old| old.id != task.id)) {
+    for task in
+        tasks.iter().filter(|task| is_desired(task) && old.is_none_or(|old| old.id != task.id))
+    {
         pass.stop(key, task.id, true);
     }
     if let Some(old) = old {
@@ -44,7 +58,10 @@ pub(crate) fn begin(pass: &mut ServicePass<'_, '_>, Replacement { key, start_fir
             task.relocation = relocation.or(task.relocation.take());
         });
     }
-    let predecessor = old.filter(|_| !start_first).map(|old| running_predecessor(old)).or_else(|| stopping_predecessor(pass, key));
+    let predecessor = old
+        .filter(|_| !start_first)
+        .map(|old| running_predecessor(old))
+        .or_else(|| stopping_predecessor(pass, key));
     let (restarts, failures) = old.map(|old| inherited_history(pass, old)).unwrap_or_default();
     pass.create(key, |new| {
         new.node_id = target.or(new.node_id);
@@ -56,7 +73,8 @@ pub(crate) fn begin(pass: &mut ServicePass<'_, '_>, Replacement { key, start_fir
     });
 }
 
-/// Gives a slot without a desired task a new one, which waits for the tasks that are still stopping.
+/// Gives a slot without a desired task a new one, which waits for the tasks that are still
+/// stopping.
 pub(crate) fn fill(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let predecessor = stopping_predecessor(pass, key);
     pass.create(key, |task| task.predecessor = predecessor.map(Box::new));

@@ -1,7 +1,9 @@
-//! Monitors and stops the extra tasks of a canary. Restarts and drains treat their slots like any other.
+//! Monitors and stops the extra tasks of a canary. Restarts and drains treat their slots like any
+//! other.
 //!
-//! A canary task never becomes a replica. After a promotion it serves until the update has replaced the last replica, so the replicas keep
-//! their slots and the service never has fewer tasks than in an update without a canary.
+//! A canary task never becomes a replica. After a promotion it serves until the update has replaced
+//! the last replica, so the replicas keep their slots and the service never has fewer tasks than in
+//! an update without a canary.
 
 use super::verdict::{early_exit_reason, overdue_reason};
 use crate::{
@@ -12,7 +14,8 @@ use crate::{
 };
 use swarm_types::{FailureAction, TaskState, UpdateState};
 
-/// Rolls back if the slot's canary task has ended or does not start. A manual canary does so only if its failure action says `rollback`.
+/// Rolls back if the slot's canary task has ended or does not start. A manual canary does so only
+/// if its failure action says `rollback`.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let service = pass.service();
     let Some(policy) = canary_policy(&service).filter(|_| pass.is_canary(key)) else { return };
@@ -20,7 +23,14 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     if policy.auto_after.is_none() && settings.failure_action != FailureAction::Rollback {
         return;
     }
-    let Some(task) = pass.tasks(key).last().filter(|task| pass.is_taken(key) && !pass.is_outdated(task)).cloned() else { return };
+    let Some(task) = pass
+        .tasks(key)
+        .last()
+        .filter(|task| pass.is_taken(key) && !pass.is_outdated(task))
+        .cloned()
+    else {
+        return;
+    };
     // The restart policy has refused to replace a task that is not desired and keeps its slot.
     let has_ended = if is_desired(&task) { ended_by_itself(&task) } else { !task.replaced };
     let reason = if has_ended {
@@ -43,14 +53,22 @@ pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
     if slots.is_empty() {
         return;
     }
-    slots.sort_by_key(|key| !pass.tasks(*key).iter().any(|task| is_desired(task) && task.status.state == TaskState::Running));
+    slots.sort_by_key(|key| {
+        !pass
+            .tasks(*key)
+            .iter()
+            .any(|task| is_desired(task) && task.status.state == TaskState::Running)
+    });
     let mut allowed = canary_count(&pass.service());
     for key in slots {
         let tasks = pass.tasks(key);
         if allowed > 0 && tasks.last().is_some_and(|task| !pass.is_outdated(task)) {
             allowed -= 1;
         } else if keeps_history(pass, key) {
-            tasks.iter().filter(|task| is_desired(task) || !task.replaced).for_each(|task| pass.stop(key, task.id, true));
+            tasks
+                .iter()
+                .filter(|task| is_desired(task) || !task.replaced)
+                .for_each(|task| pass.stop(key, task.id, true));
         } else {
             pass.remove_all(key);
         }
@@ -59,11 +77,15 @@ pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
 
 pub(crate) fn missing_count(pass: &ServicePass<'_, '_>) -> u64 {
     let service = pass.service();
-    service.canary.map_or(0, |_| canary_count(&service).saturating_sub(pass.canary_slots().len() as u64))
+    service
+        .canary
+        .map_or(0, |_| canary_count(&service).saturating_sub(pass.canary_slots().len() as u64))
 }
 
-/// The tasks of a canary that was rolled back stay until the next update, because their logs explain the failure.
+/// The tasks of a canary that was rolled back stay until the next update, because their logs
+/// explain the failure.
 pub(crate) fn keeps_history(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     let state = pass.service().update.as_ref().map(|update| update.state);
-    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)) && pass.is_canary(key)
+    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
+        && pass.is_canary(key)
 }

@@ -1,7 +1,8 @@
 //! Finds the secrets, configs and networks that a spec needs and the cluster no longer has.
 //!
-//! As in Docker, only a service's current spec protects an object from removal. An operator who rotates a secret usually removes the old
-//! one at once, so the previous spec may be unusable for a rollback.
+//! As in Docker, only a service's current spec protects an object from removal. An operator who
+//! rotates a secret usually removes the old one at once, so the previous spec may be unusable for a
+//! rollback.
 
 use crate::predicates::needs_ingress;
 use swarm_state::State;
@@ -23,7 +24,8 @@ pub(crate) fn missing_dependencies(state: &State, spec: &ServiceSpec) -> Vec<Str
     let networks = template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     for id in networks.filter(|id| state.live_network(*id).is_none()) {
         // A removed network stays stored for a while, so its name may still be known.
-        let name = state.network(id).map_or_else(|| id.to_string(), |network| network.spec.name.clone());
+        let name =
+            state.network(id).map_or_else(|| id.to_string(), |network| network.spec.name.clone());
         missing.push(format!("network {name}"));
     }
     if needs_ingress(spec) && state.ingress().is_none() {

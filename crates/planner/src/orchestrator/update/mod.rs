@@ -1,8 +1,9 @@
-//! Judges a rolling update: starts it, monitors its new tasks, and completes, pauses or rolls it back. `causes/outdated.rs` chooses its
-//! slots.
+//! Judges a rolling update: starts it, monitors its new tasks, and completes, pauses or rolls it
+//! back. `causes/outdated.rs` chooses its slots.
 //!
 //! Invariants:
-//! - An update waits only for the slots that it can start or has stopped, so a slot without a node blocks no other.
+//! - An update waits only for the slots that it can start or has stopped, so a slot without a node
+//!   blocks no other.
 
 pub(super) mod canary;
 mod dependencies;

@@ -1,6 +1,9 @@
 //! Decides when an update starts, stalls and completes.
 
-use super::verdict::{complete_update, count_outdated, early_exit_reason, overdue_reason, pause_or_roll_back, start_update};
+use super::verdict::{
+    complete_update, count_outdated, early_exit_reason, overdue_reason, pause_or_roll_back,
+    start_update,
+};
 use crate::{
     orchestrator::{
         causes::outdated::{UpdateWork, is_part_of_update, is_rolling, remaining_work},
@@ -19,8 +22,12 @@ use std::collections::BTreeSet;
 use swarm_state::Service;
 use swarm_types::{TaskState, Timestamp};
 
-/// Starts an update if a slot is outdated, and ends the replacements whose new task runs. It precedes the beginning of further ones.
-pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
+/// Starts an update if a slot is outdated, and ends the replacements whose new task runs. It
+/// precedes the beginning of further ones.
+pub(crate) fn advance_update(
+    pass: &mut ServicePass<'_, '_>,
+    reconciled: &BTreeSet<SlotKey>,
+) -> Progress {
     let service = pass.service();
     let settings = UpdateSettings::of(&service);
     if !is_rolling(&service) {
@@ -28,7 +35,9 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
     }
     if service.rollout.is_none() {
         // Without a running update, only the reconciled slots can have become outdated.
-        if !service.is_updating() && reconciled.iter().all(|key| remaining_work(pass, *key, &service).is_none()) {
+        if !service.is_updating()
+            && reconciled.iter().all(|key| remaining_work(pass, *key, &service).is_none())
+        {
             return Progress::Complete;
         }
         match count_outdated(pass) {
@@ -38,14 +47,22 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
     }
     let service = pass.service();
     let mut begun = pass.all_slots();
-    begun.retain(|key| matches!(remaining_work(pass, *key, &service), Some(UpdateWork::Finish | UpdateWork::Failed(_))));
+    begun.retain(|key| {
+        matches!(
+            remaining_work(pass, *key, &service),
+            Some(UpdateWork::Finish | UpdateWork::Failed(_))
+        )
+    });
     for key in &begun {
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
         stop_superseded_tasks(pass, *key, settings.start_first);
     }
-    begun.into_iter().filter(|_| settings.start_first).for_each(|key| stop_first_if_blocked(pass, key));
+    begun
+        .into_iter()
+        .filter(|_| settings.start_first)
+        .for_each(|key| stop_first_if_blocked(pass, key));
     Progress::Complete
 }
 
@@ -56,7 +73,9 @@ pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
         return;
     }
     let settings = UpdateSettings::of(&service);
-    let slots = Vec::from_iter(pass.all_slots().into_iter().filter_map(|key| inspect_slot(pass, key, &service, settings)));
+    let slots = Vec::from_iter(
+        pass.all_slots().into_iter().filter_map(|key| inspect_slot(pass, key, &service, settings)),
+    );
     let is_open = slots.iter().any(|slot| slot.is_unfinished);
     let stuck = slots.iter().find_map(|slot| slot.stuck.clone());
     match stuck.filter(|_| !is_open).or_else(|| stall_reason(pass, &slots, settings)) {
@@ -76,16 +95,30 @@ struct SlotProgress {
 }
 
 /// Schedules a pass for the progress deadline of each task that does not run yet.
-fn inspect_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey, service: &Service, settings: UpdateSettings) -> Option<SlotProgress> {
+fn inspect_slot(
+    pass: &mut ServicePass<'_, '_>,
+    key: SlotKey,
+    service: &Service,
+    settings: UpdateSettings,
+) -> Option<SlotProgress> {
     if !is_part_of_update(pass, key) {
         return None;
     }
-    let mut slot = SlotProgress { key, is_unfinished: pass.is_held_by_volume_move(key), stuck: None, progressed_at: None };
+    let mut slot = SlotProgress {
+        key,
+        is_unfinished: pass.is_held_by_volume_move(key),
+        stuck: None,
+        progressed_at: None,
+    };
     if slot.is_unfinished {
         return Some(slot);
     }
     // This includes the tasks of an update that this one superseded.
-    for task in pass.tasks(key).iter().filter(|task| task.by_update && task.spec == service.current.template) {
+    for task in pass
+        .tasks(key)
+        .iter()
+        .filter(|task| task.by_update && task.spec == service.current.template)
+    {
         if settings.is_overdue(task, pass.planning) {
             slot.stuck = Some(overdue_reason(task, settings));
         } else if is_live(task) && task.status.state < TaskState::Running {
@@ -93,7 +126,8 @@ fn inspect_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey, service: &Service,
             pass.recheck_at(settings.progress_deadline(task, pass.planning), key);
         }
         if is_created_by_update(task, service) {
-            slot.progressed_at = slot.progressed_at.max(task.running_since).max(Some(task.created_at));
+            slot.progressed_at =
+                slot.progressed_at.max(task.running_since).max(Some(task.created_at));
         }
     }
     match remaining_work(pass, key, service) {
@@ -104,14 +138,22 @@ fn inspect_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey, service: &Service,
     Some(slot)
 }
 
-/// Returns the reason to abort an update that has stalled, for example because its tasks keep failing or wait for each other. While slots
-/// remain, the update must create or start a task within twice the progress timeout, plus the delay.
-fn stall_reason(pass: &mut ServicePass<'_, '_>, slots: &[SlotProgress], settings: UpdateSettings) -> Option<String> {
+/// Returns the reason to abort an update that has stalled, for example because its tasks keep
+/// failing or wait for each other. While slots remain, the update must create or start a task
+/// within twice the progress timeout, plus the delay.
+fn stall_reason(
+    pass: &mut ServicePass<'_, '_>,
+    slots: &[SlotProgress],
+    settings: UpdateSettings,
+) -> Option<String> {
     let started = pass.service().rollout.as_ref()?.started;
     let first = slots.iter().find(|slot| slot.is_unfinished)?;
     let timeout = settings.progress_timeout.saturating_mul(2).saturating_add(settings.delay);
-    let until =
-        slots.iter().filter_map(|slot| slot.progressed_at).fold(started.max(pass.planning.leader_since), Timestamp::max).after(timeout);
+    let until = slots
+        .iter()
+        .filter_map(|slot| slot.progressed_at)
+        .fold(started.max(pass.planning.leader_since), Timestamp::max)
+        .after(timeout);
     if pass.planning.now < until {
         pass.planning.dirty_set.mark_at(until, pass.id, None);
         return None;
@@ -136,7 +178,11 @@ fn complete_after_monitor(pass: &mut ServicePass<'_, '_>, open: bool, settings: 
     } else if now >= rollout.last_slot_done.after(settings.monitor) {
         complete_update(pass);
     } else {
-        pass.planning.dirty_set.mark_at(rollout.last_slot_done.after(settings.monitor), pass.id, None);
+        pass.planning.dirty_set.mark_at(
+            rollout.last_slot_done.after(settings.monitor),
+            pass.id,
+            None,
+        );
     }
 }
 

@@ -18,7 +18,8 @@ use crate::{
 use swarm_state::{Rollout, Service, StoredSpec, Task};
 use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
 
-/// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if too many have failed.
+/// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if
+/// too many have failed.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     // A sidecar that ends with its primary is no failure of its update.
     if pass.service().rollout.is_none() || pass.is_sidecar && is_excluded(pass, key) {
@@ -26,12 +27,15 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
     for task in pass.tasks(key).iter() {
         let service = pass.service();
-        let Some(rollout) = service.rollout.as_ref().filter(|_| !service.is_paused()) else { return };
+        let Some(rollout) = service.rollout.as_ref().filter(|_| !service.is_paused()) else {
+            return;
+        };
         let settings = UpdateSettings::of(&service);
         if settings.failure_action == FailureAction::Continue {
             return;
         }
-        let early = task.running_since.is_none_or(|since| task.updated_at.since(since) <= settings.monitor);
+        let early =
+            task.running_since.is_none_or(|since| task.updated_at.since(since) <= settings.monitor);
         let ended = is_desired(task) && ended_by_itself(task);
         if !is_created_by_update(task, &service) || rollout.failed.contains(&task.id) {
             continue;
@@ -46,16 +50,31 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 
 /// The text up to the colon is Docker's.
 pub(super) fn early_exit_reason(task: &Task) -> String {
-    let cause = if task.status.err.is_empty() { format!("it is {}", task.status.state) } else { task.status.err.clone() };
+    let cause = if task.status.err.is_empty() {
+        format!("it is {}", task.status.state)
+    } else {
+        task.status.err.clone()
+    };
     format!("due to failure or early termination of task {}: {cause}", task.id)
 }
 
 pub(super) fn overdue_reason(task: &Task, settings: UpdateSettings) -> String {
     let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
-    format!("because task {} did not run within {} s; it is {}: {detail}", task.id, settings.progress_timeout.as_secs(), task.status.state)
+    format!(
+        "because task {} did not run within {} s; it is {}: {detail}",
+        task.id,
+        settings.progress_timeout.as_secs(),
+        task.status.state
+    )
 }
 
-fn record_failure(pass: &mut ServicePass<'_, '_>, service: &Service, task: TaskId, reason: &str, settings: UpdateSettings) {
+fn record_failure(
+    pass: &mut ServicePass<'_, '_>,
+    service: &Service,
+    task: TaskId,
+    reason: &str,
+    settings: UpdateSettings,
+) {
     let mut rollout = service.rollout.clone().unwrap_or_default();
     rollout.failed.push(task);
     #[expect(clippy::cast_precision_loss, reason = "a ratio of slots needs no more digits")]
@@ -66,9 +85,13 @@ fn record_failure(pass: &mut ServicePass<'_, '_>, service: &Service, task: TaskI
     pause_or_roll_back(pass, reason, settings);
 }
 
-/// Starts a rollback if the failure action requests one and it is possible. Otherwise pauses the update until the operator changes the
-/// service.
-pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, settings: UpdateSettings) {
+/// Starts a rollback if the failure action requests one and it is possible. Otherwise pauses the
+/// update until the operator changes the service.
+pub(super) fn pause_or_roll_back(
+    pass: &mut ServicePass<'_, '_>,
+    reason: &str,
+    settings: UpdateSettings,
+) {
     let now = pass.planning.now;
     let admission = pass.planning.admission;
     let state = pass.planning.state;
@@ -77,14 +100,25 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, s
         let rolling_back = is_rolling_back(service);
         let should_roll_back = settings.failure_action == FailureAction::Rollback && !rolling_back;
         // A rollback to a spec that cannot start would stop the running tasks permanently.
-        let obstacle = service.previous.as_ref().filter(|_| should_roll_back).and_then(|previous| {
-            let payload_versions = rollback_versions(state, state.service(service.id)?, &previous.spec, &previous.payload_versions);
-            let restored = StoredSpec { payload_versions, ..previous.clone() };
-            match missing_dependencies(state, &previous.spec).as_slice() {
-                [] => admission.check(state, &restored).err().map(|refusal| format!("it cannot be rolled back: {refusal}")),
-                missing => Some(format!("it cannot be rolled back without {}", missing.join(", "))),
-            }
-        });
+        let obstacle =
+            service.previous.as_ref().filter(|_| should_roll_back).and_then(|previous| {
+                let payload_versions = rollback_versions(
+                    state,
+                    state.service(service.id)?,
+                    &previous.spec,
+                    &previous.payload_versions,
+                );
+                let restored = StoredSpec { payload_versions, ..previous.clone() };
+                match missing_dependencies(state, &previous.spec).as_slice() {
+                    [] => admission
+                        .check(state, &restored)
+                        .err()
+                        .map(|refusal| format!("it cannot be rolled back: {refusal}")),
+                    missing => {
+                        Some(format!("it cannot be rolled back without {}", missing.join(", ")))
+                    }
+                }
+            });
         let previous = service.previous.take_if(|_| should_roll_back && obstacle.is_none());
         match previous {
             Some(previous) => {
@@ -92,18 +126,34 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, s
                 drop_taken_ports(state, service.id, &mut service.endpoint);
                 service.current = restore_count(previous, service);
                 service.spec_version = Version::default();
-                set_status(service, UpdateState::RollbackStarted, format!("update rolled back {reason}"), now);
+                set_status(
+                    service,
+                    UpdateState::RollbackStarted,
+                    format!("update rolled back {reason}"),
+                    now,
+                );
             }
-            None if rolling_back => set_status(service, UpdateState::RollbackPaused, format!("rollback paused {reason}"), now),
+            None if rolling_back => set_status(
+                service,
+                UpdateState::RollbackPaused,
+                format!("rollback paused {reason}"),
+                now,
+            ),
             None => {
                 let obstacle = obstacle.map(|text| format!("; {text}")).unwrap_or_default();
-                set_status(service, UpdateState::Paused, format!("update paused {reason}{obstacle}"), now);
+                set_status(
+                    service,
+                    UpdateState::Paused,
+                    format!("update paused {reason}{obstacle}"),
+                    now,
+                );
             }
         }
     });
     let service = pass.service();
     if is_rolling_back(&service) {
-        // The count includes the failed task's slot, so the rollback completes only when that slot runs again.
+        // The count includes the failed task's slot, so the rollback completes only when that slot
+        // runs again.
         start_update(pass, count_outdated(pass));
     }
 }
@@ -111,7 +161,10 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, s
 /// Returns the number of slots that the update must change.
 pub(super) fn count_outdated(pass: &ServicePass<'_, '_>) -> usize {
     let service = pass.service();
-    pass.all_slots().into_iter().filter(|key| remaining_work(pass, *key, &service).is_some()).count()
+    pass.all_slots()
+        .into_iter()
+        .filter(|key| remaining_work(pass, *key, &service).is_some())
+        .count()
 }
 
 pub(super) fn start_update(pass: &mut ServicePass<'_, '_>, slots: usize) {
@@ -121,7 +174,8 @@ pub(super) fn start_update(pass: &mut ServicePass<'_, '_>, slots: usize) {
             service.update = None;
             set_status(service, UpdateState::Updating, "update in progress".to_owned(), now);
         }
-        service.rollout = Some(Rollout { started: now, slots_total: slots as u64, ..Rollout::default() });
+        service.rollout =
+            Some(Rollout { started: now, slots_total: slots as u64, ..Rollout::default() });
     });
 }
 
@@ -135,7 +189,11 @@ pub(super) fn complete_update(pass: &mut ServicePass<'_, '_>) {
             (UpdateState::Completed, "update completed")
         };
         // The rollback of a canary completes at once, so no client has seen its reason yet.
-        let reason = service.update.as_ref().filter(|update| is_canary_rollback(update)).map(|update| update.message.as_str());
+        let reason = service
+            .update
+            .as_ref()
+            .filter(|update| is_canary_rollback(update))
+            .map(|update| update.message.as_str());
         set_status(service, state, reason.unwrap_or(message).to_owned(), now);
     });
 }

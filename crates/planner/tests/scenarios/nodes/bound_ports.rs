@@ -7,7 +7,9 @@ use swarm_types::bound_ports::PUBLISH_LABEL;
 fn a_node_takes_one_task_and_only_with_an_agent_that_knows_the_label() {
     let mut world = World::with_nodes(2);
     world.edit_node("n1", |node| node.api.description.engine.outdated_agent = true);
-    let mut world = world.service_with("db", 2, label(PUBLISH_LABEL, "127.0.0.1:5432:5432,[::1]:5432:5432")).settled();
+    let mut world = world
+        .service_with("db", 2, label(PUBLISH_LABEL, "127.0.0.1:5432:5432,[::1]:5432:5432"))
+        .settled();
     let reason = "no suitable node (a port with an address needs release 0.2 on 1 node; host-mode port already in use on 1 node)";
     assert_eq!(world.state.tasks().filter(|task| task.status.err == reason).count(), 1);
     world.edit_node("n1", |node| node.api.description.engine.outdated_agent = false);
@@ -19,7 +21,8 @@ fn another_address_replaces_the_task_on_the_node_that_has_it() {
     let mut world = World::with_nodes(3);
     world.edit_node("n2", |node| node.host_addresses = vec![[192, 0, 2, 2].into()]);
     world.edit_node("n3", |node| node.host_addresses = vec![[192, 0, 2, 3].into()]);
-    let mut world = world.service_with("db", 1, label(PUBLISH_LABEL, "192.0.2.2:5432:5432")).settled();
+    let mut world =
+        world.service_with("db", 1, label(PUBLISH_LABEL, "192.0.2.2:5432:5432")).settled();
     let node_of_task = |world: &World| world.newest("db.1").node_id;
     assert_eq!(node_of_task(&world), Some(world.node_id("n2")));
     world.update("db", label(PUBLISH_LABEL, "192.0.2.3:5432:5432"));

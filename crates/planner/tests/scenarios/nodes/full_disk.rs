@@ -29,10 +29,18 @@ fn an_update_stops_no_task_that_it_cannot_replace() {
         set_full(&mut world, "n1", true);
         world.image("web", "image:2");
         world.settle_for(10);
-        let states = Vec::from_iter(world.state.tasks().map(|task| (task.status.state, task.status.err.clone())));
-        assert_eq!(states, [(TaskState::Running, String::new()), (TaskState::Pending, REASON.to_owned())]);
+        let states = Vec::from_iter(
+            world.state.tasks().map(|task| (task.status.state, task.status.err.clone())),
+        );
+        assert_eq!(
+            states,
+            [(TaskState::Running, String::new()), (TaskState::Pending, REASON.to_owned())]
+        );
         set_full(&mut world, "n1", false);
         world.settle_for(10);
-        assert_eq!((world.update_status("web").as_str(), world.running("web")), ("completed: update completed", 1));
+        assert_eq!(
+            (world.update_status("web").as_str(), world.running("web")),
+            ("completed: update completed", 1)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Checks properties under random events: no node is overcommitted, incremental plans equal full plans, and a healed cluster converges.
+//! Checks properties under random events: no node is overcommitted, incremental plans equal full
+//! plans, and a healed cluster converges.
 
 mod operator;
 mod sidecars;
@@ -90,7 +91,8 @@ impl Chaos {
     }
 
     fn service_names(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.world.state.services().map(|s| s.current.spec.name.clone()).collect();
+        let mut names: Vec<String> =
+            self.world.state.services().map(|s| s.current.spec.name.clone()).collect();
         names.sort();
         names
     }
@@ -104,7 +106,10 @@ impl Chaos {
                 }
             }
             Event::Scale(which, replicas) => {
-                let replicated = self.service_names().into_iter().filter(|n| self.world.get(n).current.spec.mode.replicated.is_some());
+                let replicated = self
+                    .service_names()
+                    .into_iter()
+                    .filter(|n| self.world.get(n).current.spec.mode.replicated.is_some());
                 if let Some(name) = pick(&replicated.collect::<Vec<_>>(), which) {
                     self.world.scale(&name, u64::from(replicas % 6));
                 }
@@ -115,7 +120,9 @@ impl Chaos {
                 }
             }
             Event::Rollback(which) => {
-                if let Some(name) = pick(&self.service_names(), which).filter(|n| self.world.get(n).previous.is_some()) {
+                if let Some(name) = pick(&self.service_names(), which)
+                    .filter(|n| self.world.get(n).previous.is_some())
+                {
                     self.world.rollback(&name);
                 }
             }
@@ -129,7 +136,9 @@ impl Chaos {
                 }
             }
             // Only a canary whose tasks run accepts it.
-            Event::Promote(which) => drop(pick(&self.service_names(), which).map(|name| self.world.promote(&name))),
+            Event::Promote(which) => {
+                drop(pick(&self.service_names(), which).map(|name| self.world.promote(&name)))
+            }
             Event::AddNode if self.nodes < 8 => {
                 self.nodes += 1;
                 self.world.add_node(&format!("n{}", self.nodes));
@@ -143,8 +152,12 @@ impl Chaos {
             Event::Pass => drop(self.world.step()),
             Event::LostPass => drop(self.world.plan()),
             Event::NewLeader => self.world.planner = swarm_planner::Planner::new(&self.world.state),
-            Event::Advance(time) => self.world.advance([1, 1, 2, 5, 10, 70, 400, 90_000][usize::from(time % 8)]),
-            Event::SetClockBack(time) => self.world.set_clock_back([1, 70, 700, 40_000][usize::from(time % 4)]),
+            Event::Advance(time) => {
+                self.world.advance([1, 1, 2, 5, 10, 70, 400, 90_000][usize::from(time % 8)])
+            }
+            Event::SetClockBack(time) => {
+                self.world.set_clock_back([1, 70, 700, 40_000][usize::from(time % 4)])
+            }
             Event::Report(which, state) => self.report(which, state),
             Event::AdvanceTasks(which) => self.advance_tasks(which),
             _ => self.change_node(event),
@@ -157,14 +170,22 @@ impl Chaos {
             Event::NodeState(which, state) => {
                 if let Some(name) = pick(&names, which) {
                     use swarm_types::NodeState::{Disconnected, Down, Ready, Unknown};
-                    self.world.node_state(&name, [Ready, Ready, Down, Down, Disconnected, Unknown][usize::from(state % 6)]);
+                    self.world.node_state(
+                        &name,
+                        [Ready, Ready, Down, Down, Disconnected, Unknown][usize::from(state % 6)],
+                    );
                 }
             }
             Event::Availability(which, choice) => {
                 if let Some(name) = pick(&names, which) {
                     use swarm_types::Availability::{Active, Drain, Pause};
-                    self.world.availability(&name, [Active, Active, Drain, Pause][usize::from(choice % 4)]);
-                    self.world.edit_node(&name, |node| node.api.description.engine.disk_full = choice % 8 == 1);
+                    self.world.availability(
+                        &name,
+                        [Active, Active, Drain, Pause][usize::from(choice % 4)],
+                    );
+                    self.world.edit_node(&name, |node| {
+                        node.api.description.engine.disk_full = choice % 8 == 1
+                    });
                 }
             }
             Event::Label(which, value) => {
@@ -175,7 +196,9 @@ impl Chaos {
             Event::Resize(which, size) => {
                 if let Some(name) = pick(&names, which) {
                     self.shrunk.insert(self.world.node_id(&name));
-                    self.world.edit_node(&name, |n| n.api.description.resources.memory_bytes = i64::from(2 + size % 8) * GIB);
+                    self.world.edit_node(&name, |n| {
+                        n.api.description.resources.memory_bytes = i64::from(2 + size % 8) * GIB
+                    });
                 }
             }
             _ => {}
@@ -188,8 +211,10 @@ impl Chaos {
         }
         self.services += 1;
         let name = format!("s{}", self.services);
-        let replicated =
-            ServiceMode { replicated: Some(ReplicatedService { replicas: Some(u64::from(size % 5)) }), ..ServiceMode::default() };
+        let replicated = ServiceMode {
+            replicated: Some(ReplicatedService { replicas: Some(u64::from(size % 5)) }),
+            ..ServiceMode::default()
+        };
         let global = ServiceMode { global: Some(GlobalService {}), ..ServiceMode::default() };
         let mode = if kind & 3 == 0 { global } else { replicated };
         self.world.add_service(&name, mode, |spec| {
@@ -202,21 +227,31 @@ impl Chaos {
     }
 
     fn on_nodes(&self) -> Vec<Arc<Task>> {
-        let tasks = self.world.state.tasks().filter(|t| t.node_id.is_some() && t.status.state >= TaskState::Assigned);
+        let tasks = self
+            .world
+            .state
+            .tasks()
+            .filter(|t| t.node_id.is_some() && t.status.state >= TaskState::Assigned);
         tasks.filter(|t| !t.status.state.is_terminal()).cloned().collect()
     }
 
     fn report(&mut self, which: u8, state: u8) {
         use TaskState::{Complete, Failed, Preparing, Rejected, Running, Shutdown};
         let Some(task) = pick(&self.on_nodes(), which) else { return };
-        let state = [Failed, Failed, Rejected, Complete, Running, Preparing, Shutdown][usize::from(state % 7)];
+        let state = [Failed, Failed, Rejected, Complete, Running, Preparing, Shutdown]
+            [usize::from(state % 7)];
         self.report_state(&task, state);
     }
 
     fn report_state(&mut self, task: &Task, state: TaskState) {
         let Some(node) = task.node_id else { return };
         let status = TaskStatus { state, timestamp: self.world.now, ..TaskStatus::default() };
-        let recorded = swarm_planner::record_statuses(&self.world.state, node, &[(task.id, status)], self.world.now);
+        let recorded = swarm_planner::record_statuses(
+            &self.world.state,
+            node,
+            &[(task.id, status)],
+            self.world.now,
+        );
         self.world.commit(Actor::Agent, recorded.changes);
     }
 
@@ -241,29 +276,67 @@ impl Chaos {
         let mut memory: BTreeMap<NodeId, i64> = BTreeMap::new();
         let mut ports: BTreeSet<(NodeId, u32)> = BTreeSet::new();
         for task in self.on_nodes() {
-            let (Some(node), Some(spec)) = (task.node_id, self.world.state.spec(task.spec)) else { continue };
-            let reserved = spec.template.resources.as_ref().and_then(|r| r.reservations.as_ref()).map_or(0, |r| r.memory_bytes);
+            let (Some(node), Some(spec)) = (task.node_id, self.world.state.spec(task.spec)) else {
+                continue;
+            };
+            let reserved = spec
+                .template
+                .resources
+                .as_ref()
+                .and_then(|r| r.reservations.as_ref())
+                .map_or(0, |r| r.memory_bytes);
             *memory.entry(node).or_default() += reserved;
-            for port in spec.endpoint.iter().flat_map(|e| &e.ports).filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
+            for port in spec
+                .endpoint
+                .iter()
+                .flat_map(|e| &e.ports)
+                .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
             {
-                assert!(ports.insert((node, port.published_port)), "port {} is given twice on {node}", port.published_port);
+                assert!(
+                    ports.insert((node, port.published_port)),
+                    "port {} is given twice on {node}",
+                    port.published_port
+                );
             }
         }
         for node in self.world.state.nodes().filter(|n| !self.shrunk.contains(&n.api.id)) {
             let given = memory.get(&node.api.id).copied().unwrap_or(0);
-            assert!(given <= node.api.description.resources.memory_bytes, "{} gave {given} bytes", node.api.description.hostname);
+            assert!(
+                given <= node.api.description.resources.memory_bytes,
+                "{} gave {given} bytes",
+                node.api.description.hostname
+            );
         }
         let mut slots: BTreeMap<_, usize> = BTreeMap::new();
         // A move of volumes holds the slot as it is, and adds its own successor.
-        let is_on_target = |task: &Task| self.world.state.volumes().active_moves().any(|moving| task.node_id == Some(moving.target));
-        for task in self.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running && !is_on_target(t)) {
-            let desired = slots.entry((task.service_id, task.primary(), task.slot, task.node_id.filter(|_| task.slot == 0))).or_default();
+        let is_on_target = |task: &Task| {
+            self.world
+                .state
+                .volumes()
+                .active_moves()
+                .any(|moving| task.node_id == Some(moving.target))
+        };
+        for task in self
+            .world
+            .state
+            .tasks()
+            .filter(|t| t.desired_state <= TaskState::Running && !is_on_target(t))
+        {
+            let desired = slots
+                .entry((
+                    task.service_id,
+                    task.primary(),
+                    task.slot,
+                    task.node_id.filter(|_| task.slot == 0),
+                ))
+                .or_default();
             *desired += 1;
             assert!(*desired <= 2, "a slot holds an old task and a new one at most");
         }
     }
 
-    /// Gives every node the state `ready` and enough capacity, and lets all tasks reach their desired state.
+    /// Gives every node the state `ready` and enough capacity, and lets all tasks reach their
+    /// desired state.
     fn heal(&mut self) {
         for name in self.node_names() {
             self.world.edit_node(&name, |node| {
@@ -300,9 +373,12 @@ impl Chaos {
         for name in self.service_names() {
             let service = Arc::clone(self.world.get(&name));
             let spec = &service.current.spec;
-            let zone = spec.task_template.placement.as_ref().and_then(|p| p.constraints.first().cloned());
+            let zone =
+                spec.task_template.placement.as_ref().and_then(|p| p.constraints.first().cloned());
             let fits = |node: &&Arc<swarm_state::Node>| {
-                zone.as_ref().is_none_or(|z| z.ends_with(node.api.spec.labels.get("zone").map_or("", String::as_str)))
+                zone.as_ref().is_none_or(|z| {
+                    z.ends_with(node.api.spec.labels.get("zone").map_or("", String::as_str))
+                })
             };
             let desired = match &spec.mode.replicated {
                 Some(replicated) => replicated.replicas.unwrap_or(1),
@@ -310,30 +386,50 @@ impl Chaos {
             };
             assert_eq!(self.world.running(&name) as u64, desired, "{}", self.world.tasks(&name));
             let state = service.update.as_ref().map(|u| u.state);
-            assert!(!matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted)), "{state:?}");
+            assert!(
+                !matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted)),
+                "{state:?}"
+            );
             assert_eq!(service.rollout, None);
         }
         let planned = self.world.plan();
         assert_eq!(planned.text(), "");
         // Stale timers may remain, but none that fires soon.
-        assert!(planned.plan.next_pass_in.is_none_or(|d| d > Duration::from_secs(3600)), "{:?}", planned.plan.next_pass_in);
+        assert!(
+            planned.plan.next_pass_in.is_none_or(|d| d > Duration::from_secs(3600)),
+            "{:?}",
+            planned.plan.next_pass_in
+        );
         let in_use: BTreeSet<SpecId> = self.world.state.tasks().map(|t| t.spec).collect();
         for spec in self.world.state.specs() {
-            assert!(in_use.contains(&spec.id) || self.world.state.spec_uses(spec.id) > 0, "template {} is left over", spec.id);
+            assert!(
+                in_use.contains(&spec.id) || self.world.state.spec_uses(spec.id) > 0,
+                "template {} is left over",
+                spec.id
+            );
         }
         for task in self.world.state.tasks() {
-            assert!(task.service_id.is_some_and(|id| self.world.state.service(id).is_some()), "a task is left over");
+            assert!(
+                task.service_id.is_some_and(|id| self.world.state.service(id).is_some()),
+                "a task is left over"
+            );
         }
     }
 }
 
 fn change_spec(spec: &mut ServiceSpec, kind: u8) {
     let update = |spec: &mut ServiceSpec, edit: &dyn Fn(&mut UpdateConfig)| {
-        edit(spec.update_config.get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() }));
+        edit(
+            spec.update_config
+                .get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() }),
+        );
     };
     match kind % 16 {
         0 => spec.task_template.container_spec.get_or_insert_default().image = "image:1".into(),
-        1 | 2 => spec.task_template.container_spec.get_or_insert_default().image = format!("image:{kind}"),
+        1 | 2 => {
+            spec.task_template.container_spec.get_or_insert_default().image =
+                format!("image:{kind}")
+        }
         3 => crate::world::reserve_memory(2 * GIB)(spec),
         4 => crate::world::reserve_memory(3 * GIB)(spec),
         5 => constrain(&["node.labels.zone==a"])(spec),
@@ -345,21 +441,28 @@ fn change_spec(spec: &mut ServiceSpec, kind: u8) {
         8 => spec.endpoint_spec = None,
         9 => update(spec, &|c| c.order = Some(UpdateOrder::StartFirst)),
         10 => update(spec, &|c| c.failure_action = Some(FailureAction::Rollback)),
-        11 => update(spec, &|c| (c.parallelism, c.failure_action) = (0, Some(FailureAction::Continue))),
+        11 => update(spec, &|c| {
+            (c.parallelism, c.failure_action) = (0, Some(FailureAction::Continue))
+        }),
         12 => update(spec, &|c| (c.parallelism, c.delay) = (2, 3_000_000_000)),
         13 => restart(RestartCondition::OnFailure, Duration::from_secs(1), 2)(spec),
         14 => spec.task_template.placement.get_or_insert_default().max_replicas = 1,
         _ => {
             let spread = Some(SpreadOver { spread_descriptor: "node.labels.zone".into() });
-            spec.task_template.placement.get_or_insert_default().preferences = vec![PlacementPreference { spread }];
+            spec.task_template.placement.get_or_insert_default().preferences =
+                vec![PlacementPreference { spread }];
         }
     }
 }
 
-/// Runs `count` cases with a fixed seed, so that results are reproducible. `PROPTEST_CASES` sets another count and a random seed, for a
-/// longer search.
+/// Runs `count` cases with a fixed seed, so that results are reproducible. `PROPTEST_CASES` sets
+/// another count and a random seed, for a longer search.
 pub(crate) fn cases(count: u32) -> ProptestConfig {
-    let config = ProptestConfig { failure_persistence: None, max_shrink_iters: 4000, ..ProptestConfig::default() };
+    let config = ProptestConfig {
+        failure_persistence: None,
+        max_shrink_iters: 4000,
+        ..ProptestConfig::default()
+    };
     match std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()) {
         Some(cases) => ProptestConfig { cases, ..config },
         None => ProptestConfig { cases: count, rng_seed: RngSeed::Fixed(1), ..config },
@@ -498,7 +601,8 @@ proptest! {
         let mut world = if is_global { world.global_with("web", configure) } else { world.service_with("web", 4, configure) }.settled();
         world.image("web", "image:2");
         let mut chaos = Chaos { world, shrunk: BTreeSet::new(), nodes: 3, services: 1 };
-        // Each new task fails, hangs or runs according to `outcomes`. The planner loses its cache regularly.
+        // Each new task fails, hangs or runs according to `outcomes`. The planner loses its cache
+        // regularly.
         let mut creation_order: Vec<TaskId> = Vec::new();
         for round in 0..200 {
             chaos.world.step();

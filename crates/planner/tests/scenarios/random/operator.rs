@@ -1,9 +1,13 @@
-//! Writes the services of one stack as the manager does: each write passes the rules of all features and the quota.
+//! Writes the services of one stack as the manager does: each write passes the rules of all
+//! features and the quota.
 
 use crate::world::World;
 use std::{error::Error, sync::Arc};
 use swarm_access::{Principal, View, check_quota};
-use swarm_deploy::{DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision, fail_deployment, start_deployment};
+use swarm_deploy::{
+    DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision,
+    fail_deployment, start_deployment,
+};
 use swarm_planner::*;
 use swarm_state::{Batch, Change, Guard, Object, RevisionService, Service, Stack, State};
 use swarm_types::{
@@ -23,7 +27,11 @@ impl Operator<'_> {
         self.commit_within_quota(changes)
     }
 
-    fn plan_put(&mut self, spec: ServiceSpec, deployed: Option<&PayloadVersions>) -> Result<Vec<Change>, Refusal> {
+    fn plan_put(
+        &mut self,
+        spec: ServiceSpec,
+        deployed: Option<&PayloadVersions>,
+    ) -> Result<Vec<Change>, Refusal> {
         let World { state, now, ids, .. } = &mut *self.0;
         validate::check_mode(&spec)?;
         placement::check_affinity(&spec)?;
@@ -34,7 +42,8 @@ impl Operator<'_> {
             autoscale::AutoscalePolicy::parse(policy, &spec)?;
         }
         let stored = state.service_named(&spec.name);
-        let versions = choose_payload_versions(state, stored.map(|stored| &**stored), &spec, deployed);
+        let versions =
+            choose_payload_versions(state, stored.map(|stored| &**stored), &spec, deployed);
         let mut changes = match stored {
             Some(stored) => update_service_with(stored, spec, versions, *now, ids),
             None => new_service_with(spec, versions, *now, ids).1,
@@ -61,16 +70,28 @@ impl Operator<'_> {
     }
 
     /// Starts a deployment that changes these services and keeps the others.
-    pub(super) fn deploy(&mut self, specs: Vec<ServiceSpec>, rollback: RollbackScope) -> Result<(), Refusal> {
+    pub(super) fn deploy(
+        &mut self,
+        specs: Vec<ServiceSpec>,
+        rollback: RollbackScope,
+    ) -> Result<(), Refusal> {
         let services = specs.iter().map(|spec| spec.name.clone()).collect();
         let mut outcome = self.0.state.clone();
         for spec in specs {
             let changes = self.plan_put(spec, None)?;
-            outcome.apply(outcome.applied() + 1, vec![Batch { by: Actor::Operator, guards: vec![], changes }]);
+            outcome.apply(
+                outcome.applied() + 1,
+                vec![Batch { by: Actor::Operator, guards: vec![], changes }],
+            );
         }
         let World { state, now, ids, .. } = &mut *self.0;
         let revision = capture_revision(&outcome, STACK, ids);
-        let options = DeploymentOptions { services, rollback, created_by: "ann".into(), ..DeploymentOptions::default() };
+        let options = DeploymentOptions {
+            services,
+            rollback,
+            created_by: "ann".into(),
+            ..DeploymentOptions::default()
+        };
         let (_, changes) = start_deployment(state, STACK, revision, options, *now, ids);
         self.0.commit(Actor::Operator, changes);
         Ok(())
@@ -79,8 +100,11 @@ impl Operator<'_> {
     pub(super) fn advance_deployment(&mut self) {
         let time = LeaderTime { now: self.0.now, leader_since: self.0.leader_since };
         if let Err(refusal) = advance_deployment(self, STACK, time) {
-            let mut failed = Stack::clone(self.0.state.stacks().named(STACK).expect("the stack has a deployment"));
-            let mut changes = fail_deployment(&self.0.state, &mut failed, refusal.to_string(), time.now);
+            let mut failed = Stack::clone(
+                self.0.state.stacks().named(STACK).expect("the stack has a deployment"),
+            );
+            let mut changes =
+                fail_deployment(&self.0.state, &mut failed, refusal.to_string(), time.now);
             changes.push(Change::update(Object::Stack(Arc::new(failed))));
             self.0.commit(Actor::Planner, changes);
         }
@@ -99,9 +123,18 @@ impl StackWriter for Operator<'_> {
         Ok(())
     }
 
-    fn put_services(&mut self, services: &[RevisionService], deployed: Option<&PayloadVersions>) -> Result<(), Refusal> {
+    fn put_services(
+        &mut self,
+        services: &[RevisionService],
+        deployed: Option<&PayloadVersions>,
+    ) -> Result<(), Refusal> {
         for service in services {
-            if self.0.state.service_named(&service.spec.name).is_none_or(|stored| stored.current.spec != service.spec) {
+            if self
+                .0
+                .state
+                .service_named(&service.spec.name)
+                .is_none_or(|stored| stored.current.spec != service.spec)
+            {
                 let changes = self.plan_put(ServiceSpec::clone(&service.spec), deployed)?;
                 self.commit_within_quota(changes)?;
             }
@@ -114,7 +147,8 @@ impl StackWriter for Operator<'_> {
     }
 
     fn make_payload_current(&mut self, id: PayloadId, version: u64) -> Result<(), Refusal> {
-        let changes = make_payload_current(&self.0.state, id, version, self.0.now).ok_or("the version is gone")?;
+        let changes = make_payload_current(&self.0.state, id, version, self.0.now)
+            .ok_or("the version is gone")?;
         self.add(Vec::new(), changes)
     }
 }

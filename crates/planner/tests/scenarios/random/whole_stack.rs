@@ -1,4 +1,5 @@
-//! Draws all features together on one stack. A new feature gets a [`Command`] or a row in [`add_feature`], and its rule in [`check_stack`].
+//! Draws all features together on one stack. A new feature gets a [`Command`] or a row in
+//! [`add_feature`], and its rule in [`check_stack`].
 
 use super::{
     Chaos, Event, cases, change_spec, event,
@@ -22,7 +23,8 @@ use swarm_types::{
     *,
 };
 
-/// The commands change these services. `shop_db` has the volume and one replica, and `shop_log` is the sidecar of `shop_web`.
+/// The commands change these services. `shop_db` has the volume and one replica, and `shop_log` is
+/// the sidecar of `shop_web`.
 const SERVICES: [&str; 5] = ["shop_web", "shop_api", "shop_db", "shop_agent", "shop_log"];
 /// It has one replica and stops first. Only its image changes.
 const SINGLETON: &str = "shop_lock";
@@ -57,9 +59,22 @@ enum Command {
 
 fn command() -> impl Strategy<Value = Command> {
     use Command::*;
-    use Event::{AddNode, Advance, AdvanceTasks, Availability, Label, LostPass, NewLeader, NodeState, Pass};
+    use Event::{
+        AddNode, Advance, AdvanceTasks, Availability, Label, LostPass, NewLeader, NodeState, Pass,
+    };
     let is_of_cluster = |event: &Event| {
-        matches!(event, AddNode | NodeState(..) | Availability(..) | Label(..) | AdvanceTasks(_) | Pass | LostPass | NewLeader | Advance(_))
+        matches!(
+            event,
+            AddNode
+                | NodeState(..)
+                | Availability(..)
+                | Label(..)
+                | AdvanceTasks(_)
+                | Pass
+                | LostPass
+                | NewLeader
+                | Advance(_)
+        )
     };
     prop_oneof![
         30 => event().prop_filter("the commands change the services", is_of_cluster).prop_map(Cluster),
@@ -99,7 +114,9 @@ fn add_feature(spec: &mut ServiceSpec, kind: u8) {
 }
 
 fn remove_features(spec: &mut ServiceSpec) {
-    spec.labels.retain(|name, _| [STACK_LABEL, STICKY_LABEL, sidecar::SIDECAR_LABEL].contains(&name.as_str()));
+    spec.labels.retain(|name, _| {
+        [STACK_LABEL, STICKY_LABEL, sidecar::SIDECAR_LABEL].contains(&name.as_str())
+    });
 }
 
 fn secret() -> PayloadId {
@@ -111,31 +128,64 @@ fn start_stack() -> Chaos {
     let mut world = World::with_nodes(2);
     world.history_limit(3);
     let labels = Labels::from([(STACK_LABEL.into(), STACK.into())]);
-    let spec = PayloadSpec { name: "key".into(), labels: labels.clone(), data: vec![1].into(), ..PayloadSpec::default() };
-    let stored = Secret { id: secret().into(), version: Version::default(), created_at: world.now, updated_at: world.now, spec };
+    let spec = PayloadSpec {
+        name: "key".into(),
+        labels: labels.clone(),
+        data: vec![1].into(),
+        ..PayloadSpec::default()
+    };
+    let stored = Secret {
+        id: secret().into(),
+        version: Version::default(),
+        created_at: world.now,
+        updated_at: world.now,
+        spec,
+    };
     let quota = [(QuotaResource::Replicas, REPLICAS_QUOTA)].into();
-    let policy = StackPolicy { quota, ..StackPolicy::new(StackPolicyId::from_random([1; 16]), STACK) };
-    world.commit(Actor::Operator, [Object::Secret(Arc::new(stored)), Object::StackPolicy(Arc::new(policy))].map(Change::create).into());
+    let policy =
+        StackPolicy { quota, ..StackPolicy::new(StackPolicyId::from_random([1; 16]), STACK) };
+    world.commit(
+        Actor::Operator,
+        [Object::Secret(Arc::new(stored)), Object::StackPolicy(Arc::new(policy))]
+            .map(Change::create)
+            .into(),
+    );
     for name in SERVICES.into_iter().chain([SINGLETON, JOB]) {
-        let secrets = vec![SecretReference { secret_id: secret().to_string(), secret_name: "key".into(), file: None }];
-        let mut container = ContainerSpec { image: "image:1".into(), secrets, ..ContainerSpec::default() };
-        let mut spec = ServiceSpec { name: name.into(), labels: labels.clone(), ..ServiceSpec::default() };
+        let secrets = vec![SecretReference {
+            secret_id: secret().to_string(),
+            secret_name: "key".into(),
+            file: None,
+        }];
+        let mut container =
+            ContainerSpec { image: "image:1".into(), secrets, ..ContainerSpec::default() };
+        let mut spec =
+            ServiceSpec { name: name.into(), labels: labels.clone(), ..ServiceSpec::default() };
         let replicas = if ["shop_web", "shop_api"].contains(&name) { 2 } else { 1 };
         match name {
             "shop_agent" => spec.mode.global = Some(GlobalService {}),
-            JOB => spec.mode.replicated_job = Some(ReplicatedJob { max_concurrent: Some(1), total_completions: Some(1) }),
+            JOB => {
+                spec.mode.replicated_job =
+                    Some(ReplicatedJob { max_concurrent: Some(1), total_completions: Some(1) })
+            }
             _ => spec.mode.replicated = Some(ReplicatedService { replicas: Some(replicas) }),
         }
         match name {
             "shop_web" => label("traefik.http.routers.web.rule", "Host(`shop.test`)")(&mut spec),
             "shop_api" => label(AUTOSCALE_LABEL, "min=1,max=6,cpu=1")(&mut spec),
             "shop_db" => {
-                container.mounts.push(Mount { source: VOLUME.into(), target: "/data".into(), ..Mount::default() });
+                container.mounts.push(Mount {
+                    source: VOLUME.into(),
+                    target: "/data".into(),
+                    ..Mount::default()
+                });
                 label(STICKY_LABEL, "true")(&mut spec);
                 label(WRITERS_LABEL, "one")(&mut spec);
             }
             "shop_log" => label(sidecar::SIDECAR_LABEL, "web")(&mut spec),
-            SINGLETON => spec.update_config = Some(UpdateConfig { parallelism: 1, ..UpdateConfig::default() }),
+            SINGLETON => {
+                spec.update_config =
+                    Some(UpdateConfig { parallelism: 1, ..UpdateConfig::default() })
+            }
             JOB => label(schedule::SCHEDULE_LABEL, "* * * * *")(&mut spec),
             _ => {}
         }
@@ -162,29 +212,59 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
         edit(&mut spec);
         spec
     };
-    let set_count = |spec: &mut ServiceSpec, count: u8| spec.mode.replicated.iter_mut().for_each(|mode| mode.replicas = Some(count.into()));
+    let set_count = |spec: &mut ServiceSpec, count: u8| {
+        spec.mode.replicated.iter_mut().for_each(|mode| mode.replicas = Some(count.into()))
+    };
     let mut operator = Operator(&mut chaos.world);
     match command {
         Command::Cluster(event) => chaos.apply(event),
-        Command::Change(which, kind) => operator.put(edited(name(which), &|spec| change_spec(spec, kind)))?,
-        Command::AddFeature(which, kind) => operator.put(edited(name(which), &|spec| add_feature(spec, kind)))?,
-        Command::Scale(which, count) => operator.put(edited(name(which % 2), &|spec| set_count(spec, count % 7)))?,
+        Command::Change(which, kind) => {
+            operator.put(edited(name(which), &|spec| change_spec(spec, kind)))?
+        }
+        Command::AddFeature(which, kind) => {
+            operator.put(edited(name(which), &|spec| add_feature(spec, kind)))?
+        }
+        Command::Scale(which, count) => {
+            operator.put(edited(name(which % 2), &|spec| set_count(spec, count % 7)))?
+        }
         Command::Autoscale(which, count) => {
             let service = service(name(which % 2));
-            AutoscalePolicy::of(&service.current.spec).filter(|_| replicas(service) > 0).ok_or("the service is not autoscaled")?;
-            let decision = ScalingDecision { from: replicas(service), to: u64::from(count % 6) + 1, ..ScalingDecision::default() };
-            operator.commit_within_quota(vec![Change::update(Object::Service(Arc::new(scaled_service(service, decision))))])?;
+            AutoscalePolicy::of(&service.current.spec)
+                .filter(|_| replicas(service) > 0)
+                .ok_or("the service is not autoscaled")?;
+            let decision = ScalingDecision {
+                from: replicas(service),
+                to: u64::from(count % 6) + 1,
+                ..ScalingDecision::default()
+            };
+            operator.commit_within_quota(vec![Change::update(Object::Service(Arc::new(
+                scaled_service(service, decision),
+            )))])?;
         }
-        Command::Rollback(which) => operator.commit_within_quota(rollback_service(service(name(which)), now)?)?,
+        Command::Rollback(which) => {
+            operator.commit_within_quota(rollback_service(service(name(which)), now)?)?
+        }
         Command::Promote(which) => chaos.world.promote(name(which))?,
         Command::Deploy(which, kind) => {
-            let specs = [which % 5, which % 5 + 1].map(|which| edited(name(which), &|spec| change_spec(spec, kind)));
-            operator.deploy(specs.into(), [RollbackScope::Service, RollbackScope::Stack][usize::from(kind / 16 % 2)])?;
+            let specs = [which % 5, which % 5 + 1]
+                .map(|which| edited(name(which), &|spec| change_spec(spec, kind)));
+            operator.deploy(
+                specs.into(),
+                [RollbackScope::Service, RollbackScope::Stack][usize::from(kind / 16 % 2)],
+            )?;
         }
-        Command::UpdateSingleton(kind) => operator.put(edited(SINGLETON, &|spec| change_spec(spec, kind % 3)))?,
-        Command::RotateSecret => chaos.world.commit(Actor::Operator, replace_payload_data(&state, secret(), None).1),
-        Command::Rebalance => chaos.world.commit(Actor::Operator, plan_rebalance(&state).start(&state, now)?),
-        Command::CancelRebalance => chaos.world.commit(Actor::Operator, cancel_rebalance(&state, now)),
+        Command::UpdateSingleton(kind) => {
+            operator.put(edited(SINGLETON, &|spec| change_spec(spec, kind % 3)))?
+        }
+        Command::RotateSecret => {
+            chaos.world.commit(Actor::Operator, replace_payload_data(&state, secret(), None).1)
+        }
+        Command::Rebalance => {
+            chaos.world.commit(Actor::Operator, plan_rebalance(&state).start(&state, now)?)
+        }
+        Command::CancelRebalance => {
+            chaos.world.commit(Actor::Operator, cancel_rebalance(&state, now))
+        }
         Command::MoveVolume(which) => {
             let target = state.nodes().nth(usize::from(which % 4)).map(|node| &**node);
             let (_, changes) = start_move(&state, VOLUME, "", target, now, &mut chaos.world.ids)?;
@@ -197,12 +277,18 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
             let started = start_restore(&state, request, now, &mut chaos.world.ids)?;
             chaos.world.commit(Actor::Operator, started.changes);
         }
-        Command::CancelMove => chaos.world.commit(Actor::Operator, cancel_move(&state, VOLUME, now)?.1),
+        Command::CancelMove => {
+            chaos.world.commit(Actor::Operator, cancel_move(&state, VOLUME, now)?.1)
+        }
         Command::RunJob => chaos.world.commit(Actor::Operator, vec![run_job(service(JOB), now)?.1]),
         Command::EndTask(which) => {
             let task = super::pick(&chaos.on_nodes(), which).ok_or("no task has a node")?;
-            let is_complete = task.job_iteration.is_some() && task.status.state == TaskState::Running;
-            chaos.report_state(&task, if is_complete { TaskState::Complete } else { TaskState::Failed });
+            let is_complete =
+                task.job_iteration.is_some() && task.status.state == TaskState::Running;
+            chaos.report_state(
+                &task,
+                if is_complete { TaskState::Complete } else { TaskState::Failed },
+            );
         }
         Command::Round => run_round(&mut chaos.world),
     }
@@ -219,8 +305,15 @@ fn run_round(world: &mut World) {
             world.commit(batch.by, batch.changes);
         }
     }
-    world.commit(Actor::Planner, record_search(&world.state, &volumes_to_search(&world.state), &BTreeMap::new()));
-    let copies = world.state.volumes().active_moves().flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
+    world.commit(
+        Actor::Planner,
+        record_search(&world.state, &volumes_to_search(&world.state), &BTreeMap::new()),
+    );
+    let copies = world
+        .state
+        .volumes()
+        .active_moves()
+        .flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
     world.commit(Actor::Planner, copies.collect());
     Operator(world).advance_deployment();
     world.step();
@@ -233,30 +326,58 @@ fn check_stack(chaos: &Chaos) {
     let world = &chaos.world;
     let state = &world.state;
     let tasks_of = |name| state.tasks_of_service(world.get(name).id);
-    let started = tasks_of(SINGLETON).filter(|task| task.desired_state == TaskState::Running && !task.status.state.is_terminal());
+    let started = tasks_of(SINGLETON).filter(|task| {
+        task.desired_state == TaskState::Running && !task.status.state.is_terminal()
+    });
     assert!(started.count() <= 1, "the singleton runs twice:\n{}", world.tasks(SINGLETON));
 
-    let copies =
-        Vec::from_iter(state.volumes().named(VOLUME).expect("the volume has a record").current_copies().map(|(node, _)| Some(node)));
+    let copies = Vec::from_iter(
+        state
+            .volumes()
+            .named(VOLUME)
+            .expect("the volume has a record")
+            .current_copies()
+            .map(|(node, _)| Some(node)),
+    );
     let is_copying = state.volumes().moves().any(|moving| moving.phase == MovePhase::Finishing);
     // A restore does not wait for a node that is down. Its task stops when it returns.
     let is_abandoned = |task: &Task| {
-        let mut restores = state.volumes().moves().filter(|it| it.restore.is_some() && it.phase >= MovePhase::Finishing);
+        let mut restores = state
+            .volumes()
+            .moves()
+            .filter(|it| it.restore.is_some() && it.phase >= MovePhase::Finishing);
         !is_desired(task)
-            && restores.any(|it| Some(it.source) == task.node_id && it.source != it.target && task.created_at <= it.phase_since)
+            && restores.any(|it| {
+                Some(it.source) == task.node_id
+                    && it.source != it.target
+                    && task.created_at <= it.phase_since
+            })
     };
-    for task in tasks_of("shop_db").filter(|task| task.status.state == TaskState::Running && !is_abandoned(task)) {
-        assert!(copies == [task.node_id] && !is_copying, "a task writes to another copy:\n{}", world.tasks("shop_db"));
+    for task in tasks_of("shop_db")
+        .filter(|task| task.status.state == TaskState::Running && !is_abandoned(task))
+    {
+        assert!(
+            copies == [task.node_id] && !is_copying,
+            "a task writes to another copy:\n{}",
+            world.tasks("shop_db")
+        );
     }
 
     for task in state.tasks().filter(|task| is_desired(task)) {
         let spec = state.spec(task.spec).expect("a task has its template");
-        let has_data = |version: PayloadVersionId| state.payload_data(version.payload, version.number).is_some();
-        assert!(has_data(PayloadVersionId::selected(secret(), &spec.payload_versions)), "{} has lost its secret", world.task_name(task));
+        let has_data = |version: PayloadVersionId| {
+            state.payload_data(version.payload, version.number).is_some()
+        };
+        assert!(
+            has_data(PayloadVersionId::selected(secret(), &spec.payload_versions)),
+            "{} has lost its secret",
+            world.task_name(task)
+        );
     }
 }
 
-/// Ends all faults, waits for the work in progress, and then gives each service a spec that fits everywhere.
+/// Ends all faults, waits for the work in progress, and then gives each service a spec that fits
+/// everywhere.
 fn heal_stack(chaos: &mut Chaos) {
     for name in chaos.node_names() {
         chaos.world.edit_node(&name, |node| {
@@ -267,9 +388,13 @@ fn heal_stack(chaos: &mut Chaos) {
         });
     }
     wait_until_idle(chaos);
-    let policy = StackPolicy::clone(chaos.world.state.access().policy(STACK).expect("the stack has a quota"));
+    let policy = StackPolicy::clone(
+        chaos.world.state.access().policy(STACK).expect("the stack has a quota"),
+    );
     let unlimited = StackPolicy { quota: Default::default(), ..policy };
-    chaos.world.commit(Actor::Operator, vec![Change::update(Object::StackPolicy(Arc::new(unlimited)))]);
+    chaos
+        .world
+        .commit(Actor::Operator, vec![Change::update(Object::StackPolicy(Arc::new(unlimited)))]);
     for name in SERVICES.into_iter().chain([SINGLETON]) {
         let mut spec = ServiceSpec::clone(&chaos.world.get(name).current.spec);
         remove_features(&mut spec);
@@ -289,11 +414,14 @@ fn wait_until_idle(chaos: &mut Chaos) {
         chaos.world.settle();
         check_stack(chaos);
         let state = &chaos.world.state;
-        let is_deploying = state.stacks().named(STACK).is_some_and(|stack| !stack.deployment.outcome.is_final());
+        let is_deploying =
+            state.stacks().named(STACK).is_some_and(|stack| !stack.deployment.outcome.is_final());
         let is_busy = is_deploying
             || rebalance_status(state).is_running()
             || state.volumes().active_moves().count() > 0
-            || state.services().any(|service| service.rollout.is_some() || service.canary.is_some());
+            || state
+                .services()
+                .any(|service| service.rollout.is_some() || service.canary.is_some());
         if !is_busy && round > 1 {
             return;
         }
@@ -308,8 +436,14 @@ fn wait_until_idle(chaos: &mut Chaos) {
 }
 
 fn describe(world: &World) -> String {
-    let services =
-        SERVICES.map(|name| format!("{:?} {}\n{}", world.get(name).current.spec.labels, world.update_status(name), world.tasks(name)));
+    let services = SERVICES.map(|name| {
+        format!(
+            "{:?} {}\n{}",
+            world.get(name).current.spec.labels,
+            world.update_status(name),
+            world.tasks(name)
+        )
+    });
     format!(
         "{}{:?}\n{:?}",
         services.concat(),
@@ -363,7 +497,10 @@ fn the_stack_accepts_each_command() {
         Promote(0),
         Rollback(0),
     ];
-    for command in commands.into_iter().chain((2..6).map(|kind| AddFeature(1, kind + if kind == 3 { 16 } else { 0 }))) {
+    for command in commands
+        .into_iter()
+        .chain((2..6).map(|kind| AddFeature(1, kind + if kind == 3 { 16 } else { 0 })))
+    {
         run_command(&mut chaos, command).unwrap_or_else(|refusal| panic!("{command:?}: {refusal}"));
         (0..20).for_each(|_| run_round(&mut chaos.world));
     }

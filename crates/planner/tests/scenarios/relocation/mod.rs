@@ -17,7 +17,13 @@ fn never_with(names: &str) -> impl FnOnce(&mut ServiceSpec) {
 }
 
 fn policy(parallelism: u64, delay_seconds: i64) -> impl FnOnce(&mut ServiceSpec) {
-    move |spec| spec.update_config = Some(UpdateConfig { parallelism, delay: delay_seconds * 1_000_000_000, ..UpdateConfig::default() })
+    move |spec| {
+        spec.update_config = Some(UpdateConfig {
+            parallelism,
+            delay: delay_seconds * 1_000_000_000,
+            ..UpdateConfig::default()
+        })
+    }
 }
 
 fn mount(kind: MountType, source: &str) -> impl FnOnce(&mut ServiceSpec) {
@@ -27,7 +33,8 @@ fn mount(kind: MountType, source: &str) -> impl FnOnce(&mut ServiceSpec) {
 
 fn spread_over_zones(spec: &mut ServiceSpec) {
     let spread = Some(SpreadOver { spread_descriptor: "node.labels.zone".into() });
-    spec.task_template.placement.get_or_insert_default().preferences = vec![PlacementPreference { spread }];
+    spec.task_template.placement.get_or_insert_default().preferences =
+        vec![PlacementPreference { spread }];
 }
 
 /// Settles the world on its nodes, and then adds empty ones.
@@ -48,7 +55,14 @@ fn start_rebalance(world: &mut World) -> Rebalance {
 
 /// Counts every task that has a container or may start one.
 fn share_a_node(world: &World, one: &str, other: &str) -> bool {
-    let may_run = |task: &swarm_state::Task| task.status.state == TaskState::Running || task.desired_state == TaskState::Running;
-    let tasks = |name| world.state.tasks_of_service(world.get(name).id).filter(|task| is_on_node(task) && may_run(task));
+    let may_run = |task: &swarm_state::Task| {
+        task.status.state == TaskState::Running || task.desired_state == TaskState::Running
+    };
+    let tasks = |name| {
+        world
+            .state
+            .tasks_of_service(world.get(name).id)
+            .filter(|task| is_on_node(task) && may_run(task))
+    };
     tasks(one).any(|task| tasks(other).any(|rival| rival.node_id == task.node_id))
 }

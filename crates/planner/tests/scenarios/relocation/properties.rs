@@ -27,11 +27,21 @@ fn apply_event(world: &mut World, (kind, which, value): (u8, u8, u8), changes_ru
     match kind {
         0..=2 if changes_rules => world.update(name(which), |spec| set_rule(spec, value)),
         3 => world.image(name(which), &format!("image:{value}")),
-        4 if world.get(name(which)).current.spec.mode.replicated.is_some() => world.scale(name(which), u64::from(value % 5)),
-        5 => world.availability(&node, [Availability::Active, Availability::Drain][usize::from(value % 2)]),
+        4 if world.get(name(which)).current.spec.mode.replicated.is_some() => {
+            world.scale(name(which), u64::from(value % 5))
+        }
+        5 => world.availability(
+            &node,
+            [Availability::Active, Availability::Drain][usize::from(value % 2)],
+        ),
         6 => world.node_state(&node, [NodeState::Ready, NodeState::Down][usize::from(value % 2)]),
         7 => {
-            let task = world.state.tasks().filter(|task| is_on_node(task)).nth_back(usize::from(which % 8)).cloned();
+            let task = world
+                .state
+                .tasks()
+                .filter(|task| is_on_node(task))
+                .nth_back(usize::from(which % 8))
+                .cloned();
             task.into_iter().for_each(|task| world.report_task(&task, TaskState::Failed));
         }
         8 | 9 if !rebalance_status(&world.state).is_running() => drop(start_rebalance(world)),

@@ -17,7 +17,10 @@ fn rebalancing(edit: impl FnOnce(&mut ServiceSpec)) -> World {
 fn moves_start_first_within_the_update_policy_and_across_elections() {
     let mut world = rebalancing(policy(2, 30));
     let service = world.get("web").clone();
-    assert_eq!(world.step(), "supersede web.4\ncreate web.4 on n2\nsupersede web.5\ncreate web.5 on n2\n");
+    assert_eq!(
+        world.step(),
+        "supersede web.4\ncreate web.4 on n2\nsupersede web.5\ncreate web.5 on n2\n"
+    );
     assert!(plan_rebalance(&world.state).start(&world.state, world.now).is_err());
     world.settle_for(4);
     assert_eq!(world.running("web"), 8);
@@ -34,8 +37,14 @@ fn moves_start_first_within_the_update_policy_and_across_elections() {
 
 #[test]
 fn single_replicas_fill_a_new_node_and_a_difference_of_one_stays() {
-    let mut world = grown((0..10).fold(World::with_nodes(2), |world, number| world.service(&format!("s{number}"), 1)), 3);
-    assert_eq!(Vec::from_iter(start_rebalance(&mut world).moves.iter().map(|entry| entry.to.as_str())), ["n3"; 3]);
+    let mut world = grown(
+        (0..10).fold(World::with_nodes(2), |world, number| world.service(&format!("s{number}"), 1)),
+        3,
+    );
+    assert_eq!(
+        Vec::from_iter(start_rebalance(&mut world).moves.iter().map(|entry| entry.to.as_str())),
+        ["n3"; 3]
+    );
     world.settle_for(5);
     assert_eq!(start_rebalance(&mut world), Rebalance::default());
 }
@@ -58,11 +67,17 @@ fn the_plan_says_why_it_leaves_a_service_alone() {
         .service_with("db", 2, mount(MountType::Volume, "data"))
         .service_with("pinned", 2, constrain(&["node.hostname==n1"]))
         .service_with("web", 2, with("cache"));
-    world.add_service("job", ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() }, |_| {});
+    world.add_service(
+        "job",
+        ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() },
+        |_| {},
+    );
     let plan = start_rebalance(&mut grown(world, 2));
     assert_eq!(plan.moves, []);
     assert_eq!(
-        Vec::from_iter(plan.skipped.iter().map(|skipped| format!("{}: {}", skipped.service, skipped.reason))),
+        Vec::from_iter(
+            plan.skipped.iter().map(|skipped| format!("{}: {}", skipped.service, skipped.reason))
+        ),
         [
             "agent: it is a global service",
             "bind: it mounts the path /srv of its node",
@@ -101,7 +116,10 @@ fn an_update_or_the_operator_cancels_the_moves() {
     world.image("web", "image:2");
     world.settle_for(20);
     assert_eq!(states(&world), ["cancelled"; 3]);
-    assert_eq!((world.running("web"), world.update_status("web").as_str()), (6, "completed: update completed"));
+    assert_eq!(
+        (world.running("web"), world.update_status("web").as_str()),
+        (6, "completed: update completed")
+    );
 }
 
 #[test]
@@ -112,7 +130,11 @@ fn a_drain_shares_the_parallelism() {
     world.drain("n2");
     for _ in 0..30 {
         world.step();
-        assert!(world.spread("web").iter().sum::<usize>() <= 7 && world.running("web") >= 5, "{}", world.tasks("web"));
+        assert!(
+            world.spread("web").iter().sum::<usize>() <= 7 && world.running("web") >= 5,
+            "{}",
+            world.tasks("web")
+        );
         world.run_agents();
         world.advance(1);
     }
@@ -126,7 +148,11 @@ fn a_move_waits_for_the_port_that_another_move_frees() {
         constrain(&["node.hostname not in (n3)"])(spec);
     });
     world = world.settled().service_with("b", 1, host_port(80));
-    world = world.service_with("x", 3, constrain(&["node.hostname==n1"])).service_with("y", 1, constrain(&["node.hostname==n2"]));
+    world = world.service_with("x", 3, constrain(&["node.hostname==n1"])).service_with(
+        "y",
+        1,
+        constrain(&["node.hostname==n2"]),
+    );
     world = grown(world, 3);
     start_rebalance(&mut world);
     world.settle_for(10);
@@ -135,13 +161,19 @@ fn a_move_waits_for_the_port_that_another_move_frees() {
 
 #[test]
 fn a_sidecar_moves_with_its_primary_unless_it_has_local_data() {
-    let world = World::with_nodes(1).service("web", 2).service_with("log", 1, label(sidecar::SIDECAR_LABEL, "web")).service("db", 2);
+    let world = World::with_nodes(1)
+        .service("web", 2)
+        .service_with("log", 1, label(sidecar::SIDECAR_LABEL, "web"))
+        .service("db", 2);
     let world = world.service_with("dump", 1, |spec| {
         label(sidecar::SIDECAR_LABEL, "db")(spec);
         mount(MountType::Volume, "dumps")(spec);
     });
     let mut world = grown(world, 2);
-    assert_eq!(start_rebalance(&mut world).skipped[0].reason, "its sidecar dump has the local volume dumps");
+    assert_eq!(
+        start_rebalance(&mut world).skipped[0].reason,
+        "its sidecar dump has the local volume dumps"
+    );
     world.settle_for(5);
     assert_eq!(["web", "log", "db"].map(|name| world.spread(name)), [[1, 1], [1, 1], [2, 0]]);
     assert_eq!(start_rebalance(&mut world).moves, []);
@@ -151,13 +183,20 @@ fn a_sidecar_moves_with_its_primary_unless_it_has_local_data() {
 fn the_volume_of_an_image_moves_neither_for_a_rival_nor_in_a_rebalance() {
     let mut world = World::with_nodes(2).service("db", 4).settled();
     let task = world.newest("db.1");
-    let container_status = Some(ContainerStatus { has_anonymous_volume: true, ..ContainerStatus::default() });
-    world.record_reports(task.node_id.unwrap(), &[(task.id, TaskStatus { container_status, ..task.status.clone() })]);
+    let container_status =
+        Some(ContainerStatus { has_anonymous_volume: true, ..ContainerStatus::default() });
+    world.record_reports(
+        task.node_id.unwrap(),
+        &[(task.id, TaskStatus { container_status, ..task.status.clone() })],
+    );
     let mut world = world.service_with("batch", 1, never_with("db"));
     world.settle_for(60);
     assert_eq!(world.spread("db"), [2, 2]);
     let plan = start_rebalance(&mut grown(world, 4));
-    assert_eq!((plan.moves.len(), plan.skipped[0].reason.as_str()), (0, "it has a local volume that its image declares"));
+    assert_eq!(
+        (plan.moves.len(), plan.skipped[0].reason.as_str()),
+        (0, "it has a local volume that its image declares")
+    );
 }
 
 #[test]
@@ -173,19 +212,28 @@ fn any_number_of_preferences_is_placed_and_rebalanced() {
 
 #[test]
 fn a_stop_first_singleton_never_runs_twice() {
-    let mut world = grown(World::with_nodes(1).service_with("a", 1, policy(1, 0)).service_with("b", 1, policy(1, 0)), 2);
+    let mut world = grown(
+        World::with_nodes(1).service_with("a", 1, policy(1, 0)).service_with("b", 1, policy(1, 0)),
+        2,
+    );
     let name = start_rebalance(&mut world).moves.remove(0).service;
     for plan in ["supersede X.1\nprepare X.1 on n2\n", "stop X.1 on n1\nwait X.1: \n"] {
         assert_eq!(world.step(), plan.replace('X', &name));
         world.run_agents();
     }
     world.settle_for(5);
-    assert_eq!((states(&world), world.spread(&name), world.running(&name)), (vec!["moved"], vec![0, 1], 1));
+    assert_eq!(
+        (states(&world), world.spread(&name), world.running(&name)),
+        (vec!["moved"], vec![0, 1], 1)
+    );
 }
 
 #[test]
 fn the_move_of_a_stop_first_singleton_fails_if_its_new_task_does() {
-    let mut world = grown(World::with_nodes(1).service_with("a", 1, policy(1, 0)).service_with("b", 1, policy(1, 0)), 2);
+    let mut world = grown(
+        World::with_nodes(1).service_with("a", 1, policy(1, 0)).service_with("b", 1, policy(1, 0)),
+        2,
+    );
     let name = start_rebalance(&mut world).moves.remove(0).service;
     world.settle();
     assert_eq!(states(&world), ["moving"]);

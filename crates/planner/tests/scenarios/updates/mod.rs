@@ -8,7 +8,12 @@ use swarm_state::{Change, Key, Object};
 use swarm_types::*;
 
 fn configure(edit: impl FnOnce(&mut UpdateConfig)) -> impl FnOnce(&mut ServiceSpec) {
-    move |spec| edit(spec.update_config.get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() }))
+    move |spec| {
+        edit(
+            spec.update_config
+                .get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() }),
+        )
+    }
 }
 
 fn seconds(seconds: i64) -> Nanos {
@@ -28,7 +33,10 @@ fn slots_are_replaced_one_after_the_other() {
     world.image("web", "image:2");
     assert_eq!(world.update_status("web"), "none");
     // The old task runs until the new one is ready. The new task starts when the old one has ended.
-    assert_eq!(world.step(), "supersede web.1\nprepare web.1 on n1\nservice web: update in progress\n");
+    assert_eq!(
+        world.step(),
+        "supersede web.1\nprepare web.1 on n1\nservice web: update in progress\n"
+    );
     assert_eq!(world.step(), "");
     assert_eq!(world.running("web"), 3);
     world.run_agents();
@@ -56,7 +64,9 @@ fn slots_are_replaced_one_after_the_other() {
 #[test]
 fn an_update_respects_its_parallelism() {
     for (parallelism, allowed) in [(1, 1), (2, 2), (0, 5)] {
-        let mut world = World::with_nodes(2).service_with("web", 5, configure(|c| c.parallelism = parallelism)).settled();
+        let mut world = World::with_nodes(2)
+            .service_with("web", 5, configure(|c| c.parallelism = parallelism))
+            .settled();
         world.image("web", "image:2");
         let mut fewest = 5;
         for _ in 0..50 {
@@ -70,7 +80,9 @@ fn an_update_respects_its_parallelism() {
 
 #[test]
 fn an_update_waits_for_its_delay_between_slots() {
-    let mut world = World::with_nodes(2).service_with("web", 4, configure(|c| (c.delay, c.parallelism) = (seconds(10), 2))).settled();
+    let mut world = World::with_nodes(2)
+        .service_with("web", 4, configure(|c| (c.delay, c.parallelism) = (seconds(10), 2)))
+        .settled();
     world.image("web", "image:2");
     world.settle();
     assert_eq!(updated(&world, "web"), 2);
@@ -87,9 +99,14 @@ fn an_update_waits_for_its_delay_between_slots() {
 
 #[test]
 fn start_first_stops_the_old_task_when_the_new_one_runs() {
-    let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
+    let mut world = World::with_nodes(2)
+        .service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .settled();
     world.image("web", "image:2");
-    assert_eq!(world.step(), "supersede web.1\ncreate web.1 on n1\nservice web: update in progress\n");
+    assert_eq!(
+        world.step(),
+        "supersede web.1\ncreate web.1 on n1\nservice web: update in progress\n"
+    );
     world.run_agents();
     assert_eq!(world.running("web"), 3);
     assert_eq!(world.step(), "stop web.1 on n1\nsupersede web.2\ncreate web.2 on n2\n");
@@ -101,7 +118,9 @@ fn start_first_stops_the_old_task_when_the_new_one_runs() {
 
 #[test]
 fn start_first_keeps_the_old_task_when_the_new_one_fails() {
-    let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
+    let mut world = World::with_nodes(2)
+        .service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .settled();
     world.image("web", "broken");
     world.step();
     let task = world.newest("web.1").id;
@@ -122,11 +141,16 @@ fn start_first_keeps_the_old_task_when_the_new_one_fails() {
 
 #[test]
 fn a_second_start_first_update_keeps_only_the_running_task() {
-    let mut world = World::with_nodes(2).service_with("web", 1, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
+    let mut world = World::with_nodes(2)
+        .service_with("web", 1, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .settled();
     world.image("web", "image:2");
     world.step();
     world.image("web", "image:3");
-    assert_eq!(world.step(), "stop web.1 on n1\nprepare web.1 on n1\nservice web: update in progress\n");
+    assert_eq!(
+        world.step(),
+        "stop web.1 on n1\nprepare web.1 on n1\nservice web: update in progress\n"
+    );
     world.settle_for(6);
     assert_eq!((world.running("web"), updated(&world, "web")), (1, 1));
 }
@@ -142,10 +166,12 @@ fn an_equivalent_template_replaces_no_task() {
         spec.endpoint_spec = Some(EndpointSpec::default());
     });
     assert_eq!(world.step(), "");
-    // docker-py sends all defaults with every update, and the docker CLI sends empty privileges for stacks. Neither is a change.
+    // docker-py sends all defaults with every update, and the docker CLI sends empty privileges for
+    // stacks. Neither is a change.
     world.update("web", |spec| {
         *spec = swarm_planner::insert_defaults(spec);
-        spec.task_template.container_spec.as_mut().expect("has a container").privileges = Some(Privileges::default());
+        spec.task_template.container_spec.as_mut().expect("has a container").privileges =
+            Some(Privileges::default());
     });
     assert_eq!(world.step(), "");
     assert_eq!(world.update_status("web"), "none");
@@ -165,13 +191,19 @@ fn new_constraints_move_only_the_tasks_that_violate_them() {
     world.label("n3", "old", "yes");
     world.settle();
     world.update("web", constrain(&["node.labels.old!=yes"]));
-    assert_eq!(world.step(), "supersede web.3\nprepare web.3 on n1\nservice web: update in progress\n");
+    assert_eq!(
+        world.step(),
+        "supersede web.3\nprepare web.3 on n1\nservice web: update in progress\n"
+    );
     world.settle_for(10);
     assert_eq!(world.spread("web"), [2, 1, 0]);
     assert_eq!(updated(&world, "web"), 1);
     // A task that violates only the new constraints is moved by an update, not rejected.
     world.label("n2", "old", "yes");
-    assert_eq!(world.step(), "supersede web.2\nprepare web.2 on n1\nservice web: update in progress\n");
+    assert_eq!(
+        world.step(),
+        "supersede web.2\nprepare web.2 on n1\nservice web: update in progress\n"
+    );
 }
 
 #[test]
@@ -183,7 +215,10 @@ fn a_change_of_published_ports_replaces_tasks() {
     // The new task needs the old task's port, so the old task must stop first.
     world.image("web", "image:2");
     let refused = "prepare web.1: no suitable node (host-mode port already in use on 1 node)";
-    assert_eq!(world.step(), format!("supersede web.1\n{refused}\nservice web: update in progress\n"));
+    assert_eq!(
+        world.step(),
+        format!("supersede web.1\n{refused}\nservice web: update in progress\n")
+    );
     assert!(world.step().starts_with("stop web.1 on n1\n"));
     world.settle_for(6);
     assert_eq!((world.running("web"), updated(&world, "web")), (1, 1));
@@ -198,24 +233,35 @@ fn too_many_failures_pause_the_update_by_default() {
     world.report("web.1", TaskState::Rejected);
     world.run_agents();
     let text = world.step();
-    let message = format!("update paused due to failure or early termination of task {task}: it is rejected");
+    let message =
+        format!("update paused due to failure or early termination of task {task}: it is rejected");
     assert_eq!(text, format!("stop web.1 on n1\nprepare web.1 on n1\nservice web: {message}\n"));
     world.settle_for(20);
     assert_eq!(world.update_status("web"), format!("paused: {message}"));
-    assert_eq!(updated(&world, "web"), 1, "other slots are left alone, the failed one is tried again");
+    assert_eq!(
+        updated(&world, "web"),
+        1,
+        "other slots are left alone, the failed one is tried again"
+    );
     // The next update starts with the slot that has no running task.
     world.report("web.1", TaskState::Failed);
     world.step();
     world.image("web", "image:3");
     let text = world.step();
-    assert!(text.starts_with("stop web.1 on n1\nprepare web.1 on n1\n") && text.ends_with("update in progress\n"), "{text}");
+    assert!(
+        text.starts_with("stop web.1 on n1\nprepare web.1 on n1\n")
+            && text.ends_with("update in progress\n"),
+        "{text}"
+    );
     world.settle_for(10);
     assert_eq!((world.running("web"), updated(&world, "web")), (3, 3));
 }
 
 #[test]
 fn an_early_end_counts_only_within_the_monitor() {
-    let mut world = World::with_nodes(1).service_with("web", 3, configure(|c| c.monitor = Some(seconds(8)))).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("web", 3, configure(|c| c.monitor = Some(seconds(8))))
+        .settled();
     world.image("web", "image:2");
     world.settle();
     world.advance(9);
@@ -233,7 +279,9 @@ fn an_early_end_counts_only_within_the_monitor() {
 
 #[test]
 fn failures_up_to_the_ratio_are_tolerated_and_with_continue_all_are() {
-    let mut world = World::with_nodes(1).service_with("web", 4, configure(|c| c.max_failure_ratio = 0.25)).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("web", 4, configure(|c| c.max_failure_ratio = 0.25))
+        .settled();
     world.image("web", "image:2");
     world.step();
     world.report("web.1", TaskState::Failed);
@@ -243,7 +291,9 @@ fn failures_up_to_the_ratio_are_tolerated_and_with_continue_all_are() {
     world.step();
     assert!(world.update_status("web").starts_with("paused"));
 
-    let mut world = World::with_nodes(1).service_with("web", 3, configure(|c| c.failure_action = Some(FailureAction::Continue))).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("web", 3, configure(|c| c.failure_action = Some(FailureAction::Continue)))
+        .settled();
     world.image("web", "broken");
     for slot in ["web.1", "web.2", "web.3"] {
         world.step();
@@ -253,7 +303,11 @@ fn failures_up_to_the_ratio_are_tolerated_and_with_continue_all_are() {
     }
     world.settle_for(20);
     assert_eq!(world.update_status("web"), "completed: update completed");
-    assert_eq!((world.running("web"), updated(&world, "web")), (3, 3), "each was tried again and runs at last");
+    assert_eq!(
+        (world.running("web"), updated(&world, "web")),
+        (3, 3),
+        "each was tried again and runs at last"
+    );
 }
 
 #[test]
@@ -268,7 +322,10 @@ fn a_tolerated_failure_holds_up_no_other_slot() {
     assert_eq!(world.step(), "start web.1 on n1\n");
     // The old task has ended, and the new one fails before it was ever running.
     world.report("web.1", TaskState::Failed);
-    assert_eq!(world.step(), "stop web.1 on n1\nprepare web.1 on n1\nsupersede web.2\nprepare web.2 on n1\n");
+    assert_eq!(
+        world.step(),
+        "stop web.1 on n1\nprepare web.1 on n1\nsupersede web.2\nprepare web.2 on n1\n"
+    );
     world.run_agents();
     assert_eq!(world.step(), "stop web.2 on n1\nwait web.2: \n");
 }
@@ -323,7 +380,8 @@ fn an_update_waits_for_a_task_whose_node_was_lost() {
 
 #[test]
 fn an_update_continues_under_a_new_leader() {
-    let mut world = World::with_nodes(2).service_with("web", 3, configure(|c| c.delay = seconds(3))).settled();
+    let mut world =
+        World::with_nodes(2).service_with("web", 3, configure(|c| c.delay = seconds(3))).settled();
     world.image("web", "image:2");
     for _ in 0..20 {
         world.planner = swarm_planner::Planner::new(&world.state);
@@ -344,7 +402,10 @@ fn an_exhausted_slot_is_updated_too() {
     }
     assert_eq!(world.running("web"), 1);
     world.image("web", "image:2");
-    assert!(world.step().contains("create web.1 on n1\n"), "the slot without a running task goes first");
+    assert!(
+        world.step().contains("create web.1 on n1\n"),
+        "the slot without a running task goes first"
+    );
     world.settle_for(6);
     assert_eq!(world.running("web"), 2);
 }
@@ -368,7 +429,9 @@ fn scaling_during_an_update_gives_new_slots_the_new_template() {
 #[test]
 fn a_task_that_cannot_start_does_not_hang_the_update() {
     let stuck = |action: FailureAction| {
-        let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.failure_action = Some(action))).settled();
+        let mut world = World::with_nodes(2)
+            .service_with("web", 2, configure(|c| c.failure_action = Some(action)))
+            .settled();
         world.update("web", constrain(&["node.labels.disk==ssd"]));
         world.settle_for(600);
         assert_eq!(world.update_status("web"), "updating: update in progress");
@@ -378,7 +441,10 @@ fn a_task_that_cannot_start_does_not_hang_the_update() {
     };
     let (world, late) = stuck(FailureAction::Pause);
     let why = "it is pending: no suitable node (scheduling constraints not satisfied on 2 nodes)";
-    assert_eq!(world.update_status("web"), format!("paused: update paused because task {late} did not run within 610 s; {why}"));
+    assert_eq!(
+        world.update_status("web"),
+        format!("paused: update paused because task {late} did not run within 610 s; {why}")
+    );
     assert_eq!(world.running("web"), 2, "nothing is stopped for an unschedulable task");
 
     let (world, late) = stuck(FailureAction::Rollback);
@@ -386,30 +452,48 @@ fn a_task_that_cannot_start_does_not_hang_the_update() {
     assert!(world.state.task(late).is_none_or(|t| t.desired_state > TaskState::Running));
     assert_eq!((world.running("web"), updated(&world, "web")), (2, 2));
 
-    // With `continue`, the other slots proceed after the deadline. The tasks that could not be replaced keep running.
+    // With `continue`, the other slots proceed after the deadline. The tasks that could not be
+    // replaced keep running.
     let (mut world, _) = stuck(FailureAction::Continue);
     assert_eq!(updated(&world, "web"), 2);
     world.settle_for(620);
-    assert!(world.update_status("web").starts_with("paused: update paused because task "), "{}", world.update_status("web"));
+    assert!(
+        world.update_status("web").starts_with("paused: update paused because task "),
+        "{}",
+        world.update_status("web")
+    );
     assert_eq!(world.running("web"), 2);
 }
 
 #[test]
 fn an_old_task_that_waits_for_a_stuck_one_leaves_the_update_paused() {
-    let edit = configure(|c| (c.order, c.failure_action) = (Some(UpdateOrder::StartFirst), Some(FailureAction::Continue)));
+    let edit = configure(|c| {
+        (c.order, c.failure_action) = (Some(UpdateOrder::StartFirst), Some(FailureAction::Continue))
+    });
     let mut world = World::with_nodes(2).service_with("web", 1, edit).settled();
     world.update("web", constrain(&["node.labels.disk==ssd"]));
     world.settle_for(620);
-    assert!(world.update_status("web").starts_with("paused: update paused because task "), "{}", world.update_status("web"));
+    assert!(
+        world.update_status("web").starts_with("paused: update paused because task "),
+        "{}",
+        world.update_status("web")
+    );
     assert_eq!(world.running("web"), 1);
 }
 
 #[test]
 fn the_default_monitor_covers_the_health_check_without_its_start_period() {
-    let mut world = World::with_nodes(1).service_with("web", 1, configure(|c| c.monitor = Some(seconds(5)))).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("web", 1, configure(|c| c.monitor = Some(seconds(5))))
+        .settled();
     world.update("web", |spec| {
-        let health =
-            HealthConfig { interval: seconds(10), timeout: seconds(1), start_period: seconds(20), retries: 2, ..HealthConfig::default() };
+        let health = HealthConfig {
+            interval: seconds(10),
+            timeout: seconds(1),
+            start_period: seconds(20),
+            retries: 2,
+            ..HealthConfig::default()
+        };
         spec.task_template.container_spec.get_or_insert_default().healthcheck = Some(health);
     });
     world.settle_for(20);
@@ -424,7 +508,8 @@ fn prepared_tasks_give_up_their_nodes_for_a_slot_that_is_down() {
     assert_eq!(world.newest("web.3").node_id, Some(world.node_id("n3")));
     world.update("web", configure(|config| config.parallelism = 0));
     world.image("web", "image:2");
-    // Two successors take the free nodes. The third one needs the node of its predecessor, which therefore stops.
+    // Two successors take the free nodes. The third one needs the node of its predecessor, which
+    // therefore stops.
     while !world.step().is_empty() {}
     assert_eq!(world.running("web"), 2);
     world.availability("n3", Availability::Pause);
@@ -441,7 +526,9 @@ fn prepared_tasks_give_up_their_nodes_for_a_slot_that_is_down() {
 
 #[test]
 fn a_paused_update_stops_the_old_task_once_its_late_successor_is_stable() {
-    let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
+    let mut world = World::with_nodes(2)
+        .service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .settled();
     world.image("web", "image:2");
     world.step();
     world.report("web.1", TaskState::Rejected);
@@ -451,7 +538,11 @@ fn a_paused_update_stops_the_old_task_once_its_late_successor_is_stable() {
     assert_eq!(world.step(), "", "the agent could not report a failure");
     world.report("web.1", TaskState::Failed);
     world.settle_for(4);
-    assert_eq!((world.running("web"), updated(&world, "web")), (2, 1), "the old task outlives an early failure");
+    assert_eq!(
+        (world.running("web"), updated(&world, "web")),
+        (2, 1),
+        "the old task outlives an early failure"
+    );
     world.settle_for(6);
     assert_eq!((world.running("web"), updated(&world, "web")), (2, 1), "{}", world.tasks("web"));
     assert!(world.update_status("web").starts_with("paused"), "{}", world.update_status("web"));
@@ -459,7 +550,9 @@ fn a_paused_update_stops_the_old_task_once_its_late_successor_is_stable() {
 
 #[test]
 fn a_paused_update_leaves_one_task_in_a_slot_that_an_earlier_update_started() {
-    let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
+    let mut world = World::with_nodes(2)
+        .service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .settled();
     world.image("web", "image:2");
     world.step();
     world.run_agents();
@@ -476,7 +569,9 @@ fn each_change_of_the_service_account_replaces_the_tasks() {
     let mut world = World::with_nodes(1).service("web", 1).settled();
     for role in [Some("viewer"), Some("operator"), None] {
         let old = world.newest("web.1").id;
-        world.update("web", |spec| spec.labels = role.map(|role| ("swarm.api".into(), role.into())).into_iter().collect());
+        world.update("web", |spec| {
+            spec.labels = role.map(|role| ("swarm.api".into(), role.into())).into_iter().collect()
+        });
         world.settle_for(60);
         assert_ne!(world.newest("web.1").id, old, "{role:?}");
     }

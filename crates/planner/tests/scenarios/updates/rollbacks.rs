@@ -4,7 +4,9 @@ use super::*;
 
 #[test]
 fn the_action_rollback_goes_back_and_leaves_untouched_tasks_alone() {
-    let mut world = World::with_nodes(3).service_with("web", 3, configure(|c| c.failure_action = Some(FailureAction::Rollback))).settled();
+    let mut world = World::with_nodes(3)
+        .service_with("web", 3, configure(|c| c.failure_action = Some(FailureAction::Rollback)))
+        .settled();
     let untouched = world.newest("web.3").id;
     world.image("web", "broken");
     world.step();
@@ -12,7 +14,9 @@ fn the_action_rollback_goes_back_and_leaves_untouched_tasks_alone() {
     world.report("web.1", TaskState::Failed);
     world.run_agents();
     let text = world.step();
-    let message = format!("update rolled back due to failure or early termination of task {task}: it is failed");
+    let message = format!(
+        "update rolled back due to failure or early termination of task {task}: it is failed"
+    );
     assert_eq!(text, format!("keep web.1\nstop web.1 on n1\nservice web: {message}\n"));
     assert_eq!(world.running("web"), 3, "the pull failed, so nothing was stopped");
     assert_eq!(world.get("web").previous, None);
@@ -25,7 +29,9 @@ fn the_action_rollback_goes_back_and_leaves_untouched_tasks_alone() {
 
 #[test]
 fn a_rollback_that_fails_pauses() {
-    let mut world = World::with_nodes(1).service_with("web", 2, configure(|c| c.failure_action = Some(FailureAction::Rollback))).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("web", 2, configure(|c| c.failure_action = Some(FailureAction::Rollback)))
+        .settled();
     world.image("web", "broken");
     world.settle();
     for prefix in ["rollback_started: update rolled back", "rollback_paused: rollback paused"] {
@@ -42,22 +48,47 @@ fn no_rollback_goes_to_a_spec_whose_secret_or_config_is_gone() {
     let time = Timestamp::default();
     let secret = |number: u8, name: &str| {
         let id = SecretId::from_random([number; 16]);
-        Arc::new(Secret { id, version: Version::default(), created_at: time, updated_at: time, spec: payload(name) })
+        Arc::new(Secret {
+            id,
+            version: Version::default(),
+            created_at: time,
+            updated_at: time,
+            spec: payload(name),
+        })
     };
-    let config =
-        Config { id: ConfigId::from_random([3; 16]), version: Version::default(), created_at: time, updated_at: time, spec: payload("c") };
+    let config = Config {
+        id: ConfigId::from_random([3; 16]),
+        version: Version::default(),
+        created_at: time,
+        updated_at: time,
+        spec: payload("c"),
+    };
     let old = secret(1, "a");
     let new = secret(2, "b");
     let config = Arc::new(config);
     let container = |spec: &mut ServiceSpec, secret: &Secret, configs: Vec<ConfigReference>| {
         let container = spec.task_template.container_spec.get_or_insert_default();
-        let reference = SecretReference { secret_id: secret.id.to_string(), secret_name: secret.spec.name.clone(), file: None };
+        let reference = SecretReference {
+            secret_id: secret.id.to_string(),
+            secret_name: secret.spec.name.clone(),
+            file: None,
+        };
         (container.secrets, container.configs) = (vec![reference], configs);
     };
-    let of_config = ConfigReference { config_id: config.id.to_string(), config_name: "c".into(), ..ConfigReference::default() };
-    for gone in [vec![], vec![Key::Secret(old.id)], vec![Key::Secret(old.id), Key::Config(config.id)]] {
+    let of_config = ConfigReference {
+        config_id: config.id.to_string(),
+        config_name: "c".into(),
+        ..ConfigReference::default()
+    };
+    for gone in
+        [vec![], vec![Key::Secret(old.id)], vec![Key::Secret(old.id), Key::Config(config.id)]]
+    {
         let mut world = World::with_nodes(1);
-        let stored = [Object::Secret(old.clone()), Object::Secret(new.clone()), Object::Config(config.clone())];
+        let stored = [
+            Object::Secret(old.clone()),
+            Object::Secret(new.clone()),
+            Object::Config(config.clone()),
+        ];
         world.commit(Actor::Operator, stored.map(Change::create).into());
         let mut world = world
             .service_with("web", 1, |spec| {
@@ -67,7 +98,8 @@ fn no_rollback_goes_to_a_spec_whose_secret_or_config_is_gone() {
             .settled();
         world.update("web", |spec| container(spec, &new, vec![]));
         world.settle();
-        let removed = gone.iter().map(|key| Change::delete(&world.state.get(*key).expect("is stored")));
+        let removed =
+            gone.iter().map(|key| Change::delete(&world.state.get(*key).expect("is stored")));
         world.commit(Actor::Operator, removed.collect());
         let failed = world.newest("web.1").id;
         world.report("web.1", TaskState::Failed);
@@ -81,13 +113,19 @@ fn no_rollback_goes_to_a_spec_whose_secret_or_config_is_gone() {
             _ => format!("{paused} secret a, config c"),
         };
         assert_eq!((world.update_status("web"), world.running("web")), (expected, 1));
-        assert_eq!(world.get("web").previous.is_some(), !gone.is_empty(), "it can still be looked up");
+        assert_eq!(
+            world.get("web").previous.is_some(),
+            !gone.is_empty(),
+            "it can still be looked up"
+        );
     }
 }
 
 #[test]
 fn the_action_rollback_without_a_previous_spec_pauses() {
-    let mut world = World::with_nodes(1).service_with("web", 1, configure(|c| c.failure_action = Some(FailureAction::Rollback))).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("web", 1, configure(|c| c.failure_action = Some(FailureAction::Rollback)))
+        .settled();
     world.image("web", "broken");
     world.step();
     world.report("web.1", TaskState::Failed);
@@ -109,7 +147,9 @@ fn a_second_manual_rollback_undoes_the_first() {
     world.settle_for(6);
     assert_eq!(world.update_status("web"), "rollback_completed: rollback completed");
     assert_eq!(updated(&world, "web"), 2);
-    let image = |world: &World| world.get("web").current.spec.task_template.container_spec.clone().expect("set").image;
+    let image = |world: &World| {
+        world.get("web").current.spec.task_template.container_spec.clone().expect("set").image
+    };
     assert_eq!(image(&world), "image:1");
     world.rollback("web");
     world.settle_for(6);

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use swarm_planner::backups::{self, BackupError, BackupStep, Coverage, StepAction, StepOutput};
 use swarm_state::{BackupRunKind, BackupSettings, BackupSnapshot, BackupSource};
 use swarm_types::backup::{BackupKey, BackupTarget};
-use swarm_types::backup_policy::{DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, SCHEDULE_LABEL};
+use swarm_types::backup_policy::{
+    DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, SCHEDULE_LABEL,
+};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
@@ -17,7 +19,8 @@ const DAY: u64 = 24 * HOUR;
 struct Leader {
     world: World,
     repositories: BTreeMap<String, Vec<BackupSnapshot>>,
-    /// The data that no snapshot needs, by repository. One prune retires it, and a prune on a later day deletes it.
+    /// The data that no snapshot needs, by repository. One prune retires it, and a prune on a later
+    /// day deletes it.
     leftover_bytes: BTreeMap<String, u64>,
     retired_at: BTreeMap<String, Timestamp>,
     /// The size of the next snapshots, except those of the volume `config`.
@@ -47,7 +50,10 @@ impl Leader {
         world.settle();
         let settings = settings("s3://a", retention);
         world.now = backups::next_run_at(&settings, world.now).expect("the schedule recurs");
-        world.commit(Actor::Operator, backups::enable(&world.state, settings, &[], world.now).expect("the target is empty"));
+        world.commit(
+            Actor::Operator,
+            backups::enable(&world.state, settings, &[], world.now).expect("the target is empty"),
+        );
         let mut leader = Self {
             world,
             repositories: BTreeMap::new(),
@@ -62,10 +68,21 @@ impl Leader {
 
     fn steps(&mut self) -> Vec<BackupStep> {
         let world = &mut self.world;
-        let plan = backups::plan_backups(&world.state, &Coverage::of(&world.state), world.now, &mut world.ids);
+        let plan = backups::plan_backups(
+            &world.state,
+            &Coverage::of(&world.state),
+            world.now,
+            &mut world.ids,
+        );
         world.commit(Actor::Planner, plan.changes);
-        let mut steps =
-            backups::next_steps(&world.state, &Coverage::of(&world.state), &[], &str::to_owned, Timestamp::default(), world.now);
+        let mut steps = backups::next_steps(
+            &world.state,
+            &Coverage::of(&world.state),
+            &[],
+            &str::to_owned,
+            Timestamp::default(),
+            world.now,
+        );
         steps.sort_by_key(describe);
         steps
     }
@@ -75,17 +92,35 @@ impl Leader {
         self.world.advance(seconds);
         let mut log = Vec::new();
         while let Some(step) = self.steps().first() {
-            self.world.commit(Actor::Planner, backups::begin_steps(&self.world.state, std::slice::from_ref(step), self.world.now));
-            let outcome = if describe(step) == self.failing { Err("no space".to_owned()) } else { self.execute(step) };
-            self.world.commit(Actor::Planner, backups::record_step(&self.world.state, step, &outcome, self.world.now));
+            self.world.commit(
+                Actor::Planner,
+                backups::begin_steps(&self.world.state, std::slice::from_ref(step), self.world.now),
+            );
+            let outcome = if describe(step) == self.failing {
+                Err("no space".to_owned())
+            } else {
+                self.execute(step)
+            };
+            self.world.commit(
+                Actor::Planner,
+                backups::record_step(&self.world.state, step, &outcome, self.world.now),
+            );
             assert_eq!(backups::record_step(&self.world.state, step, &outcome, self.world.now), []);
-            log.extend(describe(step).strip_prefix("save ").filter(|name| *name != "images").map(str::to_owned));
+            log.extend(
+                describe(step)
+                    .strip_prefix("save ")
+                    .filter(|name| *name != "images")
+                    .map(str::to_owned),
+            );
         }
         log.join(", ")
     }
 
     fn execute(&mut self, step: &BackupStep) -> Result<StepOutput, String> {
-        let mut output = StepOutput { saved_records: self.world.state.backups().clone(), ..StepOutput::default() };
+        let mut output = StepOutput {
+            saved_records: self.world.state.backups().clone(),
+            ..StepOutput::default()
+        };
         for source in &step.sources {
             let stored = self.repositories.entry(source.repository.clone()).or_default();
             match &step.action {
@@ -102,7 +137,12 @@ impl Leader {
                 _ => {
                     let id = self.world.state.applied().to_string();
                     let bytes = if source.name() == "config" { 1 } else { self.bytes };
-                    stored.push(BackupSnapshot { id, time: self.world.now, bytes, ..BackupSnapshot::default() });
+                    stored.push(BackupSnapshot {
+                        id,
+                        time: self.world.now,
+                        bytes,
+                        ..BackupSnapshot::default()
+                    });
                     output.snapshots.extend(stored.last().cloned());
                 }
             }
@@ -113,7 +153,8 @@ impl Leader {
     /// Returns whether some remain.
     fn prune_leftovers(&mut self, repository: &str) -> bool {
         if self.leftover_bytes.contains_key(repository) {
-            let retired_at = *self.retired_at.entry(repository.to_owned()).or_insert(self.world.now);
+            let retired_at =
+                *self.retired_at.entry(repository.to_owned()).or_insert(self.world.now);
             if self.world.now.since(retired_at).as_secs() >= DAY {
                 self.leftover_bytes.remove(repository);
             }
@@ -139,7 +180,14 @@ impl Leader {
     }
 
     fn source(&self, name: &str) -> Arc<BackupSource> {
-        Arc::clone(self.world.state.backups().sources().find(|source| source.name() == name).expect("the source exists"))
+        Arc::clone(
+            self.world
+                .state
+                .backups()
+                .sources()
+                .find(|source| source.name() == name)
+                .expect("the source exists"),
+        )
     }
 
     fn request(&mut self, name: &str) -> Result<(), BackupError> {
@@ -158,7 +206,8 @@ impl Leader {
 
     fn is_overdue(&self) -> bool {
         let state = &self.world.state;
-        backups::overdue_since(state, &Coverage::of(state), &self.source("data"), self.world.now).is_some()
+        backups::overdue_since(state, &Coverage::of(state), &self.source("data"), self.world.now)
+            .is_some()
     }
 }
 
@@ -177,15 +226,27 @@ pub(super) fn describe(step: &BackupStep) -> String {
 
 fn coverage(world: &World) -> String {
     let Coverage { covered, uncovered } = Coverage::of(&world.state);
-    let covered = covered.into_iter().map(|data| format!("{}@{}", data.location.name, data.location.hostname));
-    Vec::from_iter(covered.chain(uncovered.into_iter().map(|data| format!("{}={:?}", data.location.name, data.gap)))).join(" ")
+    let covered = covered
+        .into_iter()
+        .map(|data| format!("{}@{}", data.location.name, data.location.hostname));
+    Vec::from_iter(
+        covered.chain(
+            uncovered.into_iter().map(|data| format!("{}={:?}", data.location.name, data.gap)),
+        ),
+    )
+    .join(" ")
 }
 
 #[test]
 fn labels_exclude_a_volume_and_include_a_bind() {
     let mut world = World::with_nodes(1).service_with("db", 1, mount("data cache")).settled();
     world.update("db", |spec| {
-        let bind = Mount { kind: MountType::Bind, source: "/srv/".into(), target: "/files".into(), ..Mount::default() };
+        let bind = Mount {
+            kind: MountType::Bind,
+            source: "/srv/".into(),
+            target: "/files".into(),
+            ..Mount::default()
+        };
         spec.task_template
             .container_spec
             .get_or_insert_default()
@@ -199,24 +260,42 @@ fn labels_exclude_a_volume_and_include_a_bind() {
     world.settle_for(10);
     assert_eq!(coverage(&world), "/srv@n1 data@n1 cache=Excluded");
     world.remove("db");
-    assert_eq!(coverage(&world.service_with("other", 1, mount("cache")).settled()), "cache@n1 data=Unused");
+    assert_eq!(
+        coverage(&world.service_with("other", 1, mount("cache")).settled()),
+        "cache@n1 data=Unused"
+    );
 }
 
 #[test]
 fn a_label_with_a_mistake_is_rejected() {
     let world = database();
-    let mistakes = [(INCLUDE_LABEL, "/dat"), (DUMP_LABEL, "/dat:x"), (SCHEDULE_LABEL, "0 0 30 2 *"), (SCHEDULE_LABEL, "* * * * * *")];
+    let mistakes = [
+        (INCLUDE_LABEL, "/dat"),
+        (DUMP_LABEL, "/dat:x"),
+        (SCHEDULE_LABEL, "0 0 30 2 *"),
+        (SCHEDULE_LABEL, "* * * * * *"),
+    ];
     for (name, value) in mistakes.into_iter().chain([(EXCLUDE_LABEL, "/data")]) {
         let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
         label(name, value)(&mut spec);
-        assert_eq!(backups::check_backup_spec(&spec, None).is_ok(), name == EXCLUDE_LABEL, "{value}");
+        assert_eq!(
+            backups::check_backup_spec(&spec, None).is_ok(),
+            name == EXCLUDE_LABEL,
+            "{value}"
+        );
     }
 }
 
 #[test]
 fn data_that_tasks_use_together_is_saved_together_and_before_the_state() {
-    let world = World::with_nodes(1).service_with("db", 1, mount("data wal")).service_with("other", 1, mount("files")).settled();
-    let mut leader = Leader::new(world.service_with("log", 1, both(mount("logs"), label(sidecar::SIDECAR_LABEL, "db"))), "last=2");
+    let world = World::with_nodes(1)
+        .service_with("db", 1, mount("data wal"))
+        .service_with("other", 1, mount("files"))
+        .settled();
+    let mut leader = Leader::new(
+        world.service_with("log", 1, both(mount("logs"), label(sidecar::SIDECAR_LABEL, "db"))),
+        "last=2",
+    );
     leader.request("data").unwrap();
     assert_eq!(leader.work_after(0), "data+logs+wal, state");
     assert_eq!(leader.world.state.backups().active_runs().count(), 0);
@@ -226,10 +305,20 @@ fn data_that_tasks_use_together_is_saved_together_and_before_the_state() {
 
 #[test]
 fn a_dump_does_not_delay_the_other_data_of_its_node() {
-    let world = World::with_nodes(1).service_with("db", 1, both(mount("data"), label(DUMP_LABEL, "/data:dump")));
-    let mut leader = Leader::new(world.service_with("a", 1, mount("one")).service_with("b", 1, mount("two")), "last=2");
+    let world = World::with_nodes(1).service_with(
+        "db",
+        1,
+        both(mount("data"), label(DUMP_LABEL, "/data:dump")),
+    );
+    let mut leader = Leader::new(
+        world.service_with("a", 1, mount("one")).service_with("b", 1, mount("two")),
+        "last=2",
+    );
     leader.world.advance(DAY);
-    assert_eq!(Vec::from_iter(leader.steps().iter().map(describe)), ["save data", "save images", "save one"]);
+    assert_eq!(
+        Vec::from_iter(leader.steps().iter().map(describe)),
+        ["save data", "save images", "save one"]
+    );
 }
 
 #[test]
@@ -240,7 +329,10 @@ fn a_dead_node_fails_only_its_own_data_which_is_retried_and_becomes_overdue() {
         leader.world.down("n1");
         leader.world.settle();
         let failed = "data: node n1 is down, state";
-        assert_eq!([DAY, 599, 1, HOUR, HOUR].map(|seconds| leader.work_after(seconds)), [failed, "", failed, failed, ""]);
+        assert_eq!(
+            [DAY, 599, 1, HOUR, HOUR].map(|seconds| leader.work_after(seconds)),
+            [failed, "", failed, failed, ""]
+        );
         assert!(!leader.is_overdue());
         assert_eq!((leader.nights(3), leader.is_overdue()), (1, true));
     }
@@ -249,26 +341,40 @@ fn a_dead_node_fails_only_its_own_data_which_is_retried_and_becomes_overdue() {
 #[test]
 fn schedules_follow_labels_outages_and_a_clock_that_goes_back() {
     let mut leader = Leader::new(database(), "last=1");
-    assert_eq!([HOUR, 400 * DAY, HOUR].map(|seconds| leader.work_after(seconds)), ["", "data, state", ""]);
+    assert_eq!(
+        [HOUR, 400 * DAY, HOUR].map(|seconds| leader.work_after(seconds)),
+        ["", "data, state", ""]
+    );
     leader.world.set_clock_back(390 * 24 * 3600);
     assert_eq!([0, HOUR].map(|seconds| leader.work_after(seconds)), ["data, state", ""]);
     leader.world.update("db", both(label(SCHEDULE_LABEL, "@hourly"), label(KEEP_LABEL, "last=3")));
     assert_eq!([HOUR; 3].map(|seconds| leader.work_after(seconds)), ["data, state"; 3]);
     // The two earlier snapshots have not reached their dates.
     assert_eq!(leader.stored().len(), 2 + 3);
-    leader.world.commit(Actor::Operator, backups::disable(&leader.world.state, leader.world.now).unwrap());
-    assert_eq!((&*leader.work_after(DAY), leader.is_overdue(), leader.request("data")), ("", false, Err(BackupError::Disabled)));
+    leader
+        .world
+        .commit(Actor::Operator, backups::disable(&leader.world.state, leader.world.now).unwrap());
+    assert_eq!(
+        (&*leader.work_after(DAY), leader.is_overdue(), leader.request("data")),
+        ("", false, Err(BackupError::Disabled))
+    );
 }
 
 #[test]
 fn retention_keeps_the_last_snapshot_of_each_period_and_outlived_strays_go() {
     let mut leader = Leader::new(database(), "daily=2,weekly=3,monthly=2");
     leader.world.now = Timestamp::parse("2100-01-24T00:00:00Z").unwrap();
-    let stray = BackupSnapshot { id: "unrecorded".to_owned(), time: leader.world.now, ..BackupSnapshot::default() };
+    let stray = BackupSnapshot {
+        id: "unrecorded".to_owned(),
+        time: leader.world.now,
+        ..BackupSnapshot::default()
+    };
     leader.stored().push(stray);
     assert_eq!(leader.nights(2), 3);
     leader.nights(23);
-    let days = Vec::from_iter(leader.stored().iter().map(|snapshot| snapshot.time.to_string()[5..10].to_owned()));
+    let days = Vec::from_iter(
+        leader.stored().iter().map(|snapshot| snapshot.time.to_string()[5..10].to_owned()),
+    );
     assert_eq!(days, ["01-31", "02-07", "02-14", "02-17", "02-18"]);
 }
 
@@ -295,7 +401,9 @@ fn a_volume_that_is_suddenly_empty_pushes_out_nothing_until_it_is_back_or_accept
         assert_eq!((leader.nights(5), &leader.stored()[..2]), (4, &good[..]));
         assert_eq!(leader.source("data").shrunk_from().unwrap().id, good[1].id);
         if is_accepted {
-            leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+            leader
+                .world
+                .commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
         } else {
             leader.bytes = good[1].bytes;
         }
@@ -305,7 +413,8 @@ fn a_volume_that_is_suddenly_empty_pushes_out_nothing_until_it_is_back_or_accept
 
 #[test]
 fn a_held_snapshot_keeps_those_that_were_frozen_with_it() {
-    let mut leader = Leader::new(World::with_nodes(1).service_with("db", 1, sticky("config data")), "last=1");
+    let mut leader =
+        Leader::new(World::with_nodes(1).service_with("db", 1, sticky("config data")), "last=1");
     leader.nights(1);
     let good = leader.source("config").snapshots[0].clone();
     leader.bytes = 0;
@@ -331,7 +440,17 @@ fn each_day_verifies_the_next_part_and_a_failed_part_is_repeated() {
     assert_eq!(status(&leader), (4, false));
     leader.stored().remove(0);
     assert_eq!(leader.nights(1), leader.source("data").snapshots.len());
-    assert!(leader.source("data").last_prune.clone().unwrap().failure.unwrap().error.ends_with("is missing in the target"));
+    assert!(
+        leader
+            .source("data")
+            .last_prune
+            .clone()
+            .unwrap()
+            .failure
+            .unwrap()
+            .error
+            .ends_with("is missing in the target")
+    );
 }
 
 #[test]
@@ -344,14 +463,24 @@ fn a_repository_follows_a_move_and_outlives_its_service_but_not_for_another_stac
     advance_to(&mut leader.world, MovePhase::Completed);
     leader.world.settle();
     assert_eq!(leader.work_after(0), "data, state");
-    assert_eq!((leader.stored().len(), &*leader.source("data").location().unwrap().hostname), (2, "n2"));
+    assert_eq!(
+        (leader.stored().len(), &*leader.source("data").location().unwrap().hostname),
+        (2, "n2")
+    );
     leader.world.remove("db");
     assert_eq!((leader.nights(2), leader.source("data").is_retired), (2, true));
     leader.world = leader.world.service_with("db", 1, sticky("data")).settled();
     assert_eq!(leader.nights(1), 3);
     leader.world.update("db", label(STACK_LABEL, "other"));
     leader.work_after(0);
-    assert!(leader.world.state.backups().sources_of("data").all(|(source, _)| source.snapshots.is_empty() == source.stack().is_some()));
+    assert!(
+        leader
+            .world
+            .state
+            .backups()
+            .sources_of("data")
+            .all(|(source, _)| source.snapshots.is_empty() == source.stack().is_some())
+    );
 }
 
 #[test]
@@ -360,23 +489,46 @@ fn records_stay_only_with_a_target_that_has_their_snapshots() {
     leader.nights(1);
     let own = [leader.source("state").snapshots[0].id.clone()];
     let deleted = |url, listed: &[String]| {
-        let changes = backups::enable(&leader.world.state, settings(url, "last=1"), listed, leader.world.now);
-        changes.map(|changes| changes.iter().filter(|change| matches!(change, Change::Delete { .. })).count())
+        let changes =
+            backups::enable(&leader.world.state, settings(url, "last=1"), listed, leader.world.now);
+        changes.map(|changes| {
+            changes.iter().filter(|change| matches!(change, Change::Delete { .. })).count()
+        })
     };
-    assert_eq!([deleted("s3://a", &own), deleted("s3://copy", &own), deleted("s3://a", &[])], [Ok(0), Ok(0), Ok(3)]);
-    assert_eq!(deleted("s3://b", &["other".to_owned()]), Err(BackupError::ForeignTarget("s3://b".to_owned())));
+    assert_eq!(
+        [deleted("s3://a", &own), deleted("s3://copy", &own), deleted("s3://a", &[])],
+        [Ok(0), Ok(0), Ok(3)]
+    );
+    assert_eq!(
+        deleted("s3://b", &["other".to_owned()]),
+        Err(BackupError::ForeignTarget("s3://b".to_owned()))
+    );
 }
 
 #[test]
 fn a_restore_ends_only_the_failure_of_the_state_backup() {
     for (failing, name, is_kept) in [("save state", "state", false), ("save data", "data", true)] {
-        let mut leader = Leader::new(World::with_nodes(1).service_with("db", 1, mount("data")), "last=2");
-        let has_failed = |leader: &Leader| leader.source(name).last_backup.as_ref().is_some_and(|attempt| attempt.failure.is_some());
+        let mut leader =
+            Leader::new(World::with_nodes(1).service_with("db", 1, mount("data")), "last=2");
+        let has_failed = |leader: &Leader| {
+            leader
+                .source(name)
+                .last_backup
+                .as_ref()
+                .is_some_and(|attempt| attempt.failure.is_some())
+        };
         leader.failing = failing;
         leader.work_after(DAY);
         assert!(has_failed(&leader), "{name}");
         let world = &mut leader.world;
-        world.commit(Actor::Planner, backups::plan_after_restore(&world.state, settings("s3://a", "last=2").target, world.now));
+        world.commit(
+            Actor::Planner,
+            backups::plan_after_restore(
+                &world.state,
+                settings("s3://a", "last=2").target,
+                world.now,
+            ),
+        );
         assert_eq!(has_failed(&leader), is_kept, "{name}");
         leader.failing = "";
         assert_eq!(leader.work_after(DAY), "data, state");

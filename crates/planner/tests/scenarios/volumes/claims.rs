@@ -4,7 +4,12 @@ use super::*;
 use swarm_types::claims::{CopyCondition, CopyReport, DISPOSABLE_LABEL, SHARED_LABEL};
 
 fn bind(source: &str) -> impl FnOnce(&mut ServiceSpec) {
-    let mount = Mount { kind: MountType::Bind, source: source.into(), target: "/data".into(), ..Mount::default() };
+    let mount = Mount {
+        kind: MountType::Bind,
+        source: source.into(),
+        target: "/data".into(),
+        ..Mount::default()
+    };
     |spec| spec.task_template.container_spec.get_or_insert_default().mounts.push(mount)
 }
 
@@ -14,7 +19,11 @@ fn job() -> ServiceMode {
 
 /// Runs `db.1` on n1, which has more tasks than n2.
 fn crowded(spec: impl FnOnce(&mut ServiceSpec)) -> World {
-    World::with_nodes(2).service_with("db", 1, spec).settled().service_with("web", 2, constrain(&["node.hostname==n1"])).settled()
+    World::with_nodes(2)
+        .service_with("db", 1, spec)
+        .settled()
+        .service_with("web", 2, constrain(&["node.hostname==n1"]))
+        .settled()
 }
 
 fn problems(world: &World) -> Vec<String> {
@@ -34,7 +43,10 @@ fn a_renamed_service_starts_on_the_data_after_its_former_writer() {
         world.remove("db");
         let mut world = world.service_with("store", 1, mount("data"));
         world.step();
-        assert_eq!(world.newest("store.1").status.err, "volume data is on node n1, where its former writer has yet to stop");
+        assert_eq!(
+            world.newest("store.1").status.err,
+            "volume data is on node n1, where its former writer has yet to stop"
+        );
         assert_eq!(location(&mut world, "store.1"), "n1");
         assert_eq!(problems(&world), [""; 0]);
     }
@@ -42,8 +54,11 @@ fn a_renamed_service_starts_on_the_data_after_its_former_writer() {
 
 /// Writes one service of a file as `docker stack deploy` does.
 fn deploy_service(world: &mut World, name: &str, connection: u64) {
-    let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::clone(&world.get("db").current.spec) };
-    spec.labels.extend([STACK_LABEL, STACK_IMAGE_LABEL].map(|label| (label.to_owned(), "shop".to_owned())));
+    let mut spec =
+        ServiceSpec { name: name.to_owned(), ..ServiceSpec::clone(&world.get("db").current.spec) };
+    spec.labels.extend(
+        [STACK_LABEL, STACK_IMAGE_LABEL].map(|label| (label.to_owned(), "shop".to_owned())),
+    );
     let mut changes = match world.state.service_named(name) {
         Some(stored) => update_service(stored, spec, world.now, &mut world.ids),
         None => new_service(spec, world.now, &mut world.ids).1,
@@ -61,7 +76,11 @@ fn a_service_that_the_docker_cli_has_renamed_waits_until_the_old_one_has_ended()
         for (connection, name) in (1..).zip(["db", "store", "db", "store"]) {
             deploy_service(&mut world, name, connection);
         }
-        assert_waits(&mut world, "store.1", "volume data has the writer db, which the stack file lacks");
+        assert_waits(
+            &mut world,
+            "store.1",
+            "volume data has the writer db, which the stack file lacks",
+        );
         world.report("db.1", TaskState::Failed);
         assert_waits(&mut world, "store.1", "volume data has the writer db");
         world.settle_for(6);
@@ -87,10 +106,16 @@ fn a_file_with_both_services_gets_two_writers_in_any_order() {
 
 #[test]
 fn two_services_swap_their_volumes_without_a_second_writer() {
-    let mut world = World::with_nodes(1).service_with("a", 1, sticky("x")).service_with("b", 1, sticky("y")).settled();
+    let mut world = World::with_nodes(1)
+        .service_with("a", 1, sticky("x"))
+        .service_with("b", 1, sticky("y"))
+        .settled();
     let old = world.newest("b.1");
     for (name, source) in [("a", "y"), ("b", "x")] {
-        world.update(name, |spec| spec.task_template.container_spec.get_or_insert_default().mounts[0].source = source.into());
+        world.update(name, |spec| {
+            spec.task_template.container_spec.get_or_insert_default().mounts[0].source =
+                source.into()
+        });
     }
     let first = world.newest("a.1");
     world.step();
@@ -107,7 +132,10 @@ fn a_replica_never_joins_its_sibling_unless_the_mount_is_shared() {
     let mut world = World::with_nodes(3).service_with("db", 3, sticky("data")).settled();
     world.down("n3");
     assert!(location(&mut world, "db.3").ends_with("`swarm volume forget --node n3 data`"));
-    assert!(matches!(adopt_volume(&world.state, "data", world.node("n1"), "n3", world.now), Err(VolumeError::Sibling { .. })));
+    assert!(matches!(
+        adopt_volume(&world.state, "data", world.node("n1"), "n3", world.now),
+        Err(VolumeError::Sibling { .. })
+    ));
     world.commit(Actor::Operator, forget_volume(&world.state, "data", "n3").unwrap());
     assert_waits(&mut world, "db.3", "volume data has another replica as its writer");
     assert_eq!(preview_placement(&world.state, &[world.get("db").id]).failures.len(), 1);
@@ -118,7 +146,8 @@ fn a_replica_never_joins_its_sibling_unless_the_mount_is_shared() {
 #[test]
 fn the_label_for_writers_keeps_all_replicas_on_one_copy() {
     let writers = |value| label(swarm_types::volumes::WRITERS_LABEL, value);
-    let mut world = World::with_nodes(3).service_with("db", 3, both(sticky("data"), writers("one"))).settled();
+    let mut world =
+        World::with_nodes(3).service_with("db", 3, both(sticky("data"), writers("one"))).settled();
     assert_waits(&mut world, "db.2", "volume data has another replica as its writer: lower");
     world.update("db", writers("many"));
     assert_eq!(["db.1", "db.2", "db.3"].map(|slot| location(&mut world, slot)), ["n1"; 3]);
@@ -133,11 +162,18 @@ fn a_helper_on_the_volume_does_not_let_the_database_write_twice() {
 
 #[test]
 fn a_canary_does_not_double_the_writer_of_a_sidecar() {
-    let world = World::with_nodes(1).service("web", 1).service_with("log", 1, both(mount("data"), label("swarm.sidecar-of", "web")));
+    let world = World::with_nodes(1).service("web", 1).service_with(
+        "log",
+        1,
+        both(mount("data"), label("swarm.sidecar-of", "web")),
+    );
     let mut world = world.settled();
     let mut spec = ServiceSpec::clone(&world.get("web").current.spec);
     label("swarm.canary", "1")(&mut spec);
-    assert_eq!(check_canary_sidecars(&world.state, &spec), Err(CanaryError::LocalMount("/data".into())));
+    assert_eq!(
+        check_canary_sidecars(&world.state, &spec),
+        Err(CanaryError::LocalMount("/data".into()))
+    );
     // An earlier release has accepted the pair.
     world.update("web", label("swarm.canary", "1"));
     world.image("web", "image:2");
@@ -183,12 +219,17 @@ fn a_migration_without_the_label_finds_a_filled_volume() {
 
 #[test]
 fn data_that_stays_behind_is_named_until_a_move_brings_it() {
-    const LEFT: &str = "db.1 starts on another node without the data in data, which stays on node n1";
-    let mut world = crowded(both(mount("data"), both(host_port(80), constrain(&["node.hostname==n1"]))));
+    const LEFT: &str =
+        "db.1 starts on another node without the data in data, which stays on node n1";
+    let mut world =
+        crowded(both(mount("data"), both(host_port(80), constrain(&["node.hostname==n1"]))));
     assert!(start(&mut world, "data", "n2").unwrap_err().contains("together with the label"));
     world.update("db", constrain(&["node.hostname==n2"]));
     let forecast = preview_placement(&world.state, &[world.get("db").id]);
-    assert!(forecast.data_warnings[0].1.starts_with(LEFT) && forecast.data_warnings[0].1.contains("move --from n1 data n2"));
+    assert!(
+        forecast.data_warnings[0].1.starts_with(LEFT)
+            && forecast.data_warnings[0].1.contains("move --from n1 data n2")
+    );
     assert_eq!(location(&mut world, "db.1"), "n2");
     for is_cancelled in [true, false] {
         assert_eq!(problems(&world), [LEFT]);
@@ -211,7 +252,9 @@ fn a_copy_that_is_empty_or_forgotten_is_no_problem() {
     let mut world = crowded(bind("/srv/db"));
     world.drain("n1");
     assert_eq!(location(&mut world, "db.1"), "n2");
-    for (condition, count) in [(CopyCondition::Empty, 0), (CopyCondition::Exempt, 0), (CopyCondition::Present, 1)] {
+    for (condition, count) in
+        [(CopyCondition::Empty, 0), (CopyCondition::Exempt, 0), (CopyCondition::Present, 1)]
+    {
         report(&mut world, "n1", condition);
         assert_eq!(problems(&world).len(), count);
     }
@@ -253,7 +296,10 @@ fn adopt_cures_a_copy_that_a_move_under_a_fast_clock_has_superseded() {
     report(&mut world, "n1", CopyCondition::Superseded(moved_at));
     world.report("db.1", TaskState::Failed);
     assert_waits(&mut world, "db.1", "volume data was moved from node n1 after the backup");
-    world.commit(Actor::Operator, adopt_volume(&world.state, "data", world.node("n1"), "", world.now).unwrap());
+    world.commit(
+        Actor::Operator,
+        adopt_volume(&world.state, "data", world.node("n1"), "", world.now).unwrap(),
+    );
     world.step();
     assert!(existing_volumes(&world.state, &world.newest("db.1"))["data"] >= moved_at);
 }
@@ -262,7 +308,8 @@ fn adopt_cures_a_copy_that_a_move_under_a_fast_clock_has_superseded() {
 fn the_volumes_that_one_job_mounts_get_one_node() {
     let mut world = World::with_nodes(3).service_with("a", 1, sticky("x"));
     world.add_service("dump", job(), both(mount("x y"), label(schedule::SCHEDULE_LABEL, "@daily")));
-    let mut world = world.service_with("b", 1, both(sticky("y"), constrain(&["node.hostname!=n1"])));
+    let mut world =
+        world.service_with("b", 1, both(sticky("y"), constrain(&["node.hostname!=n1"])));
     assert_eq!(["a.1", "b.1"].map(|slot| location(&mut world, slot)), ["n2"; 2]);
 }
 
@@ -270,7 +317,9 @@ fn the_volumes_that_one_job_mounts_get_one_node() {
 fn a_database_keeps_its_room_in_a_restart_and_in_an_update() {
     let world = World::with_nodes(1).service_with("batch", 0, reserve_memory(3 * GIB));
     let world = world.service_with("db", 1, both(sticky("data"), reserve_memory(5 * GIB)));
-    let mut world = world.service_with("log", 1, both(label("swarm.sidecar-of", "db"), reserve_memory(2 * GIB))).settled();
+    let mut world = world
+        .service_with("log", 1, both(label("swarm.sidecar-of", "db"), reserve_memory(2 * GIB)))
+        .settled();
     world.scale("batch", 1);
     world.settle();
     world.report("db.1", TaskState::Failed);
@@ -315,7 +364,8 @@ fn a_slot_that_shared_a_copy_before_the_label_does_not_return_to_it() {
 
 #[test]
 fn the_volume_of_a_waiting_slot_stays_protected_after_a_rename() {
-    let mut world = World::with_nodes(2).service_with("db", 2, sticky("data-{{.Task.Slot}}")).settled();
+    let mut world =
+        World::with_nodes(2).service_with("db", 2, sticky("data-{{.Task.Slot}}")).settled();
     world.drain("n2");
     world.remove("db");
     let world = world.service_with("store", 2, sticky("data-{{.Task.Slot}}")).settled();
@@ -324,14 +374,20 @@ fn the_volume_of_a_waiting_slot_stays_protected_after_a_rename() {
 
 #[test]
 fn a_renamed_service_returns_beside_its_helper() {
-    let mut world = crowded(mount("data")).service_with("backup", 1, both(mount("data"), constrain(&["node.hostname==n1"]))).settled();
+    let mut world = crowded(mount("data"))
+        .service_with("backup", 1, both(mount("data"), constrain(&["node.hostname==n1"])))
+        .settled();
     world.remove("db");
     assert_eq!(location(&mut world.service_with("store", 1, mount("data")), "store.1"), "n1");
 }
 
 #[test]
 fn the_sidecars_of_a_draining_slot_do_not_rewrite_the_record() {
-    let world = World::with_nodes(2).service("web", 1).service_with("log", 1, both(mount("data"), label("swarm.sidecar-of", "web")));
+    let world = World::with_nodes(2).service("web", 1).service_with(
+        "log",
+        1,
+        both(mount("data"), label("swarm.sidecar-of", "web")),
+    );
     let mut world = world.settled();
     world.drain("n1");
     for _ in 0..3 {
@@ -379,7 +435,12 @@ fn an_update_names_a_dropped_mount_and_a_first_start_that_it_interrupts() {
     world.update("db", constrain(&["node.hostname==n2"]));
     world.settle();
     assert_eq!(problems(&world).len(), 1);
-    world.update("db", |spec| spec.task_template.container_spec.get_or_insert_default().mounts.clear());
+    world.update("db", |spec| {
+        spec.task_template.container_spec.get_or_insert_default().mounts.clear()
+    });
     let forecast = preview_placement(&world.state, &[world.get("db").id]);
-    assert_eq!(forecast.data_warnings[0].1, "the new tasks no longer mount /srv, whose data stays on node n2");
+    assert_eq!(
+        forecast.data_warnings[0].1,
+        "the new tasks no longer mount /srv, whose data stays on node n2"
+    );
 }

@@ -1,4 +1,5 @@
-//! Tests that a restore deletes nothing, and that no task of a restored cluster starts without its data.
+//! Tests that a restore deletes nothing, and that no task of a restored cluster starts without its
+//! data.
 
 use super::*;
 use swarm_planner::backups::{self, Coverage};
@@ -23,23 +24,43 @@ fn back_up_except(world: &mut World, failing: &str) {
             min_age: Duration::ZERO,
             enabled_at: None,
         };
-        world.commit(Actor::Operator, backups::enable(&world.state, settings, &[], world.now).expect("the settings are valid"));
+        world.commit(
+            Actor::Operator,
+            backups::enable(&world.state, settings, &[], world.now)
+                .expect("the settings are valid"),
+        );
     }
     reconcile_sources(world);
-    let is_up = |node| world.state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready);
-    let reachable = world.state.backups().sources().filter(|source| source.location().is_some_and(|it| is_up(it.node)));
-    let changes = reachable.filter(|source| !source.is_retired && source.name() != failing).map(|source| {
-        let mut source = BackupSource::clone(source);
-        let id = format!("{}@{}#{}", source.name(), source.location().map_or("", |it| &it.hostname), source.snapshots.len() + 1);
-        source.snapshots.push(BackupSnapshot { id, time: world.now.after(Duration::from_millis(5)), ..BackupSnapshot::default() });
-        Change::update(Object::BackupSource(Arc::new(source)))
-    });
+    let is_up =
+        |node| world.state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready);
+    let reachable = world
+        .state
+        .backups()
+        .sources()
+        .filter(|source| source.location().is_some_and(|it| is_up(it.node)));
+    let changes =
+        reachable.filter(|source| !source.is_retired && source.name() != failing).map(|source| {
+            let mut source = BackupSource::clone(source);
+            let id = format!(
+                "{}@{}#{}",
+                source.name(),
+                source.location().map_or("", |it| &it.hostname),
+                source.snapshots.len() + 1
+            );
+            source.snapshots.push(BackupSnapshot {
+                id,
+                time: world.now.after(Duration::from_millis(5)),
+                ..BackupSnapshot::default()
+            });
+            Change::update(Object::BackupSource(Arc::new(source)))
+        });
     world.commit(Actor::Planner, changes.collect());
     world.advance(1);
 }
 
 fn reconcile_sources(world: &mut World) {
-    let plan = backups::plan_backups(&world.state, &Coverage::of(&world.state), world.now, &mut world.ids);
+    let plan =
+        backups::plan_backups(&world.state, &Coverage::of(&world.state), world.now, &mut world.ids);
     world.commit(Actor::Planner, plan.changes);
 }
 
@@ -54,14 +75,21 @@ fn of(volume: &str) -> RestoreRequest<'_> {
 }
 
 fn describe(world: &World, moving: &VolumeMove) -> String {
-    let ids = Vec::from_iter(moving.restore.iter().flat_map(|it| it.snapshots.values()).map(|it| it.id.as_str()));
+    let ids = Vec::from_iter(
+        moving.restore.iter().flat_map(|it| it.snapshots.values()).map(|it| it.id.as_str()),
+    );
     format!("{} to {}", ids.join(" "), world.state.hostname(moving.target))
 }
 
 /// Returns the snapshots and the target, or the error.
 fn restore(world: &mut World, request: RestoreRequest<'_>, target: &str) -> String {
     let target = (!target.is_empty()).then(|| Arc::clone(world.node(target)));
-    match start_restore(&world.state, RestoreRequest { target: target.as_deref(), ..request }, world.now, &mut world.ids) {
+    match start_restore(
+        &world.state,
+        RestoreRequest { target: target.as_deref(), ..request },
+        world.now,
+        &mut world.ids,
+    ) {
         Ok(started) => {
             world.commit(Actor::Operator, started.changes);
             describe(world, &started.volume_move)
@@ -71,13 +99,19 @@ fn restore(world: &mut World, request: RestoreRequest<'_>, target: &str) -> Stri
 }
 
 fn end_pass(world: &mut World, result: Result<(), &str>) {
-    world.commit(Actor::Planner, end_copy_pass(&world.state, &last_move(world), result.map_err(str::to_owned), world.now));
+    world.commit(
+        Actor::Planner,
+        end_copy_pass(&world.state, &last_move(world), result.map_err(str::to_owned), world.now),
+    );
 }
 
 /// Restores the state of the world. Its nodes have yet to return.
 fn restored(mut world: World) -> World {
     world.history_limit(5);
-    let cluster = Cluster { restored_at: Some(world.now), ..Cluster::clone(world.state.cluster().expect("the cluster exists")) };
+    let cluster = Cluster {
+        restored_at: Some(world.now),
+        ..Cluster::clone(world.state.cluster().expect("the cluster exists"))
+    };
     world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
     world.commit(Actor::Operator, plan_data_recovery(&world.state, world.now));
     world
@@ -90,7 +124,9 @@ fn recover(world: &mut World) -> String {
         reconcile_sources(world);
         let batches = advance_data_recovery(&world.state, world.now, &mut world.ids);
         if batches.is_empty() {
-            let mut active = Vec::from_iter(world.state.volumes().active_moves().map(|moving| describe(world, moving)));
+            let mut active = Vec::from_iter(
+                world.state.volumes().active_moves().map(|moving| describe(world, moving)),
+            );
             active.sort();
             return active.join(", ");
         }
@@ -100,10 +136,17 @@ fn recover(world: &mut World) -> String {
 }
 
 fn complete(world: &mut World) {
-    for moving in Vec::from_iter(world.state.volumes().active_moves().map(|moving| moving.id)).repeat(2) {
+    for moving in
+        Vec::from_iter(world.state.volumes().active_moves().map(|moving| moving.id)).repeat(2)
+    {
         world.commit(
             Actor::Planner,
-            end_copy_pass(&world.state, world.state.volumes().volume_move(moving).expect("it is stored"), Ok(()), world.now),
+            end_copy_pass(
+                &world.state,
+                world.state.volumes().volume_move(moving).expect("it is stored"),
+                Ok(()),
+                world.now,
+            ),
         );
         world.settle_for(1);
     }
@@ -112,10 +155,21 @@ fn complete(world: &mut World) {
 
 #[test]
 fn a_restore_in_place_stops_all_users_only_for_the_exchange() {
-    let world = World::with_nodes(2).service_with("db", 1, both(mount("data"), restart(RestartCondition::None, Duration::ZERO, 0)));
-    let mut world = saved(world.settled().global_with("agent", mount("data")).service_with("log", 1, label(sidecar::SIDECAR_LABEL, "db")));
+    let world = World::with_nodes(2).service_with(
+        "db",
+        1,
+        both(mount("data"), restart(RestartCondition::None, Duration::ZERO, 0)),
+    );
+    let mut world = saved(world.settled().global_with("agent", mount("data")).service_with(
+        "log",
+        1,
+        label(sidecar::SIDECAR_LABEL, "db"),
+    ));
     assert!(restore(&mut world, of("data"), "").contains("several nodes (n1, n2)"));
-    assert_eq!(restore(&mut world, RestoreRequest { from: "n1", ..of("data") }, ""), "data@n1#1 to n1");
+    assert_eq!(
+        restore(&mut world, RestoreRequest { from: "n1", ..of("data") }, ""),
+        "data@n1#1 to n1"
+    );
     assert!(start(&mut world, "data", "n2").unwrap_err().contains("is being restored"));
     assert_eq!(world.step(), "");
     advance_to(&mut world, MovePhase::Finishing);
@@ -136,16 +190,27 @@ fn no_task_starts_on_a_part_of_a_failed_restore() {
     world.node_state("n1", NodeState::Ready);
     assert_waits(&mut world, "db.1", "volume data is being restored");
     end_pass(&mut world, Ok(()));
-    assert_eq!((last_move(&world).phase, last_move(&world).error.as_str()), (MovePhase::Failed, "node n1 is down"));
+    assert_eq!(
+        (last_move(&world).phase, last_move(&world).error.as_str()),
+        (MovePhase::Failed, "node n1 is down")
+    );
     assert_eq!(location(&mut world, "db.1"), "n1");
 }
 
 #[test]
 fn the_volumes_that_a_task_writes_return_to_one_time() {
     let read_only = |spec: &mut ServiceSpec| {
-        spec.task_template.container_spec.iter_mut().flat_map(|it| &mut it.mounts).for_each(|mount| mount.read_only = true);
+        spec.task_template
+            .container_spec
+            .iter_mut()
+            .flat_map(|it| &mut it.mounts)
+            .for_each(|mount| mount.read_only = true);
     };
-    let world = World::with_nodes(1).service_with("db", 1, sticky("data wal")).service_with("web", 1, sticky("files"));
+    let world = World::with_nodes(1).service_with("db", 1, sticky("data wal")).service_with(
+        "web",
+        1,
+        sticky("files"),
+    );
     let mut world = world.service_with("reader", 1, both(mount("data files"), read_only)).settled();
     world.add_node("n2");
     assert!(restore(&mut world, of("data"), "").starts_with("volume data has no backup:"));
@@ -154,7 +219,11 @@ fn the_volumes_that_a_task_writes_return_to_one_time() {
     for (request, target, expected) in [
         (of("data"), "", "data@n1#2 wal@n1#2 to n1"),
         (RestoreRequest { at: Some(first), ..of("wal") }, "", "data@n1#1 wal@n1#1 to n1"),
-        (RestoreRequest { at: Some(Timestamp::from_nanos(1)), ..of("wal") }, "", "volume wal has no backup from that time"),
+        (
+            RestoreRequest { at: Some(Timestamp::from_nanos(1)), ..of("wal") },
+            "",
+            "volume wal has no backup from that time",
+        ),
         (of("data"), "n2", "the tasks of volume data also need volume files on node n1"),
         (RestoreRequest { beside: Some("wal"), ..of("data") }, "", "a volume wal exists"),
     ] {
@@ -163,7 +232,10 @@ fn the_volumes_that_a_task_writes_return_to_one_time() {
         complete(&mut world);
     }
     let task = world.newest("db.1");
-    assert_eq!(restore(&mut world, RestoreRequest { beside: Some("old"), ..of("data") }, "n2"), "data@n1#3 to n2");
+    assert_eq!(
+        restore(&mut world, RestoreRequest { beside: Some("old"), ..of("data") }, "n2"),
+        "data@n1#3 to n2"
+    );
     complete(&mut world);
     assert_eq!(world.newest("db.1"), task);
     assert_eq!(location(&mut world.service_with("viewer", 1, mount("old")), "viewer.1"), "n2");
@@ -171,11 +243,18 @@ fn the_volumes_that_a_task_writes_return_to_one_time() {
 
 #[test]
 fn a_dead_host_that_returns_is_no_second_home() {
-    let mut world = saved(World::with_nodes(3).service_with("db", 1, both(sticky("data cache"), label(EXCLUDE_LABEL, "/cache"))));
+    let mut world = saved(World::with_nodes(3).service_with(
+        "db",
+        1,
+        both(sticky("data cache"), label(EXCLUDE_LABEL, "/cache")),
+    ));
     world.down("n1");
     assert_eq!(recover(&mut world), "");
     let reason = location(&mut world, "db.1");
-    assert!(reason.contains("is down: start it, restore its backup with `swarm volume restore data`"), "{reason}");
+    assert!(
+        reason.contains("is down: start it, restore its backup with `swarm volume restore data`"),
+        "{reason}"
+    );
     assert!(last_awaited_backup(&world.state, &world.newest("db.1")).is_some());
     assert_eq!(restore(&mut world, of("data"), "n3"), "data@n1#1 to n3");
     complete(&mut world);
@@ -186,7 +265,10 @@ fn a_dead_host_that_returns_is_no_second_home() {
     world.node_state("n1", NodeState::Ready);
     world.down("n3");
     assert_waits(&mut world, "db.1", "volume data is on node n3, which is down");
-    assert_eq!(world.state.volumes().named("data").unwrap().state_on(world.node_id("n1")), Some(CopyState::Kept));
+    assert_eq!(
+        world.state.volumes().named("data").unwrap().state_on(world.node_id("n1")),
+        Some(CopyState::Kept)
+    );
 }
 
 #[test]
@@ -195,7 +277,10 @@ fn a_task_that_has_started_empty_gets_its_data_where_it_runs() {
     world.down("n1");
     let mut world = saved(world);
     assert!(restore(&mut world, of("data"), "").contains("name one with --from"));
-    assert_eq!(restore(&mut world, RestoreRequest { from: "n1", ..of("data") }, ""), "data@n1#1 to n2");
+    assert_eq!(
+        restore(&mut world, RestoreRequest { from: "n1", ..of("data") }, ""),
+        "data@n1#1 to n2"
+    );
     complete(&mut world);
     assert_eq!(location(&mut world, "db.1"), "n2");
     assert!(unsettled_copies(&world.state).is_empty());
@@ -206,8 +291,15 @@ fn a_task_that_has_started_empty_gets_its_data_where_it_runs() {
 fn new_hosts_get_the_data_as_they_join() {
     let mut world = World::with_nodes(2);
     world.label("n1", "disk", "ssd");
-    let world = world.service_with("db", 2, both(mount("data"), restart(RestartCondition::None, Duration::ZERO, 0))).settled();
-    let world = world.service_with("fast", 1, both(sticky("index"), constrain(&["node.labels.disk==ssd"])));
+    let world = world
+        .service_with(
+            "db",
+            2,
+            both(mount("data"), restart(RestartCondition::None, Duration::ZERO, 0)),
+        )
+        .settled();
+    let world =
+        world.service_with("fast", 1, both(sticky("index"), constrain(&["node.labels.disk==ssd"])));
     let mut world = restored(saved(world.global_with("agent", mount("spool"))));
     world.add_node("n3");
     assert_eq!(recover(&mut world), "");
@@ -219,8 +311,16 @@ fn new_hosts_get_the_data_as_they_join() {
     complete(&mut world);
     assert_eq!(recover(&mut world), "");
     assert_eq!(["db.1", "agent.n3"].map(|slot| location(&mut world, slot)), ["n3"; 2]);
-    assert_waits(&mut world, "db.2", "volume data waits for a node to be restored on (node n3 already has");
-    assert_waits(&mut world, "fast.1", "volume index waits for a node to be restored on (node n3 cannot run service fast: scheduling");
+    assert_waits(
+        &mut world,
+        "db.2",
+        "volume data waits for a node to be restored on (node n3 already has",
+    );
+    assert_waits(
+        &mut world,
+        "fast.1",
+        "volume index waits for a node to be restored on (node n3 cannot run service fast: scheduling",
+    );
     world.add_node("n4");
     world.label("n4", "disk", "ssd");
     assert_eq!(recover(&mut world), "data@n2#1 to n4, index@n1#1 to n4, spool@n2#1 to n4");
@@ -248,9 +348,21 @@ fn an_original_node_keeps_its_newer_data() {
 
 #[test]
 fn only_a_label_lets_a_task_start_without_data_that_has_no_backup() {
-    let settings = Mount { kind: MountType::Bind, source: "/srv/etc".into(), target: "/etc".into(), read_only: true, ..Mount::default() };
-    let reads = |spec: &mut ServiceSpec| spec.task_template.container_spec.get_or_insert_default().mounts.push(settings);
-    let world = World::with_nodes(1).service_with("web", 1, both(mount("files cache"), label(EXCLUDE_LABEL, "/cache")));
+    let settings = Mount {
+        kind: MountType::Bind,
+        source: "/srv/etc".into(),
+        target: "/etc".into(),
+        read_only: true,
+        ..Mount::default()
+    };
+    let reads = |spec: &mut ServiceSpec| {
+        spec.task_template.container_spec.get_or_insert_default().mounts.push(settings)
+    };
+    let world = World::with_nodes(1).service_with(
+        "web",
+        1,
+        both(mount("files cache"), label(EXCLUDE_LABEL, "/cache")),
+    );
     let world = saved(world.service_with("proxy", 1, both(reads, label(INCLUDE_LABEL, "/etc"))));
     let mut world = restored(world.service_with("db", 1, mount("data")).settled());
     world.add_node("n2");
@@ -287,7 +399,9 @@ fn a_failed_recovery_tries_each_node_once_and_none_after_the_former_host() {
 #[test]
 fn concurrent_recoveries_do_not_overcommit_a_node() {
     let large = |volume| both(sticky(volume), reserve_memory(5 * GIB));
-    let mut world = restored(saved(World::with_nodes(2).service_with("a", 1, large("aa")).service_with("b", 1, large("bb"))));
+    let mut world = restored(saved(
+        World::with_nodes(2).service_with("a", 1, large("aa")).service_with("b", 1, large("bb")),
+    ));
     world.down("n1");
     world.down("n2");
     world.add_node("n3");
@@ -307,7 +421,12 @@ fn a_forgotten_volume_does_not_hold_back_the_others_of_its_task() {
 
 #[test]
 fn the_volumes_of_a_removed_service_return_together() {
-    let mut world = saved(World::with_nodes(1).service_with("db", 1, sticky("data wal")).service_with("web", 1, sticky("files")));
+    let mut world =
+        saved(World::with_nodes(1).service_with("db", 1, sticky("data wal")).service_with(
+            "web",
+            1,
+            sticky("files"),
+        ));
     world.remove("db");
     world.remove("web");
     recover(&mut world);
@@ -319,8 +438,16 @@ fn a_volume_without_a_copy_on_a_live_node_returns_with_the_others() {
     let mut world = saved(World::with_nodes(1).service_with("db", 1, sticky("data wal")));
     let mut record = swarm_state::Volume::clone(world.state.volumes().named("wal").unwrap());
     record.copies.clear();
-    let source = BackupSource { is_retired: true, ..BackupSource::clone(world.state.backups().sources_of("wal").next().unwrap().0) };
-    world.commit(Actor::Operator, [Object::Volume(Arc::new(record)), Object::BackupSource(Arc::new(source))].map(Change::update).into());
+    let source = BackupSource {
+        is_retired: true,
+        ..BackupSource::clone(world.state.backups().sources_of("wal").next().unwrap().0)
+    };
+    world.commit(
+        Actor::Operator,
+        [Object::Volume(Arc::new(record)), Object::BackupSource(Arc::new(source))]
+            .map(Change::update)
+            .into(),
+    );
     assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 wal@n1#1 to n1");
 }
 
@@ -330,5 +457,11 @@ fn a_failed_download_starts_a_verification() {
     restore(&mut world, of("data"), "");
     end_pass(&mut world, Err("the backup is damaged"));
     reconcile_sources(&mut world);
-    assert!(world.state.backups().active_runs().any(|run| run.kind == swarm_state::BackupRunKind::RegularVerification));
+    assert!(
+        world
+            .state
+            .backups()
+            .active_runs()
+            .any(|run| run.kind == swarm_state::BackupRunKind::RegularVerification)
+    );
 }

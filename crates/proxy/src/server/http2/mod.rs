@@ -1,9 +1,12 @@
-//! Serves an HTTP/2 connection with h2 itself, because hyper can neither send status 100 nor change a window on demand.
+//! Serves an HTTP/2 connection with h2 itself, because hyper can neither send status 100 nor change
+//! a window on demand.
 //!
-//! A window bounds the unread bytes of uploads in the proxy's memory, and also the bytes that a client can send per round trip. Every
-//! connection starts with small windows. A limited number of connections get large ones.
+//! A window bounds the unread bytes of uploads in the proxy's memory, and also the bytes that a
+//! client can send per round trip. Every connection starts with small windows. A limited number of
+//! connections get large ones.
 //!
-//! h2 alone parses the frames. It resets a stream whose query has an unescaped `"`, `<` or `>`, and the connection goes on.
+//! h2 alone parses the frames. It resets a stream whose query has an unescaped `"`, `<` or `>`, and
+//! the connection goes on.
 
 mod stream;
 
@@ -40,7 +43,8 @@ pub(super) async fn serve(
         .await?;
     let mut shutdown = pin!(shutdown.fuse());
     let large_upload = Arc::new(Notify::new());
-    // HTTP/2 cannot take back the window of a connection, so the permit lasts as long as the connection.
+    // HTTP/2 cannot take back the window of a connection, so the permit lasts as long as the
+    // connection.
     let mut window_permit = None;
     loop {
         tokio::select! {
@@ -50,7 +54,8 @@ pub(super) async fn serve(
                 tokio::spawn(stream::serve(Arc::clone(client), request, responder, Arc::clone(&large_upload)));
             }
             () = large_upload.notified(), if window_permit.is_none() => {
-                // h2 refuses new settings until the client has acknowledged the first ones. The upload notifies again.
+                // h2 refuses new settings until the client has acknowledged the first ones. The
+                // upload notifies again.
                 if let Some(permit) = client.permit.reserve_large_windows()
                     && connection.set_initial_window_size(LARGE_STREAM_WINDOW_BYTES).is_ok()
                 {

@@ -25,12 +25,14 @@ use tokio::{
     time::timeout,
 };
 
-/// Half of the first window, so that the large window arrives before TCP's slow start has filled the first.
+/// Half of the first window, so that the large window arrives before TCP's slow start has filled
+/// the first.
 const LARGE_UPLOAD_BYTES: usize = 128 << 10;
-/// Smaller frames do not count, because h2 ends a connection that fills a large window with tiny frames.
+/// Smaller frames do not count, because h2 ends a connection that fills a large window with tiny
+/// frames.
 const BULK_FRAME_BYTES_MIN: usize = 512;
-/// The proxy reads a refused body up to this size before it responds. The stream would otherwise end with a reset, which curl 7.88 reports
-/// instead of the response.
+/// The proxy reads a refused body up to this size before it responds. The stream would otherwise
+/// end with a reset, which curl 7.88 reports instead of the response.
 const DISCARDED_BYTES_MAX: u64 = 256 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,16 +43,29 @@ pub(super) async fn serve(
     mut responder: SendResponse<Bytes>,
     large_upload: Arc<Notify>,
 ) -> Result<(), BoxError> {
-    let expects_continue =
-        request.headers().get(header::EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
+    let expects_continue = request
+        .headers()
+        .get(header::EXPECT)
+        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
     let (first_read_tx, first_read_rx) = oneshot::channel();
     let first_read_tx = expects_continue.then_some(first_read_tx);
     let mut first_read_rx = first_read_rx.fuse();
-    let remaining_bytes = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    let is_small = !expects_continue && remaining_bytes.is_some_and(|bytes: u64| bytes <= DISCARDED_BYTES_MAX);
+    let remaining_bytes = request
+        .headers()
+        .get(header::CONTENT_LENGTH)
+        .and_then(|value| value.to_str().ok()?.parse().ok());
+    let is_small =
+        !expects_continue && remaining_bytes.is_some_and(|bytes: u64| bytes <= DISCARDED_BYTES_MAX);
     let (unread_tx, unread_rx) = is_small.then(oneshot::channel::<RecvStream>).unzip();
     let request = request.map(|stream| {
-        Body::wrap(RequestBody { stream: Some(stream), unread_tx, remaining_bytes, first_read_tx, bulk_bytes: 0, large_upload })
+        Body::wrap(RequestBody {
+            stream: Some(stream),
+            unread_tx,
+            remaining_bytes,
+            first_read_tx,
+            bulk_bytes: 0,
+            large_upload,
+        })
     });
     let mut handling = Box::pin(handle(client, request));
     let response = loop {
@@ -76,11 +91,16 @@ async fn discard_body(mut stream: RecvStream) -> Result<(), h2::Error> {
     Ok(())
 }
 
-async fn send_response(response: Response<ResponseBody>, mut responder: SendResponse<Bytes>) -> Result<(), BoxError> {
+async fn send_response(
+    response: Response<ResponseBody>,
+    mut responder: SendResponse<Bytes>,
+) -> Result<(), BoxError> {
     let (mut head, body) = response.into_parts();
     // A middleware may have added one, and HTTP/2 forbids them.
     remove_hop_by_hop(&mut head.headers);
-    let format_date = || HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())).expect("a date is ASCII");
+    let format_date = || {
+        HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())).expect("a date is ASCII")
+    };
     head.headers.entry(header::DATE).or_insert_with(format_date);
     let is_empty = body.is_end_stream();
     if let Some(length) = body.size_hint().exact().filter(|_| !is_empty) {
@@ -90,7 +110,9 @@ async fn send_response(response: Response<ResponseBody>, mut responder: SendResp
     if is_empty {
         return Ok(());
     }
-    send_body(body, &mut stream).await.inspect_err(|error| stream.send_reset(find_reset_reason(&**error)))
+    send_body(body, &mut stream)
+        .await
+        .inspect_err(|error| stream.send_reset(find_reset_reason(&**error)))
 }
 
 async fn send_body(mut body: ResponseBody, stream: &mut SendStream<Bytes>) -> Result<(), BoxError> {
@@ -105,10 +127,13 @@ async fn send_body(mut body: ResponseBody, stream: &mut SendStream<Bytes>) -> Re
             Some(Err(frame)) => (frame.into_data().unwrap_or_default(), body.is_end_stream()),
             None => (Bytes::new(), true),
         };
-        // h2 buffers without a limit, so the data waits until the client's window and the send buffer have room.
+        // h2 buffers without a limit, so the data waits until the client's window and the send
+        // buffer have room.
         stream.reserve_capacity(data.len().min(1));
         while !data.is_empty() && stream.capacity() == 0 {
-            poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or("the client has reset the stream")??;
+            poll_fn(|cx| stream.poll_capacity(cx))
+                .await
+                .ok_or("the client has reset the stream")??;
         }
         stream.send_data(data, is_last)?;
         if is_last {
@@ -120,7 +145,9 @@ async fn send_body(mut body: ResponseBody, stream: &mut SendStream<Bytes>) -> Re
 /// Passes on the reason of a task, from which a gRPC client derives its status.
 fn find_reset_reason(error: &(dyn Error + 'static)) -> Reason {
     let mut chain = std::iter::successors(Some(error), |&error| error.source());
-    chain.find_map(|error| error.downcast_ref::<h2::Error>()?.reason()).unwrap_or(Reason::INTERNAL_ERROR)
+    chain
+        .find_map(|error| error.downcast_ref::<h2::Error>()?.reason())
+        .unwrap_or(Reason::INTERNAL_ERROR)
 }
 
 struct RequestBody {
@@ -129,7 +156,8 @@ struct RequestBody {
     unread_tx: Option<oneshot::Sender<RecvStream>>,
     /// h2 resets a stream whose data differs from its `Content-Length`.
     remaining_bytes: Option<u64>,
-    /// Causes status 100. The first read follows the guards and the connect to a task, so a refused client uploads nothing.
+    /// Causes status 100. The first read follows the guards and the connect to a task, so a refused
+    /// client uploads nothing.
     first_read_tx: Option<oneshot::Sender<()>>,
     bulk_bytes: usize,
     large_upload: Arc<Notify>,
@@ -159,7 +187,8 @@ impl HttpBody for RequestBody {
             return stream.poll_trailers(cx)?.map(|trailers| trailers.map(Frame::trailers).map(Ok));
         };
         stream.flow_control().release_capacity(data.len())?;
-        self.remaining_bytes = self.remaining_bytes.map(|bytes| bytes.saturating_sub(data.len() as u64));
+        self.remaining_bytes =
+            self.remaining_bytes.map(|bytes| bytes.saturating_sub(data.len() as u64));
         if self.bulk_bytes >= LARGE_UPLOAD_BYTES {
             self.large_upload.notify_one();
         } else if data.len() >= BULK_FRAME_BYTES_MIN {

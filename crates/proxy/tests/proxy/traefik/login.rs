@@ -1,4 +1,5 @@
-//! Logs in through a real oauth2-proxy, behind Traefik and behind the proxy. The test plays the identity provider.
+//! Logs in through a real oauth2-proxy, behind Traefik and behind the proxy. The test plays the
+//! identity provider.
 
 use super::{
     record::start_traefik,
@@ -37,10 +38,22 @@ async fn a_visitor_logs_in_through_oauth2_proxy_and_returns_to_the_page() {
     let provider = serve(respond_as_provider).await;
     let (_socket, port) = reserve_port();
     let _oauth = Command::new("oauth2-proxy")
-        .args(["--provider=keycloak", "--client-id=site", "--client-secret=test", "--email-domain=*", "--whitelist-domain=site.test"])
+        .args([
+            "--provider=keycloak",
+            "--client-id=site",
+            "--client-secret=test",
+            "--email-domain=*",
+            "--whitelist-domain=site.test",
+        ])
         .args(["--reverse-proxy", "--set-xauthrequest", "--cookie-secure=false"])
-        .args(["login", "redeem", "validate"].map(|step| format!("--{step}-url=http://127.0.0.1:{provider}/{step}")))
-        .args([format!("--http-address=127.0.0.1:{port}"), format!("--cookie-secret={}", "a".repeat(32))])
+        .args(
+            ["login", "redeem", "validate"]
+                .map(|step| format!("--{step}-url=http://127.0.0.1:{provider}/{step}")),
+        )
+        .args([
+            format!("--http-address=127.0.0.1:{port}"),
+            format!("--cookie-secret={}", "a".repeat(32)),
+        ])
         .kill_on_drop(true)
         .spawn()
         .unwrap();
@@ -51,9 +64,25 @@ async fn a_visitor_logs_in_through_oauth2_proxy_and_returns_to_the_page() {
     for (name, ports) in [("Traefik", traefik_ports), ("the proxy", our_ports)] {
         for target in ["/errors?a=1&b=2", "/signin"] {
             let mut curl = Command::new("curl");
-            curl.args(["-q", "-siL", "--cookie", "", "--noproxy", "*", "--connect-to", &format!(":80:127.0.0.1:{}", ports.http)]);
-            let text = String::from_utf8(curl.arg(format!("http://site.test{target}")).output().await.unwrap().stdout).unwrap();
-            assert!(text.contains(&format!("task site {target}\n")) && text.contains("email: ann@site.test"), "{name}: {text}");
+            curl.args([
+                "-q",
+                "-siL",
+                "--cookie",
+                "",
+                "--noproxy",
+                "*",
+                "--connect-to",
+                &format!(":80:127.0.0.1:{}", ports.http),
+            ]);
+            let text = String::from_utf8(
+                curl.arg(format!("http://site.test{target}")).output().await.unwrap().stdout,
+            )
+            .unwrap();
+            assert!(
+                text.contains(&format!("task site {target}\n"))
+                    && text.contains("email: ann@site.test"),
+                "{name}: {text}"
+            );
         }
     }
 }
@@ -61,8 +90,16 @@ async fn a_visitor_logs_in_through_oauth2_proxy_and_returns_to_the_page() {
 fn respond_as_provider(request: &Request<Incoming>) -> Response<String> {
     let mut response = Response::builder().header("content-type", "application/json");
     if request.uri().path() == "/login" {
-        let state = request.uri().query().unwrap().split('&').find(|pair| pair.starts_with("state=")).unwrap();
-        response = response.status(302).header("location", format!("http://site.test/oauth2/callback?code=1&{state}"));
+        let state = request
+            .uri()
+            .query()
+            .unwrap()
+            .split('&')
+            .find(|pair| pair.starts_with("state="))
+            .unwrap();
+        response = response
+            .status(302)
+            .header("location", format!("http://site.test/oauth2/callback?code=1&{state}"));
     }
     response.body(r#"{"access_token": "token", "email": "ann@site.test"}"#.to_owned()).unwrap()
 }

@@ -1,4 +1,5 @@
-//! Records the responses of a real Traefik. Its Swarm provider reads the labels from a stand-in for the Engine API.
+//! Records the responses of a real Traefik. Its Swarm provider reads the labels from a stand-in for
+//! the Engine API.
 
 use super::table::{NETWORK, ProxyPorts, send_request, serve, start_services};
 use crate::support::{reserve_port, until};
@@ -26,7 +27,9 @@ async fn record_the_responses_of_traefik() {
 /// One of the services must serve `site.test`.
 pub(super) async fn start_traefik(specs: Vec<ServiceSpec>) -> (Child, ProxyPorts) {
     let api_port = serve(move |request| {
-        let response = Response::builder().header("content-type", "application/json").header("api-version", "1.44");
+        let response = Response::builder()
+            .header("content-type", "application/json")
+            .header("api-version", "1.44");
         response.body(respond_as_engine(&specs, request.uri()).to_string()).unwrap()
     })
     .await;
@@ -42,7 +45,10 @@ pub(super) async fn start_traefik(specs: Vec<ServiceSpec>) -> (Child, ProxyPorts
         .spawn()
         .unwrap();
     let ports = ProxyPorts { http, https };
-    until("the routes of Traefik", async || send_request("http://site.test/", ports).await.starts_with("200").then_some(())).await;
+    until("the routes of Traefik", async || {
+        send_request("http://site.test/", ports).await.starts_with("200").then_some(())
+    })
+    .await;
     (traefik, ports)
 }
 

@@ -1,4 +1,5 @@
-//! An ext4 file system on a loop device, with simulated power cuts. Needs root. Tests of other crates include this file by its path.
+//! An ext4 file system on a loop device, with simulated power cuts. Needs root. Tests of other
+//! crates include this file by its path.
 
 use std::fs::File;
 use std::io::Write;
@@ -18,7 +19,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Disk {
     dir: TempDir,
     device: PathBuf,
-    /// Keeps the device attached. The kernel detaches it after the last use, also when the test is killed.
+    /// Keeps the device attached. The kernel detaches it after the last use, also when the test is
+    /// killed.
     _attached: File,
     store: ImageLocation,
 }
@@ -32,8 +34,8 @@ enum ImageLocation {
 }
 
 impl Disk {
-    /// Creates a disk, or returns why this machine cannot. Moves the calling thread into a new mount namespace, which its later threads and
-    /// child processes inherit.
+    /// Creates a disk, or returns why this machine cannot. Moves the calling thread into a new
+    /// mount namespace, which its later threads and child processes inherit.
     pub(crate) fn create(bytes: u64) -> Result<Disk, String> {
         Disk::create_in(ImageLocation::TempDir, bytes)
     }
@@ -68,9 +70,12 @@ impl Disk {
     fn make(dir: TempDir, store: ImageLocation, bytes: u64) -> Result<Disk, String> {
         let image = dir.path().join("store/image");
         File::create(&image).unwrap().set_len(bytes).unwrap();
-        run(Command::new("mkfs.ext4").args(["-q", "-F", "-E", "lazy_itable_init=0,lazy_journal_init=0"]).arg(&image))?;
+        run(Command::new("mkfs.ext4")
+            .args(["-q", "-F", "-E", "lazy_itable_init=0,lazy_journal_init=0"])
+            .arg(&image))?;
         if store == ImageLocation::Tmpfs {
-            // The file system's metadata needs allocated blocks. `fstrim` later turns only the free blocks into holes.
+            // The file system's metadata needs allocated blocks. `fstrim` later turns only the free
+            // blocks into holes.
             run(Command::new("fallocate").args(["--length", &bytes.to_string()]).arg(&image))?;
         }
         let device = run(Command::new("losetup").args(["--find", "--show"]).arg(&image))?;
@@ -103,7 +108,9 @@ impl Disk {
     /// Waits until no file is open. The threads of sled close theirs after the database is dropped.
     pub(crate) fn unmount(&self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
-        while let Err(error) = run(Command::new("umount").arg(self.mount_point()).env("LC_ALL", "C")) {
+        while let Err(error) =
+            run(Command::new("umount").arg(self.mount_point()).env("LC_ALL", "C"))
+        {
             assert!(error.contains("busy") && Instant::now() < deadline, "{error}");
         }
     }
@@ -112,7 +119,8 @@ impl Disk {
         self.dir.path().join("store/filler")
     }
 
-    /// Makes write-back fail for blocks that were not allocated before. Requires a mounted [thin](Self::create_thin) disk.
+    /// Makes write-back fail for blocks that were not allocated before. Requires a mounted
+    /// [thin](Self::create_thin) disk.
     #[allow(dead_code, reason = "not every crate that includes this file has such a test")]
     pub(crate) fn fail_new_blocks(&self) {
         assert_eq!(self.store, ImageLocation::Tmpfs, "this disk has all its blocks");
@@ -147,8 +155,8 @@ impl Disk {
     }
 }
 
-/// Moves this thread into a new mount namespace. Otherwise a starting container would copy the mount and keep the shut-down file system
-/// alive after the unmount.
+/// Moves this thread into a new mount namespace. Otherwise a starting container would copy the
+/// mount and keep the shut-down file system alive after the unmount.
 fn leave_mount_namespace() -> Result<(), String> {
     let failed = || format!("needs a mount namespace: {}", std::io::Error::last_os_error());
     // SAFETY: takes no pointers; concerns only this thread.
@@ -174,7 +182,8 @@ impl Drop for Disk {
             }
         }
         if self.store == ImageLocation::Tmpfs
-            && let Err(error) = run(Command::new("umount").arg("-l").arg(self.dir.path().join("store")))
+            && let Err(error) =
+                run(Command::new("umount").arg("-l").arg(self.dir.path().join("store")))
         {
             eprintln!("{error}");
         }

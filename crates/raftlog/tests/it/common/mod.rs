@@ -59,11 +59,18 @@ pub(crate) fn bytes_of(entry: &Entry) -> &[u8] {
 }
 
 pub(crate) fn texts(entries: &[Entry]) -> String {
-    entries.iter().map(|entry| String::from_utf8_lossy(bytes_of(entry)).into_owned()).collect::<Vec<_>>().join(" ")
+    entries
+        .iter()
+        .map(|entry| String::from_utf8_lossy(bytes_of(entry)).into_owned())
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 pub(crate) fn meta(index: u64) -> SnapshotMetaOf<Types> {
-    SnapshotMeta { last_log_id: Some(log_id(1, index)), last_membership: StoredMembership::default() }
+    SnapshotMeta {
+        last_log_id: Some(log_id(1, index)),
+        last_membership: StoredMembership::default(),
+    }
 }
 
 pub(crate) async fn open(dir: &Path) -> Log {

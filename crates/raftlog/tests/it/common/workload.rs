@@ -1,6 +1,8 @@
-//! Runs a child process that writes to a log until it is killed, and checks that the log kept all acknowledged writes.
+//! Runs a child process that writes to a log until it is killed, and checks that the log kept all
+//! acknowledged writes.
 //!
-//! The child is a copy of the test binary. It prints a line before each deletion and after each acknowledgement.
+//! The child is a copy of the test binary. It prints a line before each deletion and after each
+//! acknowledgement.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -53,10 +55,13 @@ fn is_genuine(entry: &Entry) -> bool {
     let bytes = bytes_of(entry);
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(64)]);
     let mut parts = text.split('.').map(str::parse::<u64>);
-    let (Some(Ok(term)), Some(Ok(index)), Some(Ok(len))) = (parts.next(), parts.next(), parts.next()) else {
+    let (Some(Ok(term)), Some(Ok(index)), Some(Ok(len))) =
+        (parts.next(), parts.next(), parts.next())
+    else {
         return false;
     };
-    (term, index) == (entry.log_id.leader_id.term, entry.log_id.index) && bytes == content(term, index, len)
+    (term, index) == (entry.log_id.leader_id.term, entry.log_id.index)
+        && bytes == content(term, index, len)
 }
 
 /// The main function of the child. Does nothing in a normal run of the test binary.
@@ -116,7 +121,9 @@ async fn write_until_killed(dir: &Path, seed: u64, mix: SizeMix) {
                     _ => 300,
                 };
                 let count = if len > 100_000 { 1 } else { count };
-                let entries = (next..next + count).map(|index| entry(term, index, content(term, index, len))).collect();
+                let entries = (next..next + count)
+                    .map(|index| entry(term, index, content(term, index, len)))
+                    .collect();
                 append(&mut log, entries).await;
                 next += count;
                 log.save_committed(Some(log_id(term, next - 1))).await.unwrap();
@@ -196,9 +203,15 @@ impl ExpectedLog {
         for (&index, &term) in &self.acked {
             match found.get(&index) {
                 Some(&found_term) => {
-                    assert!(found_term == term || may_be_cut(index), "entry {index} was acknowledged in term {term}, found in {found_term}")
+                    assert!(
+                        found_term == term || may_be_cut(index),
+                        "entry {index} was acknowledged in term {term}, found in {found_term}"
+                    )
                 }
-                None => assert!(may_be_purged(index) || may_be_cut(index), "acknowledged entry {index} is lost"),
+                None => assert!(
+                    may_be_purged(index) || may_be_cut(index),
+                    "acknowledged entry {index} is lost"
+                ),
             }
         }
         assert!(vote_term(&mut log).await >= self.vote_term, "vote is lost");

@@ -22,7 +22,11 @@ fn short_references_are_fully_qualified() {
         ("host:5000/x:y", "host:5000/x:y", "host:5000/x:y"),
         ("[::1]:5000/x", "[::1]:5000/x", "[::1]:5000/x"),
         ("Example/x", "Example/x", "Example/x"),
-        ("reg.example.com/a.b/c__d/e---f:v_1.0-x", "reg.example.com/a.b/c__d/e---f:v_1.0-x", "reg.example.com/a.b/c__d/e---f:v_1.0-x"),
+        (
+            "reg.example.com/a.b/c__d/e---f:v_1.0-x",
+            "reg.example.com/a.b/c__d/e---f:v_1.0-x",
+            "reg.example.com/a.b/c__d/e---f:v_1.0-x",
+        ),
         ("library/a/b", "docker.io/library/a/b", "library/a/b"),
         (&digested, &full_digested, &digested),
         (&both, &full_both, &both),
@@ -81,7 +85,11 @@ fn invalid_references_are_rejected() {
         &other_digest,
     ];
     for text in texts {
-        assert!(ImageReference::parse(text).is_err(), "{text:?} is read as {:?}", ImageReference::parse(text));
+        assert!(
+            ImageReference::parse(text).is_err(),
+            "{text:?} is read as {:?}",
+            ImageReference::parse(text)
+        );
     }
 }
 

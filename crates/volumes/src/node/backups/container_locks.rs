@@ -1,7 +1,8 @@
 //! Lets one process at a time freeze a container.
 //!
-//! The label `swarm.backup.max-freeze=10m` lets a freeze last ten minutes. With one lock for the node, the backups of all other stacks would
-//! wait that long. So each container has its own lock: one byte of a file, which needs no cleanup and which a crash releases.
+//! The label `swarm.backup.max-freeze=10m` lets a freeze last ten minutes. With one lock for the
+//! node, the backups of all other stacks would wait that long. So each container has its own lock:
+//! one byte of a file, which needs no cleanup and which a crash releases.
 
 use crate::tree::digest;
 use std::{
@@ -53,9 +54,16 @@ fn offset_of(container: &str) -> libc::off_t {
 }
 
 fn lock_byte(file: &File, offset: libc::off_t, command: libc::c_int) -> io::Result<()> {
-    let range = libc::flock { l_type: libc::F_WRLCK as _, l_whence: libc::SEEK_SET as _, l_start: offset, l_len: 1, l_pid: 0 };
+    let range = libc::flock {
+        l_type: libc::F_WRLCK as _,
+        l_whence: libc::SEEK_SET as _,
+        l_start: offset,
+        l_len: 1,
+        l_pid: 0,
+    };
 
-    // SAFETY: the descriptor is open, and the pointer leads to an initialized description of a lock.
+    // SAFETY: the descriptor is open, and the pointer leads to an initialized description of a
+    // lock.
     while unsafe { libc::fcntl(file.as_raw_fd(), command, &raw const range) } != 0 {
         let error = io::Error::last_os_error();
         if error.kind() != ErrorKind::Interrupted {

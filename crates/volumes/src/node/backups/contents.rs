@@ -13,7 +13,8 @@ pub(super) enum SnapshotContents {
     Directory { disk_bytes: u64 },
     /// A directory whose only entry is the source of a bind.
     File { disk_bytes: u64 },
-    /// The files of the volume as a tar archive. The values are those of the root, which an archive may lack.
+    /// The files of the volume as a tar archive. The values are those of the root, which an archive
+    /// may lack.
     Archive { uid: u32, gid: u32, mode: u32 },
     /// A file that only its database can load.
     Dump { source: String },
@@ -37,9 +38,13 @@ impl SnapshotContents {
         match (kind, &Vec::from_iter(rest.split(' ').map_while(|number| number.parse().ok()))[..]) {
             ("directory", &[disk_bytes]) => Ok(Self::Directory { disk_bytes }),
             ("file", &[disk_bytes]) => Ok(Self::File { disk_bytes }),
-            ("archive", &[uid, gid, mode]) => Ok(Self::Archive { uid: uid as u32, gid: gid as u32, mode: mode as u32 }),
+            ("archive", &[uid, gid, mode]) => {
+                Ok(Self::Archive { uid: uid as u32, gid: gid as u32, mode: mode as u32 })
+            }
             ("dump", _) => Ok(Self::Dump { source: rest.to_owned() }),
-            _ => Err(refused("the snapshot is not that of a volume, or a later release has written it")),
+            _ => Err(refused(
+                "the snapshot is not that of a volume, or a later release has written it",
+            )),
         }
     }
 }

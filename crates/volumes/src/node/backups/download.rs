@@ -23,7 +23,11 @@ pub(crate) struct RestoredTree {
 }
 
 /// Replaces the entry [`TREE_NAME`] of `staging`.
-pub(crate) fn download(stream: &mut Duplex<'_>, request: &RestoreRequest, staging: &Directory) -> Result<RestoredTree> {
+pub(crate) fn download(
+    stream: &mut Duplex<'_>,
+    request: &RestoreRequest,
+    staging: &Directory,
+) -> Result<RestoredTree> {
     let mut snapshot = run_transfer(stream, Transfer::Describe, wait_for_snapshot)?;
     check_origin(&mut snapshot.labels, &request.origin_scope)?;
 
@@ -38,11 +42,17 @@ pub(crate) fn download(stream: &mut Duplex<'_>, request: &RestoreRequest, stagin
     let tree = TreeBuilder::create(staging, TREE_NAME)?;
     let usable = usable_bytes(staging)?;
     let needed = match contents {
-        SnapshotContents::Directory { disk_bytes } | SnapshotContents::File { disk_bytes } => disk_bytes,
+        SnapshotContents::Directory { disk_bytes } | SnapshotContents::File { disk_bytes } => {
+            disk_bytes
+        }
         SnapshotContents::Archive { .. } | SnapshotContents::Dump { .. } => snapshot.bytes,
     };
     if needed > usable {
-        return Err(refused(format!("the backup has {} MB, and the disk can spare {} MB", needed.div_ceil(1_000_000), usable / 1_000_000)));
+        return Err(refused(format!(
+            "the backup has {} MB, and the disk can spare {} MB",
+            needed.div_ceil(1_000_000),
+            usable / 1_000_000
+        )));
     }
 
     if let SnapshotContents::Archive { uid, gid, mode } = contents {
@@ -54,7 +64,10 @@ pub(crate) fn download(stream: &mut Duplex<'_>, request: &RestoreRequest, stagin
         let root = descriptor_path(staging).join(TREE_NAME);
         run_transfer(stream, Transfer::RestoreTree { root }, wait_for_snapshot)?;
     }
-    Ok(RestoredTree { labels: snapshot.labels, is_file: matches!(contents, SnapshotContents::File { .. }) })
+    Ok(RestoredTree {
+        labels: snapshot.labels,
+        is_file: matches!(contents, SnapshotContents::File { .. }),
+    })
 }
 
 /// The failure of one side fails the other, so this returns the earlier error.

@@ -25,25 +25,37 @@ use swarm_files::beneath::Directory;
 const HEAD_BYTES: usize = 1 << 20;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) fn save_dump(engine: &dyn Engine, stream: &mut Duplex<'_>, request: &DumpRequest) -> Result {
+pub(crate) fn save_dump(
+    engine: &dyn Engine,
+    stream: &mut Duplex<'_>,
+    request: &DumpRequest,
+) -> Result {
     let location = DataPath::require(engine, &request.name)?;
     let mut output = engine.run_in_task(&request.task, &request.command)?;
     let head = read_head(&mut output, stream)?;
     let contents = classify_dump(&head, &location, &request.name)?;
     let is_archive = matches!(contents, SnapshotContents::Archive { .. });
     let name = if is_archive { "dump.tar" } else { "dump" }.to_owned();
-    run_transfer(stream, Transfer::SaveStream { name, labels: contents.add_to(location.labels) }, |mut process| {
-        let mut saved = BufReader::with_capacity(CHUNK_BYTES, CopyingReader { input: head.chain(output), process: &mut process });
-        match is_archive {
-            // An archive that no restore would accept is no backup.
-            true => read_archive(&mut saved, None)?,
-            false => _ = io::copy(&mut saved, &mut io::sink())?,
-        }
-        wait_for_snapshot(process).map(drop)
-    })
+    run_transfer(
+        stream,
+        Transfer::SaveStream { name, labels: contents.add_to(location.labels) },
+        |mut process| {
+            let mut saved = BufReader::with_capacity(
+                CHUNK_BYTES,
+                CopyingReader { input: head.chain(output), process: &mut process },
+            );
+            match is_archive {
+                // An archive that no restore would accept is no backup.
+                true => read_archive(&mut saved, None)?,
+                false => _ = io::copy(&mut saved, &mut io::sink())?,
+            }
+            wait_for_snapshot(process).map(drop)
+        },
+    )
 }
 
-/// The heartbeats fail once the leader has ended the step. So a silent or trickling command does not keep this thread.
+/// The heartbeats fail once the leader has ended the step. So a silent or trickling command does
+/// not keep this thread.
 fn read_head(output: &mut dyn Read, manager: &mut Duplex<'_>) -> Result<Vec<u8>> {
     let mut head = vec![0; HEAD_BYTES];
     let mut filled = 0;
@@ -67,25 +79,39 @@ fn read_head(output: &mut dyn Read, manager: &mut Duplex<'_>) -> Result<Vec<u8>>
     Ok(head)
 }
 
-/// An archive is one of the volume if it has a file at the same path. That excludes `pg_dump -Ft`, and the archive of a subdirectory.
-pub(super) fn classify_dump(head: &[u8], location: &DataPath, name: &str) -> Result<SnapshotContents> {
+/// An archive is one of the volume if it has a file at the same path. That excludes `pg_dump -Ft`,
+/// and the archive of a subdirectory.
+pub(super) fn classify_dump(
+    head: &[u8],
+    location: &DataPath,
+    name: &str,
+) -> Result<SnapshotContents> {
     if head.is_empty() {
         return Err(refused("the dump command printed nothing"));
     }
     let tree = location.tree();
     let root = tree.open_directory()?;
     let mut archive = tar::Archive::new(head);
-    let is_archive =
-        !tree.is_file && archive.entries()?.raw(true).map_while(io::Result::ok).any(|entry| has_regular_file(&root, &entry.path_bytes()));
+    let is_archive = !tree.is_file
+        && archive
+            .entries()?
+            .raw(true)
+            .map_while(io::Result::ok)
+            .any(|entry| has_regular_file(&root, &entry.path_bytes()));
     let metadata = root.metadata()?;
     Ok(match is_archive {
-        true => SnapshotContents::Archive { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777 },
+        true => SnapshotContents::Archive {
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            mode: metadata.mode() & 0o7777,
+        },
         false => SnapshotContents::Dump { source: name.to_owned() },
     })
 }
 
 fn has_regular_file(root: &Directory, path: &[u8]) -> bool {
-    root.pin_descendant(Path::new(OsStr::from_bytes(path))).is_ok_and(|inode| inode.metadata.is_file())
+    root.pin_descendant(Path::new(OsStr::from_bytes(path)))
+        .is_ok_and(|inode| inode.metadata.is_file())
 }
 
 /// Passes all that it reads to the process.
@@ -100,7 +126,9 @@ impl<R: Read> Read for CopyingReader<'_, R> {
             match self.input.read(buffer) {
                 Ok(length) => return self.process.write_all(&buffer[..length]).map(|()| length),
                 // The command is silent. The process ends with the stream to the leader.
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.process.require_running()?,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.process.require_running()?
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -1,4 +1,5 @@
-//! Copies volumes and binds as they are at one instant: first while their writers run, and then the changes while they are frozen.
+//! Copies volumes and binds as they are at one instant: first while their writers run, and then the
+//! changes while they are frozen.
 
 use super::{cgroup::CgroupFreezer, journal::FreezeJournal, source::DataPath};
 use crate::{
@@ -44,9 +45,14 @@ impl Freeze<'_> {
             return Err(refused(reason));
         }
 
-        let copies = self.order.locations.iter().map(|location| FrozenFiles::create(location.tree(), self.state_dir));
+        let copies = self
+            .order
+            .locations
+            .iter()
+            .map(|location| FrozenFiles::create(location.tree(), self.state_dir));
         let mut copies = copies.collect::<Result<Vec<_>>>()?;
-        thread::scope(|scope| scope.spawn(|| self.copy_while_running(&mut copies)).join()).expect("a pass does not panic")?;
+        thread::scope(|scope| scope.spawn(|| self.copy_while_running(&mut copies)).join())
+            .expect("a pass does not panic")?;
         let mut outcome = Ok(());
         for _ in 0..FREEZES_MAX {
             outcome = self.copy_while_frozen(&mut copies);
@@ -57,7 +63,8 @@ impl Freeze<'_> {
         outcome.map(|()| copies)
     }
 
-    /// Has a thread of its own, because the clients wait for the last pass, which therefore keeps the normal priority.
+    /// Has a thread of its own, because the clients wait for the last pass, which therefore keeps
+    /// the normal priority.
     fn copy_while_running(&self, copies: &mut [FrozenFiles]) -> Result {
         lower_thread_priority()?;
         check_space(copies, self.check)?;
@@ -66,28 +73,36 @@ impl Freeze<'_> {
         if started_at.elapsed() > SHORT_PASS { run_passes(copies, self.check) } else { Ok(()) }
     }
 
-    /// The pass has a thread of its own, so that the freeze ends in time while a read hangs. The freeze never waits for the engine.
+    /// The pass has a thread of its own, so that the freeze ends in time while a read hangs. The
+    /// freeze never waits for the engine.
     fn copy_while_frozen(&self, copies: &mut [FrozenFiles]) -> Result {
         let writers = self.list_writers()?;
-        // This writer has started during the first pass. The manager's next request covers it if it is a task of the stack.
+        // This writer has started during the first pass. The manager's next request covers it if it
+        // is a task of the stack.
         if let Some(reason) = find_forbidden_pause(&writers, &self.order.pause) {
             return Err(VolumeError::Interrupted(reason));
         }
 
-        let journal = FreezeJournal::new(self.state_dir).lock(writers.iter().map(|writer| writer.id.clone()).collect())?;
+        let journal = FreezeJournal::new(self.state_dir)
+            .lock(writers.iter().map(|writer| writer.id.clone()).collect())?;
         (self.check)()?;
         let running = writers.iter().filter(|writer| writer.state == ContainerState::Running);
-        let freezers = running.map(|writer| CgroupFreezer::new(&writer.id, self.engine.find_cgroup(&writer.id)?));
+        let freezers = running
+            .map(|writer| CgroupFreezer::new(&writer.id, self.engine.find_cgroup(&writer.id)?));
         let freezers = freezers.collect::<Result<Vec<_>>>()?;
         if freezers.is_empty() {
             drop(journal);
-            return run_passes(copies, self.check).and_then(|()| self.require_no_other_writer(&writers));
+            return run_passes(copies, self.check)
+                .and_then(|()| self.require_no_other_writer(&writers));
         }
         let limit = self.order.limit;
         let deadline = Instant::now() + limit;
         let time_left = || deadline.saturating_duration_since(Instant::now());
-        let overrun =
-            || refused(format!("the copy needs a pause of more than {limit:?}; raise swarm.backup.max-freeze, or name a dump command"));
+        let overrun = || {
+            refused(format!(
+                "the copy needs a pause of more than {limit:?}; raise swarm.backup.max-freeze, or name a dump command"
+            ))
+        };
         let check = || if time_left().is_zero() { Err(overrun()) } else { (self.check)() };
         let (outcome_tx, outcome_rx) = mpsc::sync_channel(1);
         thread::scope(|scope| {
@@ -96,7 +111,9 @@ impl Freeze<'_> {
                 outcome_rx.recv_timeout(time_left()).map_err(|_| overrun())??;
                 freezers.iter().try_for_each(|freezer| match freezer.is_frozen()? {
                     Some(true) => Ok(()),
-                    Some(false) | None => Err(VolumeError::Interrupted("a container ended or resumed during the copy".to_owned())),
+                    Some(false) | None => Err(VolumeError::Interrupted(
+                        "a container ended or resumed during the copy".to_owned(),
+                    )),
                 })
             })
         })?;
@@ -106,17 +123,24 @@ impl Freeze<'_> {
     /// The writers that ran before were frozen. Each other one must have kept its state.
     fn require_no_other_writer(&self, before: &[ContainerMounts]) -> Result {
         let was_idle = |writer: &ContainerMounts| {
-            before.iter().any(|it| it.id == writer.id && [ContainerState::Running, writer.state].contains(&it.state))
+            before.iter().any(|it| {
+                it.id == writer.id && [ContainerState::Running, writer.state].contains(&it.state)
+            })
         };
         match self.list_writers()?.iter().find(|writer| !was_idle(writer)) {
-            Some(writer) => Err(VolumeError::Interrupted(format!("container {} started during the copy", writer.name))),
+            Some(writer) => Err(VolumeError::Interrupted(format!(
+                "container {} started during the copy",
+                writer.name
+            ))),
             None => Ok(()),
         }
     }
 
     fn list_writers(&self) -> Result<Vec<ContainerMounts>> {
         let mut containers = self.engine.list_mounts()?;
-        containers.retain(|container| self.order.locations.iter().any(|location| location.is_writable_by(container)));
+        containers.retain(|container| {
+            self.order.locations.iter().any(|location| location.is_writable_by(container))
+        });
         Ok(containers)
     }
 }
@@ -129,6 +153,8 @@ fn run_passes(copies: &mut [FrozenFiles], check: &dyn Fn() -> Result) -> Result 
 fn lower_thread_priority() -> Result {
     const NICE: libc::c_int = 10;
     // SAFETY: the calls take no pointer. On Linux they concern only the calling thread.
-    let status = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE.max(libc::getpriority(libc::PRIO_PROCESS, 0))) };
+    let status = unsafe {
+        libc::setpriority(libc::PRIO_PROCESS, 0, NICE.max(libc::getpriority(libc::PRIO_PROCESS, 0)))
+    };
     if status == 0 { Ok(()) } else { Err(std::io::Error::last_os_error().into()) }
 }

@@ -1,6 +1,7 @@
 //! The process that makes and holds the frozen copies of one backup, and the agent's handle for it.
 //!
-//! The process outlives a crash of the agent until it has thawed its containers. The agent thaws those of a crashed process.
+//! The process outlives a crash of the agent until it has thawed its containers. The agent thaws
+//! those of a crashed process.
 
 use super::freeze::{Freeze, FreezeOrder};
 use crate::{
@@ -48,21 +49,40 @@ impl FreezerProcess {
     pub(super) fn start(engine: &dyn Engine) -> Result<Self> {
         let (socket, child_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(HEARTBEAT_TIMEOUT))?;
-        let child = engine.freezer_command().stdin(OwnedFd::from(child_socket)).stdout(Stdio::null()).process_group(0).spawn();
-        Ok(Self { child: child.map_err(|error| refused(format!("could not start the process for the copy: {error}")))?, socket })
+        let child = engine
+            .freezer_command()
+            .stdin(OwnedFd::from(child_socket))
+            .stdout(Stdio::null())
+            .process_group(0)
+            .spawn();
+        Ok(Self {
+            child: child.map_err(|error| {
+                refused(format!("could not start the process for the copy: {error}"))
+            })?,
+            socket,
+        })
     }
 
-    pub(super) fn copy_all(&mut self, order: &FreezeOrder, manager: &mut dyn Channel) -> Result<Vec<FrozenCopy>> {
+    pub(super) fn copy_all(
+        &mut self,
+        order: &FreezeOrder,
+        manager: &mut dyn Channel,
+    ) -> Result<Vec<FrozenCopy>> {
         write_frame(&self.socket, order)?;
         while let Ok(event) = read_frame(&self.socket) {
             match event {
-                FreezerEvent::Heartbeat { has_progressed: true } => manager.send(Message::Heartbeat)?,
+                FreezerEvent::Heartbeat { has_progressed: true } => {
+                    manager.send(Message::Heartbeat)?
+                }
                 FreezerEvent::Heartbeat { has_progressed: false } => {}
                 FreezerEvent::Outcome(outcome) => return outcome,
             }
         }
         self.child.kill()?;
-        Err(VolumeError::Interrupted(format!("the process for the copy ended without a result ({})", self.child.wait()?)))
+        Err(VolumeError::Interrupted(format!(
+            "the process for the copy ended without a result ({})",
+            self.child.wait()?
+        )))
     }
 }
 
@@ -74,7 +94,8 @@ impl Drop for FreezerProcess {
     }
 }
 
-/// Serves the order on the socket that is the standard input. Returns when the agent has closed that socket.
+/// Serves the order on the socket that is the standard input. Returns when the agent has closed
+/// that socket.
 pub fn run_freezer(engine: &dyn Engine, state_dir: &Path) -> Result {
     let mut socket = &UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let order = read_frame(socket)?;
@@ -83,7 +104,12 @@ pub fn run_freezer(engine: &dyn Engine, state_dir: &Path) -> Result {
         let (_running_tx, running_rx) = mpsc::sync_channel::<()>(0);
         let heartbeats = scope.spawn(move || -> io::Result<()> {
             while running_rx.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                write_frame(socket, &FreezerEvent::Heartbeat { has_progressed: has_progressed.swap(false, Relaxed) })?;
+                write_frame(
+                    socket,
+                    &FreezerEvent::Heartbeat {
+                        has_progressed: has_progressed.swap(false, Relaxed),
+                    },
+                )?;
             }
             Ok(())
         });
@@ -93,7 +119,11 @@ pub fn run_freezer(engine: &dyn Engine, state_dir: &Path) -> Result {
         };
         Freeze { engine, state_dir, order: &order, check: &check }.copy_all()
     });
-    let outcome = copies.as_ref().map(|copies| copies.iter().map(FrozenFiles::copy).collect()).map_err(Clone::clone);
-    write_frame(socket, &FreezerEvent::Outcome(outcome)).map_err(|_| refused("the backup was cancelled"))?;
+    let outcome = copies
+        .as_ref()
+        .map(|copies| copies.iter().map(FrozenFiles::copy).collect())
+        .map_err(Clone::clone);
+    write_frame(socket, &FreezerEvent::Outcome(outcome))
+        .map_err(|_| refused("the backup was cancelled"))?;
     Ok(io::copy(&mut socket, &mut io::sink()).map(drop)?)
 }

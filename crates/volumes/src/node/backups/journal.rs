@@ -1,7 +1,8 @@
 //! Freezes containers, and records which ones are or were frozen.
 //!
-//! A process holds the locks of the containers that it freezes. So an open record with a container whose lock is free belongs to a process
-//! that has died. The file is not synced, because a power cut also ends the freeze.
+//! A process holds the locks of the containers that it freezes. So an open record with a container
+//! whose lock is free belongs to a process that has died. The file is not synced, because a power
+//! cut also ends the freeze.
 
 #![expect(clippy::disallowed_methods, reason = "the journal is in the state directory")]
 
@@ -16,7 +17,8 @@ use std::{
 };
 use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
 
-/// Older records are dropped once they have ended. A record matters only for the next few health checks.
+/// Older records are dropped once they have ended. A record matters only for the next few health
+/// checks.
 const RECORDS_MAX: usize = 256;
 
 #[derive(Serialize, Deserialize)]
@@ -43,11 +45,17 @@ impl FreezeJournal {
 
     /// Returns when the container was frozen. A current freeze ends now.
     pub fn list_freezes(&self, container: &str) -> Result<Vec<Range<SystemTime>>> {
-        let records = self.read()?.into_iter().filter(|record| record.freezers.iter().any(|freezer| freezer.container == container));
-        Ok(records.map(|record| record.began_at..record.ended_at.unwrap_or_else(SystemTime::now)).collect())
+        let records = self
+            .read()?
+            .into_iter()
+            .filter(|record| record.freezers.iter().any(|freezer| freezer.container == container));
+        Ok(records
+            .map(|record| record.began_at..record.ended_at.unwrap_or_else(SystemTime::now))
+            .collect())
     }
 
-    /// Thaws the containers of the processes that have died. Returns whether a living process still has a freeze.
+    /// Thaws the containers of the processes that have died. Returns whether a living process still
+    /// has a freeze.
     pub fn thaw_abandoned(&self) -> Result<bool> {
         if !self.0.try_exists()? {
             return Ok(false);
@@ -55,7 +63,8 @@ impl FreezeJournal {
 
         let mut has_living_freeze = false;
         for record in self.read()?.iter().filter(|record| record.ended_at.is_none()) {
-            let containers = record.freezers.iter().map(|freezer| freezer.container.clone()).collect();
+            let containers =
+                record.freezers.iter().map(|freezer| freezer.container.clone()).collect();
             match ContainerLocks::try_acquire(self.open_lock("containers")?, containers)? {
                 Some(locks) => self.end_freezes(&locks)?,
                 None => has_living_freeze = true,
@@ -75,10 +84,15 @@ impl FreezeJournal {
     fn end_freezes(&self, locks: &ContainerLocks) -> Result {
         let (_lock, mut records) = self.read_for_update()?;
 
-        let is_locked = |record: &FreezeRecord| record.freezers.iter().any(|freezer| locks.covers(&freezer.container));
+        let is_locked = |record: &FreezeRecord| {
+            record.freezers.iter().any(|freezer| locks.covers(&freezer.container))
+        };
         let mut has_changed = false;
-        for record in records.iter_mut().filter(|record| record.ended_at.is_none() && is_locked(record)) {
-            let outcomes = Vec::from_iter(record.freezers.iter().map(|freezer| freezer.set_frozen(false)));
+        for record in
+            records.iter_mut().filter(|record| record.ended_at.is_none() && is_locked(record))
+        {
+            let outcomes =
+                Vec::from_iter(record.freezers.iter().map(|freezer| freezer.set_frozen(false)));
             outcomes.into_iter().collect::<Result>()?;
             record.ended_at = Some(SystemTime::now());
             has_changed = true;
@@ -92,11 +106,16 @@ impl FreezeJournal {
 
         let surplus = records.len().saturating_sub(RECORDS_MAX - 1);
         records.extract_if(..surplus, |record| record.ended_at.is_some()).for_each(drop);
-        records.push(FreezeRecord { freezers: freezers.to_vec(), began_at: SystemTime::now(), ended_at: None });
+        records.push(FreezeRecord {
+            freezers: freezers.to_vec(),
+            began_at: SystemTime::now(),
+            ended_at: None,
+        });
         self.write(&records)
     }
 
-    /// The lock is held only for one change. A process of 0.2.0 holds it for its whole freeze, and has no other.
+    /// The lock is held only for one change. A process of 0.2.0 holds it for its whole freeze, and
+    /// has no other.
     fn read_for_update(&self) -> Result<(File, Vec<FreezeRecord>)> {
         let lock = self.open_lock("lock")?;
         lock.lock()?;
@@ -114,17 +133,26 @@ impl FreezeJournal {
 
     /// Only a power cut damages the file.
     fn read(&self) -> Result<Vec<FreezeRecord>> {
-        Ok(ignore_not_found(fs::read(&self.0))?.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).unwrap_or_default())
+        Ok(ignore_not_found(fs::read(&self.0))?
+            .and_then(|bytes| rmp_serde::from_slice(&bytes).ok())
+            .unwrap_or_default())
     }
 }
 
 impl LockedJournal {
-    /// A process that waits for the disk freezes only afterwards, and an error of `check` ends the wait for it.
-    pub(super) fn while_frozen(self, freezers: &[CgroupFreezer], check: &dyn Fn() -> Result, work: impl FnOnce() -> Result) -> Result {
+    /// A process that waits for the disk freezes only afterwards, and an error of `check` ends the
+    /// wait for it.
+    pub(super) fn while_frozen(
+        self,
+        freezers: &[CgroupFreezer],
+        check: &dyn Fn() -> Result,
+        work: impl FnOnce() -> Result,
+    ) -> Result {
         self.journal.add_record(freezers)?;
         let outcome = freeze_all(freezers, check).and_then(|()| work());
 
-        // The tasks must not wait for the lock of the file. The next call repeats a thaw that fails here, and reports it.
+        // The tasks must not wait for the lock of the file. The next call repeats a thaw that fails
+        // here, and reports it.
         freezers.iter().for_each(|freezer| _ = freezer.set_frozen(false));
         self.journal.end_freezes(&self.locks).and(outcome)
     }

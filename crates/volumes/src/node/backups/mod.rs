@@ -1,8 +1,10 @@
-//! The node's part of a backup and of a restore. The program `swarm-backup` reads and writes the repository.
+//! The node's part of a backup and of a restore. The program `swarm-backup` reads and writes the
+//! repository.
 //!
 //! Invariants:
 //! - A snapshot has the files of one instant, or the whole output of a command that has succeeded.
-//! - Only `journal.rs` freezes a container, and it records the container first. So the freeze ends after any crash.
+//! - Only `journal.rs` freezes a container, and it records the container first. So the freeze ends
+//!   after any crash.
 //! - A restore deletes only files that it has written itself.
 
 mod cgroup;

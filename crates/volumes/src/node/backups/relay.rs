@@ -16,18 +16,30 @@ use std::{
 const PART_BYTES_MAX: usize = 256 << 10;
 
 /// `drive` must end the process.
-pub(super) fn run_transfer<T>(stream: &mut Duplex<'_>, transfer: Transfer, drive: impl FnOnce(BackupProcess) -> Result<T>) -> Result<T> {
+pub(super) fn run_transfer<T>(
+    stream: &mut Duplex<'_>,
+    transfer: Transfer,
+    drive: impl FnOnce(BackupProcess) -> Result<T>,
+) -> Result<T> {
     let (peer, child_peer) = UnixStream::pair()?;
     let process = BackupProcess::start(&program_path()?, &Job::Node(transfer), Some(child_peer))?;
     let cancel_guard = process.cancel_guard()?;
     stream.send(Message::Transfer)?;
     thread::scope(|scope| {
-        let sender = scope.spawn(|| send_parts(&peer, &mut Duplex { input: &mut io::empty(), output: &mut *stream.output }));
+        let sender = scope.spawn(|| {
+            send_parts(&peer, &mut Duplex { input: &mut io::empty(), output: &mut *stream.output })
+        });
         // A broken stream drops the guard at once.
-        let receiver =
-            scope.spawn(|| receive_parts(&peer, &mut Duplex { input: &mut *stream.input, output: &mut io::sink() }).map(|()| cancel_guard));
+        let receiver = scope.spawn(|| {
+            receive_parts(&peer, &mut Duplex { input: &mut *stream.input, output: &mut io::sink() })
+                .map(|()| cancel_guard)
+        });
         let outcome = drive(process);
-        sender.join().expect("the relay does not panic").and(receiver.join().expect("the relay does not panic")).and(outcome)
+        sender
+            .join()
+            .expect("the relay does not panic")
+            .and(receiver.join().expect("the relay does not panic"))
+            .and(outcome)
     })
 }
 

@@ -56,41 +56,63 @@ pub(crate) fn restore(
         return Ok(());
     }
     let received_from = Some(ORIGIN.to_owned());
-    let receipt = Receipt { attempt: *attempt, received_from, fingerprint: staged.fingerprint, sets_aside: false, former_marker: None };
+    let receipt = Receipt {
+        attempt: *attempt,
+        received_from,
+        fingerprint: staged.fingerprint,
+        sets_aside: false,
+        former_marker: None,
+    };
     let Some(volume) = check_destination(engine, request)? else {
         staging.install(engine, name, &staged.labels, |volume| Ok(receipt.write(volume)?))?;
         return engine.remove_volume(&Staging::name(name, *attempt));
     };
-    let interrupted = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == *attempt).and_then(|receipt| receipt.former_marker);
+    let interrupted = Receipt::read(&volume)?
+        .filter(|receipt| receipt.attempt == *attempt)
+        .and_then(|receipt| receipt.former_marker);
     let former_marker = Some(interrupted.unwrap_or(FormerMarker::read(&volume.mountpoint)?));
     // The new receipt replaces that of a move, which may be the only marker.
     former_marker.map_or(Ok(()), |marker| marker.write(&volume.mountpoint))?;
-    exchange::install(engine, &staging, &volume, &Receipt { sets_aside: true, former_marker, ..receipt })?;
+    exchange::install(
+        engine,
+        &staging,
+        &volume,
+        &Receipt { sets_aside: true, former_marker, ..receipt },
+    )?;
     finish(engine, &volume, *attempt)
 }
 
 /// Undoes a restore or a move.
 pub(crate) fn abort(engine: &dyn Engine, name: &str, attempt: u64) -> Result {
     match is_host_path(engine, name)? {
-        true => DataPath::find(engine, name)?.map_or(Ok(()), |location| PathRestore::new(engine, location, attempt).abort()),
+        true => DataPath::find(engine, name)?
+            .map_or(Ok(()), |location| PathRestore::new(engine, location, attempt).abort()),
         false => moves::abort(engine, name, attempt),
     }
 }
 
 fn is_host_path(engine: &dyn Engine, name: &str) -> Result<bool> {
-    Ok(is_bind_path(name) || engine.inspect_volume(name)?.is_some_and(|volume| bound_path(&volume).is_some()))
+    Ok(is_bind_path(name)
+        || engine.inspect_volume(name)?.is_some_and(|volume| bound_path(&volume).is_some()))
 }
 
 fn find_installed(engine: &dyn Engine, request: &RestoreRequest) -> Result<Option<EngineVolume>> {
     let Some(volume) = find_plain(engine, &request.volume)? else { return Ok(None) };
     match Receipt::read(&volume)? {
-        Some(receipt) if receipt.attempt > request.attempt => Err(refused(format!("a later move has copied volume {}", volume.name))),
-        Some(receipt) if receipt.attempt == request.attempt && receipt.matches(&volume)? => Ok(Some(volume)),
+        Some(receipt) if receipt.attempt > request.attempt => {
+            Err(refused(format!("a later move has copied volume {}", volume.name)))
+        }
+        Some(receipt) if receipt.attempt == request.attempt && receipt.matches(&volume)? => {
+            Ok(Some(volume))
+        }
         _ => Ok(None),
     }
 }
 
-fn check_destination(engine: &dyn Engine, request: &RestoreRequest) -> Result<Option<EngineVolume>> {
+fn check_destination(
+    engine: &dyn Engine,
+    request: &RestoreRequest,
+) -> Result<Option<EngineVolume>> {
     let Some(volume) = find_plain(engine, &request.volume)? else { return Ok(None) };
     if !request.sets_aside && !volume.is_empty()? {
         return Err(refused(format!("volume {} is not empty", volume.name)));
@@ -102,10 +124,14 @@ fn check_destination(engine: &dyn Engine, request: &RestoreRequest) -> Result<Op
 }
 
 /// A crash during the installation may have taken the tree away.
-fn ensure_staged(staging: &Staging, download: &mut dyn FnMut(&Directory) -> Result<RestoredTree>) -> Result<StagedSnapshot> {
+fn ensure_staged(
+    staging: &Staging,
+    download: &mut dyn FnMut(&Directory) -> Result<RestoredTree>,
+) -> Result<StagedSnapshot> {
     const RECORD_NAME: &str = "snapshot";
 
-    let staged = read_record(&staging.root, RECORD_NAME)?.and_then(|bytes| rmp_serde::from_slice::<StagedSnapshot>(&bytes).ok());
+    let staged = read_record(&staging.root, RECORD_NAME)?
+        .and_then(|bytes| rmp_serde::from_slice::<StagedSnapshot>(&bytes).ok());
     if let Some(staged) = staged
         && let Some(tree) = ignore_not_found(staging.root.child(TREE_NAME))?
         && Fingerprint::of(&tree)? == staged.fingerprint
@@ -116,8 +142,12 @@ fn ensure_staged(staging: &Staging, download: &mut dyn FnMut(&Directory) -> Resu
     let labels = download(&staging.root)?.labels;
     staging.sync()?;
 
-    let staged = StagedSnapshot { labels, fingerprint: Fingerprint::of(&staging.root.child(TREE_NAME)?)? };
-    staging.root.replace_file(RECORD_NAME, &rmp_serde::to_vec_named(&staged).expect("a record is plain data"))?;
+    let staged =
+        StagedSnapshot { labels, fingerprint: Fingerprint::of(&staging.root.child(TREE_NAME)?)? };
+    staging.root.replace_file(
+        RECORD_NAME,
+        &rmp_serde::to_vec_named(&staged).expect("a record is plain data"),
+    )?;
     Ok(staged)
 }
 

@@ -1,11 +1,15 @@
-//! Restores a path of the host. A hidden directory beside it stages the files, and keeps a record of the last attempt.
+//! Restores a path of the host. A hidden directory beside it stages the files, and keeps a record
+//! of the last attempt.
 //!
-//! The user `ops` owns `/srv/shop`, and the bind is `/srv/shop/data`. At any time `ops` can exchange `/srv/shop/.data.swarm-restore` for
-//! a link, for a directory with a forged record, or for a neighbour that only root may delete.
+//! The user `ops` owns `/srv/shop`, and the bind is `/srv/shop/data`. At any time `ops` can
+//! exchange `/srv/shop/.data.swarm-restore` for a link, for a directory with a forged record, or
+//! for a neighbour that only root may delete.
 //!
 //! Invariants:
-//! - While the record exists, the complete files are either in the staging directory or at the path.
-//! - Files are written and deleted only below the descriptor of a staging directory that is private and has no foreign entry.
+//! - While the record exists, the complete files are either in the staging directory or at the
+//!   path.
+//! - Files are written and deleted only below the descriptor of a staging directory that is private
+//!   and has no foreign entry.
 //! - A restore succeeds only if the path leads to the staged files afterwards.
 
 use super::{
@@ -37,7 +41,8 @@ use swarm_files::{
 /// The complete files.
 const STAGED_NAME: &str = "staged";
 const RECORD_NAME: &str = "record";
-/// All that a staging directory may have, in the order of their removal. The second is left by a crash while the record is written.
+/// All that a staging directory may have, in the order of their removal. The second is left by a
+/// crash while the record is written.
 const STAGING_ENTRIES: [&str; 4] = [RECORD_NAME, ".record.new", STAGED_NAME, TREE_NAME];
 
 #[derive(Serialize, Deserialize)]
@@ -63,7 +68,10 @@ impl PathVersion {
         }
 
         let metadata = &inode.metadata;
-        Ok(Self::File { inode: metadata.ino(), modified: (metadata.mtime(), metadata.mtime_nsec()) })
+        Ok(Self::File {
+            inode: metadata.ino(),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
+        })
     }
 
     fn matches(&self, directory: &Directory, name: impl AsRef<OsStr>) -> Result<bool> {
@@ -92,7 +100,11 @@ impl<'a> PathRestore<'a> {
         Self { engine, location, attempt, name, staging_name, replaced_name }
     }
 
-    pub(super) fn run(&self, request: &RestoreRequest, download: &mut dyn FnMut(&Directory) -> Result<RestoredTree>) -> Result {
+    pub(super) fn run(
+        &self,
+        request: &RestoreRequest,
+        download: &mut dyn FnMut(&Directory) -> Result<RestoredTree>,
+    ) -> Result {
         let parent = Directory::ensure(self.parent_path(), LinkPolicy::None, 0o755)?;
         if parent.find(&self.staging_name)?.is_none() {
             // A refusal leaves no staging directory behind.
@@ -102,15 +114,28 @@ impl<'a> PathRestore<'a> {
 
         let Some(staging) = PathStaging::find(&parent, &self.staging_name)? else {
             let path = self.parent_path().join(&self.staging_name);
-            return Err(refused(format!("{} is not the private directory of a restore; remove it", path.display())));
+            return Err(refused(format!(
+                "{} is not the private directory of a restore; remove it",
+                path.display()
+            )));
         };
 
         let record = match staging.read_record()? {
             Some(record) if record.attempt > self.attempt => {
-                return Err(refused(format!("a later restore has written {}", self.location.path.display())));
+                return Err(refused(format!(
+                    "a later restore has written {}",
+                    self.location.path.display()
+                )));
             }
-            Some(record) if record.attempt == self.attempt && !staging.has_files()? => return self.require_installed(&record),
-            Some(record) if record.attempt == self.attempt && record.version.matches(&staging.0, STAGED_NAME)? => record,
+            Some(record) if record.attempt == self.attempt && !staging.has_files()? => {
+                return self.require_installed(&record);
+            }
+            Some(record)
+                if record.attempt == self.attempt
+                    && record.version.matches(&staging.0, STAGED_NAME)? =>
+            {
+                record
+            }
             _ => {
                 self.must_set_aside(&parent, request)?;
                 staging.stage(self.attempt, download)?
@@ -125,9 +150,13 @@ impl<'a> PathRestore<'a> {
         self.require_installed(&record)
     }
 
-    /// Keeps both trees if a process has changed the new files. Leaves a foreign staging directory alone.
+    /// Keeps both trees if a process has changed the new files. Leaves a foreign staging directory
+    /// alone.
     pub(super) fn abort(&self) -> Result {
-        let Some(parent) = ignore_not_found(Directory::open(self.parent_path(), LinkPolicy::None))? else { return Ok(()) };
+        let Some(parent) = ignore_not_found(Directory::open(self.parent_path(), LinkPolicy::None))?
+        else {
+            return Ok(());
+        };
         let staging = PathStaging::find(&parent, &self.staging_name)?;
 
         if let Some(staging) = &staging
@@ -151,17 +180,26 @@ impl<'a> PathRestore<'a> {
         Ok(())
     }
 
-    fn install(&self, parent: &Directory, staging: &PathStaging, request: &RestoreRequest) -> Result {
+    fn install(
+        &self,
+        parent: &Directory,
+        staging: &PathStaging,
+        request: &RestoreRequest,
+    ) -> Result {
         self.require_stopped_users()?;
 
         if self.must_set_aside(parent, request)? {
             if parent.find(&self.replaced_name)?.is_some() {
-                return Err(refused(format!("{} exists", self.parent_path().join(&self.replaced_name).display())));
+                return Err(refused(format!(
+                    "{} exists",
+                    self.parent_path().join(&self.replaced_name).display()
+                )));
             }
             parent.rename(&self.name, parent, &self.replaced_name)?;
             parent.sync()?;
         } else if staging.0.status(STAGED_NAME)?.is_file() {
-            // The engine creates a directory for a missing source, and no file can replace a directory.
+            // The engine creates a directory for a missing source, and no file can replace a
+            // directory.
             ignore_not_found(parent.remove_empty_child(&self.name))?;
         }
 
@@ -176,7 +214,8 @@ impl<'a> PathRestore<'a> {
         }
         self.require_stopped_users()?;
 
-        // The owner of the parent may have put other files at the path since the check. Those must not be deleted.
+        // The owner of the parent may have put other files at the path since the check. Those must
+        // not be deleted.
         parent.rename(&self.name, &staging.0, STAGED_NAME)?;
         if !record.version.matches(&staging.0, STAGED_NAME)? {
             staging.0.rename(STAGED_NAME, parent, &self.name)?;
@@ -189,7 +228,10 @@ impl<'a> PathRestore<'a> {
     fn must_set_aside(&self, parent: &Directory, request: &RestoreRequest) -> Result<bool> {
         let path = &self.location.path;
         if is_mount_point(path)? {
-            return Err(refused(format!("{} is a mount point, which no rename can replace; restore it with --as", path.display())));
+            return Err(refused(format!(
+                "{} is a mount point, which no rename can replace; restore it with --as",
+                path.display()
+            )));
         }
 
         let has_files = match parent.find(&self.name)? {
@@ -197,13 +239,19 @@ impl<'a> PathRestore<'a> {
             Some(_) => true,
             None => false,
         };
-        if has_files && !request.sets_aside { Err(refused(format!("{} is not empty", path.display()))) } else { Ok(has_files) }
+        if has_files && !request.sets_aside {
+            Err(refused(format!("{} is not empty", path.display())))
+        } else {
+            Ok(has_files)
+        }
     }
 
-    /// No later request would find a staging directory that has left its path, so this also deletes its files.
+    /// No later request would find a staging directory that has left its path, so this also deletes
+    /// its files.
     fn require_staging_in_place(&self, staging: &PathStaging) -> Result {
         let path = self.parent_path().join(&self.staging_name);
-        let present = Inode::resolve(&path, LinkPolicy::None).map(|inode| FileId::of(&inode.metadata));
+        let present =
+            Inode::resolve(&path, LinkPolicy::None).map(|inode| FileId::of(&inode.metadata));
         if present.ok() == Some(staging.0.id()?) {
             return Ok(());
         }
@@ -215,7 +263,8 @@ impl<'a> PathRestore<'a> {
     /// Resolves the whole path again, because any of its directories may have been renamed.
     fn require_installed(&self, record: &PathRecord) -> Result {
         let path = &self.location.path;
-        let present = Inode::resolve(path, LinkPolicy::None).map_err(|_| replaced_meanwhile(path))?;
+        let present =
+            Inode::resolve(path, LinkPolicy::None).map_err(|_| replaced_meanwhile(path))?;
 
         let is_installed = match record.inode {
             Some(inode) => present.metadata.ino() == inode,
@@ -226,8 +275,12 @@ impl<'a> PathRestore<'a> {
 
     fn require_stopped_users(&self) -> Result {
         let containers = self.engine.list_mounts()?;
-        let user = containers.iter().find(|container| container.state != ContainerState::Stopped && self.location.is_mounted_by(container));
-        user.map_or(Ok(()), |user| Err(refused(format!("container {} uses {}", user.name, self.location.path.display()))))
+        let user = containers.iter().find(|container| {
+            container.state != ContainerState::Stopped && self.location.is_mounted_by(container)
+        });
+        user.map_or(Ok(()), |user| {
+            Err(refused(format!("container {} uses {}", user.name, self.location.path.display())))
+        })
     }
 
     fn parent_path(&self) -> &Path {
@@ -263,7 +316,11 @@ impl PathStaging {
     }
 
     /// Replaces its contents with the synced files of the snapshot, and then records them.
-    fn stage(&self, attempt: u64, download: &mut dyn FnMut(&Directory) -> Result<RestoredTree>) -> Result<PathRecord> {
+    fn stage(
+        &self,
+        attempt: u64,
+        download: &mut dyn FnMut(&Directory) -> Result<RestoredTree>,
+    ) -> Result<PathRecord> {
         let staging = &self.0;
         self.clear()?;
         // `syncfs` reports the write errors since this was opened.
@@ -272,7 +329,9 @@ impl PathStaging {
         if download(staging)?.is_file {
             let tree = staging.child(TREE_NAME)?;
             match tree.names()?.next().transpose()? {
-                Some(only) if tree.status(&only)?.is_file() => tree.rename(&only, staging, STAGED_NAME)?,
+                Some(only) if tree.status(&only)?.is_file() => {
+                    tree.rename(&only, staging, STAGED_NAME)?
+                }
                 _ => return Err(VolumeError::unexpected_message()),
             }
         } else {
@@ -281,8 +340,15 @@ impl PathStaging {
         rustix::fs::syncfs(&handle)?;
 
         let staged = staging.pin(STAGED_NAME)?;
-        let record = PathRecord { attempt, inode: Some(staged.metadata.ino()), version: PathVersion::of(staged)? };
-        staging.replace_file(RECORD_NAME, &rmp_serde::to_vec_named(&record).expect("a record is plain data"))?;
+        let record = PathRecord {
+            attempt,
+            inode: Some(staged.metadata.ino()),
+            version: PathVersion::of(staged)?,
+        };
+        staging.replace_file(
+            RECORD_NAME,
+            &rmp_serde::to_vec_named(&record).expect("a record is plain data"),
+        )?;
         Ok(record)
     }
 

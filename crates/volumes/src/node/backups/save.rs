@@ -23,7 +23,8 @@ pub(crate) fn back_up(
     freeze_limit: Duration,
     pause: &PauseScope,
 ) -> Result {
-    let locate_all = || names.iter().map(|name| DataPath::require(engine, name)).collect::<Result<Vec<_>>>();
+    let locate_all =
+        || names.iter().map(|name| DataPath::require(engine, name)).collect::<Result<Vec<_>>>();
     let order = FreezeOrder { locations: locate_all()?, limit: freeze_limit, pause: pause.clone() };
     let mut freezer = FreezerProcess::start(engine)?;
     let copies = freezer.copy_all(&order, stream)?;
@@ -33,9 +34,16 @@ pub(crate) fn back_up(
     }
     for (location, copy) in order.locations.into_iter().zip(copies) {
         let disk_bytes = copy.disk_bytes;
-        let contents =
-            if location.tree().is_file { SnapshotContents::File { disk_bytes } } else { SnapshotContents::Directory { disk_bytes } };
-        run_transfer(stream, Transfer::SaveTree { copy, labels: contents.add_to(location.labels) }, wait_for_snapshot)?;
+        let contents = if location.tree().is_file {
+            SnapshotContents::File { disk_bytes }
+        } else {
+            SnapshotContents::Directory { disk_bytes }
+        };
+        run_transfer(
+            stream,
+            Transfer::SaveTree { copy, labels: contents.add_to(location.labels) },
+            wait_for_snapshot,
+        )?;
     }
     Ok(())
 }

@@ -35,14 +35,20 @@ impl DataPath {
     pub(super) fn find(engine: &dyn Engine, name: &str) -> Result<Option<Self>> {
         engine.require_local()?;
         if is_bind_path(name) {
-            return Ok(Some(Self { path: resolve_host_path(name)?, mount_source: name.into(), is_host_path: true, labels: Labels::new() }));
+            return Ok(Some(Self {
+                path: resolve_host_path(name)?,
+                mount_source: name.into(),
+                is_host_path: true,
+                labels: Labels::new(),
+            }));
         }
         check_name(name)?;
         engine.inspect_volume(name)?.map(Self::of_volume).transpose()
     }
 
     pub(super) fn require(engine: &dyn Engine, name: &str) -> Result<Self> {
-        let location = Self::find(engine, name)?.ok_or_else(|| refused(format!("volume {name} does not exist")))?;
+        let location = Self::find(engine, name)?
+            .ok_or_else(|| refused(format!("volume {name} does not exist")))?;
         match ignore_not_found(Inode::resolve(&location.path, LinkPolicy::None))? {
             Some(_) => Ok(location),
             None => Err(refused(format!("{} does not exist", location.path.display()))),
@@ -51,29 +57,52 @@ impl DataPath {
 
     fn of_volume(volume: EngineVolume) -> Result<Self> {
         if volume.driver != "local" {
-            return Err(refused(format!("volume {} has the driver {}", volume.name, volume.driver)));
+            return Err(refused(format!(
+                "volume {} has the driver {}",
+                volume.name, volume.driver
+            )));
         }
         let bound = bound_path(&volume);
-        let path = bound.map_or_else(|| Ok(real_path(&volume.mountpoint, LinkPolicy::All)?), resolve_host_path)?;
-        if bound.is_none() && volume.options.as_ref().is_some_and(|options| options.contains_key("device")) && !is_mount_point(&path)? {
-            return Err(refused(format!("the device of volume {} is mounted only while a container uses it", volume.name)));
+        let path = bound.map_or_else(
+            || Ok(real_path(&volume.mountpoint, LinkPolicy::All)?),
+            resolve_host_path,
+        )?;
+        if bound.is_none()
+            && volume.options.as_ref().is_some_and(|options| options.contains_key("device"))
+            && !is_mount_point(&path)?
+        {
+            return Err(refused(format!(
+                "the device of volume {} is mounted only while a container uses it",
+                volume.name
+            )));
         }
-        Ok(Self { path, is_host_path: bound.is_some(), labels: label_origin(&volume), mount_source: volume.name.into() })
+        Ok(Self {
+            path,
+            is_host_path: bound.is_some(),
+            labels: label_origin(&volume),
+            mount_source: volume.name.into(),
+        })
     }
 
     pub(super) fn tree(&self) -> SourceTree {
-        let is_file = Inode::resolve(&self.path, LinkPolicy::None).is_ok_and(|inode| inode.metadata.is_file());
+        let is_file = Inode::resolve(&self.path, LinkPolicy::None)
+            .is_ok_and(|inode| inode.metadata.is_file());
         SourceTree { path: self.path.clone(), is_file }
     }
 
     /// Whether the container has a writable mount of the data or of a part of it.
     pub(super) fn is_mounted_by(&self, container: &ContainerMounts) -> bool {
-        container.writable.iter().any(|mount| mount.starts_with(&self.path) || mount.starts_with(&self.mount_source))
+        container
+            .writable
+            .iter()
+            .any(|mount| mount.starts_with(&self.path) || mount.starts_with(&self.mount_source))
     }
 
     pub(super) fn is_writable_by(&self, container: &ContainerMounts) -> bool {
-        let is_parent = |mount: &PathBuf| self.path.starts_with(mount) || self.mount_source.starts_with(mount);
-        self.is_mounted_by(container) || self.is_host_path && container.writable.iter().any(is_parent)
+        let is_parent =
+            |mount: &PathBuf| self.path.starts_with(mount) || self.mount_source.starts_with(mount);
+        self.is_mounted_by(container)
+            || self.is_host_path && container.writable.iter().any(is_parent)
     }
 }
 
@@ -89,16 +118,22 @@ pub(super) fn is_mount_point(path: &Path) -> Result<bool> {
         return Ok(true);
     }
 
-    let Some((parent, name)) = ignore_not_found(Directory::open_parent(path, LinkPolicy::None))? else { return Ok(false) };
+    let Some((parent, name)) = ignore_not_found(Directory::open_parent(path, LinkPolicy::None))?
+    else {
+        return Ok(false);
+    };
     let Some(entry) = parent.find(name)? else { return Ok(false) };
     Ok(entry.id.device != parent.id()?.device)
 }
 
-/// Follows a link only in the root directory, such as `/home`. Elsewhere a task may have made it, to reach the files of the host.
+/// Follows a link only in the root directory, such as `/home`. Elsewhere a task may have made it,
+/// to reach the files of the host.
 pub(super) fn resolve_host_path(name: &str) -> Result<PathBuf> {
     let path = Path::new(name);
     if path.components().any(|component| component == Component::ParentDir) {
-        return Err(refused(format!("{name} has \"..\", which a backup does not follow; use the real path")));
+        return Err(refused(format!(
+            "{name} has \"..\", which a backup does not follow; use the real path"
+        )));
     }
     Ok(real_path(path, LinkPolicy::TopLevel)?)
 }

@@ -39,7 +39,9 @@ fn unpack(files: &FrozenFiles) -> Node {
     for mut file in files.copy().entries().unwrap().map(Result::unwrap) {
         match paths.insert(file.inode, file.entry.path.clone()) {
             Some(original) => tree.add_hard_link(&file.entry.path, &original).unwrap(),
-            None => tree.add(&file.entry, |mut copy| Ok(io::copy(&mut file.contents, &mut copy).map(drop)?)).unwrap(),
+            None => tree
+                .add(&file.entry, |mut copy| Ok(io::copy(&mut file.contents, &mut copy).map(drop)?))
+                .unwrap(),
         }
     }
     node
@@ -49,7 +51,11 @@ fn add_container(node: &Node, state: ContainerState, mount: &str) {
     let mut containers = node.engine.containers.lock().unwrap();
     let id = containers.len().to_string();
     fs::create_dir(node.engine.find_cgroup(&id).unwrap()).unwrap();
-    fs::write(node.engine.find_cgroup(&id).unwrap().join("freezer.state"), if state == Paused { "FROZEN" } else { "THAWED" }).unwrap();
+    fs::write(
+        node.engine.find_cgroup(&id).unwrap().join("freezer.state"),
+        if state == Paused { "FROZEN" } else { "THAWED" },
+    )
+    .unwrap();
     containers.push(ContainerMounts { name: id.clone(), id, state, writable: vec![mount.into()] });
 }
 
@@ -67,9 +73,16 @@ fn states(node: &Node) -> Vec<ContainerState> {
     node.engine.list_mounts().unwrap().iter().map(state_of).collect()
 }
 
-/// Calls `on_pause` once, after the pause of the first container and before the first file of the pass.
-fn freeze(node: &Node, names: &[&str], limit: Duration, on_pause: impl Fn() + Sync) -> Result<Vec<FrozenFiles>> {
-    let locations = names.iter().map(|name| DataPath::require(&node.engine, name)).collect::<Result<_>>()?;
+/// Calls `on_pause` once, after the pause of the first container and before the first file of the
+/// pass.
+fn freeze(
+    node: &Node,
+    names: &[&str],
+    limit: Duration,
+    on_pause: impl Fn() + Sync,
+) -> Result<Vec<FrozenFiles>> {
+    let locations =
+        names.iter().map(|name| DataPath::require(&node.engine, name)).collect::<Result<_>>()?;
     let order = FreezeOrder { locations, limit, pause: PauseScope::Any };
     let once = Once::new();
     let check = || {
@@ -78,13 +91,23 @@ fn freeze(node: &Node, names: &[&str], limit: Duration, on_pause: impl Fn() + Sy
         }
         Ok(())
     };
-    Freeze { engine: &node.engine, state_dir: node.engine.root.path(), order: &order, check: &check }.copy_all()
+    Freeze {
+        engine: &node.engine,
+        state_dir: node.engine.root.path(),
+        order: &order,
+        check: &check,
+    }
+    .copy_all()
 }
 
 #[test]
 fn each_pass_makes_the_copy_equal_to_the_volume() {
     let node = Node::with_every_kind_of_file();
-    let mut files = FrozenFiles::create(SourceTree { path: node.data().canonicalize().unwrap(), is_file: false }, &node.data()).unwrap();
+    let mut files = FrozenFiles::create(
+        SourceTree { path: node.data().canonicalize().unwrap(), is_file: false },
+        &node.data(),
+    )
+    .unwrap();
     for change in [
         "touch dir.x dir-x",
         "echo e >>numbers; echo f >hard; rm far; mv dir other; mkdir dir; truncate -s 0 sparse; truncate -s 3M sparse; seq 9 >empty",
@@ -106,9 +129,13 @@ fn each_pass_makes_the_copy_equal_to_the_volume() {
 
 #[test]
 fn the_writers_of_all_volumes_pause_together_and_no_others() {
-    let node = Node::with_files("echo 1 >sum; mkdir ../../host; echo 1 >../../host/log; touch ../../host/other");
+    let node = Node::with_files(
+        "echo 1 >sum; mkdir ../../host; echo 1 >../../host/log; touch ../../host/other",
+    );
     let host = node.engine.root.path().join("host").display().to_string();
-    for (state, mount) in [(Running, NAME), (Running, &host), (Paused, NAME), (Stopped, NAME), (Running, "data2")] {
+    for (state, mount) in
+        [(Running, NAME), (Running, &host), (Paused, NAME), (Stopped, NAME), (Running, "data2")]
+    {
         add_container(&node, state, mount);
     }
     let before = states(&node);
@@ -118,7 +145,8 @@ fn the_writers_of_all_volumes_pause_together_and_no_others() {
     });
     assert_eq!(states(&node), before);
     node.shell("echo 3 >sum");
-    let contents = Vec::from_iter(copies.unwrap().iter().flat_map(|copy| unpack(copy).shell("ls; cat *")));
+    let contents =
+        Vec::from_iter(copies.unwrap().iter().flat_map(|copy| unpack(copy).shell("ls; cat *")));
     assert_eq!(contents, b"sum\n2\nlog\n2\n");
 }
 
@@ -132,7 +160,14 @@ fn a_stack_pauses_no_other_writer_whenever_that_starts() {
         let locations = vec![DataPath::require(&node.engine, NAME).unwrap()];
         let order = FreezeOrder { locations, limit: HOUR, pause: PauseScope::Tasks([task].into()) };
         let copy = |check: &(dyn Fn() -> Result + Sync)| {
-            Freeze { engine: &node.engine, state_dir: node.engine.root.path(), order: &order, check }.copy_all().map(drop)
+            Freeze {
+                engine: &node.engine,
+                state_dir: node.engine.root.path(),
+                order: &order,
+                check,
+            }
+            .copy_all()
+            .map(drop)
         };
         assert_eq!(copy(&|| Ok(())), Ok(()));
 
@@ -171,7 +206,10 @@ fn the_freeze_ends_at_its_limit_while_a_read_hangs() {
             std::thread::yield_now();
         }
     };
-    assert_refused(freeze(&node, &[NAME], Duration::from_millis(50), hang).map(drop), "a pause of more than 50ms");
+    assert_refused(
+        freeze(&node, &[NAME], Duration::from_millis(50), hang).map(drop),
+        "a pause of more than 50ms",
+    );
     assert_eq!(states(&node), [Running]);
 }
 
@@ -182,7 +220,10 @@ fn the_journal_ends_the_freeze_of_a_crashed_process_once() {
     let freezers = [freezer_of(&node, "0")];
     let journal = FreezeJournal::new(node.engine.root.path());
     let locked = journal.lock(vec!["0".to_owned()]).unwrap();
-    catch_unwind(AssertUnwindSafe(|| locked.while_frozen(&freezers, &|| Ok(()), || panic!("crash")))).unwrap_err();
+    catch_unwind(AssertUnwindSafe(|| {
+        locked.while_frozen(&freezers, &|| Ok(()), || panic!("crash"))
+    }))
+    .unwrap_err();
     for expected in [Running, Paused] {
         assert_eq!(states(&node), [Paused]);
         journal.thaw_abandoned().unwrap();
@@ -233,7 +274,12 @@ fn a_bind_follows_no_link_that_a_task_could_make() {
 fn only_an_archive_of_the_volume_counts_as_its_files() {
     let node = Node::with_files("mkdir sub; seq 999 >sub/table");
     let location = DataPath::require(&node.engine, NAME).unwrap();
-    for (command, is_archive) in [("tar c .", true), ("tar c --posix sub", true), ("tar c -C sub .", false), ("cat sub/table", false)] {
+    for (command, is_archive) in [
+        ("tar c .", true),
+        ("tar c --posix sub", true),
+        ("tar c -C sub .", false),
+        ("cat sub/table", false),
+    ] {
         let contents = classify_dump(&node.shell(command), &location, NAME).unwrap();
         assert_eq!(matches!(contents, SnapshotContents::Archive { .. }), is_archive, "{command}");
         assert_eq!(SnapshotContents::take_from(&mut contents.add_to(Labels::new())), Ok(contents));
@@ -248,11 +294,22 @@ fn only_an_archive_of_the_volume_counts_as_its_files() {
 fn restore_as(node: &Node, name: &str, is_final: bool, text: Option<&str>) -> Result {
     restore(
         &node.engine,
-        &RestoreRequest { volume: name.into(), attempt: 7, sets_aside: true, is_final, ..RestoreRequest::default() },
+        &RestoreRequest {
+            volume: name.into(),
+            attempt: 7,
+            sets_aside: true,
+            is_final,
+            ..RestoreRequest::default()
+        },
         &mut |staging| {
             let tree = TreeBuilder::create(staging, "tree")?;
-            tree.root().create_file("file", 0o644)?.write_all(text.ok_or_else(|| refused("no bucket"))?.as_bytes())?;
-            Ok(RestoredTree { labels: [("stack".into(), "shop".into())].into(), is_file: name.ends_with("/file") })
+            tree.root()
+                .create_file("file", 0o644)?
+                .write_all(text.ok_or_else(|| refused("no bucket"))?.as_bytes())?;
+            Ok(RestoredTree {
+                labels: [("stack".into(), "shop".into())].into(),
+                is_file: name.ends_with("/file"),
+            })
         },
     )
 }
@@ -265,10 +322,15 @@ fn a_restore_keeps_the_present_files_and_an_abort_brings_them_back() {
         (Some("file"), "file", "file.replaced.7"),
     ] {
         let node = Node::with_files("mkdir dir; printf old >file; cp file dir");
-        let name = &bind.map_or(NAME.to_owned(), |path| node.data().join(path).display().to_string());
+        let name =
+            &bind.map_or(NAME.to_owned(), |path| node.data().join(path).display().to_string());
         let read = |path: &str| fs::read_to_string(node.data().join(path)).unwrap();
-        let beside = RestoreRequest { volume: name.clone(), attempt: 6, ..RestoreRequest::default() };
-        assert_refused(restore(&node.engine, &beside, &mut |_| Err(refused("no bucket"))), "is not empty");
+        let beside =
+            RestoreRequest { volume: name.clone(), attempt: 6, ..RestoreRequest::default() };
+        assert_refused(
+            restore(&node.engine, &beside, &mut |_| Err(refused("no bucket"))),
+            "is not empty",
+        );
         node.set_user(false, true);
         add_container(&node, Running, name);
         assert_refused(restore_as(&node, name, false, None), "no bucket");
@@ -283,7 +345,10 @@ fn a_restore_keeps_the_present_files_and_an_abort_brings_them_back() {
         }
         for _ in 0..2 {
             abort(&node.engine, name, 7).unwrap();
-            assert_eq!((read(file), node.names(), node.shell("ls -A")), ("old".into(), vec![NAME.into()], b"dir\nfile\n".into()));
+            assert_eq!(
+                (read(file), node.names(), node.shell("ls -A")),
+                ("old".into(), vec![NAME.into()], b"dir\nfile\n".into())
+            );
         }
     }
 }
@@ -305,20 +370,35 @@ fn only_an_installed_restore_makes_a_lost_or_superseded_volume_current() {
 fn a_restore_creates_a_volume_with_its_labels_and_repeats_a_lost_download() {
     let node = Node::new();
     restore_as(&node, NAME, false, Some("first")).unwrap();
-    fs::remove_file(node.engine.root.path().join(&node.names()[0]).join("_data/tree/file")).unwrap();
+    fs::remove_file(node.engine.root.path().join(&node.names()[0]).join("_data/tree/file"))
+        .unwrap();
     restore_as(&node, NAME, true, Some("second")).unwrap();
     assert_eq!((node.shell("cat file"), node.names()), (b"second".into(), vec![NAME.into()]));
     assert_eq!(DataPath::require(&node.engine, NAME).unwrap().labels["stack"], "shop");
 }
 
-/// Restores the bind `shop/data`. `meanwhile` runs as the owner of `shop` would, just before the download writes its file.
+/// Restores the bind `shop/data`. `meanwhile` runs as the owner of `shop` would, just before the
+/// download writes its file.
 fn restore_bind(node: &Node, is_final: bool, meanwhile: &str) -> Result {
     let volume = node.data().join("shop/data").display().to_string();
-    restore(&node.engine, &RestoreRequest { volume, attempt: 7, sets_aside: true, is_final, ..RestoreRequest::default() }, &mut |staging| {
-        node.shell(meanwhile);
-        TreeBuilder::create(staging, "tree")?.root().create_file("file", 0o644)?.write_all(b"new")?;
-        Ok(RestoredTree { labels: Labels::new(), is_file: false })
-    })
+    restore(
+        &node.engine,
+        &RestoreRequest {
+            volume,
+            attempt: 7,
+            sets_aside: true,
+            is_final,
+            ..RestoreRequest::default()
+        },
+        &mut |staging| {
+            node.shell(meanwhile);
+            TreeBuilder::create(staging, "tree")?
+                .root()
+                .create_file("file", 0o644)?
+                .write_all(b"new")?;
+            Ok(RestoredTree { labels: Labels::new(), is_file: false })
+        },
+    )
 }
 
 fn node_with_bind() -> Node {
@@ -335,7 +415,11 @@ fn a_restore_fails_and_writes_nothing_elsewhere_if_a_directory_becomes_a_link() 
 
         let outcome = restore_bind(&node, true, swap);
 
-        assert_eq!(node.shell("find protected -type f; find . -name file -exec cat {} +"), b"old", "{swap}");
+        assert_eq!(
+            node.shell("find protected -type f; find . -name file -exec cat {} +"),
+            b"old",
+            "{swap}"
+        );
         assert_refused(outcome, "moved or replaced");
     }
 }
@@ -375,7 +459,9 @@ fn a_repeated_restore_fails_if_the_path_has_other_files() {
 #[test]
 fn neither_a_restore_nor_its_abort_deletes_a_neighbour_with_the_name_of_the_staging_directory() {
     let node = node_with_bind();
-    node.shell("mkdir -m 700 shop/keys; printf kept >shop/keys/key; mv shop/keys shop/.data.swarm-restore");
+    node.shell(
+        "mkdir -m 700 shop/keys; printf kept >shop/keys/key; mv shop/keys shop/.data.swarm-restore",
+    );
 
     let outcome = restore_bind(&node, true, "");
     abort(&node.engine, &node.data().join("shop/data").display().to_string(), 7).unwrap();

@@ -22,18 +22,28 @@ pub(super) fn serve(files: &[WebFile], path: &str, headers: &HeaderMap) -> ApiRe
     // The name of an asset has the digest of its contents. Every other path is a view of the page.
     let is_asset = path.starts_with("assets/");
     let find = |path| files.iter().find(|file| file.path == path);
-    let file = find(path).or_else(|| find("index.html").filter(|_| !is_asset)).ok_or(ApiError::PageNotFound)?;
+    let file = find(path)
+        .or_else(|| find("index.html").filter(|_| !is_asset))
+        .ok_or(ApiError::PageNotFound)?;
     let is_compressed = accepts_gzip(headers);
     let constants = [
         (header::CONTENT_TYPE, file.content_type),
-        (header::CACHE_CONTROL, if is_asset { "public, max-age=31536000, immutable" } else { "no-cache" }),
+        (
+            header::CACHE_CONTROL,
+            if is_asset { "public, max-age=31536000, immutable" } else { "no-cache" },
+        ),
         (header::VARY, "Accept-Encoding"),
         (header::CONTENT_SECURITY_POLICY, PAGE_POLICY),
         (header::REFERRER_POLICY, "no-referrer"),
     ];
     let body = if is_compressed { file.gzip } else { file.plain };
-    let mut response =
-        (constants, [("cross-origin-opener-policy", "same-origin")], [(header::CONTENT_LENGTH, body.len())], body).into_response();
+    let mut response = (
+        constants,
+        [("cross-origin-opener-policy", "same-origin")],
+        [(header::CONTENT_LENGTH, body.len())],
+        body,
+    )
+        .into_response();
     if is_compressed {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }

@@ -56,14 +56,26 @@ struct ManagerLink {
     url: String,
 }
 
-pub(super) async fn log_in(port: &Port, source: IpAddr, caller: &Caller, request: &mut Request<Body>) -> ApiResult {
+pub(super) async fn log_in(
+    port: &Port,
+    source: IpAddr,
+    caller: &Caller,
+    request: &mut Request<Body>,
+) -> ApiResult {
     if is_cross_origin(request, true) {
-        return Err(Denial("a login needs the header Origin with the address of this page".to_owned()).into());
+        return Err(Denial(
+            "a login needs the header Origin with the address of this page".to_owned(),
+        )
+        .into());
     }
     let body = read_small(std::mem::take(request.body_mut())).await?;
     let proof = SessionProof::of_code(&decode::<SessionCreate>(&body)?.code);
-    let refuse = || refuse_attempt(port, Some(source), Subject::Anonymous, caller, InvalidCredential::LoginLink);
-    let Some((link, _)) = find_session(port, source, &proof).await? else { return Err(refuse().await) };
+    let refuse = || {
+        refuse_attempt(port, Some(source), Subject::Anonymous, caller, InvalidCredential::LoginLink)
+    };
+    let Some((link, _)) = find_session(port, source, &proof).await? else {
+        return Err(refuse().await);
+    };
     let create = Request::post(CREATE_SESSION_PATH).body(body.into()).expect("the path is valid");
     let response = serve_as(&port.context, Subject::Local, caller, create).await;
     match response.status() {
@@ -72,32 +84,46 @@ pub(super) async fn log_in(port: &Port, source: IpAddr, caller: &Caller, request
         _ => return Ok(response),
     }
     let issued = serde_json::from_slice(&read_small(response.into_body()).await?);
-    let IssuedSession { key, cookie, expires_at } = issued.map_err(|error| ApiError::LeaderLost(error.to_string()))?;
+    let IssuedSession { key, cookie, expires_at } =
+        issued.map_err(|error| ApiError::LeaderLost(error.to_string()))?;
     // The login has its audit record, so the first request needs none.
     port.limits.uses.add((Subject::Browser(link.id), source), 1);
     let seconds = expires_at.since(crate::now()).as_secs();
-    let cookie = format!("{}={cookie}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict", cookie_name(request));
+    let cookie = format!(
+        "{}={cookie}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict",
+        cookie_name(request)
+    );
     Ok(([(header::SET_COOKIE, cookie)], json(StatusCode::OK, &SessionKey { key })?).into_response())
 }
 
 async fn read_small(body: Body) -> ApiResult<Bytes> {
-    let bytes = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await.map_err(|_| ApiError::Deadline)?;
+    let bytes = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
+        .await
+        .map_err(|_| ApiError::Deadline)?;
     Ok(bytes.map_err(|error| BodyError::Broken(error.to_string()))?)
 }
 
-pub(in crate::api::port) async fn inspect(PortRequest { context, view, watchdog, .. }: PortRequest) -> ApiResult {
+pub(in crate::api::port) async fn inspect(
+    PortRequest { context, view, watchdog, .. }: PortRequest,
+) -> ApiResult {
     let has_quorum = watchdog.has_quorum().await;
     let View { state, principal } = view;
     let rights = &principal.rights;
     let managers = state.managers().filter(|_| rights.cluster).filter_map(|node| {
         let address = join_host_port(host_of(node.manager_addr.as_ref()?), state.api_port()?.port);
-        Some(ManagerLink { name: node.api.description.hostname.clone(), url: format!("https://{address}/ui/") })
+        Some(ManagerLink {
+            name: node.api.description.hostname.clone(),
+            url: format!("https://{address}/ui/"),
+        })
     });
     let session = Session {
         user: principal.name.to_string(),
         rights: rights.clone(),
         granted: Right::ALL.iter().copied().filter(|right| rights.has(*right)).collect(),
-        manager: state.node(context.node_id).map(|node| node.api.description.hostname.clone()).unwrap_or_default(),
+        manager: state
+            .node(context.node_id)
+            .map(|node| node.api.description.hostname.clone())
+            .unwrap_or_default(),
         has_quorum,
         managers: managers.collect(),
     };

@@ -1,4 +1,5 @@
-//! Passes the build of an image to the agent of this manager. A build runs commands on that host, so it needs an admin of the cluster.
+//! Passes the build of an image to the agent of this manager. A build runs commands on that host,
+//! so it needs an admin of the cluster.
 
 use super::node_request::{connect_own_node, new_request, send, to_client};
 use crate::api::{port::request::PortRequest, serve, status::ApiResult};

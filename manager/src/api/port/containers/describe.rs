@@ -1,4 +1,5 @@
-//! Lists and inspects containers from the state alone. The engine's own inspection has the paths of the host and the whole environment.
+//! Lists and inspects containers from the state alone. The engine's own inspection has the paths of
+//! the host and the whole environment.
 
 use super::task_container::TaskContainer;
 use crate::api::{
@@ -24,20 +25,32 @@ pub(in crate::api::port) async fn list(call: PortRequest) -> ApiResult {
     let limit = query.get("limit").parse::<usize>().ok().filter(|limit| *limit > 0);
     let shows_all = query.lenient_flag("all") || limit.is_some() || filters.get("status").is_some();
     let is_match = |container: TaskContainer<'_>| {
-        // Docker takes a regular expression, whose cost a viewer could choose. Only its anchors count here.
+        // Docker takes a regular expression, whose cost a viewer could choose. Only its anchors
+        // count here.
         let names = ["^", "^/"].map(|start| format!("{start}{}$", container.name()));
         (shows_all || state_of(&container) == "running")
             && filters.matches_exactly("status", state_of(&container))
             && filters.matches_prefix("id", container.id)
-            && filters.get("name").is_none_or(|parts| parts.iter().any(|part| names.iter().any(|name| name.contains(part))))
-            && (filters.get("label").is_none() || filters.matches_labels("label", &labels_of(&container)))
+            && filters.get("name").is_none_or(|parts| {
+                parts.iter().any(|part| names.iter().any(|name| name.contains(part)))
+            })
+            && (filters.get("label").is_none()
+                || filters.matches_labels("label", &labels_of(&container)))
     };
-    let tasks = view.services().into_iter().flat_map(|service| view.state.tasks_of_service(service.id));
-    let mut tasks: Vec<_> = tasks.filter(|task| TaskContainer::of(&view, task).is_some_and(is_match)).map(Arc::clone).collect();
+    let tasks =
+        view.services().into_iter().flat_map(|service| view.state.tasks_of_service(service.id));
+    let mut tasks: Vec<_> = tasks
+        .filter(|task| TaskContainer::of(&view, task).is_some_and(is_match))
+        .map(Arc::clone)
+        .collect();
     tasks.sort_by_key(|task| Reverse((task.created_at, task.id)));
     tasks.truncate(limit.unwrap_or(usize::MAX));
     let now = crate::now();
-    json_list(tasks.into_iter().filter_map(move |task| Some(summary(&view, &TaskContainer::of(&view, &task)?, now))))
+    json_list(
+        tasks
+            .into_iter()
+            .filter_map(move |task| Some(summary(&view, &TaskContainer::of(&view, &task)?, now))),
+    )
 }
 
 fn summary(view: &View, container: &TaskContainer<'_>, now: Timestamp) -> Value {
@@ -45,7 +58,11 @@ fn summary(view: &View, container: &TaskContainer<'_>, now: Timestamp) -> Value 
     let status = task.status.container_status.clone().unwrap_or_default();
     let age = |since: Timestamp| human::duration(now.as_nanos().saturating_sub(since.as_nanos()));
     let status_text = match state_of(container) {
-        "running" => format!("Up {}{}", age(started_at(container)), if status.healthy { " (healthy)" } else { "" }),
+        "running" => format!(
+            "Up {}{}",
+            age(started_at(container)),
+            if status.healthy { " (healthy)" } else { "" }
+        ),
         "exited" => format!("Exited ({}) {} ago", status.exit_code, age(task.status.timestamp)),
         _ => "Created".to_owned(),
     };
@@ -68,7 +85,8 @@ fn summary(view: &View, container: &TaskContainer<'_>, now: Timestamp) -> Value 
     })
 }
 
-/// `docker exec TASK_ID` and `docker inspect TASK_ID` send the same request, and the second expects the task.
+/// `docker exec TASK_ID` and `docker inspect TASK_ID` send the same request, and the second expects
+/// the task.
 #[derive(Serialize)]
 struct Inspection {
     #[serde(flatten)]
@@ -83,7 +101,8 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
     let container = TaskContainer::find(view, &call.target)?;
     let TaskContainer { task, spec, id, .. } = container;
     let api_task = tasks::to_api(view, task);
-    let redacted_env = api_task.as_ref().and_then(|task| task.spec.container_spec.as_ref()).map(|spec| &spec.env);
+    let redacted_env =
+        api_task.as_ref().and_then(|task| task.spec.container_spec.as_ref()).map(|spec| &spec.env);
     let status = task.status.container_status.clone().unwrap_or_default();
     let state = state_of(&container);
     let container = json!({
@@ -115,7 +134,13 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
         "NetworkSettings": {"Networks": networks_of(view, &container)},
         "Mounts": mounts_of(&container),
     });
-    json(StatusCode::OK, &Inspection { container, task: api_task.filter(|task| task.id.as_str().starts_with(&call.target)) })
+    json(
+        StatusCode::OK,
+        &Inspection {
+            container,
+            task: api_task.filter(|task| task.id.as_str().starts_with(&call.target)),
+        },
+    )
 }
 
 /// The container of a starting task runs, and waits for its health check.
@@ -140,15 +165,23 @@ fn labels_of(container: &TaskContainer<'_>) -> Labels {
         ("service.id", container.task.service_id.map(|id| id.to_string()).unwrap_or_default()),
         ("service.name", container.shared.service_name.clone()),
     ];
-    container.spec.labels.clone().into_iter().chain(system.map(|(name, value)| (format!("com.docker.swarm.{name}"), value))).collect()
+    container
+        .spec
+        .labels
+        .clone()
+        .into_iter()
+        .chain(system.map(|(name, value)| (format!("com.docker.swarm.{name}"), value)))
+        .collect()
 }
 
 fn networks_of(view: &View, container: &TaskContainer<'_>) -> Map<String, Value> {
     let endpoints = container.task.attachments.iter().filter_map(|attachment| {
-        let network = view.state.network(attachment.network).filter(|network| view.shows_network(network))?;
+        let network =
+            view.state.network(attachment.network).filter(|network| view.shows_network(network))?;
         let mut endpoint = json!({"NetworkID": network.id});
         for address in attachment.addresses.iter() {
-            endpoint[if address.addr().is_ipv4() { "IPAddress" } else { "GlobalIPv6Address" }] = json!(address.addr());
+            endpoint[if address.addr().is_ipv4() { "IPAddress" } else { "GlobalIPv6Address" }] =
+                json!(address.addr());
         }
         Some((network.spec.name.clone(), endpoint))
     });

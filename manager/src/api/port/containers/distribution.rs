@@ -1,4 +1,5 @@
-//! Resolves the tag of an image to a digest and checks a login to a registry, through the engine of this manager's host.
+//! Resolves the tag of an image to a digest and checks a login to a registry, through the engine of
+//! this manager's host.
 
 use super::node_request::{connect_own_node, read_json, send};
 use crate::api::{
@@ -28,7 +29,8 @@ use swarm_types::{
 
 pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
     let stack = Some(call.query.get("stack")).filter(|stack| !stack.is_empty());
-    let distribution = resolve_image(&call.context, &call.view, &call.target, stack, call.http.headers());
+    let distribution =
+        resolve_image(&call.context, &call.view, &call.target, stack, call.http.headers());
     json(StatusCode::OK, &distribution.await?)
 }
 
@@ -41,31 +43,46 @@ struct RegistryLogin {
     serveraddress: String,
 }
 
-/// Serves `docker login`, which precedes `--with-registry-auth`. The engine only asks the registry, and the client stores the credentials.
+/// Serves `docker login`, which precedes `--with-registry-auth`. The engine only asks the registry,
+/// and the client stores the credentials.
 pub(in crate::api::port) async fn login(mut call: PortRequest) -> ApiResult {
     let mut login: RegistryLogin = decode(&read_in_time(call.http.body_mut()).await?)?;
     if !login.serveraddress.is_empty() {
         login.serveraddress = check_registry(&call.view, &login.serveraddress)?;
     }
-    let request = Request::post("/auth").header(header::HOST, "docker").header(header::CONTENT_TYPE, "application/json");
+    let request = Request::post("/auth")
+        .header(header::HOST, "docker")
+        .header(header::CONTENT_TYPE, "application/json");
     let request = request.body(json!(login).to_string().into()).map_err(ApiError::NodeRequest)?;
     let response = send(connect_own_node(&call.context, &call.view).await?, request).await?;
     json(StatusCode::OK, &read_json::<Value>(response).await?)
 }
 
-async fn resolve_image(context: &Context, view: &View, image: &str, stack: Option<&str>, headers: &HeaderMap) -> ApiResult<Value> {
-    let (name, reference) =
-        ImageName::parse(image).zip(ImageReference::parse(image).ok()).ok_or_else(|| InvalidSpec::Image(image.to_owned()))?;
+async fn resolve_image(
+    context: &Context,
+    view: &View,
+    image: &str,
+    stack: Option<&str>,
+    headers: &HeaderMap,
+) -> ApiResult<Value> {
+    let (name, reference) = ImageName::parse(image)
+        .zip(ImageReference::parse(image).ok())
+        .ok_or_else(|| InvalidSpec::Image(image.to_owned()))?;
     let may_use_copy = check_image(view, &name, &reference)?;
-    // The client's own credentials follow, because without a `stack` the login may be that of any stack of the client.
-    if let Some((login, access)) = login_for_lookup(view, stack, &reference).zip(context.node_access.as_ref()) {
+    // The client's own credentials follow, because without a `stack` the login may be that of any
+    // stack of the client.
+    if let Some((login, access)) =
+        login_for_lookup(view, stack, &reference).zip(context.node_access.as_ref())
+    {
         let result = match access.streams.helpers.credentials(login).await {
             Ok(auth) => query_own_node(context, view, &name, false, Some(auth.header())).await,
             Err(error) => Err(ApiError::with_status(StatusCode::BAD_GATEWAY, error)),
         };
         match result {
             Ok(distribution) => return Ok(distribution),
-            Err(error) => tracing::info!(image = %name, %error, "could not look up an image with a stored login"),
+            Err(error) => {
+                tracing::info!(image = %name, %error, "could not look up an image with a stored login")
+            }
         }
     }
     let credentials = headers.get(headers::REGISTRY_AUTH).and_then(|value| value.to_str().ok());
@@ -80,7 +97,8 @@ async fn query_own_node(
     credentials: Option<&str>,
 ) -> ApiResult<Value> {
     let query = if may_use_copy { String::new() } else { format!("?{REGISTRY_ONLY_FLAG}=1") };
-    let mut request = Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
+    let mut request =
+        Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
     if let Some(credentials) = credentials {
         request = request.header(headers::REGISTRY_AUTH, credentials);
     }
@@ -88,7 +106,8 @@ async fn query_own_node(
     read_json(send(connect_own_node(context, view).await?, request).await?).await
 }
 
-/// Pins the changed image in a service update, for the clients that omit it. Returns a warning for [`add_warning`].
+/// Pins the changed image in a service update, for the clients that omit it. Returns a warning for
+/// [`add_warning`].
 ///
 /// It leaves every other request unchanged, and every refusal to the endpoint.
 pub(in crate::api::port) async fn pin_update(
@@ -97,10 +116,19 @@ pub(in crate::api::port) async fn pin_update(
     path: &str,
     request: &mut Request<Body>,
 ) -> ApiResult<Option<String>> {
-    let Some(target) = path.strip_prefix("/services/").and_then(|rest| rest.strip_suffix("/update")) else { return Ok(None) };
-    let client = request.headers().get(header::USER_AGENT).and_then(|agent| DockerCli::of_user_agent(agent.as_bytes()));
+    let Some(target) =
+        path.strip_prefix("/services/").and_then(|rest| rest.strip_suffix("/update"))
+    else {
+        return Ok(None);
+    };
+    let client = request
+        .headers()
+        .get(header::USER_AGENT)
+        .and_then(|agent| DockerCli::of_user_agent(agent.as_bytes()));
     let Some(client) = client else { return Ok(None) };
-    if request.method() != Method::POST || Query::parse(request.uri().query().unwrap_or_default()).get("rollback") == "previous" {
+    if request.method() != Method::POST
+        || Query::parse(request.uri().query().unwrap_or_default()).get("rollback") == "previous"
+    {
         return Ok(None);
     }
     let bytes = read_in_time(request.body_mut()).await?;
@@ -108,26 +136,56 @@ pub(in crate::api::port) async fn pin_update(
     *request.body_mut() = bytes.into();
     let state = current_state(context).await?;
     let view = View { principal: Principal::of(&state, subject, crate::now())?, state };
-    let changed = changed_tag(&view, target, &spec).filter(|(name, stored)| client.needs_lookup(name, stored));
+    let changed = changed_tag(&view, target, &spec)
+        .filter(|(name, stored)| client.needs_lookup(name, stored));
     let Some((name, stored)) = changed else { return Ok(None) };
-    let distribution = resolve_image(context, &view, &name, spec["Labels"][STACK_LABEL].as_str(), request.headers()).await;
-    let distribution = distribution.inspect_err(|error| tracing::debug!(image = name, %error, "could not pin an image"));
-    let warning = pin_image(client, &mut spec, &name, stored, distribution.ok().and_then(|value| serde_json::from_value(value).ok()));
+    let distribution = resolve_image(
+        context,
+        &view,
+        &name,
+        spec["Labels"][STACK_LABEL].as_str(),
+        request.headers(),
+    )
+    .await;
+    let distribution = distribution
+        .inspect_err(|error| tracing::debug!(image = name, %error, "could not pin an image"));
+    let warning = pin_image(
+        client,
+        &mut spec,
+        &name,
+        stored,
+        distribution.ok().and_then(|value| serde_json::from_value(value).ok()),
+    );
     *request.body_mut() = spec.to_string().into();
     Ok(warning)
 }
 
-/// Returns the image of the spec and the stored one, if the former has no digest, they differ, and the client may change it.
+/// Returns the image of the spec and the stored one, if the former has no digest, they differ, and
+/// the client may change it.
 fn changed_tag<'a>(view: &'a View, service: &str, spec: &Value) -> Option<(String, &'a str)> {
     let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
     let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
-    let stored = &resolve::service(view, service).ok()?.current.spec.task_template.container_spec.as_ref()?.image;
-    (stored != image && view.principal.rights.has(Right::Deploy)).then(|| (name.to_string(), stored.as_str()))
+    let stored = &resolve::service(view, service)
+        .ok()?
+        .current
+        .spec
+        .task_template
+        .container_spec
+        .as_ref()?
+        .image;
+    (stored != image && view.principal.rights.has(Right::Deploy))
+        .then(|| (name.to_string(), stored.as_str()))
 }
 
-pub(in crate::api::port) async fn add_warning(response: Response, warning: Option<String>) -> ApiResult {
-    let Some(warning) = warning.filter(|_| response.status().is_success()) else { return Ok(response) };
-    let mut warnings = read_json::<Value>(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
+pub(in crate::api::port) async fn add_warning(
+    response: Response,
+    warning: Option<String>,
+) -> ApiResult {
+    let Some(warning) = warning.filter(|_| response.status().is_success()) else {
+        return Ok(response);
+    };
+    let mut warnings =
+        read_json::<Value>(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
     warnings.push(warning.into());
     json(StatusCode::OK, &json!({"Warnings": warnings}))
 }

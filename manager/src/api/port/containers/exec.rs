@@ -1,4 +1,5 @@
-//! Runs a command in the container of a task. The creation refuses first, because the docker CLI prints no message for a refused start.
+//! Runs a command in the container of a task. The creation refuses first, because the docker CLI
+//! prints no message for a refused start.
 
 use super::{
     exec_id::ExecId,
@@ -53,14 +54,23 @@ pub(in crate::api::port) async fn create(mut call: PortRequest) -> ApiResult {
     if config.privileged {
         return Err(Denial("the field Privileged of an exec is not allowed on the API port; use the socket of a manager".into()).into());
     }
-    let request = new_request(&call, Method::POST, &container.path("exec"), &[], json!(config).to_string().into())?;
+    let request = new_request(
+        &call,
+        Method::POST,
+        &container.path("exec"),
+        &[],
+        json!(config).to_string().into(),
+    )?;
     let stream = enter_task(&call.context, &call.view, &proof, None).await?;
     // Arguments may hold passwords, also if the client has quoted them together with the program.
-    let program = config.cmd.first().and_then(|program| program.split(['=', ' ']).next()).unwrap_or_default();
+    let program =
+        config.cmd.first().and_then(|program| program.split(['=', ' ']).next()).unwrap_or_default();
     container.record_access(&call, program.to_owned()).await?;
     let created: Value = read_json(send(stream, request).await?).await?;
-    let engine_id = created["Id"].as_str().filter(|id| is_engine_id(id)).ok_or(ApiError::NodeResponse)?;
-    let id = ExecId { engine_id, task: container.task.id }.sign(signing_secret(&call.view)?, call.subject);
+    let engine_id =
+        created["Id"].as_str().filter(|id| is_engine_id(id)).ok_or(ApiError::NodeResponse)?;
+    let id = ExecId { engine_id, task: container.task.id }
+        .sign(signing_secret(&call.view)?, call.subject);
     json(StatusCode::CREATED, &json!({"Id": id}))
 }
 
@@ -68,11 +78,18 @@ pub(in crate::api::port) async fn start(mut call: PortRequest) -> ApiResult {
     let (container, path) = find_exec(&call.view, call.subject, &call.target, "start")?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
     let config: ExecStart = decode(&read_in_time(call.http.body_mut()).await?)?;
-    let mut request = new_request(&call, Method::POST, &path, &[], json!(config).to_string().into())?;
+    let mut request =
+        new_request(&call, Method::POST, &path, &[], json!(config).to_string().into())?;
     if call.http.headers().contains_key(header::UPGRADE) {
         add_upgrade(request.headers_mut());
     }
-    let stream = enter_task(&call.context, &call.view, &proof, (!config.detach).then(|| call.target.clone())).await?;
+    let stream = enter_task(
+        &call.context,
+        &call.view,
+        &proof,
+        (!config.detach).then(|| call.target.clone()),
+    )
+    .await?;
     let mut response = send(stream, request).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         // After a detached start the node drops the stream, which would look like a broken body.
@@ -100,11 +117,18 @@ pub(in crate::api::port) async fn resize(call: PortRequest) -> ApiResult {
 pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
     let (container, path) = find_exec(&call.view, call.subject, &call.target, "json")?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
-    if call.context.node_access.as_ref().is_some_and(|access| access.broken_execs.contains(&call.target)) {
+    if call
+        .context
+        .node_access
+        .as_ref()
+        .is_some_and(|access| access.broken_execs.contains(&call.target))
+    {
         return Err(ApiError::NodeLost);
     }
     let request = new_request(&call, Method::GET, &path, &[], Body::empty())?;
-    let exec: Value = read_json(send(enter_task(&call.context, &call.view, &proof, None).await?, request).await?).await?;
+    let exec: Value =
+        read_json(send(enter_task(&call.context, &call.view, &proof, None).await?, request).await?)
+            .await?;
     let mut inspection = json!({"ID": call.target, "ContainerID": container.id});
     for field in ["Running", "ExitCode", "ProcessConfig", "OpenStdin", "OpenStdout", "OpenStderr"] {
         inspection[field] = exec[field].clone();
@@ -113,14 +137,27 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
 }
 
 /// Returns the container of the exec, and the path of the operation on its node.
-pub(super) fn find_exec<'a>(view: &'a View, subject: Subject, id: &str, operation: &str) -> ApiResult<(TaskContainer<'a>, String)> {
-    let exec = ExecId::verify(id, signing_secret(view)?, subject).and_then(|ExecId { engine_id, task }| {
-        Some((TaskContainer::of(view, view.state.task(task)?)?, format!("/exec/{engine_id}/{operation}")))
-    });
+pub(super) fn find_exec<'a>(
+    view: &'a View,
+    subject: Subject,
+    id: &str,
+    operation: &str,
+) -> ApiResult<(TaskContainer<'a>, String)> {
+    let exec = ExecId::verify(id, signing_secret(view)?, subject).and_then(
+        |ExecId { engine_id, task }| {
+            Some((
+                TaskContainer::of(view, view.state.task(task)?)?,
+                format!("/exec/{engine_id}/{operation}"),
+            ))
+        },
+    );
     exec.ok_or_else(|| ApiError::NoSuch { kind: "exec instance", input: id.to_owned() })
 }
 
 /// All managers have the join token, and its holder has every right anyway.
 fn signing_secret(view: &View) -> ApiResult<&str> {
-    view.state.cluster().and_then(|cluster| Some(cluster.api.join_tokens.as_ref()?.manager.as_str())).ok_or(ApiError::NotReady)
+    view.state
+        .cluster()
+        .and_then(|cluster| Some(cluster.api.join_tokens.as_ref()?.manager.as_str()))
+        .ok_or(ApiError::NotReady)
 }

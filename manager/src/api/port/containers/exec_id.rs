@@ -1,4 +1,5 @@
-//! Binds the id of an exec to its task and to the client that created it. Every manager can verify the id without a table.
+//! Binds the id of an exec to its task and to the client that created it. Every manager can verify
+//! the id without a table.
 
 use super::task_container::ENGINE_ID_CHARS;
 use aws_lc_rs::hmac;
@@ -19,15 +20,19 @@ impl<'a> ExecId<'a> {
     pub(super) fn sign(&self, secret: &str, subject: Subject) -> String {
         let Self { engine_id, task } = self;
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        let tag = hmac::sign(&key, format!("exec {engine_id} {task} {}", subject.to_header()).as_bytes());
+        let tag =
+            hmac::sign(&key, format!("exec {engine_id} {task} {}", subject.to_header()).as_bytes());
         let bytes = tag.as_ref()[..TAG_BYTES].iter().chain(task.as_str().as_bytes());
         bytes.fold((*engine_id).to_owned(), |id, byte| format!("{id}{byte:02x}"))
     }
 
     pub(super) fn verify(text: &'a str, secret: &str, subject: Subject) -> Option<Self> {
         let task = (ENGINE_ID_CHARS + 2 * TAG_BYTES..text.len()).step_by(2);
-        let task: Option<String> = task.map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok().map(char::from)).collect();
-        let id = Self { engine_id: text.get(..ENGINE_ID_CHARS)?, task: TaskId::parse(&task?).ok()? };
+        let task: Option<String> = task
+            .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok().map(char::from))
+            .collect();
+        let id =
+            Self { engine_id: text.get(..ENGINE_ID_CHARS)?, task: TaskId::parse(&task?).ok()? };
         bool::from(id.sign(secret, subject).as_bytes().ct_eq(text.as_bytes())).then_some(id)
     }
 }
@@ -45,9 +50,18 @@ mod tests {
         assert_eq!(ExecId::verify(&text, "secret", Subject::Task(other)), None);
         assert_eq!(ExecId::verify(&text, "another", Subject::Task(creator)), None);
         for at in 0..text.len() {
-            let changed = format!("{}{}{}", &text[..at], if &text[at..=at] == "3" { '6' } else { '3' }, &text[at + 1..]);
+            let changed = format!(
+                "{}{}{}",
+                &text[..at],
+                if &text[at..=at] == "3" { '6' } else { '3' },
+                &text[at + 1..]
+            );
             for invalid in [&changed, &text[..at]] {
-                assert_eq!(ExecId::verify(invalid, "secret", Subject::Task(creator)), None, "{invalid}");
+                assert_eq!(
+                    ExecId::verify(invalid, "secret", Subject::Task(creator)),
+                    None,
+                    "{invalid}"
+                );
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Serves the containers of tasks, and the other requests that need the engine of a node.
 //!
 //! Invariants:
-//! - A name resolves only among the tasks that the client sees, and a request reaches only the node of that task.
+//! - A name resolves only among the tasks that the client sees, and a request reaches only the node
+//!   of that task.
 //! - The manager builds each request to a node anew, and sends it alone on its stream.
 //! - An exec, a copy or a build has its audit record before the node receives it.
 

@@ -30,14 +30,23 @@ pub(in crate::api::port) async fn stats(call: PortRequest) -> ApiResult {
 pub(in crate::api::port) async fn top(call: PortRequest) -> ApiResult {
     let options = call.query.get("ps_args");
     if !options.is_empty() && !PS_OPTIONS.contains(&options) {
-        return Err(Denial(format!("ps runs on the host, so the API port allows only these options: {}", PS_OPTIONS.join(", "))).into());
+        return Err(Denial(format!(
+            "ps runs on the host, so the API port allows only these options: {}",
+            PS_OPTIONS.join(", ")
+        ))
+        .into());
     }
     get(call, |id| NodeReport::Processes(id), &["ps_args"]).await
 }
 
-async fn get(call: PortRequest, report_of: fn(&str) -> NodeReport<'_>, parameters: &[&str]) -> ApiResult {
+async fn get(
+    call: PortRequest,
+    report_of: fn(&str) -> NodeReport<'_>,
+    parameters: &[&str],
+) -> ApiResult {
     let container = TaskContainer::find(&call.view, &call.target)?;
-    let (stream, path) = open_report(&call.context, &call.view, container.node, report_of(container.id)).await?;
+    let (stream, path) =
+        open_report(&call.context, &call.view, container.node, report_of(container.id)).await?;
 
     let request = new_request(&call, Method::GET, &path, parameters, Body::empty())?;
     send(stream, request).await.map(to_client)
@@ -48,9 +57,18 @@ pub(in crate::api::port) async fn archive(mut call: PortRequest) -> ApiResult {
     let container = TaskContainer::find(&call.view, &call.target)?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
     let method = call.http.method().clone();
-    let body =
-        if method == Method::PUT { Body::from_stream(std::mem::take(call.http.body_mut()).into_data_stream()) } else { Body::empty() };
-    let request = new_request(&call, method.clone(), &container.path("archive"), &["path", "noOverwriteDirNonDir", "copyUIDGID"], body)?;
+    let body = if method == Method::PUT {
+        Body::from_stream(std::mem::take(call.http.body_mut()).into_data_stream())
+    } else {
+        Body::empty()
+    };
+    let request = new_request(
+        &call,
+        method.clone(),
+        &container.path("archive"),
+        &["path", "noOverwriteDirNonDir", "copyUIDGID"],
+        body,
+    )?;
     let stream = enter_task(&call.context, &call.view, &proof, None).await?;
     if method != Method::HEAD {
         container.record_access(&call, call.query.get("path").to_owned()).await?;

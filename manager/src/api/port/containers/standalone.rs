@@ -26,20 +26,41 @@ struct ListedContainer {
 }
 
 /// Returns the sorted names, or the reason why they are unknown.
-pub(in crate::api) async fn list_standalone_containers(context: &Context, view: &View, node: NodeId) -> Result<Vec<String>, String> {
-    let response = timeout(LIST_TIMEOUT, list_running(context, view, node)).await.map_err(|_| "the node did not respond".to_owned())?;
+pub(in crate::api) async fn list_standalone_containers(
+    context: &Context,
+    view: &View,
+    node: NodeId,
+) -> Result<Vec<String>, String> {
+    let response = timeout(LIST_TIMEOUT, list_running(context, view, node))
+        .await
+        .map_err(|_| "the node did not respond".to_owned())?;
     let mut containers = response.map_err(|error| error.to_string())?;
-    containers.retain(|container| container.labels.as_ref().is_none_or(|labels| !labels.contains_key("com.docker.swarm.task.id")));
+    containers.retain(|container| {
+        container
+            .labels
+            .as_ref()
+            .is_none_or(|labels| !labels.contains_key("com.docker.swarm.task.id"))
+    });
     let names = containers.iter().filter_map(|container| container.names.as_ref()?.first());
-    let mut names = Vec::from_iter(names.map(|name| name.trim_start_matches('/').replace(char::is_control, " ")));
+    let mut names = Vec::from_iter(
+        names.map(|name| name.trim_start_matches('/').replace(char::is_control, " ")),
+    );
     names.sort_unstable();
     Ok(names)
 }
 
-async fn list_running(context: &Context, view: &View, node: NodeId) -> ApiResult<Vec<ListedContainer>> {
+async fn list_running(
+    context: &Context,
+    view: &View,
+    node: NodeId,
+) -> ApiResult<Vec<ListedContainer>> {
     let (stream, path) = open_report(context, view, node, NodeReport::Containers).await?;
-    let request = Request::get(path).header(header::HOST, "docker").body(Body::empty()).map_err(ApiError::NodeRequest)?;
+    let request = Request::get(path)
+        .header(header::HOST, "docker")
+        .body(Body::empty())
+        .map_err(ApiError::NodeRequest)?;
     let response = send(stream, request).await?;
-    let bytes = to_bytes(response.into_body(), LIST_BYTES_MAX).await.map_err(|_| ApiError::NodeResponse)?;
+    let bytes =
+        to_bytes(response.into_body(), LIST_BYTES_MAX).await.map_err(|_| ApiError::NodeResponse)?;
     serde_json::from_slice(&bytes).map_err(|_| ApiError::NodeResponse)
 }

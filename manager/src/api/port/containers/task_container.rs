@@ -27,13 +27,20 @@ pub(super) struct TaskContainer<'a> {
 impl<'a> TaskContainer<'a> {
     pub(super) fn find(view: &'a View, name: &str) -> ApiResult<Self> {
         let task = find_task(&view.state, name, |task| view.shows_task(task))?;
-        task.and_then(|task| Self::of(view, task)).ok_or_else(|| ApiError::NoSuch { kind: "container", input: name.to_owned() })
+        task.and_then(|task| Self::of(view, task))
+            .ok_or_else(|| ApiError::NoSuch { kind: "container", input: name.to_owned() })
     }
 
     pub(super) fn of(view: &'a View, task: &'a Task) -> Option<Self> {
         let id = container_id(task).filter(|id| is_engine_id(id) && view.shows_task(task))?;
         let shared = view.state.spec(task.spec)?;
-        Some(Self { task, shared, spec: shared.template.container_spec.as_ref()?, node: task.node_id?, id })
+        Some(Self {
+            task,
+            shared,
+            spec: shared.template.container_spec.as_ref()?,
+            node: task.node_id?,
+            id,
+        })
     }
 
     pub(super) fn name(&self) -> String {
@@ -45,9 +52,22 @@ impl<'a> TaskContainer<'a> {
     }
 
     /// The access must not proceed after an error.
-    pub(super) fn record_access<'c>(&self, call: &'c PortRequest, detail: String) -> impl Future<Output = ApiResult<()>> + use<'c> {
-        let stack = call.view.state.task_owner_labels(self.task).and_then(stack_of).unwrap_or_default().to_owned();
-        serve::record(&call.context, AuditRecord { object: self.name(), stack, detail, ..call.new_record() })
+    pub(super) fn record_access<'c>(
+        &self,
+        call: &'c PortRequest,
+        detail: String,
+    ) -> impl Future<Output = ApiResult<()>> + use<'c> {
+        let stack = call
+            .view
+            .state
+            .task_owner_labels(self.task)
+            .and_then(stack_of)
+            .unwrap_or_default()
+            .to_owned();
+        serve::record(
+            &call.context,
+            AuditRecord { object: self.name(), stack, detail, ..call.new_record() },
+        )
     }
 }
 

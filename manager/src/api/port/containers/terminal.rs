@@ -35,7 +35,8 @@ const OUTPUT_BUFFER_BYTES: usize = 16 << 10;
 /// Keeps an idle terminal open through load balancers.
 const PING_INTERVAL: Duration = Duration::from_secs(25);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The engine can neither signal an exec nor close its TTY. Ctrl-C and Ctrl-D end a command and its shell, three levels deep.
+/// The engine can neither signal an exec nor close its TTY. Ctrl-C and Ctrl-D end a command and its
+/// shell, three levels deep.
 const HANG_UP_KEYS: &[u8] = b"\x03\x04\x03\x04\x03\x04";
 /// A shell drops its input while it handles Ctrl-C.
 const KEY_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,10 +47,17 @@ pub(in crate::api::port) async fn start(mut call: PortRequest) -> ApiResult {
     let (container, path) = find_exec(&call.view, call.subject, &call.target, "start")?;
     let proof = TaskProof::for_client(&call.view, container.task)?;
     let upgrade = WebSocketUpgrade::new(&mut call)?;
-    let mut request = new_request(&call, Method::POST, &path, &[], json!({"Tty": true}).to_string().into())?;
+    let mut request =
+        new_request(&call, Method::POST, &path, &[], json!({"Tty": true}).to_string().into())?;
     add_upgrade(request.headers_mut());
-    let response = send(enter_task(&call.context, &call.view, &proof, Some(call.target.clone())).await?, request).await?;
-    let terminal = Terminal(Some(TokioIo::new(upgrade::on(response).await.map_err(|_| ApiError::NodeResponse)?)));
+    let response = send(
+        enter_task(&call.context, &call.view, &proof, Some(call.target.clone())).await?,
+        request,
+    )
+    .await?;
+    let terminal = Terminal(Some(TokioIo::new(
+        upgrade::on(response).await.map_err(|_| ApiError::NodeResponse)?,
+    )));
     // An open terminal must not keep an old state in memory.
     call.view.state = State::default();
     Ok(upgrade.accept(async move |socket| {
@@ -59,11 +67,18 @@ pub(in crate::api::port) async fn start(mut call: PortRequest) -> ApiResult {
     }))
 }
 
-async fn serve(call: PortRequest, mut terminal: Terminal, mut socket: WebSocket) -> Result<(), BoxError> {
+async fn serve(
+    call: PortRequest,
+    mut terminal: Terminal,
+    mut socket: WebSocket,
+) -> Result<(), BoxError> {
     relay(terminal.0.as_mut().expect("only the drop takes the stream"), &mut socket).await?;
     let frame = match has_ended(call).await {
         Ok(true) => CloseFrame { code: CloseCode::Normal, reason: "the process ended".into() },
-        Ok(false) | Err(_) => CloseFrame { code: CloseCode::Error, reason: "the connection to the process broke".into() },
+        Ok(false) | Err(_) => CloseFrame {
+            code: CloseCode::Error,
+            reason: "the connection to the process broke".into(),
+        },
     };
     // Unread input would reset the connection before the client has the last output.
     let close = async {
@@ -82,7 +97,8 @@ async fn relay(node: &mut NodeStream, socket: &mut WebSocket) -> Result<(), BoxE
         let mut is_open = true;
         while let Some(message) = from_client.try_next().await? {
             if is_open && (message.is_binary() || message.is_text()) {
-                is_open = to_node.write_all(&message.into_data()).await.is_ok() && to_node.flush().await.is_ok();
+                is_open = to_node.write_all(&message.into_data()).await.is_ok()
+                    && to_node.flush().await.is_ok();
             }
         }
         Err("the client left".into())

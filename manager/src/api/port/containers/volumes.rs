@@ -9,7 +9,9 @@ use crate::api::{
     },
 };
 
-pub(in crate::api::port) async fn list(PortRequest { context, view, query, .. }: PortRequest) -> ApiResult {
+pub(in crate::api::port) async fn list(
+    PortRequest { context, view, query, .. }: PortRequest,
+) -> ApiResult {
     list_as_engine(&context, &view, query.get("filters")).await
 }
 
@@ -22,6 +24,8 @@ pub(in crate::api::port) async fn import(mut call: PortRequest) -> ApiResult {
     archive::import(archive_request(call), body).await
 }
 
-fn archive_request(PortRequest { context, view, subject, caller, target, query, .. }: PortRequest) -> ArchiveRequest {
+fn archive_request(
+    PortRequest { context, view, subject, caller, target, query, .. }: PortRequest,
+) -> ArchiveRequest {
     ArchiveRequest { context, view, subject, caller, volume: target, query }
 }

@@ -1,4 +1,5 @@
-//! Admits the objects of one stack on a copy of the state, so that each sees the earlier ones, and collects the changes for one batch.
+//! Admits the objects of one stack on a copy of the state, so that each sees the earlier ones, and
+//! collects the changes for one batch.
 
 mod objects;
 mod services;
@@ -17,7 +18,8 @@ use swarm_access::{Denial, View};
 use swarm_state::{Batch, Change, Guard, Key, Object, State};
 use swarm_types::{Actor, Labels, STACK_LABEL, access::stack_of};
 
-/// After an error the batch is incomplete, and must not be stored. [`commit`](crate::api::commit::commit) checks the quota.
+/// After an error the batch is incomplete, and must not be stored.
+/// [`commit`](crate::api::commit::commit) checks the quota.
 #[derive(Clone)]
 pub(in crate::api) struct Staging<'a> {
     context: &'a Context,
@@ -28,7 +30,8 @@ pub(in crate::api) struct Staging<'a> {
     view: View,
     guards: Vec<Guard>,
     changes: Vec<Change>,
-    /// The index in `changes`. A batch changes an object once, because a second change could not name the version of the first.
+    /// The index in `changes`. A batch changes an object once, because a second change could not
+    /// name the version of the first.
     positions: BTreeMap<Key, usize>,
     pub(super) warnings: Vec<String>,
 }
@@ -56,16 +59,27 @@ impl<'a> Staging<'a> {
     }
 
     /// Stages changes that were planned on [`Self::state`], without admission.
-    pub(in crate::api) fn add(&mut self, guards: Vec<Guard>, changes: Vec<Change>) -> ApiResult<()> {
+    pub(in crate::api) fn add(
+        &mut self,
+        guards: Vec<Guard>,
+        changes: Vec<Change>,
+    ) -> ApiResult<()> {
         let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.clone() };
-        if let Some(Err(conflict)) = self.view.state.apply(self.base.applied() + 1, vec![batch]).results.pop() {
-            return Err(ApiError::Stack { status: StatusCode::CONFLICT, message: conflict.to_string() });
+        if let Some(Err(conflict)) =
+            self.view.state.apply(self.base.applied() + 1, vec![batch]).results.pop()
+        {
+            return Err(ApiError::Stack {
+                status: StatusCode::CONFLICT,
+                message: conflict.to_string(),
+            });
         }
         // Guards are checked before the first change, so they must describe the base.
         for guard in guards {
             let guard = match guard {
                 Guard::At(key, _) => self.base.version(key).map(|version| Guard::At(key, version)),
-                Guard::Unchanged(table, _) => Some(Guard::Unchanged(table, self.base.changed(table))),
+                Guard::Unchanged(table, _) => {
+                    Some(Guard::Unchanged(table, self.base.changed(table)))
+                }
             };
             self.guards.extend(guard.filter(|guard| !self.guards.contains(guard)));
         }
@@ -85,7 +99,8 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// A service that was read from the copy has the index of the copy, where the batch needs the zero that marks a new spec.
+    /// A service that was read from the copy has the index of the copy, where the batch needs the
+    /// zero that marks a new spec.
     fn restore_spec_mark(&self, change: &mut Change) {
         if let Change::Put { object: Object::Service(service), .. } = change
             && service.spec_version.index > self.base.applied()
@@ -95,9 +110,14 @@ impl<'a> Staging<'a> {
     }
 
     pub(in crate::api) fn finish<T>(mut self, output: T) -> WritePlan<T> {
-        self.changes.retain(|change| matches!(change, Change::Put { .. }) || self.base.version(change.key()).is_some());
-        // The second change of a service takes the position of the first, and its template must precede it.
-        self.changes.sort_by_key(|change| !matches!((change, change.key()), (Change::Put { .. }, Key::Spec(_))));
+        self.changes.retain(|change| {
+            matches!(change, Change::Put { .. }) || self.base.version(change.key()).is_some()
+        });
+        // The second change of a service takes the position of the first, and its template must
+        // precede it.
+        self.changes.sort_by_key(|change| {
+            !matches!((change, change.key()), (Change::Put { .. }, Key::Spec(_)))
+        });
         WritePlan { guards: self.guards, ..WritePlan::new(self.changes, output) }
     }
 
@@ -113,7 +133,9 @@ impl<'a> Staging<'a> {
     fn check_owner(&self, labels: &Labels, stored: Option<&Labels>) -> ApiResult<()> {
         let stack = &self.stack;
         if !self.owns(labels) {
-            return Err(ApiError::invalid_stack(format!("the label {STACK_LABEL} must be {stack}")));
+            return Err(ApiError::invalid_stack(format!(
+                "the label {STACK_LABEL} must be {stack}"
+            )));
         }
         if stored.is_some_and(|stored| !self.owns(stored)) {
             let message = format!("it already exists and does not belong to stack {stack}");
@@ -125,7 +147,10 @@ impl<'a> Staging<'a> {
     fn name_object(&self, kind: &str, name: &str, error: ApiError) -> ApiError {
         match hide_other_stacks(&self.view, error) {
             ApiError::Denied(Denial(reason)) => Denial(format!("{kind} {name}: {reason}")).into(),
-            error => ApiError::Stack { status: error.status(), message: format!("{kind} {name}: {error}") },
+            error => ApiError::Stack {
+                status: error.status(),
+                message: format!("{kind} {name}: {error}"),
+            },
         }
     }
 }

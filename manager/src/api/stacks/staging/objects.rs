@@ -15,7 +15,10 @@ use crate::api::{
 use swarm_access::user_data::attribute_payload_version;
 use swarm_planner::{remove_network, remove_service, stage_payload};
 use swarm_state::Object;
-use swarm_types::{DRIVER_OVERLAY, Network, NetworkCreate, OPTION_ENCRYPTED, Payload, PayloadSpec, PayloadVersionId};
+use swarm_types::{
+    DRIVER_OVERLAY, Network, NetworkCreate, OPTION_ENCRYPTED, Payload, PayloadSpec,
+    PayloadVersionId,
+};
 
 impl Staging<'_> {
     /// An existing network cannot change, so other settings cause only a warning.
@@ -33,14 +36,26 @@ impl Staging<'_> {
             }
             return Ok(());
         }
-        let (id, _) = self.add_plan(plan_write(&ValidNetwork::new(spec.clone())?, self.context, &self.view, "")?)?;
-        let warning = self.state().network(id).map(|network| ineffective::network_warning(&network.spec));
-        self.warnings.extend(warning.filter(|text| !text.is_empty()).map(|text| format!("network {name}: {text}")));
+        let (id, _) = self.add_plan(plan_write(
+            &ValidNetwork::new(spec.clone())?,
+            self.context,
+            &self.view,
+            "",
+        )?)?;
+        let warning =
+            self.state().network(id).map(|network| ineffective::network_warning(&network.spec));
+        self.warnings.extend(
+            warning.filter(|text| !text.is_empty()).map(|text| format!("network {name}: {text}")),
+        );
         Ok(())
     }
 
-    /// Returns the version that has the data. Changed data becomes a version that is not current yet, and no data selects the current one.
-    pub(in crate::api) fn put_payload<K: PayloadKind>(&mut self, spec: &PayloadSpec) -> ApiResult<(K, u64)> {
+    /// Returns the version that has the data. Changed data becomes a version that is not current
+    /// yet, and no data selects the current one.
+    pub(in crate::api) fn put_payload<K: PayloadKind>(
+        &mut self,
+        spec: &PayloadSpec,
+    ) -> ApiResult<(K, u64)> {
         self.ensure_payload(spec).map_err(|error| self.name_object(K::NOUN, &spec.name, error))
     }
 
@@ -51,38 +66,72 @@ impl Staging<'_> {
             let object = CreatePayload::<K>::new(spec.clone()).into_object()?;
             return Ok((self.add_plan(plan_write(&object, self.context, &self.view, "")?)?, 1));
         };
-        let admit = |spec| plan_write(&UpdatePayload::<K>::staged(spec, stored.version), self.context, &self.view, &stored.id.to_string());
+        let admit = |spec| {
+            plan_write(
+                &UpdatePayload::<K>::staged(spec, stored.version),
+                self.context,
+                &self.view,
+                &stored.id.to_string(),
+            )
+        };
         admit(spec.clone())?;
         // The labels apply at once, so they must also suit the data that is still current.
         if spec.labels != stored.spec.labels {
             self.add_plan(admit(PayloadSpec { data: Payload::default(), ..spec.clone() })?)?;
         }
         if spec.templating != stored.spec.templating {
-            self.warnings.push(format!("Ignoring the changed template driver of {} {}: give it a new name", K::NOUN, spec.name));
+            self.warnings.push(format!(
+                "Ignoring the changed template driver of {} {}: give it a new name",
+                K::NOUN,
+                spec.name
+            ));
         }
         let data = if spec.data.is_empty() { &stored.spec.data } else { &spec.data };
         let (version, mut changes) = stage_payload(self.state(), stored.id.into(), data);
         if !spec.data.is_empty() {
             let id = PayloadVersionId { payload: stored.id.into(), number: version };
-            attribute_payload_version(self.state(), self.view.principal.limited_author(), id, &mut changes);
+            attribute_payload_version(
+                self.state(),
+                self.view.principal.limited_author(),
+                id,
+                &mut changes,
+            );
         }
         self.add(Vec::new(), changes)?;
         Ok((stored.id, version))
     }
 
-    /// Removes a service, a network, a secret or a config. One that is in use stays, and the batch remains valid.
+    /// Removes a service, a network, a secret or a config. One that is in use stays, and the batch
+    /// remains valid.
     pub(in crate::api) fn remove(&mut self, object: &Object) -> ApiResult<()> {
         let (kind, name, result) = match object {
             Object::Service(service) => {
-                let changes = self.state().service(service.id).map(|staged| remove_service(staged)).unwrap_or_default();
+                let changes = self
+                    .state()
+                    .service(service.id)
+                    .map(|staged| remove_service(staged))
+                    .unwrap_or_default();
                 ("service", &service.current.spec.name, self.add(Vec::new(), changes))
             }
             Object::Network(network) => {
-                let removal = remove_network(self.state(), network, crate::now()).map_err(Into::into);
-                ("network", &network.spec.name, removal.and_then(|(guards, changes)| self.add(guards, changes)))
+                let removal =
+                    remove_network(self.state(), network, crate::now()).map_err(Into::into);
+                (
+                    "network",
+                    &network.spec.name,
+                    removal.and_then(|(guards, changes)| self.add(guards, changes)),
+                )
             }
-            Object::Secret(secret) => ("secret", &secret.spec.name, plan_removal(&self.view, secret).and_then(|plan| self.add_plan(plan))),
-            Object::Config(config) => ("config", &config.spec.name, plan_removal(&self.view, config).and_then(|plan| self.add_plan(plan))),
+            Object::Secret(secret) => (
+                "secret",
+                &secret.spec.name,
+                plan_removal(&self.view, secret).and_then(|plan| self.add_plan(plan)),
+            ),
+            Object::Config(config) => (
+                "config",
+                &config.spec.name,
+                plan_removal(&self.view, config).and_then(|plan| self.add_plan(plan)),
+            ),
             _ => return Ok(()),
         };
         result.map_err(|error| self.name_object(kind, name, error))
@@ -97,7 +146,9 @@ fn has_settings(stored: &Network, desired: &NetworkCreate) -> bool {
         && stored.labels == desired.labels
         && (stored.internal, stored.attachable, stored.enable_ipv6)
             == (desired.internal, desired.attachable, desired.enable_ipv6 == Some(true))
-        && stored.options.contains_key(OPTION_ENCRYPTED) == desired.options.contains_key(OPTION_ENCRYPTED)
+        && stored.options.contains_key(OPTION_ENCRYPTED)
+            == desired.options.contains_key(OPTION_ENCRYPTED)
         && desired.options.iter().all(|(name, value)| stored.options.get(name) == Some(value))
-        && subnets.all(|desired| stored.ipam.config.iter().any(|stored| stored.subnet == desired.subnet))
+        && subnets
+            .all(|desired| stored.ipam.config.iter().any(|stored| stored.subnet == desired.subnet))
 }

@@ -1,7 +1,8 @@
 //! Stages the services of a stack.
 //!
-//! A published port has one holder, so the service that loses it is staged first. If its own step comes later, it loses only the port now.
-//! A route may have two claimants for a while, and the older service serves it.
+//! A published port has one holder, so the service that loses it is staged first. If its own step
+//! comes later, it loses only the port now. A route may have two claimants for a while, and the
+//! older service serves it.
 
 use super::Staging;
 use crate::api::{
@@ -37,9 +38,11 @@ pub(in crate::api) struct ServiceStep<'a> {
 }
 
 impl Staging<'_> {
-    /// Stages the due services of an accepted deployment. Returns the id of each, and whether its spec was written.
+    /// Stages the due services of an accepted deployment. Returns the id of each, and whether its
+    /// spec was written.
     ///
-    /// A secret or config without an entry in `versions` gets the version that a single update would get.
+    /// A secret or config without an entry in `versions` gets the version that a single update
+    /// would get.
     pub(in crate::api) fn put_services(
         &mut self,
         steps: &[ServiceStep<'_>],
@@ -50,21 +53,37 @@ impl Staging<'_> {
     }
 
     /// Returns the services of the stack that no step names.
-    pub(in crate::api::stacks) fn services_beside(&self, steps: &[ServiceStep<'_>]) -> BTreeSet<ServiceId> {
+    pub(in crate::api::stacks) fn services_beside(
+        &self,
+        steps: &[ServiceStep<'_>],
+    ) -> BTreeSet<ServiceId> {
         let names: BTreeSet<_> = steps.iter().map(|step| &step.spec.name).collect();
-        let services = self.state().stack_objects(&self.stack).filter_map(|object| object.as_service().cloned());
-        services.filter(|service| !names.contains(&service.current.spec.name)).map(|service| service.id).collect()
+        let services = self
+            .state()
+            .stack_objects(&self.stack)
+            .filter_map(|object| object.as_service().cloned());
+        services
+            .filter(|service| !names.contains(&service.current.spec.name))
+            .map(|service| service.id)
+            .collect()
     }
 
-    /// Returns a result for each step. The `yielding` services give up the ports and routes that a step claims.
+    /// Returns a result for each step. The `yielding` services give up the ports and routes that a
+    /// step claims.
     pub(in crate::api::stacks) fn put_each_service(
         &mut self,
         steps: &[ServiceStep<'_>],
         versions: &PayloadVersions,
         yielding: &BTreeSet<ServiceId>,
     ) -> Vec<ApiResult<(ServiceId, bool)>> {
-        let mut results: Vec<_> = steps.iter().map(|step| self.put_service(step, versions, yielding)).collect();
-        let mut written: Vec<_> = results.iter().flatten().filter(|(_, is_written)| *is_written).map(|(id, _)| *id).collect();
+        let mut results: Vec<_> =
+            steps.iter().map(|step| self.put_service(step, versions, yielding)).collect();
+        let mut written: Vec<_> = results
+            .iter()
+            .flatten()
+            .filter(|(_, is_written)| *is_written)
+            .map(|(id, _)| *id)
+            .collect();
         // A written service may have released the port that an earlier step lacked.
         let mut holders = written.clone();
         while let Some(holder) = holders.pop() {
@@ -78,11 +97,17 @@ impl Staging<'_> {
                 }
             }
         }
-        let mut route_errors = routes::admission::check_staged_services(&self.view, &self.base, &written, yielding);
+        let mut route_errors =
+            routes::admission::check_staged_services(&self.view, &self.base, &written, yielding);
         let finish = |(step, result): (&ServiceStep<'_>, ApiResult<(ServiceId, bool)>)| {
-            let result =
-                result.and_then(|staged| route_errors.remove(&staged.0).map_or(Ok(staged), |errors| Err(ApiError::Routes(errors))));
-            result.map_err(|error| self.name_object("service", &step.spec.name, explain_missing_network(error)))
+            let result = result.and_then(|staged| {
+                route_errors
+                    .remove(&staged.0)
+                    .map_or(Ok(staged), |errors| Err(ApiError::Routes(errors)))
+            });
+            result.map_err(|error| {
+                self.name_object("service", &step.spec.name, explain_missing_network(error))
+            })
         };
         steps.iter().zip(results).map(finish).collect()
     }
@@ -94,35 +119,58 @@ impl Staging<'_> {
         yielding: &BTreeSet<ServiceId>,
     ) -> ApiResult<(ServiceId, bool)> {
         let stored = self.state().service_named(&step.spec.name).cloned();
-        self.check_owner(&step.spec.labels, stored.as_ref().map(|stored| &stored.current.spec.labels))?;
+        self.check_owner(
+            &step.spec.labels,
+            stored.as_ref().map(|stored| &stored.current.spec.labels),
+        )?;
         let spec = complete(&self.view, step.spec, stored.as_deref())?;
         let kind = match step.restored {
-            Some(old) => StackStep::Restore(old.payload_versions.clone(), old.limited_author.clone()),
+            Some(old) => {
+                StackStep::Restore(old.payload_versions.clone(), old.limited_author.clone())
+            }
             None => StackStep::Deploy(versions.clone()),
         };
         let mut released = BTreeSet::new();
         let plan = loop {
-            match plan_stack_service(self.context, &self.view, spec.clone(), step.auth.clone(), kind.clone()) {
-                Err(ApiError::PortInUse(conflict)) if yielding.contains(&conflict.id) && released.insert(conflict.id) => {
+            match plan_stack_service(
+                self.context,
+                &self.view,
+                spec.clone(),
+                step.auth.clone(),
+                kind.clone(),
+            ) {
+                Err(ApiError::PortInUse(conflict))
+                    if yielding.contains(&conflict.id) && released.insert(conflict.id) =>
+                {
                     self.release_ports(conflict.id, &spec)?;
                 }
                 result => break result?,
             }
         };
-        let access = describe_new_access(stored.as_ref().map(|stored| &*stored.current.spec), &spec);
+        let access =
+            describe_new_access(stored.as_ref().map(|stored| &*stored.current.spec), &spec);
         self.warnings.extend(access.map(|text| format!("service {}: {text}", spec.name)));
-        let planned =
-            plan.changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
-        if let Some((stored, planned)) = stored.as_ref().zip(planned).filter(|(_, planned)| planned.current.limited_author.is_none()) {
+        let planned = plan.changes.iter().find_map(|change| {
+            if let Change::Put { object, .. } = change { object.as_service() } else { None }
+        });
+        if let Some((stored, planned)) = stored
+            .as_ref()
+            .zip(planned)
+            .filter(|(_, planned)| planned.current.limited_author.is_none())
+        {
             let takeover = describe_takeover(&self.view, &stored.current, &planned.current.spec);
             self.warnings.extend(takeover.map(|text| format!("service {}: {text}", spec.name)));
         }
         match stored.zip(planned) {
             Some((mut stored, planned)) if is_equivalent(&stored.current, &planned.current) => {
                 let id = stored.id;
-                // Many registries issue a new token at each login. It must neither run a job again nor replace the previous spec.
+                // Many registries issue a new token at each login. It must neither run a job again
+                // nor replace the previous spec.
                 if stored.current.registry_auth != planned.current.registry_auth {
-                    Arc::make_mut(&mut stored).current.registry_auth.clone_from(&planned.current.registry_auth);
+                    Arc::make_mut(&mut stored)
+                        .current
+                        .registry_auth
+                        .clone_from(&planned.current.registry_auth);
                     self.add(Vec::new(), vec![Change::update(Object::Service(stored))])?;
                 }
                 Ok((id, false))
@@ -133,7 +181,9 @@ impl Staging<'_> {
 
     fn release_ports(&mut self, id: ServiceId, claimant: &ServiceSpec) -> ApiResult<()> {
         // An update would run a job again, so a job keeps its ports.
-        let Some(holder) = self.state().service(id).filter(|holder| holder.job.is_none()) else { return Ok(()) };
+        let Some(holder) = self.state().service(id).filter(|holder| holder.job.is_none()) else {
+            return Ok(());
+        };
         let mut spec = ServiceSpec::clone(&holder.current.spec);
         let claimed = Vec::from_iter(claimant.claimed_ports());
         let is_free = |port: &PortConfig| {
@@ -141,7 +191,8 @@ impl Staging<'_> {
             check_ports_free(&claimed, std::iter::once(held)).is_ok()
         };
         spec.endpoint_spec.get_or_insert_default().ports.retain(is_free);
-        let kept = BoundPort::of(&spec.labels).into_iter().filter(|port| is_free(&port.to_host_port()));
+        let kept =
+            BoundPort::of(&spec.labels).into_iter().filter(|port| is_free(&port.to_host_port()));
         BoundPort::write_label(kept, &mut spec.labels);
         let changes = update_service(holder, spec, crate::now(), &mut rand::random::<[u8; 16]>);
         self.add(Vec::new(), changes)
@@ -149,7 +200,8 @@ impl Staging<'_> {
 }
 
 fn is_equivalent(old: &StoredSpec, new: &StoredSpec) -> bool {
-    old.payload_versions == new.payload_versions && (old.spec == new.spec || canonical_spec(&old.spec) == canonical_spec(&new.spec))
+    old.payload_versions == new.payload_versions
+        && (old.spec == new.spec || canonical_spec(&old.spec) == canonical_spec(&new.spec))
 }
 
 /// Adds what the docker CLI adds to the service of a stack file before it sends it.
@@ -159,10 +211,17 @@ fn complete(view: &View, spec: &ServiceSpec, stored: Option<&Service>) -> ApiRes
         spec.task_template.force_update = stored.current.spec.task_template.force_update;
     }
     let Some(container) = &mut spec.task_template.container_spec else { return Ok(spec) };
-    if let Some(image) = ImageReference::parse(&container.image).ok().filter(|image| image.tag.is_none() && image.digest.is_none()) {
+    if let Some(image) = ImageReference::parse(&container.image)
+        .ok()
+        .filter(|image| image.tag.is_none() && image.digest.is_none())
+    {
         container.image = image.with_default_tag().familiar();
     }
-    fill_ids(container, |name| find_payload::<SecretId>(view, name), |name| find_payload::<ConfigId>(view, name))?;
+    fill_ids(
+        container,
+        |name| find_payload::<SecretId>(view, name),
+        |name| find_payload::<ConfigId>(view, name),
+    )?;
     Ok(spec)
 }
 
@@ -177,7 +236,10 @@ pub(in crate::api::stacks) fn fill_ids(
     }
     for config in &mut container.configs {
         config.config_id = config_id(&config.config_name)?;
-        let credentials = container.privileges.as_mut().and_then(|privileges| privileges.credential_spec.as_mut());
+        let credentials = container
+            .privileges
+            .as_mut()
+            .and_then(|privileges| privileges.credential_spec.as_mut());
         if let Some(credentials) = credentials.filter(|_| config.runtime.is_some()) {
             credentials.config.clone_from(&config.config_id);
         }
@@ -186,12 +248,17 @@ pub(in crate::api::stacks) fn fill_ids(
 }
 
 fn find_payload<K: PayloadKind>(view: &View, name: &str) -> ApiResult<String> {
-    let found = K::named(&view.state, name).filter(|object| view.shows_payload(K::GRANT, &object.spec));
-    found.map(|object| object.id.to_string()).ok_or_else(|| ApiError::PayloadsMissing { kind: K::NOUN, names: vec![name.to_owned()] })
+    let found =
+        K::named(&view.state, name).filter(|object| view.shows_payload(K::GRANT, &object.spec));
+    found
+        .map(|object| object.id.to_string())
+        .ok_or_else(|| ApiError::PayloadsMissing { kind: K::NOUN, names: vec![name.to_owned()] })
 }
 
 fn explain_missing_network(error: ApiError) -> ApiError {
-    let ApiError::Resolve(ResolveError::NotFound { kind: "network", input }) = &error else { return error };
+    let ApiError::Resolve(ResolveError::NotFound { kind: "network", input }) = &error else {
+        return error;
+    };
     ApiError::invalid_stack(format!(
         "network {input:?} is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed"
     ))

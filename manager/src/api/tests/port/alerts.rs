@@ -6,7 +6,11 @@ use crate::api::survey_for_alerts;
 async fn with_channel() -> World {
     let world = World::new();
     let request = json!({"URL": "https://me:hunter2@hooks.example.com/hunter2"});
-    assert_eq!(world.post("/swarm/alerts/ops", &request).await.0, 400, "a manager of an unknown release may lack the table");
+    assert_eq!(
+        world.post("/swarm/alerts/ops", &request).await.0,
+        400,
+        "a manager of an unknown release may lack the table"
+    );
     world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
     assert_eq!(world.post("/swarm/alerts/ops", &request).await.0, 201);
     world
@@ -21,16 +25,29 @@ async fn a_mistake_stores_nothing_and_no_response_has_a_url() {
         ("alerts/a.b", json!({"URL": "https://example.com"}), 400),
         ("alerts/new", json!({"URL": "hunter2://hunter2"}), 400),
         ("alerts/new", json!({"URL": "https://example.com", "After": 0}), 400),
-        ("alerts/new", json!({"URL": "https://example.com", "Heartbeat": true, "Stacks": ["shop"]}), 400),
+        (
+            "alerts/new",
+            json!({"URL": "https://example.com", "Heartbeat": true, "Stacks": ["shop"]}),
+            400,
+        ),
         ("alert-silences", json!({"Subject": "m2", "Duration": 1}), 404),
         ("alert-silences", json!({"Duration": -1}), 400),
     ] {
         let (status, response) = world.post(&format!("/swarm/{path}"), &body).await;
-        assert!(status == expected && !message(&response).contains("hunter2"), "{path} {body}: {status} {response}");
+        assert!(
+            status == expected && !message(&response).contains("hunter2"),
+            "{path} {body}: {status} {response}"
+        );
     }
     assert_eq!(world.store.state().applied(), applied);
     for (duration, expected) in [(3_600_000_000_000_u64, vec!["m1"]), (0, vec![])] {
-        assert_eq!(world.post("/swarm/alert-silences", &json!({"Subject": "m1", "Duration": duration})).await.0, 200);
+        assert_eq!(
+            world
+                .post("/swarm/alert-silences", &json!({"Subject": "m1", "Duration": duration}))
+                .await
+                .0,
+            200
+        );
         let (_, status) = world.get("/swarm/alerts").await;
         assert_eq!(
             (field(&status["Silences"], "/Subject"), field(&status["Channels"], "/Channel/Host")),

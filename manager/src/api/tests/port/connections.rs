@@ -15,10 +15,23 @@ async fn the_port_follows_its_settings_and_waits_for_another_program() {
     let (fault_tx, mut fault_rx) = watch::channel(None);
     tokio::spawn(world.port.clone().listen(watch::Sender::default().subscribe(), fault_tx));
     let set = async |enabled: bool, hosts: &[&str]| {
-        assert_eq!(update_settings(&world, json!({"API": {"Enabled": enabled, "Port": to.port(), "Hosts": hosts}})).await.0, 200);
+        assert_eq!(
+            update_settings(
+                &world,
+                json!({"API": {"Enabled": enabled, "Port": to.port(), "Hosts": hosts}})
+            )
+            .await
+            .0,
+            200
+        );
     };
     set(true, &[]).await;
-    let fault = timeout(DEADLINE, fault_rx.wait_for(Option::is_some)).await.unwrap().unwrap().clone().unwrap();
+    let fault = timeout(DEADLINE, fault_rx.wait_for(Option::is_some))
+        .await
+        .unwrap()
+        .unwrap()
+        .clone()
+        .unwrap();
     assert!(fault.message.contains("in use"), "{fault:?}");
     drop(other_program);
     timeout(DEADLINE, fault_rx.wait_for(Option::is_none)).await.unwrap().unwrap();
@@ -36,11 +49,22 @@ async fn the_port_follows_its_settings_and_waits_for_another_program() {
 #[tokio::test]
 async fn the_api_shares_its_port_with_no_service_and_no_proxy() {
     let world = World::new();
-    let publishing =
-        |name, port| with(spec(name), "/EndpointSpec/Ports", json!([{"TargetPort": 80, "PublishedPort": port, "PublishMode": "host"}]));
+    let publishing = |name, port| {
+        with(
+            spec(name),
+            "/EndpointSpec/Ports",
+            json!([{"TargetPort": 80, "PublishedPort": port, "PublishMode": "host"}]),
+        )
+    };
     assert_eq!(world.post("/services/create", &publishing("web", 2376)).await.0, 201);
-    assert_eq!(update_settings(&world, json!({"API": {"Enabled": true, "Port": 443}})).await.0, 200);
-    assert!(message(&world.post("/services/create", &publishing("other", 443)).await.1).contains("in use by the API"));
+    assert_eq!(
+        update_settings(&world, json!({"API": {"Enabled": true, "Port": 443}})).await.0,
+        200
+    );
+    assert!(
+        message(&world.post("/services/create", &publishing("other", 443)).await.1)
+            .contains("in use by the API")
+    );
     for (settings, text) in [
         (json!({"API": {"Enabled": true}}), "service 'web' publishes"),
         (json!({"Proxy": {"Enabled": true}}), "different ports"),
@@ -60,8 +84,9 @@ async fn only_the_stored_certificate_with_its_key_names_a_user() {
     let dialer = Dialer::listen(&world).await;
     let user = create_user(&world, "ann", of_cluster("admin"), "certificate").await;
     let root = world.store.state().cluster().unwrap().user_ca.clone().unwrap();
-    let (twin, _) =
-        crate::api::users::credentials::user_ca(&root).issue_client(user.user.id.as_str(), std::time::SystemTime::now(), DEADLINE).unwrap();
+    let (twin, _) = crate::api::users::credentials::user_ca(&root)
+        .issue_client(user.user.id.as_str(), std::time::SystemTime::now(), DEADLINE)
+        .unwrap();
     let wrong_key = IssuedCredential { key: twin.key.to_string(), ..user.clone() };
     let error = dialer.connect(&wrong_key).await.unwrap().read_u8().await.unwrap_err();
     assert!(error.to_string().contains("alert"), "{error}");
@@ -118,7 +143,8 @@ async fn a_lagging_manager_responds_to_a_new_user_who_has_stopped_sending() {
     let user = create_user(&leader, "ann", of_cluster("viewer"), "token").await;
     let follower = World::new();
     follower.log.set_lag(1);
-    let (mut stream, _serving) = send_in_memory(&follower.port, &user, "GET /services HTTP/1.1\r\n\r\n").await;
+    let (mut stream, _serving) =
+        send_in_memory(&follower.port, &user, "GET /services HTTP/1.1\r\n\r\n").await;
     stream.shutdown().await.unwrap();
     assert!(timeout(Duration::from_secs(1), stream.read_u8()).await.is_err());
     let mut stored = (**leader.store.state().access().user(user.user.id).unwrap()).clone();
@@ -130,20 +156,28 @@ async fn a_lagging_manager_responds_to_a_new_user_who_has_stopped_sending() {
 
 #[tokio::test(start_paused = true)]
 async fn the_connections_and_the_bodies_of_a_client_are_limited_in_number_and_time() {
-    let upload = "POST /configs/create HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 4000000\r\n\r\n";
-    for (text, count_max, status) in [("GET /_ping HTTP/1.1\r\n\r\nGET /unfinished", 256, 200), (upload, 8, 100)] {
+    let upload =
+        "POST /configs/create HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 4000000\r\n\r\n";
+    for (text, count_max, status) in
+        [("GET /_ping HTTP/1.1\r\n\r\nGET /unfinished", 256, 200), (upload, 8, 100)]
+    {
         let world = World::new();
         let ann = create_user(&world, "ann", of_stack("deployer", "shop"), "token").await;
         let bob = create_user(&world, "bob", of_stack("deployer", "shop"), "token").await;
         let start = Instant::now();
         let mut connections = Vec::new();
-        for (user, expected) in std::iter::repeat_n((&ann, status), count_max).chain([(&ann, 429), (&bob, status)]) {
+        for (user, expected) in
+            std::iter::repeat_n((&ann, status), count_max).chain([(&ann, 429), (&bob, status)])
+        {
             let (mut stream, serving) = send_in_memory(&world.port, user, text).await;
             assert_eq!(read_status(&mut stream).await, expected);
             connections.push((stream, serving));
         }
         for (_, serving) in &mut connections {
-            tokio::time::timeout_at(start + Duration::from_secs(150), serving).await.unwrap().unwrap();
+            tokio::time::timeout_at(start + Duration::from_secs(150), serving)
+                .await
+                .unwrap()
+                .unwrap();
         }
         let (mut stream, _serving) = send_in_memory(&world.port, &ann, text).await;
         assert_eq!(read_status(&mut stream).await, status);

@@ -36,7 +36,12 @@ use tokio_util::task::AbortOnDropHandle;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 async fn create_user(world: &World, name: &str, rights: Value, kind: &str) -> IssuedCredential {
-    let (status, body) = world.post("/swarm/users/create", &json!({"Name": name, "Rights": rights, "Credential": {"Kind": kind}})).await;
+    let (status, body) = world
+        .post(
+            "/swarm/users/create",
+            &json!({"Name": name, "Rights": rights, "Credential": {"Kind": kind}}),
+        )
+        .await;
     assert_eq!(status, 201, "{body}");
     serde_json::from_value(body).unwrap()
 }
@@ -67,15 +72,26 @@ async fn update_settings(world: &World, settings: Value) -> (StatusCode, Value) 
 /// Returns the user, the action and the verdict of each record.
 fn audit_lines(world: &World) -> Vec<String> {
     let state = world.store.state();
-    state.access().audit_log().after(0).iter().map(|record| format!("{} {} {}", record.user, record.action, record.verdict)).collect()
+    state
+        .access()
+        .audit_log()
+        .after(0)
+        .iter()
+        .map(|record| format!("{} {} {}", record.user, record.action, record.verdict))
+        .collect()
 }
 
 /// Sends bytes on a connection without a socket, for tests on virtual time.
-async fn send_in_memory(port: &Port, issued: &IssuedCredential, text: &str) -> (DuplexStream, AbortOnDropHandle<()>) {
+async fn send_in_memory(
+    port: &Port,
+    issued: &IssuedCredential,
+    text: &str,
+) -> (DuplexStream, AbortOnDropHandle<()>) {
     let (mut client, server) = tokio::io::duplex(512);
     let port = port.clone();
     let subject = Subject::User(issued.user.id, issued.user.credentials[0].id);
-    let serving = tokio::spawn(async move { port.serve_stream(server, subject, Caller::new("test")).await });
+    let serving =
+        tokio::spawn(async move { port.serve_stream(server, subject, Caller::new("test")).await });
     client.write_all(text.as_bytes()).await.unwrap();
     (client, AbortOnDropHandle::new(serving))
 }
@@ -102,7 +118,9 @@ impl Dialer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let to = listener.local_addr().unwrap();
         let port = world.port.clone();
-        tokio::spawn(async move { port.accept(listener, watch::Sender::default().subscribe()).await });
+        tokio::spawn(
+            async move { port.accept(listener, watch::Sender::default().subscribe()).await },
+        );
         Self { from: Ipv4Addr::LOCALHOST, to, host: "localhost" }
     }
 
@@ -111,21 +129,29 @@ impl Dialer {
         let mut roots = RootCertStore::empty();
         roots.add(parse(&user.ca_certificate)).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let config = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
+        let config = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .unwrap();
         let mut config = config.with_root_certificates(roots).with_no_client_auth();
         if !user.certificate.is_empty() {
-            let key = provider.key_provider.load_private_key(PrivateKeyDer::from_pem_slice(user.key.as_bytes()).unwrap()).unwrap();
+            let key = provider
+                .key_provider
+                .load_private_key(PrivateKeyDer::from_pem_slice(user.key.as_bytes()).unwrap())
+                .unwrap();
             let pair = rustls::sign::CertifiedKey::new(vec![parse(&user.certificate)], key);
             config.client_auth_cert_resolver = Arc::new(rustls::sign::SingleCertAndKey::from(pair));
         }
         let socket = TcpSocket::new_v4()?;
         socket.set_nodelay(true)?;
         socket.bind((self.from, 0).into())?;
-        TlsConnector::from(Arc::new(config)).connect(self.host.try_into().unwrap(), socket.connect(self.to).await?).await
+        TlsConnector::from(Arc::new(config))
+            .connect(self.host.try_into().unwrap(), socket.connect(self.to).await?)
+            .await
     }
 
     async fn send(self, user: &IssuedCredential, request: Request<Body>) -> Response<Body> {
-        let (mut sender, connection) = http1::handshake(TokioIo::new(self.connect(user).await.unwrap())).await.unwrap();
+        let (mut sender, connection) =
+            http1::handshake(TokioIo::new(self.connect(user).await.unwrap())).await.unwrap();
         tokio::spawn(connection);
         sender.send_request(request).await.unwrap().map(Body::new)
     }

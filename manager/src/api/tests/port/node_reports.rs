@@ -6,7 +6,9 @@ use futures_util::future::BoxFuture;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use swarm_protocol::{
     DiagnoseRequest,
-    usage::{DiskUsage, NamedVolume, NodeReport, ResourceUsage, UsageReport, UsageRequest, VolumeList},
+    usage::{
+        DiskUsage, NamedVolume, NodeReport, ResourceUsage, UsageReport, UsageRequest, VolumeList,
+    },
 };
 use swarm_types::{Finding, NodeDiagnosis};
 use tokio::time::sleep;
@@ -27,9 +29,23 @@ impl UsageLink for FakeNode {
 
     fn collect_reports<'a>(&'a self, _: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>> {
         let disk = Some(DiskUsage { total_bytes: 10, used_bytes: 99 });
-        let usage = Arc::new(UsageReport { host: Some(ResourceUsage::default()), disk, ..UsageReport::default() });
-        let list = VolumeList { volumes: vec![NamedVolume { name: "orphan".into(), ..NamedVolume::default() }], ..VolumeList::default() };
-        Box::pin(async { vec![NodeReport { node: node_id(1), age: Duration::ZERO, usage, volumes: Some(Arc::new(list)) }] })
+        let usage = Arc::new(UsageReport {
+            host: Some(ResourceUsage::default()),
+            disk,
+            ..UsageReport::default()
+        });
+        let list = VolumeList {
+            volumes: vec![NamedVolume { name: "orphan".into(), ..NamedVolume::default() }],
+            ..VolumeList::default()
+        };
+        Box::pin(async {
+            vec![NodeReport {
+                node: node_id(1),
+                age: Duration::ZERO,
+                usage,
+                volumes: Some(Arc::new(list)),
+            }]
+        })
     }
 
     fn clear_reports(&self) {}
@@ -43,12 +59,17 @@ impl Forwarder for FakeNode {
     fn diagnose(&self, _: DiagnoseRequest) -> DiagnosesFuture<'_> {
         self.requests.fetch_add(1, Relaxed);
         let findings = vec![Finding::error("disk", "the disk has 1 MB left", "Remove images")];
-        Box::pin(async { vec![NodeDiagnosis { node_id: Some(node_id(1)), findings, ..NodeDiagnosis::default() }] })
+        Box::pin(async {
+            vec![NodeDiagnosis { node_id: Some(node_id(1)), findings, ..NodeDiagnosis::default() }]
+        })
     }
 }
 
 async fn switch_port(world: &World, is_enabled: bool) {
-    assert_eq!(update_settings(world, json!({"API": {"Enabled": is_enabled, "Port": 2376}})).await.0, 200);
+    assert_eq!(
+        update_settings(world, json!({"API": {"Enabled": is_enabled, "Port": 2376}})).await.0,
+        200
+    );
     sleep(SEVERAL_STEPS).await;
 }
 
@@ -75,9 +96,18 @@ async fn only_an_admin_of_the_cluster_makes_the_nodes_run_their_checks() {
     let node = Arc::new(FakeNode::default());
     let world = World::with(World::new().store.state(), Arc::clone(&node) as _);
     switch_port(&world, true).await;
-    for (name, rights, requests) in [("a", of_cluster("deployer"), 0), ("b", of_stack("admin", "shop"), 0), ("c", of_cluster("admin"), 1)] {
+    for (name, rights, requests) in [
+        ("a", of_cluster("deployer"), 0),
+        ("b", of_stack("admin", "shop"), 0),
+        ("c", of_cluster("admin"), 1),
+    ] {
         let user = create_user(&world, name, rights, "token").await;
-        let (mut stream, _serving) = send_in_memory(&world.port, &user, "GET /swarm/summaries/problems HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        let (mut stream, _serving) = send_in_memory(
+            &world.port,
+            &user,
+            "GET /swarm/summaries/problems HTTP/1.1\r\nHost: a\r\n\r\n",
+        )
+        .await;
         assert_eq!(read_status(&mut stream).await, 200);
         sleep(SEVERAL_STEPS).await;
         assert_eq!(node.requests.load(Relaxed), requests, "{name}");

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 /// In ascending order. `root` is an admin of the whole cluster.
 const ROLES: [&str; 6] = ["viewer", "operator", "deployer", "admin", "root", "none"];
 
-/// Each line has a request about the stack `shop`, the lowest role that may send it, its status, and its status for the admin of another
-/// stack. The requests run in this order. No node is connected, so a request that may reach one gets 503, and no exec exists.
+/// Each line has a request about the stack `shop`, the lowest role that may send it, its status,
+/// and its status for the admin of another stack. The requests run in this order. No node is
+/// connected, so a request that may reach one gets 503, and no exec exists.
 const EXPECTATIONS: &str = "
     GET /_ping viewer 200 200
     HEAD /_ping viewer 200 200
@@ -180,8 +181,17 @@ struct Expectation {
 
 fn parse(table: &'static str) -> impl Iterator<Item = Expectation> {
     table.trim().lines().map(|line| {
-        let [foreign_status, status, role, route] = line.trim().rsplitn(4, ' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
-        Expectation { route, role, status: status.parse().unwrap(), foreign_status: foreign_status.parse().unwrap() }
+        let [foreign_status, status, role, route] =
+            line.trim().rsplitn(4, ' ').collect::<Vec<_>>()[..]
+        else {
+            panic!("{line}")
+        };
+        Expectation {
+            route,
+            role,
+            status: status.parse().unwrap(),
+            foreign_status: foreign_status.parse().unwrap(),
+        }
     })
 }
 
@@ -191,10 +201,16 @@ fn all_requests() -> impl Iterator<Item = Expectation> {
 
 fn new_object(kind: &str, name: &str) -> Value {
     let object = match kind {
-        "users" => return json!({"Name": name.replace('_', "-"), "Rights": of_stack("viewer", "shop")}),
+        "users" => {
+            return json!({"Name": name.replace('_', "-"), "Rights": of_stack("viewer", "shop")});
+        }
         "services" => {
             let service = with(spec(name), "/TaskTemplate/Networks", json!([{"Target": "none"}]));
-            with(service, "/TaskTemplate/ContainerSpec/Env", json!([format!("KEY={PRIVATE_VALUE}")]))
+            with(
+                service,
+                "/TaskTemplate/ContainerSpec/Env",
+                json!([format!("KEY={PRIVATE_VALUE}")]),
+            )
         }
         "networks" => json!({"Name": name, "Driver": "overlay"}),
         _ => json!({"Name": name, "Data": PRIVATE_VALUE}),
@@ -220,9 +236,14 @@ impl Shop {
         for path in ["swarm/users", "services", "networks", "secrets", "configs"] {
             let kind = path.trim_start_matches("swarm/");
             let object = new_object(kind, "shop_old");
-            let (_, body) = dialer.call(&owner, &format!("POST /{path}/create"), object.clone()).await;
-            let id = ["/ID", "/Id", "/User/ID"].iter().find_map(|pointer| body.pointer(pointer)).unwrap_or_else(|| panic!("{body}"));
-            objects.insert(kind, [&object["Name"], id].map(|text| text.as_str().unwrap().to_owned()));
+            let (_, body) =
+                dialer.call(&owner, &format!("POST /{path}/create"), object.clone()).await;
+            let id = ["/ID", "/Id", "/User/ID"]
+                .iter()
+                .find_map(|pointer| body.pointer(pointer))
+                .unwrap_or_else(|| panic!("{body}"));
+            objects
+                .insert(kind, [&object["Name"], id].map(|text| text.as_str().unwrap().to_owned()));
         }
         let id = world.task(77, objects["services"][1].parse().unwrap(), 1, Some(2)).await;
         let mut task = (**world.store.state().task(id).unwrap()).clone();
@@ -248,13 +269,22 @@ impl Shop {
         }
     }
 
-    /// Sends a valid request. Returns the status and the body, except that of logs, which waits for the node.
-    async fn send(&self, dialer: Dialer, user: &IssuedCredential, route: &str, target: &str) -> (u16, String) {
+    /// Sends a valid request. Returns the status and the body, except that of logs, which waits for
+    /// the node.
+    async fn send(
+        &self,
+        dialer: Dialer,
+        user: &IssuedCredential,
+        route: &str,
+        target: &str,
+    ) -> (u16, String) {
         let line = route.replace("{id}", target).replace("{name}", target);
         let (method, path) = line.split_once(' ').unwrap();
         let (parent, operation) = path.rsplit_once('/').unwrap();
         let (parent, operation) = match parent.strip_prefix("/swarm") {
-            Some(service) if operation == "plan" && kind_of(route) == "services" => (service, "update"),
+            Some(service) if operation == "plan" && kind_of(route) == "services" => {
+                (service, "update")
+            }
             Some("/logs") => ("/swarm", "logs"),
             _ => (parent, operation),
         };
@@ -263,23 +293,43 @@ impl Shop {
             "update" => {
                 let (_, mut stored) = self.world.get(parent).await;
                 // An operator sends back the spec as it reads it.
-                if kind_of(route) == "services" && user.user.rights.role == swarm_types::access::UserRole::Operator {
+                if kind_of(route) == "services"
+                    && user.user.rights.role == swarm_types::access::UserRole::Operator
+                {
                     stored = dialer.call(user, &format!("GET {parent}"), Value::Null).await.1;
                 }
-                let body = stored.get("Spec").or(stored.get("Rights")).cloned().unwrap_or(json!({}));
+                let body =
+                    stored.get("Spec").or(stored.get("Rights")).cloned().unwrap_or(json!({}));
                 (format!("version={}", stored["Version"]["Index"].as_u64().unwrap_or(1)), body)
             }
             "logs" if parent == "/swarm" => (format!("stack={target}"), Value::Null),
-            "events" => (format!("since=1&until={:.6}", crate::now().since(Timestamp::default()).as_secs_f64()), Value::Null),
-            _ => ("stdout=1&force=1".to_owned(), if method == "POST" { json!({}) } else { Value::Null }),
+            "events" => (
+                format!(
+                    "since=1&until={:.6}",
+                    crate::now().since(Timestamp::default()).as_secs_f64()
+                ),
+                Value::Null,
+            ),
+            _ => (
+                "stdout=1&force=1".to_owned(),
+                if method == "POST" { json!({}) } else { Value::Null },
+            ),
         };
-        let response = dialer.send(user, new_request(user, &format!("{method} /v1.44{path}?{query}"), &body)).await;
+        let response = dialer
+            .send(user, new_request(user, &format!("{method} /v1.44{path}?{query}"), &body))
+            .await;
         let status = response.status().as_u16();
         if operation == "logs" && status == 200 {
             return (status, String::new());
         }
-        let text = String::from_utf8_lossy(&response.collect().await.unwrap().to_bytes()).into_owned();
-        reference::check_response(method, path, status, &serde_json::from_str(&text).unwrap_or_default());
+        let text =
+            String::from_utf8_lossy(&response.collect().await.unwrap().to_bytes()).into_owned();
+        reference::check_response(
+            method,
+            path,
+            status,
+            &serde_json::from_str(&text).unwrap_or_default(),
+        );
         (status, text)
     }
 }
@@ -295,9 +345,13 @@ fn kind_of(route: &str) -> &str {
 
 #[test]
 fn every_route_has_an_expectation() {
-    let rows = ENDPOINTS.iter().map(|row| [row.method, row.path]).chain(ROUTES.iter().map(|row| [row.method, row.path]));
+    let rows = ENDPOINTS
+        .iter()
+        .map(|row| [row.method, row.path])
+        .chain(ROUTES.iter().map(|row| [row.method, row.path]));
     let served: BTreeSet<_> = rows.map(|row| row.join(" ")).collect();
-    let expected: BTreeSet<_> = parse(EXPECTATIONS).map(|expectation| expectation.route.to_owned()).collect();
+    let expected: BTreeSet<_> =
+        parse(EXPECTATIONS).map(|expectation| expectation.route.to_owned()).collect();
     assert_eq!(&served ^ &expected, BTreeSet::new());
 }
 
@@ -306,17 +360,25 @@ async fn each_role_reaches_exactly_its_routes() {
     let rank = |role| ROLES.iter().position(|other| *other == role).unwrap();
     let mut mistakes = Vec::new();
     for role in &ROLES[..4] {
-        for (rights, kind) in [(of_stack(role, "shop"), "certificate"), (of_cluster(role), "token")] {
+        for (rights, kind) in [(of_stack(role, "shop"), "certificate"), (of_cluster(role), "token")]
+        {
             let own_rank = rank(if rights == of_cluster("admin") { "root" } else { role });
             let shop = Shop::deploy(World::new()).await;
             let user = create_user(&shop.world, "ann", rights.clone(), kind).await;
             for Expectation { route, role, status, .. } in all_requests() {
-                let (got, body) = shop.send(shop.dialer, &user, route, shop.targets(route)[0]).await;
-                let has_advice =
-                    route.starts_with("HEAD") || body.contains(if role == "none" { "ssh://" } else { "swarm user update ann" });
-                let is_expected = if own_rank >= rank(role) { got == status } else { got == 403 && has_advice };
+                let (got, body) =
+                    shop.send(shop.dialer, &user, route, shop.targets(route)[0]).await;
+                let has_advice = route.starts_with("HEAD")
+                    || body.contains(if role == "none" {
+                        "ssh://"
+                    } else {
+                        "swarm user update ann"
+                    });
+                let is_expected =
+                    if own_rank >= rank(role) { got == status } else { got == 403 && has_advice };
                 let leaks = |text, role| body.contains(text) && own_rank < rank(role);
-                let advises_root = body.contains("--role admin --cluster") || (user.user.rights.cluster && body.contains("--role admin"));
+                let advises_root = body.contains("--role admin --cluster")
+                    || (user.user.rights.cluster && body.contains("--role admin"));
                 if !is_expected
                     || (advises_root && !body.contains("root on every host"))
                     || leaks(PRIVATE_VALUE, "deployer")
@@ -339,13 +401,20 @@ async fn no_route_shows_a_stack_to_the_admin_of_another() {
     let shop = Shop::deploy(world).await;
     let mut mistakes = Vec::new();
     // The lists come first, because the audit log repeats what the client has asked for.
-    let (lists, others): (Vec<_>, Vec<_>) = all_requests().partition(|expectation| expectation.foreign_status == 200);
+    let (lists, others): (Vec<_>, Vec<_>) =
+        all_requests().partition(|expectation| expectation.foreign_status == 200);
     for Expectation { route, foreign_status, .. } in lists.into_iter().chain(others) {
         for target in shop.targets(route) {
             let (status, body) = shop.send(shop.dialer, &user, route, target).await;
             let leaks = match status {
-                200 => names_shop(&body) || shop.objects.values().any(|[_, id]| body.contains(&id[..12])),
-                _ => shop.send(dialer_without_shop, &user, route, target).await != (status, body.clone()),
+                200 => {
+                    names_shop(&body)
+                        || shop.objects.values().any(|[_, id]| body.contains(&id[..12]))
+                }
+                _ => {
+                    shop.send(dialer_without_shop, &user, route, target).await
+                        != (status, body.clone())
+                }
             };
             if status != foreign_status || leaks {
                 mistakes.push(format!("{route} {target}: {status} {body}"));
@@ -363,7 +432,10 @@ async fn live_streams_skip_other_stacks() {
         let user = create_user(&world, "eve", of_stack("admin", "blog"), "token").await;
         let mut stream = dialer.send(&user, new_request(&user, line, &Value::Null)).await;
         let _shop = Shop::deploy(world).await;
-        assert_eq!(dialer.call(&user, "POST /configs/create", new_object("configs", "blog_last")).await.0, 201);
+        assert_eq!(
+            dialer.call(&user, "POST /configs/create", new_object("configs", "blog_last")).await.0,
+            201
+        );
         let mut text = String::new();
         while !text.contains("blog_last") {
             let frame = timeout(DEADLINE, stream.frame()).await.unwrap().unwrap().unwrap();
@@ -378,8 +450,14 @@ async fn no_route_serves_an_expired_a_revoked_or_a_missing_credential() {
     let shop = Shop::deploy(World::new()).await;
     let mut clients = Vec::new();
     for kind in ["certificate", "token"] {
-        for (cause, text) in [("expired", "expired at"), ("removed", "revoked"), ("rotated", "revoked")] {
-            clients.push((create_user(&shop.world, &format!("{cause}-{kind}"), of_cluster("admin"), kind).await, text));
+        for (cause, text) in
+            [("expired", "expired at"), ("removed", "revoked"), ("rotated", "revoked")]
+        {
+            clients.push((
+                create_user(&shop.world, &format!("{cause}-{kind}"), of_cluster("admin"), kind)
+                    .await,
+                text,
+            ));
         }
         expire(&shop.world, &format!("expired-{kind}")).await;
         shop.world.post(&format!("/swarm/users/rotated-{kind}/rotate"), &json!({})).await;
@@ -392,7 +470,11 @@ async fn no_route_serves_an_expired_a_revoked_or_a_missing_credential() {
         let dialer = Dialer { from: Ipv4Addr::new(127, 0, 1, number), ..shop.dialer };
         for (user, text) in &clients {
             let (status, body) = shop.send(dialer, user, route, shop.targets(route)[0]).await;
-            assert!(status == 401 && (body.contains(text) || route.starts_with("HEAD")), "{} {route}: {status} {body}", user.user.name);
+            assert!(
+                status == 401 && (body.contains(text) || route.starts_with("HEAD")),
+                "{} {route}: {status} {body}",
+                user.user.name
+            );
         }
     }
 }

@@ -31,7 +31,9 @@ impl Watcher {
     }
 
     async fn as_viewer(world: &World) -> Self {
-        Self::open(world, &create_user(world, "ann", of_cluster("viewer"), "token").await).await.unwrap()
+        Self::open(world, &create_user(world, "ann", of_cluster("viewer"), "token").await)
+            .await
+            .unwrap()
     }
 
     async fn request(&mut self, queries: &[&str]) {
@@ -40,7 +42,8 @@ impl Watcher {
 
     /// Also checks that the manager is never silent for longer than it promises.
     async fn next(&mut self) -> Value {
-        let message = timeout(Duration::from_secs(5), self.socket.next()).await.unwrap().unwrap().unwrap();
+        let message =
+            timeout(Duration::from_secs(5), self.socket.next()).await.unwrap().unwrap().unwrap();
         serde_json::from_str::<Value>(message.to_text().unwrap()).unwrap()["Results"].take()
     }
 
@@ -68,7 +71,11 @@ impl Watcher {
 async fn deploy(world: &World, stack: &str, task_number: u8) {
     let name = format!("{stack}_x");
     let create = async |kind: &str, object| {
-        let object = with(with(object, "/Name", json!(name)), "/Labels/com.docker.stack.namespace", json!(stack));
+        let object = with(
+            with(object, "/Name", json!(name)),
+            "/Labels/com.docker.stack.namespace",
+            json!(stack),
+        );
         let (status, body) = world.post(&format!("/{kind}/create"), &object).await;
         assert_eq!(status, 201, "{body}");
     };
@@ -77,13 +84,19 @@ async fn deploy(world: &World, stack: &str, task_number: u8) {
     create("configs", json!({"Data": "eA=="})).await;
     let container = json!({"Image": "nginx", "Env": ["KEY=hunter2"], "Mounts": [{"Type": "volume", "Source": name, "Target": "/data"}]});
     let template = json!({"ContainerSpec": container, "Networks": [{"Target": "blog_x"}]});
-    create("services", json!({"Labels": {"swarm.route": format!("{stack}.test:80")}, "TaskTemplate": template})).await;
+    create(
+        "services",
+        json!({"Labels": {"swarm.route": format!("{stack}.test:80")}, "TaskTemplate": template}),
+    )
+    .await;
     create_user(world, &format!("{stack}-viewer"), of_stack("viewer", stack), "token").await;
     let service = world.store.state().service_named(&name).unwrap().id;
     let running = world.task(task_number, service, 1, Some(task_number)).await;
     let mut task = (**world.store.state().task(running).unwrap()).clone();
-    (task.id, task.version, task.slot) = (TaskId::from_random([task_number + 10; 16]), Version::default(), 2);
-    (task.status.state, task.status.err) = (TaskState::Failed, "invalid environment variable KEY=hunter2".into());
+    (task.id, task.version, task.slot) =
+        (TaskId::from_random([task_number + 10; 16]), Version::default(), 2);
+    (task.status.state, task.status.err) =
+        (TaskState::Failed, "invalid environment variable KEY=hunter2".into());
     world.put(Object::Task(Arc::new(task))).await;
 }
 
@@ -93,18 +106,39 @@ fn all_queries(stack: &str, task_number: u8) -> Vec<String> {
         " sort=tasks node=w1 stack={stack} service={stack}_x network=blog_x network={stack}_x secret={stack}_x config={stack}_x \
         task={task} search={stack} search=x.1 search={task}"
     );
-    NAMES.split(' ').flat_map(|name| filters.split(' ').map(move |filter| format!("{name}?{filter}"))).collect()
+    NAMES
+        .split(' ')
+        .flat_map(|name| filters.split(' ').map(move |filter| format!("{name}?{filter}")))
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn another_stack_changes_no_summary() {
     let world = World::new();
-    assert_eq!(update_settings(&world, with(world.get("/swarm").await.1["Spec"].take(), "/Proxy/Enabled", json!(true))).await.0, 200);
+    assert_eq!(
+        update_settings(
+            &world,
+            with(world.get("/swarm").await.1["Spec"].take(), "/Proxy/Enabled", json!(true))
+        )
+        .await
+        .0,
+        200
+    );
     world.worker(2, "w1").await;
     deploy(&world, "blog", 1).await;
     let mut viewer = Watcher::as_viewer(&world).await;
-    world.post("/swarm/stacks/blog/update", &json!({"Grant": [{"Kind": "host", "Value": "blog.test"}]})).await;
-    let mut eve = Watcher::open(&world, &create_user(&world, "eve", of_stack("admin", "blog"), "token").await).await.unwrap();
+    world
+        .post(
+            "/swarm/stacks/blog/update",
+            &json!({"Grant": [{"Kind": "host", "Value": "blog.test"}]}),
+        )
+        .await;
+    let mut eve = Watcher::open(
+        &world,
+        &create_user(&world, "eve", of_stack("admin", "blog"), "token").await,
+    )
+    .await
+    .unwrap();
     let mut before = Vec::new();
     for query in all_queries("shop", 2) {
         before.push((eve.ask(&query).await, query));
@@ -115,12 +149,20 @@ async fn another_stack_changes_no_summary() {
     for (expected, query) in before {
         // The viewer goes first, so that its snapshot is in the cache.
         let of_viewer = viewer.ask(&query).await["Value"].to_string();
-        assert!(!of_viewer.contains("hunter2") && !of_viewer.contains("shop-viewer"), "{query}: {of_viewer}");
-        showing.extend(query.split('?').next().filter(|_| of_viewer.contains("\"shop")).map(str::to_owned));
+        assert!(
+            !of_viewer.contains("hunter2") && !of_viewer.contains("shop-viewer"),
+            "{query}: {of_viewer}"
+        );
+        showing.extend(
+            query.split('?').next().filter(|_| of_viewer.contains("\"shop")).map(str::to_owned),
+        );
         assert_eq!(eve.ask(&query).await, expected, "{query}");
     }
     showing.dedup();
-    assert_eq!(showing.join(" "), "problems events map search stacks stack services service slots task networks secrets configs routes");
+    assert_eq!(
+        showing.join(" "),
+        "problems events map search stacks stack services service slots task networks secrets configs routes"
+    );
     for query in ["users", "alerts", "audit", "drain?node=w1"] {
         assert_eq!(viewer.ask(query).await["Error"]["Status"], 403);
     }
@@ -146,12 +188,18 @@ async fn a_watch_sends_a_value_and_then_patches_until_its_user_is_removed() {
     let world = World::new();
     let mut watcher = Watcher::as_viewer(&world).await;
     let query = "service?service=web";
-    assert_eq!(watcher.ask(query).await, json!({"Error": {"Status": 404, "Message": "service web not found"}}));
+    assert_eq!(
+        watcher.ask(query).await,
+        json!({"Error": {"Status": 404, "Message": "service web not found"}})
+    );
     assert_eq!(watcher.next().await, json!({}));
     let service = world.service("web").await;
     assert_eq!(watcher.next_result(query).await["Value"]["Running"], 0);
     world.task(1, service, 1, Some(1)).await;
-    assert_eq!(watcher.next_result(query).await, json!({"Patch": [{"op": "replace", "path": "/Running", "value": 1}]}));
+    assert_eq!(
+        watcher.next_result(query).await,
+        json!({"Patch": [{"op": "replace", "path": "/Running", "value": 1}]})
+    );
     assert_eq!(watcher.next().await, json!({}));
     assert_eq!(watcher.ask(query).await["Value"]["Running"], 1);
     world.delete("/swarm/users/ann").await;
@@ -164,7 +212,9 @@ async fn a_large_change_delays_the_next_one_but_no_new_query() {
     let mut watcher = Watcher::as_viewer(&world).await;
     let query = "service?service=web";
     watcher.ask(query).await;
-    world.post("/services/create", &with(spec("web"), "/Labels/text", json!("x".repeat(160_000)))).await;
+    world
+        .post("/services/create", &with(spec("web"), "/Labels/text", json!("x".repeat(160_000))))
+        .await;
     watcher.next_result(query).await;
     let start = Instant::now();
     world.delete("/services/web").await;
@@ -179,10 +229,14 @@ async fn a_large_change_delays_the_next_one_but_no_new_query() {
 async fn a_hostile_client_meets_limits() {
     let world = World::new();
     let user = create_user(&world, "eve", of_cluster("viewer"), "token").await;
-    for queries in [json!(7), (0..13).map(|number| number.to_string()).collect(), json!(["x".repeat(40_000)])] {
+    for queries in
+        [json!(7), (0..13).map(|number| number.to_string()).collect(), json!(["x".repeat(40_000)])]
+    {
         let mut watcher = Watcher::open(&world, &user).await.unwrap();
         watcher.socket.send(Message::text(json!({"Queries": queries}).to_string())).await.unwrap();
-        assert!(matches!(watcher.socket.next().await, Some(Ok(Message::Close(Some(frame)))) if u16::from(frame.code) == 1008));
+        assert!(
+            matches!(watcher.socket.next().await, Some(Ok(Message::Close(Some(frame)))) if u16::from(frame.code) == 1008)
+        );
     }
     let mut watchers = vec![Watcher::open(&world, &user).await.unwrap()];
     let start = Instant::now();
@@ -212,16 +266,27 @@ impl Forwarder for Leader {
 async fn a_follower_knows_which_managers_the_leader_reaches() {
     let leader = World::new();
     for number in [2, 3] {
-        leader.put(Object::Node(Arc::new(node(number, &format!("m{number}"), Role::Manager)))).await;
+        leader
+            .put(Object::Node(Arc::new(node(number, &format!("m{number}"), Role::Manager))))
+            .await;
     }
     let peers = [peer(1, false, true), peer(2, true, true), peer(3, false, false)];
     leader.log.set_peers(peers.to_vec());
     let follower = World::with(leader.store.state(), Arc::new(Leader(leader)));
     follower.log.set_peers(peers.map(|peer| Peer { reachable: None, ..peer }).to_vec());
-    follower.leadership.send_replace(Leadership::Other(RemoteManager { node_id: node_id(2), addr: String::new() }));
-    assert_eq!(field(&follower.get("/swarm/summaries/nodes").await.1["Rows"], "/State"), ["ready", "ready", "unreachable"]);
+    follower.leadership.send_replace(Leadership::Other(RemoteManager {
+        node_id: node_id(2),
+        addr: String::new(),
+    }));
+    assert_eq!(
+        field(&follower.get("/swarm/summaries/nodes").await.1["Rows"], "/State"),
+        ["ready", "ready", "unreachable"]
+    );
     let (_, problems) = follower.get("/swarm/summaries/problems").await;
-    assert_eq!(field(&problems["Rows"], "/Advice"), ["Start or demote the managers at 10.0.0.3:2377 (m3)."]);
+    assert_eq!(
+        field(&problems["Rows"], "/Advice"),
+        ["Start or demote the managers at 10.0.0.3:2377 (m3)."]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -231,20 +296,35 @@ async fn a_follower_lists_the_problems_that_only_the_leader_observes() {
     assert_eq!(leader.post("/services/create", &web).await.0, StatusCode::CREATED);
     let state = leader.store.state();
     let web = state.service_named("web").unwrap();
-    let status = AutoscaleStatus { obstacle: Some(Obstacle::Quota), message: "the quota is used up".to_owned(), ..Default::default() };
+    let status = AutoscaleStatus {
+        obstacle: Some(Obstacle::Quota),
+        message: "the quota is used up".to_owned(),
+        ..Default::default()
+    };
     let context = leader.context.clone();
     context.autoscaling.replace([(web.id, (web.spec_version, status))].into());
-    context.controller_failures.send_replace([("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into());
+    context.controller_failures.send_replace(
+        [("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into(),
+    );
     tokio::time::advance(Duration::from_secs(31)).await;
     let list = async |world: &World| {
         let (_, problems) = world.get("/swarm/summaries/problems").await;
-        let rows = problems["Rows"].as_array().unwrap().iter().filter(|row| row["Check"] == "autoscale" || row["Check"] == "controller");
-        Vec::from_iter(rows.map(|row| ["Key", "Severity", "Title", "Cause"].map(|field| row[field].clone())))
+        let rows = problems["Rows"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|row| row["Check"] == "autoscale" || row["Check"] == "controller");
+        Vec::from_iter(
+            rows.map(|row| ["Key", "Severity", "Title", "Cause"].map(|field| row[field].clone())),
+        )
     };
     let of_leader = list(&leader).await;
     assert_eq!(of_leader.len(), 2, "{of_leader:?}");
     let follower = World::with(leader.store.state(), Arc::new(Leader(leader)));
-    follower.leadership.send_replace(Leadership::Other(RemoteManager { node_id: node_id(2), addr: String::new() }));
+    follower.leadership.send_replace(Leadership::Other(RemoteManager {
+        node_id: node_id(2),
+        addr: String::new(),
+    }));
     assert_eq!(list(&follower).await, of_leader);
 
     context.autoscaling.replace(Default::default());
@@ -273,16 +353,28 @@ async fn the_doctor_and_the_overview_list_the_same_problems() {
     let mut paused = (**state.service_named("paused").unwrap()).clone();
     paused.update.get_or_insert_default().state = swarm_types::UpdateState::Paused;
     world.put(Object::Service(Arc::new(paused))).await;
-    world.context.controller_failures.send_replace([("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into());
+    world.context.controller_failures.send_replace(
+        [("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into(),
+    );
     tokio::time::advance(Duration::from_secs(31)).await;
     tokio::time::resume();
 
     // The agent of the manager is not connected, which only the doctor notices.
     let list = |rows: &Value| {
-        let rows = rows.as_array().unwrap().iter().filter(|row| row["Severity"] != "ok" && row["Hostname"] != "m1");
-        Vec::from_iter(rows.map(|row| ["Check", "Severity", "Key", "Since"].map(|field| row[field].as_str().unwrap().to_owned())))
+        let rows = rows
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|row| row["Severity"] != "ok" && row["Hostname"] != "m1");
+        Vec::from_iter(rows.map(|row| {
+            ["Check", "Severity", "Key", "Since"]
+                .map(|field| row[field].as_str().unwrap().to_owned())
+        }))
     };
     let of_doctor = list(&world.get("/swarm/doctor").await.1);
-    assert_eq!(Vec::from_iter(of_doctor.iter().map(|row| &row[0])), ["quorum", "controller", "node", "tasks", "tasks"]);
+    assert_eq!(
+        Vec::from_iter(of_doctor.iter().map(|row| &row[0])),
+        ["quorum", "controller", "node", "tasks", "tasks"]
+    );
     assert_eq!(list(&world.get("/swarm/summaries/problems").await.1["Rows"]), of_doctor);
 }

@@ -19,19 +19,28 @@ async fn invalid_users_get_one_clear_error() {
         ("/Credential/Expiry", json!(-1), "expiry"),
         ("/Credential/Expiry", json!(i64::MAX), "expiry"),
     ] {
-        let user = with(json!({"Name": "bob", "Rights": of_stack("deployer", "shop")}), pointer, value);
+        let user =
+            with(json!({"Name": "bob", "Rights": of_stack("deployer", "shop")}), pointer, value);
         let (status, body) = world.post("/swarm/users/create", &user).await;
         assert!(status.is_client_error() && message(&body).contains(text), "{user}: {body}");
     }
     for count in 2..=9 {
-        assert_eq!(world.post("/swarm/users/ann/rotate", &json!({"Keep": true})).await.0, if count <= 8 { 200 } else { 400 });
+        assert_eq!(
+            world.post("/swarm/users/ann/rotate", &json!({"Keep": true})).await.0,
+            if count <= 8 { 200 } else { 400 }
+        );
     }
 }
 
 #[tokio::test]
 async fn a_deployer_restricts_its_stack_with_warnings_and_its_token_is_not_stored() {
     let world = World::new();
-    world.post("/services/create", &with(spec("shop_web"), "/Labels/com.docker.stack.namespace", json!("shop"))).await;
+    world
+        .post(
+            "/services/create",
+            &with(spec("shop_web"), "/Labels/com.docker.stack.namespace", json!("shop")),
+        )
+        .await;
     create_user(&world, "ann", of_stack("operator", "shop"), "token").await;
     assert_eq!(world.store.state().access().policy("shop"), None);
     let issued = create_user(&world, "ci", of_stack("deployer", "shop"), "token").await;
@@ -43,9 +52,19 @@ async fn a_deployer_restricts_its_stack_with_warnings_and_its_token_is_not_store
     assert!(state.access().policy("shop").unwrap().restricted);
     assert!(!format!("{:?}", state.access()).contains(issued.token.rsplit('-').next().unwrap()));
     let findings_after = |days: u64| {
-        let view = swarm_access::View { state: state.clone(), principal: swarm_access::Principal::local() };
-        let survey = ClusterSurvey { now: crate::now().after(Duration::from_secs(days * 86_400)), ..ClusterSurvey::new(&view, Vec::new()) };
-        survey.list_problems(&world.context, &view).iter().filter(|problem| problem.check == "users").count()
+        let view = swarm_access::View {
+            state: state.clone(),
+            principal: swarm_access::Principal::local(),
+        };
+        let survey = ClusterSurvey {
+            now: crate::now().after(Duration::from_secs(days * 86_400)),
+            ..ClusterSurvey::new(&view, Vec::new())
+        };
+        survey
+            .list_problems(&world.context, &view)
+            .iter()
+            .filter(|problem| problem.check == "users")
+            .count()
     };
     assert_eq!([75, 77, 91].map(findings_after), [0, 2, 2]);
 }
@@ -58,14 +77,28 @@ async fn the_admin_of_a_stack_gains_neither_rights_nor_time() {
     create_user(&world, "later", of_stack("viewer", "shop"), "token").await;
     let both = json!({"Role": "viewer", "Stacks": ["shop", "blog"]});
     create_user(&world, "both", both.clone(), "token").await;
-    assert_eq!(field(&dialer.call(&admin, "GET /swarm/users", Value::Null).await.1, "/Name"), ["ann", "later"]);
+    assert_eq!(
+        field(&dialer.call(&admin, "GET /swarm/users", Value::Null).await.1, "/Name"),
+        ["ann", "later"]
+    );
     assert_eq!(dialer.call(&admin, "POST /swarm/users/both/rotate", json!({})).await.0, 404);
-    for (name, rights) in [("ann", both), ("ann", of_cluster("viewer")), ("later", of_stack("admin", "shop"))] {
+    for (name, rights) in
+        [("ann", both), ("ann", of_cluster("viewer")), ("later", of_stack("admin", "shop"))]
+    {
         let version = &world.get(&format!("/swarm/users/{name}")).await.1["Version"]["Index"];
-        assert_eq!(dialer.call(&admin, &format!("POST /swarm/users/{name}/update?version={version}"), rights).await.0, 403, "{name}");
+        assert_eq!(
+            dialer
+                .call(&admin, &format!("POST /swarm/users/{name}/update?version={version}"), rights)
+                .await
+                .0,
+            403,
+            "{name}"
+        );
     }
     for line in ["POST /swarm/users/create", "POST /swarm/users/ann/rotate"] {
-        let (_, issued) = dialer.call(&admin, line, json!({"Name": "new", "Rights": of_stack("admin", "shop")})).await;
+        let (_, issued) = dialer
+            .call(&admin, line, json!({"Name": "new", "Rights": of_stack("admin", "shop")}))
+            .await;
         assert_eq!(issued["ExpiresAt"], json!(admin.expires_at));
     }
 }
@@ -74,7 +107,13 @@ async fn the_admin_of_a_stack_gains_neither_rights_nor_time() {
 async fn the_users_of_a_stack_share_the_limits_of_the_audit_log_and_of_problems() {
     let world = World::new();
     for number in 0..=30 {
-        let user = create_user(&world, &format!("u{number}"), of_stack("viewer", if number < 30 { "shop" } else { "blog" }), "token").await;
+        let user = create_user(
+            &world,
+            &format!("u{number}"),
+            of_stack("viewer", if number < 30 { "shop" } else { "blog" }),
+            "token",
+        )
+        .await;
         let subject = Subject::User(user.user.id, user.user.credentials[0].id).to_header();
         for _ in 0..5 {
             let request = Request::get("/swarm").header(swarm_protocol::headers::SUBJECT, &subject);
@@ -83,7 +122,9 @@ async fn the_users_of_a_stack_share_the_limits_of_the_audit_log_and_of_problems(
         expire(&world, &user.user.name).await;
     }
     let state = world.store.state();
-    let count = |group| state.access().audit_log().after(0).iter().filter(|record| record.group == group).count();
+    let count = |group| {
+        state.access().audit_log().after(0).iter().filter(|record| record.group == group).count()
+    };
     assert_eq!(["users:shop", "users:blog"].map(count), [120, 5]);
     assert_eq!(issuers::problems(&world).len(), 21);
 }
@@ -95,11 +136,31 @@ async fn further_stacks_give_service_accounts_no_further_share() {
     let dialer = Dialer::listen(&world).await;
     let deployer = create_user(&world, "ci", of_cluster("deployer"), "token").await;
     create_user(&world, "ann", of_stack("viewer", "shop"), "token").await;
-    for (number, stack, group) in [(1, "a", "tasks"), (2, "b", "tasks"), (3, "shop", "tasks:shop")] {
-        let service = with(spec(&format!("{stack}_bot")), "/Labels", json!({"com.docker.stack.namespace": stack, "swarm.api": "viewer"}));
-        let (_, created) =
-            dialer.call(&deployer, "POST /services/create", with(service, "/TaskTemplate/Networks", json!([{"Target": "none"}]))).await;
-        let task = world.task(number, created["ID"].as_str().unwrap().parse().unwrap(), 1, Some(2)).await;
-        assert_eq!(crate::api::audit::new_record(&world.store.state(), Subject::Task(task), &Caller::new("test"), "").group, group);
+    for (number, stack, group) in [(1, "a", "tasks"), (2, "b", "tasks"), (3, "shop", "tasks:shop")]
+    {
+        let service = with(
+            spec(&format!("{stack}_bot")),
+            "/Labels",
+            json!({"com.docker.stack.namespace": stack, "swarm.api": "viewer"}),
+        );
+        let (_, created) = dialer
+            .call(
+                &deployer,
+                "POST /services/create",
+                with(service, "/TaskTemplate/Networks", json!([{"Target": "none"}])),
+            )
+            .await;
+        let task =
+            world.task(number, created["ID"].as_str().unwrap().parse().unwrap(), 1, Some(2)).await;
+        assert_eq!(
+            crate::api::audit::new_record(
+                &world.store.state(),
+                Subject::Task(task),
+                &Caller::new("test"),
+                ""
+            )
+            .group,
+            group
+        );
     }
 }

@@ -11,8 +11,8 @@ pub(in crate::api) use crate::{
 };
 use schemars::JsonSchema;
 pub(in crate::api) use swarm_types::{
-    Finding, JoinRequest, NodeDiagnosis, NodeId, ServiceSpec, access::*, alerts::*, autoscale::*, backup_status::*, deploy::*,
-    host_access::*, placement::*, routes::*, schedule::*, volumes::*,
+    Finding, JoinRequest, NodeDiagnosis, NodeId, ServiceSpec, access::*, alerts::*, autoscale::*,
+    backup_status::*, deploy::*, host_access::*, placement::*, routes::*, schedule::*, volumes::*,
 };
 
 #[derive(JsonSchema)]

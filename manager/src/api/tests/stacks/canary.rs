@@ -10,7 +10,10 @@ fn with_canary(spec: Value, count: &str) -> Value {
 
 #[track_caller]
 fn invalid((status, body): ApiResponse, part: &str) {
-    assert!(status == StatusCode::BAD_REQUEST && message(&body).contains(part), "expected {part:?}, got {status}: {body}");
+    assert!(
+        status == StatusCode::BAD_REQUEST && message(&body).contains(part),
+        "expected {part:?}, got {status}: {body}"
+    );
 }
 
 #[tokio::test]
@@ -18,13 +21,20 @@ async fn a_canary_is_refused_where_two_versions_cannot_run() {
     let (world, deployer) = shop().await;
     let admin = Client::admin(&world);
     let canary = || with_canary(service("shop_x"), "1");
-    invalid(admin.create(&with(canary(), "/Mode", json!({"Global": {}}))).await, "replicated service");
+    invalid(
+        admin.create(&with(canary(), "/Mode", json!({"Global": {}}))).await,
+        "replicated service",
+    );
     allowed(admin.create(&with_bind(service("shop_x"))).await);
     for (field, value, part) in [
         ("/Labels/swarm.canary", json!("101"), "from 0 to 100"),
         ("/Labels/swarm.canary.auto", json!("-2m"), "such as 2m"),
         ("/Labels/swarm.canary.share", json!("100"), "from 1 to 99"),
-        ("/TaskTemplate/ContainerSpec/Mounts", json!([{"Type": "volume", "Source": "shop_db", "Target": "/db"}]), "local mount /db"),
+        (
+            "/TaskTemplate/ContainerSpec/Mounts",
+            json!([{"Type": "volume", "Source": "shop_db", "Target": "/db"}]),
+            "local mount /db",
+        ),
         ("/EndpointSpec/Ports", json!([{"TargetPort": 80, "PublishMode": "host"}]), "host mode"),
         ("/EndpointSpec/Ports", json!([{"TargetPort": 80}]), "published ports"),
         ("/TaskTemplate/Networks", json!([]), "leave a network"),
@@ -51,11 +61,15 @@ async fn a_canary_counts_in_the_quota_and_an_operator_cannot_end_it() {
     let promote = "/swarm/services/shop_x/promote";
     denied(operator.post(promote, &Value::Null).await, "'deploy'");
     invalid(deployer.post(promote, &Value::Null).await, "0 of its 1 tasks run");
-    let (_, stale) = deployer.post(&format!("{promote}?version={}", stable.version.index), &Value::Null).await;
+    let (_, stale) =
+        deployer.post(&format!("{promote}?version={}", stable.version.index), &Value::Null).await;
     assert!(message(&stale).contains("out of sequence"), "{stale}");
     allowed(deployer.update("shop_x", "rollback=previous", |spec| spec).await);
     let restored = stored(&world, "shop_x");
-    assert_eq!((restored.canary, restored.current.template, swarm_planner::replicas(&restored)), (None, stable.current.template, 3));
+    assert_eq!(
+        (restored.canary, restored.current.template, swarm_planner::replicas(&restored)),
+        (None, stable.current.template, 3)
+    );
 }
 
 #[tokio::test]
@@ -72,10 +86,27 @@ async fn an_update_without_canary_tasks_earns_no_replicas() {
 async fn a_promoted_canary_task_counts_until_a_rollback_ends_it() {
     let (world, deployer) = shop().await;
     set_policy(&world, json!({"Quota": {"replicas": 3}})).await;
-    allowed(deployer.create(&with(with(service("shop_x"), "/Labels/swarm.canary", json!("1")), REPLICAS, json!(3))).await);
-    allowed(deployer.update("shop_x", "", |spec| with(with_canary(spec, "1"), REPLICAS, json!(2))).await);
+    allowed(
+        deployer
+            .create(&with(
+                with(service("shop_x"), "/Labels/swarm.canary", json!("1")),
+                REPLICAS,
+                json!(3),
+            ))
+            .await,
+    );
+    allowed(
+        deployer
+            .update("shop_x", "", |spec| with(with_canary(spec, "1"), REPLICAS, json!(2)))
+            .await,
+    );
     let id = world.task(1, stored(&world, "shop_x").id, 3, Some(2)).await;
-    world.put(Object::Task(Arc::new(Task { canary: true, ..Task::clone(world.store.state().task(id).unwrap()) }))).await;
+    world
+        .put(Object::Task(Arc::new(Task {
+            canary: true,
+            ..Task::clone(world.store.state().task(id).unwrap())
+        })))
+        .await;
     allowed(deployer.post("/swarm/services/shop_x/promote", &Value::Null).await);
     denied(deployer.scale("shop_x", 3).await, "--replicas 4");
     allowed(deployer.update("shop_x", "rollback=previous", |spec| spec).await);

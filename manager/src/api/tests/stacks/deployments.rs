@@ -1,4 +1,5 @@
-//! Tests deployments, rollbacks and removals. No planner runs, so a service is ready only without replicas or with a task from the test.
+//! Tests deployments, rollbacks and removals. No planner runs, so a service is ready only without
+//! replicas or with a task from the test.
 
 mod bound_ports;
 mod compose_flag;
@@ -18,12 +19,17 @@ pub(super) const ROLLBACK: &str = "/swarm/stacks/shop/rollback";
 /// Returns a service without replicas that uses the secret `shop_key`.
 pub(super) fn idle(name: &str, image: &str) -> Value {
     let secrets = json!([{"SecretName": "shop_key", "File": {"Name": "key", "UID": "0", "GID": "0", "Mode": 292}}]);
-    let container = json!({"Image": image, "Secrets": secrets, "Env": [format!("KEY=private-{image}")]});
+    let container =
+        json!({"Image": image, "Secrets": secrets, "Env": [format!("KEY=private-{image}")]});
     json!({"Spec": with(with(service(name), REPLICAS, json!(0)), CONTAINER, container)})
 }
 
 fn job(name: &str, image: &str) -> Value {
-    with(idle(name, image), "/Spec/Mode", json!({"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 0}}))
+    with(
+        idle(name, image),
+        "/Spec/Mode",
+        json!({"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 0}}),
+    )
 }
 
 pub(super) fn file(secret: &str, services: &[Value]) -> Value {
@@ -32,7 +38,11 @@ pub(super) fn file(secret: &str, services: &[Value]) -> Value {
 
 /// `shop_web` waits for a task of `shop_db`.
 fn ordered_file(secret: &str) -> Value {
-    let web = with(idle("shop_web", "web:2"), "/DependsOn", json!([{"Service": "shop_db", "Condition": "service_healthy"}]));
+    let web = with(
+        idle("shop_web", "web:2"),
+        "/DependsOn",
+        json!([{"Service": "shop_db", "Condition": "service_healthy"}]),
+    );
     file(secret, &[with(idle("shop_db", "db:2"), "/Spec/Mode/Replicated/Replicas", json!(1)), web])
 }
 
@@ -40,7 +50,13 @@ fn ordered_file(secret: &str) -> Value {
 async fn settle(world: &World) -> Value {
     let mut applied = 0;
     while std::mem::replace(&mut applied, world.store.state().applied()) != applied {
-        advance_stack(&world.context, "shop", LeaderTime { now: crate::now(), leader_since: crate::now() }).await.unwrap();
+        advance_stack(
+            &world.context,
+            "shop",
+            LeaderTime { now: crate::now(), leader_since: crate::now() },
+        )
+        .await
+        .unwrap();
     }
     world.get("/swarm/stacks/shop/deployment").await.1
 }
@@ -60,39 +76,67 @@ pub(super) fn live(world: &World) -> String {
     };
     let mut parts: Vec<_> = state.services().map(describe).collect();
     parts.sort();
-    parts.extend(state.secrets().map(|secret| format!("key/{}", state.current_payload_version(secret.id.into()))));
+    parts.extend(
+        state
+            .secrets()
+            .map(|secret| format!("key/{}", state.current_payload_version(secret.id.into()))),
+    );
     parts.join(" ")
 }
 
 #[tokio::test]
 async fn a_rollback_restores_services_and_secrets_but_neither_counts_nor_jobs() {
     let (world, deployer) = shop().await;
-    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1"), idle("shop_old", "old:1"), job("shop_job", "job:1")]))
-        .await;
+    succeed(
+        &world,
+        &deployer,
+        DEPLOY,
+        &file(
+            "AAAA",
+            &[idle("shop_web", "web:1"), idle("shop_old", "old:1"), job("shop_job", "job:1")],
+        ),
+    )
+    .await;
     for _ in 0..2 {
         succeed(
             &world,
             &deployer,
             DEPLOY,
-            &file("BBBB", &[idle("shop_web", "web:2"), idle("shop_new", "new:2"), job("shop_job", "job:2")]),
+            &file(
+                "BBBB",
+                &[idle("shop_web", "web:2"), idle("shop_new", "new:2"), job("shop_job", "job:2")],
+            ),
         )
         .await;
     }
     allowed(deployer.scale("shop_web", 1).await);
     let plan = allowed(deployer.post(&format!("{ROLLBACK}?dry-run=1"), &Value::Null).await);
     assert_eq!(field(&plan["Changes"], "/Name"), ["shop_key", "shop_new", "shop_old", "shop_web"]);
-    assert_eq!(deployer.post(&format!("{ROLLBACK}?base=stale"), &Value::Null).await.0, StatusCode::CONFLICT);
-    assert_eq!(deployer.post(&format!("{ROLLBACK}?to=7"), &Value::Null).await.0, StatusCode::NOT_FOUND);
+    assert_eq!(
+        deployer.post(&format!("{ROLLBACK}?base=stale"), &Value::Null).await.0,
+        StatusCode::CONFLICT
+    );
+    assert_eq!(
+        deployer.post(&format!("{ROLLBACK}?to=7"), &Value::Null).await.0,
+        StatusCode::NOT_FOUND
+    );
     assert_eq!(live(&world), "job:2/2 new:2/2 web:2/2 key/2");
 
-    allowed(deployer.post(&format!("{ROLLBACK}?base={}", plan["Base"].as_str().unwrap()), &Value::Null).await);
+    allowed(
+        deployer
+            .post(&format!("{ROLLBACK}?base={}", plan["Base"].as_str().unwrap()), &Value::Null)
+            .await,
+    );
     assert_eq!(settle(&world).await["Services"][1]["Desired"], 1);
     world.task(1, stored(&world, "shop_web").id, 1, Some(2)).await;
     assert_eq!(settle(&world).await["Outcome"], "succeeded");
     assert_eq!(live(&world), "job:2/2 old:1/1 web:1/1 key/1");
     assert_eq!(stored(&world, "shop_job").job.unwrap().job_iteration.index, 1);
     let history = allowed(deployer.get("/swarm/stacks/shop/history").await);
-    assert_eq!(field(&history, "/Description"), ["rollback to 1", "changed job, new, web and 1 more", "created"]);
+    assert_eq!(
+        field(&history, "/Description"),
+        ["rollback to 1", "changed job, new, web and 1 more", "created"]
+    );
     assert_eq!(field(&history, "/CreatedBy"), ["shop-deployer"; 3]);
 }
 
@@ -107,12 +151,17 @@ async fn a_rollback_passes_admission_and_a_diff_hides_what_the_viewer_may_not_re
     let viewer = Client::user(&world, UserRole::Viewer, Some("shop")).await;
     let diff = allowed(viewer.get("/swarm/stacks/shop/diff").await).to_string();
     assert!(diff.contains("web:2") && !diff.contains("private"), "{diff}");
-    assert_eq!(field(&allowed(viewer.get("/swarm/stacks/shop/history").await), "/CreatedBy"), ["a local process"; 2]);
+    assert_eq!(
+        field(&allowed(viewer.get("/swarm/stacks/shop/history").await), "/CreatedBy"),
+        ["a local process"; 2]
+    );
 }
 
 #[tokio::test]
 async fn each_step_runs_with_the_rights_of_the_author() {
-    for (keeps_rights, outcome, expected) in [(true, "succeeded", "db:2/2 web:2/2 key/2"), (false, "failed", "db:2/2 web:1/1 key/1")] {
+    for (keeps_rights, outcome, expected) in
+        [(true, "succeeded", "db:2/2 web:2/2 key/2"), (false, "failed", "db:2/2 web:1/1 key/1")]
+    {
         let (world, deployer) = shop().await;
         succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1")])).await;
         allowed(deployer.post(DEPLOY, &ordered_file("BBBB")).await);
@@ -124,17 +173,35 @@ async fn each_step_runs_with_the_rights_of_the_author() {
         assert_eq!(settle(&world).await["Outcome"], outcome);
         assert_eq!(live(&world), expected);
         let state = world.store.state();
-        let mut records = state.access().audit_log().after(0).into_iter().filter(|record| record.action == "service.update");
-        assert_eq!(records.any(|record| record.user == "shop-deployer" && record.detail == "image web:2"), keeps_rights);
+        let mut records = state
+            .access()
+            .audit_log()
+            .after(0)
+            .into_iter()
+            .filter(|record| record.action == "service.update");
+        assert_eq!(
+            records.any(|record| record.user == "shop-deployer" && record.detail == "image web:2"),
+            keeps_rights
+        );
     }
 }
 
 #[tokio::test]
 async fn a_rollback_leaves_an_unchanged_service_of_an_admin_alone() {
     let (world, deployer) = shop().await;
-    allowed(Client::admin(&world).create(&with(with_bind(service("shop_backup")), REPLICAS, json!(0))).await);
+    allowed(
+        Client::admin(&world)
+            .create(&with(with_bind(service("shop_backup")), REPLICAS, json!(0)))
+            .await,
+    );
     for image in ["web:1", "web:2"] {
-        succeed(&world, &deployer, DEPLOY, &with(file("AAAA", &[idle("shop_web", image)]), "/Prune", json!(false))).await;
+        succeed(
+            &world,
+            &deployer,
+            DEPLOY,
+            &with(file("AAAA", &[idle("shop_web", image)]), "/Prune", json!(false)),
+        )
+        .await;
     }
     succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
     assert_eq!(live(&world), "nginx:latest/1 web:1/1 key/1");
@@ -145,7 +212,11 @@ async fn a_secret_that_another_client_updates_meanwhile_keeps_that_version() {
     let (world, deployer) = shop().await;
     allowed(deployer.post(DEPLOY, &ordered_file("AAAA")).await);
     let version = &allowed(world.get("/secrets/shop_key").await)["Version"]["Index"];
-    allowed(world.post(&format!("/secrets/shop_key/update?version={version}"), &named("shop_key")).await);
+    allowed(
+        world
+            .post(&format!("/secrets/shop_key/update?version={version}"), &named("shop_key"))
+            .await,
+    );
     world.task(1, stored(&world, "shop_db").id, 1, Some(2)).await;
     assert_eq!(settle(&world).await["Outcome"], "succeeded");
     assert!(live(&world).ends_with("web:2/2 key/2"), "{}", live(&world));
@@ -158,7 +229,11 @@ async fn a_rollback_takes_back_only_a_secret_that_no_service_has_followed_yet() 
         succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", image)])).await;
     }
     let version = &allowed(world.get("/secrets/shop_key").await)["Version"]["Index"];
-    allowed(world.post(&format!("/secrets/shop_key/update?version={version}"), &named("shop_key")).await);
+    allowed(
+        world
+            .post(&format!("/secrets/shop_key/update?version={version}"), &named("shop_key"))
+            .await,
+    );
     succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
     assert_eq!(live(&world), "web:2/1 key/1");
 }
@@ -166,16 +241,24 @@ async fn a_rollback_takes_back_only_a_secret_that_no_service_has_followed_yet() 
 /// Does what `swarm secret update` does, and lets the services follow.
 async fn rotate_key(world: &World) {
     let stored = allowed(world.get("/secrets/shop_key").await);
-    let path = format!("/secrets/shop_key/update?follow=true&version={}", stored["Version"]["Index"]);
+    let path =
+        format!("/secrets/shop_key/update?follow=true&version={}", stored["Version"]["Index"]);
     allowed(world.post(&path, &with(stored["Spec"].clone(), "/Data", json!("Q0NDQw=="))).await);
-    for batch in swarm_planner::plan_payloads(&world.store.state(), crate::now(), &mut rand::random::<[u8; 16]>).batches {
+    for batch in swarm_planner::plan_payloads(
+        &world.store.state(),
+        crate::now(),
+        &mut rand::random::<[u8; 16]>,
+    )
+    .batches
+    {
         world.store.propose(batch).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_rollback_returns_to_the_previous_deployment_and_keeps_a_rotation() {
-    for (is_external, rotates_first) in [(true, false), (true, true), (false, false), (false, true)] {
+    for (is_external, rotates_first) in [(true, false), (true, true), (false, false), (false, true)]
+    {
         let (world, _) = shop().await;
         let admin = Client::admin(&world);
         let labels = if is_external { json!({}) } else { json!({STACK_LABEL: "shop"}) };
@@ -201,17 +284,37 @@ async fn the_rollback_of_a_service_keeps_the_rotation_that_its_update_took_along
     let (world, deployer) = shop().await;
     succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1")])).await;
     let version = &allowed(world.get("/secrets/shop_key").await)["Version"]["Index"];
-    allowed(world.post(&format!("/secrets/shop_key/update?follow=true&version={version}"), &named("shop_key")).await);
-    allowed(deployer.update("shop_web", "", |spec| with_container(spec, "Image", json!("web:2"))).await);
+    allowed(
+        world
+            .post(
+                &format!("/secrets/shop_key/update?follow=true&version={version}"),
+                &named("shop_key"),
+            )
+            .await,
+    );
+    allowed(
+        deployer.update("shop_web", "", |spec| with_container(spec, "Image", json!("web:2"))).await,
+    );
     allowed(deployer.update("shop_web", "rollback=previous", |spec| spec).await);
-    assert_eq!((&*live(&world), stored(&world, "shop_web").is_rolled_back()), ("web:1/2 key/2", true));
+    assert_eq!(
+        (&*live(&world), stored(&world, "shop_web").is_rolled_back()),
+        ("web:1/2 key/2", true)
+    );
 }
 
 #[tokio::test]
 async fn only_a_rollback_that_names_its_revision_undoes_a_rotation() {
     let (world, deployer) = shop().await;
-    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_db", "db:1"), idle("shop_web", "web:1")])).await;
-    allowed(deployer.update("shop_web", "", |spec| with_container(spec, "Image", json!("web:2"))).await);
+    succeed(
+        &world,
+        &deployer,
+        DEPLOY,
+        &file("AAAA", &[idle("shop_db", "db:1"), idle("shop_web", "web:1")]),
+    )
+    .await;
+    allowed(
+        deployer.update("shop_web", "", |spec| with_container(spec, "Image", json!("web:2"))).await,
+    );
     rotate_key(&world).await;
     allowed(deployer.update("shop_web", "rollback=previous", |spec| spec).await);
     let (_, refusal) = deployer.update("shop_db", "rollback=previous", |spec| spec).await;
@@ -238,8 +341,16 @@ async fn the_rollback_of_a_stack_takes_along_a_rotation_that_its_deployment_has_
 async fn a_waiting_canary_keeps_a_rotation_from_no_other_service() {
     let (world, deployer) = shop().await;
     let with_canary = |image| {
-        let web = with(with(idle("shop_web", image), "/Spec/Labels/swarm.canary", json!("1")), "/Spec/Mode/Replicated/Replicas", json!(1));
-        let later = with(idle("shop_later", "later"), "/DependsOn", json!([{"Service": "shop_web", "Condition": "service_healthy"}]));
+        let web = with(
+            with(idle("shop_web", image), "/Spec/Labels/swarm.canary", json!("1")),
+            "/Spec/Mode/Replicated/Replicas",
+            json!(1),
+        );
+        let later = with(
+            idle("shop_later", "later"),
+            "/DependsOn",
+            json!([{"Service": "shop_web", "Condition": "service_healthy"}]),
+        );
         with(file("AAAA", &[web, later, idle("shop_other", "other")]), "/Rollback", json!("stack"))
     };
     allowed(deployer.post(DEPLOY, &with_canary("web:1")).await);
@@ -269,7 +380,10 @@ async fn a_canary_holds_the_deployment_and_a_rollback_starts_none() {
     settle(&world).await;
     allowed(deployer.post(DEPLOY, &with_canary("web:2")).await);
     settle(&world).await;
-    let later = LeaderTime { now: crate::now().after(std::time::Duration::from_secs(3600)), leader_since: crate::now() };
+    let later = LeaderTime {
+        now: crate::now().after(std::time::Duration::from_secs(3600)),
+        leader_since: crate::now(),
+    };
     advance_stack(&world.context, "shop", later).await.unwrap();
     assert_eq!(settle(&world).await["Services"][0]["Phase"], "canary");
     succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
@@ -294,13 +408,28 @@ async fn a_removal_is_one_write_and_ends_the_deployment() {
 async fn the_leader_finishes_a_deployment_and_deletes_a_stack_without_services() {
     let (world, deployer) = shop().await;
     let context = world.context.clone();
-    tokio::spawn(drive(world.store.clone(), Default::default(), move |_| Deployer::new(context.clone())));
+    tokio::spawn(drive(world.store.clone(), Default::default(), move |_| {
+        Deployer::new(context.clone())
+    }));
     let reaches = async |outcome| {
         let mut states = world.store.watch_state();
-        let reached = states.wait_for(|state| state.stacks().named("shop").map(|stack| stack.deployment.outcome) == outcome);
+        let reached = states.wait_for(|state| {
+            state.stacks().named("shop").map(|stack| stack.deployment.outcome) == outcome
+        });
         tokio::time::timeout(std::time::Duration::from_secs(60), reached).await.unwrap().unwrap();
     };
-    allowed(deployer.post(DEPLOY, &with(file("AAAA", &[idle("shop_web", "web:1")]), "/Source/Text", json!("services:"))).await);
+    allowed(
+        deployer
+            .post(
+                DEPLOY,
+                &with(
+                    file("AAAA", &[idle("shop_web", "web:1")]),
+                    "/Source/Text",
+                    json!("services:"),
+                ),
+            )
+            .await,
+    );
     reaches(Some(Outcome::Succeeded)).await;
     assert_eq!(allowed(deployer.get("/swarm/stacks/shop/source").await)["Text"], "services:");
     allowed(world.delete("/services/shop_web").await);

@@ -57,18 +57,47 @@ impl Client {
             suspended: false,
         };
         let subject = Subject::User(id, credential.id);
-        let rights = Rights { role, stacks: stack.map(str::to_owned).into_iter().collect(), cluster: stack.is_none(), ..Rights::default() };
+        let rights = Rights {
+            role,
+            stacks: stack.map(str::to_owned).into_iter().collect(),
+            cluster: stack.is_none(),
+            ..Rights::default()
+        };
         let name = format!("{}-{role}", stack.unwrap_or("cluster"));
-        let api = User { id, version: Version::default(), created_at: now, updated_at: now, name, rights, credentials: vec![credential] };
-        world.put(Object::User(Arc::new(swarm_state::User { api, digests: BTreeMap::new() }))).await;
+        let api = User {
+            id,
+            version: Version::default(),
+            created_at: now,
+            updated_at: now,
+            name,
+            rights,
+            credentials: vec![credential],
+        };
+        world
+            .put(Object::User(Arc::new(swarm_state::User { api, digests: BTreeMap::new() })))
+            .await;
         Self { subject, ..Self::admin(world) }
     }
 
     async fn send(&self, request: http::request::Builder, body: String) -> ApiResponse {
-        let request = request.header(headers::SUBJECT, self.subject.to_header()).header(headers::REGISTRY_AUTH, &self.registry_auth);
+        let request = request
+            .header(headers::SUBJECT, self.subject.to_header())
+            .header(headers::REGISTRY_AUTH, &self.registry_auth);
         let (head, ()) = request.body(()).unwrap().into_parts();
-        let response = read(self.router.clone().oneshot(Request::from_parts(head.clone(), Body::from(body))).await.unwrap()).await;
-        reference::check_response(head.method.as_str(), head.uri.path(), response.0.as_u16(), &response.1);
+        let response = read(
+            self.router
+                .clone()
+                .oneshot(Request::from_parts(head.clone(), Body::from(body)))
+                .await
+                .unwrap(),
+        )
+        .await;
+        reference::check_response(
+            head.method.as_str(),
+            head.uri.path(),
+            response.0.as_u16(),
+            &response.1,
+        );
         response
     }
 
@@ -85,9 +114,18 @@ impl Client {
     }
 
     /// Sends back the spec that it has read, after `edit`.
-    async fn update(&self, name: &str, query: &str, edit: impl FnOnce(Value) -> Value) -> ApiResponse {
+    async fn update(
+        &self,
+        name: &str,
+        query: &str,
+        edit: impl FnOnce(Value) -> Value,
+    ) -> ApiResponse {
         let stored = allowed(self.get(&format!("/services/{name}?insertDefaults=true")).await);
-        self.post(&format!("/services/{name}/update?version={}&{query}", stored["Version"]["Index"]), &edit(stored["Spec"].clone())).await
+        self.post(
+            &format!("/services/{name}/update?version={}&{query}", stored["Version"]["Index"]),
+            &edit(stored["Spec"].clone()),
+        )
+        .await
     }
 
     async fn scale(&self, name: &str, replicas: u64) -> ApiResponse {
@@ -95,11 +133,14 @@ impl Client {
     }
 }
 
-/// Returns a cluster with a worker, the networks `shop_net`, `bank_net` and `ingress`, and a deployer of `shop`.
+/// Returns a cluster with a worker, the networks `shop_net`, `bank_net` and `ingress`, and a
+/// deployer of `shop`.
 async fn shop() -> (World, Client) {
     let world = World::new();
     world.worker(2, "w1").await;
-    for network in [named("shop_net"), named("bank_net"), json!({"Name": "ingress", "Ingress": true})] {
+    for network in
+        [named("shop_net"), named("bank_net"), json!({"Name": "ingress", "Ingress": true})]
+    {
         allowed(world.post("/networks/create", &network).await);
     }
     let deployer = Client::user(&world, UserRole::Deployer, Some("shop")).await;
@@ -125,7 +166,11 @@ fn with_container(spec: Value, field: &str, value: Value) -> Value {
 }
 
 fn with_bind(spec: Value) -> Value {
-    with_container(spec, "Mounts", json!([{"Type": "bind", "Source": "/srv/shop", "Target": "/data"}]))
+    with_container(
+        spec,
+        "Mounts",
+        json!([{"Type": "bind", "Source": "/srv/shop", "Target": "/data"}]),
+    )
 }
 
 fn stored(world: &World, name: &str) -> Service {
@@ -134,7 +179,10 @@ fn stored(world: &World, name: &str) -> Service {
 
 /// Parses flags such as `--port 80 --global`.
 fn grants(flags: &str) -> Value {
-    let pairs = flags.split("--").skip(1).map(|flag| flag.trim().split_once(' ').unwrap_or((flag.trim(), "")));
+    let pairs = flags
+        .split("--")
+        .skip(1)
+        .map(|flag| flag.trim().split_once(' ').unwrap_or((flag.trim(), "")));
     pairs.map(|(kind, value)| json!({"Kind": kind, "Value": value})).collect()
 }
 
@@ -154,6 +202,9 @@ fn allowed((status, body): ApiResponse) -> Value {
 
 #[track_caller]
 fn denied((status, body): ApiResponse, part: &str) -> String {
-    assert!(status == StatusCode::FORBIDDEN && message(&body).contains(part), "expected {part:?}, got {status}: {body}");
+    assert!(
+        status == StatusCode::FORBIDDEN && message(&body).contains(part),
+        "expected {part:?}, got {status}: {body}"
+    );
     message(&body).to_owned()
 }

@@ -1,4 +1,5 @@
-//! Deploys many stack files over each other. Each deployment does what its plan said, leaves an empty plan, and reveals no secret.
+//! Deploys many stack files over each other. Each deployment does what its plan said, leaves an
+//! empty plan, and reveals no secret.
 
 use super::plans::{deploy_request, plan_of, request_of};
 use super::*;
@@ -42,7 +43,9 @@ const DEPLOY_OPTIONS: &[&str] = &[
 ];
 
 fn any_options(options: &'static [&'static str]) -> impl Strategy<Value = String> {
-    let join = |(chosen, number): (Vec<&str>, u8)| chosen.iter().map(|option| option.replace('?', &number.to_string()) + ", ").collect();
+    let join = |(chosen, number): (Vec<&str>, u8)| {
+        chosen.iter().map(|option| option.replace('?', &number.to_string()) + ", ").collect()
+    };
     (subsequence(options, 0..=options.len()), 1..=2_u8).prop_map(join)
 }
 
@@ -71,8 +74,8 @@ fn any_file() -> impl Strategy<Value = String> {
 fn secret_traces() -> Vec<String> {
     let mut traces = Vec::new();
     for value in SECRET_VALUES {
-        let digests =
-            [&digest::SHA1_FOR_LEGACY_USE_ONLY, &digest::SHA256, &digest::SHA512].map(|kind| digest::digest(kind, value.as_bytes()));
+        let digests = [&digest::SHA1_FOR_LEGACY_USE_ONLY, &digest::SHA256, &digest::SHA512]
+            .map(|kind| digest::digest(kind, value.as_bytes()));
         for bytes in digests.iter().map(AsRef::as_ref).chain([value.as_bytes()]) {
             traces.push(STANDARD_NO_PAD.encode(&bytes[..9]));
             traces.push(bytes[..6].iter().map(|byte| format!("{byte:02x}")).collect());
@@ -88,20 +91,31 @@ async fn check_deployment(world: &World, client: &Client, request: &Value) {
     let started = deploy_request(world, client, request).await;
     assert_eq!(started["Changes"], json!(plan.changes), "{request}");
     let after = world.store.state();
-    for name in before.services().chain(after.services()).map(|service| &service.current.spec.name) {
-        let [old, new] = [&before, &after].map(|state| state.service_named(name).map(|service| service.spec_version));
-        let is_planned = plan.changes.iter().any(|change| change.name == *name && change.kind == swarm_types::deploy::ObjectKind::Service);
+    for name in before.services().chain(after.services()).map(|service| &service.current.spec.name)
+    {
+        let [old, new] = [&before, &after]
+            .map(|state| state.service_named(name).map(|service| service.spec_version));
+        let is_planned = plan.changes.iter().any(|change| {
+            change.name == *name && change.kind == swarm_types::deploy::ObjectKind::Service
+        });
         assert_eq!(old != new, is_planned, "{name} in {request}");
     }
-    let shown =
-        json!([plan, started, client.get("/swarm/stacks/shop/history").await.1, client.get("/swarm/stacks/shop/diff").await.1]).to_string();
+    let shown = json!([
+        plan,
+        started,
+        client.get("/swarm/stacks/shop/history").await.1,
+        client.get("/swarm/stacks/shop/diff").await.1
+    ])
+    .to_string();
     assert_eq!(secret_traces().iter().find(|trace| shown.contains(*trace)), None, "{shown}");
 }
 
 /// Restarts the services as `docker service update --force` does, which writes back all defaults.
 async fn check_written_defaults(client: &Client, request: &Value) {
     for name in field(&request["Stack"]["Services"], "/Spec/Name") {
-        allowed(client.update(name, "", |spec| with(spec, "/TaskTemplate/ForceUpdate", json!(7))).await);
+        allowed(
+            client.update(name, "", |spec| with(spec, "/TaskTemplate/ForceUpdate", json!(7))).await,
+        );
     }
     assert_eq!(plan_of(client, request).await.changes, [], "{request}");
 }
@@ -125,13 +139,20 @@ async fn the_plan_is_empty_after_each_generated_file() {
 #[tokio::test(start_paused = true)]
 async fn the_plan_is_empty_after_each_example() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
-    let folders = examples.read_dir().unwrap().map(|entry| entry.unwrap().path()).chain([examples.join("demo/shop")]);
-    let files: Vec<_> = folders.map(|folder| folder.join("stack.yml")).filter(|file| file.exists()).collect();
+    let folders = examples
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .chain([examples.join("demo/shop")]);
+    let files: Vec<_> =
+        folders.map(|folder| folder.join("stack.yml")).filter(|file| file.exists()).collect();
     assert!(files.len() >= 7, "{files:?}");
     for file in files {
         // The walkthroughs create the secrets.
-        let text = std::fs::read_to_string(&file).unwrap().replace("{external: true}", "{file: missing}");
-        let read = |path: &Path| Ok(std::fs::read(path).unwrap_or_else(|_| SECRET_VALUES[0].into()));
+        let text =
+            std::fs::read_to_string(&file).unwrap().replace("{external: true}", "{file: missing}");
+        let read =
+            |path: &Path| Ok(std::fs::read(path).unwrap_or_else(|_| SECRET_VALUES[0].into()));
         let options = LoadOptions {
             dialect: Default::default(),
             variables: &|_| None,
@@ -140,9 +161,15 @@ async fn the_plan_is_empty_after_each_example() {
             profiles: &[],
             budget: Budget::default(),
         };
-        let source = Source { name: file.display().to_string(), dir: file.parent().unwrap().to_owned(), text };
-        let mut stack = swarm_compose::load(&[source], &options).unwrap().stack("shop", &options).unwrap();
-        // The nodes of the test have neither the labels nor the resources that the examples ask for.
+        let source = Source {
+            name: file.display().to_string(),
+            dir: file.parent().unwrap().to_owned(),
+            text,
+        };
+        let mut stack =
+            swarm_compose::load(&[source], &options).unwrap().stack("shop", &options).unwrap();
+        // The nodes of the test have neither the labels nor the resources that the examples ask
+        // for.
         for task in stack.spec.services.iter_mut().map(|service| &mut service.spec.task_template) {
             task.placement = None;
             task.resources.iter_mut().for_each(|resources| resources.reservations = None);

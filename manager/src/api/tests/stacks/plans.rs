@@ -25,13 +25,16 @@ async fn plan(client: &Client, text: &str) -> StackPlan {
     plan_of(client, &request_of(client, text).await).await
 }
 
-/// Runs the planner, the deployer and nodes on which every task works, in steps of virtual time, until the deployment has succeeded.
+/// Runs the planner, the deployer and nodes on which every task works, in steps of virtual time,
+/// until the deployment has succeeded.
 pub(super) async fn settle(world: &World) {
-    let leader_since = world.store.state().tasks().map(|task| task.status.timestamp).fold(crate::now(), Ord::max);
+    let leader_since =
+        world.store.state().tasks().map(|task| task.status.timestamp).fold(crate::now(), Ord::max);
     for round in 0..100 {
         let now = leader_since.after(Duration::from_secs(5 * round));
         let state = world.store.state();
-        let batch = Planner::new(&state).plan(&state, now, &mut rand::random::<[u8; 16]>).into_batch();
+        let batch =
+            Planner::new(&state).plan(&state, now, &mut rand::random::<[u8; 16]>).into_batch();
         if let Some(batch) = batch {
             world.store.propose(batch).await.unwrap();
         }
@@ -43,19 +46,33 @@ pub(super) async fn settle(world: &World) {
                 let reported = Arc::make_mut(&mut task);
                 reported.status.state = goal;
                 reported.status.timestamp = now;
-                reported.running_since = reported.running_since.or((goal == TaskState::Running).then_some(now));
+                reported.running_since =
+                    reported.running_since.or((goal == TaskState::Running).then_some(now));
                 Change::update(Object::Task(task))
             })
         };
-        let volumes = swarm_planner::record_search(&state, &swarm_planner::volumes_to_search(&state), &Default::default());
+        let volumes = swarm_planner::record_search(
+            &state,
+            &swarm_planner::volumes_to_search(&state),
+            &Default::default(),
+        );
         let changes = state.tasks().filter_map(report).chain(volumes).collect();
         world.store.propose(Batch { by: Actor::Agent, guards: Vec::new(), changes }).await.unwrap();
         advance_stack(&world.context, "shop", LeaderTime { now, leader_since }).await.unwrap();
-        if world.store.state().stacks().named("shop").is_none_or(|stack| stack.deployment.outcome == Outcome::Succeeded) {
+        if world
+            .store
+            .state()
+            .stacks()
+            .named("shop")
+            .is_none_or(|stack| stack.deployment.outcome == Outcome::Succeeded)
+        {
             return;
         }
     }
-    panic!("the deployment has not succeeded: {}", world.get("/swarm/stacks/shop/deployment").await.1);
+    panic!(
+        "the deployment has not succeeded: {}",
+        world.get("/swarm/stacks/shop/deployment").await.1
+    );
 }
 
 /// Runs the deployment to its end, and checks that nothing is left to do.
@@ -77,7 +94,10 @@ fn describe(plan: &StackPlan) -> Vec<String> {
         lines.push(format!("{} {} {}: {}", change.action, change.kind, change.name, change.effect));
         for field in &change.fields {
             let [old, new] = [&field.old, &field.new].map(|value| value.as_deref().unwrap_or("-"));
-            lines.push(format!("  {} {old} > {new}", field.path.trim_start_matches("TaskTemplate.ContainerSpec.")));
+            lines.push(format!(
+                "  {} {old} > {new}",
+                field.path.trim_start_matches("TaskTemplate.ContainerSpec.")
+            ));
         }
     }
     lines
@@ -130,7 +150,9 @@ async fn a_plan_warns_of_tasks_without_a_node_and_of_changed_networks() {
     deploy(&world, &admin, &file.replace('N', "1")).await;
     assert_eq!(plan(&admin, &file.replace('N', "2")).await.warnings, [""; 0]);
     assert_eq!(
-        plan(&admin, &(file.replace('N', "5") + "\nnetworks: {default: {internal: true}}")).await.warnings,
+        plan(&admin, &(file.replace('N', "5") + "\nnetworks: {default: {internal: true}}"))
+            .await
+            .warnings,
         [
             "Ignoring the changed settings of network shop_default: remove the stack to create it again",
             "service shop_web: 3 tasks would not fit: no suitable node (max replicas per node limit exceed)"
@@ -139,7 +161,9 @@ async fn a_plan_warns_of_tasks_without_a_node_and_of_changed_networks() {
     let large = "services: {big: {image: web, deploy: {mode: global, resources: {reservations: {memory: 1000g}}}}}";
     assert_eq!(
         plan(&admin, large).await.warnings,
-        ["service shop_big: 2 tasks would not fit: no suitable node (insufficient resources on 2 nodes)"]
+        [
+            "service shop_big: 2 tasks would not fit: no suitable node (insufficient resources on 2 nodes)"
+        ]
     );
 }
 
@@ -169,20 +193,43 @@ async fn a_refused_stack_gets_all_its_errors_and_stores_nothing() {
     let external = "services: {a: {image: a, networks: [n]}, b: {image: b, secrets: [s]}, taken: {image: c}, valid: {image: d}}
 networks: {n: {external: true}}\nsecrets: {s: {external: true}}";
     let foreign = "services: {a: {image: a}}\nnetworks: {default: {name: bank_net}}\nsecrets: {key: {name: bank_key, content: data}}";
-    let privileged = "services: {a: {image: a, volumes: ['/srv/a:/a']}, b: {image: b, ports: ['81:80']}}";
+    let privileged =
+        "services: {a: {image: a, volumes: ['/srv/a:/a']}, b: {image: b, ports: ['81:80']}}";
     for (client, text, parts) in [
-        (&admin, external, &["network \"n\" is declared as external", "shop_b: secret not found: s", "shop_taken: it already exists"][..]),
-        (&admin, foreign, &["network bank_net: it already exists", "secret bank_key: it already exists"]),
-        (&deployer, foreign, &["network bank_net\n    Name: the name must start with shop_", "secret bank_key\n"]),
+        (
+            &admin,
+            external,
+            &[
+                "network \"n\" is declared as external",
+                "shop_b: secret not found: s",
+                "shop_taken: it already exists",
+            ][..],
+        ),
+        (
+            &admin,
+            foreign,
+            &["network bank_net: it already exists", "secret bank_key: it already exists"],
+        ),
+        (
+            &deployer,
+            foreign,
+            &["network bank_net\n    Name: the name must start with shop_", "secret bank_key\n"],
+        ),
         (&deployer, privileged, &["swarm stack grant shop", "--bind /srv/a", "--port 81"]),
     ] {
         let request = request_of(client, text).await;
         let errors = plan_of(client, &request).await.errors.join("\n");
         assert!(parts.iter().all(|part| errors.contains(part)), "{errors}");
-        assert_eq!(message(&client.post(DEPLOY, &request).await.1), format!("{errors}\n\nNothing was deployed."));
+        assert_eq!(
+            message(&client.post(DEPLOY, &request).await.1),
+            format!("{errors}\n\nNothing was deployed.")
+        );
     }
     let mislabelled = json!({"Stack": {"Services": [{"Spec": service("bank_web")}]}});
-    assert_eq!(plan_of(&admin, &mislabelled).await.errors, [format!("service bank_web: the label {STACK_LABEL} must be shop")]);
+    assert_eq!(
+        plan_of(&admin, &mislabelled).await.errors,
+        [format!("service bank_web: the label {STACK_LABEL} must be shop")]
+    );
     assert_eq!(world.store.state().stack_objects("shop").count(), 1);
 }
 
@@ -191,14 +238,21 @@ async fn the_quota_counts_the_whole_stack() {
     let (world, deployer) = shop().await;
     set_policy(&world, json!({"Quota": {"replicas": 4, "secret-bytes": 4}})).await;
     let file = |a: u8, b: u8, data: &str| {
-        let [a, b] = [a, b].map(|replicas| json!({"image": "web", "deploy": {"replicas": replicas}}));
+        let [a, b] =
+            [a, b].map(|replicas| json!({"image": "web", "deploy": {"replicas": replicas}}));
         json!({"services": {"a": a, "b": b}, "secrets": {"key": {"content": data}}}).to_string()
     };
-    denied(deployer.post(DEPLOY, &request_of(&deployer, &file(3, 3, "a")).await).await, "--replicas 6`");
+    denied(
+        deployer.post(DEPLOY, &request_of(&deployer, &file(3, 3, "a")).await).await,
+        "--replicas 6`",
+    );
     deploy(&world, &deployer, &file(1, 3, "a")).await;
     deploy(&world, &deployer, &file(3, 1, "four")).await;
     assert!(plan(&deployer, &file(3, 1, "longer")).await.errors[0].ends_with("--secret-bytes 6`"));
-    assert!(plan(&deployer, "services: {c: {image: web}}").await.errors[0].ends_with("(what this deployment frees counts until its end)"));
+    assert!(
+        plan(&deployer, "services: {c: {image: web}}").await.errors[0]
+            .ends_with("(what this deployment frees counts until its end)")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,10 +260,19 @@ async fn ports_and_routes_move_between_the_services_of_a_stack() {
     for claim in ["ports: ['8080:80']", "deploy: {labels: ['swarm.route=shop.test:80']}"] {
         let (world, _) = routes::shop_with_proxy().await;
         let admin = Client::admin(&world);
-        let file = |services: &str| format!("services: {{{}}}", services.replace('{', "{image: web, ").replace("CLAIM", claim));
-        for services in
-            ["a: {}, b: {CLAIM}", "a: {CLAIM}, b: {}", "a: {depends_on: [b]}, b: {CLAIM}", "a: {CLAIM}, b: {depends_on: [a]}", "c: {CLAIM}"]
-        {
+        let file = |services: &str| {
+            format!(
+                "services: {{{}}}",
+                services.replace('{', "{image: web, ").replace("CLAIM", claim)
+            )
+        };
+        for services in [
+            "a: {}, b: {CLAIM}",
+            "a: {CLAIM}, b: {}",
+            "a: {depends_on: [b]}, b: {CLAIM}",
+            "a: {CLAIM}, b: {depends_on: [a]}",
+            "c: {CLAIM}",
+        ] {
             deploy(&world, &admin, &file(services)).await;
         }
         assert_eq!(plan(&admin, &file("a: {CLAIM}, c: {CLAIM}")).await.errors.len(), 1, "{claim}");
@@ -230,18 +293,22 @@ async fn a_secret_without_its_file_keeps_its_data() {
 #[tokio::test(start_paused = true)]
 async fn an_invalid_spec_has_the_line_of_its_service() {
     let (_world, deployer) = shop().await;
-    let text =
-        "services:\n  a: {image: a}\n  b:\n    image: b\n    hostname: '{{.Nope}}'\n  c: {image: c, deploy: {labels: [swarm.api=x]}}";
+    let text = "services:\n  a: {image: a}\n  b:\n    image: b\n    hostname: '{{.Nope}}'\n  c: {image: c, deploy: {labels: [swarm.api=x]}}";
     let converted = allowed(deployer.post(CONVERT, &json!({"Text": text})).await);
     let diagnostics = &converted["Diagnostics"];
-    assert_eq!(json!([converted["Stack"], diagnostics[0]["Line"], diagnostics[1]["Line"]]), json!([null, 3, 6]), "{converted}");
+    assert_eq!(
+        json!([converted["Stack"], diagnostics[0]["Line"], diagnostics[1]["Line"]]),
+        json!([null, 3, 6]),
+        "{converted}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stack_file_reaches_no_file_and_no_variable_of_the_manager() {
     let (world, _) = shop().await;
     let admin = Client::admin(&world);
-    let convert = async |text: String| allowed(admin.post(CONVERT, &json!({"Text": text})).await).to_string();
+    let convert =
+        async |text: String| allowed(admin.post(CONVERT, &json!({"Text": text})).await).to_string();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(".env");
     let absolute = file.to_str().unwrap();
@@ -285,10 +352,22 @@ async fn the_editor_keeps_a_deployed_build_and_no_text_with_a_secret() {
     let text = "services: {app: {build: .}}";
     assert!(convert(text).await["Diagnostics"].to_string().contains("--build"));
     let image = json!(format!("shop_app:latest@sha256:{}", "1".repeat(64)));
-    let labels = json!({STACK_LABEL: "shop", "com.docker.stack.image": "shop_app", "swarm.built": "true"});
-    allowed(admin.create(&with(with_container(service("shop_app"), "Image", image.clone()), "/Labels", labels)).await);
+    let labels =
+        json!({STACK_LABEL: "shop", "com.docker.stack.image": "shop_app", "swarm.built": "true"});
+    allowed(
+        admin
+            .create(&with(
+                with_container(service("shop_app"), "Image", image.clone()),
+                "/Labels",
+                labels,
+            ))
+            .await,
+    );
     let converted = convert(text).await;
-    assert_eq!(converted["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], image, "{converted}");
+    assert_eq!(
+        converted["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], image,
+        "{converted}"
+    );
     assert_eq!(converted["Source"]["Text"], text);
     let converted = convert(&format!("{text}\nsecrets: {{new: {{content: value}}}}")).await;
     assert!(converted["Stack"].is_object() && converted["Source"].is_null(), "{converted}");

@@ -7,8 +7,16 @@ use swarm_types::{UpdateState, UpdateStatus};
 
 #[tokio::test]
 async fn each_resource_has_a_limit_that_also_binds_admins() {
-    let ports = with(service("shop_x"), "/EndpointSpec/Ports", json!([{"TargetPort": 80}, {"TargetPort": 81}]));
-    let job = with(service("shop_x"), "/Mode", json!({"ReplicatedJob": {"MaxConcurrent": 3, "TotalCompletions": 9}}));
+    let ports = with(
+        service("shop_x"),
+        "/EndpointSpec/Ports",
+        json!([{"TargetPort": 80}, {"TargetPort": 81}]),
+    );
+    let job = with(
+        service("shop_x"),
+        "/Mode",
+        json!({"ReplicatedJob": {"MaxConcurrent": 3, "TotalCompletions": 9}}),
+    );
     for (resource, amount, text, kind, spec) in [
         ("replicas", 2, "2", "services", with(service("shop_x"), "/Mode", json!({"Global": {}}))),
         ("replicas", 3, "3", "services", job),
@@ -21,7 +29,10 @@ async fn each_resource_has_a_limit_that_also_binds_admins() {
     ] {
         let (world, deployer) = shop().await;
         set_policy(&world, json!({"Quota": {resource: amount - 1}})).await;
-        denied(world.post(&format!("/{kind}/create"), &spec).await, &format!("`swarm stack quota shop --{resource} {text}`"));
+        denied(
+            world.post(&format!("/{kind}/create"), &spec).await,
+            &format!("`swarm stack quota shop --{resource} {text}`"),
+        );
         set_policy(&world, json!({"Quota": {resource: amount}})).await;
         allowed(world.post(&format!("/{kind}/create"), &spec).await);
         assert_eq!(deployer.get("/swarm/stacks/shop").await.1["Usage"][resource], amount);
@@ -32,28 +43,53 @@ async fn each_resource_has_a_limit_that_also_binds_admins() {
 async fn a_stack_above_its_quota_can_only_shrink() {
     let (world, deployer) = shop().await;
     allowed(world.post("/services/create", &with(service("shop_x"), REPLICAS, json!(9))).await);
-    assert!(set_policy(&world, json!({"Quota": {"memory": 1 << 30}})).await.to_string().contains("can only shrink"));
+    assert!(
+        set_policy(&world, json!({"Quota": {"memory": 1 << 30}}))
+            .await
+            .to_string()
+            .contains("can only shrink")
+    );
     allowed(Client::admin(&world).scale("shop_x", 8).await);
     assert!(!world.get("/services/shop_x").await.1.to_string().contains("MemoryBytes"));
     allowed(deployer.scale("shop_x", 4).await);
     denied(deployer.scale("shop_x", 5).await, "quota");
     denied(deployer.update("shop_x", "rollback=previous", |spec| spec).await, "quota");
     denied(
-        deployer.update("shop_x", "", |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(1_u64 << 62))).await,
+        deployer
+            .update("shop_x", "", |spec| {
+                with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(1_u64 << 62))
+            })
+            .await,
         "quota",
     );
-    allowed(deployer.update("shop_x", "", |spec| with_container(spec, "Image", json!("nginx:2"))).await);
+    allowed(
+        deployer.update("shop_x", "", |spec| with_container(spec, "Image", json!("nginx:2"))).await,
+    );
 }
 
 #[tokio::test]
 async fn a_service_holds_what_its_automatic_rollback_needs() {
     let (world, deployer) = shop().await;
     set_policy(&world, json!({"Quota": {"replicas": 6}})).await;
-    allowed(deployer.create(&with(with(service("shop_x"), REPLICAS, json!(6)), "/UpdateConfig/FailureAction", json!("rollback"))).await);
+    allowed(
+        deployer
+            .create(&with(
+                with(service("shop_x"), REPLICAS, json!(6)),
+                "/UpdateConfig/FailureAction",
+                json!("rollback"),
+            ))
+            .await,
+    );
     world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
     allowed(deployer.scale("shop_x", 4).await);
     allowed(deployer.create(&service("shop_a")).await);
-    allowed(deployer.update("shop_x", "", |spec| with_container(with(spec, REPLICAS, json!(1)), "Image", json!("nginx:2"))).await);
+    allowed(
+        deployer
+            .update("shop_x", "", |spec| {
+                with_container(with(spec, REPLICAS, json!(1)), "Image", json!("nginx:2"))
+            })
+            .await,
+    );
     denied(deployer.create(&service("shop_b")).await, "needs 8");
     let update = Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() });
     world.put(Object::Service(Arc::new(Service { update, ..stored(&world, "shop_x") }))).await;
@@ -68,11 +104,15 @@ async fn of_two_batches_from_one_state_only_one_takes_the_quota() {
     let view = View { state: state.clone(), principal: Principal::local() };
     let batches = ["shop_a", "shop_b"].map(|name| {
         let spec = serde_json::from_value(service(name)).unwrap();
-        let (_, mut changes) = swarm_planner::new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
+        let (_, mut changes) =
+            swarm_planner::new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
         let guards = Vec::from_iter(stack_policy::enforce(&view, &mut changes, false).unwrap());
         Batch { by: Actor::Operator, guards, changes }
     });
-    assert!(matches!(state.apply(state.applied() + 1, batches.into()).results[..], [Ok(_), Err(_)]));
+    assert!(matches!(
+        state.apply(state.applied() + 1, batches.into()).results[..],
+        [Ok(_), Err(_)]
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
@@ -82,7 +122,9 @@ async fn concurrent_writers_fill_the_quota_exactly() {
     let mut writers = tokio::task::JoinSet::new();
     for number in 0..40 {
         let client = Client { subject: deployer.subject, ..Client::admin(&world) };
-        writers.spawn(async move { client.create(&service(&format!("shop_{number}"))).await.0.as_u16() });
+        writers.spawn(async move {
+            client.create(&service(&format!("shop_{number}"))).await.0.as_u16()
+        });
     }
     let mut statuses = writers.join_all().await;
     statuses.sort_unstable();
@@ -94,10 +136,27 @@ async fn ceilings_bind_all_but_admins_until_a_quota_replaces_them() {
     let (world, deployer) = shop().await;
     allowed(deployer.create(&service("shop_x")).await);
     denied(deployer.scale("shop_x", 1001).await, "--replicas 1001");
-    denied(deployer.create(&with(service("shop_y"), "/Mode", json!({"ReplicatedJob": {"TotalCompletions": 1001}}))).await, "completions");
-    denied(deployer.create(&with_container(service("shop_y"), "Args", json!(["a".repeat(128 << 10)]))).await, "--field Size");
+    denied(
+        deployer
+            .create(&with(
+                service("shop_y"),
+                "/Mode",
+                json!({"ReplicatedJob": {"TotalCompletions": 1001}}),
+            ))
+            .await,
+        "completions",
+    );
+    denied(
+        deployer
+            .create(&with_container(service("shop_y"), "Args", json!(["a".repeat(128 << 10)])))
+            .await,
+        "--field Size",
+    );
     world.service("stackless").await;
-    denied(Client::user(&world, UserRole::Operator, None).await.scale("stackless", 1001).await, "built-in quota");
+    denied(
+        Client::user(&world, UserRole::Operator, None).await.scale("stackless", 1001).await,
+        "built-in quota",
+    );
     allowed(Client::admin(&world).scale("shop_x", 1001).await);
     set_policy(&world, json!({"Quota": {"replicas": 2000}})).await;
     allowed(deployer.scale("shop_x", 2000).await);
@@ -109,9 +168,20 @@ async fn a_lower_limit_frees_the_quota_only_when_the_old_task_stops() {
     set_policy(&world, json!({"Quota": {"memory": 1100 << 20}})).await;
     allowed(deployer.create(&service("shop_x")).await);
     let id = world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
-    allowed(deployer.update("shop_x", "", |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(10 << 20))).await);
+    allowed(
+        deployer
+            .update("shop_x", "", |spec| {
+                with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(10 << 20))
+            })
+            .await,
+    );
     denied(deployer.create(&service("shop_y")).await, "needs 1546MiB");
-    denied(deployer.update("shop_x", "", |spec| with(spec, "/Mode/Replicated/Replicas", json!(100))).await, "needs 1502MiB");
+    denied(
+        deployer
+            .update("shop_x", "", |spec| with(spec, "/Mode/Replicated/Replicas", json!(100)))
+            .await,
+        "needs 1502MiB",
+    );
     let mut task = (**world.store.state().task(id).unwrap()).clone();
     task.desired_state = TaskState::Shutdown;
     world.put(Object::Task(Arc::new(task))).await;

@@ -5,19 +5,28 @@ use super::*;
 const FREE: &str = "free";
 const NEVER: &str = "never";
 
-/// Each case is `[POINTER, VALUE, OUTCOME]`. A relative pointer starts at the container. The outcome is [`FREE`], [`NEVER`], or the
-/// flags that the refusal must offer and that must cure it.
+/// Each case is `[POINTER, VALUE, OUTCOME]`. A relative pointer starts at the container. The
+/// outcome is [`FREE`], [`NEVER`], or the flags that the refusal must offer and that must cure it.
 async fn check_cases((world, deployer): &(World, Client), kind: &str, cases: Value) {
-    for (pointer, value, outcome) in serde_json::from_value::<Vec<(String, Value, String)>>(cases).unwrap() {
+    for (pointer, value, outcome) in
+        serde_json::from_value::<Vec<(String, Value, String)>>(cases).unwrap()
+    {
         println!("{pointer} = {value}");
         let base = if kind == "services" { service("shop_x") } else { named("shop_x") };
-        let spec = if pointer.starts_with('/') { with(base, &pointer, value) } else { with_container(base, &pointer, value) };
+        let spec = if pointer.starts_with('/') {
+            with(base, &pointer, value)
+        } else {
+            with_container(base, &pointer, value)
+        };
         let create = async || deployer.post(&format!("/{kind}/create"), &spec).await;
         if outcome == NEVER {
             assert!(!denied(create().await, "").contains("swarm stack grant"));
             continue;
         } else if outcome != FREE {
-            denied(create().await, &format!("an admin grants this with `swarm stack grant shop {outcome}`"));
+            denied(
+                create().await,
+                &format!("an admin grants this with `swarm stack grant shop {outcome}`"),
+            );
             grant(world, &outcome).await;
         }
         allowed(create().await);
@@ -183,11 +192,12 @@ rows! {
 async fn secrets_and_configs() {
     let setup = shop().await;
     for (kind, noun) in [("secret", "Secret"), ("config", "Config")] {
-        let create = async |name| allowed(setup.0.post(&format!("/{kind}s/create"), &named(name)).await)["ID"].clone();
+        let create = async |name| {
+            allowed(setup.0.post(&format!("/{kind}s/create"), &named(name)).await)["ID"].clone()
+        };
         let own = create("shop_key").await;
         let foreign = create("bank_key").await;
-        let file =
-            |id: &Value, name, mode| json!([{format!("{noun}ID"): id, format!("{noun}Name"): name, "File": {"Name": "a", "Mode": mode}}]);
+        let file = |id: &Value, name, mode| json!([{format!("{noun}ID"): id, format!("{noun}Name"): name, "File": {"Name": "a", "Mode": mode}}]);
         let field = format!("{noun}s");
         let cases = json!([
             [field, file(&own, "shop_key", 0o444), FREE],
@@ -195,31 +205,63 @@ async fn secrets_and_configs() {
             [field, file(&foreign, "bank_key", 0o444), format!("--{kind} bank_key")],
         ]);
         check_cases(&setup, "services", cases).await;
-        denied(setup.1.create(&with_container(service("shop_x"), &field, file(&foreign, "shop_key", 0))).await, "not found");
+        denied(
+            setup
+                .1
+                .create(&with_container(service("shop_x"), &field, file(&foreign, "shop_key", 0)))
+                .await,
+            "not found",
+        );
         let path = format!("/{kind}s/shop_key/update?version=1");
-        denied(setup.1.post(&path, &with(named("shop_key"), "/Labels/com.docker.a", json!(""))).await, "--label");
-        denied(setup.1.post(&path, &with(named("shop_key"), "/Labels", json!({}))).await, "only an admin");
+        denied(
+            setup.1.post(&path, &with(named("shop_key"), "/Labels/com.docker.a", json!(""))).await,
+            "--label",
+        );
+        denied(
+            setup.1.post(&path, &with(named("shop_key"), "/Labels", json!({}))).await,
+            "only an admin",
+        );
     }
 }
 
 #[tokio::test]
 async fn the_fields_of_standalone_containers_are_not_stored() {
     let (world, deployer) = shop().await;
-    let fields = ["Privileged", "Devices", "DeviceRequests", "PidMode", "IpcMode", "UsernsMode", "CgroupParent", "Runtime"];
-    allowed(deployer.create(&fields.iter().fold(service("shop_x"), |spec, field| with_container(spec, field, json!("marker")))).await);
+    let fields = [
+        "Privileged",
+        "Devices",
+        "DeviceRequests",
+        "PidMode",
+        "IpcMode",
+        "UsernsMode",
+        "CgroupParent",
+        "Runtime",
+    ];
+    allowed(
+        deployer
+            .create(&fields.iter().fold(service("shop_x"), |spec, field| {
+                with_container(spec, field, json!("marker"))
+            }))
+            .await,
+    );
     assert!(!format!("{:?}", stored(&world, "shop_x")).contains("marker"));
 }
 
 #[tokio::test]
 async fn one_refusal_lists_everything_and_reveals_nothing() {
     let (world, deployer) = shop().await;
-    let publish = |spec| with(spec, "/EndpointSpec/Ports", json!([{"TargetPort": 80, "PublishedPort": 8080}]));
-    let mut spec = with_container(with_bind(publish(service("shop_x"))), "Env", json!(["NVIDIA_A=hidden"]));
+    let publish = |spec| {
+        with(spec, "/EndpointSpec/Ports", json!([{"TargetPort": 80, "PublishedPort": 8080}]))
+    };
+    let mut spec =
+        with_container(with_bind(publish(service("shop_x"))), "Env", json!(["NVIDIA_A=hidden"]));
     spec["Name"] = json!("bank_x");
     spec["TaskTemplate"]["Networks"] = json!([]);
     spec["Networks"] = json!([{"Target": "bank_new"}]);
-    let before =
-        denied(deployer.create(&spec).await, "`swarm stack grant shop --network bank_new --bind /srv/shop --port 8080 --field Env`");
+    let before = denied(
+        deployer.create(&spec).await,
+        "`swarm stack grant shop --network bank_new --bind /srv/shop --port 8080 --field Env`",
+    );
     allowed(world.post("/networks/create", &named("bank_new")).await);
     allowed(world.post("/services/create", &publish(service("bank_x"))).await);
     assert_eq!(denied(deployer.create(&spec).await, ""), before);
@@ -229,7 +271,11 @@ async fn one_refusal_lists_everything_and_reveals_nothing() {
 #[tokio::test]
 async fn a_grant_allows_no_similar_value() {
     let setup = shop().await;
-    grant(&setup.0, "--bind /srv:ro --port 8000-8010 --registry r.test/shop --host *.a.test --api deployer").await;
+    grant(
+        &setup.0,
+        "--bind /srv:ro --port 8000-8010 --registry r.test/shop --host *.a.test --api deployer",
+    )
+    .await;
     let cases = json!([
         ["Mounts", [{"Type": "bind", "Source": "/srv"}], "--bind /srv"],
         ["Mounts", [{"Type": "bind", "Source": "/srv:ro"}], NEVER],
@@ -250,9 +296,23 @@ async fn a_deployer_of_the_cluster_cannot_mix_two_stacks() {
     let (world, _) = shop().await;
     let deployer = Client::user(&world, UserRole::Deployer, None).await;
     let id = world.store.state().network_named("bank_net").unwrap().id;
-    denied(deployer.create(&with(service("shop_x"), "/TaskTemplate/Networks", json!([{"Target": id.as_str()[..20]}]))).await, "bank_net");
+    denied(
+        deployer
+            .create(&with(
+                service("shop_x"),
+                "/TaskTemplate/Networks",
+                json!([{"Target": id.as_str()[..20]}]),
+            ))
+            .await,
+        "bank_net",
+    );
     allowed(deployer.create(&service("bank_x")).await);
-    denied(deployer.update("bank_x", "", |spec| with(spec, "/Labels", json!({STACK_LABEL: "shop"}))).await, "only an admin");
+    denied(
+        deployer
+            .update("bank_x", "", |spec| with(spec, "/Labels", json!({STACK_LABEL: "shop"})))
+            .await,
+        "only an admin",
+    );
     let nested = with(named("shop_eu_net"), "/Labels", json!({STACK_LABEL: "shop_eu"}));
     denied(deployer.post("/networks/create", &nested).await, "dashes");
     allowed(world.post("/networks/create", &nested).await);
@@ -270,8 +330,16 @@ async fn a_cluster_without_workers_needs_the_grant_for_managers() {
 #[tokio::test]
 async fn a_service_account_needs_a_scope() {
     let world = World::new();
-    for (value, status) in [("viewer", StatusCode::BAD_REQUEST), ("viewer:cluster", StatusCode::CREATED)] {
-        assert_eq!(world.post("/services/create", &with(spec("web"), "/Labels/swarm.api", json!(value))).await.0, status);
+    for (value, status) in
+        [("viewer", StatusCode::BAD_REQUEST), ("viewer:cluster", StatusCode::CREATED)]
+    {
+        assert_eq!(
+            world
+                .post("/services/create", &with(spec("web"), "/Labels/swarm.api", json!(value)))
+                .await
+                .0,
+            status
+        );
     }
 }
 
@@ -279,6 +347,9 @@ async fn a_service_account_needs_a_scope() {
 async fn a_refusal_says_which_grant_equals_root() {
     let (_world, deployer) = shop().await;
     let spec = with_container(service("shop_x"), "CapabilityAdd", json!(["IPC_LOCK", "SYS_TIME"]));
-    let refusal = denied(deployer.create(&spec).await, "SYS_TIME is not granted (its grant equals root on the hosts)");
+    let refusal = denied(
+        deployer.create(&spec).await,
+        "SYS_TIME is not granted (its grant equals root on the hosts)",
+    );
     assert_eq!(refusal.matches("equals root").count(), 1);
 }

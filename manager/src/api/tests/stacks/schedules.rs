@@ -6,7 +6,11 @@ use super::{
 };
 
 fn scheduled(spec: Value) -> Value {
-    with(with(spec, "/Mode", json!({"ReplicatedJob": {}})), "/Labels/swarm.schedule", json!("30 2 * * *"))
+    with(
+        with(spec, "/Mode", json!({"ReplicatedJob": {}})),
+        "/Labels/swarm.schedule",
+        json!("30 2 * * *"),
+    )
 }
 
 async fn command(client: &Client, action: &str) -> ApiResponse {
@@ -28,15 +32,21 @@ async fn a_schedule_that_cannot_work_is_refused() {
         ("/Mode", json!({"Replicated": {}}), "replicated-job or global-job"),
         ("/Mode/ReplicatedJob/TotalCompletions", json!(1001), "at most 1000"),
     ] {
-        let (status, body) = Client::admin(&world).create(&with(scheduled(service("shop_job")), field, value)).await;
-        assert!(status == StatusCode::BAD_REQUEST && message(&body).contains(part), "expected {part:?}, got {status}: {body}");
+        let (status, body) =
+            Client::admin(&world).create(&with(scheduled(service("shop_job")), field, value)).await;
+        assert!(
+            status == StatusCode::BAD_REQUEST && message(&body).contains(part),
+            "expected {part:?}, got {status}: {body}"
+        );
     }
 }
 
 #[tokio::test]
 async fn the_quota_covers_overlapping_runs_and_the_tasks_that_outlast_an_update() {
     let (world, deployer) = shop().await;
-    let overlap = |value: &'static str| move |spec| with(spec, "/Labels/swarm.schedule.overlap", json!(value));
+    let overlap = |value: &'static str| {
+        move |spec| with(spec, "/Labels/swarm.schedule.overlap", json!(value))
+    };
     set_policy(&world, json!({"Quota": {"replicas": 4}})).await;
     allowed(deployer.create(&scheduled(service("shop_job"))).await);
     denied(deployer.update("shop_job", "", overlap("allow")).await, "--replicas 5");
@@ -62,9 +72,18 @@ async fn a_deployment_and_its_rollback_keep_what_an_operator_has_suspended_and_s
     assert_eq!(allowed(command(&operator, "run").await), json!({"Number": 1}));
     let runs = allowed(operator.get("/swarm/services/shop_job/runs").await);
     assert_eq!((&runs["Suspended"], &runs["Runs"][0]["State"]), (&json!(true), &json!("running")));
-    assert_eq!(allowed(deployer.post("/swarm/stacks/shop/plan", &first).await)["Changes"], json!([]));
+    assert_eq!(
+        allowed(deployer.post("/swarm/stacks/shop/plan", &first).await)["Changes"],
+        json!([])
+    );
 
-    succeed(&world, &deployer, DEPLOY, &file("BBBB", &[job("shop_job", "job:2"), job("shop_new", "new:2")])).await;
+    succeed(
+        &world,
+        &deployer,
+        DEPLOY,
+        &file("BBBB", &[job("shop_job", "job:2"), job("shop_new", "new:2")]),
+    )
+    .await;
     assert_eq!(live(&world), "job:2/2 new:2/2 key/2");
     succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
     assert_eq!(live(&world), "job:1/1 key/1");

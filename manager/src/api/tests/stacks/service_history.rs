@@ -5,12 +5,20 @@ use super::*;
 const PATH: &str = "/swarm/services/shop_x";
 
 async fn set_value(client: &Client, value: u32) {
-    allowed(client.update("shop_x", "", |spec| with_container(spec, "Env", json!([format!("KEY=value-{value}")]))).await);
+    allowed(
+        client
+            .update("shop_x", "", |spec| {
+                with_container(spec, "Env", json!([format!("KEY=value-{value}")]))
+            })
+            .await,
+    );
 }
 
 async fn history(client: &Client) -> Vec<String> {
     let revisions = allowed(client.get(&format!("{PATH}/history")).await);
-    let describe = |revision: &Value| format!("{} {}", revision["Number"], revision["Description"].as_str().unwrap());
+    let describe = |revision: &Value| {
+        format!("{} {}", revision["Number"], revision["Description"].as_str().unwrap())
+    };
     revisions.as_array().unwrap().iter().map(describe).collect()
 }
 
@@ -27,9 +35,15 @@ async fn only_a_changed_spec_is_a_revision_and_a_rollback_keeps_the_count() {
     }
     allowed(deployer.scale("shop_x", 5).await);
     assert_eq!(history(&deployer).await, ["3 changed Env", "2 changed Env", "1 created"]);
-    assert_eq!(allowed(deployer.get(&format!("{PATH}/history")).await)[0]["CreatedBy"], "shop-deployer");
+    assert_eq!(
+        allowed(deployer.get(&format!("{PATH}/history")).await)[0]["CreatedBy"],
+        "shop-deployer"
+    );
     let diff = allowed(deployer.get(&format!("{PATH}/diff?from=1")).await);
-    assert_eq!(diff[0]["Fields"], json!([{"Path": "TaskTemplate.ContainerSpec.Env", "Old": null, "New": "KEY=value-2"}]));
+    assert_eq!(
+        diff[0]["Fields"],
+        json!([{"Path": "TaskTemplate.ContainerSpec.Env", "Old": null, "New": "KEY=value-2"}])
+    );
     let viewer = Client::user(&world, UserRole::Viewer, Some("shop")).await;
     let diff = allowed(viewer.get(&format!("{PATH}/diff")).await).to_string();
     assert!(diff.contains("Env") && !diff.contains("value-"), "{diff}");
@@ -38,7 +52,10 @@ async fn only_a_changed_spec_is_a_revision_and_a_rollback_keeps_the_count() {
     assert!(message(&restore(&deployer, "to=2&version=1").await.1).contains("out of sequence"));
     allowed(restore(&deployer, "to=2").await);
     let spec = json!(stored(&world, "shop_x").current.spec);
-    assert_eq!(json!([spec.pointer(REPLICAS), spec.pointer(CONTAINER).unwrap()["Env"]]), json!([5, ["KEY=value-1"]]));
+    assert_eq!(
+        json!([spec.pointer(REPLICAS), spec.pointer(CONTAINER).unwrap()["Env"]]),
+        json!([5, ["KEY=value-1"]])
+    );
     assert_eq!(history(&deployer).await[0], "4 rollback to 2");
 }
 
@@ -46,10 +63,20 @@ async fn only_a_changed_spec_is_a_revision_and_a_rollback_keeps_the_count() {
 async fn a_diff_has_the_units_of_a_stack_file() {
     let (_world, deployer) = shop().await;
     allowed(deployer.create(&service("shop_x")).await);
-    let with_limit = |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(1 << 28));
-    allowed(deployer.update("shop_x", "", |spec| with_container(with_limit(spec), "StopGracePeriod", json!(1_500_000_000))).await);
+    let with_limit =
+        |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(1 << 28));
+    allowed(
+        deployer
+            .update("shop_x", "", |spec| {
+                with_container(with_limit(spec), "StopGracePeriod", json!(1_500_000_000))
+            })
+            .await,
+    );
     let fields = &allowed(deployer.get(&format!("{PATH}/diff")).await)[0]["Fields"];
-    assert_eq!([field(fields, "/Old"), field(fields, "/New")], [["10s", "512MiB"], ["1500ms", "256MiB"]]);
+    assert_eq!(
+        [field(fields, "/Old"), field(fields, "/New")],
+        [["10s", "512MiB"], ["1500ms", "256MiB"]]
+    );
 }
 
 #[tokio::test]
@@ -65,7 +92,10 @@ async fn the_history_is_bounded_keeps_the_last_success_and_ends_with_its_service
     let mut snapshot = Vec::new();
     world.store.state().write_to(&mut snapshot).unwrap();
     let id = stored(&world, "shop_x").id;
-    assert_eq!(State::read_from(&mut &snapshot[..]).unwrap().former_revisions(id), world.store.state().former_revisions(id));
+    assert_eq!(
+        State::read_from(&mut &snapshot[..]).unwrap().former_revisions(id),
+        world.store.state().former_revisions(id)
+    );
     allowed(world.delete("/services/shop_x").await);
     assert_eq!(world.store.state().former_revisions(id), []);
 }

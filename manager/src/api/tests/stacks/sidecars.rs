@@ -6,25 +6,46 @@ const PRIMARY: &str = "/Labels/swarm.sidecar-of";
 
 /// Has the network that `docker stack deploy` adds.
 fn sidecar(name: &str, primary: &str) -> Value {
-    with(with(service(name), PRIMARY, json!(primary)), "/TaskTemplate/Networks", json!([{"Target": "shop_default"}]))
+    with(
+        with(service(name), PRIMARY, json!(primary)),
+        "/TaskTemplate/Networks",
+        json!([{"Target": "shop_default"}]),
+    )
 }
 
 #[track_caller]
 fn invalid((status, body): ApiResponse, part: &str) {
-    assert!(status == StatusCode::BAD_REQUEST && message(&body).contains(part), "expected {part:?}, got {status}: {body}");
+    assert!(
+        status == StatusCode::BAD_REQUEST && message(&body).contains(part),
+        "expected {part:?}, got {status}: {body}"
+    );
 }
 
 #[tokio::test]
 async fn a_sidecar_shows_the_mode_of_its_primary_and_accepts_it_back() {
     let (world, deployer) = shop().await;
     grant(&world, "--global").await;
-    assert!(allowed(deployer.create(&sidecar("shop_log", "web")).await).to_string().contains("until a service named shop_web exists"));
-    assert_eq!(deployer.get("/services/shop_log").await.1["Spec"].pointer(REPLICAS), Some(&json!(0)));
+    assert!(
+        allowed(deployer.create(&sidecar("shop_log", "web")).await)
+            .to_string()
+            .contains("until a service named shop_web exists")
+    );
+    assert_eq!(
+        deployer.get("/services/shop_log").await.1["Spec"].pointer(REPLICAS),
+        Some(&json!(0))
+    );
     allowed(deployer.create(&with(service("shop_web"), "/Mode", json!({"Global": {}}))).await);
     assert_eq!(deployer.get("/services/shop_log").await.1["Spec"]["Mode"], json!({"Global": {}}));
     let operator = Client::user(&world, UserRole::Operator, Some("shop")).await;
-    allowed(operator.update("shop_log", "", |spec| with(spec, "/TaskTemplate/ForceUpdate", json!(1))).await);
-    invalid(deployer.update("shop_log", "", |spec| with(spec, PRIMARY, json!("db"))).await, "create it again");
+    allowed(
+        operator
+            .update("shop_log", "", |spec| with(spec, "/TaskTemplate/ForceUpdate", json!(1)))
+            .await,
+    );
+    invalid(
+        deployer.update("shop_log", "", |spec| with(spec, PRIMARY, json!("db"))).await,
+        "create it again",
+    );
 }
 
 #[tokio::test]
@@ -34,7 +55,10 @@ async fn settings_and_pairs_that_cannot_work_are_refused_in_any_order() {
     let new = || sidecar("shop_x", "web");
     let job = |spec| with(spec, "/Mode", json!({"ReplicatedJob": {}}));
     for (spec, part) in [
-        (with(new(), "/EndpointSpec/Ports", json!([{"TargetPort": 80}])), "a published port; set that on its primary shop_web"),
+        (
+            with(new(), "/EndpointSpec/Ports", json!([{"TargetPort": 80}])),
+            "a published port; set that on its primary shop_web",
+        ),
         (with(service("shop_x"), PRIMARY, json!("web")), "a network"),
         (with_container(new(), "Hostname", json!("x")), "a hostname"),
         (with_container(new(), "DNSConfig", json!({"Search": ["example.com"]})), "a DNS setting"),
@@ -61,7 +85,11 @@ async fn a_service_of_another_stack_looks_like_a_missing_one() {
     allowed(world.post("/services/create", &with(spec("audit"), PRIMARY, json!("shop_db"))).await);
     allowed(deployer.create(&service("shop_db")).await);
     for (name, primary) in [("shop_a", "bank_web"), ("shop_b", "shop_web"), ("shop_c", "missing")] {
-        assert!(allowed(deployer.create(&sidecar(name, primary)).await).to_string().contains("has no task until"));
+        assert!(
+            allowed(deployer.create(&sidecar(name, primary)).await)
+                .to_string()
+                .contains("has no task until")
+        );
     }
     let state = world.store.state();
     assert!(state.services().all(|service| state.primary_of(&service.current.spec).is_none()));
@@ -74,13 +102,33 @@ async fn a_deployer_shares_no_namespace_with_a_service_beyond_the_grants() {
     allowed(world.post("/networks/create", &named("shop_net")).await);
     let admin = Client::admin(&world);
     allowed(admin.create(&with_bind(sidecar("shop_audit", "db"))).await);
-    allowed(admin.create(&with(service("shop_host"), "/TaskTemplate/Networks", json!([{"Target": "host"}]))).await);
-    allowed(admin.create(&with(service("shop_api"), "/Labels/swarm.api", json!("viewer:cluster"))).await);
+    allowed(
+        admin
+            .create(&with(
+                service("shop_host"),
+                "/TaskTemplate/Networks",
+                json!([{"Target": "host"}]),
+            ))
+            .await,
+    );
+    allowed(
+        admin
+            .create(&with(service("shop_api"), "/Labels/swarm.api", json!("viewer:cluster")))
+            .await,
+    );
     let deployer = Client::user(&world, UserRole::Deployer, Some("shop")).await;
-    for spec in [service("shop_db"), sidecar("shop_x", "db"), sidecar("shop_x", "host"), sidecar("shop_x", "api")] {
+    for spec in [
+        service("shop_db"),
+        sidecar("shop_x", "db"),
+        sidecar("shop_x", "host"),
+        sidecar("shop_x", "api"),
+    ] {
         denied(deployer.create(&spec).await, "exceeds the grants of the stack");
     }
-    denied(deployer.update("shop_audit", "", |_| sidecar("shop_audit", "db")).await, "exceeds the grants of the stack");
+    denied(
+        deployer.update("shop_audit", "", |_| sidecar("shop_audit", "db")).await,
+        "exceeds the grants of the stack",
+    );
     grant(&world, "--host-access").await;
     allowed(deployer.create(&sidecar("shop_early", "web")).await);
     denied(admin.create(&with_bind(service("shop_web"))).await, "cannot be a sidecar or have one");

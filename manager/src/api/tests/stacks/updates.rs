@@ -9,15 +9,27 @@ async fn completion_restricts_the_stack_and_is_stable() {
     let (world, deployer) = shop().await;
     allowed(world.post("/services/create", &service("shop_old")).await);
     set_policy(&world, json!({"AddConstraints": ["node.hostname==w1"]})).await;
-    assert!(allowed(deployer.create(&service("shop_x")).await)["Warnings"].to_string().contains("now restricted"));
+    assert!(
+        allowed(deployer.create(&service("shop_x")).await)["Warnings"]
+            .to_string()
+            .contains("now restricted")
+    );
     let template = &world.get("/services/shop_x").await.1["Spec"]["TaskTemplate"];
     assert_eq!(template["Resources"]["Limits"], json!({"MemoryBytes": 512 << 20, "Pids": 4096}));
-    assert_eq!(template["Placement"]["Constraints"], json!(["node.hostname==w1", "node.role!=manager"]));
+    assert_eq!(
+        template["Placement"]["Constraints"],
+        json!(["node.hostname==w1", "node.role!=manager"])
+    );
     assert_eq!(template["LogDriver"]["Options"]["max-size"], "10m");
     let first = stored(&world, "shop_x").current;
-    assert_eq!(allowed(deployer.update("shop_x", "", |_| service("shop_x")).await)["Warnings"], Value::Null);
+    assert_eq!(
+        allowed(deployer.update("shop_x", "", |_| service("shop_x")).await)["Warnings"],
+        Value::Null
+    );
     assert_eq!(stored(&world, "shop_x").current, first);
-    allowed(deployer.update("shop_x", "", |_| with(json!(first.spec), "/Labels/a", json!("b"))).await);
+    allowed(
+        deployer.update("shop_x", "", |_| with(json!(first.spec), "/Labels/a", json!("b"))).await,
+    );
     assert_eq!(stored(&world, "shop_x").current.spec.task_template, first.spec.task_template);
 }
 
@@ -26,16 +38,31 @@ async fn an_operator_only_scales_and_restarts() {
     let (world, _) = shop().await;
     let mut operator = Client::user(&world, UserRole::Operator, Some("shop")).await;
     let spec = with_container(with_bind(service("shop_x")), "Env", json!(["KEY=value"]));
-    allowed(world.post("/services/create", &with(spec, "/TaskTemplate/Networks", json!([{"Target": "bank_net"}]))).await);
+    allowed(
+        world
+            .post(
+                "/services/create",
+                &with(spec, "/TaskTemplate/Networks", json!([{"Target": "bank_net"}])),
+            )
+            .await,
+    );
     let before = json!(stored(&world, "shop_x").current.spec);
     let restart = |spec| with(spec, "/TaskTemplate/ForceUpdate", json!(1));
     allowed(operator.scale("shop_x", 5).await);
     allowed(operator.update("shop_x", "", restart).await);
-    assert_eq!(json!(stored(&world, "shop_x").current.spec), restart(with(before, REPLICAS, json!(5))));
+    assert_eq!(
+        json!(stored(&world, "shop_x").current.spec),
+        restart(with(before, REPLICAS, json!(5)))
+    );
     assert_eq!(world.get("/swarm/stacks/shop").await.1["Policy"], Value::Null);
     // A correct guess of a hidden value fails like any other change.
-    for (field, value) in [("Image", json!("other")), ("Env", json!(["KEY=value"])), ("Mounts", json!([]))] {
-        denied(operator.update("shop_x", "", |spec| with_container(spec, field, value)).await, "'deploy'");
+    for (field, value) in
+        [("Image", json!("other")), ("Env", json!(["KEY=value"])), ("Mounts", json!([]))]
+    {
+        denied(
+            operator.update("shop_x", "", |spec| with_container(spec, field, value)).await,
+            "'deploy'",
+        );
     }
     for query in ["rollback=previous", "registryAuthFrom=previous-spec"] {
         denied(operator.update("shop_x", query, |spec| spec).await, "'deploy'");
@@ -49,15 +76,27 @@ async fn no_rollback_restores_a_privileged_spec() {
     let (world, deployer) = shop().await;
     for (name, action) in [("shop_manual", "pause"), ("shop_automatic", "rollback")] {
         allowed(world.post("/services/create", &with_bind(service(name))).await);
-        denied(deployer.update(name, "", |spec| with_container(spec, "Args", json!(["a"]))).await, "--bind");
-        allowed(deployer.update(name, "", |_| with(service(name), "/UpdateConfig/FailureAction", json!(action))).await);
+        denied(
+            deployer.update(name, "", |spec| with_container(spec, "Args", json!(["a"]))).await,
+            "--bind",
+        );
+        allowed(
+            deployer
+                .update(name, "", |_| {
+                    with(service(name), "/UpdateConfig/FailureAction", json!(action))
+                })
+                .await,
+        );
     }
     assert_eq!(stored(&world, "shop_automatic").previous, None);
     denied(deployer.update("shop_manual", "rollback=previous", |spec| spec).await, "--bind");
     grant(&world, "--bind /srv/shop").await;
     allowed(deployer.update("shop_manual", "rollback=previous", |spec| spec).await);
     let restored = json!(stored(&world, "shop_manual").current.spec).to_string();
-    assert!(restored.contains("/srv/shop") && restored.contains("node.role!=manager"), "{restored}");
+    assert!(
+        restored.contains("/srv/shop") && restored.contains("node.role!=manager"),
+        "{restored}"
+    );
 }
 
 #[tokio::test]
@@ -73,8 +112,16 @@ async fn stored_credentials_stay_with_their_repository() {
         ("r.test/library/nginx", "", false),
         ("r.test/library/nginx", "registryAuthFrom=previous-spec", false),
     ] {
-        allowed(deployer.update("shop_x", query, |spec| with_container(spec, "Image", json!(image))).await);
-        assert_eq!(stored(&world, "shop_x").current.registry_auth.is_some(), has_auth, "{image} {query}");
+        allowed(
+            deployer
+                .update("shop_x", query, |spec| with_container(spec, "Image", json!(image)))
+                .await,
+        );
+        assert_eq!(
+            stored(&world, "shop_x").current.registry_auth.is_some(),
+            has_auth,
+            "{image} {query}"
+        );
     }
 }
 
@@ -84,14 +131,33 @@ async fn the_own_template_of_a_task_decides_the_access_to_it() {
     let operator = Client::user(&world, UserRole::Operator, Some("shop")).await;
     let refusal = |task| {
         let state = world.store.state();
-        let view = View { principal: Principal::of(&state, operator.subject, crate::now()).unwrap(), state };
-        check_task_access(&view, view.state.task(task).unwrap()).err().map(|denial| denial.0).unwrap_or_default()
+        let view = View {
+            principal: Principal::of(&state, operator.subject, crate::now()).unwrap(),
+            state,
+        };
+        check_task_access(&view, view.state.task(task).unwrap())
+            .err()
+            .map(|denial| denial.0)
+            .unwrap_or_default()
     };
     let cases = [
         (with_bind(service("shop_a")), "--bind /srv/shop"),
-        (with_container(with(service("shop_b"), "/Labels/swarm.api", json!("operator")), "Image", json!("r.test/a")), ""),
-        (with(service("shop_c"), "/Labels/swarm.api", json!("viewer:cluster")), "--role operator --cluster"),
-        (with(service("shop_d"), "/TaskTemplate/Networks", json!([{"Target": "bank_net"}])), "--network bank_net"),
+        (
+            with_container(
+                with(service("shop_b"), "/Labels/swarm.api", json!("operator")),
+                "Image",
+                json!("r.test/a"),
+            ),
+            "",
+        ),
+        (
+            with(service("shop_c"), "/Labels/swarm.api", json!("viewer:cluster")),
+            "--role operator --cluster",
+        ),
+        (
+            with(service("shop_d"), "/TaskTemplate/Networks", json!([{"Target": "bank_net"}])),
+            "--network bank_net",
+        ),
     ];
     for (number, (spec, expected)) in (1..).zip(cases) {
         let name = spec["Name"].as_str().unwrap();
@@ -99,7 +165,10 @@ async fn the_own_template_of_a_task_decides_the_access_to_it() {
         let task = world.task(number, stored(&world, name).id, 1, Some(2)).await;
         allowed(Client::admin(&world).update(name, "", |_| service(name)).await);
         let text = refusal(task);
-        assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{name}: {text}");
+        assert!(
+            text.contains(expected) && text.is_empty() == expected.is_empty(),
+            "{name}: {text}"
+        );
     }
     grant(&world, "--bind /srv/shop").await;
     assert_eq!(refusal(TaskId::from_random([1; 16])), "");
@@ -119,7 +188,10 @@ async fn the_errors_of_tasks_and_updates_hide_values_and_other_stacks() {
         let mut task = (**world.store.state().task(id).unwrap()).clone();
         task.status.err = error.to_owned();
         world.put(Object::Task(Arc::new(task))).await;
-        let update = Some(swarm_types::UpdateStatus { message: format!("update paused: {error}"), ..Default::default() });
+        let update = Some(swarm_types::UpdateStatus {
+            message: format!("update paused: {error}"),
+            ..Default::default()
+        });
         world.put(Object::Service(Arc::new(Service { update, ..stored(&world, "shop_x") }))).await;
         for path in ["/tasks", "/services", "/services/shop_x"] {
             let shown = allowed(client.get(path).await).to_string();
@@ -133,7 +205,9 @@ async fn the_errors_of_tasks_and_updates_hide_values_and_other_stacks() {
 async fn the_plan_of_an_update_stores_nothing_and_needs_the_rights_of_the_update() {
     let (world, deployer) = shop().await;
     let operator = Client::user(&world, UserRole::Operator, Some("shop")).await;
-    allowed(deployer.create(&with_container(service("shop_x"), "Env", json!(["KEY=private"]))).await);
+    allowed(
+        deployer.create(&with_container(service("shop_x"), "Env", json!(["KEY=private"]))).await,
+    );
     world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
     let plan = async |client: &Client, pointer: &str, value: Value| {
         let mut shown = allowed(client.get("/services/shop_x").await);
@@ -141,10 +215,17 @@ async fn the_plan_of_an_update_stores_nothing_and_needs_the_rights_of_the_update
         client.post(&path, &with(shown["Spec"].take(), pointer, value)).await
     };
     let before = world.store.state().applied();
-    let image = allowed(plan(&deployer, "/TaskTemplate/ContainerSpec/Image", json!("nginx:2")).await);
-    assert_eq!(image["Changes"][0]["Effect"], "replaces 1 task, because the image changes. An old task stops before the new one starts");
+    let image =
+        allowed(plan(&deployer, "/TaskTemplate/ContainerSpec/Image", json!("nginx:2")).await);
+    assert_eq!(
+        image["Changes"][0]["Effect"],
+        "replaces 1 task, because the image changes. An old task stops before the new one starts"
+    );
     let restart = allowed(plan(&operator, "/TaskTemplate/ForceUpdate", json!(1)).await).to_string();
     assert!(restart.contains("replaces 1 task") && !restart.contains("private"), "{restart}");
     assert_eq!(world.store.state().applied(), before);
-    denied(plan(&operator, "/TaskTemplate/ContainerSpec/Env", json!(["KEY=private"])).await, "'deploy'");
+    denied(
+        plan(&operator, "/TaskTemplate/ContainerSpec/Env", json!(["KEY=private"])).await,
+        "'deploy'",
+    );
 }

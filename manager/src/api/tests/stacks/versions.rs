@@ -4,29 +4,56 @@ use super::*;
 
 pub(super) async fn set_data(client: &Client, name: &str, data: &str) -> ApiResponse {
     let stored = allowed(client.get(&format!("/secrets/{name}")).await);
-    let spec = with(stored["Spec"].clone(), "/Data", json!(swarm_types::Payload::from(data.as_bytes().to_vec())));
-    client.post(&format!("/secrets/{name}/update?version={}", stored["Version"]["Index"]), &spec).await
+    let spec = with(
+        stored["Spec"].clone(),
+        "/Data",
+        json!(swarm_types::Payload::from(data.as_bytes().to_vec())),
+    );
+    client
+        .post(&format!("/secrets/{name}/update?version={}", stored["Version"]["Index"]), &spec)
+        .await
 }
 
 pub(super) fn with_key(spec: Value, id: &Value) -> Value {
-    with_container(spec, "Secrets", json!([{"SecretID": id, "SecretName": "shop_key", "File": {"Name": "key"}}]))
+    with_container(
+        spec,
+        "Secrets",
+        json!([{"SecretID": id, "SecretName": "shop_key", "File": {"Name": "key"}}]),
+    )
 }
 
 #[tokio::test]
 async fn new_data_reaches_only_services_that_the_client_may_deploy() {
     let (world, deployer) = shop().await;
     let id = &allowed(deployer.post("/secrets/create", &named("shop_key")).await)["ID"];
-    allowed(deployer.create(&with(with_key(service("shop_web"), id), "/Labels/swarm.reload", json!("sighup"))).await);
+    allowed(
+        deployer
+            .create(&with(
+                with_key(service("shop_web"), id),
+                "/Labels/swarm.reload",
+                json!("sighup"),
+            ))
+            .await,
+    );
     allowed(set_data(&deployer, "shop_key", "two").await);
     for spec in [with_bind(service("shop_root")), service("bank_web"), spec("plain")] {
-        denied(world.post("/services/create", &with_key(spec, id)).await, "shop-deployer wrote version 2 of secret shop_key");
+        denied(
+            world.post("/services/create", &with_key(spec, id)).await,
+            "shop-deployer wrote version 2 of secret shop_key",
+        );
     }
     allowed(set_data(&Client::admin(&world), "shop_key", "two").await);
     allowed(world.post("/services/create", &with_key(with_bind(service("shop_root")), id)).await);
-    denied(set_data(&deployer, "shop_key", "three").await, "service shop_root, which it may not deploy");
+    denied(
+        set_data(&deployer, "shop_key", "three").await,
+        "service shop_root, which it may not deploy",
+    );
     allowed(world.delete("/services/shop_root").await);
     allowed(world.post("/services/create", &with_key(service("bank_web"), id)).await);
-    assert!(!denied(set_data(&deployer, "shop_key", "three").await, "outside its stacks").contains("bank"));
+    assert!(
+        !denied(set_data(&deployer, "shop_key", "three").await, "outside its stacks")
+            .contains("bank")
+    );
     allowed(set_data(&deployer, "shop_key", "two").await);
     let usage = |number: u64| json!([{"ID": id, "Current": 2, "Services": {"shop_web": [number]}}]);
     assert_eq!(allowed(deployer.get("/swarm/secret-versions").await), usage(1));

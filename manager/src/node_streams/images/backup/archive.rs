@@ -1,4 +1,5 @@
-//! Writes the tar archive of a snapshot. `docker load` reads it, and a manager reads single files from it by their positions.
+//! Writes the tar archive of a snapshot. `docker load` reads it, and a manager reads single files
+//! from it by their positions.
 
 use super::parts::PartStream;
 use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
@@ -45,7 +46,12 @@ impl<'a> ArchiveWriter<'a> {
         self.layers.get(diff_id).cloned()
     }
 
-    pub(super) async fn add_layer(&mut self, diff_id: &str, size: u64, mut content: PartStream) -> Result<Range<u64>, VolumeError> {
+    pub(super) async fn add_layer(
+        &mut self,
+        diff_id: &str,
+        size: u64,
+        mut content: PartStream,
+    ) -> Result<Range<u64>, VolumeError> {
         let start = self.begin_file(&blob_path(diff_id), size).await?;
         let mut end = start;
         let mut hasher = Context::new(&SHA256);
@@ -54,18 +60,25 @@ impl<'a> ArchiveWriter<'a> {
             end = self.send(chunk).await?;
         }
         if end - start != size || format_digest(hasher.finish()) != diff_id {
-            return Err(VolumeError::Interrupted(format!("layer {diff_id} arrived incomplete or damaged")));
+            return Err(VolumeError::Interrupted(format!(
+                "layer {diff_id} arrived incomplete or damaged"
+            )));
         }
         self.layers.insert(diff_id.to_owned(), start..end);
         Ok(start..end)
     }
 
     /// Returns the position of the description.
-    pub(super) async fn add_image(&mut self, name: &ImageName, description: &ImageDescription) -> Result<Range<u64>, VolumeError> {
+    pub(super) async fn add_image(
+        &mut self,
+        name: &ImageName,
+        description: &ImageDescription,
+    ) -> Result<Range<u64>, VolumeError> {
         let config = format!("config-{}.json", self.entries.len());
         let path = format!("description-{}.json", self.entries.len());
         let tag = if name.digest().is_some() { name.agent_tag() } else { name.to_string() };
-        let layers = Vec::from_iter(description.layers.iter().map(|(diff_id, _)| blob_path(diff_id)));
+        let layers =
+            Vec::from_iter(description.layers.iter().map(|(diff_id, _)| blob_path(diff_id)));
         self.entries.push(json!({"Config": config, "RepoTags": [tag], "Layers": layers}));
         self.add_text(&config, description.config.clone()).await?;
         self.add_text(&path, json!(description).to_string()).await
@@ -101,14 +114,19 @@ impl<'a> ArchiveWriter<'a> {
     /// Returns the position after the chunk.
     async fn send(&self, chunk: Bytes) -> Result<u64, VolumeError> {
         let length = chunk.len() as u64;
-        self.chunks_tx.send(chunk).await.map_err(|_| VolumeError::Interrupted("the upload has ended".to_owned()))?;
+        self.chunks_tx
+            .send(chunk)
+            .await
+            .map_err(|_| VolumeError::Interrupted("the upload has ended".to_owned()))?;
         Ok(self.position.fetch_add(length, Ordering::Relaxed) + length)
     }
 }
 
 /// Returns the diff id and the announced size of each layer.
 pub(super) fn list_layers(manifest: &ImageManifest) -> Result<Vec<(String, u64)>, VolumeError> {
-    manifest.list_layers().map_err(|error| VolumeError::Refused(format!("the description of the image is invalid: {error}")))
+    manifest.list_layers().map_err(|error| {
+        VolumeError::Refused(format!("the description of the image is invalid: {error}"))
+    })
 }
 
 pub(super) fn digest_of(text: &str) -> String {

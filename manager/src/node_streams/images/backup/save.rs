@@ -4,7 +4,10 @@ use super::{
     archive::{ArchiveWriter, ImageDescription, digest_of, list_layers},
     parts::{PartStream, decode_transfer, read_json},
     saved::SavedArchive,
-    selection::{ImageOrigin, ImageUse, SelectedImage, list_unselected_tags, list_used_images, query_for, select_origins},
+    selection::{
+        ImageOrigin, ImageUse, SelectedImage, list_unselected_tags, list_used_images, query_for,
+        select_origins,
+    },
 };
 use crate::node_streams::{NodeStreams, images::rules::NODE_TIMEOUT};
 use bytes::Bytes;
@@ -13,7 +16,9 @@ use std::{
     io::{self, Write as _},
     sync::atomic::AtomicU64,
 };
-use swarm_protocol::images::{ImageManifest, ImageName, ImagePart, ImageRequest, ImageSearchRequest, SearchMethod};
+use swarm_protocol::images::{
+    ImageManifest, ImageName, ImagePart, ImageRequest, ImageSearchRequest, SearchMethod,
+};
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{SavedImage, State};
 use swarm_types::{Labels, Timestamp};
@@ -28,7 +33,8 @@ const ARCHIVE_NAME: &str = "images.tar";
 const CONCURRENT_SEARCHES_MAX: usize = 8;
 
 impl NodeStreams {
-    /// Returns the last snapshot again if no image has changed. Dropping the future ends the process, and leaves no partial snapshot.
+    /// Returns the last snapshot again if no image has changed. Dropping the future ends the
+    /// process, and leaves no partial snapshot.
     pub(in crate::node_streams) async fn back_up_images(
         &self,
         repository: Repository,
@@ -45,56 +51,91 @@ impl NodeStreams {
         {
             return Ok((Snapshot { time, added_bytes: 0, ..snapshot }, [saved, omitted].concat()));
         }
-        let transfer = Transfer::SaveStream { name: ARCHIVE_NAME.to_owned(), labels: Labels::new() };
+        let transfer =
+            Transfer::SaveStream { name: ARCHIVE_NAME.to_owned(), labels: Labels::new() };
         let job = Job::Manager(
             Box::new(repository),
-            Box::new(Operation::Local(Access::Append { time, hostname: String::new(), limit: None }, transfer)),
+            Box::new(Operation::Local(
+                Access::Append { time, hostname: String::new(), limit: None },
+                transfer,
+            )),
         );
         loop {
             let mut process = BackupProcess::start(&program_path()?, &job, None)?;
             let _guard = process.cancel_guard()?;
             let (chunks_tx, mut chunks_rx) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
             let upload = spawn_blocking(move || {
-                std::iter::from_fn(|| chunks_rx.blocking_recv()).try_for_each(|chunk| process.write_all(&chunk)).map(|()| process)
+                std::iter::from_fn(|| chunks_rx.blocking_recv())
+                    .try_for_each(|chunk| process.write_all(&chunk))
+                    .map(|()| process)
             });
-            let written = write_archive(self, &mut images, ArchiveWriter::new(chunks_tx, done_bytes)).await;
+            let written =
+                write_archive(self, &mut images, ArchiveWriter::new(chunks_tx, done_bytes)).await;
             // A failure of the process also fails the archive, so it comes first.
             let process = upload.await.map_err(io::Error::other)??;
             if let Some(saved) = written? {
-                let report = spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {})).await.map_err(io::Error::other)??;
+                let report = spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {}))
+                    .await
+                    .map_err(io::Error::other)??;
                 return Ok((report.into_snapshot()?, [saved, omitted].concat()));
             }
         }
     }
 }
 
-pub(super) async fn select_images<'a>(streams: &NodeStreams, state: &'a State) -> Result<Vec<SelectedImage<'a>>, VolumeError> {
-    let searches = Vec::from_iter(list_used_images(state).into_iter().map(|(name, image_use)| async move {
-        let search = streams.search(&query_for(&name)).await;
-        select_origins(state, &name, image_use, search)
-    }));
+pub(super) async fn select_images<'a>(
+    streams: &NodeStreams,
+    state: &'a State,
+) -> Result<Vec<SelectedImage<'a>>, VolumeError> {
+    let searches =
+        Vec::from_iter(list_used_images(state).into_iter().map(|(name, image_use)| async move {
+            let search = streams.search(&query_for(&name)).await;
+            select_origins(state, &name, image_use, search)
+        }));
     stream::iter(searches).buffered(CONCURRENT_SEARCHES_MAX).try_concat().await
 }
 
-/// Returns the tags that no backup has, because a worker has built or loaded them. Asks only the nodes whose tasks have the name.
-pub(super) async fn find_worker_tags(streams: &NodeStreams, state: &State, selected: &[SelectedImage<'_>]) -> Vec<SavedImage> {
+/// Returns the tags that no backup has, because a worker has built or loaded them. Asks only the
+/// nodes whose tasks have the name.
+pub(super) async fn find_worker_tags(
+    streams: &NodeStreams,
+    state: &State,
+    selected: &[SelectedImage<'_>],
+) -> Vec<SavedImage> {
     let mut omitted = Vec::new();
     for (name, nodes) in list_unselected_tags(state, selected) {
-        let request = ImageSearchRequest { query: query_for(&name), method: SearchMethod::ByName, nodes, time_limit: NODE_TIMEOUT };
+        let request = ImageSearchRequest {
+            query: query_for(&name),
+            method: SearchMethod::ByName,
+            nodes,
+            time_limit: NODE_TIMEOUT,
+        };
         let sources = streams.link.find_image(&request).await.sources;
-        if let Some(source) = sources.iter().find(|source| source.copy.has_name && !source.copy.is_in_registry) {
-            omitted.push(SavedImage { name: name.to_string(), only_on_worker: Some(state.hostname(source.node)), ..SavedImage::default() });
+        if let Some(source) =
+            sources.iter().find(|source| source.copy.has_name && !source.copy.is_in_registry)
+        {
+            omitted.push(SavedImage {
+                name: name.to_string(),
+                only_on_worker: Some(state.hostname(source.node)),
+                ..SavedImage::default()
+            });
         }
     }
     omitted
 }
 
 /// Reads no layer. An error counts as a change, and the new archive then reports it.
-pub(super) async fn is_unchanged(streams: &NodeStreams, images: &[SelectedImage<'_>], saved: &[SavedImage]) -> bool {
+pub(super) async fn is_unchanged(
+    streams: &NodeStreams,
+    images: &[SelectedImage<'_>],
+    saved: &[SavedImage],
+) -> bool {
     let mut unchanged = 0;
     for image in images {
         let name = image.name.to_string();
-        let before = saved.iter().find(|saved| saved.name == name && saved.architecture == image.architecture);
+        let before = saved
+            .iter()
+            .find(|saved| saved.name == name && saved.architecture == image.architecture);
         if before.is_some() && image.name.digest().is_some() {
             unchanged += 1;
             continue;
@@ -102,7 +143,11 @@ pub(super) async fn is_unchanged(streams: &NodeStreams, images: &[SelectedImage<
         for origin in &image.origins {
             match read_manifest(streams, &image.name, *origin).await {
                 Ok(None) => {}
-                Ok(Some(manifest)) if before.is_some_and(|before| before.config_digest == digest_of(&manifest.config)) => {
+                Ok(Some(manifest))
+                    if before.is_some_and(|before| {
+                        before.config_digest == digest_of(&manifest.config)
+                    }) =>
+                {
                     unchanged += 1;
                     break;
                 }
@@ -128,7 +173,9 @@ pub(super) async fn write_archive(
                     break;
                 }
                 Ok(None) => _ = image.origins.pop_front(),
-                Err(error) => return drop_failed_origin(&streams.store.state(), image, error).map(|()| None),
+                Err(error) => {
+                    return drop_failed_origin(&streams.store.state(), image, error).map(|()| None);
+                }
             }
         }
     }
@@ -136,9 +183,17 @@ pub(super) async fn write_archive(
     Ok(Some(saved))
 }
 
-/// Fails with the last origin. An image that only a rollback needs may be lost for good, and must not fail each later backup.
-fn drop_failed_origin(state: &State, image: &mut SelectedImage<'_>, mut error: VolumeError) -> Result<(), VolumeError> {
-    let is_lost = matches!((image.origins.front(), &error), (Some(ImageOrigin::Backup(..)), VolumeError::Refused(_)));
+/// Fails with the last origin. An image that only a rollback needs may be lost for good, and must
+/// not fail each later backup.
+fn drop_failed_origin(
+    state: &State,
+    image: &mut SelectedImage<'_>,
+    mut error: VolumeError,
+) -> Result<(), VolumeError> {
+    let is_lost = matches!(
+        (image.origins.front(), &error),
+        (Some(ImageOrigin::Backup(..)), VolumeError::Refused(_))
+    );
     let origin = match image.origins.pop_front() {
         Some(ImageOrigin::Node { id, .. }) => format!("node {}", state.hostname(id)),
         _ => "the last backup".to_owned(),
@@ -164,29 +219,55 @@ async fn copy_image(
         let range = match archive.find_layer(&diff_id) {
             Some(range) => range,
             None => {
-                let content = open_part(streams, name, origin, ImagePart::Layer { diff_id: diff_id.clone(), forces_export }).await?;
+                let content = open_part(
+                    streams,
+                    name,
+                    origin,
+                    ImagePart::Layer { diff_id: diff_id.clone(), forces_export },
+                )
+                .await?;
                 archive.add_layer(&diff_id, size, content).await?
             }
         };
         layers.push((diff_id, range));
     }
     let config_digest = digest_of(&manifest.config);
-    let description = archive.add_image(name, &ImageDescription { config: manifest.config, layers }).await?;
-    Ok(Some(SavedImage { name: name.to_string(), architecture: architecture.clone(), config_digest, description, only_on_worker: None }))
+    let description =
+        archive.add_image(name, &ImageDescription { config: manifest.config, layers }).await?;
+    Ok(Some(SavedImage {
+        name: name.to_string(),
+        architecture: architecture.clone(),
+        config_digest,
+        description,
+        only_on_worker: None,
+    }))
 }
 
-/// Returns `None` if the config has another digest than the name. The node then has a copy of a registry's image.
-async fn read_manifest(streams: &NodeStreams, name: &ImageName, origin: ImageOrigin<'_>) -> Result<Option<ImageManifest>, VolumeError> {
-    let manifest: ImageManifest = read_json(open_part(streams, name, origin, ImagePart::Manifest).await?).await?;
+/// Returns `None` if the config has another digest than the name. The node then has a copy of a
+/// registry's image.
+async fn read_manifest(
+    streams: &NodeStreams,
+    name: &ImageName,
+    origin: ImageOrigin<'_>,
+) -> Result<Option<ImageManifest>, VolumeError> {
+    let manifest: ImageManifest =
+        read_json(open_part(streams, name, origin, ImagePart::Manifest).await?).await?;
     Ok(name.digest().is_none_or(|digest| digest == digest_of(&manifest.config)).then_some(manifest))
 }
 
-async fn open_part(streams: &NodeStreams, name: &ImageName, origin: ImageOrigin<'_>, part: ImagePart) -> Result<PartStream, VolumeError> {
+async fn open_part(
+    streams: &NodeStreams,
+    name: &ImageName,
+    origin: ImageOrigin<'_>,
+    part: ImagePart,
+) -> Result<PartStream, VolumeError> {
     match origin {
         ImageOrigin::Backup(archive, image) => archive.open_part(image, part).await,
         ImageOrigin::Node { id, .. } => {
-            let transfer = streams.request_part(id, ImageRequest { query: query_for(name), part }).await;
-            decode_transfer(transfer.map_err(|error| VolumeError::Interrupted(error.to_string()))?).await
+            let transfer =
+                streams.request_part(id, ImageRequest { query: query_for(name), part }).await;
+            decode_transfer(transfer.map_err(|error| VolumeError::Interrupted(error.to_string()))?)
+                .await
         }
     }
 }

@@ -27,7 +27,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// Each read is a process, and all nodes of a restored cluster ask at once. Further reads wait.
 static READ_PERMITS: Semaphore = Semaphore::const_new(8);
-/// An error in the middle of a layer only breaks the transfer. The agent's next attempts get its text from here, without another download.
+/// An error in the middle of a layer only breaks the transfer. The agent's next attempts get its
+/// text from here, without another download.
 static FAILED_READS: Mutex<FailedReads> = Mutex::new(BTreeMap::new());
 /// Outlasts the attempts of an agent for one layer.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
@@ -50,16 +51,33 @@ pub(crate) struct SavedArchive<'a> {
 
 impl<'a> SavedArchive<'a> {
     pub(crate) fn newest(state: &'a State) -> Option<Self> {
-        let source = state.backups().sources().find(|source| source.subject == BackupSubject::Images)?;
-        Some(Self { state, settings: state.backups().settings()?, source, snapshot: source.snapshots.last()? })
+        let source =
+            state.backups().sources().find(|source| source.subject == BackupSubject::Images)?;
+        Some(Self {
+            state,
+            settings: state.backups().settings()?,
+            source,
+            snapshot: source.snapshots.last()?,
+        })
     }
 
     /// The source does not have the name, so a node keeps the copy of a tag that it has.
     pub(crate) fn offer(self, caller: NodeId, name: &ImageName) -> Option<ImageSource> {
         self.find_for_node(caller, name)?;
         let time = self.snapshot.time;
-        let copy = ImageCopy { platform: Platform::default(), has_name: false, is_in_registry: false, created_at: time, tagged_at: time };
-        Some(ImageSource { node: backup_source_id(), hostname: "the backup".to_owned(), copy, is_trusted: name.digest().is_none() })
+        let copy = ImageCopy {
+            platform: Platform::default(),
+            has_name: false,
+            is_in_registry: false,
+            created_at: time,
+            tagged_at: time,
+        };
+        Some(ImageSource {
+            node: backup_source_id(),
+            hostname: "the backup".to_owned(),
+            copy,
+            is_trusted: name.digest().is_none(),
+        })
     }
 
     /// The caller must have the right to the image. It gets no layer of another image.
@@ -73,7 +91,9 @@ impl<'a> SavedArchive<'a> {
 
     fn find_for_node(self, node: NodeId, name: &ImageName) -> Option<&'a SavedImage> {
         let platform = &self.state.node(node)?.api.description.platform;
-        let required = |image: &SavedImage| [Platform { architecture: image.architecture.clone(), os: String::new() }];
+        let required = |image: &SavedImage| {
+            [Platform { architecture: image.architecture.clone(), os: String::new() }]
+        };
         self.images_named(name).find(|image| swarm_planner::runs_on(&required(image), platform))
     }
 
@@ -81,19 +101,34 @@ impl<'a> SavedArchive<'a> {
         self.source.images.iter().filter(|image| image.only_on_worker.is_none())
     }
 
-    pub(super) fn images_named(self, name: &ImageName) -> impl Iterator<Item = &'a SavedImage> + use<'a> {
+    pub(super) fn images_named(
+        self,
+        name: &ImageName,
+    ) -> impl Iterator<Item = &'a SavedImage> + use<'a> {
         let name = name.to_string();
         self.images().filter(move |image| image.name == name)
     }
 
-    pub(super) async fn open_part(self, image: &SavedImage, part: ImagePart) -> Result<PartStream, VolumeError> {
-        let ImageDescription { config, layers } = read_json(self.read(image.description.clone()).await?).await?;
+    pub(super) async fn open_part(
+        self,
+        image: &SavedImage,
+        part: ImagePart,
+    ) -> Result<PartStream, VolumeError> {
+        let ImageDescription { config, layers } =
+            read_json(self.read(image.description.clone()).await?).await?;
         let ImagePart::Layer { diff_id, .. } = part else {
-            let manifest = ImageManifest { config, layer_sizes: layers.iter().map(|(_, range)| range.end - range.start).collect() };
-            return Ok(stream::iter([Ok(Bytes::from(serde_json::json!(manifest).to_string()))]).boxed());
+            let manifest = ImageManifest {
+                config,
+                layer_sizes: layers.iter().map(|(_, range)| range.end - range.start).collect(),
+            };
+            return Ok(
+                stream::iter([Ok(Bytes::from(serde_json::json!(manifest).to_string()))]).boxed()
+            );
         };
         let layer = layers.into_iter().find(|(listed, _)| *listed == diff_id);
-        let (_, range) = layer.ok_or_else(|| VolumeError::Refused(format!("the image {} does not have this layer", image.name)))?;
+        let (_, range) = layer.ok_or_else(|| {
+            VolumeError::Refused(format!("the image {} does not have this layer", image.name))
+        })?;
         self.read(range).await
     }
 
@@ -126,7 +161,8 @@ impl<'a> SavedArchive<'a> {
         Ok(chunks.boxed())
     }
 
-    /// Returns the snapshot if the target still has it, and no verification has found damage. A new snapshot repairs both.
+    /// Returns the snapshot if the target still has it, and no verification has found damage. A new
+    /// snapshot repairs both.
     pub(super) async fn confirm(self) -> Option<Snapshot> {
         if self.source.last_verification.as_ref().is_some_and(|attempt| attempt.failure.is_some()) {
             return None;
@@ -134,7 +170,8 @@ impl<'a> SavedArchive<'a> {
         let describe = async {
             let process = self.start_process(Transfer::Describe)?;
             let _guard = process.cancel_guard()?;
-            let report = tokio::task::spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {}));
+            let report =
+                tokio::task::spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {}));
             report.await.map_err(io::Error::other)??.into_snapshot()
         };
         describe.await.inspect_err(|error| tracing::info!(%error, "could not find the last backup of the images; saving them again")).ok()
@@ -142,9 +179,15 @@ impl<'a> SavedArchive<'a> {
 
     fn start_process(self, transfer: Transfer) -> Result<BackupProcess, VolumeError> {
         let BackupSettings { target, key, .. } = self.settings.clone();
-        let repository = Repository { target, key, path: self.source.repository.clone(), is_read_only: true };
-        let operation = Operation::Local(Access::Read { snapshot: self.snapshot.id.clone() }, transfer);
-        BackupProcess::start(&program_path()?, &Job::Manager(Box::new(repository), Box::new(operation)), None)
+        let repository =
+            Repository { target, key, path: self.source.repository.clone(), is_read_only: true };
+        let operation =
+            Operation::Local(Access::Read { snapshot: self.snapshot.id.clone() }, transfer);
+        BackupProcess::start(
+            &program_path()?,
+            &Job::Manager(Box::new(repository), Box::new(operation)),
+            None,
+        )
     }
 }
 
@@ -160,8 +203,13 @@ impl ChunkWriter {
     /// A node that stops reading must not keep the permit.
     fn send(&self, chunk: Result<Bytes, VolumeError>) -> io::Result<()> {
         const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-        let sent = tokio::runtime::Handle::current().block_on(self.0.send_timeout(chunk, STALL_TIMEOUT));
-        sent.map_err(|_| io::Error::other(VolumeError::Interrupted("the receiver of the image has stopped".to_owned())))
+        let sent =
+            tokio::runtime::Handle::current().block_on(self.0.send_timeout(chunk, STALL_TIMEOUT));
+        sent.map_err(|_| {
+            io::Error::other(VolumeError::Interrupted(
+                "the receiver of the image has stopped".to_owned(),
+            ))
+        })
     }
 }
 

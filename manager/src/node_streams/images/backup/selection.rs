@@ -36,15 +36,26 @@ pub(super) enum ImageOrigin<'a> {
 /// Omits the digests that are known to be a registry's.
 pub(super) fn list_used_images(state: &State) -> BTreeMap<ImageName, ImageUse> {
     let mut images = BTreeMap::new();
-    let is_ready = |node| state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready);
+    let is_ready =
+        |node| state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready);
     for service in state.services() {
-        let mut specs = BTreeMap::from_iter(service.previous.iter().map(|previous| (previous.template, ImageUse::PreviousSpec)));
+        let mut specs = BTreeMap::from_iter(
+            service.previous.iter().map(|previous| (previous.template, ImageUse::PreviousSpec)),
+        );
         specs.insert(service.current.template, ImageUse::CurrentSpec);
-        let running = state.tasks_of_service(service.id).filter(|task| task.status.state == TaskState::Running);
-        specs.extend(running.filter(|task| task.node_id.is_some_and(is_ready)).map(|task| (task.spec, ImageUse::RunningTask)));
+        let running = state
+            .tasks_of_service(service.id)
+            .filter(|task| task.status.state == TaskState::Running);
+        specs.extend(
+            running
+                .filter(|task| task.node_id.is_some_and(is_ready))
+                .map(|task| (task.spec, ImageUse::RunningTask)),
+        );
         for (spec, image_use) in specs {
             let Some(name) = state.spec(spec).and_then(|spec| image_of(spec)) else { continue };
-            if name.digest().is_none_or(|digest| !name.has_registry() && !service.image_configs.contains_key(digest)) {
+            if name.digest().is_none_or(|digest| {
+                !name.has_registry() && !service.image_configs.contains_key(digest)
+            }) {
                 let known = images.entry(name).or_insert(image_use);
                 *known = image_use.max(*known);
             }
@@ -53,13 +64,24 @@ pub(super) fn list_used_images(state: &State) -> BTreeMap<ImageName, ImageUse> {
     images
 }
 
-/// Returns the workers that run each tag without a registry's host, unless it is among the `selected` images.
-pub(super) fn list_unselected_tags(state: &State, selected: &[SelectedImage<'_>]) -> BTreeMap<ImageName, BTreeSet<NodeId>> {
+/// Returns the workers that run each tag without a registry's host, unless it is among the
+/// `selected` images.
+pub(super) fn list_unselected_tags(
+    state: &State,
+    selected: &[SelectedImage<'_>],
+) -> BTreeMap<ImageName, BTreeSet<NodeId>> {
     let tasks = state.tasks().filter(|task| swarm_planner::is_desired(task));
     let mut tags = BTreeMap::<_, BTreeSet<_>>::new();
-    for (spec, node) in BTreeSet::from_iter(tasks.filter_map(|task| Some((task.spec, task.node_id?)))) {
-        let tag = state.spec(spec).and_then(|spec| image_of(spec)).filter(|name| name.digest().is_none() && !name.has_registry());
-        if let Some(tag) = tag.filter(|tag| role_of(state, node) == Role::Worker && selected.iter().all(|image| image.name != *tag)) {
+    for (spec, node) in
+        BTreeSet::from_iter(tasks.filter_map(|task| Some((task.spec, task.node_id?))))
+    {
+        let tag = state
+            .spec(spec)
+            .and_then(|spec| image_of(spec))
+            .filter(|name| name.digest().is_none() && !name.has_registry());
+        if let Some(tag) = tag.filter(|tag| {
+            role_of(state, node) == Role::Worker && selected.iter().all(|image| image.name != *tag)
+        }) {
             tags.entry(tag).or_default().insert(node);
         }
     }
@@ -71,7 +93,8 @@ pub(super) fn query_for(name: &ImageName) -> ImageQuery {
     ImageQuery { requires_repository: true, ..ImageQuery::new(name, true) }
 }
 
-/// Returns one image for a digest, one per architecture for a tag, and none if the nodes have it from a registry.
+/// Returns one image for a digest, one per architecture for a tag, and none if the nodes have it
+/// from a registry.
 pub(super) fn select_origins<'a>(
     state: &'a State,
     name: &ImageName,
@@ -81,27 +104,52 @@ pub(super) fn select_origins<'a>(
     let on_node = |id| [false, true].map(|forces_export| ImageOrigin::Node { id, forces_export });
     let mut origins = BTreeMap::<String, VecDeque<_>>::new();
     if let Some(archive) = SavedArchive::newest(state) {
-        origins.extend(archive.images_named(name).map(|image| (image.architecture.clone(), [ImageOrigin::Backup(archive, image)].into())));
+        origins.extend(archive.images_named(name).map(|image| {
+            (image.architecture.clone(), [ImageOrigin::Backup(archive, image)].into())
+        }));
     }
     if name.digest().is_some() {
-        if sources.is_empty() && origins.is_empty() && is_incomplete && image_use == ImageUse::RunningTask {
-            return Err(VolumeError::Interrupted(format!("no node with the image {name} responds")));
+        if sources.is_empty()
+            && origins.is_empty()
+            && is_incomplete
+            && image_use == ImageUse::RunningTask
+        {
+            return Err(VolumeError::Interrupted(format!(
+                "no node with the image {name} responds"
+            )));
         }
         // An engine knows a digest by its name only from a registry.
         sources.retain(|source| !source.copy.has_name);
         sources.sort_by_key(|source| role_of(state, source.node) != Role::Manager);
-        let nodes = sources.iter().take(NODES_PER_IMAGE_MAX).flat_map(|source| on_node(source.node));
-        origins = BTreeMap::from([(String::new(), nodes.chain(origins.into_values().flatten()).collect())]);
+        let nodes =
+            sources.iter().take(NODES_PER_IMAGE_MAX).flat_map(|source| on_node(source.node));
+        origins = BTreeMap::from([(
+            String::new(),
+            nodes.chain(origins.into_values().flatten()).collect(),
+        )]);
     } else {
-        // The newest build comes last, and replaces the others. A node's copy of a tag may be older than the saved one.
+        // The newest build comes last, and replaces the others. A node's copy of a tag may be older
+        // than the saved one.
         sources.sort_by_key(|source| (source.copy.rank(), source.node));
         for source in sources {
             let chosen = origins.entry(source.copy.platform.architecture).or_default();
             if source.copy.has_name || !matches!(chosen.front(), Some(ImageOrigin::Backup(..))) {
-                *chosen = if source.copy.is_in_registry { VecDeque::new() } else { on_node(source.node).into() };
+                *chosen = if source.copy.is_in_registry {
+                    VecDeque::new()
+                } else {
+                    on_node(source.node).into()
+                };
             }
         }
     }
     origins.retain(|_, origins| !origins.is_empty());
-    Ok(origins.into_iter().map(|(architecture, origins)| SelectedImage { name: name.clone(), architecture, image_use, origins }).collect())
+    Ok(origins
+        .into_iter()
+        .map(|(architecture, origins)| SelectedImage {
+            name: name.clone(),
+            architecture,
+            image_use,
+            origins,
+        })
+        .collect())
 }

@@ -29,12 +29,17 @@ struct SlowFollower {
 }
 
 impl Transport for SlowFollower {
-    fn send<'a>(&'a self, _addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+    fn send<'a>(
+        &'a self,
+        _addr: &'a str,
+        _request: Request<Body>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async {
             let position = self.requests.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(ROUND_TRIP).await;
             // This is the encoding of release 0.1.0.
-            let response = if self.conflicting_request == Some(position) { "Conflict" } else { "Success" };
+            let response =
+                if self.conflicting_request == Some(position) { "Conflict" } else { "Success" };
             Ok(Msgpack(serde_json::json!({ "Ok": response })).into_response())
         })
     }
@@ -45,38 +50,68 @@ impl Transport for SlowFollower {
 }
 
 fn empty_after(index: u64) -> AppendRequest {
-    AppendRequest { vote: Vote::new_committed(1, 1), prev_log_id: Some(log_id(1, 1, index)), entries: Vec::new(), leader_commit: None }
+    AppendRequest {
+        vote: Vote::new_committed(1, 1),
+        prev_log_id: Some(log_id(1, 1, index)),
+        entries: Vec::new(),
+        leader_commit: None,
+    }
 }
 
 /// Returns one request for each of the entries 5, 6 and 7.
 fn three_entries(changes: u16) -> Vec<AppendRequest> {
-    let delete = |n: u16| Change::Delete { replaces: Version { index: n.into() }, key: Key::Spec(SpecId::from_random([1; 16])) };
-    let batch = Batch { by: Actor::Operator, guards: vec![], changes: (0..changes).map(delete).collect() };
-    let payload = EntryPayload::Normal(Proposal::new(vec![EncodedBatch::new(batch).expect("encodes")]));
+    let delete = |n: u16| Change::Delete {
+        replaces: Version { index: n.into() },
+        key: Key::Spec(SpecId::from_random([1; 16])),
+    };
+    let batch =
+        Batch { by: Actor::Operator, guards: vec![], changes: (0..changes).map(delete).collect() };
+    let payload =
+        EntryPayload::Normal(Proposal::new(vec![EncodedBatch::new(batch).expect("encodes")]));
     let entry = |index| Entry { log_id: log_id(1, 1, index), payload: payload.clone() };
-    (5..8).map(|index| AppendRequest { entries: vec![entry(index)], ..empty_after(index - 1) }).collect()
+    (5..8)
+        .map(|index| AppendRequest { entries: vec![entry(index)], ..empty_after(index - 1) })
+        .collect()
 }
 
 /// Describes the outcomes, and counts the sent requests and the round trips.
-async fn send(estimate: Duration, conflicting_request: Option<usize>, requests: Vec<AppendRequest>) -> (String, usize, u64) {
+async fn send(
+    estimate: Duration,
+    conflicting_request: Option<usize>,
+    requests: Vec<AppendRequest>,
+) -> (String, usize, u64) {
     let follower = Arc::new(SlowFollower { conflicting_request, ..SlowFollower::default() });
-    let mut network = Network::new(Arc::new(Peers::with_transport(Arc::clone(&follower) as Arc<_>)));
+    let mut network =
+        Network::new(Arc::new(Peers::with_transport(Arc::clone(&follower) as Arc<_>)));
     (0..3).for_each(|_| network.peers.latency().record(&[estimate], 3));
     let mut client = network.new_client(2, &Member::default()).await;
     let started_at = Instant::now();
-    let outcomes = client.stream_append(futures_util::stream::iter(requests), RPCOption::new(HEARTBEAT)).await.expect("starts");
-    let describe =
-        |outcome: AppendOutcome| outcome.expect("a response").map_or("conflict".into(), |id| id.expect("an id").index.to_string());
+    let outcomes = client
+        .stream_append(futures_util::stream::iter(requests), RPCOption::new(HEARTBEAT))
+        .await
+        .expect("starts");
+    let describe = |outcome: AppendOutcome| {
+        outcome
+            .expect("a response")
+            .map_or("conflict".into(), |id| id.expect("an id").index.to_string())
+    };
     let outcomes: Vec<String> = outcomes.map(describe).collect().await;
-    (outcomes.join(" "), follower.requests.load(Ordering::Relaxed), started_at.elapsed().as_secs() / ROUND_TRIP.as_secs())
+    (
+        outcomes.join(" "),
+        follower.requests.load(Ordering::Relaxed),
+        started_at.elapsed().as_secs() / ROUND_TRIP.as_secs(),
+    )
 }
 
 #[tokio::test(start_paused = true)]
 async fn heartbeats_continue_while_one_is_pending() {
     let follower = Arc::new(SlowFollower::default());
-    let mut network = Network::new(Arc::new(Peers::with_transport(Arc::clone(&follower) as Arc<_>)));
+    let mut network =
+        Network::new(Arc::new(Peers::with_transport(Arc::clone(&follower) as Arc<_>)));
     let mut client = network.new_heartbeat_client(2, &Member::default()).await;
-    let outcomes = client.stream_append(futures_util::stream::iter([empty_after(4)]), RPCOption::new(HEARTBEAT)).await;
+    let outcomes = client
+        .stream_append(futures_util::stream::iter([empty_after(4)]), RPCOption::new(HEARTBEAT))
+        .await;
     assert!(matches!(outcomes.expect("starts").collect::<Vec<_>>().await[..], [Ok(Ok(_))]));
     let heartbeats = follower.requests.load(Ordering::Relaxed);
     assert!(heartbeats >= 9, "{heartbeats} heartbeats in a second");

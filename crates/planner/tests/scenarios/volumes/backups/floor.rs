@@ -11,29 +11,40 @@ type Attack = fn(&mut Leader);
 
 /// The restricted stack `shop` has the service `db` with the volume `data`.
 pub(super) fn shop(retention: &str) -> Leader {
-    let world = World::with_nodes(1).service_with("db", 1, both(mount("data"), label(STACK_LABEL, "shop")));
+    let world =
+        World::with_nodes(1).service_with("db", 1, both(mount("data"), label(STACK_LABEL, "shop")));
     let mut leader = Leader::new(world, retention);
     edit_policy(&mut leader, |policy| policy.restricted = true);
     leader
 }
 
 pub(super) fn edit_policy(leader: &mut Leader, edit: impl FnOnce(&mut StackPolicy)) {
-    let stored = leader.world.state.access().policy("shop").map(|policy| StackPolicy::clone(policy));
-    let mut policy = stored.unwrap_or_else(|| StackPolicy::new(StackPolicyId::from_random([1; 16]), "shop"));
+    let stored =
+        leader.world.state.access().policy("shop").map(|policy| StackPolicy::clone(policy));
+    let mut policy =
+        stored.unwrap_or_else(|| StackPolicy::new(StackPolicyId::from_random([1; 16]), "shop"));
     edit(&mut policy);
-    leader.world.commit(Actor::Operator, vec![Change::update(Object::StackPolicy(Arc::new(policy)))]);
+    leader
+        .world
+        .commit(Actor::Operator, vec![Change::update(Object::StackPolicy(Arc::new(policy)))]);
 }
 
 fn edit_settings(leader: &mut Leader, edit: impl FnOnce(&mut BackupSettings)) {
-    let mut settings = BackupSettings::clone(leader.world.state.backups().settings().expect("backups are enabled"));
+    let mut settings = BackupSettings::clone(
+        leader.world.state.backups().settings().expect("backups are enabled"),
+    );
     edit(&mut settings);
-    leader.world.commit(Actor::Operator, vec![Change::update(Object::BackupSettings(Arc::new(settings)))]);
+    leader
+        .world
+        .commit(Actor::Operator, vec![Change::update(Object::BackupSettings(Arc::new(settings)))]);
 }
 
 pub(super) fn edit_source(leader: &mut Leader, name: &str, edit: impl FnOnce(&mut BackupSource)) {
     let mut source = BackupSource::clone(&leader.source(name));
     edit(&mut source);
-    leader.world.commit(Actor::Planner, vec![Change::update(Object::BackupSource(Arc::new(source)))]);
+    leader
+        .world
+        .commit(Actor::Planner, vec![Change::update(Object::BackupSource(Arc::new(source)))]);
 }
 
 /// Starts backups of `data` as a user of its stack, one per minute.
@@ -42,8 +53,18 @@ fn run_by_hand(leader: &mut Leader, count: usize) -> Result<(), BackupError> {
         let world = &mut leader.world;
         world.advance(60);
         let selects = |source: &BackupSource| source.name() == "data";
-        let requester = Requester::Limited { client: LimitedClient::User("ci".to_owned()), rights: Rights::default() };
-        let (_, changes) = backups::request_run(&world.state, BackupRunKind::Backup, requester, &selects, world.now, &mut world.ids)?;
+        let requester = Requester::Limited {
+            client: LimitedClient::User("ci".to_owned()),
+            rights: Rights::default(),
+        };
+        let (_, changes) = backups::request_run(
+            &world.state,
+            BackupRunKind::Backup,
+            requester,
+            &selects,
+            world.now,
+            &mut world.ids,
+        )?;
         world.commit(Actor::Operator, changes);
         leader.work_after(0);
     }
@@ -55,8 +76,11 @@ fn list_times(leader: &Leader, name: &str) -> Vec<Timestamp> {
 }
 
 fn work_until_midnight(leader: &mut Leader) {
-    let midnight = backups::next_run_at(leader.world.state.backups().settings().expect("backups are enabled"), leader.world.now)
-        .expect("the schedule recurs");
+    let midnight = backups::next_run_at(
+        leader.world.state.backups().settings().expect("backups are enabled"),
+        leader.world.now,
+    )
+    .expect("the schedule recurs");
     leader.work_after(midnight.since(leader.world.now).as_secs());
 }
 
@@ -69,7 +93,9 @@ fn each_snapshot_of_a_quiet_cluster_stays_as_long_beside_a_hostile_stack() {
     let attacks: [(&str, Attack); 5] = [
         ("a short label", |leader| leader.world.update("db", label(KEEP_LABEL, "last=1"))),
         ("only runs", |_| {}),
-        ("a dense schedule", |leader| leader.world.update("db", label(SCHEDULE_LABEL, "* * * * *"))),
+        ("a dense schedule", |leader| {
+            leader.world.update("db", label(SCHEDULE_LABEL, "* * * * *"))
+        }),
         ("a rare schedule", |leader| leader.world.update("db", label(SCHEDULE_LABEL, "@yearly"))),
         ("an empty volume that is filled again", |leader| {
             let bytes = std::mem::take(&mut leader.bytes);
@@ -94,7 +120,9 @@ fn each_snapshot_of_a_quiet_cluster_stays_as_long_beside_a_hostile_stack() {
 
             for source in ["data", "state", "images"] {
                 let remaining = list_times(&attacked, source);
-                let lost = list_times(&quiet, source).into_iter().find(|time| *time <= start && !remaining.contains(time));
+                let lost = list_times(&quiet, source)
+                    .into_iter()
+                    .find(|time| *time <= start && !remaining.contains(time));
                 assert_eq!(lost, None, "{name}: {source} in night {night}");
             }
         }
@@ -123,7 +151,9 @@ fn a_removed_label_holds_until_its_dates_or_until_an_admin_accepts_it() {
 
         leader.world.update("db", remove_keep_label);
         if is_accepted {
-            leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+            leader
+                .world
+                .commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
         }
         leader.nights(1);
 
@@ -140,7 +170,9 @@ fn a_grant_shortens_the_retention_down_to_the_minimum_age() {
     leader.nights(6);
     leader.world.update("db", label(KEEP_LABEL, "last=1"));
 
-    edit_policy(&mut leader, |policy| _ = policy.grants.0.insert(Grant::new(GrantKind::Field, RETENTION_GRANT)));
+    edit_policy(&mut leader, |policy| {
+        _ = policy.grants.0.insert(Grant::new(GrantKind::Field, RETENTION_GRANT))
+    });
     run_by_hand(&mut leader, 3).unwrap();
 
     assert_eq!(leader.stored().len(), 2 + 3);
@@ -192,10 +224,15 @@ fn data_that_returns_after_a_year_loses_one_snapshot_per_night() {
 #[test]
 fn the_retention_of_a_reader_in_another_stack_does_not_count() {
     let mut leader = shop("last=2");
-    let read_only = |spec: &mut ServiceSpec| spec.task_template.container_spec.get_or_insert_default().mounts[0].read_only = true;
+    let read_only = |spec: &mut ServiceSpec| {
+        spec.task_template.container_spec.get_or_insert_default().mounts[0].read_only = true
+    };
     let labels = both(label(STACK_LABEL, "blog"), label(KEEP_LABEL, "last=400"));
 
-    leader.world = leader.world.service_with("reader", 1, both(both(mount("data"), read_only), labels)).settled();
+    leader.world = leader
+        .world
+        .service_with("reader", 1, both(both(mount("data"), read_only), labels))
+        .settled();
 
     assert_eq!(leader.nights(4), 2);
 }
@@ -204,7 +241,9 @@ fn the_retention_of_a_reader_in_another_stack_does_not_count() {
 fn multiply_snapshots(leader: &mut Leader, name: &str, count: usize) {
     let source = leader.source(name);
     let newest = source.snapshots.last().expect("the source has a snapshot");
-    let snapshots = Vec::from_iter((0..count).map(|number| BackupSnapshot { id: format!("copy {number}"), ..newest.clone() }));
+    let snapshots = Vec::from_iter(
+        (0..count).map(|number| BackupSnapshot { id: format!("copy {number}"), ..newest.clone() }),
+    );
 
     leader.repositories.insert(source.repository.clone(), snapshots.clone());
     edit_source(leader, name, |source| source.snapshots = snapshots);

@@ -9,7 +9,11 @@ fn bound(name: &str, ports: &str) -> Value {
 }
 
 fn with_port(spec: Value, port: u16, mode: &str) -> Value {
-    with(spec, "/EndpointSpec", json!({"Ports": [{"TargetPort": port, "PublishedPort": port, "PublishMode": mode}]}))
+    with(
+        spec,
+        "/EndpointSpec",
+        json!({"Ports": [{"TargetPort": port, "PublishedPort": port, "PublishMode": mode}]}),
+    )
 }
 
 fn open(name: &str) -> Value {
@@ -18,7 +22,10 @@ fn open(name: &str) -> Value {
 
 #[track_caller]
 fn rejected((status, body): ApiResponse, part: &str) {
-    assert!(status.is_client_error() && message(&body).contains(part), "expected {part:?}, got {status}: {body}");
+    assert!(
+        status.is_client_error() && message(&body).contains(part),
+        "expected {part:?}, got {status}: {body}"
+    );
 }
 
 #[tokio::test]
@@ -36,7 +43,10 @@ async fn a_bound_port_has_the_grant_and_the_conflicts_of_a_host_port() {
         (bound("shop_b", "1:1"), "invalid value"),
         (with_port(bound("shop_b", BOUND), 80, "ingress"), "the ingress network"),
         (with_port(bound("shop_b", BOUND), 5432, "host"), "the same port"),
-        (with(without_network, "/Labels/swarm.sidecar-of", json!("db")), "a sidecar cannot have a published port"),
+        (
+            with(without_network, "/Labels/swarm.sidecar-of", json!("db")),
+            "a sidecar cannot have a published port",
+        ),
     ] {
         rejected(Client::admin(&world).create(&spec).await, part);
     }

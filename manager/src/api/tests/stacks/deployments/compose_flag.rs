@@ -13,19 +13,42 @@ async fn only_a_deployment_or_a_rollback_changes_the_mode() {
     let (world, deployer) = shop().await;
     world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
     let is_compose = async || allowed(deployer.get("/swarm/stacks/shop").await)["Compose"] == true;
-    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[with_flag("shop_web"), with_flag("shop_old")])).await;
+    succeed(
+        &world,
+        &deployer,
+        DEPLOY,
+        &file("AAAA", &[with_flag("shop_web"), with_flag("shop_old")]),
+    )
+    .await;
     assert!(is_compose().await);
 
-    succeed(&world, &deployer, DEPLOY, &with(file("AAAA", &[idle("shop_web", "web:1")]), "/Prune", json!(false))).await;
+    succeed(
+        &world,
+        &deployer,
+        DEPLOY,
+        &with(file("AAAA", &[idle("shop_web", "web:1")]), "/Prune", json!(false)),
+    )
+    .await;
     assert!(!is_compose().await);
-    assert!(allowed(deployer.get("/swarm/stacks/shop/diff").await).to_string().contains("swarm.compose"));
+    assert!(
+        allowed(deployer.get("/swarm/stacks/shop/diff").await)
+            .to_string()
+            .contains("swarm.compose")
+    );
     succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
     assert!(is_compose().await);
 
     // `docker stack deploy` replaces the labels.
     for name in ["shop_web", "shop_old"] {
-        let response = allowed(deployer.update(name, "", |spec| with(spec, "/Labels", json!({STACK_LABEL: "shop"}))).await);
-        assert!(response["Warnings"].to_string().contains("was deployed with --compose"), "{response}");
+        let response = allowed(
+            deployer
+                .update(name, "", |spec| with(spec, "/Labels", json!({STACK_LABEL: "shop"})))
+                .await,
+        );
+        assert!(
+            response["Warnings"].to_string().contains("was deployed with --compose"),
+            "{response}"
+        );
     }
     assert!(is_compose().await);
 }
@@ -36,12 +59,20 @@ async fn the_editor_follows_the_mode_and_bypasses_no_grant() {
     let (world, deployer) = shop().await;
     world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
     succeed(&world, &deployer, DEPLOY, &file("AAAA", &[with_flag("shop_web")])).await;
-    let convert = async |files: Value| allowed(deployer.post("/swarm/stacks/shop/convert", &json!({"Text": FILE, "Files": files})).await);
+    let convert = async |files: Value| {
+        allowed(
+            deployer
+                .post("/swarm/stacks/shop/convert", &json!({"Text": FILE, "Files": files}))
+                .await,
+        )
+    };
     assert!(convert(json!({})).await["Diagnostics"].to_string().contains("get their defaults: PW"));
     let converted = convert(json!({".env": "UFc9c2VjcmV0"})).await;
     assert_eq!(converted["Diagnostics"], json!([]));
     allowed(deployer.post(DEPLOY, &json!({"Stack": converted["Stack"]})).await);
-    let container = crate::api::services::templates::expand_sample(&stored(&world, "shop_web").current.spec).unwrap();
+    let container =
+        crate::api::services::templates::expand_sample(&stored(&world, "shop_web").current.spec)
+            .unwrap();
     assert_eq!(container.env, ["A=secret", "B={{.Message}}", "C=shop_web"]);
 
     for (key, grant) in [
@@ -49,7 +80,8 @@ async fn the_editor_follows_the_mode_and_bypasses_no_grant() {
         ("ports: ['127.0.0.1:81:80']", "--host-port 81"),
         ("network_mode: host", "--network host"),
     ] {
-        let mut request = request_of(&deployer, &format!("services: {{b: {{image: web, {key}}}}}")).await;
+        let mut request =
+            request_of(&deployer, &format!("services: {{b: {{image: web, {key}}}}}")).await;
         // The nodes of this test cannot search for data.
         request["Stack"]["Project"] = Value::Null;
         denied(deployer.post(DEPLOY, &request).await, grant);
